@@ -19,7 +19,8 @@ pub(crate) static INIT: Command = Command {
     short: "Create the user root and turn authentication on",
     long: "Create the user root with the given password, and turn authentication on.\n\n\
            The command waits for the cluster and is safe to repeat. If authentication is\n\
-           already on, it only checks the password.",
+           already on, it only checks the password. If authentication is off and root\n\
+           exists, the command replaces the password of root.",
     example: "{tool} auth init --password-file /run/secrets/root",
     flags: &[PASSWORD_FILE, WAIT],
     run: Some(|call| Box::pin(run(call))),
@@ -45,7 +46,7 @@ async fn run(call: &mut Call) -> Outcome {
     loop {
         match attempt(&settings, password).await {
             Ok(()) => return print(b"Authentication Enabled\n"),
-            Err(obstacle) => retries.pause(obstacle).await?,
+            Err(obstacle) => retries.pause(&settings, obstacle).await?,
         }
     }
 }
@@ -70,6 +71,7 @@ async fn create_root(client: &Client, password: &str) -> Result<(), RequestError
             let (name, password) = (user.name, user.password);
             let change = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
             client.send(&rpc::auth::USER_CHANGE_PASSWORD, &change).await?;
+            cli::output::report("The user root already existed, so its password was replaced.");
         }
         response => drop(response?),
     }

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::client::{Client, RequestError};
+use super::cluster::diagnosis;
 use super::global::{self, Settings};
 
 /// The name of the superuser, and of the role that it must have.
@@ -25,29 +26,47 @@ pub(crate) const PASSWORD_FILE: Flag =
 pub(crate) const WAIT: Flag =
     Flag::new("wait", Kind::Duration, "2m0s", "How long to retry while the cluster is not ready");
 
+const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
+
 /// The pause between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum size of a password file.
 const PASSWORD_BYTES_MAX: usize = 64 << 10;
 
 /// The reason why an attempt did not finish the command.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum Obstacle {
     /// A later attempt may succeed.
     Temporary(String),
     /// The operator must change something first.
     Permanent(String),
+    /// A request failed. The error decides whether a later attempt may succeed.
+    Request(RequestError),
 }
 
 impl From<RequestError> for Obstacle {
     fn from(error: RequestError) -> Obstacle {
-        let is_denied = matches!(&error, RequestError::Status(status)
-            if matches!(status.code(), Code::InvalidArgument | Code::PermissionDenied));
+        Obstacle::Request(error)
+    }
+}
+
+/// Words the cause of a failed request. Fails if a later attempt cannot succeed.
+async fn reason_to_wait(settings: &Settings, error: &RequestError) -> Outcome<String> {
+    let is_denied = matches!(error, RequestError::Status(status)
+        if matches!(status.code(), Code::InvalidArgument | Code::PermissionDenied));
+    match error.message() {
+        USER_EMPTY if settings.credentials.is_none() => Err(fail(format!(
+            "{error}; authentication is on, so give root's password with --password-file"
+        ))),
         // Authentication may have been enabled after the login, so `USER_EMPTY` can pass.
-        match is_denied && ![USER_EMPTY, LEARNER].contains(&error.message()) {
-            true => Obstacle::Permanent(format!("{error}; this command needs root's credentials")),
-            false => Obstacle::Temporary(error.to_string()),
+        USER_EMPTY | LEARNER => Ok(error.to_string()),
+        _ if is_denied => Err(fail(format!("{error}; this command needs root's credentials"))),
+        // The server's refusal of a membership change also has the code `Unavailable`.
+        UNHEALTHY => Ok(format!("{error}; the voters must have been connected for 5 seconds")),
+        _ if error.is_unavailable() => {
+            Ok(format!("{error}: {}", diagnosis::explain(settings, &settings.endpoints).await))
         }
+        _ => Ok(error.to_string()),
     }
 }
 
@@ -100,17 +119,20 @@ impl Retries {
     }
 
     /// Pauses before the next attempt, or fails if there must be no further attempt.
-    pub(crate) async fn pause(&mut self, obstacle: Obstacle) -> Outcome {
-        match obstacle {
-            Obstacle::Temporary(reason) if self.started.elapsed() < self.limit => {
-                if reason != self.reported {
-                    report(format!("Waiting: {reason}"));
-                    self.reported = reason;
-                }
-                tokio::time::sleep(RETRY_INTERVAL).await;
-                Ok(())
-            }
-            Obstacle::Temporary(reason) | Obstacle::Permanent(reason) => Err(fail(reason)),
+    pub(crate) async fn pause(&mut self, settings: &Settings, obstacle: Obstacle) -> Outcome {
+        let reason = match obstacle {
+            Obstacle::Temporary(reason) => reason,
+            Obstacle::Permanent(reason) => return Err(fail(reason)),
+            Obstacle::Request(error) => reason_to_wait(settings, &error).await?,
+        };
+        if self.started.elapsed() >= self.limit {
+            return Err(fail(reason));
         }
+        if reason != self.reported {
+            report(format!("Waiting: {reason}"));
+            self.reported = reason;
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        Ok(())
     }
 }

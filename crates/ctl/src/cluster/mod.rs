@@ -1,5 +1,6 @@
 //! `cluster`: commands that concern all members at once. etcdctl does not have them.
 
+pub(crate) mod diagnosis;
 mod metrics;
 mod probe;
 mod render;

@@ -1,14 +1,18 @@
 //! Collects what one member says about itself, from its status and its metrics.
+//!
+//! *Invariants.* A voter is healthy only if it has applied an entry that was proposed during the
+//! probe, and has then served a linearizable read. A read alone proves too little: it needs no
+//! disk, so it succeeds in an idle cluster whose disks have all stalled.
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use base::go;
 use proto::etcdserverpb as pb;
-use rpc::Target;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
+use super::diagnosis::check_connection;
 use super::metrics::{self, Latency, Page};
+use crate::alarm;
 use crate::client::Client;
 use crate::global::Settings;
 
@@ -24,7 +28,9 @@ pub(super) struct Probed {
     pub(super) member: pb::Member,
     /// `None` if the member did not answer.
     pub(super) status: Option<Status>,
-    /// The member list after a linearizable read, which succeeds only with a quorum.
+    /// The endpoint at which the member answered.
+    pub(super) endpoint: Option<String>,
+    /// The current member list. Only a healthy voter has it.
     pub(super) confirmed: Option<Vec<pb::Member>>,
     /// Why the member did not answer, or did not confirm a quorum.
     pub(super) error: Option<String>,
@@ -32,6 +38,13 @@ pub(super) struct Probed {
     pub(super) disk: Option<Latency>,
     /// The round-trip times to other members, by their IDs.
     pub(super) round_trips: Vec<(u64, Latency)>,
+}
+
+impl Probed {
+    /// Whether the member is a voter that has applied a new entry and served a linearizable read.
+    pub(super) fn is_healthy_voter(&self) -> bool {
+        self.confirmed.is_some()
+    }
 }
 
 /// The raft state of a member.
@@ -77,6 +90,11 @@ impl Status {
     }
 }
 
+/// Whether `list` has exactly the members that were probed.
+pub(super) fn has_same_members(list: &[pb::Member], probed: &[Probed]) -> bool {
+    list.len() == probed.len() && probed.iter().all(|it| list.contains(&it.member))
+}
+
 /// Probes a member at the first of its `endpoints` that answers.
 pub(super) async fn member(
     settings: Rc<Settings>,
@@ -88,6 +106,7 @@ pub(super) async fn member(
         let asked = ask(&settings, endpoint, &mut probed).await;
         probed.error = asked.err().map(|reason| format!("{endpoint}: {reason}"));
         if probed.status.is_some() {
+            probed.endpoint = Some(endpoint.clone());
             break;
         }
     }
@@ -103,6 +122,13 @@ async fn ask(settings: &Settings, endpoint: &str, probed: &mut Probed) -> Result
         Some((first, metrics::fetch(settings, endpoint).await))
     };
     let (asked, pages) = tokio::join!(ask_status(settings, endpoint, probed), sample);
+    // The probes of all voters add entries, which would appear as lag in the earlier status.
+    if let Ok(client) = &asked
+        && let Ok(status) = status(client, probed.member.id).await
+    {
+        probed.status = Some(status);
+    }
+    let asked = asked.map(drop);
     let id = format!("{:x}", probed.member.id);
     let is_own = |page: &Page| page.label("etcd_server_id", "server_id") == Some(&id);
     let Some((first, second)) = pages.filter(|(first, _)| is_own(first)) else { return asked };
@@ -121,42 +147,34 @@ async fn ask(settings: &Settings, endpoint: &str, probed: &mut Probed) -> Result
     asked
 }
 
-/// Fails at once, and with the cause, if the endpoint accepts no connection. A gRPC request would
-/// wait for its deadline instead.
-async fn check_connection(settings: &Settings, endpoint: &str) -> Result<(), String> {
-    let dialer = settings.tls.dialer(&[endpoint.to_owned()]).map_err(|error| error.to_string())?;
-    let within = match settings.dial_timeout {
-        Duration::ZERO => settings.command_timeout,
-        given => given,
-    };
-    match timeout(within, Target::new(endpoint, dialer).connect()).await {
-        Ok(connected) => connected.map(drop).map_err(|error| go::error_text(&error)),
-        Err(_) => Err(format!("no connection within {}", go::format_duration(within))),
-    }
-}
-
-/// Asks for the member's status and, if it is a voter with a leader, for a linearizable read.
+/// Asks for the member's status and, if it is a voter with a leader, checks its health.
 async fn ask_status(
     settings: &Settings,
     endpoint: &str,
     probed: &mut Probed,
-) -> Result<(), String> {
+) -> Result<Client, String> {
     let deadline = Instant::now() + settings.command_timeout;
     let client = Client::begin(settings, &[endpoint.to_owned()], Some(deadline))
         .map_err(|failure| failure.reason().to_owned())?;
     client.log_in().await.map_err(|error| format!("cannot log in: {error}"))?;
-    let response = client.send(&rpc::maintenance::STATUS, &pb::StatusRequest {}).await;
-    let response = response.map_err(|error| error.to_string())?;
-    let id = response.header.unwrap_or_default().member_id;
-    if id != probed.member.id {
-        return Err(format!("member {id:x} answers at this address"));
-    }
-    let status = probed.status.insert(response.into());
+    let status = probed.status.insert(status(&client, probed.member.id).await?);
     if status.has_leader && !probed.member.is_learner {
+        // Listing the alarms goes through the log, changes nothing, and works during an alarm.
+        alarm::list(&client).await.map_err(|error| format!("cannot commit an entry: {error}"))?;
         let request = pb::MemberListRequest { linearizable: true };
         let list = client.send_repeatable(&rpc::cluster::MEMBER_LIST, &request).await;
         let list = list.map_err(|error| format!("a linearizable read failed: {error}"))?;
         probed.confirmed = Some(list.members);
     }
-    Ok(())
+    Ok(client)
+}
+
+/// Reads the status of the member `id`. Behind a load balancer, another member may answer.
+async fn status(client: &Client, id: u64) -> Result<Status, String> {
+    let response = client.send(&rpc::maintenance::STATUS, &pb::StatusRequest {}).await;
+    let response = response.map_err(|error| error.to_string())?;
+    match response.header.unwrap_or_default().member_id {
+        other if other != id => Err(format!("member {other:x} answers at this address")),
+        _ => Ok(response.into()),
+    }
 }

@@ -55,7 +55,13 @@ fn verdict(summary: &Summary) -> String {
     let (healthy, voters, quorum) = (summary.healthy_voters, summary.voters, summary.quorum());
     if !summary.has_quorum {
         return format!(
-            "No quorum: no member can serve reads. It takes {quorum} of {voters} voters."
+            "No quorum: no member can commit an entry. It takes {quorum} of {voters} voters."
+        );
+    }
+    if healthy < quorum {
+        return format!(
+            "The cluster committed an entry, but too few voters passed the check: {healthy} of \
+             {voters}. No more members may fail."
         );
     }
     let margin = match summary.may_fail() {
@@ -164,6 +170,13 @@ mod tests {
             Alarm NOSPACE was raised by member 3.
             The cluster has a quorum. Healthy voters: 3 of 5. No more members may fail.
         "#]].assert_eq(&table(&Summary::of(members)));
+    }
+
+    #[test]
+    fn a_healthy_minority_is_not_called_a_quorum() {
+        let slow = Probed { confirmed: None, ..voter(2, (1, 7), 60) };
+        let text = verdict(&Summary::of(vec![voter(1, (1, 7), 60), slow]));
+        assert!(text.contains("too few voters passed the check: 1 of 2."), "{text}");
     }
 
     #[test]

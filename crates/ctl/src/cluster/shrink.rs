@@ -2,15 +2,22 @@
 //!
 //! *Invariants.*
 //! 1. Only members that the arguments name are removed.
-//! 2. No voter is removed unless a majority of the voters that stay is healthy.
+//! 2. No voter is removed unless a majority of the voters that stay is healthy, as
+//!    [`probe`] defines it.
 //! 3. Learners and unhealthy voters go first, and the leader hands over before it goes.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::slice;
 
 use cli::command::{Call, Command, utf8};
 use cli::failure::{Outcome, bad_args};
 use net::Url;
 use proto::etcdserverpb as pb;
+use tokio::task::JoinSet;
 
-use crate::client::Client;
+use super::probe::{self, Probed, has_same_members};
+use super::summary::state;
 use crate::global::Settings;
 use crate::print::print;
 use crate::unattended::{self, Obstacle, PASSWORD_FILE, Retries, WAIT};
@@ -20,10 +27,10 @@ pub(super) static SHRINK: Command = Command {
     usage: "<name or host>...",
     short: "Remove members one at a time, without losing the quorum",
     long: "Remove the members with these names, or with these hosts in a peer URL.\n\n\
-           A leader first hands over to a member that stays. No voter is removed unless a\n\
-           majority of the voters that stay is healthy. Arguments that match no member are\n\
-           ignored, so the command is safe to repeat. --endpoints must include a member\n\
-           that stays.",
+           A leader first hands over to the healthy member with the highest --leader-priority\n\
+           that stays. No voter is removed unless a majority of the voters that stay is\n\
+           healthy, as cluster status shows it. Arguments that match no member are reported\n\
+           but are no error, so the command is safe to repeat.",
     example: "{tool} cluster shrink m4 m5 --endpoints 10.0.0.1:2379",
     flags: &[PASSWORD_FILE, WAIT],
     run: Some(|call| Box::pin(run(call))),
@@ -32,12 +39,26 @@ pub(super) static SHRINK: Command = Command {
 
 /// The facts about one member that decide the next step.
 struct Member {
-    id: u64,
     is_leaving: bool,
     is_learner: bool,
     is_leader: bool,
-    /// The member's commit index, if the member responds and has a leader.
+    /// The member's leader priority; `None` for `never`.
+    priority: Option<i64>,
+    /// The member's commit index, if it is a healthy voter.
     committed: Option<u64>,
+}
+
+impl Member {
+    fn of(probed: &Probed, leaving: &[String]) -> Self {
+        let status = probed.status.as_ref().filter(|_| probed.is_healthy_voter());
+        Self {
+            is_leaving: is_named(&probed.member, leaving),
+            is_learner: probed.member.is_learner,
+            is_leader: status.is_some_and(|status| status.is_leader),
+            priority: probed.priority.as_deref().map_or(Some(0), |text| text.parse().ok()),
+            committed: status.map(|status| status.committed),
+        }
+    }
 }
 
 /// One change. The numbers are positions in the list of members.
@@ -53,52 +74,107 @@ async fn run(call: &mut Call) -> Outcome {
     if leaving.is_empty() || leaving.iter().any(String::is_empty) {
         return Err(bad_args("cluster shrink needs the names or hosts of the members to remove"));
     }
-    let settings = unattended::settings(call)?;
+    let mut settings = unattended::settings(call)?;
     let mut retries = Retries::new(call);
+    let mut matched = BTreeSet::new();
     loop {
-        match advance(&settings, &leaving).await {
+        match advance(&mut settings, &leaving, &mut matched).await {
             Ok(Some(line)) => print(line.as_bytes())?,
-            Ok(None) => return print(b"None of the named members is in the cluster\n"),
-            Err(obstacle) => retries.pause(obstacle).await?,
+            Ok(None) => return print(closing_line(&leaving, &matched).as_bytes()),
+            Err(obstacle) => retries.pause(&settings, obstacle).await?,
         }
     }
 }
 
+/// Names the arguments that never matched a member. The text is empty if all of them did.
+fn closing_line(leaving: &[String], matched: &BTreeSet<String>) -> String {
+    let unmatched = leaving.iter().filter(|word| !matched.contains(*word));
+    let words = unmatched.map(|word| format!("{word:?}")).collect::<Vec<_>>().join(", ");
+    if matched.is_empty() {
+        format!("None of the named members is in the cluster: {words}\n")
+    } else if words.is_empty() {
+        words
+    } else {
+        format!("No member has this name or host: {words}\n")
+    }
+}
+
 /// Removes one member and describes the removal, or returns `None` if no member is left to remove.
-async fn advance(settings: &Settings, leaving: &[String]) -> Result<Option<String>, Obstacle> {
+/// Adds the arguments that name a member to `matched`, and replaces the endpoints in `settings`
+/// with those of the healthy voters that stay.
+async fn advance(
+    settings: &mut Settings,
+    leaving: &[String],
+    matched: &mut BTreeSet<String>,
+) -> Result<Option<String>, Obstacle> {
     let client = unattended::connect(settings, &settings.endpoints).await?;
     let request = pb::MemberListRequest { linearizable: true };
     let listed = client.send_repeatable(&rpc::cluster::MEMBER_LIST, &request).await?.members;
-    if !listed.iter().any(|member| is_named(member, leaving)) {
+    let is_listed = |word: &&String| listed.iter().any(|it| is_named(it, slice::from_ref(*word)));
+    if !leaving.iter().any(|word| is_listed(&word)) {
         return Ok(None);
     }
-    let (mut members, mut endpoints) = (Vec::new(), Vec::new());
-    for member in &listed {
-        let (endpoint, status) = probe(settings, member).await.unzip();
-        members.push(Member {
-            id: member.id,
-            is_leaving: is_named(member, leaving),
-            is_learner: member.is_learner,
-            is_leader: status.as_ref().is_some_and(|status| status.leader == member.id),
-            committed: status.map(|status| status.raft_index),
-        });
-        endpoints.push(endpoint);
+    matched.extend(leaving.iter().filter(is_listed).cloned());
+
+    let probed = probe_all(settings, listed).await;
+    let mut current = probed.iter().filter_map(|it| it.confirmed.as_ref());
+    if current.any(|list| !has_same_members(list, &probed)) {
+        return Err(Obstacle::Temporary("the list of members is changing".to_owned()));
     }
-    match next_step(&members)? {
-        None => Ok(None),
-        Some(Step::MoveLeader { from, to }) => {
-            let client = unattended::connect(settings, endpoints[from].as_slice()).await?;
-            let request = pb::MoveLeaderRequest { target_id: members[to].id };
+    let staying = || probed.iter().filter(|it| !is_named(&it.member, leaving));
+    let healthy = staying().filter(|it| it.is_healthy_voter());
+    let endpoints: Vec<_> = healthy.filter_map(|it| it.endpoint.clone()).collect();
+    if !endpoints.is_empty() {
+        settings.endpoints = endpoints;
+    }
+    let members: Vec<_> = probed.iter().map(|it| Member::of(it, leaving)).collect();
+    match next_step(&members) {
+        Ok(None) => Ok(None),
+        Ok(Some(step)) => take(settings, &probed, step).await.map(Some),
+        Err(Obstacle::Temporary(reason)) => {
+            let failed = staying().filter(|it| !it.is_healthy_voter() && !it.member.is_learner);
+            let failed: Vec<_> = failed.map(describe).collect();
+            Err(Obstacle::Temporary(format!("{reason}: {}", failed.join(", "))))
+        }
+        Err(obstacle) => Err(obstacle),
+    }
+}
+
+/// Probes all members at their advertised URLs, and returns them in the order of their IDs.
+async fn probe_all(settings: &Settings, members: Vec<pb::Member>) -> Vec<Probed> {
+    let settings = Rc::new(settings.clone());
+    let mut tasks = JoinSet::new();
+    for member in members {
+        let endpoints = member.client_ur_ls.clone();
+        tasks.spawn_local(probe::member(Rc::clone(&settings), member, endpoints));
+    }
+    let mut probed = tasks.join_all().await;
+    probed.sort_by_key(|it| it.member.id);
+    probed
+}
+
+/// Names a member that is not healthy, with the cause.
+fn describe(probed: &Probed) -> String {
+    let cause = probed.error.as_deref().unwrap_or(state(probed));
+    format!("{:x} {:?} ({cause})", probed.member.id, probed.member.name)
+}
+
+/// Makes one change, and describes it if it was a removal.
+async fn take(settings: &Settings, probed: &[Probed], step: Step) -> Result<String, Obstacle> {
+    match step {
+        Step::MoveLeader { from, to } => {
+            let client = unattended::connect(settings, probed[from].endpoint.as_slice()).await?;
+            let request = pb::MoveLeaderRequest { target_id: probed[to].member.id };
             client.send(&rpc::maintenance::MOVE_LEADER, &request).await?;
             // This counts as a retry, so that `--wait` ends the command if leadership returns.
-            let (from, to) = (&listed[from].name, &listed[to].name);
+            let (from, to) = (&probed[from].member.name, &probed[to].member.name);
             Err(Obstacle::Temporary(format!("leadership is moving from {from:?} to {to:?}")))
         }
-        Some(Step::Remove { member, through }) => {
-            let client = unattended::connect(settings, endpoints[through].as_slice()).await?;
-            let pb::Member { id, name, .. } = &listed[member];
+        Step::Remove { member, through } => {
+            let client = unattended::connect(settings, probed[through].endpoint.as_slice()).await?;
+            let pb::Member { id, name, .. } = &probed[member].member;
             client.send(&rpc::cluster::MEMBER_REMOVE, &pb::MemberRemoveRequest { id: *id }).await?;
-            Ok(Some(format!("Member {id:x} {name:?} removed\n")))
+            Ok(format!("Member {id:x} {name:?} removed\n"))
         }
     }
 }
@@ -106,24 +182,6 @@ async fn advance(settings: &Settings, leaving: &[String]) -> Result<Option<Strin
 fn is_named(member: &pb::Member, words: &[String]) -> bool {
     let mut urls = member.peer_ur_ls.iter().filter_map(|url| Url::parse(url).ok());
     words.contains(&member.name) || urls.any(|url| words.iter().any(|word| word == url.host()))
-}
-
-/// Returns a client URL of a healthy voter, and the voter's status.
-async fn probe(settings: &Settings, member: &pb::Member) -> Option<(String, pb::StatusResponse)> {
-    let status_of = async |client: Client| {
-        client.send(&rpc::maintenance::STATUS, &pb::StatusRequest {}).await.ok()
-    };
-    for url in member.client_ur_ls.iter().filter(|_| !member.is_learner) {
-        // A member may also advertise a load balancer, behind which another member answers.
-        if let Ok(client) = unattended::connect(settings, std::slice::from_ref(url)).await
-            && let Some(status) = status_of(client).await
-            && status.header.as_ref().is_some_and(|header| header.member_id == member.id)
-            && status.leader != 0
-        {
-            return Some((url.clone(), status));
-        }
-    }
-    None
 }
 
 /// Chooses the next change, or returns `None` if no member is leaving.
@@ -140,7 +198,7 @@ fn next_step(members: &[Member]) -> Result<Option<Step>, Obstacle> {
         let reason = "no voting member would be left; name fewer members";
         return Err(Obstacle::Permanent(reason.to_owned()));
     }
-    let best = healthy().max_by_key(|(_, member)| (member.is_leader, member.committed));
+    let best = healthy().max_by_key(|(_, it)| (it.is_leader, it.priority, it.committed));
     match best.filter(|_| member.is_learner || healthy_voters > voters / 2) {
         Some((to, _)) if member.is_leader => Ok(Some(Step::MoveLeader { from: position, to })),
         Some((through, _)) => Ok(Some(Step::Remove { member: position, through })),
@@ -155,22 +213,23 @@ fn next_step(members: &[Member]) -> Result<Option<Step>, Obstacle> {
 mod tests {
     use super::*;
 
-    /// Plans for one member per letter: `l`eader, `f`ollower, `d`own or `n`on-voting. Members in
-    /// upper case leave. A later member has a higher commit index.
+    /// Plans for one member per letter: `l`eader, `f`ollower, `d`own, `n`on-voting, or a
+    /// follower that is `p`referred or a `w`itness with the priority `never`. Members in upper case
+    /// leave. A later member has a higher commit index.
     fn plan(letters: &str) -> String {
         let member = |(id, letter): (u64, char)| Member {
-            id,
             is_leaving: letter.is_ascii_uppercase(),
             is_learner: "nN".contains(letter),
             is_leader: "lL".contains(letter),
-            committed: "lLfF".contains(letter).then_some(id),
+            priority: (letter != 'w').then_some(i64::from(letter == 'p')),
+            committed: "lLfFpw".contains(letter).then_some(id),
         };
         match next_step(&(0..).zip(letters.chars()).map(member).collect::<Vec<_>>()) {
             Ok(None) => "done".to_owned(),
             Ok(Some(Step::MoveLeader { from, to })) => format!("move {from} to {to}"),
             Ok(Some(Step::Remove { member, through })) => format!("remove {member} at {through}"),
             Err(Obstacle::Temporary(_)) => "wait".to_owned(),
-            Err(Obstacle::Permanent(_)) => "refuse".to_owned(),
+            Err(Obstacle::Permanent(_) | Obstacle::Request(_)) => "refuse".to_owned(),
         }
     }
 
@@ -183,6 +242,10 @@ mod tests {
             ("lffDN", "remove 4 at 0"),
             ("fffLF", "remove 4 at 2"),
             ("ffdL", "move 3 to 1"),
+            ("pfwL", "move 3 to 0"),
+            ("fwL", "move 2 to 0"),
+            ("wwL", "move 2 to 1"),
+            ("lpF", "remove 2 at 0"),
             ("lddFF", "wait"),
             ("ldF", "wait"),
             ("lddFFN", "remove 5 at 0"),
@@ -190,6 +253,15 @@ mod tests {
         ] {
             assert_eq!(plan(members), expected, "{members}");
         }
+    }
+
+    #[test]
+    fn only_arguments_that_matched_nothing_are_reported() {
+        let leaving = ["a", "b"].map(str::to_owned);
+        let line = |count| closing_line(&leaving, &leaving.iter().take(count).cloned().collect());
+        assert_eq!(line(0), "None of the named members is in the cluster: \"a\", \"b\"\n");
+        assert_eq!(line(1), "No member has this name or host: \"b\"\n");
+        assert_eq!(line(2), "");
     }
 
     #[test]

@@ -13,13 +13,13 @@ use cli::command::{Call, Command};
 use cli::failure::{self, Failure, Outcome};
 use cli::output::{Format, print};
 use proto::etcdserverpb as pb;
-use rpc::status::LEARNER;
+use rpc::status::{LEARNER, USER_EMPTY};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::probe::{self, Probed};
+use super::probe::{self, Probed, has_same_members};
 use super::summary::Summary;
-use super::{metrics, render};
+use super::{diagnosis, render};
 use crate::client::Client;
 use crate::global::{self, Settings};
 
@@ -28,7 +28,9 @@ pub(super) static STATUS: Command = Command {
     short: "Show each member's role, lag and latencies, and how many more members may fail",
     long: "Show each member's role, lag and latencies, and how many more members may fail.\n\n\
            One endpoint is enough, because the other members are found in the member list.\n\
-           The exit code is 0 if the cluster has a quorum, 1 if no member confirms a quorum,\n\
+           A voter is healthy if it applies a new log entry, which changes no data, and then\n\
+           serves a linearizable read.\n\
+           The exit code is 0 if the cluster has a quorum, 1 if no member can commit an entry,\n\
            and 2 if the member list cannot be read.",
     example: "{tool} cluster status\n\
               {tool} cluster status -w json",
@@ -60,10 +62,6 @@ async fn run(call: &mut Call) -> Outcome {
     if summary.has_quorum { Ok(()) } else { Err(Failure::silent(failure::ERROR)) }
 }
 
-fn has_same_members(list: &[pb::Member], probed: &[Probed]) -> bool {
-    list.len() == probed.len() && probed.iter().all(|it| list.contains(&it.member))
-}
-
 /// Asks all endpoints for their local member list, and returns the first answer with its endpoint.
 async fn first_member_list(settings: &Rc<Settings>) -> Outcome<(String, pb::MemberListResponse)> {
     let mut tasks = JoinSet::new();
@@ -80,7 +78,7 @@ async fn first_member_list(settings: &Rc<Settings>) -> Outcome<(String, pb::Memb
     while let Some(result) = tasks.join_next().await {
         match result.map_err(failure::fail)? {
             (endpoint, Ok(list)) => return Ok((endpoint, list)),
-            (endpoint, Err(reason)) => reasons.push(format!("{endpoint}: {reason}")),
+            (_, Err(reason)) => reasons.push(reason),
         }
     }
     reasons.sort();
@@ -88,7 +86,7 @@ async fn first_member_list(settings: &Rc<Settings>) -> Outcome<(String, pb::Memb
     Err(Failure::new(failure::BAD_CONNECTION, reason))
 }
 
-/// Reads one endpoint's member list. The error explains why that failed.
+/// Reads one endpoint's member list. The error names the endpoint, the cause and the remedy.
 async fn member_list(
     settings: &Settings,
     client: &Client,
@@ -99,22 +97,21 @@ async fn member_list(
         client.log_in().await?;
         client.send(&rpc::cluster::MEMBER_LIST, &request).await
     };
-    let error = match listed.await {
-        Ok(list) if list.members.is_empty() => return Err("it has not joined yet".to_owned()),
+    let reason = match listed.await {
+        Ok(list) if list.members.is_empty() => "it has not joined yet".to_owned(),
         Ok(list) => return Ok(list),
-        Err(error) => error,
+        Err(error) if error.message() == LEARNER => {
+            "a learner does not list members; name a voter in --endpoints".to_owned()
+        }
+        Err(error) if error.message() == USER_EMPTY => {
+            format!("{error}; authentication is on, so set --user")
+        }
+        Err(error) if error.is_unavailable() => {
+            return Err(diagnosis::explain(settings, &[endpoint.to_owned()]).await);
+        }
+        Err(error) => error.to_string(),
     };
-    if error.message() == LEARNER {
-        return Err("a learner does not list members; name a voter in --endpoints".to_owned());
-    }
-    if error.is_unavailable()
-        && settings.credentials.is_some()
-        && let Some(page) = metrics::fetch(settings, endpoint).await
-        && page.number("etcd_server_has_leader") == Some(0.0)
-    {
-        return Err("the member has no leader, and logging in needs a quorum".to_owned());
-    }
-    Err(error.to_string())
+    Err(format!("{endpoint}: {reason}"))
 }
 
 /// Probes all members. `source` is the member that sent the list, and the endpoint that reached it,

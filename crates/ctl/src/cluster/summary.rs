@@ -9,11 +9,10 @@ use super::probe::Probed;
 pub(super) struct Summary {
     /// The members, sorted by name.
     pub(super) members: Vec<Probed>,
-    /// Whether a linearizable read has succeeded on any member.
+    /// Whether any voter is healthy, which proves that the cluster has committed an entry.
     pub(super) has_quorum: bool,
     pub(super) leader: Option<u64>,
     pub(super) voters: usize,
-    /// The voters on which a linearizable read has succeeded.
     pub(super) healthy_voters: usize,
     /// The active alarms, each with the ID of the member that raised it.
     pub(super) alarms: BTreeSet<(u64, String)>,
@@ -24,10 +23,10 @@ pub(super) struct Summary {
 impl Summary {
     pub(super) fn of(mut members: Vec<Probed>) -> Self {
         members.sort_by_key(|it| (it.member.name.clone(), it.member.id));
-        let healthy_voters = members.iter().filter(|it| it.confirmed.is_some()).count();
+        let healthy_voters = members.iter().filter(|it| it.is_healthy_voter()).count();
         let has_quorum = healthy_voters > 0;
         // A member that is cut off may still name a former leader, or alarms that were cleared.
-        let current = members.iter().filter(|it| it.confirmed.is_some() || !has_quorum);
+        let current = members.iter().filter(|it| it.is_healthy_voter() || !has_quorum);
         let current: Vec<_> = current.filter_map(|it| it.status.as_ref()).collect();
         let leader = current.iter().filter_map(|it| it.leader).max_by_key(|(_, term)| *term);
         let errors = current.iter().flat_map(|status| &status.errors);
@@ -85,7 +84,7 @@ pub(super) fn state(probed: &Probed) -> &'static str {
         None if probed.member.client_ur_ls.is_empty() => "unstarted",
         None => "unreachable",
         Some(status) if !status.has_leader => "no leader",
-        Some(_) if probed.confirmed.is_some() || probed.member.is_learner => "healthy",
+        Some(_) if probed.is_healthy_voter() || probed.member.is_learner => "healthy",
         Some(_) => "not serving",
     }
 }

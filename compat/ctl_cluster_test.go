@@ -1,0 +1,97 @@
+package compat
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"quorate/compat/harness"
+)
+
+// shrink runs `ctl cluster shrink` against one member, and returns all of its output.
+func shrink(t *testing.T, m *harness.Member, args ...string) (string, error) {
+	t.Helper()
+	args = append([]string{"ctl", "cluster", "shrink", "--endpoints=" + m.Endpoint()}, args...)
+	cmd := exec.CommandContext(t.Context(), ownTools(t).Ours, args...)
+	cmd.Env = harness.CleanEnv()
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+// TestCtlClusterWithStalledDisks stalls the followers of an idle cluster, one after the other. They still answer
+// heartbeats and status requests. A NOSPACE alarm is active throughout, and must not affect the verdicts.
+func TestCtlClusterWithStalledDisks(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCluster(t, false, mix("QQQ").kinds())
+	var disks []*harness.Disk
+	for _, m := range c.Members {
+		disk, err := harness.AttachDisk(m, ownTools(t).Ours)
+		if err != nil {
+			t.Fatal(err)
+		}
+		disks = append(disks, disk)
+	}
+	stall := func(member int) {
+		t.Helper()
+		if err := disks[member].SetSyncTime(harness.Stalled); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.Start(c.Members...)
+	leader := c.Members[0]
+	c.MoveLeader(leader)
+	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: c.MustID(leader), Alarm: pb.AlarmType_NOSPACE}
+	if _, err := pb.NewMaintenanceClient(c.ClientOf(leader).ActiveConnection()).Alarm(t.Context(), alarm); err != nil {
+		t.Fatal(err)
+	}
+	awaitStatus(t, leader, "a healthy cluster", func(s clusterStatus) bool { return s.MayFail == 1 })
+
+	stall(2)
+	awaitStatus(t, leader, "one stalled member", func(s clusterStatus) bool {
+		if s.code == 0 && s.Members[2].State == "healthy" {
+			t.Fatal("the stalled member counts as healthy")
+		}
+		return s.states() == "healthy, healthy, not serving" && s.HasQuorum && s.MayFail == 0
+	})
+	eventually(t, "shrink names the stalled member", func() bool {
+		out, err := shrink(t, leader, "m2", "--wait=0s", "--command-timeout=2s")
+		if err == nil || strings.Contains(out, "removed") {
+			t.Fatalf("shrink removed a member that the quorum needs: %s", out)
+		}
+		t.Log(out)
+		return strings.Contains(out, "would cost the quorum") && strings.Contains(out, `"m3"`)
+	})
+
+	stall(1)
+	awaitStatus(t, leader, "no quorum", func(s clusterStatus) bool {
+		if s.HasQuorum {
+			t.Fatal("a cluster that cannot commit has a quorum")
+		}
+		return s.code == 1
+	})
+}
+
+// TestCtlClusterShrinkFollowsPriorities removes the leader, which is also the only endpoint. Either of the other
+// members is the witness once, so that no order of the members gives the right successor by chance.
+func TestCtlClusterShrinkFollowsPriorities(t *testing.T) {
+	t.Parallel()
+	for name, position := range map[string]int{"m2": 1, "m3": 2} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := harness.NewCluster(t, false, mix("QQQ").kinds(), "--strict-reconfig-check=false")
+			leaving, witness, standby := c.Members[0], c.Members[position], c.Members[3-position]
+			witness.Env = []string{"ETCD_LEADER_PRIORITY=never"}
+			c.Start(c.Members...)
+			c.MoveLeader(leaving)
+			awaitStatus(t, leaving, "a healthy cluster", func(s clusterStatus) bool { return s.MayFail == 1 })
+			out, err := shrink(t, leaving, "m1", "m9", "--wait=1m")
+			if err != nil || !strings.HasSuffix(out, "No member has this name or host: \"m9\"\n") ||
+				!strings.Contains(out, `"m1" removed`) || strings.Contains(out, `to "`+witness.Name) {
+				t.Fatalf("shrink returned %v: %s", err, out)
+			}
+			eventually(t, "the standby leads", func() bool { return harness.FindLeader(c.Others(leaving)) == standby })
+		})
+	}
+}
