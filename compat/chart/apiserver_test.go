@@ -141,20 +141,12 @@ func (s *apiServer) checkScaling() {
 		must(t, s.deploy("scaled", ours(fmt.Sprint("replicaCount=", replicas))))
 		hooks, err := s.helm("get", "hooks", "scaled")
 		must(t, err)
-		return strings.Contains(hooks, "pre-upgrade")
+		return strings.Contains(hooks, "pre-upgrade,pre-rollback")
 	}
 	shrinks(3)
 	if got := []bool{shrinks(3), shrinks(5), shrinks(3)}; !slices.Equal(got, []bool{false, false, true}) {
 		t.Errorf("the upgrades from 3 to 3, 5 and 3 members run the shrink job: %v", got)
 	}
-	const claims, claim = "/api/v1" + inNamespace + "persistentvolumeclaims", "data-scaled-quorate-4"
-	must(t, s.send("POST", claims, `{"metadata": {"name": "`+claim+`"},
-		"spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}`))
-	if err := s.deploy("scaled", ours("replicaCount=5")); !strings.Contains(fmt.Sprint(err), claim) {
-		t.Errorf("scaling up onto the volume of a removed member returned %v", err)
-	}
-	must(t, s.send("DELETE", claims+"/"+claim, nil))
-	must(t, s.deploy("scaled", ours("replicaCount=5")))
 }
 
 func TestAPIServerAcceptsTheChart(t *testing.T) {
@@ -171,6 +163,10 @@ func TestAPIServerAcceptsTheChart(t *testing.T) {
 		s.checkWorkloads(render(t, chart))
 	}
 	s.checkScaling()
+	s.checkOldClaims()
+	s.checkStaleJobs()
+	s.checkImmutableFields()
+	s.checkQuorum()
 
 	// The server rejects an upgrade that changes an immutable field of the StatefulSet.
 	must(t, s.deploy("old", []string{"testdata/bitnami-layout"}))

@@ -178,7 +178,8 @@ func (c *cluster) reconcile() {
 func (c *cluster) runHooks(objects manifest, event string) (string, error) {
 	var all []byte
 	for _, job := range objects.all("Job") {
-		if slices.Contains(strings.Split(job.Metadata.Annotations["helm.sh/hook"], ","), event) {
+		hasPod := job.Spec.Completions == nil || *job.Spec.Completions > 0
+		if hasPod && slices.Contains(strings.Split(job.Metadata.Annotations["helm.sh/hook"], ","), event) {
 			p := c.newPod(job.Metadata.Name, job)
 			text, err := p.command().CombinedOutput()
 			all = append(all, text...)

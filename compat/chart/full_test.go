@@ -4,6 +4,7 @@ package chart
 
 import (
 	"fmt"
+	"maps"
 	"math/rand"
 	"os"
 	"slices"
@@ -102,4 +103,35 @@ func TestTakeover(t *testing.T) {
 			r.loseVolume(0)
 		})
 	}
+}
+
+// TestRestore follows docs/helm.md: the first volume gets a cluster of one member, and the other pods join it.
+func TestRestore(t *testing.T) {
+	t.Parallel()
+	r := install(t, rand.Perm(3), quick...)
+	directory, name := t.TempDir(), r.podName(0)
+	// Only the writes before the snapshot must survive.
+	r.writer.mu.Lock()
+	saved := maps.Clone(r.writer.acknowledged)
+	r.writer.mu.Unlock()
+	r.writer.checkKeys(r.pods[0], "the first start") // A snapshot has only what its member has applied.
+	run(t, packaged+"/etcdctl", "--endpoints", r.pods[0].address+":2379", "snapshot", "save", directory+"/backup.db")
+	for ordinal := range r.pods {
+		r.deletePod(ordinal, syscall.SIGTERM)
+	}
+	url := fmt.Sprintf("http://%s.kv-quorate-headless.%s.svc.cluster.local:2380", name, namespace)
+	run(t, packaged+"/etcdutl", "snapshot", "restore", directory+"/backup.db", "--data-dir", directory+"/data",
+		"--name", name, "--initial-advertise-peer-urls", url, "--initial-cluster", name+"="+url,
+		"--initial-cluster-token", "restored", "--bump-revision", "1000000000", "--mark-compacted")
+	data := r.claim("data-"+name) + "/data"
+	must(t, os.Rename(data, data+".old"))
+	run(t, "cp", "-r", directory+"/data", data)
+	run(t, "chown", "-R", "65532:65532", data)
+	r.deleteClaim(1)
+	r.deleteClaim(2)
+	r.writer.mu.Lock()
+	r.writer.acknowledged = saved
+	r.writer.mu.Unlock()
+	r.reconcile()
+	r.writer.check("a restore")
 }

@@ -25,6 +25,8 @@ type object struct {
 	Data     map[string]string
 	Spec     struct {
 		Replicas, MinReadySeconds        int
+		Completions                      *int
+		ActiveDeadlineSeconds            int
 		ServiceName, PodManagementPolicy string
 		Template                         podTemplate
 		VolumeClaimTemplates             []struct{ Metadata metadata }

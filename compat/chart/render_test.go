@@ -22,9 +22,15 @@ func TestLint(t *testing.T) {
 func TestBadValuesAreRejected(t *testing.T) {
 	t.Parallel()
 	for value, reason := range map[string]string{
-		"image.repository=": "set image.repository",
-		"replicaCount=0":    "replicaCount",
-		"replicaCount=10":   "replicaCount",
+		"image.repository=":                           "set image.repository",
+		"startupProbe=null":                           "startupProbe",
+		"auth=null":                                   "auth",
+		"fullnameOverride=1st":                        "not valid for a service",
+		"tls.client.existingSecret=s":                 "set tls.client.enabled",
+		"tls.certManager.issuerRef.name=ca":           "TLS is off",
+		"persistence.enabled=false,replicaCount=2":    "two members",
+		"replicaCount=0":                              "replicaCount",
+		"replicaCount=10":                             "replicaCount",
 		"tls.peer.enabled=true,auth.existingSecret=s": "set tls.client.enabled",
 		"auth.rbac.create=true":                       "rbac",
 		"fullnameOverride=" + strings.Repeat("n", 53): "52 characters",
@@ -71,6 +77,15 @@ func TestServicesDoNotSelectJobs(t *testing.T) {
 			if got := service.selects(owner.Spec.Template.Metadata.Labels); got != (owner.Kind == "StatefulSet") {
 				t.Errorf("%s selects the pods of %s: %v", service.Metadata.Name, owner.Metadata.Name, got)
 			}
+		}
+	}
+}
+
+func TestJobsHaveADeadline(t *testing.T) {
+	t.Parallel()
+	for _, job := range render(t, ours("auth.existingSecret=s", "jobs.wait=1m30s")).all("Job") {
+		if got := job.Spec.ActiveDeadlineSeconds; got != 90+45 {
+			t.Errorf("the deadline of %s is %d s", job.Metadata.Name, got)
 		}
 	}
 }

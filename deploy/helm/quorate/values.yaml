@@ -52,7 +52,8 @@ tls:
     extraDnsNames: []
 
 persistence:
-  # Without volumes, the data is lost when a majority of the pods is deleted.
+  # Without volumes, the data is lost when a majority of the pods is deleted. With one
+  # member, that is every upgrade that changes the pod. Two members without volumes are rejected.
   enabled: true
   size: 8Gi
   # The default is the cluster's default class; "-" selects no class.
@@ -131,13 +132,20 @@ pdb:
 jobs:
   # Whether a job removes members before replicaCount is lowered.
   shrink: true
-  # How long a job waits for the cluster. Keep it below Helm's --timeout.
+  # How long a job waits for the cluster. Kubernetes ends the job 45 seconds later, even if it has
+  # not started. Keep the sum below Helm's --timeout.
   wait: 4m
   podAnnotations: {}
   resources:
     requests:
       cpu: 10m
       memory: 32Mi
+
+# The revision of the release for which a check is skipped. Each refusal prints the value to set.
+skipCheck:
+  claims: 0
+  immutable: 0
+  quorum: 0
 
 # These objects need the Prometheus Operator.
 metrics:

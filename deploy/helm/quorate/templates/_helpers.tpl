@@ -10,6 +10,9 @@
 {{- if gt (len $fullname) 52 }}
 {{- fail (printf "the name %s exceeds a StatefulSet's 52 characters; set fullnameOverride" $fullname) }}
 {{- end }}
+{{- if not (regexMatch "^[a-z]([-a-z0-9]*[a-z0-9])?$" $fullname) }}
+{{- fail (printf "the name %s is not valid for a service; set fullnameOverride to a lowercase letter followed by letters, digits or hyphens" $fullname) }}
+{{- end }}
 {{- $fullname }}
 {{- end }}
 

@@ -1,7 +1,10 @@
-{{/* A hook that runs `quorate ctl`. The argument has the keys root, name, hooks and args. */}}
+{{/* A hook that runs `quorate ctl`. The argument has the keys root, name, hooks and args.
+Without args, the job completes at once and has no pod. */}}
 {{- define "quorate.job" -}}
 {{- $root := .root }}
 {{- $values := $root.Values }}
+{{- $now := now }}
+{{- $waitSeconds := sub (mustDateModify $values.jobs.wait $now | unixEpoch) (unixEpoch $now) }}
 {{- $endpoints := list }}
 {{- range until (int $values.replicaCount) }}
 {{- $scheme := include "quorate.scheme" $values.tls.client }}
@@ -20,6 +23,11 @@ metadata:
 spec:
   # The command does its own retries.
   backoffLimit: 0
+  # A pod that lacks its image or a secret must not start long after Helm has given up.
+  activeDeadlineSeconds: {{ add $waitSeconds 45 }}
+  {{- if not .args }}
+  completions: 0
+  {{- end }}
   template:
     metadata:
       labels:
@@ -36,7 +44,9 @@ spec:
           {{- include "quorate.container" $root | nindent 10 }}
           args:
             - ctl
-            {{- toYaml .args | nindent 12 }}
+            {{- range .args }}
+            - {{ quote . }}
+            {{- end }}
             - --wait={{ $values.jobs.wait }}
             {{- if $values.auth.existingSecret }}
             - --password-file=/etc/quorate/root/password
@@ -48,4 +58,24 @@ spec:
           resources: {{- toYaml $values.jobs.resources | nindent 12 }}
           volumeMounts: {{- include "quorate.clientMounts" $root | nindent 12 }}
       volumes: {{- include "quorate.clientVolumes" $root | nindent 8 }}
+{{- end }}
+
+{{/*
+Cancels the job of an operation that failed: Helm deletes that job to create an empty one with the
+same name. The argument has the keys root, name, and hooks, the events at which the real job runs.
+*/}}
+{{- define "quorate.cancelJob" -}}
+{{- $name := printf "%s-%s" (include "quorate.fullname" .root) .name }}
+{{- /* A rollback runs these hooks later, when a job may exist that does not exist now. */}}
+{{- $events := list "pre-rollback" }}
+{{- if lookup "batch/v1" "Job" .root.Release.Namespace $name }}
+{{- $events = append $events "pre-install" | concat (list "pre-upgrade") }}
+{{- end }}
+{{- range splitList "," .hooks }}
+{{- $events = without $events . }}
+{{- end }}
+{{- if $events }}
+---
+{{ include "quorate.job" (dict "root" .root "name" .name "hooks" (join "," $events)) }}
+{{- end }}
 {{- end }}

@@ -1,4 +1,6 @@
 {{- if .Values.auth.existingSecret }}
 {{- $hooks := "post-install,post-upgrade" }}
 {{- include "quorate.job" (dict "root" . "name" "auth" "hooks" $hooks "args" (list "auth" "init")) }}
+{{- else }}
+{{- include "quorate.cancelJob" (dict "root" . "name" "auth" "hooks" "") }}
 {{- end }}

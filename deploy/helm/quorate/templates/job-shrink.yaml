@@ -1,16 +1,18 @@
 {{- /*
 The job names every pod that this release does not have, and so never removes a member that an
 operator added from outside. A rollback runs the hooks of its target, whatever the size is by then.
-An upgrade that is known not to shrink runs no job, so that it can repair a cluster that is down.
+An upgrade that is known not to shrink runs no pod, so that it can repair a cluster that is down.
 */}}
 {{- $replicas := int .Values.replicaCount }}
 {{- $max := include "quorate.replicasMax" . | int }}
+{{- $hooks := "" }}
 {{- if and .Values.jobs.shrink (lt $replicas $max) }}
 {{- $args := list "cluster" "shrink" }}
 {{- range untilStep $replicas $max 1 }}
 {{- $args = append $args (include "quorate.host" (list $ .)) }}
 {{- end }}
 {{- $installed := include "quorate.installedReplicas" . | default $max | int }}
-{{- $hooks := gt $installed $replicas | ternary "pre-upgrade,pre-rollback" "pre-rollback" }}
+{{- $hooks = gt $installed $replicas | ternary "pre-upgrade,pre-rollback" "pre-rollback" }}
 {{- include "quorate.job" (dict "root" . "name" "shrink" "hooks" $hooks "args" $args) }}
 {{- end }}
+{{- include "quorate.cancelJob" (dict "root" . "name" "shrink" "hooks" $hooks) }}

@@ -5,7 +5,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "quorate.fullname" . }}
   namespace: {{ .Release.Namespace | quote }}
-  labels: {{- merge (include "quorate.labels" . | fromYaml) $monitor.labels | toYaml | nindent 4 }}
+  labels: {{- merge (include "quorate.labels" . | fromYaml) ($monitor.labels | default dict) | toYaml | nindent 4 }}
 spec:
   # The headless service also lists the members that are not ready.
   selector:

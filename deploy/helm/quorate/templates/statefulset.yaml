@@ -1,17 +1,13 @@
-{{- $fullname := include "quorate.fullname" . }}
-{{- $host := print "$(POD_NAME)." (include "quorate.domain" .) }}
-{{- $client := .Values.tls.client }}
-{{- $peer := .Values.tls.peer }}
-{{- $hasPeerSecret := and $peer.enabled (not $peer.selfSigned) }}
-{{- if and $hasPeerSecret .Values.auth.existingSecret (not $client.enabled) }}
-{{- fail "with peer certificates, a joining member sends the root password only over TLS; set tls.client.enabled" }}
-{{- end -}}
+{{- $fullname := include "quorate.fullname" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $fullname }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
+  annotations:
+    # The next upgrade compares this value to learn whether it restarts the pods.
+    checksum/template: {{ include "quorate.memberTemplate" . | sha256sum | quote }}
 spec:
   replicas: {{ .Values.replicaCount }}
   serviceName: {{ $fullname }}-headless
@@ -22,126 +18,7 @@ spec:
     type: RollingUpdate
   selector:
     matchLabels: {{- include "quorate.selectorLabels" . | nindent 6 }}
-  template:
-    metadata:
-      {{- $labels := merge (include "quorate.selectorLabels" . | fromYaml) .Values.podLabels }}
-      labels: {{- toYaml $labels | nindent 8 }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
-    spec:
-      {{- include "quorate.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      {{- $selector := dict "matchLabels" (include "quorate.selectorLabels" . | fromYaml) }}
-      {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
-      {{- if .Values.affinity }}
-      affinity: {{- toYaml .Values.affinity | nindent 8 }}
-      {{- else if eq .Values.podAntiAffinityPreset "hard" }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution: {{- list $term | toYaml | nindent 12 }}
-      {{- else if eq .Values.podAntiAffinityPreset "soft" }}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm: {{- toYaml $term | nindent 16 }}
-      {{- end }}
-      {{- with .Values.topologySpreadConstraints }}
-      topologySpreadConstraints: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      containers:
-        - name: quorate
-          {{- include "quorate.container" . | nindent 10 }}
-          args:
-            - --name=$(POD_NAME)
-            - --data-dir=/data/data
-            - --auto-join
-            - --initial-cluster-token={{ $fullname }}.{{ .Release.Namespace }}
-            - --listen-client-urls={{ include "quorate.scheme" $client }}://0.0.0.0:2379
-            - --advertise-client-urls={{ include "quorate.scheme" $client }}://{{ $host }}:2379
-            - --listen-peer-urls={{ include "quorate.scheme" $peer }}://0.0.0.0:2380
-            - --initial-advertise-peer-urls={{ include "quorate.scheme" $peer }}://{{ $host }}:2380
-            - --listen-metrics-urls=http://0.0.0.0:2381
-            {{- if .Values.auth.existingSecret }}
-            - --auto-join-password-file=/etc/quorate/root/password
-            {{- end }}
-            {{- if $client.enabled }}
-            - --cert-file=/etc/quorate/client/tls.crt
-            - --key-file=/etc/quorate/client/tls.key
-            {{- if $client.requireCertificate }}
-            - --trusted-ca-file=/etc/quorate/client/ca.crt
-            - --client-cert-auth
-            {{- end }}
-            {{- end }}
-            {{- if $hasPeerSecret }}
-            - --peer-cert-file=/etc/quorate/peer/tls.crt
-            - --peer-key-file=/etc/quorate/peer/tls.key
-            - --peer-trusted-ca-file=/etc/quorate/peer/ca.crt
-            - --peer-client-cert-auth
-            {{- else if $peer.enabled }}
-            - --peer-auto-tls
-            {{- end }}
-            {{- range .Values.extraArgs }}
-            - {{ quote . }}
-            {{- end }}
-          env:
-            - name: POD_NAME
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.name
-            - name: ETCD_INITIAL_CLUSTER
-              valueFrom:
-                configMapKeyRef:
-                  name: {{ $fullname }}-members
-                  key: initial-cluster
-            {{- if and $client.enabled (not $client.requireCertificate) }}
-            # A joining member must trust the others' client ports. --trusted-ca-file would also
-            # make this member require client certificates.
-            - {name: SSL_CERT_FILE, value: /etc/quorate/client/ca.crt}
-            {{- end }}
-            # With these variables, `kubectl exec POD -- etcdctl` needs no connection flags.
-            - name: ETCDCTL_ENDPOINTS
-              value: {{ include "quorate.scheme" $client }}://{{ $host }}:2379
-            {{- include "quorate.clientEnv" . | nindent 12 }}
-            {{- with .Values.extraEnvVars }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-          ports:
-            - {name: client, containerPort: 2379}
-            - {name: peer, containerPort: 2380}
-            - {name: metrics, containerPort: 2381}
-          startupProbe:
-            httpGet: {path: /livez, port: metrics}
-            {{- toYaml .Values.startupProbe | nindent 12 }}
-          livenessProbe:
-            httpGet: {path: /livez, port: metrics}
-            {{- toYaml .Values.livenessProbe | nindent 12 }}
-          readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
-            {{- toYaml .Values.readinessProbe | nindent 12 }}
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          volumeMounts:
-            - {name: data, mountPath: /data}
-            {{- include "quorate.clientMounts" . | nindent 12 }}
-            {{- if $hasPeerSecret }}
-            - {name: peer-tls, mountPath: /etc/quorate/peer, readOnly: true}
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-      volumes:
-        {{- include "quorate.clientVolumes" . | nindent 8 }}
-        {{- if $hasPeerSecret }}
-        {{- include "quorate.certificateVolume" (list . "peer") | nindent 8 }}
-        {{- end }}
-        {{- if not .Values.persistence.enabled }}
-        - name: data
-          emptyDir: {}
-        {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+  template: {{- include "quorate.memberTemplate" . | nindent 4 }}
   {{- with .Values.persistence }}
   {{- if .enabled }}
   # Claims are retained. With whenScaled: Delete, `kubectl scale --replicas=0` would erase the data.

@@ -1,0 +1,98 @@
+//go:build chart && full
+
+package chart
+
+import (
+	"fmt"
+	"strings"
+)
+
+const (
+	claimsPath = "/api/v1" + inNamespace + "persistentvolumeclaims"
+	podsPath   = "/api/v1" + inNamespace + "pods"
+)
+
+// refuses requires that the chart itself stops a deployment, and does not advise deleting anything.
+func (s *apiServer) refuses(name string, chart []string, reason string) {
+	s.t.Helper()
+	_, message, _ := strings.Cut(fmt.Sprint(s.deploy(name, chart)), "\n")
+	if !strings.Contains(message, reason) || !strings.Contains(message, "skipCheck") || strings.Contains(message, "delete") {
+		s.t.Errorf("%v: got %q, want a refusal about %q", chart, message, reason)
+	}
+}
+
+// createPod creates the pod of a member, with the labels of the chart's selector except for a different component.
+func (s *apiServer) createPod(release string, ordinal int, component string) {
+	must(s.t, s.send("POST", podsPath, fmt.Sprintf(`{"metadata": {"name": "%[1]s-quorate-%[2]d", "labels": {
+		"app.kubernetes.io/name": "quorate", "app.kubernetes.io/instance": %[1]q, "app.kubernetes.io/component": %[3]q}},
+		"spec": {"securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
+		"containers": [{"name": "c", "image": "i",
+		"securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}}]}}`,
+		release, ordinal, component)))
+}
+
+func (s *apiServer) checkOldClaims() {
+	const claim = "data-again-quorate-4"
+	must(s.t, s.send("POST", claimsPath, `{"metadata": {"name": "`+claim+`"},
+		"spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}`))
+	s.refuses("again", ours(), "probably 5")
+	must(s.t, s.deploy("again", ours("skipCheck.claims=1")))
+	s.refuses("again", ours("skipCheck.claims=1", "replicaCount=5"), claim)
+	must(s.t, s.send("DELETE", claimsPath+"/"+claim, nil))
+	must(s.t, s.deploy("again", ours("replicaCount=5")))
+}
+
+// checkStaleJobs runs upgrades with their hooks. Each times out, because no controller completes a job.
+func (s *apiServer) checkStaleJobs() {
+	must(s.t, s.deploy("stale", ours("replicaCount=5")))
+	for _, replicas := range []int{3, 5} {
+		words := append([]string{"upgrade", "--timeout=3s", "stale"}, ours(fmt.Sprint("replicaCount=", replicas))...)
+		_, err := s.helm(words...)
+		job := run(s.t, packaged+"/etcdctl", "get", "/registry/jobs/"+namespace+"/stale-quorate-shrink")
+		// Only a job that removes members names the last possible pod.
+		if removes := strings.Contains(job, "stale-quorate-8."); job == "" || removes != (replicas == 3) {
+			s.t.Errorf("the upgrade to %d members returned %v, and left the job %q", replicas, err, job)
+		}
+	}
+}
+
+func (s *apiServer) checkImmutableFields() {
+	// Kubernetes stores this size as 1536Mi.
+	for range 2 {
+		must(s.t, s.deploy("fixed", ours("persistence.size=1.5Gi")))
+	}
+	for value, reason := range map[string]string{
+		"persistence.size=2Gi":                             "persistence.size",
+		"persistence.enabled=false":                        "persistence.enabled",
+		"persistence.storageClass=-":                       "persistence.storageClass",
+		"nameOverride=etcd,fullnameOverride=fixed-quorate": "selector",
+		"tls.peer.enabled=true":                            "peer URL",
+	} {
+		s.refuses("fixed", ours("persistence.size=1.5Gi", "replicaCount=1", value), reason)
+	}
+	must(s.t, s.send("DELETE", "/apis/apps/v1"+inNamespace+"statefulsets/fixed-quorate", nil))
+	must(s.t, s.deploy("fixed", ours("persistence.size=2Gi")))
+	s.createPod("fixed", 0, "other")
+	s.refuses("fixed", ours("persistence.size=2Gi"), "app.kubernetes.io/component=etcd")
+}
+
+func (s *apiServer) checkQuorum() {
+	setReady := func(statuses ...string) {
+		for ordinal, status := range statuses {
+			name := fmt.Sprint("rolled-quorate-", ordinal)
+			_ = s.send("DELETE", podsPath+"/"+name, nil) // The pod does not exist the first time.
+			s.createPod("rolled", ordinal, "etcd")
+			must(s.t, s.send("PUT", podsPath+"/"+name+"/status", fmt.Sprintf(`{"metadata": {"name": %q, "labels": {
+				"app.kubernetes.io/name": "quorate", "app.kubernetes.io/instance": "rolled",
+				"app.kubernetes.io/component": "etcd"}},
+				"status": {"conditions": [{"type": "Ready", "status": %q}]}}`, name, status)))
+		}
+	}
+	must(s.t, s.deploy("rolled", ours()))
+	setReady("False", "True", "True")
+	must(s.t, s.deploy("rolled", ours("service.port=1")))
+	s.refuses("rolled", ours("image.tag=new"), "repair rolled-quorate-0")
+	must(s.t, s.deploy("rolled", ours("image.tag=new", "skipCheck.quorum=3")))
+	setReady("True", "True", "False")
+	must(s.t, s.deploy("rolled", ours("image.tag=repaired")))
+}

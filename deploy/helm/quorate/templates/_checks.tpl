@@ -1,0 +1,144 @@
+{{/* Rejects combinations of values that the schema cannot describe clearly. */}}
+{{- define "quorate.checkValues" -}}
+{{- $tls := .Values.tls }}
+{{- range $port := list "client" "peer" }}
+  {{- $values := get $tls $port }}
+  {{- if and (or $values.existingSecret $values.selfSigned) (not $values.enabled) }}
+    {{- fail (printf "tls.%s has a certificate, but TLS is off; set tls.%s.enabled" $port $port) }}
+  {{- end }}
+{{- end }}
+{{- if and $tls.certManager.issuerRef (not (or $tls.client.enabled $tls.peer.enabled)) }}
+  {{- fail "tls.certManager has an issuer, but TLS is off; set tls.client.enabled, tls.peer.enabled or both" }}
+{{- end }}
+{{- if and $tls.peer.enabled (not $tls.peer.selfSigned) .Values.auth.existingSecret (not $tls.client.enabled) }}
+  {{- fail "with peer certificates, a joining member sends the root password only over TLS; set tls.client.enabled" }}
+{{- end }}
+{{- if and (not .Values.persistence.enabled) (eq (int .Values.replicaCount) 2) }}
+  {{- fail "two members without volumes lose their quorum for good when a pod is replaced; set persistence.enabled or replicaCount=3" }}
+{{- end }}
+{{- end }}
+
+{{/*
+Fails unless the operator skips the check. The argument is a list of the root context, the check's
+name and the message. A skip names one revision, so --reuse-values does not carry it to the next.
+*/}}
+{{- define "quorate.refuse" -}}
+{{- $root := first . }}
+{{- $check := index . 1 }}
+{{- if ne (get ($root.Values.skipCheck | default dict) $check | int) $root.Release.Revision }}
+  {{- fail (printf "%s (see docs/helm.md; --set skipCheck.%s=%d skips this check once)" (last .) $check $root.Release.Revision) }}
+{{- end }}
+{{- end }}
+
+{{/* The bytes in a quantity. Kubernetes rewrites quantities, for example 1024Mi as 1Gi. */}}
+{{- define "quorate.bytes" -}}
+{{- $unit := regexFind "[A-Za-z]*$" . }}
+{{- $bytes := trimSuffix $unit . | float64 }}
+{{- range until (get (dict "k" 1 "K" 1 "M" 2 "G" 3 "T" 4 "P" 5 "E" 6) (trimSuffix "i" $unit) | int) }}
+  {{- $bytes = mulf $bytes (hasSuffix "i" $unit | ternary 1024 1000) }}
+{{- end }}
+{{- divf $bytes (eq $unit "m" | ternary 1000 1) | printf "%.0f" }}
+{{- end }}
+
+{{/* The immutable fields of a StatefulSet's spec, as JSON, under the names that an operator knows. */}}
+{{- define "quorate.immutableFields" -}}
+{{- $fields := pick . "selector" "serviceName" "podManagementPolicy" }}
+{{- $_ := set $fields "persistence.enabled" (not (empty .volumeClaimTemplates)) }}
+{{- range .volumeClaimTemplates }}
+  {{- $_ := set $fields "the claim's name" .metadata.name }}
+  {{- $_ := set $fields "persistence.annotations" .metadata.annotations }}
+  {{- $_ := set $fields "persistence.labels" .metadata.labels }}
+  {{- $_ := set $fields "persistence.accessModes" .spec.accessModes }}
+  {{- $_ := set $fields "persistence.storageClass" .spec.storageClassName }}
+  {{- $_ := set $fields "persistence.selector" .spec.selector }}
+  {{- $_ := set $fields "persistence.size in bytes" (include "quorate.bytes" .spec.resources.requests.storage) }}
+{{- end }}
+{{- toJson $fields }}
+{{- end }}
+
+{{/* Kubernetes would reject the StatefulSet only after the hooks have run and the services have changed. */}}
+{{- define "quorate.checkImmutable" -}}
+{{- $fullname := include "quorate.fullname" . }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname }}
+  {{- $old := include "quorate.immutableFields" .spec | fromJson }}
+  {{- $rendered := include (print $.Template.BasePath "/statefulset.yaml") $ | fromYaml }}
+  {{- range $field, $new := include "quorate.immutableFields" $rendered.spec | fromJson }}
+    {{- if and (hasKey $old $field) (ne (toJson $new) (get $old $field | toJson)) }}
+      {{- $change := printf "%s cannot change from %s to %s" $field (get $old $field | toJson) (toJson $new) }}
+      {{- include "quorate.refuse" (list $ "immutable" (print $change "; keep the old value, or follow the documented steps")) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- /* Pods outlive a StatefulSet that is being replaced, and the services must still select them. */}}
+{{- range until (int .Values.replicaCount) }}
+  {{- with lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $fullname .) }}
+    {{- $pod := .metadata }}
+    {{- range $key, $value := include "quorate.selectorLabels" $ | fromYaml }}
+      {{- if ne (dig "labels" $key "" $pod) $value }}
+        {{- include "quorate.refuse" (list $ "immutable" (printf "the services would not select the pod %s; give it the label %s=%s" $pod.name $key $value)) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- with lookup "v1" "ConfigMap" .Release.Namespace (print $fullname "-members") }}
+  {{- $rendered := include (print $.Template.BasePath "/configmap.yaml") $ | fromYaml }}
+  {{- $old := get .data "initial-cluster" | splitList "," | first }}
+  {{- $new := get $rendered.data "initial-cluster" | splitList "," | first }}
+  {{- if ne $old $new }}
+    {{- include "quorate.refuse" (list $ "immutable" (printf "a peer URL cannot change from %s to %s; keep clusterDomain and tls.peer.enabled" $old $new)) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Only the cluster knows whether the member on a claim was removed, so no message may assume it. */}}
+{{- define "quorate.checkClaims" -}}
+{{- $installed := include "quorate.installedReplicas" . }}
+{{- $replicas := int .Values.replicaCount }}
+{{- $found := list }}
+{{- $needed := 0 }}
+{{- $ordinals := untilStep $replicas (include "quorate.replicasMax" . | int) 1 }}
+{{- if $installed }}
+  {{- $ordinals = untilStep (int $installed) $replicas 1 }}
+{{- end }}
+{{- range $ordinals }}
+  {{- $claim := printf "data-%s-%d" (include "quorate.fullname" $) . }}
+  {{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim }}
+    {{- $found = append $found $claim }}
+    {{- $needed = add1 . }}
+  {{- end }}
+{{- end }}
+{{- if $found }}
+  {{- $remedy := printf "set replicaCount to the size of that cluster, probably %d" $needed }}
+  {{- if $installed }}
+    {{- $remedy = "keep them, and follow \"Old claims\" to find out whether those members were removed" }}
+  {{- end }}
+  {{- include "quorate.refuse" (list . "claims" (printf "these claims may hold voting members of an earlier cluster: %s; %s" (join ", " $found) $remedy)) }}
+{{- end }}
+{{- end }}
+
+{{/*
+A rolling upgrade stops the last pod whatever the state of the others, and then waits for it. That
+costs the quorum if the last pod is part of a bare majority. Any other upgrade may be a repair.
+*/}}
+{{- define "quorate.checkQuorum" -}}
+{{- $fullname := include "quorate.fullname" . }}
+{{- $checksum := lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname | dig "metadata" "annotations" "checksum/template" "" }}
+{{- if and .Release.IsUpgrade (ne $checksum (include "quorate.memberTemplate" . | sha256sum)) }}
+  {{- $size := include "quorate.installedReplicas" . | default .Values.replicaCount | min .Values.replicaCount | int }}
+  {{- $down := list }}
+  {{- range until $size }}
+    {{- $name := printf "%s-%d" $fullname . }}
+    {{- $isReady := false }}
+    {{- range lookup "v1" "Pod" $.Release.Namespace $name | dig "status" "conditions" list }}
+      {{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) }}
+    {{- end }}
+    {{- if not $isReady }}
+      {{- $down = append $down $name }}
+    {{- end }}
+  {{- end }}
+  {{- $last := printf "%s-%d" $fullname (sub $size 1) }}
+  {{- if and $down (not (has $last $down)) (eq (sub $size (len $down)) (div $size 2 | add1)) }}
+    {{- include "quorate.refuse" (list . "quorum" (printf "restarting %s would cost the quorum; first repair %s" $last (join ", " $down))) }}
+  {{- end }}
+{{- end }}
+{{- end }}
