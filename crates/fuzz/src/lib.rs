@@ -73,8 +73,17 @@ type Current = Mutex<Option<(u64, Instant)>>;
 /// # Panics
 ///
 /// If the property panics. The seed of the input is printed first.
+pub fn fuzz(name: &str, property: impl FnMut(&mut Unstructured<'_>) -> Result<Verdict>) {
+    fuzz_at_least(0, name, property);
+}
+
+/// Like [`fuzz`], but goes on past the time until `inputs_min` inputs have a verdict.
 #[expect(clippy::print_stdout, reason = "the output is evidence, shown with --nocapture")]
-pub fn fuzz(name: &str, mut property: impl FnMut(&mut Unstructured<'_>) -> Result<Verdict>) {
+fn fuzz_at_least(
+    inputs_min: u64,
+    name: &str,
+    mut property: impl FnMut(&mut Unstructured<'_>) -> Result<Verdict>,
+) {
     if std::env::var_os("ARBTEST_SEED").is_some() {
         arbtest::arbtest(|u| property(u).map(drop)).run();
         return;
@@ -85,7 +94,7 @@ pub fn fuzz(name: &str, mut property: impl FnMut(&mut Unstructured<'_>) -> Resul
     watch(name, &current);
     let (mut rng, before) = (Rng::new(seed), address_space());
     let (mut taken, mut refused) = (0_u64, 0_u64);
-    while start.elapsed().as_secs_f64() < seconds {
+    while start.elapsed().as_secs_f64() < seconds || taken + refused < inputs_min {
         let input = rng.next_u64() << 32 | u64::from(*rng.pick(&SIZES));
         if trace {
             println!("{name}: 0x{input:016x}");
@@ -196,7 +205,8 @@ mod tests {
     #[test]
     fn a_panic_is_passed_on() {
         let found = catch_unwind(|| {
-            fuzz("panic", |u| {
+            // One input in 256 panics, so the chance that none of these does is negligible.
+            fuzz_at_least(10_000, "panic", |u| {
                 assert!(u.arbitrary::<u8>()? != 7, "found");
                 Ok(Verdict::Taken)
             });
@@ -206,13 +216,14 @@ mod tests {
 
     #[test]
     fn a_property_that_sees_one_half_fails() {
-        assert!(catch_unwind(|| fuzz("half", |_| Ok(Verdict::Refused))).is_err());
+        let one_sided = || fuzz_at_least(JUDGED_FROM, "half", |_| Ok(Verdict::Refused));
+        assert!(catch_unwind(one_sided).is_err());
     }
 
     #[test]
     fn memory_that_is_only_reserved_is_seen() {
         let found = catch_unwind(|| {
-            fuzz("memory", |u| {
+            fuzz_at_least(1, "memory", |u| {
                 let reserved: Vec<u8> = Vec::with_capacity(2 * MEMORY_BYTES_MAX as usize);
                 assert!(reserved.is_empty());
                 Ok(if u.arbitrary()? { Verdict::Taken } else { Verdict::Refused })
