@@ -111,9 +111,11 @@ mod tests {
             b"PRIORITY=4\nSYSLOG_IDENTIFIER=etcd\nPACKAGE=grpc\nMESSAGE\n\x03\0\0\0\0\0\0\0{}\n\n";
         assert_eq!(&bytes[..length], expected);
 
-        drop(listener);
+        // Closing is not enough: a process that another test has just forked may share the socket.
+        listener.shutdown(std::net::Shutdown::Both).expect("shutdown");
         std::fs::remove_file(&path).expect("remove");
         let listener = UnixDatagram::bind(&path).expect("bind");
+        listener.set_nonblocking(true).expect("nonblocking");
         journal.write(&entry("{}\n")).expect("written");
         assert_eq!(listener.recv(&mut bytes).expect("datagram"), expected.len());
     }
