@@ -72,7 +72,7 @@ func debOverEtcdServer(t *testing.T, m *machine, install string) {
 	message := m.shell(t, install)
 	requireText(t, message, notStarted)
 	m.requireServiceActions(t, "stop")
-	const preflight = "quorate preflight /var/lib/etcd/default --env-file " + debSettings
+	const preflight = "ETCD_DATA_DIR=/var/lib/etcd/default \\\n       quorate preflight --env-file " + debSettings
 	requireText(t, message, preflight)
 	m.shell(t, preflight)
 	m.shell(t, "apt-get autoremove -y --purge; dpkg --purge etcd-server etcd-client")

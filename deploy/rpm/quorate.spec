@@ -42,8 +42,8 @@ Quorate found the data of an earlier etcd, and has not changed it.
 QUORATE HAS NOT BEEN STARTED. Removing the package etcd stops and disables this member.
 
   1. Copy the data directory. An older etcd may reject it after Quorate's start.
-  2. Check it (use your own path if you have changed ETCD_DATA_DIR):
-       quorate preflight /var/lib/etcd/default.etcd --env-file /etc/etcd/etcd.conf
+  2. Check it:
+       cd /var/lib/etcd && quorate preflight --env-file /etc/etcd/etcd.conf
   3. Start the member:
        systemctl enable --now --no-block etcd
 

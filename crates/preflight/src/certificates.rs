@@ -25,7 +25,7 @@ pub(crate) async fn check(
     client: &TlsOptions,
     report: &mut Report,
 ) -> Option<Dialer> {
-    let Settings { config, are_keys_visible } = settings?;
+    let Settings { config, are_keys_visible, .. } = settings?;
     let algorithms = check_algorithms(config, report)?;
     if !are_keys_visible {
         let message = "a certificate or key is in no hostPath volume";
@@ -45,6 +45,28 @@ pub(crate) fn plain_dialer() -> Option<Dialer> {
     let settings = tls::Settings { trusts_any_server: true, ..tls::Settings::default() };
     let client = new_client(&settings, &Algorithms::new(&[], None, None).ok()?);
     Some(Dialer::new(Arc::new(client.ok()?), None))
+}
+
+/// A dialer for HTTP/1 requests to client ports, with etcdctl's TLS flags.
+pub(crate) fn http_dialer(options: &TlsOptions) -> Result<Dialer, String> {
+    let settings = tls::Settings {
+        cert_file: options.cert.clone(),
+        key_file: options.key.clone(),
+        trusted_ca_file: options.cacert.clone(),
+        trusts_any_server: options.insecure_skip_tls_verify,
+        ..tls::Settings::default()
+    };
+    let algorithms = Algorithms::new(&[], None, None).map_err(|error| error.to_string())?;
+    let client = new_client(&settings, &algorithms).map_err(|error| error.to_string())?;
+    Ok(Dialer::new(Arc::new(client), None))
+}
+
+/// Adds the usual cause to a handshake error that does not name it.
+pub(crate) fn explain(error: &str) -> String {
+    match error.contains("BadSignature") {
+        true => format!("{error}, which usually means an RSA key of fewer than 2048 bits"),
+        false => error.to_owned(),
+    }
 }
 
 fn check_algorithms(config: &Config, report: &mut Report) -> Option<Algorithms> {
@@ -168,6 +190,10 @@ fn new_server(
     let loaded = Server::new(settings, algorithms, &[], tls::HANDSHAKES_MAX, &ignore_notes());
     match &loaded {
         Ok(_) => report.info(Topic::Tls, format!("Quorate loads {flag}={file} and its key")),
+        Err(error) if file.is_empty() || settings.key_file.is_empty() => {
+            let remedy = format!("Set {flag} and its key file, or use http in the URLs.");
+            report.refused(Topic::Tls, format!("a URL uses TLS: {error}"), &remedy);
+        }
         Err(error) => {
             let remedy =
                 "Correct the path, or replace the file. An RSA key needs at least 2048 bits.";
@@ -201,8 +227,10 @@ async fn handshake(
     );
     // The end that refuses knows the reason, whereas the other end only receives an alert.
     match (connected, accepted) {
-        (Err(error), _) if !error.to_string().starts_with("remote error") => Err(error.to_string()),
-        (_, Err(refused)) => Err(refused.text),
+        (Err(error), _) if !error.to_string().starts_with("remote error") => {
+            Err(explain(&error.to_string()))
+        }
+        (_, Err(refused)) => Err(explain(&refused.text)),
         (connected, Ok(_)) => connected.map(drop).map_err(|error| error.to_string()),
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use base::MemberId;
 use ctl::Connection;
+use net::Url;
 use peer::Version;
 use proto::etcdserverpb as pb;
 use rpc::{Client, Login, Target};
@@ -44,6 +45,7 @@ impl From<Status> for Failure {
 
 /// A member that has responded.
 struct Reached {
+    url: Option<Url>,
     client: Client,
     status: pb::StatusResponse,
 }
@@ -79,7 +81,7 @@ impl Session<'_> {
             }
             client = login.authorize(client);
         }
-        Ok(Reached { status: self.status(&client).await?, client })
+        Ok(Reached { url: target.url().cloned(), status: self.status(&client).await?, client })
     }
 
     async fn status(&self, client: &Client) -> Result<pb::StatusResponse, Failure> {
@@ -129,6 +131,9 @@ pub(crate) async fn check(connection: &Connection, observed: &mut Observed, repo
             Err(failure) => drop(failures.insert(member.id, failure)),
         }
     }
+    for (id, found) in &reached {
+        observed.client_urls.insert(MemberId(*id), Vec::from_iter(found.url.clone()));
+    }
     // Ask each member again, so that writes between the responses do not look like lag.
     let committed = reached.values().map(|it| it.status.raft_index).max().unwrap_or(0);
     for member in &members {
@@ -169,7 +174,8 @@ async fn list_members(
         }
     }
     if members.is_none() {
-        let remedy = "Check --endpoints, and --cacert, --cert, --key and --user, as for etcdctl.";
+        let remedy = "Check --endpoints, and --cacert, --cert, --key and --user, as for etcdctl. If \
+                      you have stopped all members, omit --endpoints and unset ETCDCTL_ENDPOINTS.";
         report.unchecked(Topic::Cluster, failures.join("; "), remedy);
     }
     members

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  flags, variables, files ─► settings ─► certificates ─┐
-//!  data directory ──────────► directory ─► peers ───────┼─► procedure ─► report
+//!  data directory ──────────► directory ─► peers ───────┼─► procedure ─► v2 ─► report
 //!  --endpoints ─────────────► cluster ──────────────────┘
 //! ```
 //!
@@ -23,6 +23,7 @@ mod peers;
 mod procedure;
 mod report;
 mod settings;
+mod v2;
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -44,7 +45,7 @@ applies. Nothing is changed, so the member may be running.
 Name any of these; each adds checks:
   the member's settings   --pid, --manifest, or the ETCD_* variables together with
                           --env-file, --config-file and the flags after --
-  its data directory      DIR, or the directory that the settings name
+  its data directory      the one that the settings name, or else DIR
   the running cluster     --endpoints or ETCDCTL_ENDPOINTS, with etcdctl's other flags
 
 The default of --endpoints is not used here.
@@ -57,14 +58,15 @@ static PREFLIGHT: Command = Command {
     short: "Check whether Quorate can replace an etcd member",
     long: LONG,
     example: "\
-{tool} preflight --pid $(pidof etcd) --endpoints 127.0.0.1:2379
-{tool} preflight /var/lib/etcd/default --env-file /etc/default/etcd
+{tool} preflight --pid \"$(pidof etcd)\" --endpoints 127.0.0.1:2379
+{tool} preflight --config-file /etc/etcd/etcd.yaml
 {tool} preflight --manifest /etc/kubernetes/manifests/etcd.yaml -w json",
     flags: &[
+        Flag::bool("assume-v2-off", "Assume that members which cannot be asked serve no v2 API"),
         Flag::text("config-file", "", "The member's configuration file"),
         Flag::text("env-file", "", "File with the member's variables, such as /etc/default/etcd"),
         Flag::text("manifest", "", "The member's static pod manifest"),
-        Flag::int("pid", "Take the settings from the running etcd process with this ID"),
+        Flag::text("pid", "", "Take the settings from the running etcd process with this ID"),
     ],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
@@ -122,8 +124,7 @@ async fn check_and_print(call: &mut Call) -> Outcome<Verdict> {
 
     let (mut report, mut observed) = (Report::default(), Observed::default());
     let settings = settings::check(source, &mut report);
-    let config = settings.as_ref().map(|settings| &settings.config);
-    let member = directory::check(dir.as_deref().map(Path::new), config, &mut report);
+    let member = directory::check(dir.as_deref().map(Path::new), settings.as_ref(), &mut report);
     let dialer = certificates::check(settings.as_ref(), &connection.tls, &mut report).await;
     if let Some(member) = &member {
         observed.add_directory(member);
@@ -135,7 +136,9 @@ async fn check_and_print(call: &mut Call) -> Outcome<Verdict> {
     } else {
         cluster::check(&connection, &mut observed, &mut report).await;
     }
-    procedure::choose(&observed, config.is_some_and(|config| config.enable_v2), &mut report);
+    procedure::choose(&observed, &mut report);
+    let is_assumed_off = call.values.bool("assume-v2-off");
+    v2::check(&observed, settings.as_ref(), &connection, is_assumed_off, &mut report).await;
 
     let text = if is_json { report.to_json() + "\n" } else { report.to_string() };
     print(text.as_bytes())?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use net::{Dialer, Url};
 use peer::{Client, Version};
 
-use crate::certificates::{REISSUE, plain_dialer};
+use crate::certificates::{REISSUE, explain, plain_dialer};
 use crate::directory::Member;
 use crate::procedure::Observed;
 use crate::report::{Report, Topic};
@@ -42,12 +42,16 @@ pub(crate) async fn check(
                     break;
                 }
                 Err(error) if error.to_string().contains("tls: ") => {
+                    let error = explain(&error.to_string());
                     let message = format!("Quorate cannot connect to member {id}: {error}");
                     report.blocked(Topic::Tls, message, REISSUE);
                     observed.not_asked.insert(id);
                 }
                 Err(error) => {
-                    report.info(Topic::Version, format!("member {id} does not respond: {error}"));
+                    let message = format!("member {id} does not respond: {error}");
+                    let remedy = "Unless you have stopped it on purpose, start it first: stopping \
+                                  another member may cost the quorum.";
+                    report.warning(Topic::Cluster, message, remedy);
                 }
             }
         }

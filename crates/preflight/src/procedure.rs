@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::MemberId;
 use base::etcd::LINE;
 use base::limits::PEER_VERSION_MIN;
+use net::Url;
 
 use crate::directory::Member;
 use crate::report::{Report, Topic};
@@ -63,6 +64,8 @@ pub(crate) struct Observed {
     pub(crate) running: BTreeMap<MemberId, Line>,
     /// The members whose peer port could not be asked for lack of TLS settings.
     pub(crate) not_asked: BTreeSet<MemberId>,
+    /// The URLs at which each member serves clients.
+    pub(crate) client_urls: BTreeMap<MemberId, Vec<Url>>,
 }
 
 impl Observed {
@@ -70,6 +73,19 @@ impl Observed {
         self.own = Some(member.id);
         self.cluster_version = member.cluster_version;
         self.members.extend(member.members.iter().map(|member| member.id));
+        let all = || member.members.iter().flat_map(|it| &it.client_urls);
+        // A URL that several members advertise, such as one on localhost, identifies none of them.
+        let is_unique = |url: &&String| all().filter(|other| other == url).count() == 1;
+        for listed in &member.members {
+            let urls = listed.client_urls.iter().filter(is_unique);
+            let urls = urls.filter_map(|url| Url::parse(url).ok());
+            self.client_urls.insert(listed.id, urls.collect());
+        }
+    }
+
+    /// The cluster version, or else the oldest release that runs.
+    pub(crate) fn version(&self) -> Option<Line> {
+        self.cluster_version.or_else(|| self.running.values().copied().min())
     }
 
     /// The members that would run beside the first Quorate member.
@@ -84,11 +100,9 @@ pub(crate) fn show((major, minor): Line) -> String {
     format!("{major}.{minor}")
 }
 
-/// Sets the procedure, and reports the versions that stand in its way. `serves_v2` is the member's
-/// `--enable-v2`.
-pub(crate) fn choose(observed: &Observed, serves_v2: bool, report: &mut Report) {
-    let oldest_running = observed.running.values().copied().min();
-    let Some(version) = observed.cluster_version.or(oldest_running) else { return };
+/// Sets the procedure, and reports the versions that stand in its way.
+pub(crate) fn choose(observed: &Observed, report: &mut Report) {
+    let Some(version) = observed.version() else { return };
     if version > LINE {
         let message = format!("the cluster version {} is newer than Quorate's", show(version));
         let remedy = format!("Run `etcdctl downgrade enable {}` first.", show(LINE));
@@ -101,9 +115,6 @@ pub(crate) fn choose(observed: &Observed, serves_v2: bool, report: &mut Report) 
     if is_running(PEER_VERSION_MIN) && is_running(FIRST_WITHOUT_V2) {
         let message = "the members run both etcd 3.5 and etcd 3.6";
         report.warning(Topic::Version, message, "Finish that upgrade or downgrade first.");
-    }
-    if version < FIRST_WITHOUT_V2 {
-        check_v2(observed, serves_v2, report);
     }
     if version < LINE {
         let remedy = match version < PEER_VERSION_MIN {
@@ -121,6 +132,9 @@ pub(crate) fn choose(observed: &Observed, serves_v2: bool, report: &mut Report) 
     if observed.members.len() == 1 {
         report
             .info(Topic::Cluster, "the cluster has one member, so clients wait while it restarts");
+    } else if observed.members.len() == 2 && report.procedure == Some(Procedure::InPlace) {
+        let message = "the cluster has two members, so it has no quorum while a voter restarts";
+        report.warning(Topic::Cluster, message, "Add a third member first, or accept the pause.");
     }
 }
 
@@ -136,7 +150,8 @@ fn check_old_members(observed: &Observed, version: Line, report: &mut Report) ->
             "Quorate refuses to start while other members run etcd 3.4 or older: {}",
             list(&old)
         );
-        let remedy = "Upgrade all members to etcd 3.5, or stop all members and check again.";
+        let remedy = "Upgrade all members to etcd 3.5. Or stop all members, and check again \
+                      without --endpoints and with ETCDCTL_ENDPOINTS unset.";
         report.blocked(Topic::Version, message, remedy);
         let is_upgrading = observed.running.values().any(|line| *line == PEER_VERSION_MIN);
         return if is_upgrading { Procedure::UpgradeFirst } else { Procedure::AllStopped };
@@ -157,19 +172,6 @@ fn check_old_members(observed: &Observed, version: Line, report: &mut Report) ->
         report.warning(Topic::Version, message, "Start Quorate on all members within ten minutes.");
     }
     Procedure::AllStopped
-}
-
-/// Reports what is unknown or unsafe about the v2 API of a cluster before 3.6.
-fn check_v2(observed: &Observed, serves_v2: bool, report: &mut Report) {
-    if observed.own.is_none() {
-        let message = "the cluster may have v2 keys, which only a data directory shows";
-        report.unchecked(Topic::V2, message, "Run this command on a member, with its directory.");
-    }
-    if serves_v2 && observed.members.len() > 1 {
-        let message = "--enable-v2 is set; a v2 write to an etcd member stops all Quorate members";
-        let remedy = "Turn off --enable-v2 on all etcd members before you replace the first one.";
-        report.warning(Topic::V2, message, remedy);
-    }
 }
 
 #[cfg(test)]
@@ -209,7 +211,7 @@ mod tests {
                 }
             }
             let mut report = Report::default();
-            choose(&observed, false, &mut report);
+            choose(&observed, &mut report);
             let result = (report.procedure, report.verdict());
             assert_eq!(result, (Some(procedure), verdict), "{cluster} {others:?}");
         }

@@ -9,6 +9,7 @@ mod rehearsal;
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use base::MemberId;
@@ -22,13 +23,15 @@ use worker::bootstrap::StartError;
 
 use crate::procedure::{Line, show};
 use crate::report::{Report, Topic};
+use crate::settings::{Paths, Settings};
 
 /// How often the log of a running member is read. A read fails if it meets a new snapshot or a
 /// record that is being written.
 const READS_MAX: usize = 3;
 
 const REPAIR: &str = "Check the directory with `quorate utl inspect`, or replace the member.";
-const KEEP_OR_DROP_V2: &str = "Serve, convert or delete the keys; see \"v2 keys\" in the migration \
+const KEEP_OR_DROP_V2: &str = "If the cluster is down, start etcd on this directory again. Then \
+                               serve, convert or delete the keys; see \"v2 keys\" in the migration \
                                guide. --v2-deprecation=write-only-drop-data deletes them.";
 
 /// What a data directory records about its member and its cluster.
@@ -40,20 +43,16 @@ pub(crate) struct Member {
     pub(crate) members: Vec<store::Member>,
 }
 
-/// Checks `given`, or else the directory that the settings name.
+/// Checks the directory that the settings name, or else `given`.
 pub(crate) fn check(
     given: Option<&Path>,
-    config: Option<&Config>,
+    settings: Option<&Settings>,
     report: &mut Report,
 ) -> Option<Member> {
     let default = Config::default();
-    let config = config.unwrap_or(&default);
-    let root = given.unwrap_or(Path::new(&config.data_dir));
-    if root.as_os_str().is_empty() {
-        let remedy = "Name the member's data directory as an argument.";
-        report.skipped(Topic::Directory, "the data directory was not checked", remedy);
-        return None;
-    }
+    let config = settings.map_or(&default, |settings| &settings.config);
+    let paths = settings.map_or(Paths::Guessed, |settings| settings.directories);
+    let root = choose_root(given, Path::new(&config.data_dir), paths, report)?;
     let dir = DataDir::new(root);
     let dir = if config.wal_dir.is_empty() { dir } else { dir.with_wal(&config.wal_dir) };
     let is_running = match wal::exists(&Real, dir.wal()) {
@@ -84,6 +83,45 @@ pub(crate) fn check(
     let message = format!("member {id} of {count}, {state}, cluster version {version}");
     report.info(Topic::Directory, format!("{}: {message}", root.display()));
     Some(member)
+}
+
+/// Chooses between the argument and `named`, the directory of the settings, which may be empty.
+fn choose_root<'a>(
+    given: Option<&'a Path>,
+    named: &'a Path,
+    paths: Paths,
+    report: &mut Report,
+) -> Option<&'a Path> {
+    let named = Some(named).filter(|named| !named.as_os_str().is_empty());
+    let identity = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+    let root = match (paths, given, named) {
+        (Paths::LogHidden, ..) | (Paths::DataHidden, None, _) => {
+            let message = "the data directory or --wal-dir is in no hostPath volume";
+            report.unchecked(Topic::Directory, message, "Use --pid while the member is running.");
+            return None;
+        }
+        (Paths::Known, Some(given), Some(named)) => {
+            if identity(given) != identity(named) {
+                let (given, named) = (given.display(), named.display());
+                let message = format!("the settings name the data directory {named}, not {given}");
+                let remedy = "Omit the argument, or name the settings that belong to it.";
+                report.unchecked(Topic::Directory, message, remedy);
+            }
+            named
+        }
+        (_, Some(root), _) | (_, None, Some(root)) => root,
+        (_, None, None) => {
+            let remedy = "Name the member's data directory as an argument.";
+            report.skipped(Topic::Directory, "the data directory was not checked", remedy);
+            return None;
+        }
+    };
+    if given == Some(root) && root.is_file() {
+        let message = format!("{} is a file, not a data directory", root.display());
+        report.unchecked(Topic::Directory, message, "Name the member's --data-dir.");
+        return None;
+    }
+    Some(root)
 }
 
 fn report_missing_log(dir: &DataDir, report: &mut Report) {

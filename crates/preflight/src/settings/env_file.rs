@@ -2,42 +2,76 @@
 //!
 //! *Absent.* The expansion of `$NAME`, which systemd does not do either.
 //!
-//! *Contract.* `EnvironmentFile=` of systemd.exec(5). A shell's `export` is accepted as well.
+//! *Contract.* `EnvironmentFile=` of systemd.exec(5).
 
 use std::str::Lines;
 
-/// The variables of the file, in order. The error names the line.
-pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
+/// The contents of a file.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Parsed {
+    /// The variables, in order.
+    pub(super) variables: Vec<(String, String)>,
+    /// The numbers of the lines that begin with `export`, which systemd ignores.
+    pub(super) exports: Vec<usize>,
+    /// The numbers of the other lines that systemd ignores, except for headings such as `[Member]`.
+    pub(super) malformed: Vec<usize>,
+}
+
+/// Parses the text of a file. The error names the line.
+pub(super) fn parse(text: &str) -> Result<Parsed, String> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let (mut lines, total) = (text.lines(), text.lines().count());
-    let mut variables = Vec::new();
+    let mut parsed = Parsed::default();
     while let Some(line) = lines.next().map(str::trim_start) {
         if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
         }
-        let rest = lines.clone();
-        let refuse = |why: &str| format!("line {}: {why}", total - rest.clone().count());
-        let line = line.strip_prefix("export ").unwrap_or(line);
-        let is_name = |name: &str| {
-            !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
+        let number = total - lines.clone().count();
+        let Some((name, start)) = line.split_once('=') else {
+            parsed.malformed.extend((!line.starts_with('[')).then_some(number));
+            continue;
         };
-        let pair = line.split_once('=').filter(|(name, _)| is_name(name.trim()));
-        let (name, start) = pair.ok_or_else(|| refuse("expected NAME=value"))?;
-        let value = value(start.trim_start(), &mut lines);
-        variables.push((name.trim().to_owned(), value.ok_or_else(|| refuse("unclosed quote"))?));
+        let value =
+            value(start, &mut lines).ok_or_else(|| format!("line {number}: unclosed quote"))?;
+        let name = name.trim();
+        if !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_') {
+            parsed.variables.push((name.to_owned(), value));
+        } else if name.split_whitespace().next() == Some("export") {
+            parsed.exports.push(number);
+        } else {
+            parsed.malformed.push(number);
+        }
     }
-    Ok(variables)
+    match parsed.malformed.first() {
+        // This is probably another kind of file.
+        Some(number) if parsed.variables.is_empty() => {
+            Err(format!("line {number}: expected NAME=value"))
+        }
+        _ => Ok(parsed),
+    }
 }
 
 /// Reads the value that begins with `line` and may continue on `lines`. Returns `None` if a quote
 /// is not closed.
 fn value<'a>(line: &'a str, lines: &mut Lines<'a>) -> Option<String> {
-    let mut quote = line.chars().next().filter(|first| matches!(first, '"' | '\''));
-    let mut letters = line[usize::from(quote.is_some())..].chars();
+    let (mut letters, mut quote) = (line.chars(), None);
+    // After the first unquoted letter, quotes and spaces have no special meaning.
+    let mut is_bare = false;
     // The length of the part that was quoted, whose trailing spaces belong to the value.
     let (mut value, mut quoted_len) = (String::new(), 0);
     loop {
-        match letters.next() {
+        let letter = letters.next();
+        if quote.is_none() && !is_bare {
+            match letter {
+                Some(' ' | '\t') => continue,
+                Some('"' | '\'') => {
+                    quote = letter;
+                    continue;
+                }
+                _ => is_bare = true,
+            }
+        }
+        match letter {
             None if quote.is_none() => break,
             None => {
                 value.push('\n');
@@ -56,6 +90,27 @@ fn value<'a>(line: &'a str, lines: &mut Lines<'a>) -> Option<String> {
     Some(value)
 }
 
+/// Splits a value into words and removes their quotes, as systemd does for `$NAME` in `ExecStart=`.
+pub(super) fn words(value: &str) -> Vec<String> {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut letters = value.chars();
+    while let Some(letter) = letters.next() {
+        if quote.is_none() && letter.is_ascii_whitespace() {
+            words.extend(word.take());
+            continue;
+        }
+        let word = word.get_or_insert_default();
+        match letter {
+            '\\' => word.extend(letters.next()),
+            '"' | '\'' if quote.is_none() => quote = Some(letter),
+            _ if quote == Some(letter) => quote = None,
+            _ => word.push(letter),
+        }
+    }
+    words.extend(word);
+    words
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -64,20 +119,32 @@ mod tests {
     fn values_are_read_as_systemd_reads_them() {
         for (text, value) in [
             ("# A=0\n; A=0\n\n  A = x y \r\n", "x y"),
-            ("export A=\"x \\\"y\\\" \\z \" ", "x \"y\" \\z "),
+            ("[Member]\nA=\"x \\\"y\\\" \\z \" ", "x \"y\" \\z "),
             ("A='$x\\'", "$x\\"),
             ("A=a=1,\\\nb=2", "a=1,b=2"),
             ("A=\"--a \\\n--b\n--c\"", "--a --b\n--c"),
             ("A=x # not a comment", "x # not a comment"),
             ("A=", ""),
+            ("A=\"10\"\"0\"", "100"),
+            ("A='a' 'b' c 'd'", "abc 'd'"),
+            ("A=1\nexport A=2\nno assignment", "1"),
         ] {
-            assert_eq!(parse(text), Ok(vec![("A".to_owned(), value.to_owned())]), "{text}");
+            assert_eq!(
+                parse(text).unwrap().variables,
+                [("A".to_owned(), value.to_owned())],
+                "{text}"
+            );
         }
     }
 
     #[test]
+    fn words_lose_their_quotes() {
+        assert_eq!(words(" --a 'b c'  --d=\"e'\"f '' g\\ h"), ["--a", "b c", "--d=e'f", "", "g h"]);
+    }
+
+    #[test]
     fn an_error_names_its_line() {
-        assert_eq!(parse("A=1\n\nname: a\n"), Err("line 3: expected NAME=value".to_owned()));
+        assert_eq!(parse("# A=1\n\nname: a\n"), Err("line 3: expected NAME=value".to_owned()));
         assert_eq!(parse("A=1\nB=\"2\nC=3\n"), Err("line 2: unclosed quote".to_owned()));
     }
 }

@@ -2,10 +2,15 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use base::go::error_text;
 use config::Config;
+
+use super::Paths;
+
+/// The greatest number of symbolic links in one path, as in Linux.
+const LINKS_MAX: usize = 40;
 
 /// The flags and variables of a member, which may run in a container.
 #[derive(Debug)]
@@ -14,7 +19,7 @@ pub(super) struct Invocation {
     pub(super) variables: Vec<(String, String)>,
     /// Each directory that the member sees, with its path for this process if it has one.
     pub(super) mounts: Vec<(PathBuf, Option<PathBuf>)>,
-    /// The path of the member's working directory for this process, if it has one.
+    /// The working directory as the member sees it, if it is known; empty for this process's own.
     pub(super) working_dir: Option<PathBuf>,
 }
 
@@ -42,28 +47,72 @@ impl Invocation {
         if !name.contains("etcd") && !name.contains("quorate") {
             return Err(format!("--pid {pid}: the process runs {program:?}, not etcd"));
         }
+        if let Some(command) = flags.first().filter(|word| !word.starts_with('-')) {
+            return Err(format!("--pid {pid}: the process runs `{name} {command}`, not a member"));
+        }
         let pair = |word: &String| {
             word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()))
         };
         let variables = words("environ")?.iter().filter_map(pair).collect();
         let (root, working_dir) = (process.join("root"), process.join("cwd"));
         let identity = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
-        let root = if identity(&root) == identity(Path::new("/")) { "/".into() } else { root };
-        let mounts = vec![("/".into(), Some(root))];
-        Ok(Self { flags, variables, mounts, working_dir: Some(working_dir) })
+        let (root, working_dir) = if identity(&root) == identity(Path::new("/")) {
+            ("/".into(), Some(working_dir))
+        } else {
+            let links = fs::read_link(&root).ok().zip(fs::read_link(&working_dir).ok());
+            let inside = links.and_then(|(root, working_dir)| {
+                Some(Path::new("/").join(working_dir.strip_prefix(root).ok()?))
+            });
+            (root, inside)
+        };
+        Ok(Self { flags, variables, mounts: vec![("/".into(), Some(root))], working_dir })
     }
 
     /// The path at which this process finds the member's `path`; `None` if it is out of reach.
     pub(super) fn locate(&self, path: &str) -> Option<String> {
-        let path = Path::new(path);
-        let located = if path.is_relative() {
-            self.working_dir.as_ref()?.join(path)
-        } else {
-            let mounts = self.mounts.iter().filter(|(inside, _)| path.starts_with(inside));
-            let (inside, outside) = mounts.max_by_key(|(inside, _)| inside.components().count())?;
-            outside.as_ref()?.iter().chain(path.strip_prefix(inside).ok()?).collect()
-        };
-        Some(located.to_string_lossy().into_owned())
+        let mut path = PathBuf::from(path);
+        if path.is_relative() {
+            path = self.working_dir.as_ref()?.join(path);
+        }
+        let is_local = self.outside(Path::new("/")).is_some_and(|root| root == Path::new("/"));
+        if !is_local {
+            // After too many links, opening the path reports the error.
+            path = self.outside(&self.resolve(&path).unwrap_or(path))?;
+        }
+        Some(path.to_string_lossy().into_owned())
+    }
+
+    /// Maps an absolute path of the member through its mounts.
+    fn outside(&self, path: &Path) -> Option<PathBuf> {
+        let mounts = self.mounts.iter().filter(|(inside, _)| path.starts_with(inside));
+        let (inside, outside) = mounts.max_by_key(|(inside, _)| inside.components().count())?;
+        Some(outside.as_ref()?.iter().chain(path.strip_prefix(inside).ok()?).collect())
+    }
+
+    /// Follows the symbolic links in `path` as the member would. The kernel would look up an
+    /// absolute target in this process's root. Returns `None` after [`LINKS_MAX`] links.
+    fn resolve(&self, path: &Path) -> Option<PathBuf> {
+        let (mut resolved, mut rest, mut links) = (PathBuf::new(), path.to_owned(), 0);
+        loop {
+            let mut components = rest.components();
+            match components.next() {
+                None => return Some(resolved),
+                Some(Component::ParentDir) => _ = resolved.pop(),
+                Some(Component::CurDir) => {}
+                Some(component) => resolved.push(component),
+            }
+            rest = components.as_path().to_owned();
+            let is_mount = self.mounts.iter().any(|(inside, _)| *inside == resolved);
+            let outside = self.outside(&resolved).filter(|_| !is_mount);
+            if let Some(target) = outside.and_then(|outside| fs::read_link(outside).ok()) {
+                links += 1;
+                if links > LINKS_MAX {
+                    return None;
+                }
+                resolved.pop();
+                rest = target.join(rest);
+            }
+        }
     }
 
     /// Removes the first occurrence of a flag, with its value. Returns whether there was one.
@@ -99,9 +148,9 @@ impl Invocation {
         Ok(())
     }
 
-    /// Replaces the paths in `config` by those of this process. A directory that is out of reach
-    /// becomes empty. Returns whether all certificates and keys are within reach.
-    pub(super) fn translate(&self, config: &mut Config) -> bool {
+    /// Replaces the paths of certificates and keys in `config` by those of this process. Returns
+    /// whether all are within reach.
+    pub(super) fn translate_keys(&self, config: &mut Config) -> bool {
         let mut is_complete = true;
         let mut translate = |path: &str| {
             let located = if path.is_empty() { Some(String::new()) } else { self.locate(path) };
@@ -125,17 +174,32 @@ impl Invocation {
             _ => option.to_owned(),
         });
         config.auth_token = options.collect::<Vec<_>>().join(",");
+        is_complete
+    }
 
+    /// Replaces the directories in `config` by those of this process. One that is out of reach
+    /// becomes empty.
+    pub(super) fn translate_directories(&self, config: &mut Config) -> Paths {
+        let mut paths = Paths::Known;
         if config.data_dir.is_empty() {
             // The default depends on the working directory, so use it only if it exists.
             let default = self.locate(&format!("{}.etcd", config.name));
             config.data_dir = default.filter(|path| Path::new(path).exists()).unwrap_or_default();
+            if self.working_dir.as_ref().is_none_or(|dir| dir.as_os_str().is_empty()) {
+                paths = Paths::Guessed;
+            }
         } else {
             config.data_dir = self.locate(&config.data_dir).unwrap_or_default();
+            if config.data_dir.is_empty() {
+                paths = Paths::DataHidden;
+            }
         }
         if !config.wal_dir.is_empty() {
             config.wal_dir = self.locate(&config.wal_dir).unwrap_or_default();
+            if config.wal_dir.is_empty() {
+                paths = Paths::LogHidden;
+            }
         }
-        is_complete
+        paths
     }
 }

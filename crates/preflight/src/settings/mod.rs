@@ -5,6 +5,7 @@ mod invocation;
 mod manifest;
 
 use std::fs;
+use std::path::Path;
 
 use cli::failure::{Outcome, fail};
 use cli::flag::Values;
@@ -38,6 +39,19 @@ pub(crate) struct Settings {
     pub(crate) config: Config,
     /// Whether this process can reach all certificates and keys.
     pub(crate) are_keys_visible: bool,
+    pub(crate) directories: Paths,
+}
+
+/// What is known about the member's data directory and `--wal-dir`.
+#[derive(Clone, Copy)]
+pub(crate) enum Paths {
+    Known,
+    /// The settings name no data directory, and the member's working directory is unknown.
+    Guessed,
+    /// The data directory is out of this process's reach.
+    DataHidden,
+    /// `--wal-dir` is out of this process's reach.
+    LogHidden,
 }
 
 impl Source {
@@ -53,7 +67,7 @@ impl Source {
         let env_file = values.text("env-file").to_owned();
         let is_given = !env_file.is_empty() || !flags.is_empty();
         match (values.changed("pid"), values.changed("manifest"), is_given) {
-            (true, false, false) => Ok(Some(Self::Process(values.int("pid")))),
+            (true, false, false) => Ok(Some(Self::Process(process_id(values.text("pid"))?))),
             (false, true, false) => Ok(Some(Self::Manifest(values.text("manifest").to_owned()))),
             (false, false, _) => {
                 let has_settings = is_given || !own_variables().is_empty();
@@ -66,7 +80,7 @@ impl Source {
         }
     }
 
-    fn read(self) -> Result<Invocation, String> {
+    fn read(self, report: &mut Report) -> Result<Invocation, String> {
         match self {
             Self::Process(pid) => Invocation::of_process(pid),
             Self::Manifest(path) => {
@@ -76,18 +90,46 @@ impl Source {
                 let mut variables = own_variables();
                 if !env_file.is_empty() {
                     let parsed = env_file::parse(&read_text(&env_file)?);
-                    for (name, value) in parsed.map_err(|why| format!("{env_file}: {why}"))? {
+                    let parsed = parsed.map_err(|why| format!("{env_file}: {why}"))?;
+                    report_ignored_lines(&env_file, &parsed, report);
+                    for (name, value) in parsed.variables {
                         variables.retain(|(earlier, _)| *earlier != name);
                         variables.push((name, value));
                     }
                 }
                 // Debian's unit passes this variable as the command line.
                 if let Some((_, words)) = variables.iter().find(|(name, _)| name == "DAEMON_ARGS") {
-                    flags.extend(words.split_whitespace().map(str::to_owned));
+                    flags.extend(env_file::words(words));
                 }
                 Ok(Invocation::local(flags, variables))
             }
         }
+    }
+}
+
+/// Reads the value of `--pid`, which is often the output of `pidof`.
+fn process_id(text: &str) -> Outcome<i64> {
+    text.trim().parse().map_err(|_| {
+        fail(match text.split_whitespace().count() {
+            0 => "--pid is empty; if etcd is not running, name its settings with --env-file, \
+                  --config-file or --manifest"
+                .to_owned(),
+            1 => format!("--pid needs the ID of a running etcd process, but got {text:?}"),
+            _ => format!("--pid names several processes ({text}); choose that of the member"),
+        })
+    })
+}
+
+fn report_ignored_lines(path: &str, parsed: &env_file::Parsed, report: &mut Report) {
+    for line in &parsed.exports {
+        let message =
+            format!("{path}: line {line} was not checked, because systemd ignores `export`");
+        let remedy = "Remove the line. If an init script reads the file, remove only `export`.";
+        report.warning(Topic::Settings, message, remedy);
+    }
+    for line in &parsed.malformed {
+        let message = format!("{path}: systemd ignores line {line}, which is not NAME=value");
+        report.warning(Topic::Settings, message, "Remove or correct it.");
     }
 }
 
@@ -122,7 +164,7 @@ pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Setti
         report.skipped(Topic::Settings, "flags and certificates were not checked", remedy);
         return None;
     };
-    let mut invocation = match source.read() {
+    let mut invocation = match source.read(report) {
         Ok(invocation) => invocation,
         Err(why) => {
             let remedy = "Correct this, or name the settings in another way (see --help).";
@@ -139,11 +181,37 @@ pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Setti
         let message = "--force-new-cluster is set, so the next start removes all other members";
         report.warning(Topic::Settings, message, "Remove the flag unless you intend that.");
     }
+    check_log_files(&config, &invocation, report);
     if report.findings.len() == findings_before {
         report.info(Topic::Settings, "Quorate accepts all flags and variables");
     }
-    let are_keys_visible = invocation.translate(&mut config);
-    Some(Settings { config, are_keys_visible })
+    let are_keys_visible = invocation.translate_keys(&mut config);
+    let directories = invocation.translate_directories(&mut config);
+    Some(Settings { config, are_keys_visible, directories })
+}
+
+/// Reports the log files whose directories are missing. Only rotation creates a directory.
+fn check_log_files(config: &Config, invocation: &Invocation, report: &mut Report) {
+    for output in config.log.outputs.iter().filter(|_| !config.log.is_rotated) {
+        let file = Path::new(output.strip_prefix("file://").unwrap_or(output));
+        let dir = file.parent().filter(|_| file.is_absolute()).and_then(Path::to_str);
+        let dir = dir.and_then(|dir| invocation.locate(dir));
+        if dir.is_some_and(|dir| matches!(fs::exists(dir), Ok(false))) {
+            let message = format!("--log-outputs: the directory of {output} does not exist");
+            report.blocked(Topic::Settings, message, "Create the directory, or correct the path.");
+        }
+    }
+}
+
+/// The remedy for an error of the parser. Older releases accept the values named here.
+fn remedy_for(refusal: &str) -> &'static str {
+    if refusal.contains("\"not-yet\"") {
+        "Remove --v2-deprecation; not-yet is the default of etcd 3.5, and later releases refuse it."
+    } else if refusal.contains("undefined auto-compaction-mode") {
+        "Remove the empty auto-compaction-mode, or set it to periodic."
+    } else {
+        "Correct the setting, and check again."
+    }
 }
 
 /// Runs the server's parser. An unknown flag is reported and dropped, so that one run lists all.
@@ -155,7 +223,7 @@ fn parse(invocation: &mut Invocation, report: &mut Report) -> Option<Config> {
     loop {
         let refusal = match config::from_command_line(&invocation.flags, &invocation.variables) {
             Ok(config::Outcome::Serve(config, notices)) => {
-                notices.into_iter().for_each(|notice| add_notice(notice, report));
+                notices.into_iter().for_each(|notice| add_notice(notice, &config, report));
                 return Some(*config);
             }
             Ok(_) => {
@@ -170,7 +238,7 @@ fn parse(invocation: &mut Invocation, report: &mut Report) -> Option<Config> {
         };
         let unknown = refusal.strip_prefix(UNKNOWN_FLAG).and_then(|rest| rest.lines().next());
         let Some(name) = unknown else {
-            report.refused(Topic::Settings, &refusal, "Correct the setting, and check again.");
+            report.refused(Topic::Settings, &refusal, remedy_for(&refusal));
             return None;
         };
         let remedy = match RENAMED_IN_34.iter().find(|(old, ..)| *old == name) {
@@ -184,13 +252,36 @@ fn parse(invocation: &mut Invocation, report: &mut Report) -> Option<Config> {
     }
 }
 
-fn add_notice(notice: Notice, report: &mut Report) {
+/// Reports `setting`, an ignored old name of the flag `current`. Without any CA, a port would stop
+/// checking certificates.
+fn report_old_ca(setting: &str, current: &str, tls: &config::Tls, report: &mut Report) {
+    let message = format!("Quorate ignores {setting}");
+    if tls.trusted_ca_file.is_empty() {
+        let message = format!("{message}, so certificates would not be checked against that CA");
+        report.blocked(Topic::Tls, message, &format!("Set --{current} instead."));
+    } else {
+        report.warning(Topic::Settings, message, &format!("Remove it; --{current} is set."));
+    }
+}
+
+fn add_notice(notice: Notice, config: &Config, report: &mut Report) {
     let remedy = "Remove or correct it.";
+    let tls_of =
+        |flag: &str| if flag.starts_with("peer") { &config.peer_tls } else { &config.client_tls };
     match notice {
+        // The parser's guess at what was meant is wrong for these variables.
+        Notice::Warning(line) if RENAMED_IN_34.iter().any(|(_, old, _)| line.starts_with(old)) => {}
         Notice::Warning(line) => report.warning(Topic::Settings, line, "Update the setting."),
         Notice::IgnoredKeys { path, keys } => {
             let message = format!("{path}: Quorate ignores the keys {}", keys.join(", "));
             report.warning(Topic::Settings, message, "Remove or correct them.");
+            for (side, current) in [("client", "trusted-ca-file"), ("peer", "peer-trusted-ca-file")]
+            {
+                let (key, tls) = (format!("{side}-transport-security.ca-file"), tls_of(side));
+                if keys.contains(&key) && !tls.cert_file.is_empty() {
+                    report_old_ca(&format!("the key {key}"), current, tls, report);
+                }
+            }
         }
         Notice::Unrecognized(variable) => {
             let (name, value) = variable.split_once('=').unwrap_or((&variable, ""));
@@ -198,8 +289,12 @@ fn add_notice(notice: Notice, report: &mut Report) {
             match RENAMED_IN_34.iter().find(|(_, old, _)| *old == name) {
                 _ if value.is_empty() => {}
                 Some((.., current)) => {
-                    let message = format!("{message}, and with it the CA that this variable names");
-                    report.warning(Topic::Settings, message, &format!("Set --{current} instead."));
+                    report_old_ca(
+                        &format!("the variable {name}"),
+                        current,
+                        tls_of(current),
+                        report,
+                    );
                 }
                 None => report.warning(Topic::Settings, message, remedy),
             }

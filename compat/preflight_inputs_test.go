@@ -1,0 +1,96 @@
+package compat
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"quorate/compat/harness"
+)
+
+// preflightInput writes a file of settings, and returns its path.
+func preflightInput(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "settings")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// TestPreflightV2API checks a cluster of etcd 3.5 in which one member serves the v2 API, without any v2 key.
+func TestPreflightV2API(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCluster(t, false, mix("55").kinds())
+	plain, serving := c.Members[0], c.Members[1]
+	serving.Flags = append(serving.Flags, "--enable-v2")
+	c.Start(c.Members...)
+	for _, m := range c.Members {
+		awaitFinding(t, "info", "cluster version 3.5", m.Dir)
+	}
+	awaitFinding(t, "blocked", "serves the v2 API", pidFlag(plain)).has("warning", "two members")
+	preflight(t, endpointsFlag(plain), "--assume-v2-off").has("blocked", "serves the v2 API")
+	preflight(t, pidFlag(serving)).has("blocked", "--enable-v2 is set")
+	// Without its settings, only the other member is judged.
+	preflight(t, serving.Dir).is("ready", "in-place")
+
+	serving.Kill()
+	preflight(t, pidFlag(plain)).is("unchecked", "in-place").
+		has("unchecked", "may serve the v2 API").has("warning", "does not respond")
+	preflight(t, pidFlag(plain), "--assume-v2-off").is("ready", "in-place")
+}
+
+// TestPreflightPaths checks that the directory which is judged is the one that the member uses.
+func TestPreflightPaths(t *testing.T) {
+	t.Parallel()
+	m := harness.Launch(t, harness.Real)
+	awaitFinding(t, "info", "cluster version 3.7", m.Dir)
+	volume := t.TempDir()
+	for name, target := range map[string]string{"alias": m.Dir, "absolute": "/data", "relative": "../links/absolute", "loop": "/links/loop"} {
+		if err := os.Symlink(target, filepath.Join(volume, name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	preflight(t, filepath.Join(volume, "alias"), pidFlag(m)).is("ready", "in-place")
+	preflight(t, volume, pidFlag(m)).is("unchecked", "in-place").has("unchecked", "the settings name")
+	other := preflightInput(t, "ETCD_DATA_DIR="+volume)
+	preflight(t, m.Dir, "--env-file", other).is("unchecked", "").has("unchecked", "the settings name")
+	preflight(t, other).is("unchecked", "").has("unchecked", "is a file")
+
+	pod := func(flags string) preflightReport {
+		return preflight(t, "--manifest", preflightInput(t, fmt.Sprintf(`spec:
+  containers:
+  - command: [etcd, %s]
+    volumeMounts: [{name: data, mountPath: /data}, {name: links, mountPath: /links}]
+  volumes: [{name: data, hostPath: {path: %q}}, {name: links, hostPath: {path: %q}}]
+`, flags, m.Dir, volume)))
+	}
+	pod("--data-dir=/links/relative").is("ready", "in-place").has("info", m.Dir+": member")
+	if report := pod("--data-dir=/links/loop"); report.Verdict == "ready" {
+		t.Errorf("a loop of links gave\n%s", report.text)
+	}
+	for _, flags := range []string{"--data-dir=/data, --wal-dir=/wal", "--data-dir=/elsewhere"} {
+		pod(flags).is("unchecked", "").has("unchecked", "no hostPath volume")
+	}
+}
+
+// TestPreflightFiles checks the syntax of --env-file, and the old names of the trusted CA.
+func TestPreflightFiles(t *testing.T) {
+	t.Parallel()
+	check := func(text string) preflightReport { return preflight(t, "--env-file", preflightInput(t, text)) }
+	check("[Member]\nETCD_HEARTBEAT_INTERVAL=\"10\"\"0\"\nDAEMON_ARGS=\"--log-level 'warn'\"\n").has("info", "accepts all")
+	check("export ETCD_HEARTBEAT_INTERVAL=x\n").is("ready", "").has("warning", "ignores `export`")
+
+	certs := newCertDir(t)
+	for _, prefix := range []string{"ETCD_", "ETCD_PEER_"} {
+		old := prefix + "CA_FILE=" + certs.path("ca.pem") + "\n"
+		if report := check(old).has("blocked", prefix+"CA_FILE"); strings.Contains(report.text, "did you mean") {
+			t.Errorf("a misleading hint is in\n%s", report.text)
+		}
+		check(old+prefix+"TRUSTED_CA_FILE="+certs.path("ca.pem")).is("ready", "")
+	}
+	file := preflightInput(t, "client-transport-security: {ca-file: a, cert-file: b, key-file: c}\n")
+	preflight(t, "--config-file", file).has("blocked", "would not be checked")
+}
