@@ -57,7 +57,7 @@ fn describe(staged: &Staged, program: &str, command: &[&str], page: &mut String)
 }
 
 /// The names that a help text lists under headings such as "Available Commands:".
-fn subcommands(help: &str) -> Vec<&str> {
+pub(super) fn subcommands(help: &str) -> Vec<&str> {
     let mut names = Vec::new();
     let mut in_list = false;
     for line in help.lines() {

@@ -16,6 +16,54 @@ pub(super) const PROGRAMS: [&str; 4] = ["quorate", "etcd", "etcdctl", "etcdutl"]
 /// The directory of the licences and other documents, relative to [`Staged::tree`].
 pub(super) const DOCUMENTS: &str = "share/doc/quorate";
 
+/// The completions of `quorate`, in which `COMMANDS` stands for the list of its commands. Those of
+/// `etcdctl` and `etcdutl` complete the words after `ctl` and `utl`.
+const COMPLETIONS: [(&str, &str); 3] = [
+    (
+        "share/bash-completion/completions/quorate",
+        r#"# bash completion for quorate
+source "${BASH_SOURCE[0]%quorate}etcdctl"
+_quorate() {
+    COMPREPLY=()
+    if ((COMP_CWORD == 1)); then
+        mapfile -t COMPREPLY < <(compgen -W "COMMANDS" -- "${COMP_WORDS[1]}")
+    elif [[ ${COMP_WORDS[1]} == [cu]tl ]]; then
+        COMP_WORDS=("${COMP_WORDS[0]} ${COMP_WORDS[1]}" "${COMP_WORDS[@]:2}")
+        COMP_CWORD=$((COMP_CWORD - 1))
+        _etcdctl
+    fi
+}
+complete -o default -F _quorate quorate
+"#,
+    ),
+    (
+        "share/zsh/site-functions/_quorate",
+        "#compdef quorate
+if (( CURRENT == 2 )); then
+    compadd COMMANDS
+elif [[ $words[2] == [cu]tl ]]; then
+    shift words
+    (( CURRENT-- ))
+    words[1]=etcd$words[1]
+    _normal
+else
+    _files
+fi
+",
+    ),
+    (
+        "share/fish/vendor_completions.d/quorate.fish",
+        r#"# fish completion for quorate
+function __quorate_tool
+    set -l words (commandline -opc | string escape) (commandline -ct)
+    complete -C "etcd$words[2..-1]"
+end
+complete -c quorate -f -n __fish_use_subcommand -a 'COMMANDS'
+complete -c quorate -n '__fish_seen_subcommand_from ctl utl' -a '(__quorate_tool)'
+"#,
+    ),
+];
+
 /// The files from which all artifacts of one architecture are made.
 pub(super) struct Staged {
     /// The repository.
@@ -51,8 +99,11 @@ impl Staged {
             .with_context(|| binary.display().to_string())?;
         staged.install_completions()?;
         manual::write(&staged)?;
-        for name in ["LICENSE", "README.md", "CHANGELOG.md"] {
-            tool::copy(&staged.root.join(name), &staged.tree.join(DOCUMENTS).join(name))?;
+        let documents = staged.tree.join(DOCUMENTS);
+        tool::copy(&staged.root.join("LICENSE"), &documents.join("LICENSE"))?;
+        for name in ["README.md", "CHANGELOG.md"] {
+            let text = tool::read(&staged.root.join(name))?;
+            tool::write(&documents.join(name), without_relative_links(&text))?;
         }
         Ok(staged)
     }
@@ -141,8 +192,33 @@ impl Staged {
                 tool::write(&self.tree.join(path), self.run(program, &["completion", shell])?)?;
             }
         }
+        let help = self.run("quorate", &["--help"])?;
+        let commands = manual::subcommands(&help).join(" ");
+        for (path, script) in COMPLETIONS {
+            tool::write(&self.tree.join(path), script.replace("COMMANDS", &commands))?;
+        }
         Ok(())
     }
+}
+
+/// Replaces each Markdown link to a file of the repository by its text and its path, because a
+/// release does not contain those files.
+fn without_relative_links(markdown: &str) -> String {
+    let (mut result, mut rest) = (String::new(), markdown);
+    while let Some((before, after)) = rest.split_once("](") {
+        let Some((target, tail)) = after.split_once(')') else { break };
+        let is_relative = !target.starts_with('#') && !target.contains(':');
+        let path = target.split('#').next().unwrap_or_default();
+        result += &match before.rsplit_once('[').filter(|_| is_relative) {
+            None => format!("{before}]({target})"),
+            Some((head, text)) if text.trim_matches('`') == path => {
+                format!("{head}`{path}` in the source")
+            }
+            Some((head, text)) => format!("{head}{text} (`{path}` in the source)"),
+        };
+        rest = tail;
+    }
+    result + rest
 }
 
 /// Extracts the etcd release from the output of `--version`, which must be from this Quorate.
@@ -158,6 +234,15 @@ fn etcd_version_of(output: &str) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_links_that_work_in_a_release_remain() {
+        let retained = "[c](#c) [d](https://example.com/d).";
+        assert_eq!(
+            without_relative_links(&format!("[A](docs/a.md#x), [B.md](B.md), {retained}")),
+            format!("A (`docs/a.md` in the source), `B.md` in the source, {retained}")
+        );
+    }
 
     #[test]
     fn only_a_binary_of_this_version_is_packaged() {
