@@ -72,14 +72,15 @@ func (r *run) replaceAsOperator(m *harness.Member, former uint64) {
 		return err
 	})
 	m.Existing = true
-	r.insist("starting the learner "+m.Name, func(context.Context) error {
+	r.insist("starting the learner "+m.Name, func(ctx context.Context) error {
 		// etcd exits if it cannot fetch the new membership from a peer.
 		if !m.Running() {
 			r.mustSucceed("restarting "+m.Name, m.Spawn())
 		}
-		status, err := m.Status()
-		if err == nil && status.Leader == 0 {
-			return errors.New("the learner has no leader")
+		// The learner itself cannot be asked, because etcd's learners refuse logins.
+		entry, err := r.entryOf(ctx, m)
+		if err == nil && (entry == nil || len(entry.ClientURLs) == 0) {
+			return errors.New("the learner has not published its client URLs")
 		}
 		return err
 	})
