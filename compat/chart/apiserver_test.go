@@ -167,9 +167,13 @@ func TestAPIServerAcceptsTheChart(t *testing.T) {
 	s.checkStaleJobs()
 	s.checkImmutableFields()
 	s.checkQuorum()
+	s.checkConflicts()
 
 	// The server rejects an upgrade that changes an immutable field of the StatefulSet.
 	must(t, s.deploy("old", []string{"testdata/bitnami-layout"}))
+	s.refuses("old", ours(), "from old-etcd to old-quorate")
+	// The StatefulSet shows that this claim is left from an earlier, larger size.
+	s.createClaim("data-old-etcd-3")
 	must(t, s.deploy("old", takeover()))
 
 	keys := run(t, packaged+"/etcdctl", "get", "--prefix", "--keys-only", "/registry/statefulsets/")

@@ -10,6 +10,7 @@ import (
 const (
 	claimsPath = "/api/v1" + inNamespace + "persistentvolumeclaims"
 	podsPath   = "/api/v1" + inNamespace + "pods"
+	setsPath   = "/apis/apps/v1" + inNamespace + "statefulsets"
 )
 
 // refuses requires that the chart itself stops a deployment, and does not advise deleting anything.
@@ -31,11 +32,16 @@ func (s *apiServer) createPod(release string, ordinal int, component string) {
 		release, ordinal, component)))
 }
 
+func (s *apiServer) createClaim(name string) {
+	must(s.t, s.send("POST", claimsPath, `{"metadata": {"name": "`+name+`"},
+		"spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}`))
+}
+
 func (s *apiServer) checkOldClaims() {
 	const claim = "data-again-quorate-4"
-	must(s.t, s.send("POST", claimsPath, `{"metadata": {"name": "`+claim+`"},
-		"spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}`))
-	s.refuses("again", ours(), "probably 5")
+	s.createClaim(claim)
+	s.refuses("again", ours(), "skip this check if that cluster was scaled down to 3")
+	must(s.t, s.deploy("again", append(ours("persistence.enabled=false"), "--dry-run=server")))
 	must(s.t, s.deploy("again", ours("skipCheck.claims=1")))
 	s.refuses("again", ours("skipCheck.claims=1", "replicaCount=5"), claim)
 	must(s.t, s.send("DELETE", claimsPath+"/"+claim, nil))
@@ -66,11 +72,13 @@ func (s *apiServer) checkImmutableFields() {
 		"persistence.enabled=false":                        "persistence.enabled",
 		"persistence.storageClass=-":                       "persistence.storageClass",
 		"nameOverride=etcd,fullnameOverride=fixed-quorate": "selector",
+		"nameOverride=etcd":                                "from fixed-quorate to fixed-etcd",
+		"fullnameOverride=other,jobs.shrink=false":         "from fixed-quorate to other",
 		"tls.peer.enabled=true":                            "peer URL",
 	} {
 		s.refuses("fixed", ours("persistence.size=1.5Gi", "replicaCount=1", value), reason)
 	}
-	must(s.t, s.send("DELETE", "/apis/apps/v1"+inNamespace+"statefulsets/fixed-quorate", nil))
+	must(s.t, s.send("DELETE", setsPath+"/fixed-quorate", nil))
 	must(s.t, s.deploy("fixed", ours("persistence.size=2Gi")))
 	s.createPod("fixed", 0, "other")
 	s.refuses("fixed", ours("persistence.size=2Gi"), "app.kubernetes.io/component=etcd")
@@ -95,4 +103,23 @@ func (s *apiServer) checkQuorum() {
 	must(s.t, s.deploy("rolled", ours("image.tag=new", "skipCheck.quorum=3")))
 	setReady("True", "True", "False")
 	must(s.t, s.deploy("rolled", ours("image.tag=repaired")))
+
+	// Replacing the StatefulSet for larger volumes restarts no pod, unless the template changes too.
+	setReady("False", "True", "True")
+	must(s.t, s.send("DELETE", setsPath+"/rolled-quorate", nil))
+	s.refuses("rolled", ours("image.tag=new", "persistence.size=16Gi"), "repair rolled-quorate-0")
+	must(s.t, s.deploy("rolled", ours("image.tag=repaired", "persistence.size=16Gi")))
+}
+
+// checkConflicts scales as kubectl does. It needs Helm 4, which uses server-side apply.
+func (s *apiServer) checkConflicts() {
+	must(s.t, s.deploy("edited", ours()))
+	for _, replicas := range []int{2, 3} {
+		must(s.t, s.send("PUT", setsPath+"/edited-quorate/scale?fieldManager=kubectl",
+			fmt.Sprintf(`{"metadata": {"name": "edited-quorate"}, "spec": {"replicas": %d}}`, replicas)))
+	}
+	s.refuses("edited", ours("replicaCount=1"), "--force-conflicts")
+	must(s.t, s.deploy("edited", ours()))
+	s.refuses("edited", ours("replicaCount=1"), "kubectl changed")
+	must(s.t, s.deploy("edited", append(ours("replicaCount=1", "skipCheck.conflicts=3"), "--force-conflicts")))
 }

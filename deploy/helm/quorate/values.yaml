@@ -144,6 +144,7 @@ jobs:
 # The revision of the release for which a check is skipped. Each refusal prints the value to set.
 skipCheck:
   claims: 0
+  conflicts: 0
   immutable: 0
   quorum: 0
 

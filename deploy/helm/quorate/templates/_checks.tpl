@@ -90,15 +90,60 @@ name and the message. A skip names one revision, so --reuse-values does not carr
 {{- end }}
 {{- end }}
 
+{{/* Helm would delete the running StatefulSet. A parent chart may have unrelated ones in the same release. */}}
+{{- define "quorate.checkName" -}}
+{{- $fullname := include "quorate.fullname" . }}
+{{- if and .Release.IsUpgrade (not (lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname)) }}
+  {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+    {{- $release := dig "metadata" "annotations" "meta.helm.sh/release-name" "" . }}
+    {{- $labels := dig "spec" "selector" "matchLabels" dict . }}
+    {{- $isEtcd := pick $labels "app.kubernetes.io/component" "app.kubernetes.io/name" | values | has "etcd" }}
+    {{- if and $isEtcd (eq $release $.Release.Name) }}
+      {{- include "quorate.refuse" (list $ "immutable" (printf "the name cannot change from %s to %s; keep nameOverride and fullnameOverride" .metadata.name $fullname)) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The number of members in the installed release, or else the size of its StatefulSet, or else 0. */}}
+{{- define "quorate.currentReplicas" -}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) }}
+{{- include "quorate.installedReplicas" . | default (dig "spec" "replicas" 0 $live) }}
+{{- end }}
+
+{{/*
+Server-side apply reports a conflict only after the shrink job has removed the members. Helm's field
+manager is named after the program, so it is recognized by the annotation that it applies.
+*/}}
+{{- define "quorate.checkConflicts" -}}
+{{- if and .Values.jobs.shrink (gt (include "quorate.currentReplicas" . | int) (int .Values.replicaCount)) }}
+  {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) }}
+  {{- $helm := "" }}
+  {{- $owners := list }}
+  {{- range dig "metadata" "managedFields" list $live }}
+    {{- $annotations := dig "fieldsV1" "f:metadata" "f:annotations" dict . }}
+    {{- if and (eq .operation "Apply") (hasKey $annotations "f:meta.helm.sh/release-name") }}
+      {{- $helm = .manager }}
+    {{- else if dig "fieldsV1" "f:spec" dict . }}
+      {{- $owners = append $owners (.manager | default "unknown") }}
+    {{- end }}
+  {{- end }}
+  {{- $others := without $owners $helm | uniq }}
+  {{- if and $helm $others }}
+    {{- include "quorate.refuse" (list . "conflicts" (printf "%s changed the StatefulSet, so Helm could fail after it has removed members; add --force-conflicts and also skip this check" (join ", " $others))) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
 {{/* Only the cluster knows whether the member on a claim was removed, so no message may assume it. */}}
 {{- define "quorate.checkClaims" -}}
-{{- $installed := include "quorate.installedReplicas" . }}
+{{- $installed := include "quorate.currentReplicas" . | int }}
 {{- $replicas := int .Values.replicaCount }}
 {{- $found := list }}
 {{- $needed := 0 }}
 {{- $ordinals := untilStep $replicas (include "quorate.replicasMax" . | int) 1 }}
 {{- if $installed }}
-  {{- $ordinals = untilStep (int $installed) $replicas 1 }}
+  {{- $ordinals = untilStep $installed $replicas 1 }}
 {{- end }}
 {{- range $ordinals }}
   {{- $claim := printf "data-%s-%d" (include "quorate.fullname" $) . }}
@@ -107,8 +152,8 @@ name and the message. A skip names one revision, so --reuse-values does not carr
     {{- $needed = add1 . }}
   {{- end }}
 {{- end }}
-{{- if $found }}
-  {{- $remedy := printf "set replicaCount to the size of that cluster, probably %d" $needed }}
+{{- if and $found .Values.persistence.enabled }}
+  {{- $remedy := printf "skip this check if that cluster was scaled down to %d; otherwise set replicaCount to its last size (the claims allow for %d)" $replicas $needed }}
   {{- if $installed }}
     {{- $remedy = "keep them, and follow \"Old claims\" to find out whether those members were removed" }}
   {{- end }}
@@ -122,7 +167,9 @@ costs the quorum if the last pod is part of a bare majority. Any other upgrade m
 */}}
 {{- define "quorate.checkQuorum" -}}
 {{- $fullname := include "quorate.fullname" . }}
-{{- $checksum := lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname | dig "metadata" "annotations" "checksum/template" "" }}
+{{- /* The StatefulSet comes first, because a failed upgrade may have changed only the ConfigMap. */}}
+{{- $applied := lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname | default (lookup "v1" "ConfigMap" .Release.Namespace (print $fullname "-members")) }}
+{{- $checksum := dig "metadata" "annotations" "checksum/template" "" $applied }}
 {{- if and .Release.IsUpgrade (ne $checksum (include "quorate.memberTemplate" . | sha256sum)) }}
   {{- $size := include "quorate.installedReplicas" . | default .Values.replicaCount | min .Values.replicaCount | int }}
   {{- $down := list }}
@@ -138,7 +185,7 @@ costs the quorum if the last pod is part of a bare majority. Any other upgrade m
   {{- end }}
   {{- $last := printf "%s-%d" $fullname (sub $size 1) }}
   {{- if and $down (not (has $last $down)) (eq (sub $size (len $down)) (div $size 2 | add1)) }}
-    {{- include "quorate.refuse" (list . "quorum" (printf "restarting %s would cost the quorum; first repair %s" $last (join ", " $down))) }}
+    {{- include "quorate.refuse" (list . "quorum" (printf "restarting %s would cost the quorum; first repair %s, or follow \"When the upgrade is the repair\"" $last (join ", " $down))) }}
   {{- end }}
 {{- end }}
 {{- end }}

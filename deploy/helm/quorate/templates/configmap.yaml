@@ -12,6 +12,9 @@ metadata:
   name: {{ $fullname }}-members
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
+  annotations:
+    # This copy of the StatefulSet's annotation remains while the StatefulSet is being replaced.
+    checksum/template: {{ include "quorate.memberTemplate" . | sha256sum | quote }}
 data:
   count: {{ len $members | quote }}
   initial-cluster: {{ join "," $members | quote }}
