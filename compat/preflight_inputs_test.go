@@ -20,7 +20,7 @@ func preflightInput(t *testing.T, text string) string {
 	return path
 }
 
-// TestPreflightV2API checks a cluster of etcd 3.5 in which one member serves the v2 API, without any v2 key.
+// TestPreflightV2API checks a cluster of etcd 3.5 in which one member serves the v2 API, with and without v2 keys.
 func TestPreflightV2API(t *testing.T) {
 	t.Parallel()
 	c := harness.NewCluster(t, false, mix("55").kinds())
@@ -34,8 +34,35 @@ func TestPreflightV2API(t *testing.T) {
 	preflight(t, endpointsFlag(plain), "--assume-v2-off").has("blocked", "serves the v2 API")
 	preflight(t, pidFlag(serving)).has("blocked", "--enable-v2 is set")
 	// Without its settings, only the other member is judged.
-	preflight(t, serving.Dir).is("ready", "in-place")
+	if report := preflight(t, serving.Dir).is("ready", "in-place"); report.contains("warning", "old v2 write") {
+		t.Errorf("no v2 write was made, but the report is\n%s", report.text)
+	}
 
+	write := func(method string, want int) {
+		t.Helper()
+		if code, err := send(serving, v2Call{method: method, path: "/v2/keys/a"}); code != want {
+			t.Fatal(code, err)
+		}
+	}
+	dropping := []string{serving.Dir, "--", "--v2-deprecation=write-only-drop-data"}
+	write("PUT", 201)
+	awaitFinding(t, "blocked", "refuses their snapshots", dropping...).is("blocked", "all-stopped")
+	write("DELETE", 200)
+	preflight(t, dropping...).is("ready", "in-place").has("warning", "old v2 write")
+
+	harness.MustStop(t, serving)
+	preflight(t, serving.Dir).is("ready", "in-place").has("warning", "old v2 write")
+	harness.MustStart(t, serving)
+	write("PUT", 201)
+	harness.MustStop(t, serving)
+	preflight(t, dropping...).is("blocked", "all-stopped").has("blocked", "refuses their snapshots")
+	harness.MustStop(t, plain)
+	preflight(t, dropping...).is("ready", "all-stopped").has("warning", "must not return as etcd")
+
+	c.Start(c.Members...)
+	write("DELETE", 200)
+	// This request returns once the other member has applied the deletion too.
+	putKey(t, c.ClientOf(plain), "a", "1")
 	serving.Kill()
 	preflight(t, pidFlag(plain)).is("unchecked", "in-place").
 		has("unchecked", "may serve the v2 API").has("warning", "does not respond")
@@ -86,6 +113,8 @@ func TestPreflightFiles(t *testing.T) {
 	certs := newCertDir(t)
 	for _, prefix := range []string{"ETCD_", "ETCD_PEER_"} {
 		old := prefix + "CA_FILE=" + certs.path("ca.pem") + "\n"
+		check(old).is("ready", "").has("warning", prefix+"CA_FILE")
+		old += prefix + "CERT_FILE=" + certs.path("good.pem") + "\n" + prefix + "KEY_FILE=" + certs.path("good-key.pem") + "\n"
 		if report := check(old).has("blocked", prefix+"CA_FILE"); strings.Contains(report.text, "did you mean") {
 			t.Errorf("a misleading hint is in\n%s", report.text)
 		}

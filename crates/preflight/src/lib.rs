@@ -136,7 +136,13 @@ async fn check_and_print(call: &mut Call) -> Outcome<Verdict> {
     } else {
         cluster::check(&connection, &mut observed, &mut report).await;
     }
+    if let Some(settings) = &settings {
+        settings.check_old_cas(observed.version(), &mut report);
+    }
     procedure::choose(&observed, &mut report);
+    if let Some(member) = &member {
+        v2::check_data(member, &observed, settings.as_ref(), &mut report);
+    }
     let is_assumed_off = call.values.bool("assume-v2-off");
     v2::check(&observed, settings.as_ref(), &connection, is_assumed_off, &mut report).await;
 

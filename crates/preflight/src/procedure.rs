@@ -45,7 +45,7 @@ impl Procedure {
             }
             Self::AllStopped => {
                 "Save a snapshot, stop etcd on all members, and then start Quorate on all of them. \
-                 To avoid the downtime, upgrade the cluster to etcd 3.5 first."
+                 To avoid the downtime, first upgrade to etcd 3.5 and delete any v2 keys."
             }
             Self::UpgradeFirst => "Finish the upgrade to etcd 3.5, and then check again.",
             Self::DowngradeFirst => "Downgrade the cluster, and then check again.",

@@ -1,5 +1,6 @@
 //! Checks the v2 API of a cluster before 3.6. A single v2 write to an etcd member stops all Quorate
-//! members, so no member may serve that API while the two share a cluster.
+//! members, so no member may serve that API while the two share a cluster. Its old keys and log
+//! entries restrict the procedure too.
 
 use std::io;
 
@@ -9,12 +10,57 @@ use net::Url;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::certificates::http_dialer;
+use crate::directory::Member;
 use crate::procedure::{FIRST_WITHOUT_V2, Observed, Procedure};
 use crate::report::{Report, Topic};
 use crate::settings::Settings;
 
 const TURN_OFF: &str = "Restart each etcd member with --enable-v2=false before you replace the \
                         first one. To keep the v2 API, see \"v2 keys\" in the migration guide.";
+
+/// Reports what the v2 keys and the old v2 writes of `member` mean for the procedure.
+pub(crate) fn check_data(
+    member: &Member,
+    observed: &Observed,
+    settings: Option<&Settings>,
+    report: &mut Report,
+) {
+    if observed.version().is_none_or(|version| version >= FIRST_WITHOUT_V2) {
+        return;
+    }
+    if member.drops_v2_keys && !settings.is_some_and(|it| it.config.force_new_cluster) {
+        check_dropped_keys(member.id, observed, report);
+    }
+    if member.has_v2_writes && report.procedure == Some(Procedure::InPlace) {
+        let message = "the log has an old v2 write, on which a new Quorate member would exit";
+        let remedy = "Migrate in place, not by replacement. Add members only once all members run \
+                      Quorate.";
+        report.warning(Topic::V2, message, remedy);
+    }
+}
+
+/// The other members still have the keys that `own` drops, and send them with every snapshot.
+fn check_dropped_keys(own: MemberId, observed: &Observed, report: &mut Report) {
+    for id in observed.members.iter().filter(|id| **id != own) {
+        let release = observed.running.get(id);
+        if release.is_some_and(|release| *release >= FIRST_WITHOUT_V2) {
+            continue;
+        }
+        if report.procedure == Some(Procedure::InPlace) {
+            report.procedure = Some(Procedure::AllStopped);
+        }
+        if release.is_some() || observed.not_asked.contains(id) {
+            let message = "other members may run etcd 3.5 or older with the v2 keys, and Quorate \
+                           refuses their snapshots even with --v2-deprecation";
+            let remedy = "Delete the keys through the v2 API. Or stop all members, and check again \
+                          without --endpoints and with ETCDCTL_ENDPOINTS unset.";
+            report.blocked(Topic::V2, message, remedy);
+        } else {
+            let message = format!("member {id} must not return as etcd with the v2 keys");
+            report.warning(Topic::V2, message, "Start Quorate in the same way on all members.");
+        }
+    }
+}
 
 /// Reports the members that serve the v2 API. `is_assumed_off` is `--assume-v2-off`.
 pub(crate) async fn check(
@@ -55,10 +101,14 @@ pub(crate) async fn check(
                 report.info(Topic::V2, format!("member {id} is assumed not to serve the v2 API"));
             }
             Err(why) => {
-                let remedy = "Add --endpoints, --cacert, --cert and --key. Or make sure that no \
-                              etcd member has --enable-v2, and add --assume-v2-off.";
+                let mut remedy = "Make sure that no etcd member has --enable-v2, and add \
+                                  --assume-v2-off."
+                    .to_owned();
+                if connection.endpoints.is_empty() {
+                    remedy.push_str(" Or add --endpoints, --cacert, --cert and --key.");
+                }
                 let message = format!("member {id} may serve the v2 API: {why}");
-                report.unchecked(Topic::V2, message, remedy);
+                report.unchecked(Topic::V2, message, &remedy);
             }
         }
     }

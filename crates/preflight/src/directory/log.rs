@@ -23,8 +23,8 @@ pub(super) fn decided(version: &Version) -> Option<Line> {
     Some(version.pair()).filter(|line| *line != UNDECIDED)
 }
 
-/// The member, and a count of the v2 data that an etcd before 3.6 has left.
-pub(super) fn read(dir: &DataDir) -> Result<(Member, Census), String> {
+/// The member, and a count of its v2 data if clients have used the v2 API of an etcd before 3.6.
+pub(super) fn read(dir: &DataDir) -> Result<(Member, Option<Census>), String> {
     let failed = |error: wal::Error| format!("write-ahead log: {error}");
     let at = wal::snapshots(&Real, dir.wal()).map_err(failed)?.pop().unwrap_or_default();
     let log = wal::read(&Real, dir.wal(), &at).map_err(failed)?;
@@ -43,13 +43,13 @@ pub(super) fn read(dir: &DataDir) -> Result<(Member, Census), String> {
     let mut membership = old.membership().clone();
     log.entries.iter().for_each(|entry| membership.replay(entry, usize::MAX));
     let cluster_version = membership.version().and_then(decided);
-    let may_have_keys = cluster_version.is_none_or(|version| version < FIRST_WITHOUT_V2)
-        || log.entries.iter().any(store::is_of_users);
-    let mut census = Census::default();
-    if may_have_keys {
+    let has_v2_writes = log.entries.iter().any(store::is_of_users);
+    let mut census = None;
+    if has_v2_writes || cluster_version.is_none_or(|version| version < FIRST_WITHOUT_V2) {
         log.entries.iter().try_for_each(|entry| old.replay(entry))?;
-        census = old.census();
+        census = old.was_used().then(|| old.census());
     }
     let members = membership.members().cloned().collect();
-    Ok((Member { id: MemberId(metadata.node_id()), cluster_version, members }, census))
+    let id = MemberId(metadata.node_id());
+    Ok((Member { id, cluster_version, members, has_v2_writes, drops_v2_keys: false }, census))
 }

@@ -21,7 +21,7 @@ use storage::wal;
 use store::v2::Census;
 use worker::bootstrap::StartError;
 
-use crate::procedure::{Line, show};
+use crate::procedure::{FIRST_WITHOUT_V2, Line, show};
 use crate::report::{Report, Topic};
 use crate::settings::{Paths, Settings};
 
@@ -31,8 +31,8 @@ const READS_MAX: usize = 3;
 
 const REPAIR: &str = "Check the directory with `quorate utl inspect`, or replace the member.";
 const KEEP_OR_DROP_V2: &str = "If the cluster is down, start etcd on this directory again. Then \
-                               serve, convert or delete the keys; see \"v2 keys\" in the migration \
-                               guide. --v2-deprecation=write-only-drop-data deletes them.";
+                               delete the keys through the v2 API, or stop all members and serve, \
+                               convert or drop the keys; see \"v2 keys\" in the migration guide.";
 
 /// What a data directory records about its member and its cluster.
 pub(crate) struct Member {
@@ -41,6 +41,10 @@ pub(crate) struct Member {
     pub(crate) cluster_version: Option<Line>,
     /// All members of the cluster, including this one.
     pub(crate) members: Vec<store::Member>,
+    /// Whether the log after the last snapshot has a v2 write, even one that left no key.
+    pub(crate) has_v2_writes: bool,
+    /// Whether Quorate would delete v2 keys when it starts.
+    pub(crate) drops_v2_keys: bool,
 }
 
 /// Checks the directory that the settings name, or else `given`.
@@ -159,17 +163,22 @@ fn is_locked(wal_dir: &Path) -> io::Result<bool> {
 
 fn check_running(dir: &DataDir, config: &Config, report: &mut Report) -> Option<Member> {
     let read = (1..READS_MAX).fold(log::read(dir), |read, _| read.or_else(|_| log::read(dir)));
-    let remedy = "Check again after you have stopped the member.";
-    let (member, census) =
+    let remedy = "Check again after you have stopped the member. If no other member runs, omit \
+                  --endpoints and unset ETCDCTL_ENDPOINTS for that check.";
+    let (mut member, census) =
         read.inspect_err(|why| report.unchecked(Topic::Directory, why, remedy)).ok()?;
     report.skipped(Topic::Directory, "the database of a running member cannot be read", remedy);
+    let Some(census) = census else { return Some(member) };
     let is_alone = member.members.len() <= 1 || config.force_new_cluster;
     let dir = dir.root().to_owned();
     match config.enable_v2 {
-        _ if census.is_empty() => {}
         true if is_alone => report_imported_v2(census, report),
+        _ if census.is_empty() => {}
         true => report_refusal(&StartError::KeysOfSeveral { dir, census }, report),
-        false if config.drops_v2_data => report_dropped_v2(census, report),
+        false if config.drops_v2_data => {
+            member.drops_v2_keys = true;
+            report_dropped_v2(census, report);
+        }
         false => report_refusal(&StartError::KeysNotServed { dir, census }, report),
     }
     Some(member)
@@ -178,11 +187,17 @@ fn check_running(dir: &DataDir, config: &Config, report: &mut Report) -> Option<
 fn check_stopped(dir: &DataDir, config: &Config, report: &mut Report) -> Option<Member> {
     let rehearsed = rehearsal::run(dir, config, report);
     let member = rehearsed.inspect_err(|error| report_refusal(error, report)).ok();
-    // The log still shows which procedure applies if the directory is refused or damaged.
-    match member {
-        Some(member) if member.cluster_version.is_some() => Some(member),
-        member => log::read(dir).ok().map(|(member, _)| member).or(member),
+    if member.as_ref().is_some_and(|it| it.cluster_version >= Some(FIRST_WITHOUT_V2)) {
+        return member;
     }
+    // The log shows old v2 writes, and the procedure for a directory that is refused or damaged.
+    let Ok((logged, _)) = log::read(dir) else { return member };
+    Some(match member {
+        Some(member) if member.cluster_version.is_some() => {
+            Member { has_v2_writes: logged.has_v2_writes, ..member }
+        }
+        member => Member { drops_v2_keys: member.is_some_and(|it| it.drops_v2_keys), ..logged },
+    })
 }
 
 fn report_refusal(error: &StartError, report: &mut Report) {

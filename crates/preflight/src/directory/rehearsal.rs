@@ -43,7 +43,8 @@ pub(super) fn run(
     if config.force_new_cluster {
         opened.leave_others()?;
     }
-    if let Some(census) = opened.dropped_v2() {
+    let dropped = opened.dropped_v2();
+    if let Some(census) = dropped {
         report_dropped_v2(census, report);
     }
     if let Some(census) = opened.migrate_v2(START)? {
@@ -70,5 +71,6 @@ pub(super) fn run(
     }
     let version = state.cluster_version().as_deref().and_then(Version::parse);
     let cluster_version = version.as_ref().and_then(log::decided);
-    Ok(Member { id, cluster_version, members: state.members() })
+    let (members, drops_v2_keys) = (state.members(), dropped.is_some());
+    Ok(Member { id, cluster_version, members, has_v2_writes: false, drops_v2_keys })
 }

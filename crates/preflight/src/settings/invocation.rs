@@ -57,7 +57,10 @@ impl Invocation {
         let (root, working_dir) = (process.join("root"), process.join("cwd"));
         let identity = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
         let (root, working_dir) = if identity(&root) == identity(Path::new("/")) {
-            ("/".into(), Some(working_dir))
+            // The link disappears when the member stops, so messages should name its target.
+            let target = fs::read_link(&working_dir).ok();
+            let target = target.filter(|target| identity(target) == identity(&working_dir));
+            ("/".into(), Some(target.unwrap_or(working_dir)))
         } else {
             let links = fs::read_link(&root).ok().zip(fs::read_link(&working_dir).ok());
             let inside = links.and_then(|(root, working_dir)| {
@@ -66,6 +69,11 @@ impl Invocation {
             (root, inside)
         };
         Ok(Self { flags, variables, mounts: vec![("/".into(), Some(root))], working_dir })
+    }
+
+    /// Whether the member's own working directory is known.
+    pub(super) fn knows_working_dir(&self) -> bool {
+        self.working_dir.as_ref().is_some_and(|dir| !dir.as_os_str().is_empty())
     }
 
     /// The path at which this process finds the member's `path`; `None` if it is out of reach.
@@ -185,7 +193,7 @@ impl Invocation {
             // The default depends on the working directory, so use it only if it exists.
             let default = self.locate(&format!("{}.etcd", config.name));
             config.data_dir = default.filter(|path| Path::new(path).exists()).unwrap_or_default();
-            if self.working_dir.as_ref().is_none_or(|dir| dir.as_os_str().is_empty()) {
+            if !self.knows_working_dir() {
                 paths = Paths::Guessed;
             }
         } else {

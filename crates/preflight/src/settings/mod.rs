@@ -11,6 +11,7 @@ use cli::failure::{Outcome, fail};
 use cli::flag::Values;
 use config::{Config, Notice, Refusal};
 
+use crate::procedure::Line;
 use crate::report::{Report, Topic};
 use invocation::Invocation;
 
@@ -22,6 +23,9 @@ const RENAMED_IN_34: [(&str, &str, &str); 2] = [
     ("ca-file", "ETCD_CA_FILE", "trusted-ca-file"),
     ("peer-ca-file", "ETCD_PEER_CA_FILE", "peer-trusted-ca-file"),
 ];
+
+/// The first release that ignores the old names of the trusted CA.
+const FIRST_WITHOUT_OLD_CA: Line = (3, 4);
 
 /// Where the member's settings come from.
 pub(crate) enum Source {
@@ -40,6 +44,37 @@ pub(crate) struct Settings {
     /// Whether this process can reach all certificates and keys.
     pub(crate) are_keys_visible: bool,
     pub(crate) directories: Paths,
+    old_cas: Vec<OldCa>,
+}
+
+/// A variable or file key that sets a trusted CA by its old name, which Quorate ignores.
+struct OldCa {
+    setting: String,
+    /// The flag that has replaced it.
+    current: &'static str,
+}
+
+impl Settings {
+    /// Reports the old names of the trusted CA. They block only if a port would stop checking
+    /// certificates, which depends on `version`, that of the cluster.
+    pub(crate) fn check_old_cas(&self, version: Option<Line>, report: &mut Report) {
+        for OldCa { setting, current } in &self.old_cas {
+            let is_peer = current.starts_with("peer");
+            let tls = if is_peer { &self.config.peer_tls } else { &self.config.client_tls };
+            let message = format!("Quorate ignores {setting}");
+            if !tls.trusted_ca_file.is_empty() {
+                let remedy = format!("Remove it; --{current} is set.");
+                report.warning(Topic::Settings, message, &remedy);
+            } else if tls.cert_file.is_empty() || version >= Some(FIRST_WITHOUT_OLD_CA) {
+                let remedy = format!("It has no effect on this etcd either; see --{current}.");
+                report.warning(Topic::Settings, message, &remedy);
+            } else {
+                let message =
+                    format!("{message}, so certificates would not be checked against that CA");
+                report.blocked(Topic::Tls, message, &format!("Set --{current} instead."));
+            }
+        }
+    }
 }
 
 /// What is known about the member's data directory and `--wal-dir`.
@@ -139,6 +174,7 @@ fn own_variables() -> Vec<(String, String)> {
     let is_setting = |name: &str| {
         let flag = name.strip_prefix("ETCD_").map(|flag| flag.to_lowercase().replace('_', "-"));
         flag.is_some_and(|flag| flag != "version" && config::is_flag(&flag))
+            || RENAMED_IN_34.iter().any(|(_, old, _)| *old == name)
     };
     let text = |word: std::ffi::OsString| word.to_string_lossy().into_owned();
     let mut all: Vec<_> =
@@ -173,7 +209,8 @@ pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Setti
         }
     };
     let findings_before = report.findings.len();
-    let mut config = parse(&mut invocation, report)?;
+    let mut old_cas = Vec::new();
+    let mut config = parse(&mut invocation, &mut old_cas, report)?;
     if let Err(why) = config.retention() {
         report.blocked(Topic::Settings, why, "Correct the setting.");
     }
@@ -182,19 +219,21 @@ pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Setti
         report.warning(Topic::Settings, message, "Remove the flag unless you intend that.");
     }
     check_log_files(&config, &invocation, report);
-    if report.findings.len() == findings_before {
+    if report.findings.len() == findings_before && old_cas.is_empty() {
         report.info(Topic::Settings, "Quorate accepts all flags and variables");
     }
     let are_keys_visible = invocation.translate_keys(&mut config);
     let directories = invocation.translate_directories(&mut config);
-    Some(Settings { config, are_keys_visible, directories })
+    Some(Settings { config, are_keys_visible, directories, old_cas })
 }
 
 /// Reports the log files whose directories are missing. Only rotation creates a directory.
 fn check_log_files(config: &Config, invocation: &Invocation, report: &mut Report) {
     for output in config.log.outputs.iter().filter(|_| !config.log.is_rotated) {
         let file = Path::new(output.strip_prefix("file://").unwrap_or(output));
-        let dir = file.parent().filter(|_| file.is_absolute()).and_then(Path::to_str);
+        let is_relative_file = invocation.knows_working_dir() && output != "systemd/journal";
+        let dir = file.parent().filter(|_| file.is_absolute() || is_relative_file);
+        let dir = dir.and_then(Path::to_str).filter(|dir| !dir.is_empty());
         let dir = dir.and_then(|dir| invocation.locate(dir));
         if dir.is_some_and(|dir| matches!(fs::exists(dir), Ok(false))) {
             let message = format!("--log-outputs: the directory of {output} does not exist");
@@ -215,7 +254,11 @@ fn remedy_for(refusal: &str) -> &'static str {
 }
 
 /// Runs the server's parser. An unknown flag is reported and dropped, so that one run lists all.
-fn parse(invocation: &mut Invocation, report: &mut Report) -> Option<Config> {
+fn parse(
+    invocation: &mut Invocation,
+    old_cas: &mut Vec<OldCa>,
+    report: &mut Report,
+) -> Option<Config> {
     if let Err(why) = invocation.translate_config_file() {
         report.unchecked(Topic::Settings, why, "Name the file with --config-file instead.");
         return None;
@@ -223,7 +266,7 @@ fn parse(invocation: &mut Invocation, report: &mut Report) -> Option<Config> {
     loop {
         let refusal = match config::from_command_line(&invocation.flags, &invocation.variables) {
             Ok(config::Outcome::Serve(config, notices)) => {
-                notices.into_iter().for_each(|notice| add_notice(notice, &config, report));
+                notices.into_iter().for_each(|notice| add_notice(notice, old_cas, report));
                 return Some(*config);
             }
             Ok(_) => {
@@ -252,34 +295,32 @@ fn parse(invocation: &mut Invocation, report: &mut Report) -> Option<Config> {
     }
 }
 
-/// Reports `setting`, an ignored old name of the flag `current`. Without any CA, a port would stop
-/// checking certificates.
-fn report_old_ca(setting: &str, current: &str, tls: &config::Tls, report: &mut Report) {
-    let message = format!("Quorate ignores {setting}");
-    if tls.trusted_ca_file.is_empty() {
-        let message = format!("{message}, so certificates would not be checked against that CA");
-        report.blocked(Topic::Tls, message, &format!("Set --{current} instead."));
+/// The remedy for a warning of the parser. Most name a flag that etcd has renamed or removed.
+fn remedy_for_warning(line: &str) -> &'static str {
+    let mistakes = ["did you mean", "contains no settings", "etcd 3.7 ignores", "is ignored"];
+    if mistakes.iter().any(|words| line.contains(words)) {
+        "Remove or correct the setting, unless you intend this."
     } else {
-        report.warning(Topic::Settings, message, &format!("Remove it; --{current} is set."));
+        "Quorate accepts this setting. Change it only after the migration, because an older etcd \
+         may not start with the new name."
     }
 }
 
-fn add_notice(notice: Notice, config: &Config, report: &mut Report) {
+/// Reports a notice of the parser, or adds it to `old_cas`.
+fn add_notice(notice: Notice, old_cas: &mut Vec<OldCa>, report: &mut Report) {
     let remedy = "Remove or correct it.";
-    let tls_of =
-        |flag: &str| if flag.starts_with("peer") { &config.peer_tls } else { &config.client_tls };
     match notice {
         // The parser's guess at what was meant is wrong for these variables.
         Notice::Warning(line) if RENAMED_IN_34.iter().any(|(_, old, _)| line.starts_with(old)) => {}
-        Notice::Warning(line) => report.warning(Topic::Settings, line, "Update the setting."),
+        Notice::Warning(line) => report.warning(Topic::Settings, &line, remedy_for_warning(&line)),
         Notice::IgnoredKeys { path, keys } => {
             let message = format!("{path}: Quorate ignores the keys {}", keys.join(", "));
             report.warning(Topic::Settings, message, "Remove or correct them.");
             for (side, current) in [("client", "trusted-ca-file"), ("peer", "peer-trusted-ca-file")]
             {
-                let (key, tls) = (format!("{side}-transport-security.ca-file"), tls_of(side));
-                if keys.contains(&key) && !tls.cert_file.is_empty() {
-                    report_old_ca(&format!("the key {key}"), current, tls, report);
+                let key = format!("{side}-transport-security.ca-file");
+                if keys.contains(&key) {
+                    old_cas.push(OldCa { setting: format!("the key {key}"), current });
                 }
             }
         }
@@ -289,12 +330,7 @@ fn add_notice(notice: Notice, config: &Config, report: &mut Report) {
             match RENAMED_IN_34.iter().find(|(_, old, _)| *old == name) {
                 _ if value.is_empty() => {}
                 Some((.., current)) => {
-                    report_old_ca(
-                        &format!("the variable {name}"),
-                        current,
-                        tls_of(current),
-                        report,
-                    );
+                    old_cas.push(OldCa { setting: format!("the variable {name}"), current });
                 }
                 None => report.warning(Topic::Settings, message, remedy),
             }
