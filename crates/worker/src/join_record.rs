@@ -3,7 +3,7 @@
 //! The file is `member/auto-join`, so it disappears together with the member's data. etcd ignores
 //! unknown files in that directory.
 //!
-//! *Invariants.* The file is replaced atomically, and is durable when [`write`] returns.
+//! *Invariants.* The file is replaced atomically, and is durable when [`write()`] returns.
 
 use std::io;
 use std::path::PathBuf;
