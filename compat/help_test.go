@@ -73,6 +73,7 @@ var (
 // quorateOnly lists the commands and flags that only Quorate's help has.
 var quorateOnly = []string{
 	"etcdctl auth why", "etcdctl snapshot restore", "etcdctl snapshot status", "etcdctl make-mirror --prune",
+	"etcdctl auth init", "etcdctl cluster", "etcdctl help cluster",
 	"etcdutl inspect", "etcdutl native-exit", "etcdutl rescue", "etcdutl v2-to-v3",
 }
 
