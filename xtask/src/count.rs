@@ -1,7 +1,7 @@
 //! `cargo xtask count`: compares the instruction counts of hot paths with the recorded counts.
 //!
 //! ```text
-//!  crates/sim/examples/count ─► callgrind ─► instructions an operation ─► bench/instructions.txt
+//!  crates/member/examples/count ─► callgrind ─► instructions per call ─► bench/instructions.txt
 //! ```
 //!
 //! Timings vary between runs, especially on a busy machine. Instruction counts are reproducible, so
@@ -86,7 +86,7 @@ fn compiler(root: &Path) -> Result<String> {
 /// The job that builds the counted program.
 pub(crate) fn build() -> Job {
     // Include the `quorate` package, so that cargo reuses the dependencies of the release build.
-    Job::cargo(&["build", "--release", "-p", "quorate", "-p", "sim", "--example", "count"])
+    Job::cargo(&["build", "--release", "-p", "quorate", "-p", "member", "--example", "count"])
 }
 
 fn count(root: &Path) -> Result<Counts> {
@@ -116,7 +116,7 @@ fn count_path(program: &Path, name: &str) -> Result<u64> {
 
 fn written(counts: &Counts, compiler: &str) -> String {
     let mut text = format!(
-        "# Instructions per operation for the hot paths in crates/sim/examples/count.\n\
+        "# Instructions per operation for the hot paths in crates/member/examples/count.\n\
          # `cargo xtask count` fails when one rises by {RISE_MAX} % or more. If that is intended,\n\
          # or the compiler has changed, `cargo xtask count --write` updates this file.\n\
          # Counted with {compiler}.\n"
