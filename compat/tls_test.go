@@ -162,6 +162,7 @@ func (s *certDir) callers() []string {
 		c.DNSNames, c.IPAddresses = nil, []net.IP{net.IPv4(10, 9, 9, 9)}
 	})
 	s.issue("no-names", nil, func(c *x509.Certificate) { c.DNSNames, c.IPAddresses = nil, nil })
+	s.issue("policies", nil, withCriticalPolicies)
 	deputy := s.authority("deputy", s.root)
 	s.issue("chain", deputy, nil, deputy.pem)
 	s.issue("half-chain", deputy, nil)
@@ -181,7 +182,12 @@ func (s *certDir) callers() []string {
 	return []string{"", "good", "other-ca", "namesake-ca", "expired", "early", "revoked", "server-only",
 		"client-only", "any-usage", "no-usage", "self-signed", "is-ca", "other-name", "other-host",
 		"other-address", "only-other-address", "no-names", "chain", "half-chain", "stale-chain",
-		"expired-ca", "narrow-ca", "named-ca"}
+		"expired-ca", "narrow-ca", "named-ca", "policies"}
+}
+
+// withCriticalPolicies adds a critical certificatePolicies extension with the policy 1.2.3.4.
+func withCriticalPolicies(c *x509.Certificate) {
+	c.ExtraExtensions = []pkix.Extension{{Id: []int{2, 5, 29, 32}, Critical: true, Value: []byte{0x30, 7, 0x30, 5, 6, 3, 42, 3, 4}}}
 }
 
 // config returns a client TLS configuration with the named certificate, or with none if name is empty.

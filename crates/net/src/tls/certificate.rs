@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use rustls::pki_types::{CertificateDer, ServerName};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::oid_registry::{
@@ -156,6 +155,20 @@ impl Subject {
         subject
     }
 
+    /// Whether the certificate is valid for this host name or IP address. The check of rustls
+    /// cannot be used, because it fails for critical extensions that etcd accepts.
+    pub(super) fn covers(&self, host: &str) -> bool {
+        match host.parse::<IpAddr>() {
+            Ok(wanted) => {
+                self.addresses.iter().any(|it| it.to_canonical() == wanted.to_canonical())
+            }
+            Err(_) => {
+                let host = host.strip_suffix('.').unwrap_or(host);
+                self.dns_names.iter().any(|pattern| is_name_of(pattern, host))
+            }
+        }
+    }
+
     /// Returns Go's error text for a certificate that is not valid for `host`.
     pub(super) fn mismatch(&self, host: &str) -> String {
         let is_address = host.parse::<IpAddr>().is_ok();
@@ -186,13 +199,43 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     bytes.try_into().map(four).or_else(|_| bytes.try_into().map(sixteen)).ok()
 }
 
-/// Whether the certificate is valid for this host name or IP address.
-pub(super) fn covers(certificate: &CertificateDer<'_>, host: &str) -> bool {
-    let Ok(parsed) = rustls::server::ParsedCertificate::try_from(certificate) else {
-        // An X.509 version 1 certificate has no subject alternative names.
-        return false;
-    };
-    let host = host.strip_suffix('.').unwrap_or(host);
-    ServerName::try_from(host)
-        .is_ok_and(|name| rustls::client::verify_server_name(&parsed, &name).is_ok())
+/// Whether `pattern` is `host`, or a wildcard for the first label of `host`.
+fn is_name_of(pattern: &str, host: &str) -> bool {
+    match (pattern.strip_prefix("*."), host.split_once('.')) {
+        (Some(domain), Some((first, rest))) => {
+            !first.is_empty() && !domain.is_empty() && domain.eq_ignore_ascii_case(rest)
+        }
+        _ => !host.is_empty() && pattern.eq_ignore_ascii_case(host),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_covered_only_by_an_alternative_name_of_its_kind() {
+        let subject = Subject {
+            common_name: "common".to_owned(),
+            addresses: vec![[10, 0, 0, 1].into()],
+            dns_names: ["M.example", "*.a.example", "b*.example", "*", "*.", "", "10.0.0.2"]
+                .map(str::to_owned)
+                .into(),
+        };
+        for host in ["10.0.0.1", "::ffff:10.0.0.1", "m.EXAMPLE", "m.example.", "x.a.example"] {
+            assert!(subject.covers(host), "{host}");
+        }
+        for host in [
+            "10.0.0.2",
+            "common",
+            "a.example",
+            ".a.example",
+            "x.y.a.example",
+            "bb.example",
+            "x..",
+            "",
+        ] {
+            assert!(!subject.covers(host), "{host}");
+        }
+    }
 }

@@ -175,6 +175,9 @@ fn certificate_text(error: &CertificateError) -> String {
         CertificateError::UnhandledCriticalExtension => {
             "x509: unhandled critical extension".to_owned()
         }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. } => {
+            "x509: cannot verify signature: insecure or unknown algorithm, such as SHA-1".to_owned()
+        }
         other => format!("x509: {other}"),
     }
 }

@@ -2,22 +2,16 @@
 
 use std::net::IpAddr;
 
-use rustls::pki_types::CertificateDer;
-
-use super::certificate::{self, Subject};
+use super::certificate::Subject;
 use super::reverse;
 
 /// Checks the certificate's subject alternative names (SANs) against the address `from`. A
 /// certificate without SANs passes. Otherwise an IP SAN must equal the address, or a DNS SAN must
 /// match it by a forward or reverse lookup.
-pub(super) async fn check(
-    leaf: &CertificateDer<'_>,
-    subject: &Subject,
-    from: IpAddr,
-) -> Result<(), String> {
+pub(super) async fn check(subject: &Subject, from: IpAddr) -> Result<(), String> {
     let host = from.to_canonical().to_string();
     if !subject.addresses.is_empty() {
-        if certificate::covers(leaf, &host) {
+        if subject.covers(&host) {
             return Ok(());
         }
         if subject.dns_names.is_empty() {

@@ -167,7 +167,7 @@ impl Server {
         let refused = |text: String| Refused::new(text).with_subject(subject.clone());
         if let (true, RemoteAddress::Tcp(address)) = (self.checks_client_address, peer) {
             // An unresponsive DNS server must not keep the connection open forever.
-            let checked = timeout(HANDSHAKE_TIMEOUT, san::check(leaf, &subject, address.ip()));
+            let checked = timeout(HANDSHAKE_TIMEOUT, san::check(&subject, address.ip()));
             let checked = checked.await.unwrap_or_else(|_| Err("i/o timeout".to_owned()));
             checked.map_err(refused)?;
         }

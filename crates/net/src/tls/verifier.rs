@@ -39,7 +39,7 @@ impl Allowed {
             .ok_or(Error::InvalidCertificate(CertificateError::BadEncoding))?;
         let subject = Subject::of(&parsed);
         let is_allowed = self.common_names.contains(&subject.common_name)
-            || self.hostnames.iter().any(|host| certificate::covers(leaf, host));
+            || self.hostnames.iter().any(|host| subject.covers(host));
         match is_allowed {
             true => Ok(()),
             false => Err(refusal("client certificate authentication failed", Some(subject))),
@@ -123,9 +123,10 @@ impl ServerCertVerifier for Servers {
         if let Some(trust) = &self.trust {
             trust.verify(end_entity, intermediates, now).map_err(of_server)?;
             let host = server_name.to_str();
-            if !certificate::covers(end_entity, &host) {
-                let subject = certificate::parse(end_entity).map(|parsed| Subject::of(&parsed));
-                let why = subject.unwrap_or_default().mismatch(&host);
+            let subject = certificate::parse(end_entity).map(|parsed| Subject::of(&parsed));
+            let subject = subject.unwrap_or_default();
+            if !subject.covers(&host) {
+                let why = subject.mismatch(&host);
                 return Err(refusal(format!("tls: failed to verify certificate: {why}"), None));
             }
             self.allowed.check(end_entity)?;

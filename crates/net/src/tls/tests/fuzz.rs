@@ -23,9 +23,9 @@ fn nothing_but_the_certificate_that_was_signed_is_believed() {
         if let Some(parsed) = certificate::parse(&der) {
             let subject = Subject::of(&parsed);
             drop(subject.mismatch("127.0.0.1"));
+            subject.covers("m.example");
         }
         let leaf = CertificateDer::from(der.as_slice());
-        certificate::covers(&leaf, "m.example");
         let others = [root.der().clone(), leaf.clone()];
         let verdict = Verdict::of(&trust.verify(&leaf, &others, now));
         // Only the signed part must be unchanged; the envelope has several valid encodings.
