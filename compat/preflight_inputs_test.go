@@ -64,9 +64,27 @@ func TestPreflightV2API(t *testing.T) {
 	// This request returns once the other member has applied the deletion too.
 	putKey(t, c.ClientOf(plain), "a", "1")
 	serving.Kill()
-	preflight(t, pidFlag(plain)).is("unchecked", "in-place").
+	preflight(t, pidFlag(plain), "--assume-v2-off").is("unchecked", "in-place").has("unchecked", "does not respond")
+	plain.Kill()
+	preflight(t, plain.Dir).is("unchecked", "in-place").
 		has("unchecked", "may serve the v2 API").has("warning", "does not respond")
-	preflight(t, pidFlag(plain), "--assume-v2-off").is("ready", "in-place")
+	preflight(t, plain.Dir, "--assume-v2-off").is("ready", "in-place")
+}
+
+// TestPreflightLeftoverV2 checks a variable that etcd ignores, but that makes Quorate serve the v2 API.
+func TestPreflightLeftoverV2(t *testing.T) {
+	t.Parallel()
+	m := harness.Prepare(t, harness.Real)
+	m.Env = []string{"ETCD_ENABLE_V2=true"}
+	harness.MustStart(t, m)
+	awaitFinding(t, "blocked", "ETCD_ENABLE_V2", pidFlag(m))
+	harness.MustStop(t, m)
+	preflight(t, m.Dir, "--config-file", preflightInput(t, "enable-v2: true\ndata-dir: "+m.Dir)).has("blocked", "enable-v2")
+
+	// On a member that already runs Quorate, the variable is in effect and so is no leftover.
+	m.Kind = harness.Ours
+	harness.MustStart(t, m)
+	preflight(t, pidFlag(m)).is("ready", "in-place")
 }
 
 // TestPreflightPaths checks that the directory which is judged is the one that the member uses.

@@ -95,7 +95,7 @@ func TestFromEtcdPage(t *testing.T) {
 	harness.MustStop(t, unit)
 	unit.Kind = harness.Ours
 	must(unit.Spawn())
-	run(unit, "endpoint health")
+	run(unit, "until quorate preflight")
 
 	// The pod sees its data directory under another path than the host.
 	command := strings.Replace(strings.Join(pod.Args(), "\n    - "), pod.Dir, "/var/lib/etcd", 1)
@@ -119,6 +119,6 @@ func TestFromEtcdPage(t *testing.T) {
 	harness.MustStop(t, pod)
 	pod.Kind = harness.Ours
 	must(pod.Spawn())
-	run(pod, "endpoint health")
+	run(pod, "until quorate preflight")
 	c.Agree(10)
 }

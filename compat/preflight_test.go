@@ -189,13 +189,23 @@ func pauseProcess(t *testing.T, m *harness.Member) {
 // TestPreflightCluster34 follows the procedure for a cluster that Quorate cannot join.
 func TestPreflightCluster34(t *testing.T) {
 	t.Parallel()
-	c := harness.LaunchCluster(t, false, mix("44").kinds())
+	c := harness.LaunchCluster(t, false, mix("44").kinds(), "--strict-reconfig-check=false")
 	first, second := c.Members[0], c.Members[1]
 	for _, m := range c.Members {
 		waitLogged(t, m, "enabled capabilities for version 3.4")
 	}
 	putKey(t, c.Client(), "a", "1")
 	preflight(t, endpointsFlag(first)).is("blocked", "all-stopped")
+	client := c.ClientOf(first)
+	learner, err := client.MemberAddAsLearner(t.Context(), []string{local("http", harness.FreePort())})
+	if err != nil {
+		t.Fatal(err)
+	}
+	preflight(t, pidFlag(first)).has("blocked", "have never started")
+	if _, err := client.MemberRemove(t.Context(), learner.Member.ID); err != nil {
+		t.Fatal(err)
+	}
+	putKey(t, c.ClientOf(second), "a", "2") // returns once this member has applied the removal too
 	harness.MustStop(t, first)
 	preflight(t, flagsOf(first)...).is("blocked", "all-stopped").has("blocked", "3.4 or older")
 	spawnAsOurs(t, first)
@@ -263,6 +273,8 @@ func TestPreflightHealth(t *testing.T) {
 	c.Settle()
 	harness.MustStop(t, follower)
 	preflight(t, endpoints).has("blocked", "("+follower.Name+") does not respond")
+	preflight(t, pidFlag(leader)).has("unchecked", "does not respond on its peer port")
+	preflight(t, follower.Dir, endpoints).is("ready", "in-place").has("info", "("+follower.Name+") is stopped")
 	preflight(t, follower.Dir).has("warning", "NOSPACE").has("warning", "downgrade to 3.6")
 	must(nil, os.WriteFile(filepath.Join(follower.Dir, "member/snap/db"), bytes.Repeat([]byte("x"), 1<<16), 0o600))
 	preflight(t, follower.Dir).is("unchecked", "in-place").has("unchecked", "damaged")
@@ -350,6 +362,15 @@ func TestPreflightPeerCertificates(t *testing.T) {
 	awaitFinding(t, "info", "cluster version 3.7", first.Dir)
 	preflight(t, pidFlag(first)).is("ready", "in-place").has("info", second.Advertise+" runs etcd 3.7")
 	preflight(t, slices.Concat(flagsOf(first), files("--peer-", "server"))...).has("blocked", "incompatible key usage")
+	// This member trusts its new certificate, but the other member does not.
+	renewed := certs.authority("renewed", nil)
+	certs.issue("renewed", renewed, nil)
+	certs.write("both.pem", slices.Concat(certs.root.pem, renewed.pem))
+	rotated := append(files("--peer-", "renewed"), "--peer-trusted-ca-file="+certs.path("both.pem"))
+	preflight(t, slices.Concat(flagsOf(first), rotated)...).has("blocked", "cannot connect to member")
+	preflight(t, append(flagsOf(first), "--peer-cert-allowed-cn=nobody")...).has("blocked", "cannot connect to member")
+	certs.issue("policies", nil, withCriticalPolicies)
+	preflight(t, slices.Concat(flagsOf(first), files("--peer-", "policies"))...).is("ready", "in-place")
 	clients := slices.Concat(flagsOf(first), files("--", "good"), []string{"--listen-client-urls=https://" + first.Endpoint()})
 	preflight(t, slices.Concat(certs.ctlFlags("good"), clients)...).is("ready", "in-place")
 	preflight(t, slices.Concat(certs.ctlFlags("server"), clients)...).has("blocked", "refuses the client")

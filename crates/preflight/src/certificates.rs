@@ -14,9 +14,26 @@ use tokio::net::UnixStream;
 use crate::report::{Report, Topic};
 use crate::settings::Settings;
 
-/// The remedy for a certificate that Quorate refuses, although some releases of etcd accept it.
-pub(crate) const REISSUE: &str = "Issue a new certificate: with subject alternative names, without \
-                                  SHA-1, and with an EC key or an RSA key of at least 2048 bits.";
+/// The remedy for a certificate or key that cannot be loaded.
+const CORRECT_FILE: &str =
+    "Correct the path, or replace the file. An RSA key needs at least 2048 bits.";
+
+/// The remedy for a failed handshake.
+pub(crate) fn remedy_for(error: &str) -> &'static str {
+    let has_any = |words: &[&str]| words.iter().any(|word| error.contains(word));
+    if has_any(&["expired", "Expired"]) {
+        "Renew the certificate, or correct the clock."
+    } else if has_any(&["unknown authority", "unknown certificate authority", "UnknownCA"]) {
+        "Add the certificate's CA to the trusted CA file of every member, and restart them."
+    } else if has_any(&["authentication failed", "alert", "remote error", "connection closed"]) {
+        "Make the peer certificates match every member's trusted CA, allowed names and address. \
+         The log of the member that refuses has the cause."
+    } else {
+        // Some releases of etcd accept certificates that break these rules.
+        "Issue a new certificate: with subject alternative names, without SHA-1, and with an EC \
+         key or an RSA key of at least 2048 bits."
+    }
+}
 
 /// Checks the member's TLS settings, and the client certificate that this command was given.
 /// Returns the dialer with which the member would connect to its peers.
@@ -120,7 +137,7 @@ async fn check_client_ports(
         Ok(()) => report.info(Topic::Tls, format!("Quorate accepts the client {}", client.cert)),
         Err(why) => {
             let message = format!("Quorate refuses the client {}: {why}", client.cert);
-            report.refused(Topic::Tls, message, REISSUE);
+            report.refused(Topic::Tls, message, remedy_for(&why));
         }
     }
 }
@@ -143,12 +160,12 @@ async fn check_peer_port(
             if let Err(why) = handshake(&server, &own, algorithms, url.host()).await {
                 let file = &settings.cert_file;
                 let message = format!("Quorate members refuse {file} at {url}: {why}");
-                report.refused(Topic::Tls, message, REISSUE);
+                report.refused(Topic::Tls, message, remedy_for(&why));
             }
         }
     }
     let client = new_client(&settings, algorithms).inspect_err(|error| {
-        report.refused(Topic::Tls, format!("--peer-cert-file: {error}"), REISSUE);
+        report.refused(Topic::Tls, format!("--peer-cert-file: {error}"), CORRECT_FILE);
     });
     Some(Dialer::new(Arc::new(client.ok()?), None))
 }
@@ -195,9 +212,7 @@ fn new_server(
             report.refused(Topic::Tls, format!("a URL uses TLS: {error}"), &remedy);
         }
         Err(error) => {
-            let remedy =
-                "Correct the path, or replace the file. An RSA key needs at least 2048 bits.";
-            report.refused(Topic::Tls, format!("{flag}={file}: {error}"), remedy);
+            report.refused(Topic::Tls, format!("{flag}={file}: {error}"), CORRECT_FILE);
         }
     }
     loaded.ok()

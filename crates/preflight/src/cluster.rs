@@ -174,8 +174,13 @@ async fn list_members(
         }
     }
     if members.is_none() {
-        let remedy = "Check --endpoints, and --cacert, --cert, --key and --user, as for etcdctl. If \
-                      you have stopped all members, omit --endpoints and unset ETCDCTL_ENDPOINTS.";
+        let remedy = if failures.iter().any(|why| why.contains("not supported for learner")) {
+            "A learner does not list the members; name a voter in --endpoints."
+        } else {
+            "Check --endpoints and their scheme, and --cacert, --cert, --key and --user, as for \
+             etcdctl. If you have stopped all members, omit --endpoints and unset \
+             ETCDCTL_ENDPOINTS."
+        };
         report.unchecked(Topic::Cluster, failures.join("; "), remedy);
     }
     members
@@ -200,8 +205,12 @@ fn check_member(
             let remedy = "Add an address of this member to --endpoints, and check the credentials.";
             return report.unchecked(Topic::Cluster, format!("{subject}: {why}"), remedy);
         }
+        Err(Failure::Unreachable(_)) if observed.own == Some(id) && observed.is_own_stopped => {
+            return report.info(Topic::Cluster, format!("{subject} is stopped"));
+        }
         Err(Failure::Unreachable(why)) => {
-            let remedy = "Start or remove this member. If it runs, add its address to --endpoints.";
+            let remedy = "If it is down, start or remove it. If it runs, add its address to \
+                          --endpoints, or check again from a member's container or network.";
             let message = format!("{subject} does not respond: {why}");
             return report.add(level, Topic::Cluster, message, remedy);
         }

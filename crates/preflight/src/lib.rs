@@ -138,9 +138,11 @@ async fn check_and_print(call: &mut Call) -> Outcome<Verdict> {
     }
     if let Some(settings) = &settings {
         settings.check_old_cas(observed.version(), &mut report);
+        v2::check_leftover_setting(settings, &observed, &mut report);
     }
     procedure::choose(&observed, &mut report);
     if let Some(member) = &member {
+        peers::report_silent(member, &observed, &mut report);
         v2::check_data(member, &observed, settings.as_ref(), &mut report);
     }
     let is_assumed_off = call.values.bool("assume-v2-off");

@@ -44,8 +44,9 @@ impl Procedure {
                  Quorate with the same settings."
             }
             Self::AllStopped => {
-                "Save a snapshot, stop etcd on all members, and then start Quorate on all of them. \
-                 To avoid the downtime, first upgrade to etcd 3.5 and delete any v2 keys."
+                "Remove members that are down for good, save a snapshot, stop etcd on all members, \
+                 and then start Quorate on all of them. To avoid the downtime, first upgrade to \
+                 etcd 3.5 and delete any v2 keys."
             }
             Self::UpgradeFirst => "Finish the upgrade to etcd 3.5, and then check again.",
             Self::DowngradeFirst => "Downgrade the cluster, and then check again.",
@@ -58,12 +59,20 @@ impl Procedure {
 pub(crate) struct Observed {
     /// The member whose directory was read.
     pub(crate) own: Option<MemberId>,
+    /// Whether that member is known to be stopped.
+    pub(crate) is_own_stopped: bool,
+    /// Whether that member is known to run Quorate already.
+    pub(crate) is_own_quorate: bool,
     pub(crate) cluster_version: Option<Line>,
     pub(crate) members: BTreeSet<MemberId>,
     /// The release of each member that responded.
     pub(crate) running: BTreeMap<MemberId, Line>,
     /// The members whose peer port could not be asked for lack of TLS settings.
     pub(crate) not_asked: BTreeSet<MemberId>,
+    /// The members whose peer port did not respond, each with the error.
+    pub(crate) silent_peers: BTreeMap<MemberId, String>,
+    /// The members that were added to the cluster, but have never started.
+    pub(crate) never_started: BTreeSet<MemberId>,
     /// The URLs at which each member serves clients.
     pub(crate) client_urls: BTreeMap<MemberId, Vec<Url>>,
 }
@@ -71,12 +80,14 @@ pub(crate) struct Observed {
 impl Observed {
     pub(crate) fn add_directory(&mut self, member: &Member) {
         self.own = Some(member.id);
+        self.is_own_stopped = !member.is_running;
         self.cluster_version = member.cluster_version;
         self.members.extend(member.members.iter().map(|member| member.id));
         let all = || member.members.iter().flat_map(|it| &it.client_urls);
         // A URL that several members advertise, such as one on localhost, identifies none of them.
         let is_unique = |url: &&String| all().filter(|other| other == url).count() == 1;
         for listed in &member.members {
+            self.never_started.extend(listed.client_urls.is_empty().then_some(listed.id));
             let urls = listed.client_urls.iter().filter(is_unique);
             let urls = urls.filter_map(|url| Url::parse(url).ok());
             self.client_urls.insert(listed.id, urls.collect());
@@ -117,8 +128,8 @@ pub(crate) fn choose(observed: &Observed, report: &mut Report) {
         report.warning(Topic::Version, message, "Finish that upgrade or downgrade first.");
     }
     if version < LINE {
-        let remedy = match version < PEER_VERSION_MIN {
-            true => "Save a snapshot first; it is the only way back to this release.",
+        let remedy = match version < PEER_VERSION_MIN || observed.members.len() == 1 {
+            true => "Save a snapshot first; it is the way back to this release.",
             false => "Keep one etcd member until you are sure that you will not go back.",
         };
         let message = format!(
@@ -145,6 +156,22 @@ fn check_old_members(observed: &Observed, version: Line, report: &mut Report) ->
     let (mut old, silent): (Vec<_>, Vec<_>) =
         observed.others().into_iter().partition(|id| observed.running.contains_key(id));
     old.retain(|id| observed.running[id] < PEER_VERSION_MIN);
+    // A member that is down while an old member runs was not stopped for the migration.
+    let is_missing = |id: &MemberId| {
+        observed.never_started.contains(id) || !old.is_empty() && !observed.not_asked.contains(id)
+    };
+    let missing: Vec<_> = silent.iter().copied().filter(is_missing).collect();
+    if version < PEER_VERSION_MIN && !missing.is_empty() {
+        let message = format!(
+            "Quorate serves only once it has reached every member of an etcd {} cluster, but these \
+             are down or have never started: {}",
+            show(version),
+            list(&missing)
+        );
+        let remedy = "Unless you will start Quorate on them, remove them with `etcdctl member \
+                      remove` while etcd is running.";
+        report.blocked(Topic::Cluster, message, remedy);
+    }
     if !old.is_empty() {
         let message = format!(
             "Quorate refuses to start while other members run etcd 3.4 or older: {}",
@@ -184,6 +211,7 @@ mod tests {
     fn versions_decide_the_procedure() {
         const DOWN: u64 = 0;
         const NOT_ASKED: u64 = 1;
+        const NEVER_STARTED: u64 = 2;
         // The minor version of the cluster, and that of each member besides the one being checked.
         for (cluster, others, procedure, verdict) in [
             (3, &[][..], InPlace, Ready),
@@ -191,6 +219,8 @@ mod tests {
             (4, &[4, 5], UpgradeFirst, Blocked),
             (4, &[5, 5], InPlace, Ready),
             (4, &[7, DOWN], AllStopped, Ready),
+            (4, &[DOWN, NEVER_STARTED], AllStopped, Blocked),
+            (5, &[5, NEVER_STARTED], InPlace, Ready),
             (4, &[NOT_ASKED, NOT_ASKED], AllStopped, Unchecked),
             (5, &[NOT_ASKED, DOWN], InPlace, Ready),
             (7, &[8, 8], InPlace, Ready),
@@ -206,6 +236,8 @@ mod tests {
                 observed.members.insert(id);
                 if *minor == NOT_ASKED {
                     observed.not_asked.insert(id);
+                } else if *minor == NEVER_STARTED {
+                    observed.never_started.insert(id);
                 } else if *minor != DOWN {
                     observed.running.insert(id, (3, *minor));
                 }

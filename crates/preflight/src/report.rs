@@ -128,6 +128,9 @@ impl Report {
 
     /// Adds a downgrade that is in progress.
     pub(crate) fn downgrade(&mut self, target: &str) {
+        if store::Version::parse(target).is_some_and(|it| it.pair() >= base::etcd::LINE) {
+            return self.info(Topic::Downgrade, format!("a downgrade to {target} is in progress"));
+        }
         let message = format!(
             "a downgrade to {target} is in progress, and cannot finish while a Quorate member runs"
         );

@@ -1,6 +1,6 @@
 //! Checks the v2 API of a cluster before 3.6. A single v2 write to an etcd member stops all Quorate
 //! members, so no member may serve that API while the two share a cluster. Its old keys and log
-//! entries restrict the procedure too.
+//! entries restrict the procedure too. In later clusters, a leftover setting must not turn it on.
 
 use std::io;
 
@@ -17,6 +17,25 @@ use crate::settings::Settings;
 
 const TURN_OFF: &str = "Restart each etcd member with --enable-v2=false before you replace the \
                         first one. To keep the v2 API, see \"v2 keys\" in the migration guide.";
+
+/// Reports a variable or file key that turns the v2 API on in Quorate, but not in this etcd.
+pub(crate) fn check_leftover_setting(
+    settings: &Settings,
+    observed: &Observed,
+    report: &mut Report,
+) {
+    if !settings.config.enable_v2 || settings.has_v2_flag || observed.is_own_quorate {
+        return;
+    }
+    let message = "etcd 3.6 and later ignore ETCD_ENABLE_V2 and the file key enable-v2, but \
+                   Quorate would serve the v2 API, which by default lets everybody write";
+    let remedy = "Remove the setting. If you want the v2 API, turn it on after the migration.";
+    match observed.version() {
+        Some(version) if version < FIRST_WITHOUT_V2 => {}
+        Some(_) => report.blocked(Topic::V2, message, remedy),
+        None => report.warning(Topic::V2, message, remedy),
+    }
+}
 
 /// Reports what the v2 keys and the old v2 writes of `member` mean for the procedure.
 pub(crate) fn check_data(

@@ -31,12 +31,15 @@ const READS_MAX: usize = 3;
 
 const REPAIR: &str = "Check the directory with `quorate utl inspect`, or replace the member.";
 const KEEP_OR_DROP_V2: &str = "If the cluster is down, start etcd on this directory again. Then \
-                               delete the keys through the v2 API, or stop all members and serve, \
-                               convert or drop the keys; see \"v2 keys\" in the migration guide.";
+                               delete the keys through the v2 API, whose listings hide names that \
+                               begin with _. Or stop all members and serve, convert or drop the \
+                               keys; see \"v2 keys\" in the migration guide.";
 
 /// What a data directory records about its member and its cluster.
 pub(crate) struct Member {
     pub(crate) id: MemberId,
+    /// Whether the member is running. [`check`] sets this.
+    pub(crate) is_running: bool,
     /// The cluster version, unless it is undecided.
     pub(crate) cluster_version: Option<Line>,
     /// All members of the cluster, including this one.
@@ -60,6 +63,8 @@ pub(crate) fn check(
     let dir = DataDir::new(root);
     let dir = if config.wal_dir.is_empty() { dir } else { dir.with_wal(&config.wal_dir) };
     let is_running = match wal::exists(&Real, dir.wal()) {
+        // A process that is starting has not locked its files yet.
+        Ok(true) if settings.is_some_and(|settings| settings.is_running) => Ok(true),
         Ok(true) => is_locked(dir.wal()),
         Ok(false) => {
             report_missing_log(&dir, report);
@@ -86,7 +91,7 @@ pub(crate) fn check(
     let (id, count) = (member.id, member.members.len());
     let message = format!("member {id} of {count}, {state}, cluster version {version}");
     report.info(Topic::Directory, format!("{}: {message}", root.display()));
-    Some(member)
+    Some(Member { is_running, ..member })
 }
 
 /// Chooses between the argument and `named`, the directory of the settings, which may be empty.

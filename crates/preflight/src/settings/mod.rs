@@ -44,6 +44,10 @@ pub(crate) struct Settings {
     /// Whether this process can reach all certificates and keys.
     pub(crate) are_keys_visible: bool,
     pub(crate) directories: Paths,
+    /// Whether these are the settings of a running process.
+    pub(crate) is_running: bool,
+    /// Whether `--enable-v2` is on the command line, where etcd 3.6 and later would reject it.
+    pub(crate) has_v2_flag: bool,
     old_cas: Vec<OldCa>,
 }
 
@@ -200,6 +204,7 @@ pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Setti
         report.skipped(Topic::Settings, "flags and certificates were not checked", remedy);
         return None;
     };
+    let is_running = matches!(source, Source::Process(_));
     let mut invocation = match source.read(report) {
         Ok(invocation) => invocation,
         Err(why) => {
@@ -224,7 +229,9 @@ pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Setti
     }
     let are_keys_visible = invocation.translate_keys(&mut config);
     let directories = invocation.translate_directories(&mut config);
-    Some(Settings { config, are_keys_visible, directories, old_cas })
+    let is_v2_flag = |word: &String| word.trim_start_matches('-').starts_with("enable-v2");
+    let has_v2_flag = config.config_file.is_empty() && invocation.flags.iter().any(is_v2_flag);
+    Some(Settings { config, are_keys_visible, directories, is_running, has_v2_flag, old_cas })
 }
 
 /// Reports the log files whose directories are missing. Only rotation creates a directory.
