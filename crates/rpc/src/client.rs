@@ -11,11 +11,13 @@
 //!
 //! *Absent.* Retries and deadlines, which differ between callers.
 
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
+use tokio::sync::oneshot;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::body::Body;
 use tonic::client::Grpc;
@@ -111,7 +113,10 @@ impl Client {
     ) -> Result<Responses<A>, Status> {
         let encode = method.encode;
         let messages: Messages = Box::pin(requests.map(move |request| encode(&request)));
-        Ok(Responses::new(method, self.stream(method.path, Ok(messages)).await?))
+        let (sender, dropped) = oneshot::channel();
+        let messages = Box::pin(UntilDropped { messages, dropped });
+        let encoded = self.stream(method.path, Ok(messages)).await?;
+        Ok(Responses { _requests: Some(sender), ..Responses::new(method, encoded) })
     }
 
     /// Like [`Client::unary`], for a request and a response that are encoded.
@@ -166,17 +171,37 @@ impl Client {
 pub struct Responses<A> {
     encoded: Streaming<Bytes>,
     decode: fn(Bytes) -> Result<A, Status>,
+    /// Dropping this sender ends the request stream of a bidirectional call.
+    _requests: Option<oneshot::Sender<Infallible>>,
 }
 
 impl<A> Responses<A> {
     /// Wraps a stream of encoded responses so that they are decoded as `method` defines.
     pub fn new<Kind, Q>(method: &Method<Kind, Q, A>, encoded: Streaming<Bytes>) -> Responses<A> {
-        Responses { encoded, decode: method.decode }
+        Responses { encoded, decode: method.decode, _requests: None }
     }
 
     /// Returns the next response, or `None` when the server has ended the call successfully.
     pub async fn message(&mut self) -> Result<Option<A>, Status> {
         self.encoded.message().await?.map(self.decode).transpose()
+    }
+}
+
+/// A request stream that ends when its responses are dropped. HTTP/2 resets a stream only when both
+/// of its directions are dropped, so a request stream that never ends would keep the call open.
+struct UntilDropped {
+    messages: Messages,
+    dropped: oneshot::Receiver<Infallible>,
+}
+
+impl Stream for UntilDropped {
+    type Item = Bytes;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        if self.dropped.is_terminated() || Pin::new(&mut self.dropped).poll(context).is_ready() {
+            return Poll::Ready(None);
+        }
+        self.messages.as_mut().poll_next(context)
     }
 }
 
