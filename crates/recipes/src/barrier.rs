@@ -28,7 +28,8 @@ impl Barrier {
         self.client.txn(txn).await.map(drop)
     }
 
-    /// Like [`hold`](Barrier::hold), but the barrier is also released when `session` ends.
+    /// Like [`hold`](Barrier::hold), but the barrier is also released when `session` ends. If the
+    /// barrier is held already, it stays tied to its first holder.
     pub async fn hold_while(&self, session: &Session) -> Result<()> {
         let txn = Txn::new().when(Condition::absent(&self.key));
         session.write(txn.put_leased(&self.key, "", session.lease())).await.map(drop)

@@ -30,6 +30,12 @@ use crate::watch::{Changes, Update, is_deletion};
 /// The upper bound of a revision filter that accepts all elements.
 const ANY_REVISION: i64 = 0;
 
+/// How many times the transaction that takes an element names one of the queue's keys.
+const CLAIM_KEYS: usize = 6;
+
+/// The size of each such key beyond its prefix, with room for framing and for a longer user name.
+const CLAIM_BYTES_PER_KEY: usize = 128;
+
 /// The order in which elements leave a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
@@ -111,6 +117,17 @@ impl Consumer {
             held: format!("__{name}/held/"),
             order,
         }
+    }
+
+    /// Starts the transaction that puts `value` into the queue. Taking an element sends the value
+    /// again with more keys, so the put of a large value is padded to at least that size. The
+    /// cluster then refuses the put of an element that would otherwise block the queue.
+    pub(crate) fn begin_put(&self, value: &[u8]) -> Txn {
+        if value.len() < limits::LARGE_ELEMENT_BYTES {
+            return Txn::new();
+        }
+        let padding = "-".repeat(CLAIM_KEYS * (self.taken.len() + CLAIM_BYTES_PER_KEY));
+        Txn::new().when(Condition::absent(self.prefix.clone() + &padding))
     }
 
     /// Waits for an element, and takes it.

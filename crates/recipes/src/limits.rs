@@ -36,6 +36,8 @@ pub(crate) const CONFLICT_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The maximum number of taken queue elements that are checked for a dead consumer.
 pub(crate) const TAKEN_MAX: i64 = 1000;
+/// From this size on, the put of a queue element also checks that a consumer could take it.
+pub(crate) const LARGE_ELEMENT_BYTES: usize = 16 << 10;
 /// After conflicts, a consumer picks at random among at most this many of the first elements.
 pub const NEIGHBOURS_MAX: usize = 16;
 

@@ -12,7 +12,7 @@ use crate::entry::now_nanos;
 use crate::error::{Error, Result};
 use crate::limits;
 use crate::session::Session;
-use crate::txn::{Condition, Txn, under};
+use crate::txn::{Condition, under};
 
 /// A first-in, first-out queue.
 #[derive(Clone)]
@@ -41,7 +41,8 @@ impl Queue {
     pub async fn put(&self, value: impl AsRef<[u8]>) -> Result<()> {
         loop {
             let key = format!("{}/{}", self.name, now_nanos());
-            let txn = Txn::new().when(Condition::absent(&key)).put(&key, &value);
+            let txn = self.consumer.begin_put(value.as_ref());
+            let txn = txn.when(Condition::absent(&key)).put(&key, &value);
             // Retry if another process used the same timestamp.
             if self.session.write(txn).await?.succeeded {
                 return Ok(());
@@ -81,7 +82,9 @@ impl PriorityQueue {
             };
             let (last, now) = self.session.client().first(last).await?;
             let number = last.map_or(Ok(0), |kv| next_number(&kv.key))?;
-            let txn = Txn::new()
+            let txn = self
+                .consumer
+                .begin_put(value.as_ref())
                 .when(Condition::unchanged_since(&last_put, now + 1))
                 .put(&last_put, "")
                 .put(format!("{prefix}/{number:016}"), &value);

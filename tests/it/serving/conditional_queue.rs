@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use recipes::{Client, ConditionalQueue, Error, Release, Session};
-use server::Capacities;
+use server::{Capacities, Config, Server};
 
-use super::{Member, TIMEOUT, finishes};
+use super::{Member, TIMEOUT, config, finishes};
 
 async fn session(member: &Member) -> Session {
     Session::open(&Client::new([member.address()]).unwrap(), TIMEOUT).await.unwrap()
@@ -85,6 +85,38 @@ async fn each_kind_of_release_wakes_a_waiting_consumer() {
         }
         .unwrap();
         assert_eq!(finishes(taking).await.unwrap().unwrap().value(), "a", "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_wait_leaves_no_watcher_behind() {
+    let member = Member::start(Capacities::default(), 0);
+    let queue = ConditionalQueue::new(&session(&member).await, "q", Release::Count(1)).unwrap();
+    let (taken, ()) = tokio::join!(queue.take(), async {
+        member.wait_for_metric("etcd_debugging_mvcc_watcher_total 3").await;
+        put(&queue, "a").await;
+    });
+    taken.unwrap().done().await.unwrap();
+    member.wait_for_metric("etcd_debugging_mvcc_watcher_total 0").await;
+}
+
+#[tokio::test]
+async fn the_largest_element_that_can_be_put_can_be_taken() {
+    let directory = tempfile::tempdir().unwrap();
+    let limit = 20_000;
+    let config = Config { max_request_bytes: limit, ..config(directory.path()) };
+    let member = Server::start(config).unwrap();
+    member.wait_ready(TIMEOUT).unwrap();
+    let client = Client::new(member.client_addresses()).unwrap();
+    let session = Session::open(&client, TIMEOUT).await.unwrap();
+    for name in ["q".to_owned(), "q".repeat(200)] {
+        let queue = ConditionalQueue::new(&session, &name, Release::Count(1)).unwrap();
+        let mut value = vec![0; usize::try_from(limit).unwrap()];
+        while let Err(error) = queue.put(&value).await {
+            assert!(error.to_string().contains("request is too large"), "{error}");
+            value.truncate(value.len() - 16);
+        }
+        assert_eq!(queue.take().await.unwrap().value().len(), value.len());
     }
 }
 
