@@ -72,7 +72,15 @@ fn signed(offset: u64) -> io::Result<i64> {
 /// Takes an open file description (OFD) lock on the entire file. Unlike a POSIX lock, it also
 /// excludes other descriptors in this process and survives when they are closed.
 pub fn lock_description(file: &File, shared: bool) -> io::Result<()> {
-    let kind = if shared { libc::F_RDLCK } else { libc::F_WRLCK };
+    set_lock(file, if shared { libc::F_RDLCK } else { libc::F_WRLCK })
+}
+
+/// Releases the lock of [`lock_description`], also for all copies of the descriptor.
+pub fn unlock_description(file: &File) -> io::Result<()> {
+    set_lock(file, libc::F_UNLCK)
+}
+
+fn set_lock(file: &File, kind: libc::c_int) -> io::Result<()> {
     let range = libc::flock {
         l_type: kind as libc::c_short,
         l_whence: libc::SEEK_SET as libc::c_short,

@@ -42,6 +42,11 @@ pub fn lock_description(_file: &File, _shared: bool) -> io::Result<()> {
 }
 
 /// Fails with `Unsupported`.
+pub fn unlock_description(_file: &File) -> io::Result<()> {
+    unsupported()
+}
+
+/// Fails with `Unsupported`.
 pub fn memory_file(_name: &str) -> io::Result<(File, String)> {
     unsupported()
 }

@@ -12,7 +12,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use platform::{Seek, lock_description, seek};
+use platform::{Seek, lock_description, seek, unlock_description};
 
 use super::{Disk, File, Lock, Open};
 
@@ -78,6 +78,14 @@ impl Disk for Real {
 }
 
 struct RealFile(fs::File);
+
+impl Drop for RealFile {
+    /// Closing alone would not release a lock while a child process that another thread has forked
+    /// still has a copy of the descriptor.
+    fn drop(&mut self) {
+        let _unsupported = (unlock_description(&self.0), self.0.unlock());
+    }
+}
 
 impl File for RealFile {
     fn len(&self) -> io::Result<u64> {
@@ -187,6 +195,18 @@ mod tests {
             assert_eq!(second.try_lock(lock).unwrap_err().kind(), io::ErrorKind::WouldBlock);
             drop(first);
             second.try_lock(lock).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_copy_of_the_descriptor_does_not_keep_a_lock() {
+        let path = tempfile::NamedTempFile::new().unwrap();
+        for lock in [Lock::Ofd, Lock::Flock] {
+            let first = RealFile(path.reopen().unwrap());
+            first.try_lock(lock).unwrap();
+            let _inherited = first.0.try_clone().unwrap();
+            drop(first);
+            RealFile(path.reopen().unwrap()).try_lock(lock).unwrap();
         }
     }
 
