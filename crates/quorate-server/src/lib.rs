@@ -11,5 +11,6 @@ struct Page;
 
 #[doc(inline)]
 pub use server::{
-    Capacities, Config, Handle, LogLevel, ServeError, Server, StartError, Url, set_log_level,
+    AutoJoin, Capacities, ClusterState, Config, Discovery, Handle, LogLevel, Priority, ServeError,
+    Server, StartError, Tls, Url, set_log_level,
 };

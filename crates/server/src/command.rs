@@ -12,6 +12,7 @@ use std::ffi::OsString;
 use std::io::{IsTerminal, stderr, stdout};
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use config::{Config, Notice, Outcome, Refusal, shown_words};
 use net::tls::{Algorithms, Version};
@@ -266,8 +267,13 @@ async fn serve(config: &mut Config) -> Result<End, StartError> {
         Stage::Started(_) => {}
     };
     let (stop, stop_requested) = oneshot::channel();
-    let reload = std::sync::Arc::new(Notify::new());
-    let control = Control { stop: stop_requested, reload: reload.clone(), report: &mut report };
+    let reload = Arc::new(Notify::new());
+    let control = Control {
+        stop: stop_requested,
+        is_abrupt: Arc::default(),
+        reload: reload.clone(),
+        report: &mut report,
+    };
     let mut member = std::pin::pin!(async {
         let ended = run::serve(config, Capacities::default(), control).await;
         if let Ok(Ended::Stopped | Ended::Removed) = ended {

@@ -7,6 +7,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -91,7 +92,8 @@ pub struct Server;
 
 impl Server {
     /// Binds the ports and starts a member on its own threads. Blocks until the data directory is
-    /// open, but does not wait for other members to form a quorum.
+    /// open, but does not wait for other members to form a quorum. Only a new member that uses
+    /// `auto_join` or discovery blocks until it has found its cluster.
     pub fn start(config: Config) -> Result<Handle, StartError> {
         Self::start_with(config, Capacities::default())
     }
@@ -114,7 +116,8 @@ impl Server {
     }
 }
 
-/// A running member. Dropping the handle stops the member.
+/// A running member. Dropping the handle stops the member without waiting for its clients, which
+/// may run on the thread that the drop blocks.
 #[derive(Debug)]
 pub struct Handle {
     clients: Vec<String>,
@@ -148,8 +151,9 @@ impl Handle {
         }
     }
 
-    /// Stops the member gracefully, and blocks until its ports and files are closed. Fails if the
-    /// member had already stopped by itself.
+    /// Stops the member, and blocks until its ports and files are closed. Clients get up to the
+    /// request timeout to finish their requests and disconnect. Fails if the member had already
+    /// stopped by itself.
     pub fn stop(mut self) -> Result<(), ServeError> {
         self.join();
         self.shared.state.lock().result.take().unwrap_or(Ok(()))
@@ -166,6 +170,7 @@ impl Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
+        self.shared.is_abrupt.store(true, Ordering::Release);
         self.join();
     }
 }
@@ -175,6 +180,7 @@ impl Drop for Handle {
 struct Shared {
     state: Mutex<State>,
     changed: Condvar,
+    is_abrupt: Arc<AtomicBool>,
 }
 
 /// The bound client addresses and peer addresses.
@@ -230,7 +236,8 @@ fn run(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = config.check().map_err(StartError::Config).and_then(|()| {
         let runtime = runtime.as_ref().map_err(run::classify(StartError::System))?;
-        let control = Control { stop, reload: Arc::default(), report: &mut report };
+        let is_abrupt = Arc::clone(&reporter.0.is_abrupt);
+        let control = Control { stop, is_abrupt, reload: Arc::default(), report: &mut report };
         runtime.block_on(run::serve(&mut config, capacities, control))
     });
     if let (Ok(runtime), Some(started)) = (runtime, started) {

@@ -14,6 +14,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::Clock;
@@ -60,6 +61,8 @@ const REMOVED: &str = "the member has been permanently removed from the cluster"
 pub(crate) struct Control<'a> {
     /// The member stops when the sender is dropped.
     pub(crate) stop: oneshot::Receiver<Infallible>,
+    /// If this is set when the member stops, it does not wait for clients to close connections.
+    pub(crate) is_abrupt: Arc<AtomicBool>,
     /// A notification makes the member reload its configuration file.
     pub(crate) reload: Arc<Notify>,
     /// Called when the member reaches a stage of its start.
@@ -418,6 +421,9 @@ impl Running {
             log::warn("data-dir used by this member must be removed").emit();
         }
         startup::log_closing(config, "closing etcd server");
+        if control.is_abrupt.load(Ordering::Acquire) {
+            all_closed.close();
+        }
         tokio::select! {
             () = stop(&phase, &mut all_closed, &member) => {
                 if let Some(auditor) = &api.auditor {

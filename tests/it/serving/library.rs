@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base::url::Url;
 use proto::etcdserverpb::{MemberListRequest, MemberListResponse, RangeRequest};
-use server::{Capacities, ServeError, Server};
+use server::{Capacities, Config, ServeError, Server};
 
 use super::{Client, Member, TIMEOUT, config};
 
@@ -41,6 +41,26 @@ async fn a_stopped_server_has_released_its_directory_and_its_sockets() {
     let second = Server::start(config(directory.path())).unwrap();
     second.wait_ready(TIMEOUT).unwrap();
     assert_eq!(value(&Client::connect(&second.client_addresses()[0]).await).await, b"kept");
+}
+
+/// The client runs on the thread that the drop blocks, and the request timeout is 105 s, so a drop
+/// that waits for the client counts as hung.
+#[test]
+fn dropping_a_server_does_not_wait_for_its_clients() {
+    let (done, finished) = std::sync::mpsc::channel();
+    let work = async move {
+        let directory = tempfile::tempdir().unwrap();
+        let config = Config { election_timeout_ms: 50_000, ..config(directory.path()) };
+        let member = Server::start(config).unwrap();
+        member.wait_ready(TIMEOUT).unwrap();
+        let client = Client::connect(&member.client_addresses()[0]).await;
+        client.put("k", b"v".to_vec()).await;
+        drop(member);
+        done.send(()).unwrap();
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    std::thread::spawn(move || runtime.block_on(work));
+    finished.recv_timeout(TIMEOUT / 2).unwrap();
 }
 
 #[tokio::test]
