@@ -21,6 +21,9 @@ const TIMEOUT: &str = "-timeout=20m";
 /// How many tests run at once. Most of them wait most of the time.
 const PARALLEL: &str = "-parallel=6";
 
+/// The build tags of the tests that are not part of the comparison, but are vetted with it.
+const ALL_TAGS: &str = "-tags=chart,emulated,full,packaging,soak";
+
 /// If more tests than this miss a timing expectation, the run fails without reruns.
 const RERUN_TESTS_MAX: usize = 5;
 
@@ -56,7 +59,7 @@ pub(super) fn preparation(root: &Path) -> Vec<Job> {
         Job::new(&prepare, &[]),
         // This compiles the tests without linking them. The empty format prints nothing.
         Job::new("go", &["list", "-export", "-test", "-f", "{{/* */}}", "./..."]),
-        Job::new("go", &["vet", "./..."]),
+        Job::new("go", &["vet", ALL_TAGS, "./..."]),
     ]
 }
 
