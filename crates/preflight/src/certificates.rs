@@ -8,6 +8,7 @@ use std::sync::Arc;
 use config::Config;
 use net::tls::{self, Algorithms, Client, Server, TlsError, Version};
 use net::{Dialer, RemoteAddress, Stream, Url};
+use process::tls::settings_of;
 use rpc::TlsOptions;
 use tokio::net::UnixStream;
 
@@ -118,7 +119,7 @@ async fn check_client_ports(
     if !urls.into_iter().flatten().any(is_tls) || is_generated(&config.client_tls) {
         return;
     }
-    let settings = tls_settings(&config.client_tls);
+    let settings = settings_of(&config.client_tls);
     let Some(server) = new_server(&settings, algorithms, "--cert-file", report) else { return };
     if !settings.demands_certificates() {
         return;
@@ -147,7 +148,7 @@ async fn check_peer_port(
     algorithms: &Algorithms,
     report: &mut Report,
 ) -> Option<Dialer> {
-    let mut settings = tls_settings(&config.peer_tls);
+    let mut settings = settings_of(&config.peer_tls);
     if is_generated(&config.peer_tls) {
         settings = tls::Settings { trusts_any_server: true, ..tls::Settings::default() };
     } else if config.listen_peer_urls.iter().any(is_tls) {
@@ -177,23 +178,6 @@ fn is_tls(url: &Url) -> bool {
 /// Whether the server generates a self-signed certificate for these flags.
 fn is_generated(flags: &config::Tls) -> bool {
     flags.auto_tls && flags.cert_file.is_empty() && flags.key_file.is_empty()
-}
-
-/// The settings of a port. The address of a client is not checked, because the handshakes here have
-/// none.
-fn tls_settings(flags: &config::Tls) -> tls::Settings {
-    tls::Settings {
-        cert_file: flags.cert_file.clone(),
-        key_file: flags.key_file.clone(),
-        client_cert_file: flags.client_cert_file.clone(),
-        client_key_file: flags.client_key_file.clone(),
-        client_cert_auth: flags.client_cert_auth,
-        trusted_ca_file: flags.trusted_ca_file.clone(),
-        crl_file: flags.crl_file.clone(),
-        allowed_cns: flags.allowed_cns.clone(),
-        allowed_hostnames: flags.allowed_hostnames.clone(),
-        ..tls::Settings::default()
-    }
 }
 
 /// Loads the files of a port. `flag` names its certificate in a finding.

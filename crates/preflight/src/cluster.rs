@@ -13,7 +13,8 @@ use proto::etcdserverpb as pb;
 use rpc::{Client, Login, Target};
 use tonic::{Code, Status};
 
-use crate::procedure::{Line, Observed};
+use crate::procedure::Observed;
+use crate::release::Line;
 use crate::report::{Level, Report, Topic};
 
 /// A member lags if it has not applied the entries that were committed a moment ago, except for

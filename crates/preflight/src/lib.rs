@@ -21,6 +21,7 @@ mod cluster;
 mod directory;
 mod peers;
 mod procedure;
+mod release;
 mod report;
 mod settings;
 mod v2;

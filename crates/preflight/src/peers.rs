@@ -11,8 +11,8 @@ use peer::{Client, Version};
 
 use crate::certificates::{explain, plain_dialer, remedy_for};
 use crate::directory::Member;
-use crate::procedure::{Observed, Procedure};
-use crate::report::{Report, Topic};
+use crate::procedure::Observed;
+use crate::report::{Procedure, Report, Topic};
 
 /// Asks the members that the directory of `own` lists. Without `dialer`, URLs with TLS are skipped.
 pub(crate) async fn check(

@@ -10,49 +10,8 @@ use base::limits::PEER_VERSION_MIN;
 use net::Url;
 
 use crate::directory::Member;
-use crate::report::{Report, Topic};
-
-/// A release line of etcd: its major and minor version.
-pub(crate) type Line = (u64, u64);
-
-/// The first release that has no v2 keys.
-pub(crate) const FIRST_WITHOUT_V2: Line = (3, 6);
-
-/// How the members of a cluster are replaced.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Procedure {
-    InPlace,
-    AllStopped,
-    UpgradeFirst,
-    DowngradeFirst,
-}
-
-impl Procedure {
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::InPlace => "in-place",
-            Self::AllStopped => "all-stopped",
-            Self::UpgradeFirst => "upgrade-first",
-            Self::DowngradeFirst => "downgrade-first",
-        }
-    }
-
-    pub(crate) const fn steps(self) -> &'static str {
-        match self {
-            Self::InPlace => {
-                "Save a snapshot. On one member at a time, the leader last, stop etcd and start \
-                 Quorate with the same settings."
-            }
-            Self::AllStopped => {
-                "Remove members that are down for good, save a snapshot, stop etcd on all members, \
-                 and then start Quorate on all of them. To avoid the downtime, first upgrade to \
-                 etcd 3.5 and delete any v2 keys."
-            }
-            Self::UpgradeFirst => "Finish the upgrade to etcd 3.5, and then check again.",
-            Self::DowngradeFirst => "Downgrade the cluster, and then check again.",
-        }
-    }
-}
+use crate::release::{FIRST_WITHOUT_V2, Line, show};
+use crate::report::{Procedure, Report, Topic};
 
 /// What the directory, the peer ports and the endpoints have shown about the cluster.
 #[derive(Debug, Default)]
@@ -104,11 +63,6 @@ impl Observed {
         let is_other = |id: &MemberId| self.members.len() > 1 && Some(*id) != self.own;
         self.members.iter().copied().filter(is_other).collect()
     }
-}
-
-/// Formats a release line as `3.5`.
-pub(crate) fn show((major, minor): Line) -> String {
-    format!("{major}.{minor}")
 }
 
 /// Sets the procedure, and reports the versions that stand in its way.

@@ -4,8 +4,6 @@ use std::fmt::{self, Display};
 
 use serde::Serialize;
 
-use crate::procedure::Procedure;
-
 /// What a finding means for the migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -51,6 +49,42 @@ impl Verdict {
             Self::Ready => 0,
             Self::Blocked => 1,
             Self::Unchecked => 2,
+        }
+    }
+}
+
+/// How the members of a cluster are replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Procedure {
+    InPlace,
+    AllStopped,
+    UpgradeFirst,
+    DowngradeFirst,
+}
+
+impl Procedure {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::InPlace => "in-place",
+            Self::AllStopped => "all-stopped",
+            Self::UpgradeFirst => "upgrade-first",
+            Self::DowngradeFirst => "downgrade-first",
+        }
+    }
+
+    const fn steps(self) -> &'static str {
+        match self {
+            Self::InPlace => {
+                "Save a snapshot. On one member at a time, the leader last, stop etcd and start \
+                 Quorate with the same settings."
+            }
+            Self::AllStopped => {
+                "Remove members that are down for good, save a snapshot, stop etcd on all members, \
+                 and then start Quorate on all of them. To avoid the downtime, first upgrade to \
+                 etcd 3.5 and delete any v2 keys."
+            }
+            Self::UpgradeFirst => "Finish the upgrade to etcd 3.5, and then check again.",
+            Self::DowngradeFirst => "Downgrade the cluster, and then check again.",
         }
     }
 }

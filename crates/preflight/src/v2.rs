@@ -11,8 +11,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::certificates::http_dialer;
 use crate::directory::Member;
-use crate::procedure::{FIRST_WITHOUT_V2, Observed, Procedure};
-use crate::report::{Report, Topic};
+use crate::procedure::Observed;
+use crate::release::FIRST_WITHOUT_V2;
+use crate::report::{Procedure, Report, Topic};
 use crate::settings::Settings;
 
 const TURN_OFF: &str = "Restart each etcd member with --enable-v2=false before you replace the \

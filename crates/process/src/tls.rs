@@ -153,16 +153,9 @@ pub fn algorithms(suites: &[String], min: &str, max: &str) -> Result<Algorithms,
     Algorithms::new(suites, Version::parse(min)?, Version::parse(max)?)
 }
 
-/// Converts TLS flags to settings, and generates a self-signed certificate if auto TLS is on.
-fn settings(config: &Config, endpoint: Endpoint, report: &Report) -> Result<Settings, String> {
-    let (kind, flags, urls): (_, _, Vec<&Url>) = match endpoint {
-        Endpoint::Peer => ("peer", &config.peer_tls, config.listen_peer_urls.iter().collect()),
-        Endpoint::Client => {
-            let urls = config.listen_client_urls.iter().chain(&config.listen_client_http_urls);
-            ("client", &config.client_tls, urls.collect())
-        }
-    };
-    let mut settings = Settings {
+/// Converts the TLS flags of a port to settings, without regard to auto TLS.
+pub fn settings_of(flags: &config::Tls) -> Settings {
+    Settings {
         cert_file: flags.cert_file.clone(),
         key_file: flags.key_file.clone(),
         client_cert_file: flags.client_cert_file.clone(),
@@ -175,7 +168,19 @@ fn settings(config: &Config, endpoint: Endpoint, report: &Report) -> Result<Sett
         checks_client_address: !flags.skip_client_san_verification,
         server_name: String::new(),
         trusts_any_server: false,
+    }
+}
+
+/// Converts TLS flags to settings, and generates a self-signed certificate if auto TLS is on.
+fn settings(config: &Config, endpoint: Endpoint, report: &Report) -> Result<Settings, String> {
+    let (kind, flags, urls): (_, _, Vec<&Url>) = match endpoint {
+        Endpoint::Peer => ("peer", &config.peer_tls, config.listen_peer_urls.iter().collect()),
+        Endpoint::Client => {
+            let urls = config.listen_client_urls.iter().chain(&config.listen_client_http_urls);
+            ("client", &config.client_tls, urls.collect())
+        }
     };
+    let mut settings = settings_of(flags);
     if flags.auto_tls && !settings.is_empty() {
         log::warn(&format!("ignoring {kind} auto TLS since certs given")).emit();
     } else if flags.auto_tls {

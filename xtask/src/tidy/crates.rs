@@ -98,7 +98,7 @@ const ARROWS: [(&str, &[&str]); 32] = [
         "preflight",
         &[
             "base", "platform", "proto", "storage", "store", "worker", "net", "peer", "rpc",
-            "config", "server", "cli", "utl", "ctl",
+            "config", "process", "server", "cli", "utl", "ctl",
         ],
     ),
     (

@@ -13,7 +13,7 @@ use store::Version;
 use store::v2::{Census, Old};
 
 use super::Member;
-use crate::procedure::{FIRST_WITHOUT_V2, Line};
+use crate::release::{FIRST_WITHOUT_V2, Line};
 
 /// Every release sets this cluster version while the version of some member is unknown.
 const UNDECIDED: Line = (3, 0);

@@ -21,7 +21,7 @@ use storage::wal;
 use store::v2::Census;
 use worker::bootstrap::StartError;
 
-use crate::procedure::{FIRST_WITHOUT_V2, Line, show};
+use crate::release::{FIRST_WITHOUT_V2, Line, show};
 use crate::report::{Report, Topic};
 use crate::settings::{Paths, Settings};
 

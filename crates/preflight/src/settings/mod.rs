@@ -11,7 +11,7 @@ use cli::failure::{Outcome, fail};
 use cli::flag::Values;
 use config::{Config, Notice, Refusal};
 
-use crate::procedure::Line;
+use crate::release::Line;
 use crate::report::{Report, Topic};
 use invocation::Invocation;
 
