@@ -86,6 +86,9 @@ func (s *apiServer) send(method, path string, body any) error {
 	request, err := http.NewRequest(method, apiURL+path, strings.NewReader(text))
 	must(s.t, err)
 	request.Header = http.Header{"Authorization": {"Bearer " + apiToken}, "Content-Type": {"application/json"}}
+	if method == "PATCH" {
+		request.Header.Set("Content-Type", "application/merge-patch+json")
+	}
 	response, err := s.client.Do(request)
 	if err != nil {
 		return err
@@ -138,7 +141,7 @@ func (s *apiServer) checkWorkloads(objects manifest) {
 func (s *apiServer) checkScaling() {
 	t := s.t
 	shrinks := func(replicas int) bool {
-		must(t, s.deploy("scaled", ours(fmt.Sprint("replicaCount=", replicas))))
+		must(t, s.deploy("scaled", ours(fmt.Sprint("replicaCount=", replicas), "skipCheck.shrink=4")))
 		hooks, err := s.helm("get", "hooks", "scaled")
 		must(t, err)
 		return strings.Contains(hooks, "pre-upgrade,pre-rollback")
@@ -168,6 +171,10 @@ func TestAPIServerAcceptsTheChart(t *testing.T) {
 	s.checkImmutableFields()
 	s.checkQuorum()
 	s.checkConflicts()
+	s.checkRestartIsNoConflict()
+	s.checkShrink()
+	s.checkSecurity()
+	s.checkTakeover()
 
 	// The server rejects an upgrade that changes an immutable field of the StatefulSet.
 	must(t, s.deploy("old", []string{"testdata/bitnami-layout"}))

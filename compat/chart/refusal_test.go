@@ -52,8 +52,8 @@ func (s *apiServer) checkOldClaims() {
 func (s *apiServer) checkStaleJobs() {
 	must(s.t, s.deploy("stale", ours("replicaCount=5")))
 	for _, replicas := range []int{3, 5} {
-		words := append([]string{"upgrade", "--timeout=3s", "stale"}, ours(fmt.Sprint("replicaCount=", replicas))...)
-		_, err := s.helm(words...)
+		chart := ours(fmt.Sprint("replicaCount=", replicas), "skipCheck.shrink=2")
+		_, err := s.helm(append([]string{"upgrade", "--timeout=3s", "stale"}, chart...)...)
 		job := run(s.t, packaged+"/etcdctl", "get", "/registry/jobs/"+namespace+"/stale-quorate-shrink")
 		// Only a job that removes members names the last possible pod.
 		if removes := strings.Contains(job, "stale-quorate-8."); job == "" || removes != (replicas == 3) {
@@ -118,8 +118,79 @@ func (s *apiServer) checkConflicts() {
 		must(s.t, s.send("PUT", setsPath+"/edited-quorate/scale?fieldManager=kubectl",
 			fmt.Sprintf(`{"metadata": {"name": "edited-quorate"}, "spec": {"replicas": %d}}`, replicas)))
 	}
-	s.refuses("edited", ours("replicaCount=1"), "--force-conflicts")
+	s.refuses("edited", ours("replicaCount=1", "skipCheck.shrink=2"), "--force-conflicts")
 	must(s.t, s.deploy("edited", ours()))
-	s.refuses("edited", ours("replicaCount=1"), "kubectl changed")
-	must(s.t, s.deploy("edited", append(ours("replicaCount=1", "skipCheck.conflicts=3"), "--force-conflicts")))
+	s.refuses("edited", ours("replicaCount=1", "skipCheck.shrink=3"), "kubectl changed")
+	confirmed := ours("replicaCount=1", "skipCheck.shrink=3", "skipCheck.conflicts=3")
+	must(s.t, s.deploy("edited", append(confirmed, "--force-conflicts")))
+}
+
+func (s *apiServer) checkRestartIsNoConflict() {
+	annotate := func(key string) {
+		must(s.t, s.send("PATCH", setsPath+"/restarted-quorate?fieldManager=kubectl-rollout",
+			`{"spec": {"template": {"metadata": {"annotations": {"`+key+`": "now"}}}}}`))
+	}
+	must(s.t, s.deploy("restarted", ours("podAnnotations.a=b")))
+	annotate("kubectl.kubernetes.io/restartedAt")
+	must(s.t, s.deploy("restarted", ours("podAnnotations.a=b", "replicaCount=2", "skipCheck.shrink=2")))
+	annotate("a")
+	s.refuses("restarted", ours("podAnnotations.a=b", "replicaCount=1", "skipCheck.shrink=3"), "kubectl-rollout changed")
+}
+
+// reusing returns Helm's arguments for an upgrade that changes only these values.
+func reusing(values string) []string { return []string{chartPath, "--reuse-values", "--set", values} }
+
+// fails requires an error that no value can override.
+func (s *apiServer) fails(name string, chart []string, reason string) {
+	s.t.Helper()
+	if _, message, _ := strings.Cut(fmt.Sprint(s.deploy(name, chart)), "\n"); !strings.Contains(message, reason) {
+		s.t.Errorf("%v: got %q, want an error about %q", chart, message, reason)
+	}
+}
+
+func (s *apiServer) checkShrink() {
+	must(s.t, s.deploy("grown", ours("replicaCount=1")))
+	// No pod becomes ready, so Helm applies the new size but then forgets the value.
+	s.fails("grown", append(reusing("replicaCount=3"), "--wait", "--timeout=2s"), "deadline exceeded")
+	s.refuses("grown", reusing("service.port=1"), "from 3 to 1")
+	s.refuses("grown", reusing("jobs.shrink=false"), "can cost the quorum")
+	s.fails("grown", reusing("replicaCount=2,skipCheck.shrink=3,resources.limits.memory=128Mi"), "separate upgrade")
+	must(s.t, s.deploy("grown", reusing("replicaCount=2,skipCheck.shrink=3")))
+	s.refuses("grown", reusing("replicaCount=1"), "skipCheck.shrink=4")
+}
+
+func (s *apiServer) checkSecurity() {
+	must(s.t, s.deploy("guarded", ours("tls.peer.enabled=true")))
+	must(s.t, s.deploy("guarded", ours(secure...)))
+	s.fails("guarded", []string{chartPath, "--set", "replicaCount=4"}, "--reuse-values")
+	s.refuses("guarded", ours("tls.peer.enabled=true"), "drop client TLS")
+	for value, reason := range map[string]string{
+		"tls.client.requireCertificate=false": "drop client certificate checks",
+		"tls.peer.selfSigned=true":            "drop peer certificate checks",
+		"auth.existingSecret=":                "drop the root password",
+	} {
+		s.refuses("guarded", reusing(value), reason)
+	}
+	must(s.t, s.deploy("guarded", reusing("auth.existingSecret=,skipCheck.security=3")))
+}
+
+func (s *apiServer) checkTakeover() {
+	must(s.t, s.deploy("taken", []string{"testdata/bitnami-layout", "--set", "secure=true"}))
+	const matching = "tls.peer.enabled=true,tls.peer.selfSigned=true,auth.existingSecret=taken-etcd," +
+		"tls.client.enabled=true,tls.client.requireCertificate=false"
+	for value, reason := range map[string]string{
+		"tls.peer.enabled=false,tls.peer.selfSigned=false": "peer URL",
+		"clusterDomain=other":                              "peer URL",
+		"tls.client.enabled=false":                         "drop client TLS",
+		"tls.client.requireCertificate=true":               "add client certificate checks",
+		"auth.existingSecret=":                             "drop the root password",
+		"replicaCount=3":                                   "Secret taken-etcd",
+	} {
+		s.refuses("taken", takeover(matching, value), reason)
+	}
+	const secret = "/api/v1" + inNamespace + "secrets/taken-etcd"
+	must(s.t, s.send("PATCH", secret, `{"metadata": {"annotations": {"helm.sh/resource-policy": "keep"}}}`))
+	s.fails("taken", takeover(matching, "replicaCount=1"), "from 3 to 1")
+	must(s.t, s.deploy("taken", takeover(matching)))
+	must(s.t, s.send("GET", secret, nil))
 }

@@ -32,6 +32,12 @@ func TestBadValuesAreRejected(t *testing.T) {
 		"replicaCount=0":                              "replicaCount",
 		"replicaCount=10":                             "replicaCount",
 		"tls.peer.enabled=true,auth.existingSecret=s": "set tls.client.enabled",
+		"image.repository=host:5000/quorate:1":        "image.tag",
+		"extraArgs={--force-new-cluster}":             "its own cluster",
+		"extraEnvVars[0].name=ETCD_FORCE_NEW_CLUSTER": "its own cluster",
+		"extraArgs={--config-file,/file}":             "ignore the chart's flags",
+		"extraEnvVars[0].name=ETCD_DATA_DIR":          "ETCD_DATA_DIR and the same flag",
+		"extraArgs={--initial-cluster=a}":             "ETCD_INITIAL_CLUSTER and the same flag",
 		"auth.rbac.create=true":                       "rbac",
 		"fullnameOverride=" + strings.Repeat("n", 53): "52 characters",
 	} {
@@ -41,6 +47,12 @@ func TestBadValuesAreRejected(t *testing.T) {
 			t.Errorf("%s: got %v, want an error about %s", value, err, reason)
 		}
 	}
+}
+
+func TestSimilarValuesAreAccepted(t *testing.T) {
+	t.Parallel()
+	render(t, ours("image.repository=host:5000/quorate", "extraArgs={--log-level,warn}",
+		"extraEnvVars[0].name=ETCD_QUOTA_BACKEND_BYTES"))
 }
 
 func TestVersionIsTheWorkspaceVersion(t *testing.T) {

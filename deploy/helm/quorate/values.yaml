@@ -1,7 +1,7 @@
 # docs/helm.md describes the procedures. values.schema.json rejects unknown names.
 
 image:
-  # Required: the repository to which you pushed Quorate's non-root image.
+  # Required: the repository to which you pushed Quorate's non-root image, without a tag.
   repository: ""
   # The default is the chart's appVersion.
   tag: ""
@@ -11,7 +11,7 @@ image:
   # The names of secrets.
   pullSecrets: []
 
-# The number of members, from 1 to 9. Lowering it removes members from the cluster.
+# The number of members, from 1 to 9. Lowering it removes members, and needs skipCheck.shrink.
 replicaCount: 3
 
 # These values and the namespace determine the members' peer URLs. Do not change them later.
@@ -147,6 +147,9 @@ skipCheck:
   conflicts: 0
   immutable: 0
   quorum: 0
+  secrets: 0
+  security: 0
+  shrink: 0
 
 # These objects need the Prometheus Operator.
 metrics:

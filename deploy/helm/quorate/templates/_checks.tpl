@@ -16,6 +16,67 @@
 {{- if and (not .Values.persistence.enabled) (eq (int .Values.replicaCount) 2) }}
   {{- fail "two members without volumes lose their quorum for good when a pod is replaced; set persistence.enabled or replicaCount=3" }}
 {{- end }}
+{{- if regexMatch ":[^/]*$" (.Values.image.repository | default "") }}
+  {{- fail "image.repository includes a tag or a digest; move that part to image.tag or image.digest" }}
+{{- end }}
+{{- $pod := (include "quorate.memberTemplate" . | fromYaml).spec }}
+{{- $settings := include "quorate.settings" $pod | fromJson }}
+{{- if hasKey $settings "ETCD_FORCE_NEW_CLUSTER" }}
+  {{- fail "with --force-new-cluster, every pod would form its own cluster; remove it, and follow \"Backup and restore\" in docs/helm.md" }}
+{{- end }}
+{{- if hasKey $settings "ETCD_CONFIG_FILE" }}
+  {{- fail "with --config-file, the members would ignore the chart's flags, including those for TLS; put the settings in extraArgs" }}
+{{- end }}
+{{- $container := first $pod.containers }}
+{{- $flags := include "quorate.settings" (dict "containers" (list (pick $container "args"))) | fromJson }}
+{{- range $container.env }}
+  {{- if hasKey $flags .name }}
+    {{- fail (printf "a member exits if it has both the variable %s and the same flag; remove that setting from extraEnvVars or extraArgs" .name) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The variables and flags in the spec of a member's pod, as JSON. A flag has the name of its variable. */}}
+{{- define "quorate.settings" -}}
+{{- $settings := dict }}
+{{- range .containers }}
+  {{- range .env }}
+    {{- $_ := set $settings .name (.value | default "" | toString) }}
+  {{- end }}
+  {{- range .args }}
+    {{- if hasPrefix "-" . }}
+      {{- $flag := splitn "=" 2 . }}
+      {{- $_ := set $settings (trimAll "-" $flag._0 | replace "-" "_" | upper | print "ETCD_") ($flag._1 | default "") }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- toJson $settings }}
+{{- end }}
+
+{{/* The settings of the installed members, from either chart. Pods outlive a StatefulSet that is being replaced. */}}
+{{- define "quorate.installedSettings" -}}
+{{- $fullname := include "quorate.fullname" . }}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname }}
+{{- $pod := dig "spec" "template" dict $set | default (lookup "v1" "Pod" .Release.Namespace (print $fullname "-0")) }}
+{{- include "quorate.settings" (dig "spec" dict $pod) }}
+{{- end }}
+
+{{- define "quorate.newSettings" -}}
+{{- include "quorate.settings" (include "quorate.memberTemplate" . | fromYaml).spec }}
+{{- end }}
+
+{{/* Not empty if the upgrade replaces another chart. */}}
+{{- define "quorate.isTakeover" -}}
+{{- if and .Release.IsUpgrade (not (include "quorate.installedReplicas" .)) }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if the pod template differs from the installed one. */}}
+{{- define "quorate.changesPods" -}}
+{{- $fullname := include "quorate.fullname" . }}
+{{- /* The StatefulSet comes first, because a failed upgrade may have changed only the ConfigMap. */}}
+{{- $applied := lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname | default (lookup "v1" "ConfigMap" .Release.Namespace (print $fullname "-members")) }}
+{{- $checksum := dig "metadata" "annotations" "checksum/template" "" $applied }}
+{{- if ne $checksum (include "quorate.memberTemplate" . | sha256sum) }}true{{ end }}
 {{- end }}
 
 {{/*
@@ -80,12 +141,61 @@ name and the message. A skip names one revision, so --reuse-values does not carr
     {{- end }}
   {{- end }}
 {{- end }}
+{{- /* Another chart has no such ConfigMap. Its peer URL has a variable for the name of the pod. */}}
+{{- $old := get (include "quorate.installedSettings" . | fromJson) "ETCD_INITIAL_ADVERTISE_PEER_URLS" }}
+{{- $old = regexReplaceAll "[$][(][A-Z_]+[)]" $old (print $fullname "-0") }}
 {{- with lookup "v1" "ConfigMap" .Release.Namespace (print $fullname "-members") }}
-  {{- $rendered := include (print $.Template.BasePath "/configmap.yaml") $ | fromYaml }}
-  {{- $old := get .data "initial-cluster" | splitList "," | first }}
-  {{- $new := get $rendered.data "initial-cluster" | splitList "," | first }}
-  {{- if ne $old $new }}
-    {{- include "quorate.refuse" (list $ "immutable" (printf "a peer URL cannot change from %s to %s; keep clusterDomain and tls.peer.enabled" $old $new)) }}
+  {{- $old = get .data "initial-cluster" | splitList "," | first | splitList "=" | last }}
+{{- end }}
+{{- $new := printf "%s://%s:2380" (include "quorate.scheme" .Values.tls.peer) (include "quorate.host" (list . 0)) }}
+{{- if and $old (ne $old $new) }}
+  {{- include "quorate.refuse" (list . "immutable" (printf "a peer URL cannot change from %s to %s; set clusterDomain and tls.peer.enabled to match the old URL" $old $new)) }}
+{{- end }}
+{{- end }}
+
+{{/* Which protections these settings have, as JSON. A trusted CA makes a port require certificates. */}}
+{{- define "quorate.protections" -}}
+{{- toJson (dict
+  "client TLS (tls.client.enabled)" (get . "ETCD_LISTEN_CLIENT_URLS" | hasPrefix "https:")
+  "client certificate checks (tls.client.requireCertificate)" (hasKey . "ETCD_TRUSTED_CA_FILE")
+  "peer certificate checks (tls.peer)" (hasKey . "ETCD_PEER_TRUSTED_CA_FILE")
+  "the root password (auth.existingSecret)" (pick . "ETCD_AUTO_JOIN_PASSWORD_FILE" "ETCD_ROOT_PASSWORD" "ETCD_ROOT_PASSWORD_FILE" | empty | not)
+) }}
+{{- end }}
+
+{{/* Helm forgets values without a warning. In a takeover, a different default can also lock the clients out. */}}
+{{- define "quorate.checkSecurity" -}}
+{{- $installed := include "quorate.installedSettings" . | fromJson }}
+{{- if and .Release.IsUpgrade $installed }}
+  {{- $old := include "quorate.protections" $installed | fromJson }}
+  {{- $isTakeover := include "quorate.isTakeover" . }}
+  {{- $changes := list }}
+  {{- range $name, $isOn := include "quorate.newSettings" . | fromJson | include "quorate.protections" | fromJson }}
+    {{- if and (get $old $name) (not $isOn) }}
+      {{- $changes = append $changes (print "drop " $name) }}
+    {{- else if and $isTakeover (hasPrefix "client" $name) $isOn (not (get $old $name)) }}
+      {{- $changes = append $changes (print "add " $name) }}
+    {{- end }}
+  {{- end }}
+  {{- if $changes }}
+    {{- $remedy := empty $isTakeover | ternary "pass --reuse-values, and repeat the values of any upgrade that failed" "make these values match the old release" }}
+    {{- include "quorate.refuse" (list . "security" (printf "this upgrade would %s; %s" (join " and " $changes) $remedy)) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Only a takeover is checked, because a parent chart may render these objects in the same release. */}}
+{{- define "quorate.checkSecrets" -}}
+{{- if include "quorate.isTakeover" . }}
+  {{- range $volume := (include "quorate.memberTemplate" . | fromYaml).spec.volumes }}
+    {{- range $kind, $name := dict "Secret" (dig "secret" "secretName" "" $volume) "ConfigMap" (dig "configMap" "name" "" $volume) }}
+      {{- if $name }}
+        {{- $annotations := lookup "v1" $kind $.Release.Namespace $name | dig "metadata" "annotations" dict }}
+        {{- if and (eq (get $annotations "meta.helm.sh/release-name") $.Release.Name) (ne (get $annotations "helm.sh/resource-policy") "keep") }}
+          {{- include "quorate.refuse" (list $ "secrets" (printf "Helm would remove the %s %s with the old chart, but the pods need it; annotate it with helm.sh/resource-policy=keep" $kind $name)) }}
+        {{- end }}
+      {{- end }}
+    {{- end }}
   {{- end }}
 {{- end }}
 {{- end }}
@@ -112,6 +222,24 @@ name and the message. A skip names one revision, so --reuse-values does not carr
 {{- end }}
 
 {{/*
+A lower replicaCount does not show that anybody asked for it: Helm falls back to the default without
+--reuse-values, and to an earlier value after a failed upgrade. Kubernetes validates a new pod
+template only after the job has removed the members.
+*/}}
+{{- define "quorate.checkShrink" -}}
+{{- $installed := include "quorate.currentReplicas" . | int }}
+{{- $replicas := int .Values.replicaCount }}
+{{- if gt $installed $replicas }}
+  {{- $change := printf "this upgrade lowers replicaCount from %d to %d" $installed $replicas }}
+  {{- if include "quorate.changesPods" . }}
+    {{- fail (printf "%s and also changes the pods, which could fail after members are removed; set replicaCount=%d, and scale down in a separate upgrade" $change $installed) }}
+  {{- end }}
+  {{- $effect := .Values.jobs.shrink | ternary "removes members for good" "can cost the quorum, because jobs.shrink is false" }}
+  {{- include "quorate.refuse" (list . "shrink" (printf "%s, which %s; set replicaCount=%d to keep the members, or skip this check to confirm" $change $effect $installed)) }}
+{{- end }}
+{{- end }}
+
+{{/*
 Server-side apply reports a conflict only after the shrink job has removed the members. Helm's field
 manager is named after the program, so it is recognized by the annotation that it applies.
 */}}
@@ -122,9 +250,16 @@ manager is named after the program, so it is recognized by the annotation that i
   {{- $owners := list }}
   {{- range dig "metadata" "managedFields" list $live }}
     {{- $annotations := dig "fieldsV1" "f:metadata" "f:annotations" dict . }}
+    {{- /* `kubectl rollout restart` owns only a pod annotation, which conflicts only if the chart sets it too. */}}
+    {{- $spec := dig "fieldsV1" "f:spec" dict . }}
+    {{- $podAnnotations := dig "f:template" "f:metadata" "f:annotations" dict $spec }}
+    {{- $isHarmless := eq (toJson $spec) (dict "f:template" (dict "f:metadata" (dict "f:annotations" $podAnnotations)) | toJson) }}
+    {{- range $key, $_ := $.Values.podAnnotations }}
+      {{- $isHarmless = and $isHarmless (not (hasKey $podAnnotations (print "f:" $key))) }}
+    {{- end }}
     {{- if and (eq .operation "Apply") (hasKey $annotations "f:meta.helm.sh/release-name") }}
       {{- $helm = .manager }}
-    {{- else if dig "fieldsV1" "f:spec" dict . }}
+    {{- else if and $spec (not $isHarmless) }}
       {{- $owners = append $owners (.manager | default "unknown") }}
     {{- end }}
   {{- end }}
@@ -167,10 +302,7 @@ costs the quorum if the last pod is part of a bare majority. Any other upgrade m
 */}}
 {{- define "quorate.checkQuorum" -}}
 {{- $fullname := include "quorate.fullname" . }}
-{{- /* The StatefulSet comes first, because a failed upgrade may have changed only the ConfigMap. */}}
-{{- $applied := lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname | default (lookup "v1" "ConfigMap" .Release.Namespace (print $fullname "-members")) }}
-{{- $checksum := dig "metadata" "annotations" "checksum/template" "" $applied }}
-{{- if and .Release.IsUpgrade (ne $checksum (include "quorate.memberTemplate" . | sha256sum)) }}
+{{- if and .Release.IsUpgrade (include "quorate.changesPods" .) }}
   {{- $size := include "quorate.installedReplicas" . | default .Values.replicaCount | min .Values.replicaCount | int }}
   {{- $down := list }}
   {{- range until $size }}

@@ -62,7 +62,11 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{/* The fields that the containers of members and jobs share. */}}
 {{- define "quorate.container" -}}
 {{- $image := .Values.image }}
-{{- $repository := required "set image.repository to the location of Quorate's image" $image.repository }}
+{{- $remedy := "set image.repository to the location of Quorate's image" }}
+{{- if .Release.IsUpgrade }}
+{{- $remedy = "image.repository is missing, so this upgrade may lack other values too; pass --reuse-values or all values of the release" }}
+{{- end }}
+{{- $repository := required $remedy $image.repository }}
 {{- $tag := print ":" ($image.tag | default .Chart.AppVersion) -}}
 image: {{ print $repository (empty $image.digest | ternary $tag (print "@" $image.digest)) | quote }}
 imagePullPolicy: {{ $image.pullPolicy }}

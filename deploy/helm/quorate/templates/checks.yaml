@@ -2,6 +2,9 @@
 {{- include "quorate.checkValues" . }}
 {{- include "quorate.checkName" . }}
 {{- include "quorate.checkImmutable" . }}
+{{- include "quorate.checkSecurity" . }}
+{{- include "quorate.checkSecrets" . }}
 {{- include "quorate.checkClaims" . }}
+{{- include "quorate.checkShrink" . }}
 {{- include "quorate.checkQuorum" . }}
 {{- include "quorate.checkConflicts" . }}

@@ -2,6 +2,8 @@
 {{- $domain := printf "%s-headless.%s.svc.cluster.local" $name .Release.Namespace }}
 {{- $labels := dict "app.kubernetes.io/name" "etcd" "app.kubernetes.io/component" "etcd" }}
 {{- $_ := set $labels "app.kubernetes.io/instance" .Release.Name }}
+{{- /* The value secure is only for the chart's checks; its pods have no certificates and cannot run. */}}
+{{- $scheme := empty .Values.secure | ternary "http" "https" }}
 {{- $members := list }}
 {{- range until 3 }}
 {{- $members = append $members (printf "%s-%d=http://%s-%d.%s:2380" $name . $name . $domain) }}
@@ -42,12 +44,15 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: ETCD_NAME, value: $(MY_POD_NAME)}
             - {name: ETCD_DATA_DIR, value: /bitnami/etcd/data}
-            - {name: ETCD_LISTEN_CLIENT_URLS, value: "http://0.0.0.0:2379"}
+            - {name: ETCD_LISTEN_CLIENT_URLS, value: "{{ $scheme }}://0.0.0.0:2379"}
             - {name: ETCD_LISTEN_PEER_URLS, value: "http://0.0.0.0:2380"}
             - name: ETCD_ADVERTISE_CLIENT_URLS
               value: http://$(MY_POD_NAME).{{ $domain }}:2379,http://{{ $name }}.{{ .Release.Namespace }}.svc.cluster.local:2379
             - name: ETCD_INITIAL_ADVERTISE_PEER_URLS
-              value: http://$(MY_POD_NAME).{{ $domain }}:2380
+              value: {{ $scheme }}://$(MY_POD_NAME).{{ $domain }}:2380
+            {{- if .Values.secure }}
+            - {name: ETCD_ROOT_PASSWORD_FILE, value: /opt/bitnami/etcd/secrets/etcd-root-password}
+            {{- end }}
             - {name: ETCD_INITIAL_CLUSTER_TOKEN, value: etcd-cluster-k8s}
             - {name: ETCD_INITIAL_CLUSTER, value: {{ join "," $members | quote }}}
           ports:
@@ -65,3 +70,12 @@ spec:
         resources:
           requests:
             storage: 8Gi
+{{- if .Values.secure }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}
+stringData:
+  etcd-root-password: password
+{{- end }}
