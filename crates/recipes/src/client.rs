@@ -104,7 +104,7 @@ impl Client {
     }
 
     /// Creates a client over an existing channel. Use this for TLS, or to share a channel with
-    /// another library.
+    /// another library. Give the channel the window [`limits::CONNECTION_WINDOW`].
     pub fn over(channel: Channel) -> Client {
         let rpc = rpc::Client::new(channel).with_response_bytes_max(limits::RESPONSE_BYTES_MAX);
         Client { rpc, login: None, patience: limits::PATIENCE }
@@ -291,6 +291,7 @@ fn endpoint(text: &str) -> Result<Endpoint> {
     }
     Ok(endpoint
         .connect_timeout(limits::CONNECT_MAX)
+        .initial_connection_window_size(limits::CONNECTION_WINDOW)
         .http2_keep_alive_interval(limits::PING_INTERVAL)
         .keep_alive_timeout(limits::PING_MAX))
 }

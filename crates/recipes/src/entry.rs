@@ -189,10 +189,9 @@ impl Drop for Entry {
         if self.is_deleted {
             return;
         }
-        // Without a runtime, the key is deleted when its lease expires.
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(delete(self.session.clone(), self.token(), self.name.take()));
-        }
+        // The dropping thread may have no runtime of its own.
+        let deletion = delete(self.session.clone(), self.token(), self.name.take());
+        self.session.runtime().spawn(deletion);
     }
 }
 

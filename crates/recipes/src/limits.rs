@@ -15,6 +15,9 @@ pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(3);
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// The timeout for the acknowledgement of an HTTP/2 ping.
 pub(crate) const PING_MAX: Duration = Duration::from_secs(5);
+/// The HTTP/2 window of a connection, which is the largest possible. Each watch that is not being
+/// read fills up to 2 MiB of it, and a full window would block all other calls.
+pub const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// The maximum size of a response message.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 256 << 20;
 

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use proto::etcdserverpb as pb;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -37,6 +38,8 @@ struct Inner {
     names: Mutex<BTreeSet<Vec<u8>>>,
     freed: Notify,
     receipts: Receipts,
+    /// The runtime that renews the lease.
+    runtime: Handle,
 }
 
 /// The state of the session's lease, as the renewal task knows it.
@@ -91,7 +94,13 @@ impl Session {
             names: Mutex::default(),
             freed: Notify::new(),
             receipts: Receipts::default(),
+            runtime: Handle::current(),
         }))
+    }
+
+    /// The runtime that renews the lease. If it has shut down, the lease expires.
+    pub(crate) fn runtime(&self) -> &Handle {
+        &self.0.runtime
     }
 
     /// The ID of the lease. Keys attached to it are deleted when the session ends.

@@ -101,6 +101,36 @@ async fn a_wait_leaves_no_watcher_behind() {
 }
 
 #[tokio::test]
+async fn an_element_that_is_dropped_outside_the_runtime_returns() {
+    let member = Member::start(Capacities::default(), 0);
+    let queue = ConditionalQueue::new(&session(&member).await, "q", Release::Count(1)).unwrap();
+    put(&queue, "a").await;
+    let element = queue.take().await.unwrap();
+    std::thread::spawn(move || drop(element)).join().unwrap();
+    assert_eq!(finishes(queue.take()).await.unwrap().value(), "a");
+}
+
+#[tokio::test]
+async fn consumers_that_are_not_polled_block_no_other_call() {
+    let member = Member::start(Capacities::default(), 0);
+    let session = session(&member).await;
+    let queue = ConditionalQueue::new(&session, "q", Release::Count(usize::MAX)).unwrap();
+    let mut takes = Vec::new();
+    for watchers in [3, 6, 9, 12] {
+        let mut take = Box::pin(queue.take());
+        let metric = format!("etcd_debugging_mvcc_watcher_total {watchers}");
+        tokio::select! {
+            _ = &mut take => panic!("the queue is empty"),
+            () = member.wait_for_metric(&metric) => takes.push(take),
+        }
+    }
+    // Together, the four consumers are sent more than HTTP/2's default window allows.
+    for _ in 0..4 {
+        finishes(queue.put(vec![0; 1 << 20])).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn the_largest_element_that_can_be_put_can_be_taken() {
     let directory = tempfile::tempdir().unwrap();
     let limit = 20_000;
