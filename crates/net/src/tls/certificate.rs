@@ -158,14 +158,11 @@ impl Subject {
     /// Whether the certificate is valid for this host name or IP address. The check of rustls
     /// cannot be used, because it fails for critical extensions that etcd accepts.
     pub(super) fn covers(&self, host: &str) -> bool {
-        match host.parse::<IpAddr>() {
+        match host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
             Ok(wanted) => {
                 self.addresses.iter().any(|it| it.to_canonical() == wanted.to_canonical())
             }
-            Err(_) => {
-                let host = host.strip_suffix('.').unwrap_or(host);
-                self.dns_names.iter().any(|pattern| is_name_of(pattern, host))
-            }
+            Err(_) => self.dns_names.iter().any(|pattern| is_name_of(pattern, host)),
         }
     }
 
@@ -199,8 +196,10 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     bytes.try_into().map(four).or_else(|_| bytes.try_into().map(sixteen)).ok()
 }
 
-/// Whether `pattern` is `host`, or a wildcard for the first label of `host`.
+/// Whether `pattern` is `host`, or a wildcard for the first label of `host`. A trailing dot on
+/// either is ignored.
 fn is_name_of(pattern: &str, host: &str) -> bool {
+    let [pattern, host] = [pattern, host].map(|name| name.strip_suffix('.').unwrap_or(name));
     match (pattern.strip_prefix("*."), host.split_once('.')) {
         (Some(domain), Some((first, rest))) => {
             !first.is_empty() && !domain.is_empty() && domain.eq_ignore_ascii_case(rest)
@@ -218,11 +217,28 @@ mod tests {
         let subject = Subject {
             common_name: "common".to_owned(),
             addresses: vec![[10, 0, 0, 1].into()],
-            dns_names: ["M.example", "*.a.example", "b*.example", "*", "*.", "", "10.0.0.2"]
-                .map(str::to_owned)
-                .into(),
+            dns_names: [
+                "M.example",
+                "dot.",
+                "*.a.example",
+                "b*.example",
+                "*",
+                "*.",
+                "",
+                "10.0.0.2",
+            ]
+            .map(str::to_owned)
+            .into(),
         };
-        for host in ["10.0.0.1", "::ffff:10.0.0.1", "m.EXAMPLE", "m.example.", "x.a.example"] {
+        for host in [
+            "dot.",
+            "[10.0.0.1]",
+            "10.0.0.1",
+            "::ffff:10.0.0.1",
+            "m.EXAMPLE",
+            "m.example.",
+            "x.a.example",
+        ] {
             assert!(subject.covers(host), "{host}");
         }
         for host in [
