@@ -30,7 +30,7 @@ func TestPreflightV2API(t *testing.T) {
 	for _, m := range c.Members {
 		awaitFinding(t, "info", "cluster version 3.5", m.Dir)
 	}
-	awaitFinding(t, "blocked", "serves the v2 API", pidFlag(plain)).has("warning", "two members")
+	awaitFinding(t, "blocked", "serves the v2 API", pidFlag(plain)).has("warning", "two voters")
 	preflight(t, endpointsFlag(plain), "--assume-v2-off").has("blocked", "serves the v2 API")
 	preflight(t, pidFlag(serving)).has("blocked", "--enable-v2 is set")
 	// Without its settings, only the other member is judged.

@@ -259,6 +259,8 @@ func TestPreflightHealth(t *testing.T) {
 	}
 	awaitFinding(t, "info", "cluster version 3.7", leader.Dir)
 	preflight(t, endpoints).is("ready", "in-place")
+	forced := append(flagsOf(follower), "--force-new-cluster")
+	preflight(t, forced...).has("blocked", "removes all other members")
 
 	must(client.MemberAddAsLearner(t.Context(), []string{local("http", harness.FreePort())}))
 	preflight(t, endpoints).is("ready", "in-place").has("warning", "has never started")
@@ -275,6 +277,7 @@ func TestPreflightHealth(t *testing.T) {
 	preflight(t, endpoints).has("blocked", "("+follower.Name+") does not respond")
 	preflight(t, pidFlag(leader)).has("unchecked", "does not respond on its peer port")
 	preflight(t, follower.Dir, endpoints).is("ready", "in-place").has("info", "("+follower.Name+") is stopped")
+	preflight(t, forced...).has("blocked", "removes all other members")
 	preflight(t, follower.Dir).has("warning", "NOSPACE").has("warning", "downgrade to 3.6")
 	must(nil, os.WriteFile(filepath.Join(follower.Dir, "member/snap/db"), bytes.Repeat([]byte("x"), 1<<16), 0o600))
 	preflight(t, follower.Dir).is("unchecked", "in-place").has("unchecked", "damaged")
@@ -362,6 +365,8 @@ func TestPreflightPeerCertificates(t *testing.T) {
 	awaitFinding(t, "info", "cluster version 3.7", first.Dir)
 	preflight(t, pidFlag(first)).is("ready", "in-place").has("info", second.Advertise+" runs etcd 3.7")
 	preflight(t, slices.Concat(flagsOf(first), files("--peer-", "server"))...).has("blocked", "incompatible key usage")
+	stale := "--initial-advertise-peer-urls=https://192.0.2.1:2380" // only compared with the certificate
+	preflight(t, append(flagsOf(first), stale)...).is("ready", "in-place")
 	// This member trusts its new certificate, but the other member does not.
 	renewed := certs.authority("renewed", nil)
 	certs.issue("renewed", renewed, nil)

@@ -12,6 +12,7 @@ use process::tls::settings_of;
 use rpc::TlsOptions;
 use tokio::net::UnixStream;
 
+use crate::directory::Member;
 use crate::report::{Report, Topic};
 use crate::settings::Settings;
 
@@ -26,6 +27,9 @@ pub(crate) fn remedy_for(error: &str) -> &'static str {
         "Renew the certificate, or correct the clock."
     } else if has_any(&["unknown authority", "unknown certificate authority", "UnknownCA"]) {
         "Add the certificate's CA to the trusted CA file of every member, and restart them."
+    } else if has_any(&["valid for", "any IP SANs", "key usage"]) {
+        "Issue a new certificate that names the host of the URL, and allows the purpose: a peer \
+         certificate needs both serverAuth and clientAuth."
     } else if has_any(&["authentication failed", "alert", "remote error", "connection closed"]) {
         "Make the peer certificates match every member's trusted CA, allowed names and address. \
          The log of the member that refuses has the cause."
@@ -40,6 +44,7 @@ pub(crate) fn remedy_for(error: &str) -> &'static str {
 /// Returns the dialer with which the member would connect to its peers.
 pub(crate) async fn check(
     settings: Option<&Settings>,
+    member: Option<&Member>,
     client: &TlsOptions,
     report: &mut Report,
 ) -> Option<Dialer> {
@@ -55,7 +60,7 @@ pub(crate) async fn check(
         report.refused(Topic::Settings, why, remedy);
     }
     check_client_ports(config, &algorithms, client, report).await;
-    check_peer_port(config, &algorithms, report).await
+    check_peer_port(config, member, &algorithms, report).await
 }
 
 /// A dialer for peers that use no TLS.
@@ -145,6 +150,7 @@ async fn check_client_ports(
 
 async fn check_peer_port(
     config: &Config,
+    member: Option<&Member>,
     algorithms: &Algorithms,
     report: &mut Report,
 ) -> Option<Dialer> {
@@ -157,11 +163,19 @@ async fn check_peer_port(
         let own =
             tls::Settings { allowed_cns: vec![], allowed_hostnames: vec![], ..settings.clone() };
         let server = new_server(&own, algorithms, "--peer-cert-file", report)?;
-        for url in config.initial_advertise_peer_urls.iter().filter(|url| is_tls(url)) {
+        // After the first start, the cluster's record of the URLs counts, not the flag.
+        let urls = member.and_then(Member::peer_urls);
+        let urls = urls.as_ref().unwrap_or(&config.initial_advertise_peer_urls);
+        let is_alone = member.is_some_and(|member| member.members.len() == 1);
+        for url in urls.iter().filter(|url| is_tls(url)) {
             if let Err(why) = handshake(&server, &own, algorithms, url.host()).await {
                 let file = &settings.cert_file;
                 let message = format!("Quorate members refuse {file} at {url}: {why}");
-                report.refused(Topic::Tls, message, remedy_for(&why));
+                if is_alone {
+                    report.warning(Topic::Tls, message, "Replace it before you add a member.");
+                } else {
+                    report.refused(Topic::Tls, message, remedy_for(&why));
+                }
             }
         }
     }

@@ -122,6 +122,8 @@ pub(crate) async fn check(connection: &Connection, observed: &mut Observed, repo
         return report.unchecked(Topic::Cluster, message, "Name the endpoints of its cluster.");
     }
     observed.members = members.iter().map(|member| MemberId(member.id)).collect();
+    let learners = members.iter().filter(|member| member.is_learner);
+    observed.learners = learners.map(|member| MemberId(member.id)).collect();
     let mut failures = BTreeMap::new();
     for member in &members {
         if reached.contains_key(&member.id) {
@@ -203,15 +205,16 @@ fn check_member(
     let status = match status {
         Ok(status) => status,
         Err(Failure::Denied(why)) => {
-            let remedy = "Add an address of this member to --endpoints, and check the credentials.";
+            let remedy = "Add an address of this member to --endpoints or ETCDCTL_ENDPOINTS, and \
+                          check the credentials.";
             return report.unchecked(Topic::Cluster, format!("{subject}: {why}"), remedy);
         }
         Err(Failure::Unreachable(_)) if observed.own == Some(id) && observed.is_own_stopped => {
             return report.info(Topic::Cluster, format!("{subject} is stopped"));
         }
         Err(Failure::Unreachable(why)) => {
-            let remedy = "If it is down, start or remove it. If it runs, add its address to \
-                          --endpoints, or check again from a member's container or network.";
+            let remedy = "If it is down, start or remove it. If it runs, add its address to the \
+                          endpoints, or check again from a member's container or network.";
             let message = format!("{subject} does not respond: {why}");
             return report.add(level, Topic::Cluster, message, remedy);
         }

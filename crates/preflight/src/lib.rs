@@ -126,7 +126,8 @@ async fn check_and_print(call: &mut Call) -> Outcome<Verdict> {
     let (mut report, mut observed) = (Report::default(), Observed::default());
     let settings = settings::check(source, &mut report);
     let member = directory::check(dir.as_deref().map(Path::new), settings.as_ref(), &mut report);
-    let dialer = certificates::check(settings.as_ref(), &connection.tls, &mut report).await;
+    let dialer =
+        certificates::check(settings.as_ref(), member.as_ref(), &connection.tls, &mut report).await;
     if let Some(member) = &member {
         observed.add_directory(member);
         peers::check(member, dialer, connection.dial_timeout, &mut observed, &mut report).await;
@@ -139,6 +140,9 @@ async fn check_and_print(call: &mut Call) -> Outcome<Verdict> {
     }
     if let Some(settings) = &settings {
         settings.check_old_cas(observed.version(), &mut report);
+        if settings.config.force_new_cluster {
+            procedure::check_forced_start(&observed, &mut report);
+        }
         v2::check_leftover_setting(settings, &observed, &mut report);
     }
     procedure::choose(&observed, &mut report);

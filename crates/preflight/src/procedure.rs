@@ -24,6 +24,7 @@ pub(crate) struct Observed {
     pub(crate) is_own_quorate: bool,
     pub(crate) cluster_version: Option<Line>,
     pub(crate) members: BTreeSet<MemberId>,
+    pub(crate) learners: BTreeSet<MemberId>,
     /// The release of each member that responded.
     pub(crate) running: BTreeMap<MemberId, Line>,
     /// The members whose peer port could not be asked for lack of TLS settings.
@@ -46,6 +47,7 @@ impl Observed {
         // A URL that several members advertise, such as one on localhost, identifies none of them.
         let is_unique = |url: &&String| all().filter(|other| other == url).count() == 1;
         for listed in &member.members {
+            self.learners.extend(listed.is_learner.then_some(listed.id));
             self.never_started.extend(listed.client_urls.is_empty().then_some(listed.id));
             let urls = listed.client_urls.iter().filter(is_unique);
             let urls = urls.filter_map(|url| Url::parse(url).ok());
@@ -79,7 +81,7 @@ pub(crate) fn choose(observed: &Observed, report: &mut Report) {
     let is_running = |line| observed.running.values().any(|running| *running == line);
     if is_running(PEER_VERSION_MIN) && is_running(FIRST_WITHOUT_V2) {
         let message = "the members run both etcd 3.5 and etcd 3.6";
-        report.warning(Topic::Version, message, "Finish that upgrade or downgrade first.");
+        report.blocked(Topic::Version, message, "Finish that upgrade or downgrade first.");
     }
     if version < LINE {
         let remedy = match version < PEER_VERSION_MIN || observed.members.len() == 1 {
@@ -94,12 +96,24 @@ pub(crate) fn choose(observed: &Observed, report: &mut Report) {
         );
         report.warning(Topic::Version, message, remedy);
     }
-    if observed.members.len() == 1 {
-        report
-            .info(Topic::Cluster, "the cluster has one member, so clients wait while it restarts");
-    } else if observed.members.len() == 2 && report.procedure == Some(Procedure::InPlace) {
-        let message = "the cluster has two members, so it has no quorum while a voter restarts";
-        report.warning(Topic::Cluster, message, "Add a third member first, or accept the pause.");
+    let voters = observed.members.difference(&observed.learners).count();
+    if voters == 1 {
+        report.info(Topic::Cluster, "the cluster has one voter, so clients wait while it restarts");
+    } else if voters == 2 && report.procedure == Some(Procedure::InPlace) {
+        let message = "the cluster has two voters, so it has no quorum while one restarts";
+        report.warning(Topic::Cluster, message, "Add a third voter first, or accept the pause.");
+    }
+}
+
+/// Reports `--force-new-cluster`, which is often left over from a recovery.
+pub(crate) fn check_forced_start(observed: &Observed, report: &mut Report) {
+    let message = "--force-new-cluster is set, so the next start removes all other members";
+    let is_in_use = !observed.is_own_stopped || !observed.running.is_empty();
+    if observed.members.len() > 1 && is_in_use {
+        let remedy = "Remove the setting. If you intend this, stop all members and check again.";
+        report.blocked(Topic::Settings, message, remedy);
+    } else {
+        report.warning(Topic::Settings, message, "Remove the setting unless you intend that.");
     }
 }
 

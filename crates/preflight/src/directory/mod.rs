@@ -15,6 +15,7 @@ use std::path::Path;
 use base::MemberId;
 use base::go::error_text;
 use config::Config;
+use net::Url;
 use storage::datadir::DataDir;
 use storage::disk::Real;
 use storage::wal;
@@ -48,6 +49,14 @@ pub(crate) struct Member {
     pub(crate) has_v2_writes: bool,
     /// Whether Quorate would delete v2 keys when it starts.
     pub(crate) drops_v2_keys: bool,
+}
+
+impl Member {
+    /// The member's own peer URLs, unless it has been removed from the cluster.
+    pub(crate) fn peer_urls(&self) -> Option<Vec<Url>> {
+        let own = self.members.iter().find(|member| member.id == self.id)?;
+        Some(own.peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect())
+    }
 }
 
 /// Checks the directory that the settings name, or else `given`.
@@ -191,7 +200,13 @@ fn check_running(dir: &DataDir, config: &Config, report: &mut Report) -> Option<
 
 fn check_stopped(dir: &DataDir, config: &Config, report: &mut Report) -> Option<Member> {
     let rehearsed = rehearsal::run(dir, config, report);
-    let member = rehearsed.inspect_err(|error| report_refusal(error, report)).ok();
+    let mut member = rehearsed.inspect_err(|error| report_refusal(error, report)).ok();
+    // The rehearsal of a forced start has removed the other members, which may still be running.
+    if let Some(member) = member.as_mut().filter(|_| config.force_new_cluster)
+        && let Ok((logged, _)) = log::read(dir)
+    {
+        member.members = logged.members;
+    }
     if member.as_ref().is_some_and(|it| it.cluster_version >= Some(FIRST_WITHOUT_V2)) {
         return member;
     }

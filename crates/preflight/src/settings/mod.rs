@@ -219,12 +219,8 @@ pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Setti
     if let Err(why) = config.retention() {
         report.blocked(Topic::Settings, why, "Correct the setting.");
     }
-    if config.force_new_cluster {
-        let message = "--force-new-cluster is set, so the next start removes all other members";
-        report.warning(Topic::Settings, message, "Remove the flag unless you intend that.");
-    }
     check_log_files(&config, &invocation, report);
-    if report.findings.len() == findings_before && old_cas.is_empty() {
+    if report.findings.len() == findings_before && old_cas.is_empty() && !config.force_new_cluster {
         report.info(Topic::Settings, "Quorate accepts all flags and variables");
     }
     let are_keys_visible = invocation.translate_keys(&mut config);
