@@ -137,14 +137,19 @@ func (s *apiServer) checkWorkloads(objects manifest) {
 	}
 }
 
+// runsShrinkJob reports whether the latest upgrade of a release has a hook that removes members.
+func (s *apiServer) runsShrinkJob(release string) bool {
+	hooks, err := s.helm("get", "hooks", release)
+	must(s.t, err)
+	return strings.Contains(hooks, "pre-upgrade,pre-rollback")
+}
+
 // checkScaling checks the decisions for which the chart looks at the installed release.
 func (s *apiServer) checkScaling() {
 	t := s.t
 	shrinks := func(replicas int) bool {
 		must(t, s.deploy("scaled", ours(fmt.Sprint("replicaCount=", replicas), "skipCheck.shrink=4")))
-		hooks, err := s.helm("get", "hooks", "scaled")
-		must(t, err)
-		return strings.Contains(hooks, "pre-upgrade,pre-rollback")
+		return s.runsShrinkJob("scaled")
 	}
 	shrinks(3)
 	if got := []bool{shrinks(3), shrinks(5), shrinks(3)}; !slices.Equal(got, []bool{false, false, true}) {
@@ -175,6 +180,10 @@ func TestAPIServerAcceptsTheChart(t *testing.T) {
 	s.checkShrink()
 	s.checkSecurity()
 	s.checkTakeover()
+	s.checkExposedTakeover()
+	s.checkUnfinishedRollout()
+	s.checkSelfSignedPeers()
+	s.checkNewDependency()
 
 	// The server rejects an upgrade that changes an immutable field of the StatefulSet.
 	must(t, s.deploy("old", []string{"testdata/bitnami-layout"}))
@@ -182,6 +191,9 @@ func TestAPIServerAcceptsTheChart(t *testing.T) {
 	// The StatefulSet shows that this claim is left from an earlier, larger size.
 	s.createClaim("data-old-etcd-3")
 	must(t, s.deploy("old", takeover()))
+	if s.runsShrinkJob("old") {
+		t.Error("a takeover of the same size runs the shrink job")
+	}
 
 	keys := run(t, packaged+"/etcdctl", "get", "--prefix", "--keys-only", "/registry/statefulsets/")
 	if !strings.Contains(keys, "/"+namespace+"/everything-quorate\n") {

@@ -4,6 +4,7 @@ package chart
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 )
 
@@ -108,6 +109,7 @@ func (s *apiServer) checkQuorum() {
 	setReady("False", "True", "True")
 	must(s.t, s.send("DELETE", setsPath+"/rolled-quorate", nil))
 	s.refuses("rolled", ours("image.tag=new", "persistence.size=16Gi"), "repair rolled-quorate-0")
+	s.refuses("rolled", ours("nameOverride=other"), "from rolled-quorate to rolled-other")
 	must(s.t, s.deploy("rolled", ours("image.tag=repaired", "persistence.size=16Gi")))
 }
 
@@ -183,7 +185,7 @@ func (s *apiServer) checkTakeover() {
 		"clusterDomain=other":                              "peer URL",
 		"tls.client.enabled=false":                         "drop client TLS",
 		"tls.client.requireCertificate=true":               "add client certificate checks",
-		"auth.existingSecret=":                             "drop the root password",
+		"auth.existingSecret=":                             "only if authentication is on",
 		"replicaCount=3":                                   "Secret taken-etcd",
 	} {
 		s.refuses("taken", takeover(matching, value), reason)
@@ -193,4 +195,53 @@ func (s *apiServer) checkTakeover() {
 	s.fails("taken", takeover(matching, "replicaCount=1"), "from 3 to 1")
 	must(s.t, s.deploy("taken", takeover(matching)))
 	must(s.t, s.send("GET", secret, nil))
+}
+
+func (s *apiServer) checkExposedTakeover() {
+	must(s.t, s.deploy("open", []string{"testdata/bitnami-layout", "--set", "exposed=true"}))
+	s.refuses("open", takeover(), "podManagementPolicy cannot change from \"OrderedReady\" to \"Parallel\"; no value")
+	s.refuses("open", takeover("skipCheck.immutable=2"), "drop ETCD_CIPHER_SUITES")
+	must(s.t, s.send("DELETE", setsPath+"/open-etcd", nil))
+	s.refuses("open", takeover(), "service.type")
+	s.refuses("open", takeover("service.type=LoadBalancer"), `service.loadBalancerSourceRanges (now ["10.0.0.0/8"])`)
+	const ranges = "service.type=LoadBalancer,service.loadBalancerSourceRanges={10.0.0.0/8}"
+	s.refuses("open", takeover(ranges), "scheme in service.annotations")
+	matching := takeover(ranges, "service.annotations.scheme=internal")
+	s.refuses("open", matching, "NetworkPolicy open-etcd")
+	const policy = "/apis/networking.k8s.io/v1" + inNamespace + "networkpolicies/open-etcd"
+	must(s.t, s.send("PATCH", policy, `{"metadata": {"annotations": {"helm.sh/resource-policy": "keep"}}}`))
+	must(s.t, s.deploy("open", matching))
+	must(s.t, s.send("GET", policy, nil))
+	s.refuses("open", takeover("service.type=LoadBalancer"), "service.loadBalancerSourceRanges")
+}
+
+func (s *apiServer) checkUnfinishedRollout() {
+	must(s.t, s.deploy("stuck", ours()))
+	s.createPod("stuck", 0, "etcd")
+	must(s.t, s.send("PATCH", podsPath+"/stuck-quorate-0", `{"metadata": {"labels": {"controller-revision-hash": "a"}}}`))
+	rollOut := func(revision string) {
+		must(s.t, s.send("PATCH", setsPath+"/stuck-quorate/status", `{"status": {"updateRevision": "`+revision+`"}}`))
+	}
+	rollOut("b")
+	s.fails("stuck", ours("replicaCount=1", "skipCheck.shrink=2"), "would then replace stuck-quorate-0")
+	rollOut("a")
+	must(s.t, s.deploy("stuck", ours("replicaCount=1", "skipCheck.shrink=2")))
+}
+
+func (s *apiServer) checkSelfSignedPeers() {
+	must(s.t, s.deploy("signed", ours("tls.peer.enabled=true", "tls.peer.selfSigned=true")))
+	s.refuses("signed", reusing("tls.peer.selfSigned=false"), "cannot finish")
+	must(s.t, s.deploy("signed", reusing("tls.peer.selfSigned=false,skipCheck.security=2")))
+	s.refuses("signed", reusing("tls.peer.selfSigned=true"), "to undo an upgrade")
+}
+
+// checkNewDependency adds the chart to a release that has no members yet.
+func (s *apiServer) checkNewDependency() {
+	parent := s.t.TempDir()
+	write(s.t, filepath.Join(parent, "Chart.yaml"), []byte("{apiVersion: v2, name: parent, version: 1.0.0}"))
+	must(s.t, s.deploy("parent", []string{parent}))
+	must(s.t, s.deploy("parent", ours()))
+	if s.runsShrinkJob("parent") {
+		s.t.Error("the shrink job would wait for pods that do not exist")
+	}
 }

@@ -24,6 +24,7 @@ func TestBadValuesAreRejected(t *testing.T) {
 	for value, reason := range map[string]string{
 		"image.repository=":                           "set image.repository",
 		"startupProbe=null":                           "startupProbe",
+		"service.loadBalancerIP=10.0.0.1":             "service.type=LoadBalancer",
 		"auth=null":                                   "auth",
 		"fullnameOverride=1st":                        "not valid for a service",
 		"tls.client.existingSecret=s":                 "set tls.client.enabled",
@@ -99,5 +100,22 @@ func TestJobsHaveADeadline(t *testing.T) {
 		if got := job.Spec.ActiveDeadlineSeconds; got != 90+45 {
 			t.Errorf("the deadline of %s is %d s", job.Metadata.Name, got)
 		}
+	}
+}
+
+func TestJobsHaveLabelsForNetworkPolicies(t *testing.T) {
+	t.Parallel()
+	for _, job := range render(t, takeover("auth.existingSecret=s", "jobs.podLabels.a=b")).all("Job") {
+		if labels := job.Spec.Template.Metadata.Labels; labels["kv-etcd-client"] != "true" || labels["a"] != "b" {
+			t.Errorf("the pod of %s has the labels %v", job.Metadata.Name, labels)
+		}
+	}
+}
+
+func TestRollbackTurnsAuthenticationOn(t *testing.T) {
+	t.Parallel()
+	job := render(t, ours("auth.existingSecret=s")).named("Job", "kv-quorate-auth")
+	if hooks := job.Metadata.Annotations["helm.sh/hook"]; !strings.Contains(hooks, "post-rollback") {
+		t.Errorf("the job runs at %q", hooks)
 	}
 }

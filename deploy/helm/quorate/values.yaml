@@ -68,6 +68,11 @@ service:
   type: ClusterIP
   port: 2379
   annotations: {}
+  externalIPs: []
+  # These values need the type LoadBalancer. Without source ranges, it admits every address.
+  loadBalancerSourceRanges: []
+  loadBalancerIP: ""
+  loadBalancerClass: ""
 
 # Further flags, such as --auto-compaction-retention=1h, and variables of the members.
 extraArgs: []
@@ -135,6 +140,8 @@ jobs:
   # How long a job waits for the cluster. Kubernetes ends the job 45 seconds later, even if it has
   # not started. Keep the sum below Helm's --timeout.
   wait: 4m
+  # A NetworkPolicy must admit the jobs' pods. They always have the label FULLNAME-client=true.
+  podLabels: {}
   podAnnotations: {}
   resources:
     requests:
@@ -146,6 +153,7 @@ skipCheck:
   claims: 0
   conflicts: 0
   immutable: 0
+  network: 0
   quorum: 0
   secrets: 0
   security: 0

@@ -16,6 +16,11 @@
 {{- if and (not .Values.persistence.enabled) (eq (int .Values.replicaCount) 2) }}
   {{- fail "two members without volumes lose their quorum for good when a pod is replaced; set persistence.enabled or replicaCount=3" }}
 {{- end }}
+{{- range $field, $value := .Values.service }}
+  {{- if and $value (hasPrefix "loadBalancer" $field) (ne $.Values.service.type "LoadBalancer") }}
+    {{- fail (printf "service.%s applies only to a load balancer; remove it, or set service.type=LoadBalancer" $field) }}
+  {{- end }}
+{{- end }}
 {{- if regexMatch ":[^/]*$" (.Values.image.repository | default "") }}
   {{- fail "image.repository includes a tag or a digest; move that part to image.tag or image.digest" }}
 {{- end }}
@@ -126,7 +131,11 @@ name and the message. A skip names one revision, so --reuse-values does not carr
   {{- range $field, $new := include "quorate.immutableFields" $rendered.spec | fromJson }}
     {{- if and (hasKey $old $field) (ne (toJson $new) (get $old $field | toJson)) }}
       {{- $change := printf "%s cannot change from %s to %s" $field (get $old $field | toJson) (toJson $new) }}
-      {{- include "quorate.refuse" (list $ "immutable" (print $change "; keep the old value, or follow the documented steps")) }}
+      {{- $remedy := "keep the old value, or follow the documented steps" }}
+      {{- if eq $field "podManagementPolicy" }}
+        {{- $remedy = "no value sets it, so replace the StatefulSet with --cascade=orphan, as \"What a takeover checks\" describes" }}
+      {{- end }}
+      {{- include "quorate.refuse" (list $ "immutable" (print $change "; " $remedy)) }}
     {{- end }}
   {{- end }}
 {{- end }}
@@ -169,18 +178,69 @@ name and the message. A skip names one revision, so --reuse-values does not carr
 {{- if and .Release.IsUpgrade $installed }}
   {{- $old := include "quorate.protections" $installed | fromJson }}
   {{- $isTakeover := include "quorate.isTakeover" . }}
+  {{- $new := include "quorate.newSettings" . | fromJson }}
   {{- $changes := list }}
-  {{- range $name, $isOn := include "quorate.newSettings" . | fromJson | include "quorate.protections" | fromJson }}
+  {{- range $name, $isOn := include "quorate.protections" $new | fromJson }}
     {{- if and (get $old $name) (not $isOn) }}
       {{- $changes = append $changes (print "drop " $name) }}
     {{- else if and $isTakeover (hasPrefix "client" $name) $isOn (not (get $old $name)) }}
       {{- $changes = append $changes (print "add " $name) }}
     {{- end }}
   {{- end }}
+  {{- range $name, $_ := $installed }}
+    {{- if and $isTakeover (regexMatch "^ETCD_.*(CIPHER_SUITES|TLS_M|CRL_FILE|CERT_ALLOWED|AUTO_COMPACTION|QUOTA|WAL_DIR)" $name) (not (hasKey $new $name)) }}
+      {{- $changes = append $changes (printf "drop %s (extraEnvVars)" $name) }}
+    {{- end }}
+  {{- end }}
+  {{- $remedy := "skip this check if you intend that, for example to undo an upgrade that cannot finish; otherwise pass --reuse-values, and repeat the values of any upgrade that failed" }}
+  {{- if $isTakeover }}
+    {{- $remedy = "make these values match the old release" }}
+    {{- if has "drop the root password (auth.existingSecret)" $changes }}
+      {{- $remedy = print $remedy ", but set auth.existingSecret only if authentication is on (etcdctl auth status), because it turns authentication on; if it is off, skip this check once nothing else differs" }}
+    {{- end }}
+  {{- end }}
   {{- if $changes }}
-    {{- $remedy := empty $isTakeover | ternary "pass --reuse-values, and repeat the values of any upgrade that failed" "make these values match the old release" }}
     {{- include "quorate.refuse" (list . "security" (printf "this upgrade would %s; %s" (join " and " $changes) $remedy)) }}
   {{- end }}
+  {{- if and (hasKey $installed "ETCD_PEER_AUTO_TLS") (hasKey $new "ETCD_PEER_TRUSTED_CA_FILE") }}
+    {{- include "quorate.refuse" (list . "security" "a pod with a peer secret rejects the self-signed members, so a rolling upgrade cannot finish; keep tls.peer.selfSigned, or restart all pods at once as \"TLS\" describes") }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* An annotation can make a load balancer internal, and source ranges limit who reaches it. */}}
+{{- define "quorate.checkNetwork" -}}
+{{- $old := lookup "v1" "Service" .Release.Namespace (include "quorate.fullname" .) }}
+{{- $new := .Values.service }}
+{{- $changes := list }}
+{{- if and $old (include "quorate.isTakeover" .) }}
+  {{- $spec := merge (dict "port" (first $old.spec.ports).port) $old.spec }}
+  {{- range list "type" "port" "externalIPs" "loadBalancerSourceRanges" "loadBalancerIP" "loadBalancerClass" }}
+    {{- $value := get $spec . | default "" | toJson }}
+    {{- if ne $value (get $new . | default "" | toJson) }}
+      {{- $changes = append $changes (printf "service.%s (now %s)" . $value) }}
+    {{- end }}
+  {{- end }}
+  {{- range $key, $value := $old.metadata.annotations }}
+    {{- if and (eq $spec.type "LoadBalancer") (not (contains "helm.sh/" $key)) (ne $value (get ($new.annotations | default dict) $key)) }}
+      {{- $changes = append $changes (printf "%s in service.annotations (now %q)" $key $value) }}
+    {{- end }}
+  {{- end }}
+{{- else if and (dig "spec" "loadBalancerSourceRanges" list $old) (not $new.loadBalancerSourceRanges) (ne $new.type "ClusterIP") }}
+  {{- $changes = list (printf "service.loadBalancerSourceRanges (now %s)" (toJson $old.spec.loadBalancerSourceRanges)) }}
+{{- end }}
+{{- if $changes }}
+  {{- include "quorate.refuse" (list . "network" (printf "this upgrade could change who reaches the service; keep %s" (join " and " $changes))) }}
+{{- end }}
+{{- end }}
+
+{{/* Refuses to let Helm delete an object. The argument is a list of the root context, the check, the object and the reason. */}}
+{{- define "quorate.requireKept" -}}
+{{- $object := index . 2 }}
+{{- $annotations := dig "metadata" "annotations" dict $object }}
+{{- if and (eq (get $annotations "meta.helm.sh/release-name") (first .).Release.Name) (ne (get $annotations "helm.sh/resource-policy") "keep") }}
+  {{- $message := printf "Helm would remove the %s %s with the old chart, but %s; annotate it with helm.sh/resource-policy=keep" $object.kind $object.metadata.name (last .) }}
+  {{- include "quorate.refuse" (list (first .) (index . 1) $message) }}
 {{- end }}
 {{- end }}
 
@@ -190,13 +250,13 @@ name and the message. A skip names one revision, so --reuse-values does not carr
   {{- range $volume := (include "quorate.memberTemplate" . | fromYaml).spec.volumes }}
     {{- range $kind, $name := dict "Secret" (dig "secret" "secretName" "" $volume) "ConfigMap" (dig "configMap" "name" "" $volume) }}
       {{- if $name }}
-        {{- $annotations := lookup "v1" $kind $.Release.Namespace $name | dig "metadata" "annotations" dict }}
-        {{- if and (eq (get $annotations "meta.helm.sh/release-name") $.Release.Name) (ne (get $annotations "helm.sh/resource-policy") "keep") }}
-          {{- include "quorate.refuse" (list $ "secrets" (printf "Helm would remove the %s %s with the old chart, but the pods need it; annotate it with helm.sh/resource-policy=keep" $kind $name)) }}
-        {{- end }}
+        {{- include "quorate.requireKept" (list $ "secrets" (lookup "v1" $kind $.Release.Namespace $name) "the pods need it") }}
       {{- end }}
     {{- end }}
   {{- end }}
+  {{- $fullname := include "quorate.fullname" . }}
+  {{- $policy := lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace $fullname }}
+  {{- include "quorate.requireKept" (list . "secrets" $policy "it restricts access to the members") }}
 {{- end }}
 {{- end }}
 
@@ -204,13 +264,25 @@ name and the message. A skip names one revision, so --reuse-values does not carr
 {{- define "quorate.checkName" -}}
 {{- $fullname := include "quorate.fullname" . }}
 {{- if and .Release.IsUpgrade (not (lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname)) }}
+  {{- $names := list }}
   {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
     {{- $release := dig "metadata" "annotations" "meta.helm.sh/release-name" "" . }}
     {{- $labels := dig "spec" "selector" "matchLabels" dict . }}
     {{- $isEtcd := pick $labels "app.kubernetes.io/component" "app.kubernetes.io/name" | values | has "etcd" }}
     {{- if and $isEtcd (eq $release $.Release.Name) }}
-      {{- include "quorate.refuse" (list $ "immutable" (printf "the name cannot change from %s to %s; keep nameOverride and fullnameOverride" .metadata.name $fullname)) }}
+      {{- $names = append $names .metadata.name }}
     {{- end }}
+  {{- end }}
+  {{- /* Pods outlive a StatefulSet that is being replaced. */}}
+  {{- range (lookup "v1" "Pod" .Release.Namespace "").items }}
+    {{- $labels := dig "metadata" "labels" dict . }}
+    {{- $isEtcd := pick $labels "app.kubernetes.io/component" "app.kubernetes.io/name" | values | has "etcd" }}
+    {{- if and $isEtcd (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (regexMatch "-[0-9]$" .metadata.name) }}
+      {{- $names = append $names (regexReplaceAll "-[0-9]$" .metadata.name "") }}
+    {{- end }}
+  {{- end }}
+  {{- range without $names $fullname }}
+    {{- include "quorate.refuse" (list $ "immutable" (printf "the name cannot change from %s to %s; keep nameOverride and fullnameOverride, and in a takeover pass from-bitnami.yaml" . $fullname)) }}
   {{- end }}
 {{- end }}
 {{- end }}
@@ -233,6 +305,15 @@ template only after the job has removed the members.
   {{- $change := printf "this upgrade lowers replicaCount from %d to %d" $installed $replicas }}
   {{- if include "quorate.changesPods" . }}
     {{- fail (printf "%s and also changes the pods, which could fail after members are removed; set replicaCount=%d, and scale down in a separate upgrade" $change $installed) }}
+  {{- end }}
+  {{- /* The pod that blocks a rollout may be among those that leave. The rollout would then break the others. */}}
+  {{- $fullname := include "quorate.fullname" . }}
+  {{- $revision := lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname | dig "status" "updateRevision" "" }}
+  {{- range until $replicas }}
+    {{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $fullname .) }}
+    {{- if and $revision $pod (ne $revision (dig "metadata" "labels" "controller-revision-hash" "" $pod)) }}
+      {{- fail (printf "%s, but an unfinished rollout would then replace %s; keep replicaCount=%d until the rollout has finished, or first undo the change that blocks it" $change $pod.metadata.name $installed) }}
+    {{- end }}
   {{- end }}
   {{- $effect := .Values.jobs.shrink | ternary "removes members for good" "can cost the quorum, because jobs.shrink is false" }}
   {{- include "quorate.refuse" (list . "shrink" (printf "%s, which %s; set replicaCount=%d to keep the members, or skip this check to confirm" $change $effect $installed)) }}

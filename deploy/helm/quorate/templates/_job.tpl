@@ -30,9 +30,11 @@ spec:
   {{- end }}
   template:
     metadata:
-      labels:
-        {{- include "quorate.releaseLabels" $root | nindent 8 }}
-        app.kubernetes.io/component: {{ .name }}
+      {{- $labels := include "quorate.releaseLabels" $root | fromYaml }}
+      {{- $_ := set $labels "app.kubernetes.io/component" .name }}
+      {{- /* The NetworkPolicy of Bitnami's chart admits pods with this label. */}}
+      {{- $_ := set $labels (print (include "quorate.fullname" $root) "-client") "true" }}
+      labels: {{- merge $labels ($values.jobs.podLabels | default dict) | toYaml | nindent 8 }}
       {{- with $values.jobs.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}

@@ -3,6 +3,7 @@
 {{- include "quorate.checkName" . }}
 {{- include "quorate.checkImmutable" . }}
 {{- include "quorate.checkSecurity" . }}
+{{- include "quorate.checkNetwork" . }}
 {{- include "quorate.checkSecrets" . }}
 {{- include "quorate.checkClaims" . }}
 {{- include "quorate.checkShrink" . }}

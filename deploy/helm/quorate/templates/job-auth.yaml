@@ -1,5 +1,5 @@
 {{- if .Values.auth.existingSecret }}
-{{- $hooks := "post-install,post-upgrade" }}
+{{- $hooks := "post-install,post-upgrade,post-rollback" }}
 {{- include "quorate.job" (dict "root" . "name" "auth" "hooks" $hooks "args" (list "auth" "init")) }}
 {{- else }}
 {{- include "quorate.cancelJob" (dict "root" . "name" "auth" "hooks" "") }}

@@ -11,7 +11,14 @@ An upgrade that is known not to shrink runs no pod, so that it can repair a clus
 {{- range untilStep $replicas $max 1 }}
 {{- $args = append $args (include "quorate.host" (list $ .)) }}
 {{- end }}
-{{- $installed := include "quorate.installedReplicas" . | default $max | int }}
+{{- $installed := include "quorate.currentReplicas" . | int }}
+{{- if not $installed }}
+{{- /* The size is unknown if pods have outlived their StatefulSet, or if Helm cannot ask the cluster: then even a list is nil. */}}
+{{- $canAsk := and .Release.IsUpgrade (lookup "apps/v1" "StatefulSet" .Release.Namespace "") }}
+{{- if or (not $canAsk) (lookup "v1" "Pod" .Release.Namespace (printf "%s-%d" (include "quorate.fullname" .) $replicas)) }}
+{{- $installed = $max }}
+{{- end }}
+{{- end }}
 {{- $hooks = gt $installed $replicas | ternary "pre-upgrade,pre-rollback" "pre-rollback" }}
 {{- include "quorate.job" (dict "root" . "name" "shrink" "hooks" $hooks "args" $args) }}
 {{- end }}

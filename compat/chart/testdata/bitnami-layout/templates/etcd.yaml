@@ -27,7 +27,7 @@ metadata:
 spec:
   replicas: 3
   serviceName: {{ $name }}-headless
-  podManagementPolicy: Parallel
+  podManagementPolicy: {{ empty .Values.exposed | ternary "Parallel" "OrderedReady" }}
   selector:
     matchLabels: {{ toJson $labels }}
   template:
@@ -52,6 +52,9 @@ spec:
               value: {{ $scheme }}://$(MY_POD_NAME).{{ $domain }}:2380
             {{- if .Values.secure }}
             - {name: ETCD_ROOT_PASSWORD_FILE, value: /opt/bitnami/etcd/secrets/etcd-root-password}
+            {{- end }}
+            {{- if .Values.exposed }}
+            - {name: ETCD_CIPHER_SUITES, value: TLS_AES_256_GCM_SHA384}
             {{- end }}
             - {name: ETCD_INITIAL_CLUSTER_TOKEN, value: etcd-cluster-k8s}
             - {name: ETCD_INITIAL_CLUSTER, value: {{ join "," $members | quote }}}
@@ -78,4 +81,26 @@ metadata:
   name: {{ $name }}
 stringData:
   etcd-root-password: password
+{{- end }}
+{{- if .Values.exposed }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  annotations: {scheme: internal}
+spec:
+  type: LoadBalancer
+  loadBalancerSourceRanges: [10.0.0.0/8]
+  selector: {{ toJson $labels }}
+  ports:
+    - {name: client, port: 2379, targetPort: client}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}
+spec:
+  podSelector:
+    matchLabels: {{ toJson $labels }}
 {{- end }}
