@@ -177,6 +177,8 @@ func TestAPIServerAcceptsTheChart(t *testing.T) {
 	s.checkQuorum()
 	s.checkConflicts()
 	s.checkRestartIsNoConflict()
+	s.checkEditedTemplate()
+	s.checkUnusualTakeover()
 	s.checkShrink()
 	s.checkSecurity()
 	s.checkTakeover()

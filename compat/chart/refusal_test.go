@@ -139,6 +139,27 @@ func (s *apiServer) checkRestartIsNoConflict() {
 	s.refuses("restarted", ours("podAnnotations.a=b", "replicaCount=1", "skipCheck.shrink=3"), "kubectl-rollout changed")
 }
 
+// checkEditedTemplate applies on the client's side, as Helm 3 does, where Helm undoes changes without a conflict.
+func (s *apiServer) checkEditedTemplate() {
+	clientSide := func(values ...string) []string { return append(ours(values...), "--server-side=false") }
+	must(s.t, s.deploy("patched", clientSide()))
+	must(s.t, s.deploy("patched", clientSide("replicaCount=2", "skipCheck.shrink=2")))
+	must(s.t, s.send("PATCH", setsPath+"/patched-quorate?fieldManager=kubectl-edit",
+		`{"spec": {"template": {"spec": {"terminationGracePeriodSeconds": 1}}}}`))
+	s.refuses("patched", clientSide("replicaCount=1", "skipCheck.shrink=3"), "kubectl-edit changed the pod template")
+	must(s.t, s.deploy("patched", clientSide("replicaCount=2")))
+	must(s.t, s.deploy("patched", clientSide("replicaCount=1", "skipCheck.shrink=4")))
+}
+
+// checkUnusualTakeover covers data in another directory, and more pods than replicaCount without a StatefulSet.
+func (s *apiServer) checkUnusualTakeover() {
+	must(s.t, s.deploy("odd", []string{"testdata/bitnami-layout", "--set", "dataDir=/bitnami/etcd/db"}))
+	s.refuses("odd", takeover(), "the old data is in /bitnami/etcd/db")
+	must(s.t, s.send("DELETE", setsPath+"/odd-etcd", nil))
+	s.createPod("odd", 4, "etcd")
+	s.fails("odd", ours(), "from 5 to 3")
+}
+
 // reusing returns Helm's arguments for an upgrade that changes only these values.
 func reusing(values string) []string { return []string{chartPath, "--reuse-values", "--set", values} }
 

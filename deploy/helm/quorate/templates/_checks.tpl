@@ -11,7 +11,7 @@
   {{- fail "tls.certManager has an issuer, but TLS is off; set tls.client.enabled, tls.peer.enabled or both" }}
 {{- end }}
 {{- if and $tls.peer.enabled (not $tls.peer.selfSigned) .Values.auth.existingSecret (not $tls.client.enabled) }}
-  {{- fail "with peer certificates, a joining member sends the root password only over TLS; set tls.client.enabled" }}
+  {{- fail "with peer certificates, a joining member sends the root password only over TLS; set tls.client.enabled, and in a takeover first move the old release and its clients to TLS" }}
 {{- end }}
 {{- if and (not .Values.persistence.enabled) (eq (int .Values.replicaCount) 2) }}
   {{- fail "two members without volumes lose their quorum for good when a pod is replaced; set persistence.enabled or replicaCount=3" }}
@@ -58,12 +58,16 @@
 {{- toJson $settings }}
 {{- end }}
 
-{{/* The settings of the installed members, from either chart. Pods outlive a StatefulSet that is being replaced. */}}
-{{- define "quorate.installedSettings" -}}
+{{/* The pod spec of the installed members, from either chart, as JSON. Pods outlive a StatefulSet that is being replaced. */}}
+{{- define "quorate.installedPod" -}}
 {{- $fullname := include "quorate.fullname" . }}
 {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname }}
 {{- $pod := dig "spec" "template" dict $set | default (lookup "v1" "Pod" .Release.Namespace (print $fullname "-0")) }}
-{{- include "quorate.settings" (dig "spec" dict $pod) }}
+{{- dig "spec" dict $pod | toJson }}
+{{- end }}
+
+{{- define "quorate.installedSettings" -}}
+{{- include "quorate.installedPod" . | fromJson | include "quorate.settings" }}
 {{- end }}
 
 {{- define "quorate.newSettings" -}}
@@ -159,6 +163,24 @@ name and the message. A skip names one revision, so --reuse-values does not carr
 {{- $new := printf "%s://%s:2380" (include "quorate.scheme" .Values.tls.peer) (include "quorate.host" (list . 0)) }}
 {{- if and $old (ne $old $new) }}
   {{- include "quorate.refuse" (list . "immutable" (printf "a peer URL cannot change from %s to %s; set clusterDomain and tls.peer.enabled to match the old URL" $old $new)) }}
+{{- end }}
+{{- end }}
+
+{{/* The members use the directory data/ of their claims, and would start empty if the old data were elsewhere. */}}
+{{- define "quorate.checkDataDirectory" -}}
+{{- $old := get (include "quorate.installedSettings" . | fromJson) "ETCD_DATA_DIR" }}
+{{- if and $old .Values.persistence.enabled (include "quorate.isTakeover" .) }}
+  {{- $expected := list }}
+  {{- range (include "quorate.installedPod" . | fromJson).containers }}
+    {{- range .volumeMounts }}
+      {{- if and (eq .name "data") (not .subPath) }}
+        {{- $expected = append $expected (print .mountPath "/data" | clean) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+  {{- if not (has (clean $old) $expected) }}
+    {{- include "quorate.refuse" (list . "immutable" (printf "the old data is in %s, but the members would start empty in the directory data/ of their claims; install a new release, and restore a snapshot into it" $old)) }}
+  {{- end }}
 {{- end }}
 {{- end }}
 
@@ -300,6 +322,15 @@ template only after the job has removed the members.
 */}}
 {{- define "quorate.checkShrink" -}}
 {{- $installed := include "quorate.currentReplicas" . | int }}
+{{- $fullname := include "quorate.fullname" . }}
+{{- /* Pods outlive a StatefulSet that is being replaced. */}}
+{{- if and .Release.IsUpgrade (not $installed) }}
+  {{- range until (include "quorate.replicasMax" . | int) }}
+    {{- if lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $fullname .) }}
+      {{- $installed = add1 . | int }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 {{- $replicas := int .Values.replicaCount }}
 {{- if gt $installed $replicas }}
   {{- $change := printf "this upgrade lowers replicaCount from %d to %d" $installed $replicas }}
@@ -307,7 +338,6 @@ template only after the job has removed the members.
     {{- fail (printf "%s and also changes the pods, which could fail after members are removed; set replicaCount=%d, and scale down in a separate upgrade" $change $installed) }}
   {{- end }}
   {{- /* The pod that blocks a rollout may be among those that leave. The rollout would then break the others. */}}
-  {{- $fullname := include "quorate.fullname" . }}
   {{- $revision := lookup "apps/v1" "StatefulSet" .Release.Namespace $fullname | dig "status" "updateRevision" "" }}
   {{- range until $replicas }}
     {{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $fullname .) }}
@@ -321,14 +351,16 @@ template only after the job has removed the members.
 {{- end }}
 
 {{/*
-Server-side apply reports a conflict only after the shrink job has removed the members. Helm's field
-manager is named after the program, so it is recognized by the annotation that it applies.
+Helm undoes the changes of other tools, or reports a conflict with them, only after the shrink job has
+removed the members. Its field manager is named after the program, so it is recognized by its annotation.
 */}}
 {{- define "quorate.checkConflicts" -}}
 {{- if and .Values.jobs.shrink (gt (include "quorate.currentReplicas" . | int) (int .Values.replicaCount)) }}
   {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) }}
   {{- $helm := "" }}
+  {{- $isServerSide := false }}
   {{- $owners := list }}
+  {{- $podOwners := list }}
   {{- range dig "metadata" "managedFields" list $live }}
     {{- $annotations := dig "fieldsV1" "f:metadata" "f:annotations" dict . }}
     {{- /* `kubectl rollout restart` owns only a pod annotation, which conflicts only if the chart sets it too. */}}
@@ -338,14 +370,21 @@ manager is named after the program, so it is recognized by the annotation that i
     {{- range $key, $_ := $.Values.podAnnotations }}
       {{- $isHarmless = and $isHarmless (not (hasKey $podAnnotations (print "f:" $key))) }}
     {{- end }}
-    {{- if and (eq .operation "Apply") (hasKey $annotations "f:meta.helm.sh/release-name") }}
+    {{- if hasKey $annotations "f:meta.helm.sh/release-name" }}
       {{- $helm = .manager }}
+      {{- $isServerSide = or $isServerSide (eq .operation "Apply") }}
     {{- else if and $spec (not $isHarmless) }}
       {{- $owners = append $owners (.manager | default "unknown") }}
+      {{- if hasKey $spec "f:template" }}
+        {{- $podOwners = append $podOwners (last $owners) }}
+      {{- end }}
     {{- end }}
   {{- end }}
+  {{- with without $podOwners $helm | uniq }}
+    {{- include "quorate.refuse" (list $ "conflicts" (printf "%s changed the pod template, and undoing that would restart the remaining members; first upgrade with the current replicaCount (and --force-conflicts in Helm 4), wait until all pods are ready, and only then skip this check" (join ", " .))) }}
+  {{- end }}
   {{- $others := without $owners $helm | uniq }}
-  {{- if and $helm $others }}
+  {{- if and $isServerSide $others }}
     {{- include "quorate.refuse" (list . "conflicts" (printf "%s changed the StatefulSet, so Helm could fail after it has removed members; add --force-conflicts and also skip this check" (join ", " $others))) }}
   {{- end }}
 {{- end }}

@@ -2,6 +2,7 @@
 {{- include "quorate.checkValues" . }}
 {{- include "quorate.checkName" . }}
 {{- include "quorate.checkImmutable" . }}
+{{- include "quorate.checkDataDirectory" . }}
 {{- include "quorate.checkSecurity" . }}
 {{- include "quorate.checkNetwork" . }}
 {{- include "quorate.checkSecrets" . }}

@@ -43,7 +43,7 @@ spec:
             - name: MY_POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: ETCD_NAME, value: $(MY_POD_NAME)}
-            - {name: ETCD_DATA_DIR, value: /bitnami/etcd/data}
+            - {name: ETCD_DATA_DIR, value: {{ .Values.dataDir | default "/bitnami/etcd/data" }} }
             - {name: ETCD_LISTEN_CLIENT_URLS, value: "{{ $scheme }}://0.0.0.0:2379"}
             - {name: ETCD_LISTEN_PEER_URLS, value: "http://0.0.0.0:2380"}
             - name: ETCD_ADVERTISE_CLIENT_URLS
