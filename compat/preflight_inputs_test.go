@@ -71,17 +71,35 @@ func TestPreflightV2API(t *testing.T) {
 	preflight(t, plain.Dir, "--assume-v2-off").is("ready", "in-place")
 }
 
-// TestPreflightLeftoverV2 checks a variable that etcd ignores, but that makes Quorate serve the v2 API.
-func TestPreflightLeftoverV2(t *testing.T) {
+// TestPreflightDivergedMembers changes a value in the database of one member.
+func TestPreflightDivergedMembers(t *testing.T) {
+	t.Parallel()
+	c := harness.LaunchCluster(t, false, mix("6EQ").kinds())
+	changed, endpoints := c.Members[1], endpointsFlag(c.Members[0])
+	putKey(t, c.Client(), "k3", "v") // the key that changeValue changes
+	c.Settle()
+	preflight(t, endpoints).is("ready", "in-place")
+	harness.MustStop(t, changed)
+	if err := changeValue(filepath.Join(changed.Dir, "member/snap/db")); err != nil {
+		t.Fatal(err)
+	}
+	harness.MustStart(t, changed)
+	awaitFinding(t, "blocked", "different data", endpoints)
+}
+
+// TestPreflightLeftovers checks variables that etcd ignores, but that Quorate applies.
+func TestPreflightLeftovers(t *testing.T) {
 	t.Parallel()
 	m := harness.Prepare(t, harness.Real)
-	m.Env = []string{"ETCD_ENABLE_V2=true"}
+	m.Env = []string{"ETCD_ENABLE_V2=true", "ETCD_EXPERIMENTAL_PEER_SKIP_CLIENT_SAN_VERIFICATION=true",
+		"ETCD_EXPERIMENTAL_MAX_LEARNERS=2"}
 	harness.MustStart(t, m)
-	awaitFinding(t, "blocked", "ETCD_ENABLE_V2", pidFlag(m))
+	awaitFinding(t, "blocked", "ETCD_ENABLE_V2", pidFlag(m)).has("blocked", "SKIP_CLIENT_SAN").
+		has("warning", "Quorate applies it: ETCD_EXPERIMENTAL_MAX_LEARNERS")
 	harness.MustStop(t, m)
 	preflight(t, m.Dir, "--config-file", preflightInput(t, "enable-v2: true\ndata-dir: "+m.Dir)).has("blocked", "enable-v2")
 
-	// On a member that already runs Quorate, the variable is in effect and so is no leftover.
+	// On a member that already runs Quorate, the variables are in effect and so are no leftovers.
 	m.Kind = harness.Ours
 	harness.MustStart(t, m)
 	preflight(t, pidFlag(m)).is("ready", "in-place")

@@ -147,6 +147,9 @@ pub(crate) async fn check(connection: &Connection, observed: &mut Observed, repo
         };
         check_member(member, status, committed, observed, report);
     }
+    let is_voter = |id: &u64| !observed.learners.contains(&MemberId(*id));
+    let voters: Vec<_> = reached.iter().filter(|(id, _)| is_voter(id)).map(|(_, it)| it).collect();
+    check_hashes(&session, &voters, report).await;
     let is_old = |it: &&Reached| release(&it.status) < Some(FIRST_WITH_FULL_STATUS);
     if let Some(old) = reached.values().find(is_old) {
         check_alarm_list(&session, &old.client, report).await;
@@ -244,6 +247,32 @@ fn check_member(
         report.downgrade(&downgrade.target_version);
         let target = downgrade.target_version.parse::<Version>().ok();
         observed.cluster_version = target.map(|target| (target.major, target.minor));
+    }
+}
+
+/// Compares the members' data at a revision that all of them have. With the initial corruption
+/// check, neither etcd nor Quorate starts again on a member whose data differs from the others'.
+async fn check_hashes(session: &Session<'_>, voters: &[&Reached], report: &mut Report) {
+    let revisions = voters.iter().filter_map(|it| Some(it.status.header.as_ref()?.revision));
+    let Some(revision) = revisions.min().filter(|_| voters.len() > 1) else { return };
+    let compare = "Compare the members with `etcdctl endpoint hashkv --cluster --rev=REVISION`";
+    // Hashes are comparable only if they begin at the same compaction.
+    let mut hashes = BTreeMap::new();
+    for voter in voters {
+        let request = pb::HashKvRequest { revision };
+        match session.within(voter.client.unary(&rpc::maintenance::HASH_KV, &request)).await {
+            Ok(it) if *hashes.entry(it.compact_revision).or_insert(it.hash) == it.hash => {}
+            Ok(_) => {
+                let message = format!("the members have different data at revision {revision}");
+                let remedy = format!("{compare}, and replace the one that differs.");
+                return report.blocked(Topic::Cluster, message, &remedy);
+            }
+            Err(Failure::Denied(why) | Failure::Unreachable(why)) => {
+                let id = MemberId(member_id(&voter.status));
+                let message = format!("the data of member {id} was not compared: {why}");
+                report.skipped(Topic::Cluster, message, &format!("{compare}."));
+            }
+        }
     }
 }
 

@@ -143,7 +143,10 @@ async fn check_and_print(call: &mut Call) -> Outcome<Verdict> {
         if settings.config.force_new_cluster {
             procedure::check_forced_start(&observed, &mut report);
         }
-        v2::check_leftover_setting(settings, &observed, &mut report);
+        if observed.version() >= Some(base::etcd::LINE) && !observed.is_own_quorate {
+            settings.check_removed(&mut report);
+        }
+        v2::check_leftover_setting(settings, &observed, &connection, &mut report).await;
     }
     procedure::choose(&observed, &mut report);
     if let Some(member) = &member {

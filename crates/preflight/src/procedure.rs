@@ -110,7 +110,8 @@ pub(crate) fn check_forced_start(observed: &Observed, report: &mut Report) {
     let message = "--force-new-cluster is set, so the next start removes all other members";
     let is_in_use = !observed.is_own_stopped || !observed.running.is_empty();
     if observed.members.len() > 1 && is_in_use {
-        let remedy = "Remove the setting. If you intend this, stop all members and check again.";
+        let remedy = "Remove it from the member's files, and check those instead of --pid. If you \
+                      intend this, stop all members and check again.";
         report.blocked(Topic::Settings, message, remedy);
     } else {
         report.warning(Topic::Settings, message, "Remove the setting unless you intend that.");

@@ -20,17 +20,22 @@ const TURN_OFF: &str = "Restart each etcd member with --enable-v2=false before y
                         first one. To keep the v2 API, see \"v2 keys\" in the migration guide.";
 
 /// Reports a variable or file key that turns the v2 API on in Quorate, but not in this etcd.
-pub(crate) fn check_leftover_setting(
+pub(crate) async fn check_leftover_setting(
     settings: &Settings,
     observed: &Observed,
+    connection: &Connection,
     report: &mut Report,
 ) {
     if !settings.config.enable_v2 || settings.has_v2_flag || observed.is_own_quorate {
         return;
     }
+    let urls = observed.own.and_then(|own| observed.client_urls.get(&own));
+    if serves_v2(urls.map_or(&[][..], Vec::as_slice), connection).await == Ok(true) {
+        return;
+    }
     let message = "etcd 3.6 and later ignore ETCD_ENABLE_V2 and the file key enable-v2, but \
                    Quorate would serve the v2 API, which by default lets everybody write";
-    let remedy = "Remove the setting. If you want the v2 API, turn it on after the migration.";
+    let remedy = "Remove it, and restart etcd. To get the v2 API, set it after the migration.";
     match observed.version() {
         Some(version) if version < FIRST_WITHOUT_V2 => {}
         Some(_) => report.blocked(Topic::V2, message, remedy),

@@ -49,6 +49,8 @@ pub(crate) struct Settings {
     /// Whether `--enable-v2` is on the command line, where etcd 3.6 and later would reject it.
     pub(crate) has_v2_flag: bool,
     old_cas: Vec<OldCa>,
+    /// The parser's warnings about variables and file keys that etcd 3.7 has removed.
+    removed: Vec<String>,
 }
 
 /// A variable or file key that sets a trusted CA by its old name, which Quorate ignores.
@@ -59,6 +61,20 @@ struct OldCa {
 }
 
 impl Settings {
+    /// Reports the variables and file keys that etcd 3.7 ignores, but Quorate applies. Call this if
+    /// the member runs that release.
+    pub(crate) fn check_removed(&self, report: &mut Report) {
+        for line in &self.removed {
+            let message = format!("etcd 3.7 ignores this setting, but Quorate applies it: {line}");
+            if line.contains("skip-client-san-verification") {
+                let remedy = "It turns a certificate check off. Remove it, and restart etcd.";
+                report.blocked(Topic::Tls, message, remedy);
+            } else {
+                report.warning(Topic::Settings, message, "Remove it, unless you intend that.");
+            }
+        }
+    }
+
     /// Reports the old names of the trusted CA. They block only if a port would stop checking
     /// certificates, which depends on `version`, that of the cluster.
     pub(crate) fn check_old_cas(&self, version: Option<Line>, report: &mut Report) {
@@ -216,6 +232,9 @@ pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Setti
     let findings_before = report.findings.len();
     let mut old_cas = Vec::new();
     let mut config = parse(&mut invocation, &mut old_cas, report)?;
+    // Only the warning about a flag begins with its name; the others begin with their source.
+    let is_removed = |line: &String| line.contains("deprecated in v3.6") && !line.starts_with("--");
+    let removed = report.findings.iter().map(|it| it.message.clone()).filter(is_removed).collect();
     if let Err(why) = config.retention() {
         report.blocked(Topic::Settings, why, "Correct the setting.");
     }
@@ -227,7 +246,15 @@ pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Setti
     let directories = invocation.translate_directories(&mut config);
     let is_v2_flag = |word: &String| word.trim_start_matches('-').starts_with("enable-v2");
     let has_v2_flag = config.config_file.is_empty() && invocation.flags.iter().any(is_v2_flag);
-    Some(Settings { config, are_keys_visible, directories, is_running, has_v2_flag, old_cas })
+    Some(Settings {
+        config,
+        are_keys_visible,
+        directories,
+        is_running,
+        has_v2_flag,
+        old_cas,
+        removed,
+    })
 }
 
 /// Reports the log files whose directories are missing. Only rotation creates a directory.
