@@ -87,6 +87,24 @@ func TestPreflightDivergedMembers(t *testing.T) {
 	awaitFinding(t, "blocked", "different data", endpoints)
 }
 
+// TestPreflightStalledDisk stalls a follower of an idle cluster, which goes on reporting its status and its leader.
+func TestPreflightStalledDisk(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCluster(t, false, mix("QQQ").kinds())
+	leader, stalled := c.Members[0], c.Members[1]
+	disk, err := harness.AttachDisk(stalled, ourBinary(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Start(c.Members...)
+	c.MoveLeader(leader)
+	finding := fmt.Sprintf("member %x does not apply", c.MustID(stalled))
+	if err := disk.SetSyncTime(harness.Stalled); err != nil {
+		t.Fatal(err)
+	}
+	awaitFinding(t, "blocked", finding, endpointsFlag(leader), "--command-timeout=2s")
+}
+
 // TestPreflightLeftovers checks variables that etcd ignores, but that Quorate applies.
 func TestPreflightLeftovers(t *testing.T) {
 	t.Parallel()

@@ -28,7 +28,7 @@ use crate::settings::{Paths, Settings};
 
 /// How often the log of a running member is read. A read fails if it meets a new snapshot or a
 /// record that is being written.
-const READS_MAX: usize = 3;
+const READS_MAX: usize = 10;
 
 const REPAIR: &str = "Check the directory with `quorate utl inspect`, or replace the member.";
 const KEEP_OR_DROP_V2: &str = "If the cluster is down, start etcd on this directory again. Then \
@@ -179,8 +179,13 @@ fn check_running(dir: &DataDir, config: &Config, report: &mut Report) -> Option<
     let read = (1..READS_MAX).fold(log::read(dir), |read, _| read.or_else(|_| log::read(dir)));
     let remedy = "Check again after you have stopped the member. If no other member runs, omit \
                   --endpoints and unset ETCDCTL_ENDPOINTS for that check.";
-    let (mut member, census) =
-        read.inspect_err(|why| report.unchecked(Topic::Directory, why, remedy)).ok()?;
+    let unread = |why: &String| {
+        // The rest of the error advises a repair, but the read has probably just met a write.
+        let cause = why.split("; ").next().unwrap_or(why);
+        let message = format!("cannot read the log while the member is writing it: {cause}");
+        report.unchecked(Topic::Directory, message, remedy);
+    };
+    let (mut member, census) = read.inspect_err(unread).ok()?;
     report.skipped(Topic::Directory, "the database of a running member cannot be read", remedy);
     let Some(census) = census else { return Some(member) };
     let is_alone = member.members.len() <= 1 || config.force_new_cluster;

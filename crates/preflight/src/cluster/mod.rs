@@ -1,7 +1,9 @@
 //! Checks the health of a running cluster through its client ports.
 //!
-//! *Invariants.* Only a login, and the alarm list of etcd 3.3, add an entry to the cluster's log.
-//! Neither changes a key or the revision.
+//! *Invariants.* Only a login and the list of alarms add an entry to the cluster's log. Neither
+//! changes a key or the revision.
+
+mod data;
 
 use std::collections::BTreeMap;
 
@@ -149,11 +151,10 @@ pub(crate) async fn check(connection: &Connection, observed: &mut Observed, repo
     }
     let is_voter = |id: &u64| !observed.learners.contains(&MemberId(*id));
     let voters: Vec<_> = reached.iter().filter(|(id, _)| is_voter(id)).map(|(_, it)| it).collect();
-    check_hashes(&session, &voters, report).await;
-    let is_old = |it: &&Reached| release(&it.status) < Some(FIRST_WITH_FULL_STATUS);
-    if let Some(old) = reached.values().find(is_old) {
-        check_alarm_list(&session, &old.client, report).await;
+    for voter in voters.iter().filter(|voter| voter.status.leader != 0) {
+        check_progress(&session, voter, report).await;
     }
+    data::check(&session, &voters, report).await;
 }
 
 /// Connects to the given endpoints, and asks one of them for the members.
@@ -250,41 +251,21 @@ fn check_member(
     }
 }
 
-/// Compares the members' data at a revision that all of them have. With the initial corruption
-/// check, neither etcd nor Quorate starts again on a member whose data differs from the others'.
-async fn check_hashes(session: &Session<'_>, voters: &[&Reached], report: &mut Report) {
-    let revisions = voters.iter().filter_map(|it| Some(it.status.header.as_ref()?.revision));
-    let Some(revision) = revisions.min().filter(|_| voters.len() > 1) else { return };
-    let compare = "Compare the members with `etcdctl endpoint hashkv --cluster --rev=REVISION`";
-    // Hashes are comparable only if they begin at the same compaction.
-    let mut hashes = BTreeMap::new();
-    for voter in voters {
-        let request = pb::HashKvRequest { revision };
-        match session.within(voter.client.unary(&rpc::maintenance::HASH_KV, &request)).await {
-            Ok(it) if *hashes.entry(it.compact_revision).or_insert(it.hash) == it.hash => {}
-            Ok(_) => {
-                let message = format!("the members have different data at revision {revision}");
-                let remedy = format!("{compare}, and replace the one that differs.");
-                return report.blocked(Topic::Cluster, message, &remedy);
-            }
-            Err(Failure::Denied(why) | Failure::Unreachable(why)) => {
-                let id = MemberId(member_id(&voter.status));
-                let message = format!("the data of member {id} was not compared: {why}");
-                report.skipped(Topic::Cluster, message, &format!("{compare}."));
-            }
-        }
-    }
-}
-
-async fn check_alarm_list(session: &Session<'_>, client: &Client, report: &mut Report) {
-    let request = pb::AlarmRequest::default();
-    match session.within(client.unary(&rpc::maintenance::ALARM, &request)).await {
+/// Lists the alarms on a voter. The response shows that it applies new entries, because the request
+/// goes through the log. A member whose disk has stalled still reports its status and its leader.
+async fn check_progress(session: &Session<'_>, voter: &Reached, report: &mut Report) {
+    let (id, request) = (MemberId(member_id(&voter.status)), pb::AlarmRequest::default());
+    match session.within(voter.client.unary(&rpc::maintenance::ALARM, &request)).await {
         Ok(response) => {
             response.alarms.iter().for_each(|alarm| report.alarm(alarm.alarm().as_str_name()));
         }
-        Err(Failure::Denied(why) | Failure::Unreachable(why)) => {
-            let message = format!("the alarms cannot be listed: {why}");
-            report.unchecked(Topic::Alarm, message, "Run `etcdctl alarm list`.");
+        Err(Failure::Denied(why)) => {
+            let message = format!("member {id} was not asked to apply a new log entry: {why}");
+            report.unchecked(Topic::Cluster, message, "Log in as root with --user.");
+        }
+        Err(Failure::Unreachable(why)) => {
+            let message = format!("member {id} does not apply new log entries: {why}");
+            report.blocked(Topic::Cluster, message, "Check its disk and its log.");
         }
     }
 }

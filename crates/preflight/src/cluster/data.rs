@@ -1,0 +1,99 @@
+//! Checks that the voters have the same data. With the initial corruption check, neither etcd nor
+//! Quorate starts again on a member whose data differs from that of the others.
+
+use std::collections::BTreeMap;
+
+use base::MemberId;
+use proto::etcdserverpb as pb;
+
+use super::{Failure, Reached, Session, member_id};
+use crate::report::{Report, Topic};
+
+/// How often the comparison is tried. An attempt fails if it meets a compaction.
+const ATTEMPTS_MAX: usize = 3;
+
+const COMPARE: &str = "Compare the members with `etcdctl endpoint hashkv --cluster --rev=REVISION`";
+
+/// A member's applied index and revision.
+type Position = (u64, i64);
+
+/// Compares the data of `voters`.
+pub(super) async fn check(session: &Session<'_>, voters: &[&Reached], report: &mut Report) {
+    if voters.len() < 2 {
+        return;
+    }
+    let mut outcome = compare(session, voters).await;
+    for _ in 1..ATTEMPTS_MAX {
+        if matches!(outcome, Err(Failure::Unreachable(_))) {
+            outcome = compare(session, voters).await;
+        }
+    }
+    match outcome {
+        Ok(None) => {}
+        Ok(Some(difference)) => {
+            let message = format!("the members have different data: {difference}");
+            let remedy = format!("{COMPARE}, and replace the one that differs.");
+            report.blocked(Topic::Cluster, message, &remedy);
+        }
+        Err(Failure::Denied(why) | Failure::Unreachable(why)) => {
+            let message = format!("the data of the members could not be compared: {why}");
+            report.warning(Topic::Cluster, message, &format!("{COMPARE}."));
+        }
+    }
+}
+
+/// Describes a difference between the members, if there is one.
+async fn compare(session: &Session<'_>, voters: &[&Reached]) -> Result<Option<String>, Failure> {
+    let first = positions(session, voters).await?;
+    // A status is not atomic, so its two numbers belong together only if neither is changing.
+    if first == positions(session, voters).await?
+        && let Some(index) = index_with_two_revisions(&first)
+    {
+        return Ok(Some(format!("their revisions differ after log entry {index}")));
+    }
+    let revision = first.iter().map(|(_, revision)| *revision).min().unwrap_or(0);
+    // Hashes are comparable only if they begin at the same compaction.
+    let mut hashes = BTreeMap::new();
+    for voter in voters {
+        let request = pb::HashKvRequest { revision };
+        let hashed =
+            session.within(voter.client.unary(&rpc::maintenance::HASH_KV, &request)).await?;
+        if *hashes.entry(hashed.compact_revision).or_insert(hashed.hash) != hashed.hash {
+            let id = MemberId(member_id(&voter.status));
+            return Ok(Some(format!("member {id} and another differ at revision {revision}")));
+        }
+    }
+    match hashes.len() {
+        1 => Ok(None),
+        _ => Err(Failure::Unreachable("their hashes begin at different compactions".to_owned())),
+    }
+}
+
+async fn positions(session: &Session<'_>, voters: &[&Reached]) -> Result<Vec<Position>, Failure> {
+    let mut positions = Vec::new();
+    for voter in voters {
+        let status = session.status(&voter.client).await?;
+        positions.push((status.raft_applied_index, status.header.unwrap_or_default().revision));
+    }
+    Ok(positions)
+}
+
+/// Finds an applied index at which two members have different revisions. etcd 3.3 reports index 0.
+fn index_with_two_revisions(positions: &[Position]) -> Option<u64> {
+    let is_disputed = |(index, revision): &&Position| {
+        *index != 0 && positions.iter().any(|other| other.0 == *index && other.1 != *revision)
+    };
+    positions.iter().find(is_disputed).map(|(index, _)| *index)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn revisions_are_compared_only_at_the_same_index() {
+        assert_eq!(index_with_two_revisions(&[(17, 14), (16, 13), (17, 13)]), Some(17));
+        assert_eq!(index_with_two_revisions(&[(17, 14), (16, 13), (17, 14)]), None);
+        assert_eq!(index_with_two_revisions(&[(0, 14), (0, 13)]), None);
+    }
+}
