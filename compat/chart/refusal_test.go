@@ -149,13 +149,25 @@ func (s *apiServer) checkEditedTemplate() {
 	s.refuses("patched", clientSide("replicaCount=1", "skipCheck.shrink=3"), "kubectl-edit changed the pod template")
 	must(s.t, s.deploy("patched", clientSide("replicaCount=2")))
 	must(s.t, s.deploy("patched", clientSide("replicaCount=1", "skipCheck.shrink=4")))
+
+	must(s.t, s.deploy("reduced", ours("nodeSelector.a=b")))
+	must(s.t, s.send("PATCH", setsPath+"/reduced-quorate", `{"spec": {"template": {"spec": {"nodeSelector": null}}}}`))
+	s.refuses("reduced", reusing("replicaCount=1,skipCheck.shrink=2"), "another tool changed the pod template")
+	// What Kubernetes itself leaves out of a template is no change.
+	must(s.t, s.deploy("complete", ours(everything...)))
+	must(s.t, s.deploy("complete", reusing("replicaCount=1,skipCheck.shrink=2")))
 }
 
-// checkUnusualTakeover covers data in another directory, and more pods than replicaCount without a StatefulSet.
+// checkUnusualTakeover covers data in another directory, a missing cluster, and more pods than replicaCount.
 func (s *apiServer) checkUnusualTakeover() {
 	must(s.t, s.deploy("odd", []string{"testdata/bitnami-layout", "--set", "dataDir=/bitnami/etcd/db"}))
 	s.refuses("odd", takeover(), "the old data is in /bitnami/etcd/db")
+	must(s.t, s.send("POST", "/api/v1"+inNamespace+"configmaps", `{"metadata": {"name": "odd-etcd-members"},
+		"data": {"count": "3", "initial-cluster": ""}}`)) // as a failed takeover leaves it
+	s.refuses("odd", takeover(), "the old data is in")
 	must(s.t, s.send("DELETE", setsPath+"/odd-etcd", nil))
+	must(s.t, s.send("DELETE", "/api/v1"+inNamespace+"services/odd-etcd-headless", nil))
+	s.refuses("odd", takeover(), "no cluster odd-etcd to take over")
 	s.createPod("odd", 4, "etcd")
 	s.fails("odd", ours(), "from 5 to 3")
 }

@@ -306,6 +306,11 @@ name and the message. A skip names one revision, so --reuse-values does not carr
   {{- range without $names $fullname }}
     {{- include "quorate.refuse" (list $ "immutable" (printf "the name cannot change from %s to %s; keep nameOverride and fullnameOverride, and in a takeover pass from-bitnami.yaml" . $fullname)) }}
   {{- end }}
+  {{- /* from-bitnami.yaml sets this name. A list is nil if Helm cannot ask the cluster. */}}
+  {{- $canAsk := lookup "apps/v1" "StatefulSet" .Release.Namespace "" }}
+  {{- if and $canAsk (eq .Values.nameOverride "etcd") (not (lookup "v1" "Service" .Release.Namespace (print $fullname "-headless"))) }}
+    {{- include "quorate.refuse" (list . "immutable" (printf "the namespace %s has no cluster %s to take over, so an empty one would replace the release; a release with namespaceOverride cannot be taken over" .Release.Namespace $fullname)) }}
+  {{- end }}
 {{- end }}
 {{- end }}
 
@@ -342,11 +347,29 @@ template only after the job has removed the members.
   {{- range until $replicas }}
     {{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $fullname .) }}
     {{- if and $revision $pod (ne $revision (dig "metadata" "labels" "controller-revision-hash" "" $pod)) }}
-      {{- fail (printf "%s, but an unfinished rollout would then replace %s; keep replicaCount=%d until the rollout has finished, or first undo the change that blocks it" $change $pod.metadata.name $installed) }}
+      {{- fail (printf "%s, but an unfinished rollout would then replace %s; keep replicaCount=%d until the rollout has finished, or first undo the change that blocks it; if the cluster has never formed, delete that pod first" $change $pod.metadata.name $installed) }}
     {{- end }}
   {{- end }}
   {{- $effect := .Values.jobs.shrink | ternary "removes members for good" "can cost the quorum, because jobs.shrink is false" }}
   {{- include "quorate.refuse" (list . "shrink" (printf "%s, which %s; set replicaCount=%d to keep the members, or skip this check to confirm" $change $effect $installed)) }}
+{{- end }}
+{{- end }}
+
+{{/* Not empty if the second object lacks a field or a list item of the first. Kubernetes drops empty values itself. */}}
+{{- define "quorate.lacksField" -}}
+{{- $wanted := first . }}
+{{- $live := last . }}
+{{- if and $wanted (kindIs "invalid" $live) }}true
+{{- else if kindIs "map" $wanted }}
+  {{- range $key, $value := $wanted }}
+    {{- include "quorate.lacksField" (list $value (index $live $key)) }}
+  {{- end }}
+{{- else if kindIs "slice" $wanted }}
+  {{- range $position, $value := $wanted }}
+    {{- if lt $position (len $live) }}
+      {{- include "quorate.lacksField" (list $value (index $live $position)) }}
+    {{- else }}true{{ end }}
+  {{- end }}
 {{- end }}
 {{- end }}
 
@@ -379,6 +402,10 @@ removed the members. Its field manager is named after the program, so it is reco
         {{- $podOwners = append $podOwners (last $owners) }}
       {{- end }}
     {{- end }}
+  {{- end }}
+  {{- /* A removed field has no owner. */}}
+  {{- if and $live (include "quorate.lacksField" (list (include "quorate.memberTemplate" . | fromYaml) $live.spec.template)) }}
+    {{- $podOwners = without $podOwners $helm | default (list "another tool") }}
   {{- end }}
   {{- with without $podOwners $helm | uniq }}
     {{- include "quorate.refuse" (list $ "conflicts" (printf "%s changed the pod template, and undoing that would restart the remaining members; first upgrade with the current replicaCount (and --force-conflicts in Helm 4), wait until all pods are ready, and only then skip this check" (join ", " .))) }}

@@ -56,7 +56,11 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{/* The number of members in the installed release; empty if Helm cannot ask the cluster. */}}
 {{- define "quorate.installedReplicas" -}}
 {{- $name := print (include "quorate.fullname" .) "-members" }}
+{{- /* A failed takeover leaves the ConfigMap beside the StatefulSet of the other chart. */}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) }}
+{{- if or (not $set) (dig "metadata" "annotations" "checksum/template" "" $set) }}
 {{- lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "count" "" }}
+{{- end }}
 {{- end }}
 
 {{/* The fields that the containers of members and jobs share. */}}
