@@ -35,7 +35,11 @@ pub(super) async fn check(session: &Session<'_>, voters: &[&Reached], report: &m
             let remedy = format!("{COMPARE}, and replace the one that differs.");
             report.blocked(Topic::Cluster, message, &remedy);
         }
-        Err(Failure::Denied(why) | Failure::Unreachable(why)) => {
+        Err(Failure::Denied(why)) => {
+            let message = format!("this user may not compare the data of the members: {why}");
+            report.unchecked(Topic::Cluster, message, "Log in as root with --user.");
+        }
+        Err(Failure::Unreachable(why)) => {
             let message = format!("the data of the members could not be compared: {why}");
             report.warning(Topic::Cluster, message, &format!("{COMPARE}."));
         }
