@@ -1,0 +1,1 @@
+//! The `quorate backup` commands: list, restore, inspect and verify a continuous backup.
