@@ -9,11 +9,17 @@ import (
 	"strings"
 	"testing"
 
+	bolt "go.etcd.io/bbolt"
+
 	"quorate/compat/harness"
 )
 
 // flip inverts one bit.
 func flip(part []byte) { part[0] ^= 0x10 }
+
+// plainPrefix begins the keys of small puts with consecutive revisions. They fill more than three pages, so one leaf
+// has only such rows, however the commits were timed.
+const plainPrefix = "plain/"
 
 // spoiled is a data directory with history. Tests corrupt copies of it.
 type spoiled struct {
@@ -29,11 +35,15 @@ func newSpoiled(t *testing.T, kind harness.Kind, flags ...string) *spoiled {
 	work(t, m, rand.New(rand.NewSource(6)), 300)
 	disarm(t, m)
 	client := m.Client()
-	for i := range 40 { // so that the database has more than a few pages
-		if _, err := client.Put(t.Context(), fmt.Sprintf("page/%02d", i), strings.Repeat("p", 3000)); err != nil {
-			t.Fatal(err)
+	fill := func(prefix string, size int) {
+		for i := range 40 {
+			if _, err := client.Put(t.Context(), fmt.Sprintf("%s%02d", prefix, i), strings.Repeat("p", size)); err != nil {
+				t.Fatal(err)
+			}
 		}
 	}
+	fill(plainPrefix, 300)
+	fill("page/", 3000) // so that the database has more than a few pages
 	client.Close()
 	s := &spoiled{m: m, clean: filepath.Join(t.TempDir(), "clean"), state: state(t, m),
 		released: len(flags) > 0}
@@ -239,14 +249,42 @@ func (s *spoiled) flippedMeta(t *testing.T) {
 	}
 }
 
+// treePages lists the branch and leaf pages that a database uses.
+func treePages(t *testing.T, file string) (pages []int64) {
+	t.Helper()
+	db, err := bolt.Open(file, 0o600, &bolt.Options{ReadOnly: true, PreLoadFreelist: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	tx, err := db.Begin(false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tx.Rollback()
+	for id := int64(2); id < tx.Size()/4096; id++ {
+		page, err := tx.Page(int(id))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if page.Type == "branch" || page.Type == "leaf" {
+			pages = append(pages, id)
+		}
+		if page.Type != "free" { // a free page has an outdated header, or the middle of an old value in its place
+			id += int64(page.OverflowCount)
+		}
+	}
+	if all := tx.Cursor().Bucket().Stats(); len(pages) != all.BranchPageN+all.LeafPageN {
+		t.Fatalf("found the pages %v, but the trees have %d branches and %d leaves", pages, all.BranchPageN, all.LeafPageN)
+	}
+	return pages
+}
+
 // flippedPages corrupts the headers of pages in use, one at a time. The member must refuse to start each time.
 func (s *spoiled) flippedPages(t *testing.T) {
 	m := s.again(t)
 	file := harness.DBFile(m.Dir)
-	pages, err := harness.Pages(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	pages := treePages(t, file)
 	for i := 0; i < len(pages); i += 1 + len(pages)/8 {
 		for at, what := range map[int64]string{0: "calls itself page", 8: "neither branch nor leaf"} {
 			offset := pages[i]*4096 + at
@@ -257,36 +295,36 @@ func (s *spoiled) flippedPages(t *testing.T) {
 	}
 }
 
-// leaf finds a leaf page of bucket "key" whose first rows are puts, and returns the file offsets of the page and of its
-// keys. Only that bucket has keys of 17 bytes, which are revisions.
+// leaf finds a leaf of bucket "key" that begins with four plain puts, and returns the file offsets of the page and of
+// their keys. Other leaves may report a flip differently: the rows of one transaction are ordered by the ends of their
+// keys, the key of a deletion is longer, and each page of a longer leaf has its own checksum.
 func leaf(t *testing.T, file string) (page int64, keys []int64) {
 	t.Helper()
 	bytes, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	pages, err := harness.Pages(file)
-	if err != nil {
-		t.Fatal(err)
-	}
 	number := func(at int64) int64 { return int64(binary.LittleEndian.Uint32(bytes[at:])) }
-	for _, page := range pages {
+	for _, page := range treePages(t, file) {
 		head := page * 4096
-		count := number(head+8) >> 16
-		puts := number(head+8)&0xffff == 2 && count >= 4
-		for i := range min(count, 4) { // the keys of deletions have 18 bytes
-			puts = puts && number(head+16+16*i+8) == 17
-		}
-		if !puts {
+		flags, count, overflow := number(head+8)&0xffff, number(head+8)>>16, number(head+12)
+		if flags != 2 || overflow != 0 {
 			continue
 		}
-		for i := range count {
+		keys = nil
+		for i := range min(count, 4) {
 			element := head + 16 + 16*i
-			keys = append(keys, element+number(element+4))
+			key := element + number(element+4)
+			// The key of a put's row is a revision of 17 bytes. Its value has a tag, a length and the client's key.
+			if number(element+8) == 17 && strings.HasPrefix(string(bytes[key+17+2:head+4096]), plainPrefix) {
+				keys = append(keys, key)
+			}
 		}
-		return head, keys
+		if len(keys) == 4 {
+			return head, keys
+		}
 	}
-	t.Fatal("no leaf of bucket key")
+	t.Fatal("no leaf begins with four plain puts")
 	return 0, nil
 }
 
