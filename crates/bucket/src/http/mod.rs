@@ -1,0 +1,183 @@
+//! The HTTP client of `object_store`: it sends requests, repeats them, and explains failures.
+//!
+//! *Invariants.*
+//! 1. Every failure is an error whose source is a [`Failure`]. The library does not expose the
+//!    status and the body of a response, so they are interpreted here.
+//! 2. Only this module repeats requests. Each request of a backup is safe to repeat.
+//! 3. Only the content of an object is streamed. Other responses are read completely, so that a cut
+//!    one is repeated too.
+
+mod connection;
+mod refusal;
+mod retry;
+mod xml;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use backup::Cause;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{Stream, TryStreamExt};
+use http::{Method, StatusCode};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use net::{Dialer, Proxies, Scheme, Url, tls};
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+    HttpResponseBody, HttpService,
+};
+
+pub(crate) use self::refusal::of_deletion;
+pub(crate) use self::retry::{Policy, Retry};
+
+use self::connection::{Connection, Pool};
+use crate::failure::Failure;
+
+/// The maximum size of a response that is not an object. A page of a listing has about 1 MB.
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
+
+/// The connect timeout for a metadata service. It is on the same machine, if there is one.
+const METADATA_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Which servers a client talks to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Store,
+    /// The servers that issue credentials. Those without TLS are metadata services.
+    Credentials,
+}
+
+/// An HTTP/1.1 client. Clones share their connections.
+#[derive(Debug, Clone)]
+pub(crate) struct Client {
+    role: Role,
+    policy: Policy,
+    direct: Dialer,
+    proxied: Dialer,
+    pool: Pool,
+    /// Whether a server has ever responded. Until then, a refused connection is likely a typo.
+    has_responded: Arc<AtomicBool>,
+}
+
+impl Client {
+    pub(crate) fn new(role: Role, policy: Policy, tls: Arc<tls::Client>) -> Self {
+        let direct = Dialer::new(tls, None);
+        let proxied = direct.clone().with_proxies(Proxies::of_environment());
+        Self { role, policy, direct, proxied, pool: Pool::default(), has_responded: Arc::default() }
+    }
+
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
+        let url = server_of(&request)?;
+        let mut retry = Retry::new(self.policy);
+        loop {
+            let result = match self.connection_to(&url).await {
+                Ok(connection) => self.exchange(connection, &request, retry.count()).await,
+                Err(error) => {
+                    let failure = refusal::of_connect(&url, &error);
+                    if self.is_metadata(&url) {
+                        return Err(Failure { cause: Cause::Refused, ..failure });
+                    }
+                    let is_timeout = error.kind() == std::io::ErrorKind::TimedOut;
+                    if !is_timeout && !self.has_responded.load(Ordering::Relaxed) {
+                        retry.shorten();
+                    }
+                    Err(failure)
+                }
+            };
+            match result {
+                Ok(response) => return Ok(response),
+                Err(failure) => retry.pause(failure).await?,
+            }
+        }
+    }
+
+    fn is_metadata(&self, url: &Url) -> bool {
+        self.role == Role::Credentials && !url.scheme().is_tls()
+    }
+
+    async fn connection_to(&self, url: &Url) -> std::io::Result<Connection> {
+        // A proxy would reach the metadata service of its own machine.
+        if self.is_metadata(url) {
+            return self.pool.take(url, &self.direct, METADATA_CONNECT_TIMEOUT).await;
+        }
+        self.pool.take(url, &self.proxied, self.policy.connect_timeout).await
+    }
+
+    async fn exchange(
+        &self,
+        connection: Connection,
+        request: &HttpRequest,
+        retries: u32,
+    ) -> Result<HttpResponse, Failure> {
+        let is_metadata = self.is_metadata(connection.url());
+        let silence = self.policy.silence(request, retries);
+        let (head, body) = connection.send(request.clone(), silence).await?;
+        self.has_responded.store(true, Ordering::Relaxed);
+        let mut query = request.uri().query().unwrap_or_default().split('&');
+        let is_listing = query.any(|pair| ["list-type=2", "comp=list"].contains(&pair));
+        let is_object = self.role == Role::Store && request.method() == Method::GET && !is_listing;
+        if is_object && head.status.is_success() {
+            let frames = body.map_ok(Frame::data).map_err(http_error);
+            let body = HttpResponseBody::new(StreamBody::new(frames));
+            return Ok(HttpResponse::from_parts(head, body));
+        }
+        let body = collect(body).await?;
+        let text = String::from_utf8_lossy(&body);
+        // The library falls back to version 1 of the metadata protocol on this status.
+        let is_expected = is_metadata && head.status == StatusCode::FORBIDDEN;
+        // S3 reports some failures of a POST after it has sent the status 200.
+        if !head.status.is_success() && !is_expected || head.status == 200 && xml::is_error(&text) {
+            return Err(refusal::of_response(&head, &text));
+        }
+        let body = if is_listing { xml::clean_listing(&text)?.into_bytes() } else { body };
+        Ok(HttpResponse::from_parts(head, body.into()))
+    }
+}
+
+fn server_of(request: &HttpRequest) -> Result<Url, Failure> {
+    let uri = request.uri();
+    let (scheme, port) = match uri.scheme_str() {
+        Some("http") => (Scheme::Http, 80),
+        _ => (Scheme::Https, 443),
+    };
+    let address = uri.host().map(|host| format!("{host}:{}", uri.port_u16().unwrap_or(port)));
+    let url = address.and_then(|address| Url::of_address(scheme, &address));
+    url.ok_or_else(|| Failure::refused("the server's URL has no valid host; check the endpoint"))
+}
+
+async fn collect(body: impl Stream<Item = Result<Bytes, Failure>>) -> Result<Vec<u8>, Failure> {
+    let append = |mut bytes: Vec<u8>, chunk: Bytes| async move {
+        if bytes.len() + chunk.len() > RESPONSE_BYTES_MAX {
+            return Err(refusal::not_a_store());
+        }
+        bytes.extend_from_slice(&chunk);
+        Ok(bytes)
+    };
+    body.try_fold(Vec::new(), append).await
+}
+
+fn http_error(failure: Failure) -> HttpError {
+    HttpError::new(HttpErrorKind::Unknown, failure)
+}
+
+impl HttpService for Client {
+    fn call<'a, 'b>(
+        &'a self,
+        request: HttpRequest,
+    ) -> BoxFuture<'b, Result<HttpResponse, HttpError>>
+    where
+        'a: 'b,
+        Self: 'b,
+    {
+        Box::pin(async move { self.send(request).await.map_err(http_error) })
+    }
+}
+
+impl HttpConnector for Client {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}

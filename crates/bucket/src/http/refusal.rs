@@ -1,0 +1,188 @@
+//! Explains failed connections and error responses: the cause, the remedy, and whether repeating
+//! the request can help.
+
+use std::io;
+use std::time::Duration;
+
+use backup::Cause;
+use base::go::error_text;
+use http::response::Parts;
+use net::Url;
+
+use super::xml::element;
+use crate::failure::{Failure, root_text, shorten};
+use crate::location::is_name;
+
+const USE_HTTPS: &str = "the server expects TLS; write the endpoint with https://";
+const NO_BUCKET: &str = "the bucket does not exist; create it, or correct the URL";
+const WRONG_KEY: &str = "the store does not know the access key; check AWS_ACCESS_KEY_ID";
+const WRONG_SECRET: &str = "the secret does not match the access key; check AWS_SECRET_ACCESS_KEY";
+const WRONG_TOKEN: &str = "the session token is invalid or has expired; renew the credentials";
+const WRONG_CREDENTIALS: &str = "the store rejected the credentials; check that they are current";
+const CLOCK: &str = "the clocks of this machine and the store differ too much; correct the time";
+const LOCKED: &str = "an object lock or a retention policy protects the object; keep backups for \
+                      longer than the lock lasts";
+const ARCHIVED: &str = "the object is in an archive storage class; restore it in the store, and \
+                        exclude backups from the lifecycle rule that moved it";
+const DENIED: &str = "access is denied; allow these credentials to list, read, write and delete \
+                      below the prefix";
+const CHECKSUM: &str = "the store objects to the checksum or its absence; add checksum=sha256 or \
+                        checksum=none to the URL";
+const FULL: &str = "the store is full; free space or raise the bucket's quota";
+
+/// The error codes of S3, Google Cloud Storage and Azure that need no further explanation.
+const CODES: [(&[&str], &str); 9] = [
+    (&["NoSuchBucket", "ContainerNotFound", "InvalidBucketName"], NO_BUCKET),
+    (&["InvalidAccessKeyId"], WRONG_KEY),
+    (&["SignatureDoesNotMatch"], WRONG_SECRET),
+    (&["ExpiredToken", "InvalidToken", "InvalidTokenId", "TokenRefreshRequired"], WRONG_TOKEN),
+    (&["AuthenticationFailed", "AuthenticationRequired", "InvalidSecurity"], WRONG_CREDENTIALS),
+    (&["RequestTimeTooSkewed"], CLOCK),
+    (
+        &[
+            "ObjectLocked",
+            "RetentionPolicyNotMet",
+            "ObjectUnderActiveHold",
+            "BlobImmutableDueToPolicy",
+            "BlobImmutableDueToLegalHold",
+        ],
+        LOCKED,
+    ),
+    (&["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"], ARCHIVED),
+    (&["QuotaExceeded", "XMinioStorageFull", "XMinioAdminBucketQuotaExceeded"], FULL),
+];
+
+/// The codes of temporary failures that may come with a status below 500.
+const TEMPORARY_CODES: [&str; 8] = [
+    "InternalError",
+    "SlowDown",
+    "ServiceUnavailable",
+    "RequestTimeout",
+    "IncompleteBody",
+    "OperationAborted",
+    "ConditionalRequestConflict",
+    "IDPCommunicationError",
+];
+
+pub(super) fn of_connect(url: &Url, error: &io::Error) -> Failure {
+    let (server, text) = (url.authority(), shorten(&error_text(error)));
+    if text.contains("x509") {
+        Failure::refused(format!(
+            "the TLS certificate of {server} is not trusted ({text}); check the host name, or \
+             add ca-file=FILE to the URL"
+        ))
+    } else if text.contains("not look like a TLS handshake") {
+        Failure::refused(format!("{server} does not speak TLS; write the endpoint with http://"))
+    } else {
+        Failure::unavailable(format!(
+            "cannot connect to {server} ({text}); check the endpoint, and that the server is up"
+        ))
+    }
+}
+
+pub(super) fn of_silence(url: &Url, silence: Duration) -> Failure {
+    let (server, seconds) = (url.authority(), silence.as_secs_f64());
+    Failure::unavailable(format!(
+        "{server} did not respond for {seconds:.0} s; check the server and the network"
+    ))
+}
+
+pub(super) fn of_exchange(url: &Url, error: &hyper::Error) -> Failure {
+    let (server, text) = (url.authority(), root_text(error));
+    if error.is_parse() && !url.scheme().is_tls() {
+        return Failure::refused(format!(
+            "{server} does not speak plain HTTP; check the port, or write the endpoint with https://"
+        ));
+    }
+    Failure::unavailable(format!(
+        "the connection to {server} broke ({text}); check the server and the network"
+    ))
+}
+
+pub(super) fn not_a_store() -> Failure {
+    Failure::refused("the server does not respond like an object store; check the endpoint")
+}
+
+/// Explains a response with an error status or an error document.
+pub(super) fn of_response(head: &Parts, body: &str) -> Failure {
+    let header = |name| head.headers.get(name)?.to_str().ok().map(str::to_owned);
+    let code = element(body, "Code").or_else(|| header("x-ms-error-code")).unwrap_or_default();
+    let status = head.status.as_u16();
+    let is_misdirected = head.status.is_redirection()
+        || ["AuthorizationHeaderMalformed", "IllegalLocationConstraintException", "InvalidRegion"]
+            .contains(&code.as_str());
+    if is_misdirected {
+        let region = header("x-amz-bucket-region").or_else(|| element(body, "Region"));
+        return Failure::refused(match region.filter(|region| is_name(region)) {
+            Some(region) => {
+                format!(
+                    "the bucket is in another region; add region={} to the URL",
+                    shorten(&region)
+                )
+            }
+            None => format!(
+                "the request went to the wrong place (HTTP {status}); check the options region \
+                 and endpoint"
+            ),
+        });
+    }
+    if code.is_empty() && body.contains("HTTP request") && body.contains("HTTPS") {
+        return Failure::refused(USE_HTTPS);
+    }
+    // Azure has no code for a wrong clock.
+    if element(body, "AuthenticationErrorDetail").is_some_and(|text| text.contains("too old")) {
+        return Failure::refused(CLOCK);
+    }
+    // A page from a gateway says nothing about whether the object exists.
+    if status == 404 && code.is_empty() && !body.trim().is_empty() {
+        return not_a_store();
+    }
+    of_code(Some(status), &code, &element(body, "Message").unwrap_or_default())
+}
+
+/// Explains the failure of one object in a bulk deletion, which the library reports only as text.
+/// Returns `None` for any other text.
+pub(crate) fn of_deletion(text: &str) -> Option<Failure> {
+    let (before, code) = text.strip_suffix(')')?.rsplit_once(" (code: ")?;
+    let message = before.rsplit(": ").next().unwrap_or_default();
+    // Azure's code is an HTTP status.
+    Some(match code.parse() {
+        Ok(status) => of_code(Some(status), "", message),
+        Err(_) => of_code(None, code, message),
+    })
+}
+
+fn of_code(status: Option<u16>, code: &str, message: &str) -> Failure {
+    if let Some((_, reason)) = CODES.iter().find(|(codes, _)| codes.contains(&code)) {
+        return Failure::refused(*reason);
+    }
+    if ["NoSuchKey", "BlobNotFound"].contains(&code) || code.is_empty() && status == Some(404) {
+        return Failure { cause: Cause::NotFound, reason: "no such object".to_owned() };
+    }
+    let status_text = status.map(|status| format!("HTTP {status}")).unwrap_or_default();
+    let parts = [status_text, shorten(code), shorten(message)];
+    let detail = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ");
+    // The store forgets an upload when it restarts, and when a repeated request has completed it.
+    let is_temporary = TEMPORARY_CODES.contains(&code)
+        || code == "NoSuchUpload"
+        || matches!(status, Some(200 | 408 | 429 | 500 | 502..=504 | 508..));
+    if is_temporary {
+        return Failure::unavailable(format!("the store failed ({detail}); check its health"));
+    }
+    let message = message.to_lowercase();
+    let mentions = |words: &[&str]| words.iter().any(|word| message.contains(word));
+    let reason = if mentions(&["checksum", "content-md5"]) {
+        CHECKSUM
+    } else if mentions(&["object lock", "worm protected", "immutable", "retention", "legal hold"]) {
+        LOCKED
+    } else if status == Some(507) {
+        FULL
+    } else if status == Some(401) {
+        WRONG_CREDENTIALS
+    } else if status == Some(403) || code == "AccessDenied" {
+        DENIED
+    } else {
+        "the store refused the request; check the URL and the bucket's settings"
+    };
+    Failure::refused(reason.replacen(';', &format!(" ({detail});"), 1))
+}

@@ -1,0 +1,66 @@
+//! Finds single elements in the XML of a store's responses. `object_store` does the real parsing.
+
+use super::refusal;
+use crate::check_name;
+use crate::failure::Failure;
+
+/// The text of the first element with this name.
+pub(super) fn element(xml: &str, name: &str) -> Option<String> {
+    let (_, rest) = xml.split_once(&format!("<{name}>"))?;
+    Some(unescape(rest.split_once('<')?.0))
+}
+
+/// Whether the root element is `Error`.
+pub(super) fn is_error(xml: &str) -> bool {
+    let root = xml.split('<').skip(1).find(|tag| !tag.starts_with(['?', '!']));
+    root.is_some_and(|tag| tag.starts_with("Error>") || tag.starts_with("Error "))
+}
+
+/// Removes the objects whose names a backup never has, such as `a//b` or the marker `folder/`. The
+/// library fails an entire listing for some of them.
+///
+/// Also refuses a page that is not a listing, which the library would take for an empty one.
+pub(super) fn clean_listing(xml: &str) -> Result<String, Failure> {
+    let (open, close, key) = if xml.contains("<EnumerationResults") {
+        ("<Blob>", "</Blob>", "Name")
+    } else if xml.contains("<ListBucket") {
+        ("<Contents>", "</Contents>", "Key")
+    } else {
+        return Err(refusal::not_a_store());
+    };
+    let mut pieces = xml.split(open);
+    let mut cleaned = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        // The library trims names, and would then report one that does not exist.
+        let is_odd = |name: String| check_name(&name).is_err() || name.trim() != name;
+        match piece.split_once(close) {
+            Some((entry, after)) if element(entry, key).is_some_and(is_odd) => cleaned += after,
+            _ => cleaned.extend([open, piece]),
+        }
+    }
+    Ok(cleaned)
+}
+
+fn unescape(text: &str) -> String {
+    let mut pieces = text.split('&');
+    let mut plain = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let (entity, after) = piece.split_once(';').unwrap_or(("amp", piece));
+        let number = |digits: &str, radix| char::from_u32(u32::from_str_radix(digits, radix).ok()?);
+        let character = match entity {
+            "amp" => Some('&'),
+            "lt" => Some('<'),
+            "gt" => Some('>'),
+            "quot" => Some('"'),
+            "apos" => Some('\''),
+            _ => match entity.strip_prefix("#x") {
+                Some(digits) => number(digits, 16),
+                None => entity.strip_prefix('#').and_then(|digits| number(digits, 10)),
+            },
+        };
+        // An invalid reference becomes a control character, which no valid name has.
+        plain.push(character.unwrap_or('\0'));
+        plain += after;
+    }
+    plain
+}

@@ -1,0 +1,27 @@
+//! Fuzzes the parser of locations with almost valid input. The `fuzz` crate explains how to run
+//! longer and how to reproduce a failure.
+
+use fuzz::{Verdict, fuzz, mutate_text};
+use object_store::path::Path;
+
+use crate::Location;
+
+#[test]
+fn an_accepted_location_is_usable() {
+    let samples = [
+        "s3://bucket/a b/%41?endpoint=http://127.0.0.1:9000/s3&region=eu-1&checksum=none",
+        "az://container/x?account=a1&endpoint=https://[::1]",
+        "file://localhost/var/backup",
+    ];
+    fuzz("backup locations", |u| {
+        let sample = u.choose(&samples)?;
+        let parsed = Location::parse(&mutate_text(u, sample)?);
+        if let Ok(location) = &parsed {
+            assert_eq!(Location::parse(&location.to_string()).as_ref(), Ok(location));
+            assert!(location.is_local() || Path::parse(&location.prefix).is_ok(), "{location}");
+            let endpoint = location.options.endpoint.as_deref();
+            assert!(endpoint.is_none_or(|url| url.parse::<http::Uri>().is_ok()), "{location}");
+        }
+        Ok(Verdict::of(&parsed))
+    });
+}
