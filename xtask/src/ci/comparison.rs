@@ -36,6 +36,9 @@ const OUTPUT_LINES_MAX: usize = 100;
 /// The number of lines from the start of a failed test's output that end the report.
 const SUMMARY_LINES_MAX: usize = 8;
 
+/// The number of characters of a failed test's message that the step's error shows.
+const MESSAGE_CHARS_MAX: usize = 300;
+
 /// The text before the test's name in the line that `harness.Timing` logs.
 const TIMING_MARK: &str = ": timing failure in ";
 
@@ -106,8 +109,8 @@ fn seed() -> Result<String> {
 /// Judges the first run by its exit status and its log. Returns the tests that must still pass
 /// alone; an error is final.
 fn verdict(is_success: bool, log: &str) -> Result<BTreeSet<&str>> {
-    let failed = with_result(log, "FAIL");
-    ensure!(failed.is_empty(), "failed: {}", Vec::from_iter(failed).join(", "));
+    let failed = Vec::from_iter(with_result(log, "FAIL").iter().map(|name| failure(log, name)));
+    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
     ensure!(!log.contains(PANIC_MARK), "a member has panicked");
     ensure!(is_success, "the tests did not run to their end");
     let late = missed_timing(log);
@@ -120,6 +123,14 @@ fn verdict(is_success: bool, log: &str) -> Result<BTreeSet<&str>> {
         "more than {RERUN_TESTS_MAX} tests missed a timing expectation: {rerun:?}"
     );
     Ok(rerun)
+}
+
+/// Describes a failed test in one line, by its name and its first and last message. Go prints
+/// errors and other messages alike, but a fatal error is the last one.
+fn failure(log: &str, name: &str) -> String {
+    let mut messages = output_of(log, name).into_iter().filter(|it| !it.starts_with(CONTINUATION));
+    let ends = [messages.next(), messages.next_back()].into_iter().flatten();
+    ends.fold(name.to_owned(), |text, line| format!("{text} [{:.MESSAGE_CHARS_MAX$}]", line.trim()))
 }
 
 /// The tests and subtests for which Go reports `result`.
@@ -213,7 +224,16 @@ mod tests {
     #[test]
     fn a_failure_is_final_even_in_a_test_that_was_also_late() {
         let log = format!("{LATE}--- FAIL: TestA (1s)\n    --- FAIL: TestA/sub (1s)\nFAIL\n");
-        assert_eq!(judge(false, &log), "failed: TestA, TestA/sub");
+        let expected = "failed: TestA, TestA/sub [a_test.go:3: timing failure in TestA/sub: \
+                        stopped after 6s] [a_test.go:5: more]";
+        assert_eq!(judge(false, &log), expected);
+    }
+
+    #[test]
+    fn a_single_message_is_shown_once_and_shortened() {
+        let message = "é".repeat(MESSAGE_CHARS_MAX);
+        let log = format!("=== RUN   TestA\n    {message}rest\n--- FAIL: TestA (1s)\n");
+        assert_eq!(judge(false, &log), format!("failed: TestA [{message}]"));
     }
 
     #[test]
