@@ -24,6 +24,9 @@ systemctl() { echo "systemctl $*"; }
 crictl() { echo "crictl $*"; }
 `
 
+// endAtFirstWait ends a script when its loop waits for the first time.
+const endAtFirstWait = "sleep() { echo still waiting; exit; }\n"
+
 // TestFromEtcdPage runs the commands of docs/from-etcd.md on a cluster of etcd 3.6: one member is replaced as under
 // systemd, and one as under kubeadm. The commands for containers need a container engine, and are not run.
 func TestFromEtcdPage(t *testing.T) {
@@ -51,8 +54,8 @@ func TestFromEtcdPage(t *testing.T) {
 		must(exec.Command("install", filepath.Join(root, "script"), filepath.Join(root, name)).Run())
 	}
 
-	// run executes the block of the page that contains marker.
-	run := func(m *harness.Member, marker string) string {
+	// run executes the block of the page that contains marker, after defining the shell functions.
+	run := func(m *harness.Member, marker string, functions ...string) string {
 		t.Helper()
 		for _, block := range shellBlock.FindAllStringSubmatch(string(page), -1) {
 			if !strings.Contains(block[1], marker) {
@@ -61,7 +64,7 @@ func TestFromEtcdPage(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			script := strings.ReplaceAll(block[1], "/etc/kubernetes", root+"/etc/kubernetes")
-			cmd := exec.CommandContext(ctx, "sh", "-ec", serviceManagers+script)
+			cmd := exec.CommandContext(ctx, "sh", "-ec", serviceManagers+strings.Join(functions, "")+script)
 			cmd.Dir = root
 			cmd.Env = append(harness.CleanEnv(), "PATH="+root+"/path:"+os.Getenv("PATH"), "ETCDCTL_ENDPOINTS="+m.Endpoint(),
 				fmt.Sprint("MEMBER_PID=", m.Pid()), "ARCHIVE="+root+"/archive", "BIN="+root+"/bin", "IMAGE=example/etcd:new")
@@ -83,7 +86,7 @@ func TestFromEtcdPage(t *testing.T) {
 		}
 	}
 
-	c := harness.NewCluster(t, false, mix("666").kinds())
+	c := harness.NewCluster(t, false, mix("666").kinds(), "--strict-reconfig-check=false")
 	unit, pod := c.Members[0], c.Members[1]
 	unit.Bin = filepath.Join(root, "bin/etcd")
 	c.Start(c.Members...)
@@ -93,9 +96,12 @@ func TestFromEtcdPage(t *testing.T) {
 	expect(run(unit, "preflight --pid"), "Procedure: in-place", "Verdict: ready", "before.db")
 	expect(run(unit, "systemctl stop"), "systemctl start etcd")
 	harness.MustStop(t, unit)
+	// The other two voters are a quorum, which is not enough to go on.
+	c.WaitLeader(c.Others(unit)...)
+	expect(run(pod, "cluster status", endAtFirstWait), "still waiting")
 	unit.Kind = harness.Ours
 	must(unit.Spawn())
-	run(unit, "until quorate preflight")
+	expect(run(unit, "cluster status"), "Healthy voters: 3 of 3", "Verdict: ready")
 
 	// The pod sees its data directory under another path than the host.
 	command := strings.Replace(strings.Join(pod.Args(), "\n    - "), pod.Dir, "/var/lib/etcd", 1)
@@ -116,9 +122,14 @@ func TestFromEtcdPage(t *testing.T) {
 	changed, err := os.ReadFile(manifest)
 	must(err)
 	expect(string(changed), "    image: example/etcd:new\n    imagePullPolicy: IfNotPresent\n")
+	// A learner that is down must not keep the loop waiting.
+	learner, err := c.ClientOf(pod).MemberAddAsLearner(t.Context(), []string{local("http", harness.FreePort())})
+	must(err)
 	harness.MustStop(t, pod)
 	pod.Kind = harness.Ours
 	must(pod.Spawn())
-	run(pod, "until quorate preflight")
+	expect(run(pod, "cluster status"), "unstarted", "Healthy voters: 3 of 3", "Verdict: ready")
+	_, err = c.ClientOf(pod).MemberRemove(t.Context(), learner.Member.ID)
+	must(err)
 	c.Agree(10)
 }
