@@ -87,6 +87,24 @@ func TestPreflightDivergedMembers(t *testing.T) {
 	awaitFinding(t, "blocked", "different data", endpoints)
 }
 
+// TestPreflightWithoutRoot logs in as a user who may see the members' status, but not the hashes of their data.
+func TestPreflightWithoutRoot(t *testing.T) {
+	t.Parallel()
+	c := harness.LaunchCluster(t, false, mix("EQ").kinds(), "--bcrypt-cost=4")
+	if _, err := c.Client().UserAdd(t.Context(), "app", "pw"); err != nil {
+		t.Fatal(err)
+	}
+	enableRoot(t, c, "pw")
+	c.Settle()
+	endpoints := endpointsFlag(c.Members[0])
+	report := preflight(t, endpoints, "--user=app:pw").is("unchecked", "in-place").
+		has("unchecked", "this user may not compare the data")
+	if !strings.Contains(report.text, "--user or ETCDCTL_USER") {
+		t.Errorf("the remedy does not say how to log in\n%s", report.text)
+	}
+	preflight(t, endpoints, "--user=root:pw").is("ready", "in-place")
+}
+
 // TestPreflightStalledDisk stalls a follower of an idle cluster, which goes on reporting its status and its leader.
 func TestPreflightStalledDisk(t *testing.T) {
 	t.Parallel()

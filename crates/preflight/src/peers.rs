@@ -78,7 +78,7 @@ fn is_rejection(error: &ClientError) -> bool {
 pub(crate) fn report_silent(own: &Member, observed: &Observed, report: &mut Report) {
     for (id, why) in &observed.silent_peers {
         let message = format!("member {id} does not respond on its peer port: {why}");
-        let is_voter = own.members.iter().any(|member| member.id == *id && !member.is_learner);
+        let is_voter = !observed.learners.contains(id);
         let is_needed = is_voter && own.is_running && report.procedure == Some(Procedure::InPlace);
         if is_needed || observed.running.contains_key(id) {
             let remedy = "If it is down, start or remove it: stopping another member may cost the \

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use base::MemberId;
 use proto::etcdserverpb as pb;
 
-use super::{Failure, Reached, Session, member_id};
+use super::{Failure, LOG_IN_AS_ROOT, Reached, Session, member_id};
 use crate::report::{Report, Topic};
 
 /// How often the comparison is tried. An attempt fails if it meets a compaction.
@@ -37,7 +37,7 @@ pub(super) async fn check(session: &Session<'_>, voters: &[&Reached], report: &m
         }
         Err(Failure::Denied(why)) => {
             let message = format!("this user may not compare the data of the members: {why}");
-            report.unchecked(Topic::Cluster, message, "Log in as root with --user.");
+            report.unchecked(Topic::Cluster, message, LOG_IN_AS_ROOT);
         }
         Err(Failure::Unreachable(why)) => {
             let message = format!("the data of the members could not be compared: {why}");

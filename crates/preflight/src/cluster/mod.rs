@@ -12,6 +12,7 @@ use ctl::Connection;
 use net::Url;
 use peer::Version;
 use proto::etcdserverpb as pb;
+use rpc::status::LEARNER;
 use rpc::{Client, Login, Target};
 use tonic::{Code, Status};
 
@@ -25,6 +26,8 @@ const LAG_ENTRIES_MAX: u64 = 1000;
 
 /// The first release whose status has the alarms and the applied index.
 const FIRST_WITH_FULL_STATUS: Line = (3, 4);
+
+const LOG_IN_AS_ROOT: &str = "Log in as root with --user or ETCDCTL_USER.";
 
 /// Why a member gave no response.
 enum Failure {
@@ -181,7 +184,7 @@ async fn list_members(
         }
     }
     if members.is_none() {
-        let remedy = if failures.iter().any(|why| why.contains("not supported for learner")) {
+        let remedy = if failures.iter().any(|why| why.ends_with(LEARNER)) {
             "A learner does not list the members; name a voter in --endpoints."
         } else {
             "Check --endpoints and their scheme, and --cacert, --cert, --key and --user, as for \
@@ -261,7 +264,7 @@ async fn check_progress(session: &Session<'_>, voter: &Reached, report: &mut Rep
         }
         Err(Failure::Denied(why)) => {
             let message = format!("member {id} was not asked to apply a new log entry: {why}");
-            report.unchecked(Topic::Cluster, message, "Log in as root with --user.");
+            report.unchecked(Topic::Cluster, message, LOG_IN_AS_ROOT);
         }
         Err(Failure::Unreachable(why)) => {
             let message = format!("member {id} does not apply new log entries: {why}");

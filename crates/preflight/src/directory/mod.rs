@@ -205,22 +205,20 @@ fn check_running(dir: &DataDir, config: &Config, report: &mut Report) -> Option<
 
 fn check_stopped(dir: &DataDir, config: &Config, report: &mut Report) -> Option<Member> {
     let rehearsed = rehearsal::run(dir, config, report);
-    let mut member = rehearsed.inspect_err(|error| report_refusal(error, report)).ok();
-    // The rehearsal of a forced start has removed the other members, which may still be running.
-    if let Some(member) = member.as_mut().filter(|_| config.force_new_cluster)
-        && let Ok((logged, _)) = log::read(dir)
-    {
-        member.members = logged.members;
-    }
-    if member.as_ref().is_some_and(|it| it.cluster_version >= Some(FIRST_WITHOUT_V2)) {
+    let member = rehearsed.inspect_err(|error| report_refusal(error, report)).ok();
+    let may_have_v2 = member.as_ref().is_none_or(|it| it.cluster_version < Some(FIRST_WITHOUT_V2));
+    if !may_have_v2 && !config.force_new_cluster {
         return member;
     }
     // The log shows old v2 writes, and the procedure for a directory that is refused or damaged.
     let Ok((logged, _)) = log::read(dir) else { return member };
     Some(match member {
-        Some(member) if member.cluster_version.is_some() => {
-            Member { has_v2_writes: logged.has_v2_writes, ..member }
-        }
+        Some(member) if member.cluster_version.is_some() => Member {
+            // The rehearsal of a forced start has removed the other members, which may still run.
+            members: if config.force_new_cluster { logged.members } else { member.members },
+            has_v2_writes: may_have_v2 && logged.has_v2_writes,
+            ..member
+        },
         member => Member { drops_v2_keys: member.is_some_and(|it| it.drops_v2_keys), ..logged },
     })
 }
