@@ -1,5 +1,47 @@
-//! The format of a continuous backup, and the logic that writes, prunes and restores it.
+//! Continuous backup: its format, and the logic that writes, prunes and restores it.
+//!
+//! A backup is a *base* (a snapshot in etcd's format) and the committed log after it, in immutable
+//! *segments*. All objects of one history are in one *timeline*.
+//!
+//! ```text
+//!  apply ─► marks ─┐                                    ┌─► Archive::restore ─► a database
+//!  WAL ────────────┴─► Uploader ─► segments ─┐          │
+//!  database ─────────► Upkeep ───► bases, ───┼─► Bucket ┤
+//!                      hashes, merged ones ──┘          └─► Archive::verify ◄── Verifier
+//! ```
+//!
+//! *Invariants.*
+//! 1. An object is never changed, and its name has everything that a member must know about it. So
+//!    members read no object, and need no key to decrypt.
+//! 2. Every name has a [`Position`]. A restore joins only objects whose positions agree, so it
+//!    never mixes two histories, whoever has written to the timeline.
+//! 3. No write waits for the backup, and the backup keeps no log entry from being removed.
+//!
+//! *Absent.* Threads, sockets and clocks: the server and the simulator call the workers.
+//!
+//! *Contract.* `docs/formats.md`.
 
 mod bucket;
+mod memory;
+mod name;
+mod read;
+pub mod record;
+mod segment;
+mod timeline;
+mod write;
 
 pub use bucket::{Bucket, BucketError, Cause, Object};
+pub use memory::MemoryBucket;
+pub use name::{Base, Hash, Position, Segment, TimelineId};
+pub use read::{Archive, Progress, RestoreError, Restored, Scratch, Target, Verified};
+pub use timeline::{Descriptor, Gap, Listed, Parent, Range, Timeline};
+pub use write::{
+    Activity, Backup, Destination, Event, LogReader, Mark, Report, Restorable, Settings, Setup,
+    Source, Status, Upkeep, Uploader, Verifier,
+};
+
+/// The version of the backup format that this release writes, and the newest that it reads.
+pub const FORMAT: u32 = 1;
+
+#[cfg(test)]
+mod tests;

@@ -50,6 +50,7 @@ impl Config {
         )?;
         self.check_bootstrap()?;
         self.check_times()?;
+        self.backup.check()?;
         if self.advertise_client_urls.is_empty() && !self.may_be_proxy() {
             return Err(super::ADVERTISE_MISSING.to_owned());
         }

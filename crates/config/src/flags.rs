@@ -10,7 +10,7 @@ use net::Url;
 use super::gates::set_feature_gates;
 use super::help::suggest;
 use super::value::{self, Form};
-use super::{ClusterState, Config, ProxyMode};
+use super::{ClusterState, Config, ProxyMode, backup};
 
 /// The definition of a flag.
 pub(crate) struct Flag {
@@ -29,6 +29,7 @@ pub(crate) enum Group {
     Clustering,
     Security,
     Auth,
+    Backup,
     Profiling,
     Logging,
     Tracing,
@@ -198,6 +199,7 @@ macro_rules! set {
     (ms $($f:ident).+) => {
         set!(Milliseconds $($f).+ = |text| value::parse_time(text, Duration::from_millis(1)))
     };
+    (days $($f:ident).+) => { set!(Duration $($f).+ = |text| backup::parse_time(text)) };
     (text $($f:ident).+) => { set!(Text $($f).+ = |text| Ok(text.to_owned())) };
     (words $($f:ident).+) => {
         set!(Text $($f).+ = |text| Ok(words(text).filter(|word| !word.is_empty()).collect()))
@@ -346,6 +348,14 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Auth "audit-policy" "" set!(text audit_policy), "A YAML file that selects the operations to audit and the level of detail. Not in etcd.";
     Auth "audit-strict" "false" set!(bool audit_strict), "Reject requests that cannot be written to the audit log, instead of only counting them. Not in etcd.";
     Auth "limits" "" set!(text limits), "A YAML file with limits for users and key prefixes. It is reloaded when it changes. Not in etcd.";
+
+    Backup "backup-to" "" set!(text backup.to), "Back up continuously to s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY. Credentials come from the environment. Not in etcd.";
+    Backup "backup-interval" "1s" set!(days backup.interval), "How often new changes are uploaded. Not in etcd.";
+    Backup "backup-base-interval" "24h" set!(days backup.base_interval), "How often a full snapshot is uploaded, if anything has changed. Not in etcd.";
+    Backup "backup-retention" "7d" set!(days backup.retention), "How far back a restore must be able to go; older objects are deleted (0: keep everything). Not in etcd.";
+    Backup "backup-encrypt-to" "" set!(text backup.encrypt_to), "Encrypt the backup to these age public keys, or files with such keys, separated by commas. Not in etcd.";
+    Backup "backup-verify-interval" "0s" set!(days backup.verify_interval), "How often a follower restores the backup for a trial and checks its hash (0: never). Not in etcd.";
+    Backup "backup-identity-file" "" set!(text backup.identity_file), "The file with an age secret key. Only the verification of an encrypted backup needs it. Not in etcd.";
 
     Profiling "enable-pprof" "false" set!(bool enable_pprof), "Serve CPU and memory profiles under /debug/pprof/.";
     Profiling "metrics" "basic" set!(text metrics), "basic, or extensive to add latency histograms for gRPC methods.";

@@ -4,11 +4,12 @@ use std::fmt::Write as _;
 
 use super::flags::{FLAGS, Group};
 
-const GROUPS: [(Group, &str); 10] = [
+const GROUPS: [(Group, &str); 11] = [
     (Group::Member, "Member"),
     (Group::Clustering, "Clustering"),
     (Group::Security, "Security"),
     (Group::Auth, "Auth"),
+    (Group::Backup, "Backup"),
     (Group::Profiling, "Profiling and Monitoring"),
     (Group::Logging, "Logging"),
     (Group::Tracing, "Distributed tracing"),

@@ -14,6 +14,7 @@
 //!
 //! *Contract.* `server/etcdmain/config.go` and `server/embed/config.go` of etcd v3.7.
 
+mod backup;
 mod check;
 mod check_bootstrap;
 mod check_tls;
@@ -45,6 +46,7 @@ use node::Priority;
 
 pub use cluster::InitialCluster;
 pub use gates::Gate;
+pub use backup::Backup;
 pub use groups::{AutoJoin, Discovery, Proxy, ProxyMode, Tls};
 pub use help::{flag_listing, usage};
 pub use parse::{Notice, Outcome, Refusal, from_command_line};
@@ -83,6 +85,7 @@ pub struct Config {
     pub initial_cluster_state: ClusterState,
     pub initial_cluster_token: String,
     pub auto_join: AutoJoin,
+    pub backup: Backup,
     pub discovery: Discovery,
     /// The v2 discovery URL (`--discovery`).
     pub discovery_url: String,
@@ -228,6 +231,7 @@ impl Default for Config {
             initial_cluster_state: ClusterState::New,
             initial_cluster_token: "etcd-cluster".to_owned(),
             auto_join: AutoJoin::default(),
+            backup: Backup::default(),
             discovery: Discovery::default(),
             discovery_url: String::new(),
             discovery_proxy: String::new(),

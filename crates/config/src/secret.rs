@@ -18,13 +18,19 @@ const NOT_SECRET: [&str; 5] = [
     "AUTO_JOIN_PASSWORD_FILE",
 ];
 
+/// The parts of a value that suggest a secret key, or a URL with credentials.
+const MISPLACED_MARKS: [&str; 6] = ["@", "SECRET", "PASSWORD", "TOKEN=", "KEY=", "SIG="];
+
 /// The value of a flag or variable for the log: a placeholder if the value is secret.
 pub(crate) fn redact<'a>(name: &str, value: &'a str) -> &'a str {
     let name = name.trim_start_matches('-').replace('-', "_").to_uppercase();
     let name = name.strip_prefix("ETCD_").unwrap_or(&name);
     let is_secret = SECRET.contains(&name)
         || !NOT_SECRET.contains(&name) && SECRET_WORDS.iter().any(|mark| name.contains(mark));
-    if is_secret { HIDDEN } else { value }
+    // The backup flags take no secret, but one may be put there by mistake.
+    let has_mark = |mark: &&str| value.to_uppercase().contains(mark);
+    let is_misplaced = name.starts_with("BACKUP_") && MISPLACED_MARKS.iter().any(has_mark);
+    if is_secret || is_misplaced { HIDDEN } else { value }
 }
 
 /// The arguments of a command line for the log, with secrets replaced by a placeholder.
@@ -34,7 +40,7 @@ pub fn shown_words(words: impl Iterator<Item = String>) -> Vec<String> {
     let mut before: Option<String> = None;
     for word in words {
         let shown_word = match (before.take(), word.split_once('=')) {
-            (Some(flag), _) if redact(&flag, "") == HIDDEN => HIDDEN.to_owned(),
+            (Some(flag), _) if redact(&flag, &word) == HIDDEN => HIDDEN.to_owned(),
             (_, Some((flag, value))) if flag.starts_with('-') => {
                 format!("{flag}={}", redact(flag, value))
             }

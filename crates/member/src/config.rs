@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Clock, MemberId};
+use base::{Clock, LogIndex, MemberId, Revision, Term};
 use node::{CommitPace, NodeConfig, Priority};
 use proto::membershippb::Attributes;
 use proto::raftpb::Entry;
@@ -188,6 +188,9 @@ pub trait Observer: Send + Sync {
     fn database_committed(&self, took: Duration);
     /// An entry was applied.
     fn applied(&self, applied: &Applied, entry: &Entry, took: Duration);
+    /// A batch of entries or a snapshot was applied. `position` has the index and the term of its
+    /// last entry, and the revision after it.
+    fn batch_applied(&self, _position: (LogIndex, Term, Revision), _begun_unix_ms: u64) {}
     /// A raft snapshot was saved to disk.
     fn snapshot_saved(&self, saved: Saved);
     /// A database received from another member was saved to disk.

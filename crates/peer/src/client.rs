@@ -46,6 +46,9 @@ pub const MARKED: u64 = 3;
 /// The path at which a member with `--auto-join` reports whether it has data. etcd answers 404.
 pub const JOIN_STATUS_PATH: &str = "/members/auto-join";
 
+/// The path at which a member with `--backup-to` reports on its backup. Other members answer 404.
+pub const BACKUP_STATUS_PATH: &str = "/members/backup";
+
 /// A request to another member failed.
 #[derive(Debug, Error)]
 pub enum ClientError {
@@ -239,6 +242,11 @@ impl Client {
     /// `GET /members/auto-join`: the state of the member's data directory, as JSON.
     pub async fn join_status(&self, url: &Url, within: Duration) -> Result<Bytes, ClientError> {
         Ok(self.get(url, JOIN_STATUS_PATH, within).await?.body)
+    }
+
+    /// `GET /members/backup`: the state of the member's backup, as JSON.
+    pub async fn backup_status(&self, url: &Url, within: Duration) -> Result<Bytes, ClientError> {
+        Ok(self.get(url, BACKUP_STATUS_PATH, within).await?.body)
     }
 
     /// `GET /version`: the member's server, cluster and storage versions.

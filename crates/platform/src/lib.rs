@@ -78,6 +78,12 @@ pub fn raise_descriptor_limit() -> io::Result<()> {
     Ok(setrlimit(Resource::Nofile, Rlimit { current, ..limit })?)
 }
 
+/// The space that this user can still use on the file system of `path`.
+pub fn free_bytes(path: &std::path::Path) -> io::Result<u64> {
+    let space = rustix::fs::statvfs(path)?;
+    Ok(space.f_bavail.saturating_mul(space.f_frsize))
+}
+
 /// Fills `bytes` with cryptographically secure random bytes.
 pub fn fill_random(bytes: &mut [u8]) -> io::Result<()> {
     fill_random_by(bytes, system::getrandom)

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 
 use crate::audit::Auditor;
 use crate::auth::Authenticator;
+use crate::backup;
 use crate::core::Core;
 use crate::limits::Limits;
 use crate::memory::Memory;
@@ -51,6 +52,8 @@ pub(crate) struct Api {
     /// The limits on users and prefixes, if `--limits` is set.
     pub(crate) limits: Option<Arc<Limits>>,
     pub(crate) memory: Arc<Memory>,
+    /// The continuous backup, if `--backup-to` is set.
+    pub(crate) backup: Option<Arc<backup::Service>>,
     /// Limits the number of calls that wait for a lock or an election.
     pub(crate) lock_waiters: Semaphore,
     /// Limits the number of snapshots that are sent to clients at the same time.
@@ -75,11 +78,12 @@ impl Api {
     pub(crate) fn new(
         core: Arc<Core>,
         guards: Guards,
+        backup: Option<backup::Service>,
         memory_limit: Option<u64>,
         executors: &[Executor],
     ) -> Self {
         let Guards { auth, auditor, limits } = guards;
-        let limits = limits.map(Arc::new);
+        let (limits, backup) = (limits.map(Arc::new), backup.map(Arc::new));
         let capacities = &core.options.capacities;
         let memory = Arc::new(Memory::new(memory_limit, capacities, Arc::clone(&core.store)));
         let scraped = Arc::new(Scraped {
@@ -88,7 +92,7 @@ impl Api {
             metrics: Arc::clone(&core.metrics),
             are_calls_timed: core.options.are_calls_timed,
             gates: core.options.gates.clone(),
-            others: show_guards(auditor.clone(), limits.clone(), memory.clone()),
+            others: show_others(auditor.clone(), limits.clone(), memory.clone(), backup.clone()),
         });
         Self {
             core,
@@ -97,6 +101,7 @@ impl Api {
             auditor,
             limits,
             memory,
+            backup,
             lock_waiters: Semaphore::new(LOCK_WAITERS_MAX),
             snapshots: Semaphore::new(SNAPSHOTS_SERVED_MAX),
             waiting_snapshots: Gauge::default(),
@@ -106,14 +111,16 @@ impl Api {
     }
 }
 
-/// Adds the metrics of the audit log, the limits and the memory budget to `/metrics`.
-fn show_guards(
+/// Adds the metrics of the audit log, the limits, the memory budget and the backup to `/metrics`.
+fn show_others(
     auditor: Option<Arc<Auditor>>,
     limits: Option<Arc<Limits>>,
     memory: Arc<Memory>,
+    backup: Option<Arc<backup::Service>>,
 ) -> Box<dyn Fn(&mut Page) + Send + Sync> {
     Box::new(move |page| {
         memory.show(page);
+        backup.iter().for_each(|backup| backup.show(page));
         if let Some(auditor) = &auditor {
             let help = "Audit log lines that were lost.";
             page.count("quorate_audit_lines_lost_total", help, &[], auditor.lost());

@@ -24,6 +24,7 @@ mod api;
 mod audit;
 mod auth;
 mod auto_join;
+mod backup;
 mod capacities;
 mod cluster;
 mod command;

@@ -45,7 +45,7 @@ use crate::damage::DamageReporter;
 use crate::library::StartError;
 use crate::peer_port::{self, PeerPort};
 use crate::reload::{self, Live};
-use crate::{Capacities, cluster, corruption, memory, startup, tasks};
+use crate::{Capacities, backup, cluster, corruption, memory, startup, tasks};
 
 /// How long a member may take to close its files after a failed start.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
@@ -246,6 +246,7 @@ impl Prepared {
         let thresholds = Arc::clone(&self.live.thresholds);
         let (changed, rights) = watch::channel(());
         let auditor = self.guards.auditor.clone();
+        let backup = backup::prepare(config, &directory, &clock).map_err(StartError::DataDir)?;
         let observer = Arc::new(Reporter {
             metrics: Arc::clone(&metrics),
             thresholds,
@@ -253,6 +254,7 @@ impl Prepared {
             on_lease_expiry: Box::new(move |lease| {
                 auditor.iter().for_each(|it| it.lease_expired(lease))
             }),
+            on_batch_applied: backup::on_batch_applied(backup.as_ref()),
         });
         let disk = Arc::new(Measured::new(Arc::new(Real), &directory, Arc::clone(&metrics)));
         let start = |plan| Member::start(plan, disk.clone(), clock.clone(), observer.clone());
@@ -263,6 +265,7 @@ impl Prepared {
             _ = stop => return Ok(None),
         };
         startup::log_started(config, &member);
+        let backup = backup.map(|backup| backup.start(&member, config, Arc::clone(&clock)));
 
         let (phase, phases) = watch::channel(Phase::Serving);
         let (leaderless, lost) = watch::channel(0);
@@ -275,6 +278,7 @@ impl Prepared {
         let api = Arc::new(Api::new(
             Arc::clone(&core),
             self.guards,
+            backup,
             memory::limit(config),
             executors.all(),
         ));
@@ -428,6 +432,9 @@ impl Running {
             () = stop(&phase, &mut all_closed, &member) => {
                 if let Some(auditor) = &api.auditor {
                     auditor.flush();
+                }
+                if let Some(backup) = &api.backup {
+                    backup.finish().await;
                 }
                 startup::log_closing(config, "closed etcd server");
             }

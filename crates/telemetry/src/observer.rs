@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use base::{LeaseId, MemberId};
+use base::{LeaseId, LogIndex, MemberId, Revision, Term};
 use member::Observer;
 use peer::{Event, Value};
 use proto::raftpb::Entry;
@@ -33,7 +33,12 @@ pub struct Reporter {
     pub rights: watch::Sender<()>,
     /// Called when this member, as the leader, revokes an expired lease.
     pub on_lease_expiry: Box<dyn Fn(LeaseId) + Send + Sync>,
+    /// Called with the arguments of [`Observer::batch_applied`].
+    pub on_batch_applied: Box<dyn Fn(Position, u64) + Send + Sync>,
 }
+
+/// The index and the term of an entry, and the revision after it.
+type Position = (LogIndex, Term, Revision);
 
 impl Observer for Reporter {
     fn wal_synced(&self, took: Duration) {
@@ -60,6 +65,10 @@ impl Observer for Reporter {
             self.metrics.slow_applies.increment();
             slow::log_apply(applied, entry, took, expected);
         }
+    }
+
+    fn batch_applied(&self, position: Position, begun_unix_ms: u64) {
+        (self.on_batch_applied)(position, begun_unix_ms);
     }
 
     fn snapshot_saved(&self, saved: Saved) {

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::mutant::{Mutant, is_on};
-use base::{Clock, LogIndex, MemberId, Moment, RequestId, RequestIds, Revision};
+use base::{Clock, LogIndex, MemberId, Moment, RequestId, RequestIds, Revision, Term};
 use node::{ApplyEffect, ApplyReceipt, Finder, Input, Pending};
 use proto::etcdserverpb::AlarmType;
 use proto::raftpb::{ConfState, Entry, Snapshot};
@@ -133,6 +133,12 @@ impl ApplyWorker {
     /// The state that readers share.
     pub fn shared(&self) -> Arc<Shared> {
         self.store.handle()
+    }
+
+    /// The index and the term of the last applied entry, and the revision after it.
+    pub fn position(&self) -> (LogIndex, Term, Revision) {
+        let (index, term) = self.store.applied();
+        (index, term, self.store.handle().revision())
     }
 
     /// Executes one effect, reports its receipt, and continues a compaction if that is due.

@@ -6,7 +6,7 @@
 use super::{File, Finding};
 
 /// Our crates from the bottom up, each with the crates of ours that it may depend on.
-const ARROWS: [(&str, &[&str]); 32] = [
+const ARROWS: [(&str, &[&str]); 36] = [
     ("base", &[]),
     ("platform", &[]),
     ("fuzz", &["base"]),
@@ -17,7 +17,10 @@ const ARROWS: [(&str, &[&str]); 32] = [
     ("store", &["base", "proto", "storage"]),
     ("node", &["base", "proto", "raft", "store"]),
     ("worker", &["base", "proto", "raft", "storage", "store", "node"]),
+    ("age", &[]),
+    ("backup", &["base", "proto", "storage", "store", "age"]),
     ("net", &["base", "platform"]),
+    ("bucket", &["base", "backup", "net"]),
     ("jwt", &[]),
     ("peer", &["base", "proto", "net"]),
     ("rpc", &["base", "proto", "net"]),
@@ -78,7 +81,10 @@ const ARROWS: [(&str, &[&str]); 32] = [
             "store",
             "node",
             "worker",
+            "age",
+            "backup",
             "net",
+            "bucket",
             "jwt",
             "peer",
             "member",
@@ -91,7 +97,22 @@ const ARROWS: [(&str, &[&str]); 32] = [
         ],
     ),
     ("cli", &["base", "platform", "net"]),
-    ("utl", &["base", "proto", "storage", "store", "worker", "net", "telemetry", "cli"]),
+    (
+        "utl",
+        &[
+            "base",
+            "proto",
+            "storage",
+            "store",
+            "worker",
+            "age",
+            "backup",
+            "net",
+            "bucket",
+            "telemetry",
+            "cli",
+        ],
+    ),
     ("ctl", &["base", "platform", "proto", "net", "rpc", "telemetry", "cli", "utl"]),
     ("ctl2", &["base", "proto", "storage", "store", "net", "cli", "utl"]),
     (
@@ -99,6 +120,24 @@ const ARROWS: [(&str, &[&str]); 32] = [
         &[
             "base", "platform", "proto", "storage", "store", "worker", "net", "peer", "rpc",
             "config", "process", "server", "cli", "utl", "ctl",
+        ],
+    ),
+    (
+        "recovery",
+        &[
+            "base",
+            "platform",
+            "proto",
+            "storage",
+            "store",
+            "age",
+            "backup",
+            "bucket",
+            "rpc",
+            "telemetry",
+            "cli",
+            "utl",
+            "ctl",
         ],
     ),
     (
@@ -119,11 +158,11 @@ const ARROWS: [(&str, &[&str]); 32] = [
     ),
     ("quorate-recipes", &["recipes"]),
     ("quorate-server", &["server"]),
-    ("sim", &["base", "proto", "raft", "storage", "store", "node", "worker", "peer"]),
+    ("sim", &["base", "proto", "raft", "storage", "store", "node", "worker", "backup", "peer"]),
 ];
 
 /// Crates that must not use sockets, threads or clocks, or libraries that provide them.
-const PURE: [&str; 7] = ["base", "proto", "raft", "storage", "store", "node", "worker"];
+const PURE: [&str; 8] = ["base", "proto", "raft", "storage", "store", "node", "worker", "backup"];
 const IMPURE: [&str; 12] = [
     "axum",
     "chrono",

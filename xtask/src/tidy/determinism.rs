@@ -12,7 +12,8 @@ use super::source::Line;
 use super::{File, Finding};
 
 /// The directories whose code must be deterministic.
-const TREES: [&str; 8] = [
+const TREES: [&str; 9] = [
+    "crates/backup/src/",
     "crates/base/src/",
     "crates/node/src/",
     "crates/peer/src/codec/",

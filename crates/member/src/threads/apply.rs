@@ -22,14 +22,18 @@ pub(super) fn run(
     mut responder: Responder,
     context: &Context,
 ) -> Result<(), Fatal> {
-    let Context { queues, clock, .. } = context;
+    let Context { queues, clock, observer, .. } = context;
     loop {
         let timeout = worker.next_sweep().map(|due| due - clock.now());
         let Some(effects) = queues.apply.take(timeout) else { return Ok(()) };
         for (committed, effect) in effects {
-            let begun = clock.now();
+            let (begun, begun_unix_ms) = (clock.now(), clock.unix_ms());
             (responder.begun, responder.committed) = (begun, committed);
             worker.run(effect, begun, &mut responder)?;
+            // After damage, the revision may include a part of an entry that was not applied.
+            if !worker.is_halted() {
+                observer.batch_applied(worker.position(), begun_unix_ms);
+            }
             responder.wakes.send();
         }
         worker.sweep(&mut responder)?;

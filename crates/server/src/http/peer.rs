@@ -11,7 +11,7 @@ use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
 use node::Priority;
 use node::requests::Rejected;
 use peer::Transport;
-use peer::client::{KNOWS_V2, MARKED, show_round_trips};
+use peer::client::{BACKUP_STATUS_PATH, KNOWS_V2, MARKED, show_round_trips};
 
 use crate::api::Api;
 use crate::cluster::members;
@@ -32,6 +32,9 @@ pub(super) async fn probe(api: &Api, method: &Method, path: &str) -> Option<Resp
         "/members" => with_cluster_id(cluster, member_list(&api.store.members())),
         "/version" => version(api),
         "/downgrade/enabled" => with_cluster_id(cluster, downgrade_enabled(api).await),
+        BACKUP_STATUS_PATH if method == Method::GET => {
+            response::with_type(JSON, api.backup.as_ref()?.report())
+        }
         _ if method == Method::GET => {
             let id = MemberId(path.strip_prefix(PROMOTABLE)?.parse().ok()?);
             match members::check_promotion(api, id).await {

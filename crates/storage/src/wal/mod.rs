@@ -19,12 +19,13 @@
 //! 4. After a failed write or sync, nothing more is written.
 //! 5. A log is read completely before it is modified; see [`Locked`].
 //!
-//! *Absent.* Reading while writing, clocks, logging and threads. etcd preallocates segments in the
-//! background; here that takes a few milliseconds at open and after each cut.
+//! *Absent.* Clocks, logging and threads. etcd preallocates segments in the background; here that
+//! takes a few milliseconds at open and after each cut. Only a [`Cursor`] reads during writes.
 //!
 //! *Contract.* `server/storage/wal` of etcd v3.7, but stricter: `reader` rejects damage that etcd
 //! treats as a torn end, and `replay` rejects damage that etcd does not detect.
 
+mod cursor;
 mod error;
 mod etcd2;
 mod locked;
@@ -45,6 +46,7 @@ use base::{LogIndex, Term};
 use bytes::Bytes;
 use proto::{raftpb, walpb};
 
+pub use cursor::Cursor;
 pub use error::Error;
 pub use locked::Locked;
 pub use repair::Repair;

@@ -97,6 +97,11 @@ impl Reader {
         Ok(Self { len: file.len()?, file, position: 0, buffer: Vec::new(), buffer_start: 0 })
     }
 
+    /// Continues at `offset`, which an earlier reader of this segment has reached.
+    pub(super) fn starting_at(self, offset: u64) -> Self {
+        Self { position: offset.min(self.len), ..self }
+    }
+
     /// The offset of the frame that the next call reads.
     pub(super) const fn position(&self) -> u64 {
         self.position

@@ -1,0 +1,95 @@
+//! Restores a backup for a trial, and compares the result with the hashes that the cluster has
+//! recorded.
+
+use base::{LogIndex, Revision};
+use bytes::Bytes;
+
+use super::error::RestoreError;
+use super::restore::Plan;
+use super::{Archive, OnProgress, Scratch, Target};
+use crate::name::{Base, Hash, Note};
+use crate::timeline::{Listed, Timeline};
+
+/// The result of a successful verification of one base and the log after it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Verified {
+    /// The base.
+    pub base: Base,
+    /// The last entry that was restored.
+    pub index: LogIndex,
+    /// The revision after that entry.
+    pub revision: Revision,
+    /// The time of that entry, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    /// The newest recorded hash that the restored state has matched.
+    pub hash: Option<Hash>,
+}
+
+impl Archive {
+    /// Verifies what a restore of the latest state reads: the newest base and the log after it.
+    /// Leaves a note with the result for the cluster's metrics, if the store permits that.
+    pub fn verify(
+        &self,
+        timeline: &Timeline,
+        scratch: Scratch<'_>,
+        progress: OnProgress<'_>,
+    ) -> Result<Verified, RestoreError> {
+        let newest = timeline.bases.len().saturating_sub(1);
+        let result = self.verify_base(timeline, newest, scratch, progress);
+        let time_ms = self.clock.unix_ms();
+        let note = match &result {
+            Ok(Verified { hash: None, .. }) => return Err(RestoreError::NoHash(timeline.id)),
+            Ok(_) => Note::Verified { time_ms },
+            Err(error) if error.is_damage() => Note::Failed { time_ms },
+            Err(_) => return result,
+        };
+        // A result that rests on a part of the objects says nothing about the timeline.
+        if self.excluded.is_empty() {
+            let _unrecorded = self.bucket.put(&note.name(timeline.id), Bytes::new());
+        }
+        result
+    }
+
+    /// Verifies the base `timeline.bases[number]` and the log up to the next base, or to the end.
+    /// Any damaged object is an error, even if a restore could do without it.
+    pub fn verify_base(
+        &self,
+        timeline: &Timeline,
+        number: usize,
+        scratch: Scratch<'_>,
+        progress: OnProgress<'_>,
+    ) -> Result<Verified, RestoreError> {
+        self.descriptor(timeline)?;
+        let base = timeline.bases.get(number).ok_or(RestoreError::NoBase(timeline.id))?;
+        let next = timeline.bases.get(number + 1).map(|next| next.parts);
+        let target = next.map_or(Target::Latest, |next| Target::Index(next.at.index));
+        let last = next.map_or_else(|| timeline.highest_revision(), |next| next.revision);
+        let plan = Plan { timeline, base, target, hashes: hashes(timeline, &base.parts, last) };
+        let result = self.restore_from(plan, scratch, progress).map(|(restored, compared)| {
+            let verified = Verified {
+                base: base.parts,
+                index: restored.position.index,
+                revision: restored.revision,
+                time_ms: restored.time_ms,
+                hash: compared.last().copied(),
+            };
+            restored.damaged.into_iter().next().map_or(Ok(verified), Err)
+        });
+        // The file may not have been created.
+        let _absent = scratch.disk.remove(scratch.path);
+        result?
+    }
+}
+
+/// The hashes to compare between `base` and revision `last`. Each comparison reads the whole
+/// database, so these are only the first, which checks the base, and the last two. The very last
+/// may follow a compaction that is not uploaded yet.
+fn hashes(timeline: &Timeline, base: &Base, last: Revision) -> Vec<Listed<Hash>> {
+    let between =
+        timeline.hashes.iter().filter(|it| (base.revision..=last).contains(&it.parts.revision));
+    let mut hashes: Vec<_> = between.cloned().collect();
+    if hashes.len() > 3 {
+        hashes.drain(1..hashes.len() - 2);
+    }
+    hashes
+}

@@ -1,0 +1,88 @@
+//! Remembers when entries were applied, because the log has no times.
+//!
+//! *Invariants.* An entry has the time of the first mark at or after it. Dropping a mark therefore
+//! makes entries look later, never earlier, so a restore to a time never includes a later write.
+
+use std::collections::VecDeque;
+
+use base::{LogIndex, Revision, Term};
+
+/// The number of marks that are kept, about 4 MiB. Beyond it, older marks are thinned out.
+const MARKS_MAX: usize = if cfg!(test) { 256 } else { 1 << 17 };
+
+/// The state after a batch of entries was applied.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Mark {
+    /// The index of the batch's last entry.
+    pub index: LogIndex,
+    /// The term of that entry.
+    pub term: Term,
+    /// The revision after that entry.
+    pub revision: Revision,
+    /// When applying the batch began, in milliseconds since the Unix epoch. No client has seen any
+    /// of its entries on this member before.
+    pub time_ms: u64,
+}
+
+/// The marks of the entries that cannot be restored yet, and always the newest mark.
+#[derive(Debug, Default)]
+pub(super) struct Marks(VecDeque<Mark>);
+
+impl Marks {
+    pub(super) fn push(&mut self, mark: Mark) {
+        match self.0.back_mut() {
+            Some(last) if last.index >= mark.index => {}
+            Some(last) if last.time_ms == mark.time_ms => *last = mark,
+            _ => self.0.push_back(mark),
+        }
+        if self.0.len() > MARKS_MAX {
+            self.thin_out();
+        }
+    }
+
+    /// Halves the number of marks, and spreads those that remain evenly over time.
+    fn thin_out(&mut self) {
+        let gaps = self.0.iter().zip(self.0.iter().skip(1));
+        let span: u128 = gaps.map(|(a, b)| u128::from(a.time_ms.abs_diff(b.time_ms))).sum();
+        let step = u64::try_from(span / (MARKS_MAX / 2) as u128).unwrap_or(u64::MAX);
+        let (newest, mut kept) = (self.last(), None::<u64>);
+        self.0.retain(|mark| {
+            let is_kept = kept.is_none_or(|kept| kept.abs_diff(mark.time_ms) > step);
+            kept = if is_kept { Some(mark.time_ms) } else { kept };
+            is_kept || Some(*mark) == newest
+        });
+    }
+
+    pub(super) fn last(&self) -> Option<Mark> {
+        self.0.back().copied()
+    }
+
+    /// The marks of the entries after `index`.
+    pub(super) fn after(&self, index: LogIndex) -> impl Iterator<Item = Mark> {
+        self.0.range(self.0.partition_point(|mark| mark.index <= index)..).copied()
+    }
+
+    /// Forgets the marks of the entries up to `index`.
+    pub(super) fn release(&mut self, index: LogIndex) {
+        let released = self.0.partition_point(|mark| mark.index <= index);
+        self.0.drain(..released.min(self.0.len().saturating_sub(1)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_outage_keeps_few_marks_that_are_evenly_spread() {
+        let mut marks = Marks::default();
+        for number in 1..=100_000 {
+            marks.push(Mark { index: LogIndex(number), time_ms: number, ..Mark::default() });
+        }
+        let times: Vec<u64> = marks.after(LogIndex(0)).map(|mark| mark.time_ms).collect();
+        assert!(times.len() <= MARKS_MAX);
+        assert_eq!((times[0], times[times.len() - 1]), (1, 100_000));
+        let widest = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
+        assert!(widest < 8 * 100_000 / MARKS_MAX as u64, "{widest}");
+    }
+}

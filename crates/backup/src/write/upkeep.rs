@@ -1,0 +1,236 @@
+//! The worker that keeps a timeline restorable and small while this member uploads to it.
+//!
+//! *Invariants.* Each review decides from a fresh listing, not from memory. So a new base follows
+//! whatever has broken the log: an outage, a lost upload, or somebody else's deletion.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{LogIndex, Moment};
+
+use super::base::{upload_base, upload_hash};
+use super::destination::Destination;
+use super::retention::Review;
+use super::state::{Activity, Backup, Origin, Restorable, Streaming};
+use super::{Event, Failure, Source, millis};
+use crate::bucket::Cause;
+use crate::name::{Note, Segment, WRITERS, parse_writer};
+use crate::timeline::{Listed, Timeline};
+
+/// The pause between two turns, most of which do nothing.
+const TURN_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The pause after a failure doubles from the first value up to the second.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// A base is taken early once the log after the last one is this many times as large as that base,
+/// and at least [`LOG_BYTES_MIN`]. This bounds the time that a restore takes.
+const LOG_FACTOR: u64 = 2;
+const LOG_BYTES_MIN: u64 = 1 << 30;
+
+/// The longest time between two hashes while the keys change. A hash reads the whole database.
+const HASH_INTERVAL_MAX: Duration = Duration::from_secs(3600);
+
+/// How long the object of a writer stays. A member that still runs writes its object again.
+const WRITER_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// Uploads bases, hashes and merged segments, and deletes what is no longer needed.
+pub struct Upkeep {
+    backup: Arc<Backup>,
+    source: Arc<dyn Source>,
+    destination: Destination,
+    /// The number of the stream that was last reviewed, and when.
+    reviewed: Option<(u64, Moment)>,
+    /// The number of a stream that needs a base, and the first entry that the base must include.
+    wanted_base: Option<(u64, LogIndex)>,
+    /// The segments in the previous review's listing.
+    seen: BTreeSet<Segment>,
+    /// The last segment of another writer that was compared with this member's log.
+    compared: Option<Segment>,
+    are_writers_pruned: bool,
+    /// Whether the store has refused the last deletion. Merging would then only add objects.
+    refuses_deletions: bool,
+    retry_pause: Duration,
+}
+
+impl Upkeep {
+    /// Creates the worker.
+    pub fn new(backup: Arc<Backup>, source: Arc<dyn Source>, destination: Destination) -> Self {
+        Self {
+            backup,
+            source,
+            destination,
+            reviewed: None,
+            wanted_base: None,
+            seen: BTreeSet::new(),
+            compared: None,
+            are_writers_pruned: false,
+            refuses_deletions: false,
+            retry_pause: RETRY_PAUSE_MIN,
+        }
+    }
+
+    /// Does what is due, and returns the time until the next turn.
+    pub fn turn(&mut self) -> Duration {
+        let merged = self.backup.state.lock().merged.take();
+        if let Some(merged) = merged.filter(|_| !self.refuses_deletions) {
+            // A failure is harmless, because the parts stay. The uploader reports an outage.
+            let size =
+                self.destination.put_segment(merged.timeline, &merged.segment, &merged.blocks);
+            size.into_iter().for_each(|size| self.backup.count_upload(size));
+        }
+        let Some(stream) = self.backup.state.lock().streaming else { return TURN_INTERVAL };
+        let result = self.work(stream);
+        self.backup.state.lock().image = None;
+        match result {
+            Ok(()) => {
+                if self.wanted_base.is_none() {
+                    self.retry_pause = RETRY_PAUSE_MIN;
+                    self.backup.note(&*self.source, Activity::Base, Ok(()));
+                }
+                TURN_INTERVAL
+            }
+            Err(Failure(message)) => {
+                self.backup.note(&*self.source, Activity::Base, Err(message));
+                (self.reviewed, self.wanted_base) = (None, None);
+                let pause = self.retry_pause;
+                self.retry_pause = RETRY_PAUSE_MAX.min(2 * pause);
+                pause
+            }
+        }
+    }
+
+    fn work(&mut self, stream: Streaming) -> Result<(), Failure> {
+        let (now, interval) = (self.backup.clock.now(), self.backup.settings.review_interval());
+        self.wanted_base.take_if(|(number, _)| *number != stream.number);
+        let is_recent = |(number, at)| number == stream.number && now.since(at) < interval;
+        if self.wanted_base.is_none() && !self.reviewed.is_some_and(is_recent) {
+            self.reviewed = Some((stream.number, now));
+            self.review(stream)?;
+        }
+        let (Some((_, from)), Some(keys)) = (self.wanted_base, self.source.view()) else {
+            return Ok(());
+        };
+        let uploaded = upload_base(&self.backup, &self.destination, stream.timeline, keys, from)?;
+        if let Some((base, size)) = uploaded {
+            self.wanted_base = None;
+            self.backup.count_upload(size);
+            // A stream that has begun meanwhile has not seen this base, and gets its own review.
+            if let Some(current) = self.update(stream, |it| it.has_base = true) {
+                let newest =
+                    Restorable { index: base.at.index.get(), revision: base.revision.get() };
+                let newest = std::cmp::max_by_key(newest, current.uploaded, |it| it.index);
+                self.backup.set_restorable(Some(newest));
+            }
+            self.source.event(Event::BaseUploaded(base, size));
+        }
+        Ok(())
+    }
+
+    /// Changes the shared state of `stream` and returns it, unless that stream has ended.
+    fn update(&self, stream: Streaming, change: impl FnOnce(&mut Streaming)) -> Option<Streaming> {
+        let mut state = self.backup.state.lock();
+        let current = state.streaming.as_mut().filter(|it| it.number == stream.number)?;
+        change(current);
+        Some(*current)
+    }
+
+    fn review(&mut self, stream: Streaming) -> Result<(), Failure> {
+        let (bucket, id) = (&*self.destination.bucket, stream.timeline);
+        let timeline = Timeline::list(bucket, id)?;
+        let notes = bucket.list(&id.notes())?;
+        let notes: Vec<Note> = notes.iter().filter_map(|it| Note::parse(id, &it.name)).collect();
+        if self.has_diverged(&timeline)? {
+            self.update(stream, |it| it.has_diverged = true);
+            return Ok(());
+        }
+        let failed_ms = self.note_verifications(&notes);
+        let (uploaded, range) = (LogIndex(stream.uploaded.index), timeline.ranges().pop());
+        let has_base = range.is_some_and(|range| range.last_index >= uploaded);
+        if self.update(stream, |it| it.has_base = has_base).is_some() && !has_base {
+            self.backup.set_restorable(range.map(Restorable::from));
+        }
+        if !has_base || self.is_base_due(&timeline, uploaded, failed_ms) {
+            self.wanted_base = Some((stream.number, uploaded));
+        } else if let Some(keys) = self.source.view().filter(|it| self.is_hash_due(&timeline, it)) {
+            upload_hash(&self.backup, &self.destination, id, &keys)?;
+        }
+        self.prune(&timeline, &notes);
+        Ok(())
+    }
+
+    /// Whether another cluster writes to the timeline, as a clone of this member's disk would.
+    fn has_diverged(&mut self, timeline: &Timeline) -> Result<bool, Failure> {
+        let others = timeline.segments.iter().filter(|it| it.parts.writer != self.backup.writer());
+        let newest = others.max_by_key(|it| (it.object.modified_ms, it.parts.to.index));
+        let Some(newest) = newest.map(|it| it.parts).filter(|it| Some(*it) != self.compared) else {
+            return Ok(false);
+        };
+        let origin = self.backup.compare(&*self.source, newest.to)?;
+        if let Origin::Own(_) = origin {
+            self.compared = Some(newest);
+        }
+        Ok(matches!(origin, Origin::Foreign))
+    }
+
+    /// Updates the status, and returns the time of the last verification that found damage.
+    fn note_verifications(&self, notes: &[Note]) -> u64 {
+        let status = &mut self.backup.state.lock().status;
+        for note in notes {
+            let (newest, time_ms) = match *note {
+                Note::Verified { time_ms } => (&mut status.verified_ms, time_ms),
+                Note::Failed { time_ms } => (&mut status.verification_failed_ms, time_ms),
+                Note::Restoring { .. } => continue,
+            };
+            *newest = time_ms.max(*newest);
+        }
+        status.verification_failed_ms
+    }
+
+    fn is_base_due(&self, timeline: &Timeline, uploaded: LogIndex, failed_ms: u64) -> bool {
+        let Some(Listed { parts: base, object }) = timeline.bases.last() else { return true };
+        let now_ms = self.backup.clock.unix_ms();
+        let is_old = now_ms.abs_diff(base.time_ms) >= millis(self.backup.settings.base_interval);
+        let log = timeline.segments.iter().filter(|it| it.parts.to.index > base.at.index);
+        let log_bytes: u64 = log.map(|segment| segment.object.size).sum();
+        let is_log_long = log_bytes > LOG_BYTES_MIN.max(object.size.saturating_mul(LOG_FACTOR));
+        let is_damaged = (base.time_ms..now_ms).contains(&failed_ms);
+        let lacks_encryption = self.destination.is_encrypted() && !base.is_encrypted;
+        is_damaged || lacks_encryption || (uploaded > base.at.index && (is_old || is_log_long))
+    }
+
+    fn is_hash_due(&self, timeline: &Timeline, keys: &store::View) -> bool {
+        let settings = &self.backup.settings;
+        let interval = settings.verify_interval.unwrap_or(Duration::MAX).min(HASH_INTERVAL_MAX);
+        let base_revision = timeline.bases.last().map(|base| base.parts.revision);
+        let newest = timeline.hashes.last().map(|hash| hash.parts);
+        newest.filter(|hash| Some(hash.revision) >= base_revision).is_none_or(|hash| {
+            let age_ms = self.backup.clock.unix_ms().abs_diff(hash.time_ms);
+            hash.revision != keys.revision() && age_ms >= millis(interval)
+        })
+    }
+
+    fn prune(&mut self, timeline: &Timeline, notes: &[Note]) {
+        let listed = timeline.segments.iter().map(|segment| segment.parts).collect();
+        let seen = std::mem::replace(&mut self.seen, listed);
+        let (now_ms, retention) = (self.backup.clock.unix_ms(), self.backup.settings.retention);
+        let is_settled = |segment: &Listed<Segment>| seen.contains(&segment.parts);
+        let review = Review { timeline, notes, now_ms, retention, is_settled: &is_settled };
+        let mut names = review.obsolete();
+        if !std::mem::replace(&mut self.are_writers_pruned, true) {
+            let writers = self.destination.bucket.list(WRITERS).unwrap_or_default().into_iter();
+            let cutoff = now_ms.saturating_sub(millis(WRITER_LIFETIME));
+            let old =
+                writers.filter(|it| it.modified_ms < cutoff && parse_writer(&it.name).is_some());
+            names.extend(old.map(|object| object.name));
+        }
+        let result = if names.is_empty() { Ok(()) } else { self.destination.bucket.delete(&names) };
+        self.refuses_deletions = result.as_ref().is_err_and(|error| error.cause == Cause::Refused);
+        if result.is_ok() && !names.is_empty() {
+            self.source.event(Event::Pruned(names.len()));
+        }
+        self.backup.note(&*self.source, Activity::Delete, result.map_err(|error| error.message));
+    }
+}

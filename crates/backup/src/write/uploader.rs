@@ -1,0 +1,342 @@
+//! The worker that decides whether this member uploads, finds where the timeline ends, and uploads
+//! the log from there.
+//!
+//! ```text
+//!  announce ─► whose turn? ─┬─ another member's ─► adopt its timeline and its progress
+//!                           └─ ours ─► list the timeline ─┬─ it ends in our log ─► continue
+//!                                                         ├─ it ends before it ──► gap, new base
+//!                                                         └─ empty or foreign ───► new timeline
+//! ```
+//!
+//! *Invariants.* After any failure the uploader lists the timeline again, so it needs no knowledge
+//! of which requests took effect.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{LogIndex, MemberId, Moment, Revision, Rng};
+use bytes::Bytes;
+
+use super::destination::Destination;
+use super::duty::{Report, Roster};
+use super::state::{Activity, Backup, Origin, Restorable, Streaming};
+use super::stream::{Step, Stream};
+use super::{Event, Failure, Source};
+use crate::FORMAT;
+use crate::name::{TimelineId, WRITERS, writer_name};
+use crate::record::{self, Record};
+use crate::timeline::{Descriptor, Timeline};
+
+/// The longest pause between two turns without a failure, so that a new leader takes over soon.
+const TURN_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The pause after a failure doubles from the first value to the second.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// How often a member checks that it can still use the store, and how often while it cannot.
+const PROBE_INTERVAL: Duration = Duration::from_secs(300);
+const PROBE_INTERVAL_FAILING: Duration = Duration::from_secs(10);
+
+/// Uploads the log while that is this member's duty.
+pub struct Uploader {
+    backup: Arc<Backup>,
+    source: Arc<dyn Source>,
+    destination: Destination,
+    rng: Rng,
+    roster: Roster,
+    /// The content of the member's file; `None` until it has been read.
+    record: Option<Record>,
+    stream: Option<Stream>,
+    streams: u64,
+    /// Whether the last event said that this member uploads.
+    is_logged_as_uploading: bool,
+    /// The timeline and the index after which the last gap began, so that it is reported once.
+    last_gap: Option<(TimelineId, LogIndex)>,
+    probed: Option<Moment>,
+    next_upload: Moment,
+    retry_pause: Duration,
+}
+
+impl Uploader {
+    /// Creates the worker. Start it once the member has published itself to the cluster.
+    pub fn new(backup: Arc<Backup>, source: Arc<dyn Source>, destination: Destination) -> Self {
+        Self {
+            rng: Rng::new(backup.seed),
+            backup,
+            source,
+            destination,
+            roster: Roster::default(),
+            record: None,
+            stream: None,
+            streams: 0,
+            is_logged_as_uploading: false,
+            last_gap: None,
+            probed: None,
+            next_upload: Moment::default(),
+            retry_pause: RETRY_PAUSE_MIN,
+        }
+    }
+
+    /// Does what is due, and returns the time until the next turn.
+    pub fn turn(&mut self) -> Duration {
+        match self.try_turn() {
+            Ok(()) if self.stream.is_none() => TURN_INTERVAL.min(self.backup.settings.interval),
+            Ok(()) => TURN_INTERVAL.min(self.next_upload - self.backup.clock.now()),
+            Err(Failure(message)) => {
+                self.end_stream();
+                self.backup.note(&*self.source, Activity::Upload, Err(message));
+                let pause = self.retry_pause;
+                self.retry_pause = RETRY_PAUSE_MAX.min(2 * pause);
+                pause
+            }
+        }
+    }
+
+    /// Uploads the entries that are still waiting, if this member is the uploader. Call this after
+    /// the member has stopped.
+    pub fn finish(&mut self) {
+        let Some(stream) = &mut self.stream else { return };
+        while let Ok(Step::Backlog) = stream.upload(&self.backup, &self.destination) {}
+    }
+
+    fn try_turn(&mut self) -> Result<(), Failure> {
+        let now = self.backup.clock.now();
+        let record = self.record()?;
+        if self.probed.is_none() {
+            self.probe()?;
+        }
+        let Some(mut reports) = self.backup.state.lock().reports.clone() else { return Ok(()) };
+        let own = self.backup.report(&*self.source);
+        reports.retain(|report| report.cluster == own.cluster);
+        let known = reports.iter().find_map(|report| report.timeline);
+        self.roster.retain_sharing(&*self.destination.bucket, &mut reports)?;
+        let duties = self.roster.assign(now, self.source.leader(), &own, &reports);
+        self.backup.state.lock().is_verifier = duties.verifier == Some(MemberId(own.member));
+        if self.stream.is_none() {
+            self.learn(&reports, known.filter(|_| record.timeline.is_none()))?;
+        }
+        if duties.uploader != MemberId(own.member) {
+            return self.stand_by(duties.uploader);
+        }
+        if self.stream.is_none() || now >= self.next_upload {
+            self.upload(now)?;
+        }
+        self.probe_if_older(PROBE_INTERVAL).map(drop)
+    }
+
+    /// Reads the member's record once. A copied directory must not continue the original's timeline.
+    fn record(&mut self) -> Result<Record, Failure> {
+        if let Some(record) = &self.record {
+            return Ok(record.clone());
+        }
+        let member = self.backup.dir.member();
+        let mut record = record::read(&*self.backup.disk, &member)
+            .map_err(|error| Failure(format!("cannot read in {}: {error}", member.display())))?;
+        if record.inode.zip(self.source.inode()).is_some_and(|(then, now)| then != now) {
+            record = record.branch("copied");
+        }
+        self.backup.state.lock().status.timeline = record.timeline;
+        Ok(self.record.insert(record).clone())
+    }
+
+    fn set_timeline(&mut self, timeline: TimelineId, mut record: Record) -> Result<(), Failure> {
+        (record.timeline, record.inode) = (Some(timeline), self.source.inode());
+        let member = self.backup.dir.member();
+        record::write(&*self.backup.disk, &member, &record)
+            .map_err(|error| Failure(format!("cannot write in {}: {error}", member.display())))?;
+        self.record = Some(record);
+        let status = &mut self.backup.state.lock().status;
+        (status.timeline, status.restorable) = (Some(timeline), None);
+        (status.verified_ms, status.verification_failed_ms) = (0, 0);
+        Ok(())
+    }
+
+    /// Checks that the store can be listed and written, by announcing this member in it.
+    fn probe(&mut self) -> Result<(), Failure> {
+        let (bucket, name) = (&self.destination.bucket, writer_name(self.backup.writer()));
+        if !bucket.list(WRITERS)?.iter().any(|object| object.name == name) {
+            bucket.put(&name, Bytes::new())?;
+        }
+        self.roster.forget_strangers();
+        if self.probed.replace(self.backup.clock.now()).is_none() {
+            self.backup.state.lock().is_announced = true;
+            self.source.event(Event::Connected);
+        }
+        Ok(())
+    }
+
+    /// Returns true if a probe was due and has succeeded.
+    fn probe_if_older(&mut self, interval: Duration) -> Result<bool, Failure> {
+        let now = self.backup.clock.now();
+        if self.probed.is_some_and(|probed| now.since(probed) < interval) {
+            return Ok(false);
+        }
+        self.probe().map(|()| true)
+    }
+
+    /// Adopts the timeline and the progress of the member that uploads, or else `fallback`.
+    fn learn(&mut self, reports: &[Report], fallback: Option<TimelineId>) -> Result<(), Failure> {
+        let uploading = reports.iter().filter(|report| report.is_uploading);
+        let uploading = uploading.max_by_key(|report| report.restorable.map(|it| it.index));
+        let record = self.record()?;
+        if let Some(timeline) = uploading.and_then(|report| report.timeline).or(fallback)
+            && record.timeline != Some(timeline)
+        {
+            self.set_timeline(timeline, record)?;
+        }
+        if let Some(report) = uploading {
+            self.backup.set_restorable(report.restorable);
+            let status = &mut self.backup.state.lock().status;
+            status.verified_ms = status.verified_ms.max(report.verified_ms);
+            status.verification_failed_ms =
+                status.verification_failed_ms.max(report.verification_failed_ms);
+        }
+        Ok(())
+    }
+
+    fn stand_by(&mut self, uploader: MemberId) -> Result<(), Failure> {
+        self.end_stream();
+        self.backup.forget_failure(Activity::Delete);
+        if std::mem::take(&mut self.is_logged_as_uploading) {
+            self.source.event(Event::StandingBy(uploader));
+        }
+        let is_failing = [Activity::Upload, Activity::Base].map(|it| self.backup.is_failing(it));
+        let interval =
+            if is_failing == [false; 2] { PROBE_INTERVAL } else { PROBE_INTERVAL_FAILING };
+        if self.probe_if_older(interval)? {
+            self.backup.forget_failure(Activity::Base);
+            self.succeeded();
+        }
+        Ok(())
+    }
+
+    fn succeeded(&mut self) {
+        self.retry_pause = RETRY_PAUSE_MIN;
+        self.backup.note(&*self.source, Activity::Upload, Ok(()));
+    }
+
+    fn end_stream(&mut self) {
+        if let Some(mut stream) = self.stream.take() {
+            stream.finish_merge(&self.backup);
+            self.backup.state.lock().streaming = None;
+        }
+    }
+
+    fn upload(&mut self, now: Moment) -> Result<(), Failure> {
+        if self.backup.state.lock().streaming.is_some_and(|it| it.has_diverged) {
+            self.end_stream();
+            self.leave_timeline()?;
+        }
+        let is_resumed = self.stream.is_none();
+        if is_resumed {
+            self.resume()?;
+        }
+        let Some(stream) = &mut self.stream else { return Ok(()) };
+        let step = stream.upload(&self.backup, &self.destination)?;
+        let (index, revision) = stream.uploaded();
+        let uploaded = Restorable { index: index.get(), revision: revision.get() };
+        let streaming = self.backup.state.lock().streaming.as_mut().map(|streaming| {
+            streaming.uploaded = uploaded;
+            *streaming
+        });
+        let Some(streaming) = streaming else { return Ok(()) };
+        if streaming.has_base {
+            self.backup.set_restorable(Some(uploaded));
+        }
+        self.next_upload =
+            if step == Step::Complete { now + self.backup.settings.interval } else { now };
+        if step == Step::Missing {
+            self.end_stream();
+            // Another member may have uploaded the missing entries, which a new listing shows.
+            if is_resumed {
+                self.skip_gap(streaming.timeline, index)?;
+            }
+        }
+        self.succeeded();
+        Ok(())
+    }
+
+    /// Starts a stream at the end of the timeline, unless this member must catch up first.
+    fn resume(&mut self) -> Result<(), Failure> {
+        let record = self.record()?;
+        let Some(id) = record.timeline else {
+            let id = TimelineId(self.rng.next_u64());
+            self.set_timeline(id, record)?;
+            return self.begin(id);
+        };
+        let timeline = Timeline::list(&*self.destination.bucket, id)?;
+        let Some(end) = timeline.end() else {
+            return if timeline.has_descriptor {
+                self.start_here(id).map(drop)
+            } else {
+                self.begin(id)
+            };
+        };
+        if end.is_encrypted && !self.destination.is_encrypted() {
+            return Err(Failure(format!(
+                "timeline {id} is encrypted, but this member has no --backup-encrypt-to; set the \
+                 flag, or use another location for a backup without encryption"
+            )));
+        }
+        let mut reader = match self.backup.compare(&*self.source, end.at)? {
+            Origin::Own(reader) => *reader,
+            Origin::NotAppliedYet => return Ok(()),
+            Origin::Foreign => return self.leave_timeline(),
+        };
+        reader.assume(end.at);
+        let range = timeline.ranges().pop();
+        let has_base = range.is_some_and(|range| range.last_index == end.at.index);
+        self.backup.set_restorable(range.map(Restorable::from));
+        self.start(id, Stream::new(id, reader, end.revision), has_base);
+        if !std::mem::replace(&mut self.is_logged_as_uploading, true) {
+            self.source.event(Event::Resumed(id, end.at.index));
+        }
+        Ok(())
+    }
+
+    /// Chooses a new timeline, because another cluster has written to the current one.
+    fn leave_timeline(&mut self) -> Result<(), Failure> {
+        let (id, record) = (TimelineId(self.rng.next_u64()), self.record()?);
+        self.set_timeline(id, record.branch("diverged"))
+    }
+
+    fn begin(&mut self, timeline: TimelineId) -> Result<(), Failure> {
+        let (cluster, parent) = (self.source.identity().1.to_string(), self.record()?.parent);
+        let descriptor = Descriptor { format: FORMAT, cluster, parent: parent.clone() };
+        let content = serde_json::to_string(&descriptor)? + "\n";
+        self.destination.bucket.put(&timeline.descriptor(), content.into())?;
+        self.is_logged_as_uploading = true;
+        self.source.event(Event::Began { timeline, parent });
+        self.backup.set_restorable(None);
+        self.start_here(timeline).map(drop)
+    }
+
+    /// Continues with the newest entry, because those after `last` are no longer in the WAL.
+    fn skip_gap(&mut self, timeline: TimelineId, last: LogIndex) -> Result<(), Failure> {
+        if let Some(next) = self.start_here(timeline)?
+            && self.last_gap.replace((timeline, last)) != Some((timeline, last))
+        {
+            self.backup.state.lock().status.gaps += 1;
+            self.source.event(Event::Gap(last.next(), next));
+        }
+        Ok(())
+    }
+
+    /// Starts a stream after the last applied entry, and returns that entry's index.
+    fn start_here(&mut self, timeline: TimelineId) -> Result<Option<LogIndex>, Failure> {
+        let Some(mark) = self.backup.marks.lock().last() else { return Ok(None) };
+        let Some(reader) = self.backup.log_after(mark.index)? else { return Ok(None) };
+        self.start(timeline, Stream::new(timeline, reader, mark.revision), false);
+        Ok(Some(mark.index))
+    }
+
+    fn start(&mut self, timeline: TimelineId, mut stream: Stream, has_base: bool) {
+        let (LogIndex(index), Revision(revision)) = stream.uploaded();
+        self.streams += 1;
+        let (number, uploaded) = (self.streams, Restorable { index, revision });
+        self.backup.state.lock().streaming =
+            Some(Streaming { timeline, number, uploaded, has_base, has_diverged: false });
+        self.stream = Some(stream);
+    }
+}

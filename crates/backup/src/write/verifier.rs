@@ -1,0 +1,102 @@
+//! The worker that regularly restores the backup into a scratch file, and checks the result.
+
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::Moment;
+
+use super::state::{Activity, Backup};
+use super::{Event, Failure, Source, millis};
+use crate::name::TimelineId;
+use crate::read::{Archive, RestoreError, Scratch};
+
+/// The longest pause between two turns, most of which do nothing.
+const TURN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The longest pause after a verification that could not be carried out.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
+
+/// The space that must stay free for the member, besides twice the size of its database.
+const SPARE_BYTES: u64 = 256 << 20;
+
+/// Verifies the backup while that is this member's duty.
+pub struct Verifier {
+    backup: Arc<Backup>,
+    source: Arc<dyn Source>,
+    archive: Archive,
+    not_before: Moment,
+}
+
+impl Verifier {
+    /// Creates the worker.
+    pub fn new(backup: Arc<Backup>, source: Arc<dyn Source>, archive: Archive) -> Self {
+        Self { backup, source, archive, not_before: Moment::default() }
+    }
+
+    /// Verifies the backup if that is due, and returns the time until the next turn.
+    pub fn turn(&mut self) -> Duration {
+        let Some(interval) = self.backup.settings.verify_interval else { return TURN_INTERVAL };
+        let (status, clock) = (self.backup.status(), &self.backup.clock);
+        let last_ms = status.verified_ms.max(status.verification_failed_ms);
+        let is_due = clock.unix_ms().abs_diff(last_ms) >= millis(interval)
+            && clock.now() >= self.not_before
+            && status.restorable.is_some();
+        if !self.backup.state.lock().is_verifier {
+            self.backup.forget_failure(Activity::Verify);
+        } else if let Some(timeline) = status.timeline.filter(|_| is_due) {
+            let result = self.verify(timeline).map_err(|Failure(message)| message);
+            self.not_before = clock.now() + interval.min(RETRY_PAUSE_MAX);
+            self.backup.note(&*self.source, Activity::Verify, result);
+        }
+        TURN_INTERVAL.min(interval)
+    }
+
+    /// The scratch file. A member removes files with this prefix when it starts.
+    fn scratch_path(&self) -> PathBuf {
+        self.backup.dir.snap().join("db.tmp.verify")
+    }
+
+    fn verify(&self, id: TimelineId) -> Result<(), Failure> {
+        let size = self.source.view().map_or(0, |keys| keys.database().size_bytes());
+        let needed = 2 * size + SPARE_BYTES;
+        if let Some(free) = self.source.free_bytes().filter(|free| *free < needed) {
+            return Err(Failure(format!(
+                "verification needs {needed} free bytes in the data directory, but only {free} are \
+                 free; enlarge the disk, or run `quorate backup verify` on another machine"
+            )));
+        }
+        let (disk, path) = (&*self.backup.disk, self.scratch_path());
+        let mut progress = |_| match self.backup.state.lock().is_stopped {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        };
+        let result = self.archive.timeline(id).and_then(|timeline| {
+            self.archive.verify(&timeline, Scratch { disk, path: &path }, &mut progress)
+        });
+        let (now_ms, mut state) = (self.backup.clock.unix_ms(), self.backup.state.lock());
+        match result {
+            Ok(verified) => {
+                state.status.verified_ms = now_ms;
+                drop(state);
+                self.source.event(Event::Verified(verified));
+                Ok(())
+            }
+            // The log up to the first hash is uploaded within moments.
+            Err(RestoreError::NoHash(_)) if state.status.verified_ms == 0 && self.is_first() => {
+                Ok(())
+            }
+            Err(error) => {
+                if error.is_damage() {
+                    state.status.verification_failed_ms = now_ms;
+                }
+                Err(error.into())
+            }
+        }
+    }
+
+    fn is_first(&self) -> bool {
+        self.not_before == Moment::default()
+    }
+}

@@ -1,0 +1,88 @@
+//! The settings of the continuous backup.
+//!
+//! *Absent.* Checking the location and the keys. A member serves even if those are wrong.
+
+use std::time::Duration;
+
+use super::value;
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// The shortest time between two uploads, bases or verifications.
+const INTERVAL_MIN: Duration = Duration::from_millis(10);
+
+/// The settings of `--backup-to`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Backup {
+    /// The URL of the location. Empty if the member makes no backup.
+    pub to: String,
+    /// The time between two uploads of the log.
+    pub interval: Duration,
+    /// The time between two bases.
+    pub base_interval: Duration,
+    /// How far back a restore must be able to go. Zero keeps everything.
+    pub retention: Duration,
+    /// The public keys to encrypt to, and files with such keys, separated by commas.
+    pub encrypt_to: String,
+    /// The time between two verifications. Zero turns them off.
+    pub verify_interval: Duration,
+    /// The file with the secret key that a verification needs.
+    pub identity_file: String,
+}
+
+impl Default for Backup {
+    fn default() -> Self {
+        Self {
+            to: String::new(),
+            interval: Duration::from_secs(1),
+            base_interval: DAY,
+            retention: 7 * DAY,
+            encrypt_to: String::new(),
+            verify_interval: Duration::ZERO,
+            identity_file: String::new(),
+        }
+    }
+}
+
+impl Backup {
+    /// Rejects times that are too short. A bare number in a configuration file means nanoseconds,
+    /// so `backup-retention: 7` would otherwise delete nearly everything.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let times = [
+            ("interval", self.interval, false),
+            ("base-interval", self.base_interval, false),
+            ("retention", self.retention, true),
+            ("verify-interval", self.verify_interval, true),
+        ];
+        for (name, time, may_be_zero) in times {
+            if time < INTERVAL_MIN && !(may_be_zero && time.is_zero()) {
+                return Err(format!(
+                    "--backup-{name} must be at least 10ms; write it with a unit, such as 1s or 7d"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Parses a Go duration, or a whole number of days such as `7d`.
+pub(crate) fn parse_time(text: &str) -> Result<Duration, String> {
+    match text.strip_suffix('d').and_then(|days| days.parse::<u16>().ok()) {
+        Some(days) => Ok(DAY * days.into()),
+        None => value::parse_duration(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn days_are_accepted_and_nanoseconds_are_not() {
+        assert_eq!(parse_time("7d"), parse_time("168h"));
+        assert!(parse_time("7").is_err() && parse_time("d").is_err());
+        let with = |retention| Backup { retention, ..Backup::default() }.check();
+        assert_eq!(with(Duration::ZERO), Ok(()));
+        assert!(with(Duration::from_nanos(7)).unwrap_err().starts_with("--backup-retention"));
+    }
+}

@@ -1,0 +1,61 @@
+//! Reads the keys that the backup flags name.
+//!
+//! *Invariants.* An error never repeats a key, and a flag that names no key is an error, so that
+//! nothing is uploaded unencrypted by mistake.
+
+use age::{Identity, Recipient};
+
+/// Parses `--backup-encrypt-to`: public keys and files with public keys, separated by commas.
+pub(super) fn recipients(flag: &str) -> Result<Vec<Recipient>, String> {
+    let failed = |what: String| format!("--backup-encrypt-to: {what}; nothing is uploaded");
+    let mut recipients = Vec::new();
+    for item in flag.split(',').map(str::trim).filter(|item| !item.is_empty()) {
+        let is_key = item.contains("AGE-") || item.starts_with("ssh-") || item.contains('\n');
+        let found = if is_key || item.starts_with("age1") && !item.contains(['.', '/']) {
+            age::parse_recipients(item).map_err(|error| error.to_string())
+        } else {
+            read(item, age::parse_recipients)
+        };
+        recipients.extend(found.map_err(failed)?);
+    }
+    if recipients.is_empty() && !flag.is_empty() {
+        return Err(failed("the value has no key; pass a public key from age-keygen".to_owned()));
+    }
+    Ok(recipients)
+}
+
+/// Reads `--backup-identity-file`, which is needed if the backup is encrypted to `recipients`.
+pub(super) fn identities(path: &str, recipients: &[Recipient]) -> Result<Vec<Identity>, String> {
+    if path.is_empty() && recipients.is_empty() {
+        return Ok(Vec::new());
+    }
+    if path.is_empty() || path.contains("AGE-SECRET-KEY") {
+        return Err("verifying an encrypted backup needs the name of a file with a secret key in \
+                    --backup-identity-file; or run `quorate backup verify` on another machine"
+            .to_owned());
+    }
+    read(path, age::parse_identities).map_err(|what| format!("--backup-identity-file: {what}"))
+}
+
+fn read<T>(path: &str, parse: fn(&str) -> Result<T, age::KeyError>) -> Result<T, String> {
+    let bytes = std::fs::read(path).map_err(|error| format!("cannot read {path}: {error}"))?;
+    parse(&String::from_utf8_lossy(&bytes)).map_err(|error| format!("{path}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flag_without_a_usable_key_is_an_error_that_hides_the_value() {
+        let (identity, file) = (Identity::generate(), tempfile::NamedTempFile::new().unwrap());
+        let (public, path) = (identity.recipient(), file.path().to_str().unwrap());
+        for flag in [" ", ",", "age1wrong", "/no/such/file", path, &identity.expose()] {
+            let error = recipients(flag).unwrap_err();
+            assert!(!error.contains(&identity.expose()) && error.ends_with("nothing is uploaded"));
+        }
+        std::fs::write(path, format!("# team\r\n{public}\r\n")).unwrap();
+        assert_eq!(recipients(&format!("{public}, {path}")).unwrap().len(), 2);
+        assert!(recipients("").unwrap().is_empty());
+    }
+}

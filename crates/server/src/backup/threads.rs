@@ -1,0 +1,127 @@
+//! The threads that call the backup's workers.
+//!
+//! *Invariants.* The threads are never joined, because a request to a silent store takes seconds to
+//! time out. After a stop they hold none of the member's files, and end with their current turn.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup::{Activity, Archive, Backup, Destination, Upkeep, Uploader, Verifier};
+use base::Clock;
+use bucket::{Access, Location};
+use parking_lot::{Condvar, Mutex};
+use tokio::sync::Notify;
+
+use super::keys;
+use super::source::MemberSource;
+
+/// How often the flags' files are read again while they are unusable. They may be mounted late.
+const SETUP_RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// What the threads share.
+pub(super) struct Threads {
+    backup: Arc<Backup>,
+    source: Arc<MemberSource>,
+    flags: config::Backup,
+    clock: Arc<dyn Clock>,
+    is_stopped: Mutex<bool>,
+    stopped: Condvar,
+    /// Notified when the uploader has ended.
+    finished: Notify,
+}
+
+impl Threads {
+    pub(super) fn start(
+        backup: &Arc<Backup>,
+        source: &Arc<MemberSource>,
+        flags: config::Backup,
+        clock: Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        let (backup, source) = (Arc::clone(backup), Arc::clone(source));
+        let (is_stopped, stopped, finished) = Default::default();
+        let threads =
+            Arc::new(Self { backup, source, flags, clock, is_stopped, stopped, finished });
+        threads.spawn("backup-log", Activity::Upload, |threads| {
+            threads.upload();
+            threads.finished.notify_one();
+        });
+        threads
+    }
+
+    pub(super) fn stop(&self) {
+        *self.is_stopped.lock() = true;
+        self.stopped.notify_all();
+    }
+
+    /// Stops the threads, and waits for the upload of the last entries unless the store is failing.
+    pub(super) async fn finish(&self) {
+        self.stop();
+        let status = self.backup.status();
+        if status.is_uploading && !status.failing.contains(&Activity::Upload) {
+            self.finished.notified().await;
+        }
+    }
+
+    fn spawn(
+        self: &Arc<Self>,
+        name: &str,
+        activity: Activity,
+        run: impl FnOnce(&Arc<Self>) + Send + 'static,
+    ) {
+        let (threads, builder) = (Arc::clone(self), std::thread::Builder::new().name(name.into()));
+        if let Err(error) = builder.spawn(move || run(&threads)) {
+            let message = format!("cannot start the thread {name}: {error}; restart the member");
+            self.backup.note(&*self.source, activity, Err(message));
+        }
+    }
+
+    /// Waits for `pause`. Returns false if the threads must end.
+    fn sleep(&self, pause: Duration) -> bool {
+        let mut is_stopped = self.is_stopped.lock();
+        self.stopped.wait_while_for(&mut is_stopped, |is_stopped| !*is_stopped, pause);
+        !*is_stopped
+    }
+
+    /// Repeats `attempt` until it succeeds. Returns `None` if the threads must end first.
+    fn set_up<T>(&self, activity: Activity, attempt: impl Fn() -> Result<T, String>) -> Option<T> {
+        loop {
+            match attempt() {
+                Ok(result) => return Some(result),
+                Err(message) => self.backup.note(&*self.source, activity, Err(message)),
+            }
+            self.sleep(SETUP_RETRY_PAUSE).then_some(())?;
+        }
+    }
+
+    fn destination(&self) -> Result<Destination, String> {
+        let location = Location::parse(&self.flags.to);
+        let location = location.map_err(|error| format!("--backup-to: {error}"))?;
+        let recipients = keys::recipients(&self.flags.encrypt_to)?;
+        let bucket = bucket::open(&location, Access::Member).map_err(|error| error.message)?;
+        Ok(Destination { bucket, recipients })
+    }
+
+    fn upload(self: &Arc<Self>) {
+        let Some(destination) = self.set_up(Activity::Upload, || self.destination()) else {
+            return;
+        };
+        let mut upkeep = Upkeep::new(self.backup.clone(), self.source.clone(), destination.clone());
+        self.spawn("backup-upkeep", Activity::Base, move |it| while it.sleep(upkeep.turn()) {});
+        if !self.flags.verify_interval.is_zero() {
+            let destination = destination.clone();
+            self.spawn("backup-verify", Activity::Verify, |it| it.verify(destination));
+        }
+        let mut uploader = Uploader::new(self.backup.clone(), self.source.clone(), destination);
+        while self.sleep(uploader.turn()) {}
+        uploader.finish();
+    }
+
+    fn verify(&self, Destination { bucket, recipients }: Destination) {
+        let read = || keys::identities(&self.flags.identity_file, &recipients);
+        let Some(identities) = self.set_up(Activity::Verify, read) else { return };
+        let archive =
+            Archive { bucket, identities, excluded: Vec::new(), clock: self.clock.clone() };
+        let mut verifier = Verifier::new(self.backup.clone(), self.source.clone(), archive);
+        while self.sleep(verifier.turn()) {}
+    }
+}
