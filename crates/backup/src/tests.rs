@@ -1,1 +1,320 @@
-//! Tests.
+//! Runs the workers on a member without raft, and restores what they have written. The simulator
+//! covers clusters and faults; these tests cover copies of a member, retention and damage.
+
+use std::io::Read as _;
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use base::{Clock, ClusterId, LogIndex, MemberId, Moment, Revision, Term};
+use bytes::Bytes;
+use prost::Message as _;
+use proto::etcdserverpb::{InternalRaftRequest, PutRequest};
+use proto::raftpb::Entry;
+use storage::bolt::{self, Database};
+use storage::datadir::DataDir;
+use storage::disk::{Disk, SimDisk};
+use storage::wal::{self, Wal};
+use store::{Shared, Store, StoreOptions};
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+struct Time(AtomicU64);
+
+impl Clock for Time {
+    fn now(&self) -> Moment {
+        Moment::from_nanos(self.unix_ms() * 1_000_000)
+    }
+
+    fn unix_ms(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+struct Alone {
+    shared: Arc<Shared>,
+    applied: AtomicU64,
+    inode: u64,
+}
+
+impl Source for Alone {
+    fn identity(&self) -> (MemberId, ClusterId) {
+        (MemberId(1), ClusterId(1))
+    }
+
+    fn leader(&self) -> MemberId {
+        MemberId(1)
+    }
+
+    fn committed(&self) -> Option<LogIndex> {
+        Some(LogIndex(self.applied.load(Ordering::Relaxed)))
+    }
+
+    fn view(&self) -> Option<Arc<store::View>> {
+        Some(self.shared.view())
+    }
+
+    fn inode(&self) -> Option<u64> {
+        Some(self.inode)
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    fn event(&self, event: Event) {
+        assert!(!matches!(event, Event::Failed(..)), "{event:?}");
+    }
+}
+
+/// A store and its clock.
+struct Site {
+    time: Arc<Time>,
+    archive: Archive,
+    base_interval: Duration,
+}
+
+struct Member {
+    time: Arc<Time>,
+    disk: Arc<dyn Disk>,
+    wal: Wal,
+    database: Database,
+    store: Store,
+    source: Arc<Alone>,
+    backup: Arc<Backup>,
+    workers: (Uploader, Upkeep),
+}
+
+impl Site {
+    fn new() -> Self {
+        let time = Arc::new(Time::default());
+        let bucket = Arc::new(MemoryBucket::new(time.clone()));
+        let identities = vec![age::Identity::generate()];
+        let archive = Archive { bucket, identities, excluded: Vec::new(), clock: time.clone() };
+        Self { time, archive, base_interval: 10 * SECOND }
+    }
+
+    /// Creates a member whose log has one put for each of `values`.
+    fn member(&self, seed: u64, inode: u64, values: &[&str]) -> Member {
+        let (disk, dir): (Arc<dyn Disk>, _) = (Arc::new(SimDisk::new(0)), DataDir::new("/m"));
+        dir.create(&*disk).unwrap();
+        let options = wal::Options { segment_bytes: 4096, sync: true };
+        let wal = Wal::create(Arc::clone(&disk), dir.wal(), Bytes::new(), options).unwrap();
+        let database = Database::open(&*disk, &dir.database(), bolt::Options::default()).unwrap();
+        let store = Store::open(database.view(), StoreOptions::default(), Moment::default());
+        let store = store.unwrap();
+        let source = Arc::new(Alone { shared: store.handle(), applied: 0.into(), inode });
+        let settings = Settings {
+            interval: SECOND,
+            base_interval: self.base_interval,
+            retention: Some(20 * SECOND),
+            verify_interval: None,
+        };
+        let (clock, seed) = (self.time.clone(), seed << 32);
+        let backup =
+            Arc::new(Backup::new(Setup { settings, disk: disk.clone(), dir, clock, seed }));
+        backup.set_reports(Vec::new());
+        let recipients = vec![self.archive.identities[0].recipient()];
+        let to = Destination { bucket: Arc::clone(&self.archive.bucket), recipients };
+        let uploader = Uploader::new(backup.clone(), source.clone(), to.clone());
+        let workers = (uploader, Upkeep::new(backup.clone(), source.clone(), to));
+        let time = self.time.clone();
+        let mut member = Member { time, disk, wal, database, store, source, backup, workers };
+        values.iter().for_each(|value| member.put(value));
+        member
+    }
+
+    /// Creates a member with the record of `original`, as a copy of its directory would have.
+    fn copy(&self, original: &Member, inode: u64, values: &[&str]) -> Member {
+        let (copy, dir) = (self.member(2, inode, values), Path::new("/m/member"));
+        record::write(&*copy.disk, dir, &record::read(&*original.disk, dir).unwrap()).unwrap();
+        copy
+    }
+
+    /// Restores a state, and returns the value of its last put.
+    fn value(&self, id: TimelineId, target: Target) -> Result<String, RestoreError> {
+        self.value_while(id, target, &mut || ())
+    }
+
+    fn value_while(
+        &self,
+        id: TimelineId,
+        target: Target,
+        meanwhile: &mut dyn FnMut(),
+    ) -> Result<String, RestoreError> {
+        let scratch = Scratch { disk: &SimDisk::new(0), path: Path::new("/db") };
+        let mut progress = |_| {
+            meanwhile();
+            ControlFlow::Continue(())
+        };
+        let timeline = self.archive.timeline(id)?;
+        let restored = self.archive.restore(&timeline, target, scratch, &mut progress)?;
+        let row = restored.store.handle().view().before(b"k", restored.revision.next()).unwrap();
+        let row: proto::mvccpb::KeyValue = proto::decode(row.unwrap()).unwrap();
+        Ok(String::from_utf8(row.value.to_vec()).unwrap())
+    }
+
+    fn verify(&self, id: TimelineId) -> Result<Verified, RestoreError> {
+        let scratch = Scratch { disk: &SimDisk::new(0), path: Path::new("/db") };
+        let timeline = self.archive.timeline(id)?;
+        self.archive.verify(&timeline, scratch, &mut |_| ControlFlow::Continue(()))
+    }
+}
+
+impl Member {
+    fn put(&mut self, value: &str) {
+        let index = self.source.applied.fetch_add(1, Ordering::Relaxed) + 1;
+        let put =
+            PutRequest { key: "k".into(), value: value.to_owned().into(), ..Default::default() };
+        let request = InternalRaftRequest { id: index, put: Some(put), ..Default::default() };
+        let data = Some(request.encode_to_vec().into());
+        let entry = Entry { index: Some(index), term: Some(1), r#type: None, data };
+        self.wal.append(std::slice::from_ref(&entry), None).unwrap();
+        self.wal.sync().unwrap();
+        self.store.apply(&entry, Moment::default()).unwrap();
+        let frozen = self.store.freeze().unwrap();
+        self.store.committed(self.database.commit(frozen.batch()).unwrap());
+        let (revision, time_ms) = (self.store.handle().revision(), self.time.unix_ms());
+        self.backup.applied(Mark { index: LogIndex(index), term: Term(1), revision, time_ms });
+    }
+
+    /// Lets a second pass, and gives each worker a turn.
+    fn work(&mut self) {
+        self.time.0.fetch_add(1000, Ordering::Relaxed);
+        self.workers.0.turn();
+        self.workers.1.turn();
+    }
+
+    /// Writes and uploads each value.
+    fn run(&mut self, values: impl IntoIterator<Item = impl ToString>) {
+        for value in values {
+            self.put(&value.to_string());
+            self.work();
+        }
+    }
+
+    fn timeline(&self) -> TimelineId {
+        self.backup.status().timeline.unwrap()
+    }
+}
+
+#[test]
+fn a_copied_directory_starts_its_own_timeline() {
+    let site = Site::new();
+    let mut original = site.member(1, 1, &[]);
+    original.run(["a", "b"]);
+    let before = site.archive.timeline(original.timeline());
+    let mut copy = site.copy(&original, 2, &["a", "b"]);
+    copy.run(["trial"]);
+    assert_eq!(site.archive.timeline(original.timeline()), before);
+    let child = site.archive.timeline(copy.timeline()).unwrap();
+    let parent = site.archive.descriptor(&child).unwrap().unwrap().parent.unwrap();
+    assert_eq!((parent.timeline, &*parent.reason), (original.timeline(), "copied"));
+}
+
+#[test]
+fn the_histories_of_a_cloned_disk_are_never_mixed_and_soon_part() {
+    let mut site = Site::new();
+    let mut original = site.member(1, 1, &[]);
+    original.run(["a", "b"]);
+    let shared = original.timeline();
+    let mut clone = site.copy(&original, 1, &["a", "b"]);
+    clone.run(["clone"]);
+    original.put("c");
+    original.run(["d"]);
+    assert_eq!(site.value(shared, Target::Revision(Revision(3))).unwrap(), "b");
+    for target in [Target::Latest, Target::Revision(Revision(4))] {
+        assert!(matches!(site.value(shared, target), Err(RestoreError::Forked { .. })));
+    }
+    site.archive.excluded = vec!["w00000002".to_owned()];
+    assert_eq!(site.value(shared, Target::Revision(Revision(4))).unwrap(), "c");
+    site.archive.excluded.clear();
+    for _ in 0..12 {
+        original.work();
+        clone.work();
+    }
+    assert_eq!(site.value(original.timeline(), Target::Latest).unwrap(), "d");
+    assert_eq!(site.value(clone.timeline(), Target::Latest).unwrap(), "clone");
+}
+
+#[test]
+fn retention_keeps_the_oldest_moment_and_what_a_restore_is_reading() {
+    let site = Site::new();
+    let mut member = site.member(1, 1, &[]);
+    member.run(0..15);
+    let (id, mut later) = (member.timeline(), Some(15..80));
+    let mut meanwhile = || member.run(later.take().into_iter().flatten());
+    assert_eq!(site.value_while(id, Target::Time(5000), &mut meanwhile).unwrap(), "5");
+    for second in 80..100 {
+        member.run([second]);
+        let oldest = Target::Time((second - 19) * 1000);
+        assert_eq!(site.value(id, oldest).unwrap(), (second - 19).to_string());
+    }
+    assert!(matches!(site.value(id, Target::Time(50_000)), Err(RestoreError::TooEarly(_))));
+    assert!(site.archive.timeline(id).unwrap().segments.len() < 45);
+}
+
+#[test]
+fn damage_is_named_and_leads_to_a_new_base() {
+    let changes: [fn(&mut Vec<u8>); 3] =
+        [Vec::clear, |bytes| bytes.truncate(bytes.len() - 1), |bytes| bytes[200] ^= 1];
+    for change in changes {
+        let site = Site { base_interval: Duration::MAX, ..Site::new() };
+        let mut member = site.member(1, 1, &[]);
+        member.run(0..5);
+        let (id, bucket) = (member.timeline(), &site.archive.bucket);
+        assert!(site.verify(id).is_ok());
+        let name = site.archive.timeline(id).unwrap().segments.remove(2).object.name;
+        let mut content = Vec::new();
+        bucket.get(&name).unwrap().read_to_end(&mut content).unwrap();
+        change(&mut content);
+        bucket.put(&name, content.into()).unwrap();
+        let error = site.value(id, Target::Latest).unwrap_err().to_string();
+        assert!(error.contains(&name) && error.contains("--revision 4,"), "{error}");
+        assert_eq!(site.value(id, Target::Revision(Revision(4))).unwrap(), "2");
+        assert!(site.verify(id).unwrap_err().is_damage());
+        (0..10).for_each(|_| member.work());
+        assert_eq!(site.value(id, Target::Latest).unwrap(), "4");
+    }
+}
+
+#[test]
+fn a_wrong_hash_fails_the_verification() {
+    let site = Site::new();
+    let mut member = site.member(1, 1, &[]);
+    member.run(0..3);
+    let wrong = Hash { revision: Revision(3), compacted: Revision(0), hash: 1, time_ms: 0 };
+    site.archive.bucket.put(&wrong.name(member.timeline()), Bytes::new()).unwrap();
+    assert!(matches!(site.verify(member.timeline()), Err(RestoreError::Mismatch { .. })));
+}
+
+#[test]
+fn altered_blocks_with_a_valid_checksum_cause_no_panic() {
+    let mut encoder = segment::Encoder::default();
+    encoder.mark(LogIndex(2), Revision(2), 7);
+    for index in [Some(1), Some(2)] {
+        encoder.entry(&Entry { index, term: Some(1), r#type: None, data: Some("abababab".into()) });
+    }
+    let (from, to) = (Position::default(), Position { index: LogIndex(2), digest: 1 });
+    let parts =
+        Segment { from, to, revision: Revision(2), time_ms: 7, writer: 1, is_encrypted: false };
+    let count = |blocks: &[u8]| {
+        let content = segment::seal(TimelineId(1), &parts, blocks).into();
+        let mut decoder = segment::Decoder::open(TimelineId(1), &parts, content)?;
+        std::iter::from_fn(|| decoder.next().transpose()).try_fold(0, |sum, it| it.map(|_| sum + 1))
+    };
+    let blocks = encoder.finish();
+    assert_eq!(count(&blocks), Ok(3));
+    for at in 0..blocks.len() {
+        assert!(count(&blocks[..at]).is_err());
+        for byte in 0..=u8::MAX {
+            let altered = [&blocks[..at], &[byte], &blocks[at + 1..]].concat();
+            assert!(count(&altered).is_err() || count(&altered) == Ok(3));
+        }
+    }
+}

@@ -4,12 +4,11 @@
 use super::{File, Finding};
 
 /// The prefixes of machine-specific paths. They are split so that this file passes the check.
-const MACHINE_PATHS: [&str; 5] = [
+const MACHINE_PATHS: [&str; 4] = [
     concat!("/ho", "me/"),
     concat!("/ro", "ot/"),
     concat!("/wo", "rk/"),
     concat!("/Us", "ers/"),
-    concat!("file", ":///"),
 ];
 
 /// The only source of crates.

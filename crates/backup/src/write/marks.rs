@@ -40,17 +40,20 @@ impl Marks {
         }
     }
 
-    /// Halves the number of marks, and spreads those that remain evenly over time.
+    /// Keeps the first mark of each period, with periods that are long enough to halve the number
+    /// of marks. The periods are aligned, so that repeated thinning leaves the marks evenly spread.
     fn thin_out(&mut self) {
-        let gaps = self.0.iter().zip(self.0.iter().skip(1));
-        let span: u128 = gaps.map(|(a, b)| u128::from(a.time_ms.abs_diff(b.time_ms))).sum();
-        let step = u64::try_from(span / (MARKS_MAX / 2) as u128).unwrap_or(u64::MAX);
-        let (newest, mut kept) = (self.last(), None::<u64>);
-        self.0.retain(|mark| {
-            let is_kept = kept.is_none_or(|kept| kept.abs_diff(mark.time_ms) > step);
-            kept = if is_kept { Some(mark.time_ms) } else { kept };
-            is_kept || Some(*mark) == newest
-        });
+        let (Some(oldest), Some(newest)) = (self.0.front().copied(), self.last()) else { return };
+        let span_ms = newest.time_ms.saturating_sub(oldest.time_ms);
+        let mut shift = (span_ms / MARKS_MAX as u64).max(1).ilog2();
+        while self.0.len() > MARKS_MAX / 2 {
+            shift += 1;
+            let mut previous = None;
+            self.0.retain(|mark| {
+                let period = Some(mark.time_ms.checked_shr(shift).unwrap_or(0));
+                std::mem::replace(&mut previous, period) != period || *mark == newest
+            });
+        }
     }
 
     pub(super) fn last(&self) -> Option<Mark> {
