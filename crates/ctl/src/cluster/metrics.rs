@@ -34,7 +34,7 @@ impl Latency {
 }
 
 /// A response in the text format of Prometheus.
-pub(super) struct Page(String);
+pub(super) struct Page(pub(super) String);
 
 /// Fetches the metrics within the command timeout. `None` if the endpoint does not serve them.
 pub(super) async fn fetch(settings: &Settings, endpoint: &str) -> Option<Page> {
@@ -62,7 +62,7 @@ impl Page {
     }
 
     /// The label values and sample values of a metric whose only label is `label`.
-    fn series(&self, name: &str, label: &str) -> Vec<(&str, f64)> {
+    pub(super) fn series(&self, name: &str, label: &str) -> Vec<(&str, f64)> {
         let prefix = format!("{name}{{{label}=\"");
         let samples =
             self.0.lines().filter_map(|line| line.strip_prefix(&prefix)?.split_once("\"} "));

@@ -1,5 +1,6 @@
 //! `cluster`: commands that concern all members at once. etcdctl does not have them.
 
+mod backup;
 pub(crate) mod diagnosis;
 mod metrics;
 mod probe;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use proto::etcdserverpb as pb;
 use tokio::time::{Instant, sleep};
 
+use super::backup::Reported;
 use super::diagnosis::check_connection;
 use super::metrics::{self, Latency, Page};
 use crate::alarm;
@@ -38,6 +39,8 @@ pub(super) struct Probed {
     pub(super) disk: Option<Latency>,
     /// The round-trip times to other members, by their IDs.
     pub(super) round_trips: Vec<(u64, Latency)>,
+    /// `None` unless the member has `--backup-to`.
+    pub(super) backup: Option<Reported>,
 }
 
 impl Probed {
@@ -135,6 +138,7 @@ async fn ask(settings: &Settings, endpoint: &str, probed: &mut Probed) -> Result
     let latest = second.as_ref().filter(|page| is_own(page)).unwrap_or(&first);
     probed.disk = latest.disk_latency(&first);
     probed.round_trips = latest.round_trips();
+    probed.backup = Reported::from_metrics(latest);
     // A member without this metric is an etcd member, which has the default priority.
     let priority = latest.label("quorate_leader_priority", "priority");
     probed.priority = Some(priority.unwrap_or("0").to_owned());

@@ -1,8 +1,11 @@
 //! Formats the state of a cluster as a table or as JSON.
 
+use std::time::SystemTime;
+
 use base::go;
 use serde_json::{Value, json};
 
+use super::backup::Backup;
 use super::metrics::Latency;
 use super::probe::Probed;
 use super::summary::{Summary, state};
@@ -13,7 +16,8 @@ const HEADINGS: [&str; 9] =
 /// The cell for a value that is unknown.
 const UNKNOWN: &str = "?";
 
-/// Renders a table of the members, followed by their errors, the alarms and the verdict.
+/// Renders a table of the members, followed by their errors, the alarms, the backup and the
+/// verdict.
 pub(super) fn table(summary: &Summary) -> String {
     let rows: Vec<_> = summary.members.iter().map(|probed| row(summary, probed)).collect();
     let mut lines = Vec::new();
@@ -28,8 +32,13 @@ pub(super) fn table(summary: &Summary) -> String {
     for (id, alarm) in &summary.alarms {
         lines.push(format!("Alarm {} was raised by member {id:x}.", safe(alarm)));
     }
+    lines.extend(backup(summary).iter().flat_map(Backup::lines));
     lines.push(verdict(summary));
     format!("{}{}\n", cli::table::table(&HEADINGS, &rows), lines.join("\n"))
+}
+
+fn backup(summary: &Summary) -> Option<Backup<'_>> {
+    Backup::of(&summary.members, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
 }
 
 fn row(summary: &Summary, probed: &Probed) -> Vec<String> {
@@ -73,7 +82,7 @@ fn verdict(summary: &Summary) -> String {
 }
 
 /// Quotes text from a member if it has characters that could break a line or control a terminal.
-fn safe(text: &str) -> String {
+pub(super) fn safe(text: &str) -> String {
     let quoted = go::quote(text.as_bytes());
     let unquoted = quoted[1..quoted.len() - 1].replace("\\\"", "\"");
     if unquoted == text { unquoted } else { quoted }
@@ -106,6 +115,7 @@ pub(super) fn json(summary: &Summary) -> String {
         "healthyVoters": summary.healthy_voters,
         "mayFail": summary.may_fail(),
         "alarms": summary.alarms.iter().map(alarm).collect::<Value>(),
+        "backup": backup(summary).map(|backup| backup.json()),
         "members": summary.members.iter().map(member).collect::<Value>(),
     });
     format!("{object}\n")
@@ -184,7 +194,7 @@ mod tests {
         let alone = Probed { confirmed: None, ..voter(1, (1, 7), 60) };
         let down = Probed { status: None, confirmed: None, ..voter(2, (1, 7), 0) };
         expect![[r#"
-            {"alarms":[],"hasQuorum":false,"healthyVoters":0,"leader":null,"mayFail":0,"members":[{"disk":null,"error":null,"id":"1","lag":0,"name":"m1","network":null,"priority":null,"role":"voter","state":"not serving","version":"3.7.1"},{"disk":null,"error":null,"id":"2","lag":null,"name":"m2","network":null,"priority":null,"role":"voter","state":"unreachable","version":null}],"voters":2}
+            {"alarms":[],"backup":null,"hasQuorum":false,"healthyVoters":0,"leader":null,"mayFail":0,"members":[{"disk":null,"error":null,"id":"1","lag":0,"name":"m1","network":null,"priority":null,"role":"voter","state":"not serving","version":"3.7.1"},{"disk":null,"error":null,"id":"2","lag":null,"name":"m2","network":null,"priority":null,"role":"voter","state":"unreachable","version":null}],"voters":2}
         "#]].assert_eq(&json(&Summary::of(vec![alone, down])));
     }
 }

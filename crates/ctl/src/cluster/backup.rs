@@ -1,0 +1,241 @@
+//! Derives the state of the continuous backup from the members' metrics.
+//!
+//! *Invariants.* This state is only shown. It affects neither the health of a member nor the exit
+//! code, because a cluster serves its clients without a backup.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::metrics::Page;
+use super::probe::Probed;
+use super::render::safe;
+
+/// A larger lag is a problem. The alert `quorateBackupBehind` has the same limit.
+const LAG_MAX: Duration = Duration::from_secs(60);
+
+/// What the metrics of one member say about the backup.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct Reported {
+    is_uploading: bool,
+    timeline: Option<String>,
+    revision: Option<u64>,
+    /// The age of the oldest change that cannot be restored yet.
+    lag: Duration,
+    /// When the last successful verification ended, as the time since the Unix epoch.
+    verified: Option<Duration>,
+    /// Whether the last verification found damage.
+    is_damaged: bool,
+    /// The activities whose last attempt failed.
+    failing: Vec<String>,
+}
+
+impl Reported {
+    /// `None` if the member has no `--backup-to`.
+    pub(super) fn from_metrics(page: &Page) -> Option<Self> {
+        let seconds = |name| Duration::try_from_secs_f64(page.number(name)?).ok();
+        let time = |name| seconds(name).filter(|time| !time.is_zero());
+        let labels = |name, label| {
+            let series = page.series(name, label).into_iter();
+            series.filter(|(_, value)| *value > 0.0).map(|(text, _)| text.to_owned())
+        };
+        let verified = time("quorate_backup_verified_timestamp_seconds");
+        let revision = page.number("quorate_backup_restorable_revision");
+        Some(Self {
+            is_uploading: page.number("quorate_backup_is_uploading")? > 0.0,
+            timeline: labels("quorate_backup_timeline", "timeline").next(),
+            revision: revision.filter(|it| *it > 0.0).map(|it| it as u64),
+            lag: seconds("quorate_backup_lag_seconds")?,
+            verified,
+            is_damaged: time("quorate_backup_verification_failed_timestamp_seconds") > verified,
+            failing: labels("quorate_backup_failing", "activity").collect(),
+        })
+    }
+}
+
+/// The state of the cluster's backup.
+pub(super) struct Backup<'a> {
+    /// The members that have `--backup-to`, by their IDs.
+    members: Vec<(u64, &'a Reported)>,
+    /// The time since the Unix epoch.
+    now: Duration,
+}
+
+impl<'a> Backup<'a> {
+    /// `None` if no member reports a backup.
+    pub(super) fn of(probed: &'a [Probed], now: Duration) -> Option<Self> {
+        let members: Vec<_> =
+            probed.iter().filter_map(|it| Some((it.member.id, it.backup.as_ref()?))).collect();
+        (!members.is_empty()).then_some(Self { members, now })
+    }
+
+    /// The members that upload. There are several if they use different stores. If there is none,
+    /// this is the member that has waited longest for a change to become restorable.
+    fn sources(&self) -> Vec<(u64, &'a Reported)> {
+        let all = self.members.iter().copied();
+        let uploaders: Vec<_> = all.clone().filter(|(_, it)| it.is_uploading).collect();
+        match uploaders.is_empty() {
+            true => all.max_by_key(|(_, it)| it.lag).into_iter().collect(),
+            false => uploaders,
+        }
+    }
+
+    /// The members that write to the same timeline as `source`. The one that verifies knows the
+    /// result before the others.
+    fn sharing(&self, source: &Reported) -> impl Iterator<Item = &'a Reported> {
+        self.members.iter().map(|(_, it)| *it).filter(|it| it.timeline == source.timeline)
+    }
+
+    fn verification_age(&self, source: &Reported) -> Option<Duration> {
+        let verified = self.sharing(source).filter_map(|it| it.verified).max()?;
+        Some(self.now.saturating_sub(verified))
+    }
+
+    fn problems(&self) -> Vec<String> {
+        let mut problems = Vec::new();
+        for (id, member) in &self.members {
+            problems.extend(member.failing.iter().map(|activity| {
+                let activity = safe(activity);
+                format!("{activity} fails on member {id:x}; see \"backup: failed\" in its log")
+            }));
+        }
+        if let Some(lag) = self.sources().iter().map(|(_, it)| it.lag).max()
+            && lag > LAG_MAX
+        {
+            problems.push(format!("the changes of the last {} cannot be restored", age(lag)));
+        }
+        if self.members.iter().any(|(_, it)| it.is_damaged) {
+            let problem = "the last verification found damage; run `quorate backup verify --all`";
+            problems.push(problem.to_owned());
+        }
+        problems
+    }
+
+    /// One line for each member that uploads, and one for each problem.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let line = |(id, it): (u64, &Reported)| {
+            let who = if it.is_uploading { format!("member {id:x}") } else { "no member".into() };
+            let timeline = it.timeline.as_deref().map(|id| format!(" to timeline {}", safe(id)));
+            let restorable = match it.revision {
+                None => "Nothing is known to be restorable.".to_owned(),
+                Some(revision) if it.lag.is_zero() => {
+                    format!("Restorable up to now (revision {revision}).")
+                }
+                Some(revision) => {
+                    format!("Restorable up to {} ago (revision {revision}).", age(it.lag))
+                }
+            };
+            let verified = match self.verification_age(it) {
+                Some(time) => format!("Verified {} ago.", age(time)),
+                None => "Never verified.".to_owned(),
+            };
+            let timeline = timeline.unwrap_or_default();
+            format!("Backup: {who} uploads{timeline}. {restorable} {verified}")
+        };
+        let problems = self.problems().into_iter().map(|it| format!("Backup problem: {it}."));
+        self.sources().into_iter().map(line).chain(problems).collect()
+    }
+
+    /// The same facts as [`Self::lines`]. Unknown values are `null`.
+    pub(super) fn json(&self) -> Value {
+        let timeline = |(id, it): (u64, &Reported)| {
+            json!({
+                "id": it.timeline,
+                "uploader": it.is_uploading.then(|| format!("{id:x}")),
+                "restorableRevision": it.revision,
+                "lagSeconds": it.lag.as_secs_f64(),
+                "verifiedSecondsAgo": self.verification_age(it).map(|age| age.as_secs()),
+            })
+        };
+        let timelines: Value = self.sources().into_iter().map(timeline).collect();
+        json!({ "timelines": timelines, "problems": self.problems() })
+    }
+}
+
+/// Formats a duration in the largest unit of which it has at least two.
+fn age(time: Duration) -> String {
+    let units = [(86_400, "days"), (3600, "hours"), (60, "minutes")];
+    match units.into_iter().find(|(seconds, _)| time.as_secs() >= 2 * seconds) {
+        Some((seconds, unit)) => format!("{} {unit}", time.as_secs() / seconds),
+        None => format!("{:.1} s", time.as_secs_f64()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+    use proto::etcdserverpb as pb;
+
+    use super::*;
+
+    const NOW: Duration = Duration::from_secs(1_800_000_000);
+
+    /// A member with these samples, which are given without the prefix of their names.
+    fn member(id: u64, samples: &[&str]) -> Probed {
+        let defaults = [
+            "is_uploading 0",
+            "lag_seconds 0",
+            "restorable_revision 0",
+            "verified_timestamp_seconds 0",
+            "verification_failed_timestamp_seconds 0",
+            "failing{activity=\"delete\"} 0",
+        ];
+        let lines = samples.iter().chain(&defaults).map(|it| format!("quorate_backup_{it}\n"));
+        let backup = Reported::from_metrics(&Page(lines.collect()));
+        Probed { member: pb::Member { id, ..pb::Member::default() }, backup, ..Probed::default() }
+    }
+
+    fn text(members: &[Probed]) -> String {
+        Backup::of(members, NOW).unwrap().lines().join("\n") + "\n"
+    }
+
+    #[test]
+    fn members_without_the_metrics_have_no_backup() {
+        assert_eq!(Reported::from_metrics(&Page("etcd_server_has_leader 1\n".to_owned())), None);
+        assert!(Backup::of(&[Probed::default()], NOW).is_none());
+    }
+
+    #[test]
+    fn the_uploader_knows_the_lag_and_the_verifier_the_verification() {
+        let timeline = "timeline{timeline=\"00000000000000aa\"} 1";
+        let verified = "verified_timestamp_seconds 1.7999892e+09";
+        let earlier_damage = "verification_failed_timestamp_seconds 1.7e+09";
+        let members = [
+            member(10, &[timeline, "is_uploading 1", "lag_seconds 0.4", "restorable_revision 7"]),
+            member(11, &[timeline, "lag_seconds 900", verified, earlier_damage]),
+            Probed::default(),
+        ];
+        expect![[r#"
+            Backup: member a uploads to timeline 00000000000000aa. Restorable up to 0.4 s ago (revision 7). Verified 3 hours ago.
+        "#]].assert_eq(&text(&members));
+        expect![[r#"{"problems":[],"timelines":[{"id":"00000000000000aa","lagSeconds":0.4,"restorableRevision":7,"uploader":"a","verifiedSecondsAgo":10800}]}"#]]
+            .assert_eq(&Backup::of(&members, NOW).unwrap().json().to_string());
+    }
+
+    #[test]
+    fn each_store_has_a_line() {
+        let first = ["timeline{timeline=\"a\"} 1", "is_uploading 1", "restorable_revision 7"];
+        let verified = "verified_timestamp_seconds 1.9e+09";
+        let second = ["timeline{timeline=\"\u{1b}\"} 1", "is_uploading 1", verified];
+        expect![[r#"
+            Backup: member 1 uploads to timeline a. Restorable up to now (revision 7). Never verified.
+            Backup: member 2 uploads to timeline "\x1b". Nothing is known to be restorable. Verified 0.0 s ago.
+        "#]].assert_eq(&text(&[member(1, &first), member(2, &second)]));
+    }
+
+    #[test]
+    fn failures_a_long_lag_and_damage_are_problems() {
+        let failing = "failing{activity=\"upload\"} 1";
+        let members = [
+            member(1, &[failing, "lag_seconds 300", "restorable_revision 7"]),
+            member(2, &["verification_failed_timestamp_seconds 1.7e+09"]),
+        ];
+        expect![[r#"
+            Backup: no member uploads. Restorable up to 5 minutes ago (revision 7). Never verified.
+            Backup problem: upload fails on member 1; see "backup: failed" in its log.
+            Backup problem: the changes of the last 5 minutes cannot be restored.
+            Backup problem: the last verification found damage; run `quorate backup verify --all`.
+        "#]]
+        .assert_eq(&text(&members));
+    }
+}
