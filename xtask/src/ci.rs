@@ -4,8 +4,8 @@
 //! instead. No failed test is run again; see [`comparison`] for expectations about timing.
 //!
 //! *Absent.* Parallel steps, which would disturb each other's timing on two cores. Only work at the
-//! lowest priority runs beside a step: the builds in [`background`], and [`lint`] during the
-//! comparison with etcd.
+//! lowest priority runs beside a step: the builds in [`background`], and [`lint`] from the
+//! comparison with etcd onwards.
 
 mod background;
 mod chart;
@@ -49,19 +49,21 @@ const INTERLEAVE: [&str; 5] =
 pub(crate) fn run(root: &Path) -> Result<()> {
     let go_builds = Background::new(root.join("target/go-builds.log"));
     let release_builds = Background::new(root.join("target/release-builds.log"));
+    let lint = Background::new(root.join("target/lint.log"));
     if has_go(root) {
         go_builds.start(root.join("compat"), comparison::preparation(root))?;
     }
-    let steps: [Step<'_>; 9] = [
+    let steps: [Step<'_>; 10] = [
         ("build", &build),
         ("test", &|root| test(root, &release_builds)),
         ("fuzz", &fuzz),
         ("sockets", &fuzz_sockets),
         ("sim", &|root| sim(root, &release_builds)),
         ("count", &count_instructions),
-        ("compat", &|root| compat(root, &go_builds)),
+        ("compat", &|root| compat(root, &go_builds, &lint)),
         ("package", &packaging::run),
         ("chart", &chart::run),
+        ("lint", &|_| lint.wait().map(|()| Outcome::Done(Counts::default()))),
     ];
     run_steps(root, &steps)
 }
@@ -191,9 +193,10 @@ fn sim(root: &Path, release_builds: &Background) -> Result<Outcome> {
     let mut counts = Job::cargo(&[&["test"], &INTERLEAVE[..]].concat()).run(root)?;
     release_builds.wait()?;
     let simulator = root.join("target/release/sim");
-    let commands: [&[&str]; 3] = [
+    let commands: [&[&str]; 4] = [
         &["--for", SIM_TIME, "-j", "2"],
         &["--auto-join", "--seeds", "1..201", "-j", "2"],
+        &["--backup", "--seeds", "1..41", "-j", "2"],
         &["mutants", "--sample", "-j", "2"],
     ];
     for words in commands {
@@ -215,27 +218,17 @@ fn has_go(root: &Path) -> bool {
     Job::new("go", &["version"]).is_possible(root)
 }
 
-/// Runs the comparison with etcd, and concurrently the lint steps at the lowest priority.
-fn compat(root: &Path, go_builds: &Background) -> Result<Outcome> {
-    if !has_go(root) {
-        run_lint(root)?;
-        return Ok(Outcome::Skipped("Go is not installed"));
-    }
+/// Starts the lint steps at the lowest priority, and runs the comparison with etcd.
+fn compat(root: &Path, go_builds: &Background, lint: &Background) -> Result<Outcome> {
     // Build the examples now: the comparison needs them, and lint will hold cargo's lock.
     Job::cargo(&["build", "--workspace", "--examples"]).run(root)?;
     let program = std::env::current_exe()?;
-    let lint = Job::new(&program.to_string_lossy(), &["lint"]).at_lowest_priority();
-    let log = root.join("target/lint.log");
-    let (linted, compared) = std::thread::scope(|scope| {
-        let linting = scope.spawn(|| lint.quietly(&log).run_to_any_end(root));
-        let compared = go_builds.wait().and_then(|()| comparison::run(root));
-        (linting.join().expect("running a program does not panic"), compared)
-    });
-    print!("== lint\n{}", String::from_utf8_lossy(&std::fs::read(&log)?));
-    let (mut counts, (status, of_lint)) = (compared?, linted?);
-    ensure!(status.success(), "`cargo xtask lint` failed");
-    counts.add(&of_lint);
-    Ok(Outcome::Done(counts))
+    lint.start(root.to_owned(), vec![Job::new(&program.to_string_lossy(), &["lint"])])?;
+    if !has_go(root) {
+        return Ok(Outcome::Skipped("Go is not installed"));
+    }
+    go_builds.wait()?;
+    Ok(Outcome::Done(comparison::run(root)?))
 }
 
 #[cfg(test)]
