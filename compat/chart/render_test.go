@@ -14,7 +14,7 @@ import (
 
 func TestLint(t *testing.T) {
 	t.Parallel()
-	for _, chart := range [][]string{ours(), ours(everything...), takeover()} {
+	for _, chart := range [][]string{ours(), ours(everything...), ours(backedUp...), takeover()} {
 		run(t, append([]string{"helm", "lint", "--strict"}, chart...)...)
 	}
 }

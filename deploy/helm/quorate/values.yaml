@@ -64,6 +64,26 @@ persistence:
   labels: {}
   selector: {}
 
+# Continuous backup; see docs/continuous-backup.md. An empty value leaves the flag's default.
+backup:
+  # A URL such as s3://BUCKET/PREFIX?region=eu-central-1. Setting it turns the backup on.
+  to: ""
+  # Durations with a unit. The defaults are 1s, 24h and 7d; a retention of 0 keeps everything.
+  interval: ""
+  baseInterval: ""
+  retention: ""
+  # Public keys (age1...).
+  encryptTo: []
+  # The time between two trial restores, which need twice the database's size on a member's volume.
+  verifyInterval: ""
+  # A secret whose keys become variables of the members, such as AWS_SECRET_ACCESS_KEY.
+  credentialsSecret: ""
+  # For web identity: with annotations, the chart creates a service account for the members.
+  serviceAccountAnnotations: {}
+  # The secret with the secret key. Only the verification of an encrypted backup needs it.
+  identitySecret: ""
+  identitySecretKey: identity
+
 service:
   type: ClusterIP
   port: 2379

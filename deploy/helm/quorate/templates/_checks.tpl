@@ -1,5 +1,6 @@
 {{/* Rejects combinations of values that the schema cannot describe clearly. */}}
 {{- define "quorate.checkValues" -}}
+{{- include "quorate.checkBackup" . }}
 {{- $tls := .Values.tls }}
 {{- range $port := list "client" "peer" }}
   {{- $values := get $tls $port }}
@@ -190,6 +191,7 @@ name and the message. A skip names one revision, so --reuse-values does not carr
   "client TLS (tls.client.enabled)" (get . "ETCD_LISTEN_CLIENT_URLS" | hasPrefix "https:")
   "client certificate checks (tls.client.requireCertificate)" (hasKey . "ETCD_TRUSTED_CA_FILE")
   "peer certificate checks (tls.peer)" (hasKey . "ETCD_PEER_TRUSTED_CA_FILE")
+  "the continuous backup (backup.to)" (hasKey . "ETCD_BACKUP_TO")
   "the root password (auth.existingSecret)" (pick . "ETCD_AUTO_JOIN_PASSWORD_FILE" "ETCD_ROOT_PASSWORD" "ETCD_ROOT_PASSWORD_FILE" | empty | not)
 ) }}
 {{- end }}

@@ -4,6 +4,7 @@
 {{- $host := print "$(POD_NAME)." (include "quorate.domain" .) }}
 {{- $client := .Values.tls.client }}
 {{- $peer := .Values.tls.peer }}
+{{- $backup := .Values.backup | default dict }}
 {{- $hasPeerSecret := and $peer.enabled (not $peer.selfSigned) -}}
 metadata:
   {{- $labels := merge (include "quorate.selectorLabels" . | fromYaml) (.Values.podLabels | default dict) }}
@@ -13,6 +14,9 @@ metadata:
   {{- end }}
 spec:
   {{- include "quorate.pod" . | nindent 2 }}
+  {{- if $backup.serviceAccountAnnotations }}
+  serviceAccountName: {{ $fullname }}-backup
+  {{- end }}
   terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
   {{- $selector := dict "matchLabels" (include "quorate.selectorLabels" . | fromYaml) }}
   {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
@@ -64,9 +68,17 @@ spec:
         {{- else if $peer.enabled }}
         - --peer-auto-tls
         {{- end }}
+        {{- range include "quorate.backupFlags" . | fromJsonArray }}
+        - {{ quote . }}
+        {{- end }}
         {{- range .Values.extraArgs }}
         - {{ quote . }}
         {{- end }}
+      {{- with $backup.credentialsSecret }}
+      envFrom:
+        - secretRef:
+            name: {{ quote . }}
+      {{- end }}
       env:
         - name: POD_NAME
           valueFrom:
@@ -111,6 +123,9 @@ spec:
         {{- if $hasPeerSecret }}
         - {name: peer-tls, mountPath: /etc/quorate/peer, readOnly: true}
         {{- end }}
+        {{- if $backup.identitySecret }}
+        - {name: backup-identity, mountPath: /etc/quorate/backup, readOnly: true}
+        {{- end }}
         {{- with .Values.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -118,6 +133,14 @@ spec:
     {{- include "quorate.clientVolumes" . | nindent 4 }}
     {{- if $hasPeerSecret }}
     {{- include "quorate.certificateVolume" (list . "peer") | nindent 4 }}
+    {{- end }}
+    {{- with $backup.identitySecret }}
+    - name: backup-identity
+      secret:
+        secretName: {{ quote . }}
+        defaultMode: 0440
+        items:
+          - {key: {{ $backup.identitySecretKey | default "identity" | quote }}, path: identity}
     {{- end }}
     {{- if not .Values.persistence.enabled }}
     - name: data

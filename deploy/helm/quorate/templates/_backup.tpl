@@ -1,0 +1,35 @@
+{{/* The flags of the continuous backup, as a JSON list. --reuse-values may leave out .Values.backup. */}}
+{{- define "quorate.backupFlags" -}}
+{{- $backup := .Values.backup | default dict }}
+{{- $values := dict "encrypt-to" ($backup.encryptTo | default list | join ",") }}
+{{- range list "to" "interval" "baseInterval" "retention" "verifyInterval" }}
+  {{- /* The number 0 is a value, so `default` cannot be used. */}}
+  {{- $_ := set $values (kebabcase .) (get $backup . | toString) }}
+{{- end }}
+{{- if $backup.identitySecret }}
+  {{- $_ := set $values "identity-file" "/etc/quorate/backup/identity" }}
+{{- end }}
+{{- $flags := list }}
+{{- range $name, $value := $values }}
+  {{- if $value }}
+    {{- $flags = append $flags (printf "--backup-%s=%s" $name $value) }}
+  {{- end }}
+{{- end }}
+{{- toJson $flags }}
+{{- end }}
+
+{{/* Rejects values with which the backup would silently not work. */}}
+{{- define "quorate.checkBackup" -}}
+{{- $backup := .Values.backup | default dict }}
+{{- $hasFlags := include "quorate.backupFlags" . | fromJsonArray }}
+{{- if and (or $hasFlags $backup.credentialsSecret $backup.serviceAccountAnnotations) (not $backup.to) }}
+  {{- fail "backup has settings, but no location; set backup.to" }}
+{{- end }}
+{{- if and $backup.serviceAccountAnnotations .Values.serviceAccountName }}
+  {{- fail "the members can have only one service account; remove backup.serviceAccountAnnotations, and annotate the account in serviceAccountName" }}
+{{- end }}
+{{- $isVerified := regexMatch "[1-9]" (get $backup "verifyInterval" | toString) }}
+{{- if and $backup.encryptTo $isVerified (not $backup.identitySecret) }}
+  {{- fail "a member needs the secret key to verify an encrypted backup; set backup.identitySecret, or remove backup.verifyInterval and run `quorate backup verify` elsewhere" }}
+{{- end }}
+{{- end }}
