@@ -42,6 +42,11 @@ log-level: info
 ## Compare the data of all members regularly.
 #corrupt-check-time: 4h
 
+## Back up continuously. Credentials such as AWS_SECRET_ACCESS_KEY come from the environment.
+#backup-to: s3://my-bucket/my-cluster?region=eu-central-1
+#backup-retention: 7d
+#backup-verify-interval: 24h
+
 ## Use `console` for a log that is easier to read than JSON.
 #log-format: console
 #log-outputs: [stderr]
