@@ -37,6 +37,7 @@ type prometheus struct {
 	members []*harness.Member
 	wanted  map[string]bool // the metrics that the alert rules use
 	job     string
+	start   float64 // the simulated time of the first scrape
 	scrapes []scraped
 }
 
@@ -64,7 +65,7 @@ func namedByRules(t *testing.T) map[string]bool {
 func newPrometheus(t *testing.T, members ...*harness.Member) *prometheus {
 	t.Helper()
 	// The simulated clock starts long after 1970, so that queries with an offset can look back.
-	return &prometheus{t: t, members: members, wanted: namedByRules(t), job: "etcd-test"}
+	return &prometheus{t: t, members: members, wanted: namedByRules(t), job: "etcd-test", start: 1e6}
 }
 
 // scrape scrapes all members the given number of times, with a pause after each scrape.
@@ -72,7 +73,7 @@ func (p *prometheus) scrape(times int, pause time.Duration) {
 	p.t.Helper()
 	client := http.Client{Timeout: 20 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	for range times {
-		now := 1e6 + float64(len(p.scrapes))*scrapeStep
+		now := p.start + float64(len(p.scrapes))*scrapeStep
 		targets := make([]*string, len(p.members))
 		var wg sync.WaitGroup
 		for i, m := range p.members {
@@ -170,7 +171,7 @@ func TestAlerts(t *testing.T) {
 	faults := map[string]func(*testing.T){
 		"quiet": alertQuiet, "members": alertMembers, "leaders": alertLeaders,
 		"network": alertNetwork, "disk": alertDisk, "space": alertSpace, "snapshot": alertSnapshot,
-		"fragmentation": alertFragmentation,
+		"fragmentation": alertFragmentation, "backup-outage": alertBackupOutage, "backup-damage": alertBackupDamage,
 	}
 	var done atomic.Int32
 	t.Run("faults", func(t *testing.T) {

@@ -550,7 +550,10 @@ func deployed(t *testing.T) []deployedQuery {
 		all[i].metrics = metrics[i]
 	}
 	for name := range namedByRules(t) {
-		all = append(all, deployedQuery{"rules", name, []string{name}})
+		// Only a member with --backup-to has these metrics. TestAlerts makes each rule that uses them fire.
+		if !strings.HasPrefix(name, "quorate_backup_") {
+			all = append(all, deployedQuery{"rules", name, []string{name}})
+		}
 	}
 	return all
 }

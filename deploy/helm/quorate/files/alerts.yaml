@@ -219,3 +219,49 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} has been defragmenting for more than 10 minutes."
           description: "An etcd member serves no requests while it defragments. A Quorate member keeps serving."
+
+  - name: backup
+    # Only members with --backup-to have these metrics.
+    rules:
+      - alert: quorateBackupBehind
+        # A member that is cut off does not learn what the others have uploaded.
+        expr: >-
+          max by (job) (quorate_backup_lag_seconds
+          and on (job, instance) etcd_server_has_leader == 1) > 60
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The backup of {{ $labels.job }} lacks the changes of the last {{ $value | humanizeDuration }}."
+          description: "These changes are lost if all disks fail. Look for 'backup: failed' in the members' logs."
+
+      - alert: quorateBackupFailing
+        expr: quorate_backup_failing > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backup activity {{ $labels.activity }} fails on {{ $labels.instance }} of {{ $labels.job }}."
+          description: "The line 'backup: failed' in the member's log has the cause and the remedy."
+
+      - alert: quorateBackupVerificationOverdue
+        # The first verification begins as soon as there is a base, and has 30 minutes to finish.
+        expr: >-
+          time() - max by (job) (quorate_backup_verified_timestamp_seconds)
+          > 2 * max by (job) (quorate_backup_verify_interval_seconds > 0)
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "No verification of the backup of {{ $labels.job }} has succeeded for two intervals."
+          description: "It is unknown whether the backup can be restored. Run quorate backup verify to see why."
+
+      - alert: quorateBackupVerificationFailed
+        expr: >-
+          max by (job) (quorate_backup_verification_failed_timestamp_seconds
+          > quorate_backup_verified_timestamp_seconds)
+        labels:
+          severity: critical
+        annotations:
+          summary: "The last verification of the backup of {{ $labels.job }} found damage."
+          description: "The cluster uploads a new base. Run quorate backup verify --all to see which moments are lost."
