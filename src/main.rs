@@ -19,6 +19,7 @@ enum Product {
     Server,
     Ctl,
     Utl,
+    Backup,
     Bench,
     Preflight,
     Gateway,
@@ -26,9 +27,10 @@ enum Product {
 }
 
 /// The first argument that selects each program, and etcd's name for it if it is a separate binary.
-const PROGRAMS: [(Product, &str, Option<&str>); 6] = [
+const PROGRAMS: [(Product, &str, Option<&str>); 7] = [
     (Product::Ctl, "ctl", Some("etcdctl")),
     (Product::Utl, "utl", Some("etcdutl")),
+    (Product::Backup, "backup", None),
     (Product::Bench, "bench", Some("benchmark")),
     (Product::Preflight, "preflight", None),
     (Product::Gateway, "gateway", None),
@@ -56,6 +58,7 @@ fn main() -> ExitCode {
         }
         Product::Ctl => ctl::main(words.into_iter()),
         Product::Utl => utl::main(words.into_iter()),
+        Product::Backup => recovery::main(words.into_iter()),
         Product::Bench => bench::main(words.into_iter()),
         Product::Preflight => preflight::main(words.into_iter()),
         Product::Gateway => match gateway::read(words.into_iter()) {
@@ -126,9 +129,11 @@ fn choose(name: &str, mut words: Vec<OsString>) -> (Product, String, Vec<OsStrin
         _ => {}
     }
     match PROGRAMS.iter().find(|(_, word, _)| words.first().is_some_and(|first| first == word)) {
-        Some((product, word, Some(_))) => (*product, format!("{name} {word}"), words.split_off(1)),
+        Some((product, word, link)) if link.is_some() || *product == Product::Backup => {
+            (*product, format!("{name} {word}"), words.split_off(1))
+        }
         // The other programs parse their own name as a command.
-        Some((product, _, None)) => (*product, name.to_owned(), words),
+        Some((product, ..)) => (*product, name.to_owned(), words),
         None => (Product::Server, name.to_owned(), words),
     }
 }
@@ -175,6 +180,7 @@ mod tests {
             ("quorate", "utl", Product::Utl, "quorate utl |"),
             ("etcdutl", "defrag", Product::Utl, "etcdutl | defrag"),
             ("etcdutl", "ctl", Product::Utl, "etcdutl | ctl"),
+            ("quorate", "backup list", Product::Backup, "quorate backup | list"),
             ("quorate", "bench", Product::Bench, "quorate bench |"),
             ("benchmark", "put", Product::Bench, "benchmark | put"),
             ("quorate", "preflight d", Product::Preflight, "quorate | preflight d"),

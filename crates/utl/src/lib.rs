@@ -24,6 +24,7 @@
 //!
 //! *Contract.* `etcdutl/` of etcd v3.7.
 
+pub mod backup_source;
 mod defrag;
 mod files;
 mod hashkv;
@@ -34,7 +35,7 @@ mod rescue;
 mod snapshot;
 mod v2;
 
-pub use snapshot::Directory;
+pub use snapshot::{Directory, bump};
 pub use v2::Overlay;
 
 use std::ffi::OsString;

@@ -9,7 +9,8 @@
 //! log directory is renamed first. If the process is killed between the two renames, both Quorate
 //! and etcd refuse to start on a log without its data; in the opposite order etcd would start a new
 //! member. Quorate, and the next run of this tool, also reject the temporary directories of a run
-//! that was killed earlier.
+//! that was killed earlier. Only [`Directory::begin_anew`] removes those, and only if no process
+//! holds the lock that every run takes on `DIR`.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -34,6 +35,8 @@ pub struct Directory {
     parents: Vec<PathBuf>,
     /// Whether this run created the temporary directories, and so must remove them on failure.
     is_building: bool,
+    /// The locked `root`, unless another process has the lock or the file system has no locks.
+    lock: Option<fs::File>,
 }
 
 /// The final location of the log.
@@ -93,6 +96,15 @@ fn exists(path: &Path) -> bool {
 impl Directory {
     /// Starts to build the data directory `root`, whose log will be in `wal`.
     pub fn begin(root: &Path, wal: &Path) -> Outcome<Self> {
+        Self::start(root, wal, false)
+    }
+
+    /// Like [`Directory::begin`], but first removes what a killed run has left.
+    pub(crate) fn begin_anew(root: &Path, wal: &Path) -> Outcome<Self> {
+        Self::start(root, wal, true)
+    }
+
+    fn start(root: &Path, wal: &Path, removes_remains: bool) -> Outcome<Self> {
         let log = Log::new(root, wal).map_err(io_failure("cannot find", wal))?;
         if let Log::Inside(rest) = &log
             && (rest.as_os_str().is_empty() || rest.starts_with("snap"))
@@ -102,8 +114,15 @@ impl Directory {
                 wal.display()
             )));
         }
-        let mut this = Self { root: root.to_owned(), log, parents: Vec::new(), is_building: false };
+        let parents = Vec::new();
+        let mut this = Self { root: root.to_owned(), log, parents, is_building: false, lock: None };
         this.create_parents(root)?;
+        this.lock = fs::File::open(root).ok().filter(|root| root.try_lock().is_ok());
+        // A log with its final name may be a member's, so only the user can decide about it.
+        let has_log = this.log.elsewhere().is_some_and(exists);
+        if removes_remains && this.lock.is_some() && exists(&this.member()) && !has_log {
+            this.remove_unfinished();
+        }
         let (wal, snap) = (this.wal(), this.snap());
         let all = [this.member(), wal::temporary_dir(&wal), wal.clone()];
         let left: Vec<&PathBuf> = all.iter().filter(|path| exists(path)).collect();
@@ -148,8 +167,18 @@ impl Directory {
         Ok(())
     }
 
-    fn member(&self) -> PathBuf {
+    /// The temporary directory that becomes `member`.
+    pub fn member(&self) -> PathBuf {
         self.root.join(datadir::UNFINISHED)
+    }
+
+    /// Removes the temporary directories. `member.tmp` goes last, because it marks the others as
+    /// remains.
+    fn remove_unfinished(&self) {
+        let wal = self.wal();
+        for path in [wal::temporary_dir(&wal), wal, self.member()] {
+            let _ = fs::remove_dir_all(path);
+        }
     }
 
     /// The temporary directory for the database and the snapshot file.
@@ -204,10 +233,7 @@ impl Drop for Directory {
     fn drop(&mut self) {
         // Cleanup errors are ignored, so that the original failure is reported.
         if self.is_building {
-            let wal = self.wal();
-            for path in [self.member(), wal::temporary_dir(&wal), wal] {
-                let _ = fs::remove_dir_all(path);
-            }
+            self.remove_unfinished();
         }
         for parent in self.parents.iter().rev() {
             // This fails, as intended, if another process has put something into the directory.
@@ -240,6 +266,25 @@ mod tests {
         assert!(text.contains("cannot rename"), "{text}");
         assert_eq!(fs::read(wal.join("0.wal")).unwrap(), b"theirs");
         assert!(!root.exists() && !made.exists());
+    }
+
+    #[test]
+    fn remains_are_removed_only_if_their_run_has_ended() {
+        let dir = tempfile::tempdir().unwrap();
+        let (root, wal) = (dir.path().join("data"), dir.path().join("log"));
+        let mut first = Directory::begin(&root, &wal).unwrap();
+        let (file, log) = (first.snap().join("db"), first.wal());
+        fs::write(&file, "half").unwrap();
+        fs::create_dir(&log).unwrap();
+        assert!(Directory::begin_anew(&root, &wal).is_err());
+        assert!(file.exists());
+        // A killed process releases its lock and removes nothing.
+        first.lock.take().unwrap().unlock().unwrap();
+        first.is_building = false;
+        drop(first);
+        assert!(file.exists());
+        let second = Directory::begin_anew(&root, &wal).unwrap();
+        assert!(second.snap().exists() && !file.exists() && !log.exists());
     }
 
     #[test]

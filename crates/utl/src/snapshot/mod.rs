@@ -2,6 +2,7 @@
 //!
 //! A snapshot file is a database. If a member sent it, the database's SHA-256 digest follows.
 
+pub mod bump;
 mod cluster;
 mod directory;
 pub(crate) mod restore;

@@ -42,6 +42,7 @@ use store::identity::{FIRST_TERM, first_entries};
 use store::{RevKey, Version, schema};
 use telemetry::log::{self, Level};
 
+use super::bump;
 use super::cluster::Cluster;
 use super::directory::{Directory, check_free};
 use super::status::{status, storage_version};
@@ -296,27 +297,14 @@ impl Cluster {
         }
         if bump > 0 {
             let latest = spinner("Finding the newest revision", || latest(view, file))?;
-            let bumped = i64::try_from(bump).ok().and_then(|bump| latest.0.checked_add(bump));
-            // Leave headroom so that later revisions cannot overflow an i64.
-            let bumped = bumped.filter(|bumped| *bumped < i64::MAX / 2);
-            let bumped = bumped.ok_or_else(|| {
-                fail(format!(
-                    "--bump-revision is too large: added to the latest revision {latest}, it \
-                     leaves no room for later revisions"
-                ))
-            })?;
+            let bumped = bump::add(latest, bump)?.0;
             log::tool(Level::Info, "bumping latest revision")
                 .field("latest-revision", &latest.0)
                 .field("bump-amount", &bump)
                 .field("new-latest-revision", &bumped)
                 .emit();
-            let at = Revision(bumped);
-            let key = RevKey::first_of(at).encode(false);
-            batch.create_bucket(schema::KEY);
-            batch.put(schema::KEY, Bytes::copy_from_slice(key.as_ref()), Bytes::new());
             log::tool(Level::Info, "marking revision compacted").field("revision", &bumped).emit();
-            let name = schema::name(schema::SCHEDULED_COMPACT);
-            batch.put(schema::META, name, schema::compaction(at));
+            bump::write(&mut batch, Revision(bumped));
         }
         for member in &self.members {
             let key = schema::member(member.id);

@@ -1,0 +1,72 @@
+//! Removes unfinished files and scratch directories when a signal ends the process.
+//!
+//! *Invariants.* A path is removed only while its [`Cleanup`] exists. Dropping that waits for a
+//! removal in progress, which ends the process, so a half-removed directory is never published.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use cli::failure::{Outcome, fail};
+use tokio::signal::unix::{SignalKind, signal};
+
+static PATHS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+
+/// The result of starting the thread that waits for signals.
+static WATCHER: OnceLock<Result<(), String>> = OnceLock::new();
+
+/// Has a file or a directory removed on SIGINT and SIGTERM, until it is dropped.
+pub(crate) struct Cleanup(PathBuf);
+
+impl Cleanup {
+    pub(crate) fn of(path: &Path) -> Outcome<Self> {
+        let started = WATCHER.get_or_init(|| watch().map_err(|error| error.to_string()));
+        started.clone().map_err(|error| fail(format!("cannot handle signals: {error}")))?;
+        paths().push(path.to_owned());
+        Ok(Self(path.to_owned()))
+    }
+}
+
+impl Drop for Cleanup {
+    fn drop(&mut self) {
+        paths().retain(|path| *path != self.0);
+    }
+}
+
+fn paths() -> MutexGuard<'static, Vec<PathBuf>> {
+    PATHS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Starts a thread of its own, because a command blocks its thread while it downloads or asks.
+fn watch() -> std::io::Result<()> {
+    let (ready, is_ready) = std::sync::mpsc::sync_channel(1);
+    let (interrupt, terminate) = (SignalKind::interrupt(), SignalKind::terminate());
+    let wait = move || {
+        tokio::runtime::Builder::new_current_thread().enable_io().build()?.block_on(async {
+            let (mut interrupted, mut terminated) = (signal(interrupt)?, signal(terminate)?);
+            let _unheard = ready.send(());
+            tokio::select! {
+                _ = interrupted.recv() => end(interrupt),
+                _ = terminated.recv() => end(terminate),
+            }
+        })
+    };
+    let thread: std::thread::JoinHandle<std::io::Result<()>> =
+        std::thread::Builder::new().name("signals".to_owned()).spawn(wait)?;
+    is_ready.recv().or_else(|_| thread.join().unwrap_or(Ok(())))
+}
+
+/// Removes the paths, and ends the process as the signal would have done.
+fn end(signal: SignalKind) -> ! {
+    let paths = paths();
+    for path in paths.iter() {
+        // Nothing more can be done about a path that cannot be removed.
+        let _kept = fs::remove_dir_all(path).or_else(|_| fs::remove_file(path));
+    }
+    let number = signal.as_raw_value();
+    // A signal without a handler cannot end process 1 of a container.
+    if std::process::id() != 1 {
+        drop(signal_hook::low_level::emulate_default_handler(number));
+    }
+    signal_hook::low_level::exit(128 + number)
+}

@@ -1,0 +1,124 @@
+//! Creates a snapshot file in etcd's format: a database, followed by its SHA-256 digest.
+//!
+//! ```text
+//!  FILE.unfinished-restore/db ─► bump, append the digest, sync ─► FILE
+//! ```
+//!
+//! *Invariants.* An existing file is never replaced. The temporary directory is locked while a run
+//! uses it, so the next run can take over the one that a killed run has left.
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use base::{Revision, go};
+use cli::bar::Bar;
+use cli::failure::{Failure, Outcome, bad_args, fail};
+use sha2::{Digest as _, Sha256};
+use storage::bolt::{Batch, Database};
+
+use crate::cleanup::Cleanup;
+
+/// The number of bytes that are hashed at a time.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// A snapshot file under construction. Dropping it removes the temporary directory.
+pub(crate) struct SnapshotFile {
+    path: PathBuf,
+    directory: PathBuf,
+    _cleanup: Cleanup,
+    _lock: File,
+}
+
+impl SnapshotFile {
+    pub(crate) fn begin(path: &str) -> Outcome<Self> {
+        if matches!(path, "" | "-") || path.ends_with('/') {
+            return Err(bad_args("--snapshot-file needs the name of a new file"));
+        }
+        let (directory, path) =
+            (PathBuf::from(format!("{path}.unfinished-restore")), Path::new(path));
+        let failed = |error| failure(path, &error);
+        if path.symlink_metadata().is_ok() {
+            return Err(failed(ErrorKind::AlreadyExists.into()));
+        }
+        match DirBuilder::new().mode(0o700).create(&directory) {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(failed(error)),
+            _ => {}
+        }
+        let lock = File::open(&directory).map_err(failed)?;
+        // On a file system without locks, the restore goes on unguarded.
+        if let Err(TryLockError::WouldBlock) = lock.try_lock() {
+            let path = path.display();
+            return Err(fail(format!(
+                "another restore is writing {path}; wait for it, or stop it"
+            )));
+        }
+        let cleanup = Cleanup::of(&directory)?;
+        let this = Self { path: path.to_owned(), directory, _cleanup: cleanup, _lock: lock };
+        // A file that a killed run has left may be a second name of a finished snapshot.
+        match fs::remove_file(this.database()) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(failed(error)),
+            _ => Ok(this),
+        }
+    }
+
+    /// The file in which the database must be built.
+    pub(crate) fn database(&self) -> PathBuf {
+        self.directory.join("db")
+    }
+
+    /// Raises the revision of `database` to `bumped`, and publishes the file.
+    pub(crate) fn finish(self, mut database: Database, bumped: Option<Revision>) -> Outcome {
+        let _shown = Bar::spinner("Writing the snapshot");
+        if let Some(revision) = bumped {
+            let mut batch = Batch::default();
+            utl::bump::write(&mut batch, revision);
+            database.commit(batch).map_err(|error| fail(error.finding()))?;
+        }
+        let size = database.view().size_bytes();
+        drop(database);
+        self.seal(size).and_then(|()| self.publish()).map_err(|error| failure(&self.path, &error))
+    }
+
+    /// Cuts off the unused space after `size`, appends the digest, and syncs the file.
+    fn seal(&self, size: u64) -> io::Result<()> {
+        let mut file = File::options().read(true).write(true).open(self.database())?;
+        file.set_len(size)?;
+        let (mut hash, mut piece) = (Sha256::new(), vec![0; PIECE_BYTES]);
+        while let count @ 1.. = file.read(&mut piece)? {
+            hash.update(&piece[..count]);
+        }
+        file.write_all(&hash.finalize())?;
+        file.sync_all()
+    }
+
+    fn publish(&self) -> io::Result<()> {
+        // A link never replaces a file, but some file systems have only renames.
+        if let Err(error) = fs::hard_link(self.database(), &self.path) {
+            if self.path.symlink_metadata().is_ok() {
+                return Err(error);
+            }
+            fs::rename(self.database(), &self.path)?;
+        }
+        File::open(self.directory.join(".."))?.sync_all()
+    }
+}
+
+impl Drop for SnapshotFile {
+    fn drop(&mut self) {
+        // Errors are ignored, because the next run takes over what is left.
+        let _absent = fs::remove_file(self.database());
+        let _kept = fs::remove_dir(&self.directory);
+    }
+}
+
+fn failure(path: &Path, error: &io::Error) -> Failure {
+    let path = path.display();
+    match error.kind() {
+        ErrorKind::AlreadyExists => {
+            fail(format!("{path} exists; move it away, or name a new file"))
+        }
+        _ => fail(format!("cannot write {path}: {}", go::error_text(error))),
+    }
+}

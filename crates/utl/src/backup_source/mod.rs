@@ -1,0 +1,193 @@
+//! Reads a continuous backup, for `rescue` and for the `quorate backup` commands.
+//!
+//! *Invariants.* A timeline is chosen only if the user has named it, or if no other one can answer.
+
+mod choice;
+mod member;
+#[cfg(test)]
+mod tests;
+
+use std::io::Read as _;
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use backup::{Archive, Progress, RestoreError, Restored, Scratch, Target, Timeline};
+use base::{Clock, Moment, go};
+use bucket::{Access, Location};
+use cli::bar::{Bar, Unit};
+use cli::failure::{Outcome, bad_args, fail};
+use cli::flag::{Flag, Kind, Values};
+use cli::output::report;
+use storage::disk::Real;
+
+pub use member::NewMember;
+
+/// The flag that names the backup's location.
+pub const BACKUP_FROM: Flag = Flag::text(
+    "backup-from",
+    "",
+    "Location of the backup: the URL that the members have as --backup-to",
+);
+/// The flag that names files with secret keys.
+pub const IDENTITY: Flag =
+    Flag::new("identity", Kind::Words, "", "File with the secret key of an encrypted backup");
+/// The flag that selects a timeline.
+pub const TIMELINE: Flag =
+    Flag::text("timeline", "", "ID of the timeline, or its first digits; needed if several fit");
+/// The flag that hides objects.
+pub const EXCLUDE: Flag =
+    Flag::new("exclude", Kind::Words, "", "Ignore the objects whose name contains this text");
+
+/// The variable that names the location if `--backup-from` is omitted.
+const LOCATION_VARIABLE: &str = "ETCD_BACKUP_TO";
+
+/// The size limit of a key file, far above its real size.
+const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// An open backup location.
+pub struct Source {
+    /// The reader of the objects.
+    pub archive: Archive,
+    /// The location without its options, for messages.
+    pub location: String,
+    /// The timelines that have any data, oldest first.
+    pub timelines: Vec<Timeline>,
+    /// The value of `--timeline`.
+    wanted: String,
+}
+
+impl Source {
+    /// Opens and lists the location. The command must have the four flags of this module.
+    pub fn open(values: &Values) -> Outcome<Self> {
+        let location = location(values.text(BACKUP_FROM.name))?;
+        let mut identities = Vec::new();
+        for file in values.words(IDENTITY.name) {
+            identities.append(&mut read_identities(file)?);
+        }
+        let excluded = values.words(EXCLUDE.name).iter().filter(|text| !text.is_empty());
+        let archive = Archive {
+            bucket: bucket::open(&location, Access::Tool).map_err(fail)?,
+            identities,
+            excluded: excluded.cloned().collect(),
+            clock: Arc::new(SystemClock(Instant::now())),
+        };
+        let timelines = crate::spinner("Listing the backup", || archive.timelines());
+        let timelines = timelines.map_err(fail)?;
+        let location = location.identity();
+        if timelines.is_empty() {
+            let remedy = match archive.excluded.is_empty() {
+                true => {
+                    "pass exactly the URL that the members have as --backup-to, and look for \
+                         \"backup:\" in their logs"
+                }
+                false => "check the URL, and that --exclude does not match every object",
+            };
+            return Err(fail(format!("{location} holds no backup; {remedy}")));
+        }
+        let wanted = values.text(TIMELINE.name).trim().to_ascii_lowercase();
+        Ok(Self { archive, location, timelines, wanted })
+    }
+
+    /// The timeline that `--timeline` names, or `None` if that flag is omitted.
+    pub fn named(&self) -> Outcome<Option<&Timeline>> {
+        match self.wanted.as_str() {
+            "" => Ok(None),
+            prefix => choice::by_prefix(&self.timelines, prefix).map(Some).map_err(fail),
+        }
+    }
+
+    /// The timeline that `--timeline` names, or else the only one that can answer `target`.
+    pub fn choose(&self, target: Target) -> Outcome<&Timeline> {
+        match self.named()? {
+            Some(timeline) => Ok(timeline),
+            None => choice::by_target(&self.timelines, target).map_err(fail),
+        }
+    }
+
+    /// Builds the state at `target` in `file`, which the caller removes. Shows the progress, and
+    /// prints warnings on stderr.
+    pub fn restore(&self, timeline: &Timeline, target: Target, file: &Path) -> Outcome<Restored> {
+        let scratch = Scratch { disk: &Real, path: file };
+        let restore = |progress: OnProgress<'_>| -> Result<_, RestoreError> {
+            self.archive.restore(timeline, target, scratch, progress)
+        };
+        let restored = with_progress("Restoring", restore).map_err(fail)?;
+        for error in &restored.damaged {
+            report(format!("Warning: {error}; other objects have taken its place"));
+        }
+        if let Some(error) = &restored.unprotected {
+            report(format!(
+                "Warning: retention could not be told to wait for this restore, which has \
+                 succeeded anyway: {error}"
+            ));
+        }
+        Ok(restored)
+    }
+}
+
+/// Receives the progress of a restore or a verification.
+pub type OnProgress<'a> = &'a mut dyn FnMut(Progress) -> ControlFlow<()>;
+
+/// Runs `step`, and shows the progress that it reports as a labelled bar.
+pub fn with_progress<T>(label: &str, step: impl FnOnce(OnProgress<'_>) -> T) -> T {
+    let bar = Bar::delayed(label, 0, Unit::Bytes);
+    step(&mut |progress| {
+        bar.set_total(progress.total);
+        bar.set(progress.done);
+        ControlFlow::Continue(())
+    })
+}
+
+/// Formats milliseconds since the Unix epoch in UTC, in a form that `--at` accepts.
+pub fn format_time(unix_ms: u64) -> String {
+    format!("{:.3}", base::time::from_unix(Duration::from_millis(unix_ms)))
+}
+
+/// The time of the newest object of a timeline, in milliseconds since the Unix epoch.
+pub fn last_change_ms(timeline: &Timeline) -> u64 {
+    let bases = timeline.bases.iter().map(|base| base.parts.time_ms);
+    bases.chain(timeline.segments.iter().map(|it| it.parts.time_ms)).max().unwrap_or_default()
+}
+
+fn location(flag: &str) -> Outcome<Location> {
+    let variable = std::env::var(LOCATION_VARIABLE).unwrap_or_default();
+    let (origin, text) = match (flag, variable.as_str()) {
+        ("", "") => {
+            return Err(bad_args(
+                "no backup is named; pass --backup-from with the URL that the members have as \
+                 --backup-to",
+            ));
+        }
+        ("", text) => (LOCATION_VARIABLE, text),
+        (text, _) => ("--backup-from", text),
+    };
+    Location::parse(text).map_err(|error| bad_args(format!("{origin}: {error}")))
+}
+
+fn read_identities(file: &str) -> Outcome<Vec<age::Identity>> {
+    if file.to_ascii_uppercase().contains("AGE-SECRET-KEY-") {
+        return Err(bad_args("--identity takes a file name; save the secret key in a file"));
+    }
+    let mut bytes = Vec::new();
+    std::fs::File::open(file)
+        .and_then(|opened| opened.take(KEY_FILE_BYTES_MAX).read_to_end(&mut bytes))
+        .map_err(|error| fail(format!("--identity {file}: {}", go::error_text(&error))))?;
+    age::parse_identities(&String::from_utf8_lossy(&bytes))
+        .map_err(|error| fail(format!("--identity {file}: {error}")))
+}
+
+/// The machine's clocks. Monotonic time counts from the given instant.
+struct SystemClock(Instant);
+
+impl Clock for SystemClock {
+    fn now(&self) -> Moment {
+        Moment::from_nanos(u64::try_from(self.0.elapsed().as_nanos()).unwrap_or(u64::MAX))
+    }
+
+    fn unix_ms(&self) -> u64 {
+        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    }
+}
