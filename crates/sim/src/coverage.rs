@@ -15,8 +15,14 @@ macro_rules! marks {
             /// All marks.
             pub const ALL: &'static [Self] = &[$(Self::$name),+];
 
-            /// The marks that runs without `--auto-join` can have. They come first.
+            /// The marks that runs of every kind can have. They come first.
             pub const ORDINARY: &'static [Self] = Self::ALL.split_at(Self::Founded as usize).0;
+
+            /// The marks that runs with `--auto-join` can have.
+            pub const JOINING: &'static [Self] = Self::ALL.split_at(Self::BackupBase as usize).0;
+
+            /// The marks that only runs with `--backup` can have. They come last.
+            pub const BACKUP: &'static [Self] = Self::ALL.split_at(Self::BackupBase as usize).1;
 
             /// The mark's label in reports.
             pub const fn text(self) -> &'static str {
@@ -169,6 +175,30 @@ marks! {
     FullStrength => "runs that ended at full strength",
     /// A run that had lost too many disks did not return to full strength.
     EndedWithoutQuorum => "runs that ended short after too many losses",
+    /// A base was uploaded.
+    BackupBase => "bases uploaded",
+    /// A process continued a timeline.
+    BackupResumed => "uploads continued",
+    /// The WAL no longer had the entries that the backup needed.
+    BackupGap => "gaps in the uploaded log",
+    /// Small segments were uploaded as one.
+    BackupMerged => "merged segments",
+    /// Objects that were no longer needed were deleted.
+    BackupPruned => "deletions of old objects",
+    /// A timeline had the same entries from two writers.
+    BackupOverlap => "timelines with overlapping writers",
+    /// A timeline was left, because members began two at once or its writers were removed.
+    BackupAbandoned => "timelines abandoned",
+    /// The store had the backup of another cluster with the same IDs.
+    BackupBesideAnother => "stores shared with another cluster",
+    /// A request to the object store failed.
+    StoreRequestFailed => "requests to the store failed",
+    /// A failed request to the object store took effect later.
+    StoreRequestLate => "requests to the store that took effect late",
+    /// A restored state was equal to the true one.
+    Restored => "restores compared with the true state",
+    /// A restore failed with the name of the damaged object.
+    RestoreNamedDamage => "restores that named a damaged object",
 }
 
 /// How often each mark occurred.

@@ -19,6 +19,7 @@ const USAGE: &str = "usage: sim SEED [--story]          run one seed; --story pr
        sim --seeds A..B [-j N]     run a range of seeds, N at a time
        sim --for 60s [-j N]        run fresh seeds for the given time
        sim --auto-join ...         as above, with members that join by themselves and lose disks
+       sim --backup ...            as above, with a continuous backup that is then restored
        sim scenario NAME|ISSUE|all run scripted scenarios
        sim scenarios               list the scenarios
        sim mutants [--sample]      check that deliberate bugs are found (needs --features mutants)";
@@ -73,6 +74,7 @@ fn parse(words: &[String]) -> Result<Command, String> {
             "--for" => within = Some(seconds_of(value("a time, as in 60s")?)?),
             "-j" => jobs = number_of(value("a number")?)?,
             "--auto-join" => mode = Mode::AutoJoin,
+            "--backup" => mode = Mode::Backup,
             "--story" => with_trace = true,
             number => seed = Some(number_of(number)?),
         }
@@ -132,6 +134,7 @@ fn command_of(mode: Mode) -> &'static str {
     match mode {
         Mode::Ordinary => "cargo run --release -p sim --",
         Mode::AutoJoin => "cargo run --release -p sim -- --auto-join",
+        Mode::Backup => "cargo run --release -p sim -- --backup",
     }
 }
 

@@ -244,6 +244,27 @@ pub struct Joining {
     pub unreliable_one_in: u64,
 }
 
+/// The backup of a run with `--backup`, and the faults of its object store.
+#[derive(Debug, Clone, Copy)]
+pub struct Backups {
+    /// The settings of all members that have a backup.
+    pub settings: backup::Settings,
+    /// One in this many members has a backup, beginning with the first.
+    pub one_member_in: usize,
+    /// How far a member's clock may be ahead of the store's when the run begins.
+    pub skew: Duration,
+    /// One in this many requests fails; 0 for none.
+    pub fail_one_in: u64,
+    /// An outage begins in one in this many seconds; 0 for none.
+    pub outage_one_in: u64,
+    /// Whether the store refuses deletions at times.
+    pub refuses_deletions: bool,
+    /// Whether members get no reports at times, so that several of them upload.
+    pub withholds_reports: bool,
+    /// Whether the store has the backup of another cluster with the same IDs.
+    pub has_earlier_cluster: bool,
+}
+
 /// The plan of a run.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -273,6 +294,8 @@ pub struct Plan {
     pub priorities: Vec<Priority>,
     /// Set if the members start with `--auto-join`.
     pub joining: Option<Joining>,
+    /// Set if members back up the cluster.
+    pub backups: Option<Backups>,
 }
 
 /// The length of a tick.
@@ -300,6 +323,7 @@ impl Plan {
             load: Load::draw(rng),
             priorities: vec![Priority::default()],
             joining: None,
+            backups: None,
         }
     }
 
@@ -325,6 +349,40 @@ impl Plan {
             faults: Faults { change: None, corruption: None, ..plan.faults },
             load: Load { clients: 3, watchers: 1, keepers: 0, think, ..plan.load },
             joining: Some(joining),
+            ..plan
+        }
+    }
+
+    /// Generates the plan for `seed` in which members back up the cluster. Its clients are slower,
+    /// so that their calls are spread over several bases and outages.
+    pub fn draw_backups(seed: u64) -> Self {
+        let plan = Self::draw(seed);
+        let rng = &mut Rng::new(!plan.seed);
+        let settings = backup::Settings {
+            interval: Duration::from_millis(*rng.pick(&[10, 30, 500])),
+            base_interval: Duration::from_secs(*rng.pick(&[3, 10, 3_600])),
+            retention: rng.pick(&[None, Some(2), Some(10), Some(30)]).map(Duration::from_secs),
+            verify_interval: None,
+        };
+        let backups = Backups {
+            settings,
+            one_member_in: *rng.pick(&[1, 1, 2, usize::MAX]),
+            skew: Duration::from_millis(*rng.pick(&[0, 50, 5_000])),
+            fail_one_in: *rng.pick(&[0, 100, 20, 5]),
+            outage_one_in: *rng.pick(&[0, 6, 12]),
+            refuses_deletions: rng.one_in(4),
+            withholds_reports: rng.one_in(2),
+            has_earlier_cluster: rng.one_in(4),
+        };
+        let think = Duration::from_millis(400);
+        Self {
+            founders: plan.founders.min(5),
+            // Short segments make the WAL end sooner than an outage.
+            settings: (0..8)
+                .map(|_| Settings { segment_bytes: 4 << 10, ..Settings::draw(rng) })
+                .collect(),
+            load: Load { clients: 3, watchers: 1, keepers: 1, think, ..plan.load },
+            backups: Some(backups),
             ..plan
         }
     }
@@ -382,6 +440,7 @@ impl Plan {
             },
             priorities: vec![Priority::default()],
             joining: None,
+            backups: None,
         }
     }
 }

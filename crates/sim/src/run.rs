@@ -16,6 +16,10 @@ const FAULT_PHASE_EVENTS_MAX: u64 = 1_500_000;
 /// The simulated duration of the phase with faults in a run with `--auto-join`.
 const JOINING_FAULT_PHASE_TIME: Duration = Duration::from_secs(25);
 
+/// The simulated duration of the phase with faults in a run with `--backup`. It includes a purge of
+/// the WAL.
+const BACKUP_FAULT_PHASE_TIME: Duration = Duration::from_secs(35);
+
 /// The kinds of random runs. A seed means a different run in each.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Mode {
@@ -24,6 +28,8 @@ pub enum Mode {
     Ordinary,
     /// Members start with `--auto-join`, and disks are lost for good.
     AutoJoin,
+    /// Members back up the cluster to an object store with faults, and the backup is restored.
+    Backup,
 }
 
 impl Mode {
@@ -32,6 +38,7 @@ impl Mode {
         match self {
             Self::Ordinary => run(seed, with_trace),
             Self::AutoJoin => run_joining(seed, with_trace),
+            Self::Backup => run_backups(seed, with_trace),
         }
     }
 }
@@ -70,6 +77,16 @@ fn run_joining(seed: u64, with_trace: bool) -> Report {
     judge(seed, world, |world| {
         world.run_for(JOINING_FAULT_PHASE_TIME)?;
         world.finish_joining()
+    })
+}
+
+fn run_backups(seed: u64, with_trace: bool) -> Report {
+    let mut world = World::new(Plan::draw_backups(seed));
+    world.trace = with_trace.then(Vec::new);
+    judge(seed, world, |world| {
+        world.run_earlier_cluster()?;
+        world.run_for(BACKUP_FAULT_PHASE_TIME)?;
+        world.finish_backups()
     })
 }
 

@@ -82,6 +82,23 @@ const JOINING_PER_THOUSAND_MIN: &[(Mark, u64)] = &[
 /// As [`ACKNOWLEDGED_MEDIAN_MIN`], for runs with `--auto-join`.
 const JOINING_ACKNOWLEDGED_MEDIAN_MIN: u64 = 80;
 
+/// As [`PER_THOUSAND_MIN`], for runs with `--backup`.
+const BACKUP_PER_THOUSAND_MIN: &[(Mark, u64)] = &[
+    (Mark::BackupBase, 2_500),
+    (Mark::BackupResumed, 3_000),
+    (Mark::BackupGap, 50),
+    (Mark::BackupMerged, 3_000),
+    (Mark::BackupPruned, 3_000),
+    (Mark::BackupOverlap, 120),
+    (Mark::BackupBesideAnother, 100),
+    (Mark::StoreRequestLate, 1_000),
+    (Mark::Restored, 7_000),
+    (Mark::RestoreNamedDamage, 500),
+];
+
+/// As [`ACKNOWLEDGED_MEDIAN_MIN`], for runs with `--backup`.
+const BACKUP_ACKNOWLEDGED_MEDIAN_MIN: u64 = 100;
+
 /// The sum of many runs.
 #[derive(Debug, Default)]
 pub struct Tally {
@@ -103,8 +120,9 @@ impl Tally {
         match self.mode {
             Mode::Ordinary => (Mark::ORDINARY, PER_THOUSAND_MIN, ACKNOWLEDGED_MEDIAN_MIN),
             Mode::AutoJoin => {
-                (Mark::ALL, JOINING_PER_THOUSAND_MIN, JOINING_ACKNOWLEDGED_MEDIAN_MIN)
+                (Mark::JOINING, JOINING_PER_THOUSAND_MIN, JOINING_ACKNOWLEDGED_MEDIAN_MIN)
             }
+            Mode::Backup => (Mark::BACKUP, BACKUP_PER_THOUSAND_MIN, BACKUP_ACKNOWLEDGED_MEDIAN_MIN),
         }
     }
 

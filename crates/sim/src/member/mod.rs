@@ -12,6 +12,7 @@
 //!
 //! *Absent.* Timing and faults, which the world controls.
 
+pub(crate) mod backups;
 mod outside;
 mod receive;
 
@@ -110,6 +111,8 @@ pub enum Shown {
     Installed(LogIndex),
     /// A leader gave leadership to a better placed member.
     Relocated(Relocation),
+    /// The backup was told of applied entries.
+    Marked(backup::Mark),
 }
 
 /// The parameters of a member.
@@ -141,6 +144,8 @@ pub struct Member {
     apply: ApplyWorker,
     commit: CommitWorker,
     pub(crate) files: DataFiles,
+    /// Set if the member has `--backup-to`.
+    pub(crate) backups: Option<backups::Workers>,
     /// The inputs that the pump has not processed yet.
     pub inbox: VecDeque<Input>,
     /// The outputs of the pump.
@@ -268,6 +273,7 @@ impl Member {
             apply: ApplyWorker::new(opened.store, Arc::clone(&exchange), files.clone(), options),
             commit: CommitWorker::new(opened.database, exchange),
             files,
+            backups: None,
             inbox: VecDeque::new(),
             outside: Outside::new(status),
             next_ticket: 0,
@@ -404,9 +410,17 @@ impl Member {
             ApplyEffect::Freeze | ApplyEffect::Publish => None,
         };
         let (inbox, notifications) = (&mut self.inbox, &mut self.outside.notifications);
+        let time_ms = self.clock.unix_ms();
         self.apply.run(effect, self.clock.now(), &mut Applier { inbox, notifications })?;
-        if !self.apply.is_halted() {
-            self.outside.shown.extend(shown);
+        if self.apply.is_halted() {
+            return Ok(());
+        }
+        self.outside.shown.extend(shown);
+        if let Some(workers) = &self.backups {
+            let (index, term, revision) = self.apply.position();
+            let mark = backup::Mark { index, term, revision, time_ms };
+            workers.backup.applied(mark);
+            self.outside.shown.push(Shown::Marked(mark));
         }
         Ok(())
     }

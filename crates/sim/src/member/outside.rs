@@ -15,6 +15,8 @@ pub struct Outside {
     pub(super) apply: VecDeque<ApplyEffect>,
     pub(super) commit: VecDeque<CommitEffect>,
     pub(super) status: Status,
+    /// Whether the member has published itself to the cluster.
+    pub is_published: bool,
     /// Messages for other members.
     pub sent: Vec<Sent>,
     /// Notifications for callers.
@@ -30,6 +32,7 @@ impl Outside {
             apply: VecDeque::new(),
             commit: VecDeque::new(),
             status,
+            is_published: false,
             sent: Vec::new(),
             notifications: Vec::new(),
             shown: Vec::new(),
@@ -78,6 +81,7 @@ impl Outputs for Outside {
     }
 
     fn respond(&mut self, answer: Completion) {
+        self.is_published |= matches!(answer, Completion::Published);
         self.notifications.extend(match answer {
             Completion::DatabaseCommitted(ticket)
             | Completion::ReadReady(ticket)

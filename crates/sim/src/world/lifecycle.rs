@@ -20,6 +20,9 @@ pub(super) const TOKEN: &str = "cluster";
 /// The maximum downtime of a member before it restarts.
 const DOWN_MAX: Duration = Duration::from_secs(3);
 
+/// How far a member's clock may be ahead when the run begins.
+const SKEW_MAX: Duration = Duration::from_secs(100);
+
 /// The initial members of a cluster of `count`.
 pub(super) fn found(count: u64) -> (Vec<InitialMember>, Vec<MemberId>, Identity) {
     let founders: Vec<InitialMember> = (0..count)
@@ -49,7 +52,8 @@ impl World {
         let drift = self.plan.drift_ppm;
         let drift_ppm = i64::try_from(self.rng.below(2 * drift + 1)).unwrap_or(0)
             - i64::try_from(drift).unwrap_or(0);
-        let ahead = within(&mut self.rng, Duration::from_secs(100));
+        let skew = self.plan.backups.map_or(SKEW_MAX, |backups| backups.skew);
+        let ahead = within(&mut self.rng, skew);
         let setup = Setup {
             settings: self.plan.settings[pick(self.plan.settings.len())].clone(),
             pace: self.plan.paces[pick(self.plan.paces.len())],
@@ -97,6 +101,7 @@ impl World {
             Ok(member) => slot.member = Some(member),
             Err(error) => return self.refused_to_start(id, &error),
         }
+        self.start_backup(id);
         self.coverage.add(Mark::Started);
         self.trace(|| format!("{id} starts"));
         self.follow(id)

@@ -12,6 +12,7 @@
 //!
 //! *Absent.* gRPC and HTTP, TLS, threads: see `docs/testing.md`.
 
+mod backups;
 mod change;
 mod corruption;
 mod faults;
@@ -102,6 +103,7 @@ enum Event {
     Housekeeping,
     Client(clients::Event),
     Joining(Box<joining::Event>),
+    Backup(backups::Event),
 }
 
 /// Why a slot has no running member.
@@ -170,6 +172,8 @@ pub struct World {
     founders: Vec<InitialMember>,
     next_member: u64,
     fleet: Fleet,
+    /// The object store of a run with `--backup`.
+    site: Option<backups::Site>,
     observer: Observer,
     fingerprints: Fingerprints,
     pub(crate) clients: Clients,
@@ -222,6 +226,7 @@ impl World {
             founders,
             next_member: 1,
             fleet: Fleet::default(),
+            site: None,
             observer: Observer::default(),
             fingerprints: Fingerprints::default(),
             digest: Digest::default(),
@@ -243,6 +248,9 @@ impl World {
         world.agenda.plan(world.time.now() + HOUSEKEEPING_INTERVAL, Event::Housekeeping);
         world.plan_faults();
         world.plan_clients();
+        if let Some(backups) = world.plan.backups {
+            world.add_site(backups);
+        }
         world
     }
 
@@ -287,6 +295,7 @@ impl World {
             Event::Housekeeping => self.housekeeping()?,
             Event::Client(event) => self.client(event)?,
             Event::Joining(event) => self.joining(*event)?,
+            Event::Backup(event) => self.backup_event(event)?,
         }
         Ok(true)
     }
@@ -405,6 +414,7 @@ impl World {
                     self.fingerprints.compare(id, last, &member.shared())?;
                 }
             }
+            Shown::Marked(mark) => self.site.iter_mut().for_each(|site| site.reached(mark)),
             Shown::Relocated(relocation) => {
                 self.coverage.add(Mark::Relocated);
                 self.trace(|| format!("{id} is badly placed: {relocation:?}"));

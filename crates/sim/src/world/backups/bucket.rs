@@ -1,0 +1,135 @@
+//! An object store whose requests fail, before or after they take effect.
+//!
+//! *Invariants.* It keeps the promises of [`Bucket`], and no others.
+
+use std::io::Read;
+use std::sync::Arc;
+
+use backup::{Bucket, BucketError, Cause, MemoryBucket, Object};
+use base::Rng;
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::coverage::{Coverage, Mark};
+
+/// A request that changes the store.
+enum Change {
+    Put(String, Bytes),
+    Delete(Vec<String>),
+}
+
+/// The current faults of the store.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Trouble {
+    /// One in this many requests fails; 0 for none.
+    pub(super) fail_one_in: u64,
+    pub(super) is_down: bool,
+    pub(super) refuses_deletions: bool,
+}
+
+pub(super) struct State {
+    pub(super) trouble: Trouble,
+    pub(super) coverage: Coverage,
+    /// The number of segments that were offered.
+    pub(super) segments: u64,
+    rng: Rng,
+    /// The requests that have failed, and will still take effect.
+    late: Vec<Change>,
+}
+
+/// The store as the members see it.
+pub(super) struct Faulty {
+    /// The objects, without faults.
+    pub(super) objects: Arc<MemoryBucket>,
+    pub(super) state: Mutex<State>,
+}
+
+fn failure(cause: Cause) -> BucketError {
+    BucketError { cause, message: format!("simulated fault: {cause:?}") }
+}
+
+impl Faulty {
+    pub(super) fn new(objects: MemoryBucket, seed: u64) -> Self {
+        let (trouble, coverage, late) = Default::default();
+        let state = State { trouble, coverage, segments: 0, rng: Rng::new(seed), late };
+        Self { objects: Arc::new(objects), state: Mutex::new(state) }
+    }
+
+    /// Lets each late request take effect with a chance of one in `times`.
+    pub(super) fn land(&self, times: u64) -> Result<(), BucketError> {
+        let State { late, rng, coverage, .. } = &mut *self.state.lock();
+        for change in late.extract_if(.., |_| rng.one_in(times)) {
+            coverage.add(Mark::StoreRequestLate);
+            self.execute(change)?;
+        }
+        Ok(())
+    }
+
+    fn execute(&self, change: Change) -> Result<(), BucketError> {
+        match change {
+            Change::Put(name, content) => self.objects.put(&name, content),
+            Change::Delete(names) => self.objects.delete(&names),
+        }
+    }
+
+    /// Decides whether a request succeeds.
+    fn admit(&self) -> Result<(), BucketError> {
+        let State { trouble, rng, coverage, .. } = &mut *self.state.lock();
+        if trouble.is_down || (trouble.fail_one_in > 0 && rng.one_in(trouble.fail_one_in)) {
+            coverage.add(Mark::StoreRequestFailed);
+            return Err(failure(Cause::Unavailable));
+        }
+        Ok(())
+    }
+
+    fn change(&self, mut change: Change) -> Result<(), BucketError> {
+        let Err(error) = self.admit() else { return self.execute(change) };
+        let mut state = self.state.lock();
+        if state.trouble.is_down || state.rng.one_in(3) {
+            return Err(error);
+        }
+        if let Change::Delete(names) = &mut change {
+            names.retain(|_| state.rng.one_in(2));
+        }
+        match state.rng.one_in(2) {
+            true => state.late.push(change),
+            false => self.execute(change)?,
+        }
+        Err(error)
+    }
+}
+
+impl Bucket for Faulty {
+    fn list(&self, directory: &str) -> Result<Vec<Object>, BucketError> {
+        self.admit()?;
+        let mut objects = self.objects.list(directory)?;
+        // A listing may have any order.
+        objects.reverse();
+        Ok(objects)
+    }
+
+    fn put(&self, name: &str, content: Bytes) -> Result<(), BucketError> {
+        self.state.lock().segments += u64::from(name.contains("/log/"));
+        self.change(Change::Put(name.to_owned(), content))
+    }
+
+    fn put_stream(&self, name: &str, _: u64, content: &mut dyn Read) -> Result<(), BucketError> {
+        let mut bytes = Vec::new();
+        content.read_to_end(&mut bytes).map_err(|error| BucketError {
+            cause: Cause::Unavailable,
+            message: format!("cannot write {name}: {error}"),
+        })?;
+        self.put(name, bytes.into())
+    }
+
+    fn get(&self, name: &str) -> Result<Box<dyn Read + '_>, BucketError> {
+        panic!("a member reads the object {name}, for which it may have no key");
+    }
+
+    fn delete(&self, names: &[String]) -> Result<(), BucketError> {
+        if self.state.lock().trouble.refuses_deletions {
+            return Err(failure(Cause::Refused));
+        }
+        self.change(Change::Delete(names.to_vec()))
+    }
+}

@@ -1,0 +1,311 @@
+//! Members that back up the cluster continuously, to an object store with faults.
+//!
+//! *Invariants checked.* 1. What a member reports as restorable is in the store. 2. No member takes
+//! its own cluster's objects for another's. 3. After the faults, the backup catches up. 4. The
+//! objects of an earlier cluster with the same IDs stay as they are. Restores have their own
+//! checks: see [`restores`].
+//!
+//! *Absent.* Encryption, whose keys are random. Each turn of a worker is one event, so two turns
+//! never overlap.
+
+mod bucket;
+mod restores;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup::{Archive, Bucket, MemoryBucket, Object, TimelineId};
+use base::{Clock, LogIndex, MemberId, Moment};
+use bytes::Bytes;
+
+use super::{Failure, World, within};
+use crate::checkers::Violation;
+use crate::clock::Skewed;
+use crate::coverage::Mark;
+use crate::member::backups::{Sight, Worker, Workers};
+use crate::plan::{Backups, Plan};
+use bucket::{Faulty, Trouble};
+
+/// How often the members exchange reports, and the faults of the store change.
+const TICK: Duration = Duration::from_secs(1);
+
+/// The longest time that a worker's requests take.
+const TURN_TIME_MAX: Duration = Duration::from_millis(20);
+
+/// The longest outage of the store. Members purge their WAL more often.
+const OUTAGE_MAX: Duration = Duration::from_secs(45);
+
+/// The time within which the backup of a healed cluster must catch up. It allows for the longest
+/// pause after a failed base.
+const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(90);
+
+/// An event of the backup.
+pub(super) enum Event {
+    Turn { member: MemberId, life: u32, worker: Worker },
+    Tick,
+}
+
+/// The object store of a run with `--backup`, and what the checks must remember.
+pub(super) struct Site {
+    plan: Backups,
+    bucket: Arc<Faulty>,
+    archive: Archive,
+    has_faults: bool,
+    down_until: Moment,
+    withholds_reports: bool,
+    /// Whether each member has `--backup-to`.
+    chosen: BTreeMap<MemberId, bool>,
+    /// For each index, the earliest time that any member's clock showed when it reached that index.
+    reached_ms: BTreeMap<LogIndex, u64>,
+    /// The objects that an earlier cluster has left.
+    foreign: Vec<Object>,
+}
+
+impl Site {
+    fn is_foreign(&self, timeline: TimelineId) -> bool {
+        self.foreign.iter().any(|object| object.name.starts_with(&timeline.to_string()))
+    }
+
+    /// The last index that can be restored from a timeline.
+    fn restorable(&self, timeline: TimelineId) -> Result<LogIndex, Failure> {
+        let range = self.archive.timeline(timeline).map_err(wrong)?.ranges().pop();
+        Ok(range.map(|range| range.last_index).unwrap_or_default())
+    }
+
+    /// Records the time of a member's clock at which it began to apply entries up to an index.
+    pub(super) fn reached(&mut self, mark: backup::Mark) {
+        let earliest = self.reached_ms.entry(mark.index).or_insert(mark.time_ms);
+        *earliest = mark.time_ms.min(*earliest);
+    }
+}
+
+fn wrong(what: impl ToString) -> Failure {
+    Violation::new("backup", what.to_string()).into()
+}
+
+fn content(bucket: &dyn Bucket, name: &str) -> Result<Vec<u8>, Failure> {
+    let mut content = Vec::new();
+    bucket.get(name).map_err(wrong)?.read_to_end(&mut content).map_err(wrong)?;
+    Ok(content)
+}
+
+impl World {
+    pub(super) fn add_site(&mut self, plan: Backups) {
+        let clock = Arc::new(Skewed::new(&self.time, Duration::ZERO, 0)) as Arc<dyn Clock>;
+        let bucket = Faulty::new(MemoryBucket::new(Arc::clone(&clock)), self.rng.next_u64());
+        let objects = Arc::clone(&bucket.objects) as Arc<dyn Bucket>;
+        self.site = Some(Site {
+            plan,
+            bucket: Arc::new(bucket),
+            archive: Archive { bucket: objects, identities: vec![], excluded: vec![], clock },
+            has_faults: true,
+            down_until: Moment::default(),
+            withholds_reports: false,
+            chosen: BTreeMap::new(),
+            reached_ms: BTreeMap::new(),
+            foreign: Vec::new(),
+        });
+        self.plan_backup(TICK / 10, Event::Tick);
+    }
+
+    fn plan_backup(&mut self, after: Duration, event: Event) {
+        self.agenda.plan(self.time.now() + after, super::Event::Backup(event));
+    }
+
+    /// Fills the store with the backup of another cluster with the same IDs, if that is planned.
+    pub fn run_earlier_cluster(&mut self) -> Result<(), Failure> {
+        let Some(site) = self.site.as_mut().filter(|site| site.plan.has_earlier_cluster) else {
+            return Ok(());
+        };
+        let backups = Some(Backups { fail_one_in: 0, outage_one_in: 0, ..site.plan });
+        let plan = Plan { backups, ..Plan::quiet(self.rng.next_u64(), self.plan.founders) };
+        let mut earlier = Self::new(plan);
+        earlier.wait_for_leader()?;
+        earlier.put_many(20, "earlier")?;
+        earlier.catch_up()?;
+        let Some(Site { archive: Archive { bucket, .. }, .. }) = earlier.site else {
+            return Ok(());
+        };
+        for Object { name, .. } in bucket.list("").map_err(wrong)? {
+            let content = Bytes::from(content(&*bucket, &name)?);
+            site.archive.bucket.put(&name, content).map_err(wrong)?;
+        }
+        site.foreign = site.archive.bucket.list("").map_err(wrong)?;
+        self.coverage.add(Mark::BackupBesideAnother);
+        Ok(())
+    }
+
+    /// Gives a process that has just started its backup, if its member has one.
+    pub(super) fn start_backup(&mut self, id: MemberId) {
+        let (Some(site), Some(slot)) = (&mut self.site, self.slots.get_mut(&id)) else { return };
+        let Some(member) = &mut slot.member else { return };
+        let is_next = site.chosen.len().is_multiple_of(site.plan.one_member_in);
+        if !*site.chosen.entry(id).or_insert(is_next) {
+            return;
+        }
+        let setup = backup::Setup {
+            settings: site.plan.settings,
+            disk: Arc::clone(&member.files.disk),
+            dir: member.files.dir.clone(),
+            clock: Arc::clone(&slot.setup.clock) as Arc<dyn Clock>,
+            seed: self.rng.next_u64(),
+        };
+        let bucket = Arc::clone(&site.bucket) as Arc<dyn Bucket>;
+        member.backups = Some(Workers::new(setup, (id, self.identity.cluster), bucket));
+        let life = slot.life;
+        for worker in [Worker::Uploader, Worker::Upkeep] {
+            self.plan_backup(TURN_TIME_MAX, Event::Turn { member: id, life, worker });
+        }
+    }
+
+    pub(super) fn backup_event(&mut self, event: Event) -> Result<(), Failure> {
+        match event {
+            Event::Turn { member, life, worker } => {
+                if self.slots.get(&member).is_some_and(|slot| slot.life == life) {
+                    let pause = self.backup_turn(member, worker)?;
+                    let pause = pause + within(&mut self.rng, TURN_TIME_MAX);
+                    self.plan_backup(pause, Event::Turn { member, life, worker });
+                }
+                Ok(())
+            }
+            Event::Tick => {
+                self.plan_backup(TICK, Event::Tick);
+                self.change_store_faults()?;
+                self.exchange_reports()
+            }
+        }
+    }
+
+    /// Runs one turn of a worker, and returns the time until the next one.
+    fn backup_turn(&mut self, id: MemberId, worker: Worker) -> Result<Duration, Failure> {
+        let is_ready = |member: &&crate::member::Member| member.outside.is_published;
+        let member = self.member_ref(id).filter(is_ready);
+        let Some(member) = member.filter(|_| self.paused_until(id).is_none()) else {
+            return Ok(TICK / 10);
+        };
+        let is_confirmed = self.leader().is_some_and(|leader| self.can_talk(id, leader));
+        let applied = self.history.log.entries.last_key_value().map(|(index, _)| *index);
+        let committed = applied.filter(|_| is_confirmed);
+        let sight =
+            Sight { leader: member.status().leader, committed, shared: Some(member.shared()) };
+        let segments = |world: &Self| world.site.as_ref().map(|it| it.bucket.state.lock().segments);
+        let before = segments(self);
+        let Some(workers) = self.member(id).and_then(|member| member.backups.as_mut()) else {
+            return Ok(TICK);
+        };
+        let (pause, events) = workers.turn(worker, sight);
+        let has_merged = worker == Worker::Upkeep && segments(self) > before;
+        self.coverage.add_if(has_merged, Mark::BackupMerged);
+        for event in events {
+            self.trace(|| format!("{id} backup: {event:?}"));
+            match event {
+                backup::Event::Began { parent: Some(parent), .. } => {
+                    return Err(wrong(format!("{id} leaves its own timeline: {parent:?}")));
+                }
+                backup::Event::Resumed(..) => self.coverage.add(Mark::BackupResumed),
+                backup::Event::Gap(..) => self.coverage.add(Mark::BackupGap),
+                backup::Event::BaseUploaded(..) => self.coverage.add(Mark::BackupBase),
+                backup::Event::Pruned(_) => self.coverage.add(Mark::BackupPruned),
+                _ => {}
+            }
+        }
+        self.follow(id)?;
+        Ok(pause)
+    }
+
+    fn change_store_faults(&mut self) -> Result<(), Failure> {
+        let (now, rng) = (self.time.now(), &mut self.rng);
+        let Some(site) = self.site.as_mut().filter(|site| site.has_faults) else { return Ok(()) };
+        let Backups { fail_one_in, outage_one_in, .. } = site.plan;
+        if now >= site.down_until && outage_one_in > 0 && rng.one_in(outage_one_in) {
+            let longest = *rng.pick(&[TICK * 4, OUTAGE_MAX]);
+            site.down_until = now + within(rng, longest);
+        }
+        site.withholds_reports ^= site.plan.withholds_reports && rng.one_in(4);
+        let refuses_deletions = site.plan.refuses_deletions && rng.one_in(2);
+        let trouble = Trouble { fail_one_in, is_down: now < site.down_until, refuses_deletions };
+        site.bucket.state.lock().trouble = trouble;
+        site.bucket.land(4).map_err(wrong)
+    }
+
+    /// Passes each member the reports of those that it can reach, and checks what they claim.
+    fn exchange_reports(&self) -> Result<(), Failure> {
+        let Some(site) = &self.site else { return Ok(()) };
+        let workers = |id| self.member_ref(id)?.backups.as_ref();
+        for id in self.ids() {
+            let Some(own) = workers(id) else { continue };
+            let responds =
+                |id: &MemberId| !site.withholds_reports && self.paused_until(*id).is_none();
+            let others = self.reachable(id).into_iter().filter(responds).filter_map(workers);
+            own.backup.set_reports(others.map(Workers::report).collect());
+            let backup::Report { timeline: Some(timeline), restorable, .. } = own.report() else {
+                continue;
+            };
+            if site.is_foreign(timeline) {
+                return Err(wrong(format!("{id} uses timeline {timeline} of another cluster")));
+            }
+            let (claimed, actual) =
+                (restorable.unwrap_or_default().index, site.restorable(timeline)?);
+            if claimed > actual.get() {
+                let what = format!("{id} reports entry {claimed}, but {timeline} ends at {actual}");
+                return Err(wrong(what));
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the faults of the store, and waits until everything that is applied can be restored.
+    /// Returns the timeline, or `None` if all members with a backup were removed.
+    fn catch_up(&mut self) -> Result<Option<TimelineId>, Failure> {
+        self.heal_store()?;
+        let members = self.cluster_members().unwrap_or_default();
+        let until = self.now() + CATCH_UP_TIME_MAX;
+        loop {
+            let workers = members.iter().filter_map(|id| self.member_ref(*id)?.backups.as_ref());
+            let all: Vec<_> = workers.map(|workers| workers.backup.status()).collect();
+            let Some(site) = self.site.as_ref().filter(|_| !all.is_empty()) else {
+                return Ok(None);
+            };
+            let applied = self.history.log.entries.keys().next_back().copied().unwrap_or_default();
+            let is_done = |it: &backup::Status| it.lag.is_zero() && it.timeline == all[0].timeline;
+            if let Some(timeline) = all[0].timeline
+                && all.iter().all(is_done)
+                && site.restorable(timeline)? >= applied
+            {
+                return Ok(Some(timeline));
+            }
+            if self.now() >= until {
+                let what = format!("the backup does not reach entry {applied}: {all:?}");
+                return Err(Failure::Liveness(what));
+            }
+            self.run_for(TICK)?;
+        }
+    }
+
+    fn heal_store(&mut self) -> Result<(), Failure> {
+        let Some(site) = &mut self.site else { return Ok(()) };
+        (site.has_faults, site.withholds_reports) = (false, false);
+        site.bucket.state.lock().trouble = Trouble::default();
+        site.bucket.land(1).map_err(wrong)
+    }
+
+    /// Ends a run with `--backup`: heals and checks the cluster, and then checks its backup.
+    pub fn finish_backups(&mut self) -> Result<(), Failure> {
+        self.heal_store()?;
+        self.finish()?;
+        let current = self.catch_up()?;
+        let Some(site) = self.site.take() else { return Ok(()) };
+        self.coverage.merge(&site.bucket.state.lock().coverage);
+        let objects = site.archive.bucket.list("").map_err(wrong)?;
+        if let Some(lost) = site.foreign.iter().find(|object| !objects.contains(object)) {
+            return Err(wrong(format!("{} of another cluster was changed", lost.name)));
+        }
+        for timeline in site.archive.timelines().map_err(wrong)? {
+            if !site.is_foreign(timeline.id) {
+                self.check_restores(&site, &timeline, Some(timeline.id) == current)?;
+            }
+        }
+        Ok(())
+    }
+}
