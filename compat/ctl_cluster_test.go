@@ -1,7 +1,10 @@
 package compat
 
 import (
+	"fmt"
+	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -93,5 +96,32 @@ func TestCtlClusterShrinkFollowsPriorities(t *testing.T) {
 			}
 			eventually(t, "the standby leads", func() bool { return harness.FindLeader(c.Others(leaving)) == standby })
 		})
+	}
+}
+
+// TestCtlClusterShowsTheBackup gives one member a store that works, and the other two one that does not. The problem
+// is shown, but changes no verdict.
+func TestCtlClusterShowsTheBackup(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCluster(t, false, mix("QQQ").kinds(), "--strict-reconfig-check=false")
+	working := c.Members[0]
+	working.Env = []string{"ETCD_BACKUP_TO=file://" + t.TempDir(), "ETCD_BACKUP_VERIFY_INTERVAL=1h"}
+	for _, m := range c.Others(working) {
+		m.Env = []string{"ETCD_BACKUP_TO=file://" + os.DevNull + "/store"}
+	}
+	c.Start(c.Members...)
+	wanted := []string{
+		fmt.Sprintf("Backup: member %x uploads to timeline ", c.MustID(working)), "Restorable up to ", "Verified ",
+		fmt.Sprintf("Backup problem: upload fails on member %x;", c.MustID(c.Members[1])), "Healthy voters: 3 of 3.",
+	}
+	eventually(t, "the status shows the backup and its problem", func() bool {
+		cmd := exec.CommandContext(t.Context(), ownTools(t).Ours, "ctl", "cluster", "status", "--endpoints="+working.Endpoint())
+		cmd.Env = harness.CleanEnv()
+		out, err := cmd.CombinedOutput()
+		t.Logf("%s", out)
+		return err == nil && !slices.ContainsFunc(wanted, func(part string) bool { return !strings.Contains(string(out), part) })
+	})
+	if out, err := shrink(t, working, "m3", "--wait=1m"); err != nil || !strings.Contains(out, `"m3" removed`) {
+		t.Errorf("shrink returned %v: %s", err, out)
 	}
 }
