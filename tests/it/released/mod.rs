@@ -5,10 +5,12 @@
 //!  tests/released/RELEASE/expected.json     what was acknowledged
 //!                         directories.gz    killed/, stopped/ (see `pack`)
 //!  tests/released/offered.txt               see `offered`
+//!  tests/released/backup-format-N.gz        see `backup`
 //! ```
 //!
 //! With `RELEASED_AS=RELEASE`, the binary under test first records its own directories.
 
+mod backup;
 mod offered;
 mod pack;
 mod record;
