@@ -47,7 +47,7 @@ const TEMPORARY: [Code; 3] = [Code::Unavailable, Code::DeadlineExceeded, Code::C
 
 /// The reason why a request failed.
 #[derive(Debug)]
-pub(crate) enum RequestError {
+pub enum RequestError {
     /// The command's deadline has passed.
     Deadline,
     /// The member rejected the request, or the connection to the member broke.
@@ -93,6 +93,15 @@ impl RequestError {
         }
     }
 
+    /// Whether the error proves that the request had no effect. "Database space exceeded" does not:
+    /// etcd applies the write that crosses the quota, and still returns that error.
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, RequestError::Status(s) if matches!(
+            s.code(),
+            Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated
+        ))
+    }
+
     /// Formats the error as grpc-go does, with the status code even for etcd's own errors.
     pub(crate) fn raw(&self) -> String {
         match self {
@@ -102,7 +111,7 @@ impl RequestError {
     }
 
     /// The text of the gRPC status; empty after a timeout.
-    pub(crate) fn message(&self) -> &str {
+    pub fn message(&self) -> &str {
         if let RequestError::Status(status) = self { status.message() } else { "" }
     }
 }

@@ -64,7 +64,8 @@ use cli::command::{Command, Group};
 use cli::failure::Failure;
 use cli::{completion, help, tool};
 
-pub use connection::{Connection, GLOBAL_FLAGS};
+pub use client::RequestError;
+pub use connection::{Connection, GLOBAL_FLAGS, Requester};
 use print::print;
 
 static ROOT: Command = Command {

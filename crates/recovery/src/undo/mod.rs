@@ -1,0 +1,200 @@
+//! `undo`: puts one subtree of a running cluster back to a past moment.
+//!
+//! ```text
+//!  backup ──► the past ─┬─► plan ─► preview ─► confirmation ─► guarded transactions ─► result
+//!  cluster ─► the present, at one revision
+//! ```
+//!
+//! *Invariants.* Only previewed changes are made, and only after a confirmation. A key that was
+//! written after the preview is never overwritten or deleted.
+//!
+//! *Absent.* Atomicity: clients can see a subtree that is partly put back. Old revision numbers and
+//! leases that have ended cannot be brought back.
+
+mod apply;
+mod plan;
+
+use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
+
+use cli::command::{Call, Command};
+use cli::failure::{Outcome, bad_args, fail};
+use cli::flag::Flag;
+use cli::output::{Format, print_line, report, unsupported};
+use ctl::{RequestError, Requester};
+use utl::backup_source::Source;
+
+use crate::moment::{AT, Moment, REVISION};
+use crate::past::{Past, SCRATCH_DIR};
+use crate::text::printable;
+use apply::{Applied, Skip};
+use plan::{Action, Options, Plan};
+
+/// The size limit of the typed answer.
+const ANSWER_BYTES_MAX: u64 = 1024;
+
+const LONG: &str = "\
+Put the keys with a prefix in a running Quorate or etcd cluster back to a past moment: re-create
+deleted keys, revert changed ones, and delete new ones. The changes are listed first, and are made
+only after you confirm them. They are ordinary writes with new revisions, which watchers see.
+
+A key that is written or deleted after the preview is skipped and listed, and the exit code is
+then 1. A missing key that is created and deleted again after the preview cannot be told from an
+untouched one, so it is re-created. The changes are made in several transactions, not atomically.
+It is safe to repeat the command, which makes a new preview.
+
+A key gets its lease back if that still exists. If the lease has ended, the key is skipped, because
+it would never expire; --without-leases puts it back anyway.
+
+The connection flags and the ETCDCTL_* variables are those of etcdctl. --command-timeout applies
+to each request.";
+
+pub(crate) static UNDO: Command = Command {
+    name: "undo",
+    short: "Put the keys with a prefix in a running cluster back to a past moment",
+    long: LONG,
+    example: "\
+{tool} undo --prefix /app/ --at \"10m ago\" --dry-run
+{tool} undo --prefix /app/ --revision 1200 --endpoints 10.0.0.1:2379 --yes",
+    flags: &[
+        Flag::text("prefix", "", "Put back the keys that start with this text"),
+        AT,
+        REVISION,
+        Flag::bool("yes", "Make the changes without asking"),
+        Flag::bool("dry-run", "Only list the changes"),
+        Flag::bool("keep-new", "Leave the keys that did not exist at that moment"),
+        Flag::bool("without-leases", "Put keys whose lease has ended back without a lease"),
+        SCRATCH_DIR,
+    ],
+    inherited: ctl::GLOBAL_FLAGS,
+    run: Some(|call| Box::pin(run(call))),
+    ..Command::EMPTY
+};
+
+async fn run(call: &mut Call) -> Outcome {
+    crate::no_arguments(call)?;
+    let prefix = call.values.text("prefix").as_bytes().to_vec();
+    if prefix.is_empty() {
+        return Err(bad_args(
+            "--prefix must name a subtree; to put back everything, use \"backup restore\"",
+        ));
+    }
+    if !call.values.changed(AT.name) && !call.values.changed(REVISION.name) {
+        return Err(bad_args("name the moment to go back to with --at or --revision"));
+    }
+    if Format::of(&call.values)? != Format::Simple {
+        return Err(unsupported(call.values.text("write-out")));
+    }
+    let moment = Moment::read(&call.values, AT.name, REVISION.name, None)?;
+    // The ETCDCTL_* variables set exactly the flags in this list.
+    call.inherited = ctl::GLOBAL_FLAGS.iter().collect();
+    let cluster = Requester::connect(call, plan::RESPONSE_BYTES_MAX).await?;
+    let values = &call.values;
+    let source = Source::open(values)?;
+    let timeline = source.choose(moment.target)?;
+    let descriptor = source.archive.descriptor(timeline).map_err(fail)?;
+    let past = Past::restore(values, &source, timeline, &moment)?;
+    let options =
+        Options { keeps_new: values.bool("keep-new"), drops_leases: values.bool("without-leases") };
+    let plan = plan::make(&cluster, &past.view, &prefix, options).await?;
+    preview(&plan, past.restored.revision.0)?;
+    let own = base::ClusterId(plan.cluster).to_string();
+    if let Some(other) = descriptor.map(|it| it.cluster).filter(|other| *other != own) {
+        print_line(format!(
+            "Note: the backup is of cluster {other}, but this is cluster {own}. That is expected \
+             after a restore; otherwise check --endpoints and --backup-from."
+        ))?;
+    }
+    if plan.changes.is_empty() {
+        return print_line("There is nothing to change.");
+    }
+    if values.bool("dry-run") {
+        return print_line("Nothing was changed, because this is a dry run.");
+    }
+    if !values.bool("yes") {
+        confirm().await?;
+    }
+    conclude(&apply::apply(&cluster, &past.view, &plan.changes).await, plan.changes.len())
+}
+
+/// Lists the changes that lead back to `revision`.
+fn preview(plan: &Plan, revision: i64) -> Outcome {
+    for change in &plan.changes {
+        let verb = match change.action {
+            Action::Recreate => "re-create",
+            Action::Revert => "revert",
+            Action::Delete => "delete",
+        };
+        print_line(format!("{verb} {}", printable(&change.key)))?;
+    }
+    for (key, lease) in &plan.expired {
+        print_line(format!("skip {}: its lease {lease:016x} has ended", printable(key)))?;
+    }
+    let count = |action| plan.changes.iter().filter(|change| change.action == action).count();
+    print_line(format!(
+        "From revision {} of the cluster back to revision {revision} of the backup: {} to \
+         re-create, {} to revert, {} to delete.",
+        plan.revision,
+        count(Action::Recreate),
+        count(Action::Revert),
+        count(Action::Delete)
+    ))?;
+    let notes = [
+        ("Keys skipped because their lease has ended (see --without-leases)", plan.expired.len()),
+        ("Keys that lose their lease and will never expire", plan.without_lease),
+        ("New keys that are kept", plan.retained),
+    ];
+    let mut notes = notes.iter().filter(|(_, count)| *count > 0);
+    notes.try_for_each(|(what, count)| print_line(format!("{what}: {count}.")))
+}
+
+async fn confirm() -> Outcome {
+    if !io::stdin().is_terminal() {
+        return Err(fail("nothing was changed: there is no terminal to confirm on; pass --yes"));
+    }
+    report("Type yes to make these changes:");
+    // The connections must go on answering pings while the user thinks.
+    let answer = tokio::task::spawn_blocking(|| {
+        let mut answer = String::new();
+        io::stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut answer).map(|_| answer)
+    });
+    match answer.await {
+        Ok(Ok(answer)) if answer.trim().eq_ignore_ascii_case("yes") => Ok(()),
+        _ => Err(fail("nothing was changed: the answer was not \"yes\"")),
+    }
+}
+
+/// Prints what has become of the `total` changes, and fails unless all were made.
+fn conclude(applied: &Applied<'_>, total: usize) -> Outcome {
+    for (change, skip) in &applied.skipped {
+        let why = match skip {
+            Skip::Changed => "it changed after the preview",
+            Skip::LeaseEnded => "its lease ended after the preview",
+            Skip::TooLarge => "it exceeds --max-request-bytes of the cluster or of this command",
+        };
+        print_line(format!("skip {}: {why}", printable(&change.key)))?;
+    }
+    let unknown = applied.stop.as_ref().map_or(&[][..], |stop| stop.unknown);
+    for change in unknown {
+        print_line(format!("unknown {}: it may or may not be changed", printable(&change.key)))?;
+    }
+    let (done, skipped, unknown) = (applied.done, applied.skipped.len(), unknown.len());
+    print_line(format!("Made {done} of {total} changes."))?;
+    match &applied.stop {
+        Some(stop) => Err(fail(format!(
+            "{}; of the other changes, {unknown} may have been made, {skipped} were skipped and {} \
+             were not made; it is safe to repeat the command",
+            stop.reason,
+            total - done - skipped - unknown
+        ))),
+        None if skipped > 0 => Err(fail(format!(
+            "skipped {skipped} of {total} changes; repeat the command for a new preview of them"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Whether the cluster or the client has rejected a message for its size.
+fn is_too_large(error: &RequestError) -> bool {
+    let signs = ["request is too large", "message larger than max", "message length too large"];
+    signs.iter().any(|sign| error.message().contains(sign))
+}

@@ -1,0 +1,173 @@
+//! Compares a subtree of the running cluster with its past, and lists the changes that undo needs.
+//!
+//! *Invariants.* The cluster is read at one revision, and nothing is written. A plan holds keys,
+//! but no values.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use cli::failure::{Failure, Outcome, fail};
+use ctl::{RequestError, Requester};
+use proto::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest};
+use proto::mvccpb::KeyValue;
+use store::View;
+
+use super::is_too_large;
+use crate::subtree::{self, Subtree};
+
+/// The size limit of a response. A page that exceeds it is requested again with fewer keys.
+pub(super) const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// The number of keys in a page is adjusted so that a page has about this size.
+const PAGE_BYTES: usize = 4 << 20;
+const PAGE_KEYS_FIRST: i64 = 8;
+const PAGE_KEYS_MAX: i64 = 1024;
+
+/// What is done to a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Recreate,
+    Revert,
+    Delete,
+}
+
+/// The change of one key.
+#[derive(Debug)]
+pub(super) struct Change {
+    pub(super) key: Bytes,
+    pub(super) action: Action,
+    /// The key's mod revision in the preview, or 0 if it was absent.
+    pub(super) mod_revision: i64,
+    /// The lease to attach, or 0.
+    pub(super) lease: i64,
+}
+
+/// The flags that decide which changes are made.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Options {
+    pub(super) keeps_new: bool,
+    pub(super) drops_leases: bool,
+}
+
+/// The result of the comparison.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    /// The ID of the running cluster.
+    pub(super) cluster: u64,
+    /// The revision at which the cluster was read.
+    pub(super) revision: i64,
+    /// The changes, sorted by key.
+    pub(super) changes: Vec<Change>,
+    /// The keys that are left out because their lease is gone, each with that lease.
+    pub(super) expired: Vec<(Bytes, i64)>,
+    /// The number of changes that put a key back without the lease that it had.
+    pub(super) without_lease: usize,
+    /// The number of new keys that `--keep-new` leaves.
+    pub(super) retained: usize,
+}
+
+/// Compares the keys with `prefix` in `cluster` with those in `past`.
+pub(super) async fn make(
+    cluster: &Requester,
+    past: &View,
+    prefix: &[u8],
+    options: Options,
+) -> Outcome<Plan> {
+    let mut planner = Planner { cluster, options, leases: BTreeMap::new(), plan: Plan::default() };
+    let mut past = Subtree::new(past, prefix);
+    let mut request = RangeRequest { limit: PAGE_KEYS_FIRST, ..subtree::request(prefix) };
+    loop {
+        let page = match cluster.read(&rpc::kv::RANGE, &request).await {
+            Err(error) if is_too_large(&error) && request.limit > 1 => {
+                request.limit = (request.limit / PAGE_KEYS_FIRST).max(1);
+                continue;
+            }
+            result => result.map_err(|error| unreadable(&error))?,
+        };
+        if request.revision == 0 {
+            let header = page.header.unwrap_or_default();
+            (planner.plan.cluster, planner.plan.revision) = (header.cluster_id, header.revision);
+            request.revision = header.revision;
+        }
+        for live in &page.kvs {
+            let mut same_key = None;
+            while let Some(old) = past.next_up_to(Some(&live.key))? {
+                if old.key == live.key {
+                    same_key = Some(old);
+                } else {
+                    planner.put_back(old, None).await?;
+                }
+            }
+            match same_key {
+                Some(old) => planner.put_back(old, Some(live)).await?,
+                None => planner.delete(live),
+            }
+        }
+        let Some(last) = page.kvs.last().filter(|_| page.more) else { break };
+        let bytes: usize = page.kvs.iter().map(|row| row.key.len() + row.value.len()).sum();
+        let limit = if bytes > PAGE_BYTES { request.limit / 2 } else { request.limit * 2 };
+        (request.key, request.limit) =
+            (subtree::successor(&last.key), limit.clamp(1, PAGE_KEYS_MAX));
+    }
+    while let Some(old) = past.next_up_to(None)? {
+        planner.put_back(old, None).await?;
+    }
+    Ok(planner.plan)
+}
+
+fn unreadable(error: &RequestError) -> Failure {
+    fail(format!("cannot read from the cluster, so nothing was changed: {error}"))
+}
+
+struct Planner<'a> {
+    cluster: &'a Requester,
+    options: Options,
+    /// Whether each lease that was looked up exists.
+    leases: BTreeMap<i64, bool>,
+    plan: Plan,
+}
+
+impl Planner<'_> {
+    fn delete(&mut self, live: &KeyValue) {
+        if self.options.keeps_new {
+            self.plan.retained += 1;
+            return;
+        }
+        // A slice would keep the whole page in memory.
+        let (key, mod_revision) = (Bytes::copy_from_slice(&live.key), live.mod_revision);
+        self.plan.changes.push(Change { key, action: Action::Delete, mod_revision, lease: 0 });
+    }
+
+    async fn put_back(&mut self, mut old: KeyValue, live: Option<&KeyValue>) -> Outcome {
+        let is_in_place = |old: &KeyValue| live.is_some_and(|live| subtree::is_same(old, live));
+        if is_in_place(&old) {
+            return Ok(());
+        }
+        let key = Bytes::copy_from_slice(&old.key);
+        if old.lease != 0 && !self.has_lease(old.lease).await? {
+            if !self.options.drops_leases {
+                self.plan.expired.push((key, old.lease));
+                return Ok(());
+            }
+            old.lease = 0;
+            if is_in_place(&old) {
+                return Ok(());
+            }
+            self.plan.without_lease += 1;
+        }
+        let (action, mod_revision) =
+            live.map_or((Action::Recreate, 0), |live| (Action::Revert, live.mod_revision));
+        self.plan.changes.push(Change { key, action, mod_revision, lease: old.lease });
+        Ok(())
+    }
+
+    async fn has_lease(&mut self, id: i64) -> Outcome<bool> {
+        if let Some(exists) = self.leases.get(&id) {
+            return Ok(*exists);
+        }
+        let request = LeaseTimeToLiveRequest { id, keys: false };
+        let response = self.cluster.read(&rpc::lease::LEASE_TIME_TO_LIVE, &request).await;
+        let exists = response.map_err(|error| unreadable(&error))?.ttl >= 0;
+        self.leases.insert(id, exists);
+        Ok(exists)
+    }
+}
