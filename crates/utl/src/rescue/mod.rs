@@ -7,6 +7,8 @@
 //!            read only)                                fresh log and snapshot ─► member/
 //! ```
 //!
+//! The newest state in a backup is one more source, with a database and no log.
+//!
 //! *Invariants.*
 //! 1. The old directories are only read, and only while no other process uses them.
 //! 2. The new directory appears complete or not at all: see [`super::snapshot::Directory`].
@@ -18,6 +20,7 @@
 
 mod apply;
 mod choose;
+mod from_backup;
 mod report;
 mod source;
 #[cfg(test)]
@@ -27,6 +30,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, absolute};
 use std::time::SystemTime;
 
+use backup::record::{self, Record};
 use base::go;
 use bytes::Bytes;
 use cli::command::{Call, Command};
@@ -38,12 +42,14 @@ use storage::datadir::DataDir;
 use storage::disk::{Real, SimDisk};
 use store::schema::{self, ConfStateRow};
 
+use crate::backup_source::{BACKUP_FROM, EXCLUDE, IDENTITY, TIMELINE};
 use crate::files::{check_exists, damage, data_dir, io_failure, path};
 use crate::snapshot::restore::{BUMP_REVISION, MARK_COMPACTED, PEER_URLS, WAL_DIR};
 use crate::snapshot::{Cluster, Directory, check_free};
 use crate::{bad_args, fail, print_report, spinner, wants_json};
 use apply::{End, apply};
 use choose::{Choice, choose};
+use from_backup::Candidate;
 use report::{Chosen, Made, Report};
 use source::{Base, Source};
 
@@ -55,6 +61,10 @@ Pass every directory that you still have, even damaged ones. The old members mus
 The command picks the log that raft would pick (highest last term, then longest) and replays it
 on a matching database. The report shows which revisions are known to be committed, which may
 never have been acknowledged, and whether acknowledged writes may be lost.
+
+With --backup-from, the newest state in that continuous backup is one more database, on which a
+log can be replayed. It must belong to the same history as the directories. It is restored into a
+file in $TMPDIR first, also in a dry run. The default timeline is that of the directories.
 
 Keys with their history, leases, alarms, users and roles are preserved. The new cluster has a
 new ID, so the old members cannot join it: start the new member, then add others with `etcdctl
@@ -95,6 +105,10 @@ pub(super) static RESCUE: Command = Command {
         ),
         BUMP_REVISION,
         MARK_COMPACTED,
+        BACKUP_FROM,
+        IDENTITY,
+        TIMELINE,
+        EXCLUDE,
         Flag::bool("dry-run", "Print the report without writing anything"),
     ],
     run: Some(|call| Box::pin(async { run(call) })),
@@ -131,19 +145,31 @@ pub(super) fn rescue(call: &Call) -> Outcome<(Report, Outcome)> {
     new_cluster(call, &[])?;
     let mut sources =
         dirs.into_iter().map(|dir| Source::open(call, dir)).collect::<Outcome<Vec<Source>>>()?;
+    let backup = Candidate::restore(call, &sources)?;
+    let count = sources.len();
+    // The backup comes last, so that a directory wins a tie.
+    sources.extend(backup.as_ref().map(Candidate::source).transpose()?);
     let floor = choose::floor(&sources);
-    for source in &mut sources {
+    for source in &mut sources[..count] {
         source.read_log(floor);
     }
-    choose::check_cluster(&sources)?;
+    let (directories, restored) = sources.split_at(count);
+    choose::check_cluster(directories)?;
+    if let Some((backup, restored)) = backup.as_ref().zip(restored.first()) {
+        backup.check_history(restored, directories)?;
+    }
     let cluster = new_cluster(call, &sources)?;
-    let mut report = Report::about(&sources);
+    let mut report = Report::about(directories);
     let Some(choice) = choose(&sources)? else {
         let reason = "nothing can be rescued: no database is intact, and no log holds the entire \
                       history (the log of a restored cluster never does)";
         return Ok((report, Err(fail(reason))));
     };
-    let work = Work { choice: &choice, sources: &sources, cluster: &cluster, bump };
+    let base = choice.base.map(|(source, _)| source).zip(restored.first());
+    let is_used = base.is_some_and(|(chosen, restored)| std::ptr::eq(chosen, restored));
+    report.backup = backup.as_ref().map(|backup| backup.report(is_used));
+    let record = from_backup::record(report.backup.as_ref(), directories);
+    let work = Work { choice: &choice, sources: &sources, cluster: &cluster, bump, record };
     let mut chosen = Chosen::of(&choice, &sources);
     if dry {
         report_end(&mut chosen, &work.simulate()?, &choice, &sources);
@@ -264,6 +290,8 @@ struct Work<'a> {
     sources: &'a [Source],
     cluster: &'a Cluster,
     bump: u64,
+    /// The origin of the new cluster's backup timeline, if that is known.
+    record: Option<Record>,
 }
 
 impl Work<'_> {
@@ -313,6 +341,11 @@ impl Work<'_> {
         database.commit(batch).map_err(damage)?;
         drop(database);
         self.cluster.write_log(&directory)?;
+        if let Some(record) = &self.record {
+            let member = directory.member();
+            record::write(&Real, &member, record)
+                .map_err(io_failure("cannot write to", &member))?;
+        }
         directory.publish()?;
         // `Cluster::batch` has already rejected a bump that would overflow.
         let bumped = end.revision.saturating_add_unsigned(self.bump);

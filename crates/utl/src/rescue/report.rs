@@ -3,6 +3,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
 
+use backup::TimelineId;
 use serde::Serialize;
 
 use super::choose::{self, Choice};
@@ -12,6 +13,9 @@ use super::source::Source;
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Report {
     pub(super) directories: Vec<Found>,
+    /// The state in the backup, if one was given.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) backup: Option<Backup>,
     /// The chosen history; `None` if no database or log is usable.
     pub(super) chosen: Option<Chosen>,
     /// The new cluster; `None` after a dry run.
@@ -34,6 +38,23 @@ pub(super) struct Found {
     pub(super) databases: Vec<Database>,
     /// One line for each damaged spot, with its file and offset.
     pub(super) damage: Vec<String>,
+}
+
+/// The newest state that could be restored from a backup.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct Backup {
+    pub(super) location: String,
+    pub(super) timeline: TimelineId,
+    pub(super) entry: u64,
+    pub(super) term: u64,
+    pub(super) revision: i64,
+    /// When the cluster had this state, in RFC 3339.
+    pub(super) time: String,
+    /// One line for each damaged or missing object.
+    pub(super) damage: Vec<String>,
+    /// Whether the new cluster is built on this state.
+    #[serde(rename = "used")]
+    pub(super) is_used: bool,
 }
 
 /// An intact database.
@@ -113,7 +134,11 @@ impl Report {
 impl Display for Report {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         self.directories.iter().try_for_each(|found| found.write(out))?;
-        self.chosen.iter().try_for_each(|chosen| chosen.write(out))?;
+        self.backup.iter().try_for_each(|backup| backup.write(out))?;
+        if let Some(chosen) = &self.chosen {
+            chosen.write(out)?;
+            self.backup.iter().try_for_each(|backup| backup.write_share(chosen, out))?;
+        }
         if let Some(made) = &self.made {
             let Made { path, member, cluster, name, peer_urls, revision } = made;
             let (path, urls) = (path.display(), peer_urls.join(","));
@@ -148,6 +173,34 @@ impl Found {
             writeln!(out, "  DAMAGE {line}")?;
         }
         Ok(())
+    }
+}
+
+impl Backup {
+    fn write(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        let Self { location, timeline, entry, term, revision, time, .. } = self;
+        writeln!(out, "backup {location}")?;
+        writeln!(
+            out,
+            "  timeline {timeline}: entry {entry} of term {term}, revision {revision}, at {time}"
+        )?;
+        self.damage.iter().try_for_each(|line| writeln!(out, "  DAMAGE {line}"))
+    }
+
+    /// Says which part of the chosen history comes from the backup.
+    fn write_share(&self, chosen: &Chosen, out: &mut Formatter<'_>) -> fmt::Result {
+        let Self { revision, time, .. } = self;
+        if !self.is_used {
+            return writeln!(
+                out,
+                "from the backup: nothing; the directories reach at least as far"
+            );
+        }
+        write!(out, "from the backup: revisions up to {revision}, the state at {time}")?;
+        if chosen.may_lack_acknowledged && chosen.entry == self.entry {
+            write!(out, "; writes after that time may be missing")?;
+        }
+        writeln!(out)
     }
 }
 

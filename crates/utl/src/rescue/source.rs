@@ -7,6 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use backup::record::{self, Record};
 use base::go;
 use base::{ClusterId, LogIndex, MemberId, Term};
 use cli::command::Call;
@@ -56,23 +57,36 @@ pub(super) struct Source {
     pub(super) bases: Vec<Base>,
     /// The position of the newest intact `.snap` file.
     pub(super) snapshot: Position,
+    /// The member's record of its cluster's backup timeline.
+    pub(super) record: Record,
     /// One line for each damaged spot.
     pub(super) damage: Vec<String>,
     _locks: Option<ReadLocks>,
 }
 
 impl Source {
-    /// Locks the directory and reads its databases. Call [`Source::read_log`] afterwards.
-    pub(super) fn open(call: &Call, dir: DataDir) -> Outcome<Self> {
-        let mut this = Self {
+    fn empty(dir: DataDir) -> Self {
+        Self {
             dir,
             identity: None,
             log: Salvaged::default(),
             bases: Vec::new(),
             snapshot: Position::default(),
+            record: Record::default(),
             damage: Vec::new(),
             _locks: None,
-        };
+        }
+    }
+
+    /// A source with one database and no log, which messages call `name`.
+    pub(super) fn of_database(view: View, name: &Path) -> Outcome<Self> {
+        refuse_newer(&view, name)?;
+        Ok(Self { bases: vec![read_base(view, name)?], ..Self::empty(DataDir::new(name)) })
+    }
+
+    /// Locks the directory and reads its databases. Call [`Source::read_log`] afterwards.
+    pub(super) fn open(call: &Call, dir: DataDir) -> Outcome<Self> {
+        let mut this = Self::empty(dir);
         match wal::lock_to_read(&Real, this.dir.wal()) {
             Ok(locks) => this._locks = Some(locks),
             Err(error @ wal::Error::Locked { .. }) => return Err(fail(error)),
@@ -81,6 +95,13 @@ impl Source {
         }
         this.read_databases(call)?;
         this.read_snapshots();
+        match record::read(&Real, &this.dir.member()) {
+            Ok(record) => this.record = record,
+            Err(error) => {
+                let (member, error) = (this.dir.member(), go::error_text(&error));
+                this.damage.push(format!("{}: {error}", member.join("backup").display()));
+            }
+        }
         Ok(this)
     }
 
