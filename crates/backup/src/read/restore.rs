@@ -235,10 +235,13 @@ impl Run<'_> {
         let (index, revision, time_ms) = (replay.tracker.index(), replay.revision, replay.time_ms);
         let timeline = self.timeline.id;
         let gap = self.timeline.gap_after(index).map(|gap| RestoreError::Missing { timeline, gap });
+        // A base at this entry shows that nothing had changed until it was taken.
+        let bases = self.timeline.bases.iter().filter(|base| base.parts.at.index == index);
+        let known_until_ms = bases.map(|base| base.parts.time_ms).fold(time_ms, u64::max);
         match (errors.into_iter().next().or(gap), self.target) {
             (None, Target::Latest | Target::Time(_)) => Ok(()),
             (None, _) => Err(RestoreError::TooLate { revision, index }),
-            (Some(_), Target::Time(wanted_ms)) if wanted_ms == time_ms => Ok(()),
+            (Some(_), Target::Time(wanted_ms)) if wanted_ms <= known_until_ms => Ok(()),
             (Some(cause), _) => {
                 Err(RestoreError::Stopped { cause: Box::new(cause), index, revision, time_ms })
             }

@@ -38,6 +38,10 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 const PROBE_INTERVAL: Duration = Duration::from_secs(300);
 const PROBE_INTERVAL_FAILING: Duration = Duration::from_secs(10);
 
+/// How long a member that has just reached the store waits before it starts a timeline. By then it
+/// has fresh reports from the others, and they from it, so only one of them starts a timeline.
+const REPORTS_WAIT: Duration = Duration::from_millis(1500);
+
 /// Uploads the log while that is this member's duty.
 pub struct Uploader {
     backup: Arc<Backup>,
@@ -54,6 +58,8 @@ pub struct Uploader {
     /// The timeline and the index after which the last gap began, so that it is reported once.
     last_gap: Option<(TimelineId, LogIndex)>,
     probed: Option<Moment>,
+    /// When the first probe succeeded.
+    announced: Moment,
     next_upload: Moment,
     retry_pause: Duration,
 }
@@ -73,6 +79,7 @@ impl Uploader {
             is_logged_as_uploading: false,
             last_gap: None,
             probed: None,
+            announced: Moment::default(),
             next_upload: Moment::default(),
             retry_pause: RETRY_PAUSE_MIN,
         }
@@ -105,6 +112,10 @@ impl Uploader {
         let record = self.record()?;
         if self.probed.is_none() {
             self.probe()?;
+            self.announced = self.backup.clock.now();
+            self.backup.state.lock().is_announced = true;
+            self.source.event(Event::Connected);
+            self.succeeded();
         }
         let Some(mut reports) = self.backup.state.lock().reports.clone() else { return Ok(()) };
         let own = self.backup.report(&*self.source);
@@ -118,6 +129,10 @@ impl Uploader {
         }
         if duties.uploader != MemberId(own.member) {
             return self.stand_by(duties.uploader);
+        }
+        let is_early = !reports.is_empty() && now < self.announced + REPORTS_WAIT;
+        if is_early && self.record()?.timeline.is_none() {
+            return Ok(());
         }
         if self.stream.is_none() || now >= self.next_upload {
             self.upload(now)?;
@@ -159,10 +174,7 @@ impl Uploader {
             bucket.put(&name, Bytes::new())?;
         }
         self.roster.forget_strangers();
-        if self.probed.replace(self.backup.clock.now()).is_none() {
-            self.backup.state.lock().is_announced = true;
-            self.source.event(Event::Connected);
-        }
+        self.probed = Some(self.backup.clock.now());
         Ok(())
     }
 
