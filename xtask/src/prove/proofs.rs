@@ -82,6 +82,17 @@ macro_rules! compat {
     };
 }
 
+/// Like `compat!`, but includes the long tests.
+macro_rules! long {
+    ($names:literal, $environment:expr) => {
+        line(
+            "compat",
+            $environment,
+            &["go", "test", "-v", "-count=1", "-timeout=2h", "-tags=soak", "-run", $names, "."],
+        )
+    };
+}
+
 pub(super) const PROOFS: &[Proof] = &[
     Proof {
         name: "compat",
@@ -137,6 +148,22 @@ pub(super) const PROOFS: &[Proof] = &[
                     ".",
                 ],
             ),
+        ],
+    },
+    Proof {
+        name: "backup",
+        claim: "With a real S3 server behind a faulty proxy, a cluster that loses all disks loses \
+                at most two seconds of writes, and 200 past moments equal a model. An outage of \
+                ten minutes does not affect writes. Also measures the cost per put, the time and \
+                memory of a restore, and the requests per day.",
+        commands: &[
+            BUILD,
+            compat!("^TestBackup", &[("COMPAT_SEED", "SEED")]),
+            long!("^TestBackupLongOutage$", &[("COMPAT_BACKUP_OUTAGE", "600/20")]),
+            long!("^TestBackupOverhead$", &[]),
+            long!("^TestBackupRestoreSize$", &[("COMPAT_BACKUP_SCALE", "100/5")]),
+            long!("^TestBackupRestoreSize$", &[("COMPAT_BACKUP_SCALE", "1000/10")]),
+            long!("^TestBackupRequests$", &[("COMPAT_BACKUP_COUNTED", "610/30")]),
         ],
     },
     Proof {
@@ -580,6 +607,13 @@ pub(super) const PROOFS: &[Proof] = &[
                 and no member ID is used twice. Whenever a quorum of disks survives, the cluster \
                 returns to full strength without an operator.",
         commands: &[sim!("--", "--auto-join", "--seeds", "1..10001/1..201", "-j", "2")],
+    },
+    Proof {
+        name: "backup-sim",
+        claim: "In 2,000 simulated clusters with a continuous backup to an object store that \
+                fails, the backup catches up, and restores to random moments equal the true \
+                state. After damage to an object, a restore is right or reports the damage.",
+        commands: &[sim!("--", "--backup", "--seeds", "1..2001/1..41", "-j", "2")],
     },
     Proof {
         name: "mutants",

@@ -1,0 +1,90 @@
+package compat
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// After an accidental deletion, diff shows it and undo reverts it, except for a key that changes after the preview.
+func TestBackupUndo(t *testing.T) {
+	t.Parallel()
+	s := newBackupSite(t)
+	c, client := s.launch(1, "--backup-interval=100ms")
+	m, good, revision := c.Members[0], keyValues{"app/a": "1", "app/b": "2", "app/c": "3"}, int64(0)
+	for key, value := range good {
+		revision = putRevision(t, client, key, value)
+	}
+	if _, err := client.Delete(t.Context(), "app/", clientv3.WithPrefix()); err != nil {
+		t.Fatal(err)
+	}
+	putRevision(t, client, "app/new", "4")
+	last := putRevision(t, client, "outside", "5")
+	if _, err := client.Compact(t.Context(), last); err != nil {
+		t.Fatal(err)
+	}
+	awaitRestorable(t, last, m)
+	expect := func(when string, want keyValues) {
+		t.Helper()
+		if got := keyValuesOf(t, client, "app/").String() + keyValuesOf(t, client, "outside").String(); got != want.String()+"outside\n5\n" {
+			t.Fatalf("%s, the cluster has:\n%s", when, got)
+		}
+	}
+	undo := []string{"undo", "--prefix", "app/", "--revision", fmt.Sprint(revision), "--endpoints", m.Endpoint()}
+	for _, out := range []string{
+		s.run("diff", "--prefix", "app/", "--from-revision", fmt.Sprint(revision)),
+		s.run(append(undo, "--dry-run")...),
+	} {
+		for _, key := range []string{"app/a", "app/b", "app/c", "app/new", "outside"} {
+			if strings.Contains(out, key) != (key != "outside") {
+				t.Errorf("the changes are wrong about %s:\n%s", key, out)
+			}
+		}
+	}
+	s.refuses("--yes", undo...)
+	expect("without a confirmation", keyValues{"app/new": "4"})
+
+	out := confirmUndo(s, undo, func() { putRevision(t, client, "app/b", "newer") })
+	if got := keyValuesOf(t, client, "app/b")["app/b"]; got != "newer" || strings.Count(out, "app/b") < 2 {
+		t.Errorf("a key that changed after the preview must be kept and named; it is %q:\n%s", got, out)
+	}
+	s.run(append(undo, "--yes")...)
+	expect("after the undo", good)
+}
+
+// confirmUndo runs undo on a terminal, calls meanwhile when it asks, and then agrees. It returns the output.
+func confirmUndo(s *backupSite, args []string, meanwhile func()) string {
+	s.t.Helper()
+	output, err := os.Create(filepath.Join(s.t.TempDir(), "output"))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer output.Close()
+	printed := func() string {
+		content, _ := os.ReadFile(output.Name())
+		return string(content)
+	}
+	undo := s.command(args...)
+	cmd := exec.CommandContext(s.t.Context(), "script", "-qec", "'"+strings.Join(undo.Args, "' '")+"'", "/dev/null")
+	cmd.Env, cmd.Stdout, cmd.Stderr = undo.Env, output, output
+	input, err := cmd.StdinPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	eventually(s.t, "undo asks", func() bool { return strings.Contains(printed(), "Type yes") })
+	meanwhile()
+	_, _ = io.WriteString(input, "yes\n")
+	if cmd.Wait() == nil {
+		s.t.Errorf("an incomplete undo has succeeded:\n%s", printed())
+	}
+	return printed()
+}
