@@ -61,7 +61,7 @@ fn end(signal: SignalKind) -> ! {
     let paths = paths();
     for path in paths.iter() {
         // Nothing more can be done about a path that cannot be removed.
-        let _kept = fs::remove_dir_all(path).or_else(|_| fs::remove_file(path));
+        let _remaining = fs::remove_dir_all(path).or_else(|_| fs::remove_file(path));
     }
     let number = signal.as_raw_value();
     // A signal without a handler cannot end process 1 of a container.

@@ -40,8 +40,9 @@ impl ScratchDir {
         };
         let mut builder = tempfile::Builder::new();
         builder.prefix("quorate-backup-").permissions(Permissions::from_mode(0o700));
-        let directory = builder.tempdir_in(&parent).map_err(|error| {
-            let (parent, error) = (parent.display(), go::error_text(&error.kind().into()));
+        let created = parent.metadata().and_then(|_| builder.tempdir_in(&parent));
+        let directory = created.map_err(|error| {
+            let (parent, error) = (parent.display(), go::error_text(&error));
             fail(format!(
                 "cannot create a directory in {parent}: {error}; name another with --scratch-dir"
             ))

@@ -109,7 +109,7 @@ impl Drop for SnapshotFile {
     fn drop(&mut self) {
         // Errors are ignored, because the next run takes over what is left.
         let _absent = fs::remove_file(self.database());
-        let _kept = fs::remove_dir(&self.directory);
+        let _remaining = fs::remove_dir(&self.directory);
     }
 }
 

@@ -13,12 +13,13 @@ pub(crate) fn printable_lines(bytes: &[u8]) -> String {
     escape(bytes, &['\n', '\t', '\\'])
 }
 
-fn escape(bytes: &[u8], kept: &[char]) -> String {
+fn escape(bytes: &[u8], unescaped: &[char]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for letter in chunk.valid().chars() {
             let moves_text = matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-            if kept.contains(&letter) || !(letter.is_control() || moves_text || letter == '\\') {
+            if unescaped.contains(&letter) || !(letter.is_control() || moves_text || letter == '\\')
+            {
                 text.push(letter);
             } else if letter.is_ascii() {
                 text.extend((letter as u8).escape_ascii().map(char::from));

@@ -68,7 +68,7 @@ fn split_fraction(text: &str) -> Option<(&str, i32)> {
     match text.split_once(['.', ',']) {
         None => Some((text, 0)),
         Some((_, digits)) if digits.is_empty() || digits.len() > 9 => None,
-        Some((whole, digits)) => Some((whole, number(&format!("{digits:0<9}"))?)),
+        Some((integer, digits)) => Some((integer, number(&format!("{digits:0<9}"))?)),
     }
 }
 

@@ -10,7 +10,6 @@ use cli::failure::{Outcome, fail};
 use cli::flag::{Flag, Values};
 use storage::bolt::Database;
 use storage::disk::Real;
-use telemetry::log::{self, Level};
 
 use crate::files::{damage, data_dir, io_failure};
 use crate::snapshot::restore::{
@@ -35,8 +34,6 @@ impl<'a> NewMember<'a> {
 
     /// Checks the flags, removes what a killed run has left, and creates the temporary directory.
     pub fn begin(values: &'a Values) -> Outcome<Self> {
-        // The shared steps would log JSON lines, as etcdutl does.
-        log::set_level(Level::Error);
         let members = cluster(values, "")?.members.len();
         let root = match values.text(DATA_DIR.name) {
             "" => PathBuf::from(format!("{}.etcd", values.text(NAME.name))),
@@ -95,7 +92,7 @@ impl<'a> NewMember<'a> {
 fn cluster(values: &Values, state: &str) -> Outcome<Cluster> {
     let token = format!("{}/{state}", values.text(INITIAL_CLUSTER_TOKEN.name));
     let (name, members) = (values.text(NAME.name), values.text(INITIAL_CLUSTER.name));
-    Cluster::read(name, members, &token, values.text(PEER_URLS.name)).map_err(|reason| {
+    Cluster::read_with(name, members, &token, values.text(PEER_URLS.name), false).map_err(|reason| {
         fail(format!(
             "{reason}; --initial-cluster must list --name with its --initial-advertise-peer-urls"
         ))

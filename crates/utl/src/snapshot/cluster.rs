@@ -19,6 +19,8 @@ pub(crate) struct Cluster {
     /// The members, sorted by ID; never empty.
     pub(crate) members: Vec<Member>,
     pub(crate) own: MemberId,
+    /// Whether the steps are logged, as in etcdutl.
+    pub(super) is_logged: bool,
 }
 
 impl Cluster {
@@ -29,6 +31,17 @@ impl Cluster {
         token: &str,
         advertised: &str,
     ) -> Result<Self, String> {
+        Self::read_with(name, initial_cluster, token, advertised, true)
+    }
+
+    /// Like [`Cluster::read`], but logs the resolved URLs and the added members only if asked to.
+    pub(crate) fn read_with(
+        name: &str,
+        initial_cluster: &str,
+        token: &str,
+        advertised: &str,
+        is_logged: bool,
+    ) -> Result<Self, String> {
         let advertised = urls(advertised.split(','))?;
         let named = initial_members(initial_cluster)?;
         let Some(own) = named.get(name) else {
@@ -37,7 +50,11 @@ impl Cluster {
                 "couldn't find local name {name} in the initial cluster configuration"
             ));
         };
-        places::check_advertised(name, own, &advertised, &mut log_resolved)?;
+        places::check_advertised(name, own, &advertised, &mut |url, address| {
+            if is_logged {
+                log_resolved(url, address);
+            }
+        })?;
         let mut seen = BTreeSet::new();
         if !named.values().flatten().all(|url| seen.insert(url)) {
             let all = named
@@ -61,7 +78,7 @@ impl Cluster {
             return Err("member exists with identical ID".to_owned());
         }
         let own = members.iter().find(|member| member.name == name).map(|member| member.id);
-        Ok(Self { id: cluster_id(&ids), members, own: own.unwrap_or_default() })
+        Ok(Self { id: cluster_id(&ids), members, own: own.unwrap_or_default(), is_logged })
     }
 }
 

@@ -309,6 +309,9 @@ impl Cluster {
         for member in &self.members {
             let key = schema::member(member.id);
             batch.put(schema::MEMBERS, key, Bytes::from(member.to_json()));
+            if !self.is_logged {
+                continue;
+            }
             log::tool(Level::Info, "added member")
                 .text("cluster-id", &self.id)
                 .field("local-member-id", "0")
