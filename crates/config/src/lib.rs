@@ -44,9 +44,9 @@ use base::limits;
 use net::Url;
 use node::Priority;
 
+pub use backup::Backup;
 pub use cluster::InitialCluster;
 pub use gates::Gate;
-pub use backup::Backup;
 pub use groups::{AutoJoin, Discovery, Proxy, ProxyMode, Tls};
 pub use help::{flag_listing, usage};
 pub use parse::{Notice, Outcome, Refusal, from_command_line};

@@ -54,7 +54,7 @@ impl<'a> Protection<'a> {
     fn remove(&mut self) {
         if let Some(name) = self.name.take() {
             // A note that cannot be deleted expires.
-            let _kept = self.archive.bucket.delete(&[name]);
+            let _undeleted = self.archive.bucket.delete(&[name]);
         }
     }
 }

@@ -46,7 +46,7 @@ pub struct Report {
 
 /// Who does what.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Duties {
+pub(super) struct Assignment {
     pub(super) uploader: MemberId,
     pub(super) verifier: Option<MemberId>,
 }
@@ -91,7 +91,7 @@ impl Roster {
         leader: MemberId,
         own: &Report,
         others: &[Report],
-    ) -> Duties {
+    ) -> Assignment {
         self.applied.push_back((now, LogIndex(own.applied)));
         while self.applied.get(1).is_some_and(|(at, _)| now.since(*at) >= LAG_MAX) {
             self.applied.pop_front();
@@ -107,7 +107,10 @@ impl Roster {
             (it.is_failing, it.member == leader.get(), it.member == uploader, it.member)
         };
         let verifier = all().filter(|it| it.can_verify).min_by_key(rank);
-        Duties { uploader: MemberId(uploader), verifier: verifier.map(|it| MemberId(it.member)) }
+        Assignment {
+            uploader: MemberId(uploader),
+            verifier: verifier.map(|it| MemberId(it.member)),
+        }
     }
 }
 
@@ -121,8 +124,8 @@ mod tests {
         let assign = |leader, others: &[Report]| {
             let (mut roster, start) = (Roster::default(), Moment::default());
             roster.assign(start, MemberId(leader), &report(3), others);
-            let duties = roster.assign(start + LAG_MAX, MemberId(leader), &report(3), others);
-            (duties.uploader.get(), duties.verifier.unwrap().get())
+            let assignment = roster.assign(start + LAG_MAX, MemberId(leader), &report(3), others);
+            (assignment.uploader.get(), assignment.verifier.unwrap().get())
         };
         assert_eq!(assign(3, &[]), (3, 3));
         assert_eq!(assign(2, &[report(1), report(2)]), (2, 1));

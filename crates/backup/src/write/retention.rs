@@ -58,9 +58,9 @@ impl Review<'_> {
         let protected = self.notes.iter().filter_map(|note| self.protected(note)).min();
         let unless_protected = |index: LogIndex| protected.map_or(index, |it| it.min(index));
         let old = bases.iter().take_while(|base| base.parts.time_ms <= cutoff).last();
-        let first_kept = unless_protected(old.unwrap_or(oldest).parts.at.index);
+        let first_retained = unless_protected(old.unwrap_or(oldest).parts.at.index);
         let log_start = unless_protected(oldest.parts.at.index);
-        let bases = bases.iter().filter(|base| base.parts.at.index < first_kept);
+        let bases = bases.iter().filter(|base| base.parts.at.index < first_retained);
         let segments = segments
             .iter()
             .filter(|it| it.parts.to.index <= log_start && it.parts.time_ms <= cutoff);

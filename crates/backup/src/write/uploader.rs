@@ -122,13 +122,13 @@ impl Uploader {
         reports.retain(|report| report.cluster == own.cluster);
         let known = reports.iter().find_map(|report| report.timeline);
         self.roster.retain_sharing(&*self.destination.bucket, &mut reports)?;
-        let duties = self.roster.assign(now, self.source.leader(), &own, &reports);
-        self.backup.state.lock().is_verifier = duties.verifier == Some(MemberId(own.member));
+        let assignment = self.roster.assign(now, self.source.leader(), &own, &reports);
+        self.backup.state.lock().is_verifier = assignment.verifier == Some(MemberId(own.member));
         if self.stream.is_none() {
             self.learn(&reports, known.filter(|_| record.timeline.is_none()))?;
         }
-        if duties.uploader != MemberId(own.member) {
-            return self.stand_by(duties.uploader);
+        if assignment.uploader != MemberId(own.member) {
+            return self.stand_by(assignment.uploader);
         }
         let is_early = !reports.is_empty() && now < self.announced + REPORTS_WAIT;
         if is_early && self.record()?.timeline.is_none() {
@@ -140,7 +140,7 @@ impl Uploader {
         self.probe_if_older(PROBE_INTERVAL).map(drop)
     }
 
-    /// Reads the member's record once. A copied directory must not continue the original's timeline.
+    /// Reads the member's record once. A copied directory must leave the original's timeline.
     fn record(&mut self) -> Result<Record, Failure> {
         if let Some(record) = &self.record {
             return Ok(record.clone());
