@@ -243,6 +243,32 @@ fn the_histories_of_a_cloned_disk_are_never_mixed_and_soon_part() {
 }
 
 #[test]
+fn a_clone_is_noticed_behind_the_segments_of_a_restarted_original() {
+    let site = Site::new();
+    let mut original = site.member(1, 1, &[]);
+    original.run(["a", "b"]);
+    site.copy(&original, 1, &["a", "b"]).run(["clone"]);
+    original.run(["c", "d"]);
+    let mut restarted = site.member(3, 1, &["a", "b", "c", "d"]);
+    let dir = Path::new("/m/member");
+    record::write(&*restarted.disk, dir, &record::read(&*original.disk, dir).unwrap()).unwrap();
+    restarted.run(["e", "f", "g"]);
+    assert_eq!(site.value(restarted.timeline(), Target::Latest).unwrap(), "g");
+}
+
+#[test]
+fn a_base_from_a_slow_clock_does_not_answer_earlier_times() {
+    let site = Site::new();
+    let mut member = site.member(1, 1, &[]);
+    member.run(0..12);
+    let (id, bucket) = (member.timeline(), &site.archive.bucket);
+    let Listed { parts, object } = site.archive.timeline(id).unwrap().bases.remove(1);
+    let early = Base { time_ms: 2000, ..parts }.name(id);
+    bucket.put_stream(&early, object.size, &mut bucket.get(&object.name).unwrap()).unwrap();
+    assert_eq!(site.value(id, Target::Time(5000)).unwrap(), "5");
+}
+
+#[test]
 fn retention_keeps_the_oldest_moment_and_what_a_restore_is_reading() {
     let site = Site::new();
     let mut member = site.member(1, 1, &[]);

@@ -142,7 +142,24 @@ impl Timeline {
 
     /// The highest revision that any object mentions, even one that cannot be restored.
     pub fn highest_revision(&self) -> Revision {
+        let hashed = self.hashes.last().map(|hash| hash.parts.revision);
+        self.last_revision().max(hashed.unwrap_or_default())
+    }
+
+    /// The highest revision in a base or a segment. A hash with a higher revision shows that the
+    /// end of the log is lost, or is not uploaded yet.
+    pub fn last_revision(&self) -> Revision {
         self.ends().map(|end| end.revision).max().unwrap_or_default()
+    }
+
+    /// Whether the log that leads to `base` from an older base shows that its last entry was
+    /// applied after `time_ms`. The base's own time may be earlier if its member's clock was slow.
+    pub(crate) fn was_reached_after(&self, base: &Base, time_ms: u64) -> bool {
+        let index = base.at.index;
+        let is_inside = |it: &Range| it.first.at.index < index && index <= it.last_index;
+        let before = self.segments.iter().map(|it| it.parts).filter(|it| it.to.index <= index);
+        let last = before.max_by_key(|it| (it.to.index, std::cmp::Reverse(it.time_ms)));
+        last.is_some_and(|it| it.time_ms > time_ms) && self.ranges().iter().any(is_inside)
     }
 
     /// The total size of the bases and the segments.

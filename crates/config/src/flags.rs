@@ -170,6 +170,13 @@ fn set_host_whitelist(config: &mut Config, text: &str) -> SetResult {
     assign(&mut config.host_whitelist, Ok(hosts.collect()))
 }
 
+/// Adds to the keys of an earlier `--backup-encrypt-to`, so that a repeated flag loses none.
+fn add_backup_keys(config: &mut Config, text: &str) -> SetResult {
+    let keys = &mut config.backup.encrypt_to;
+    *keys = if keys.is_empty() { text.to_owned() } else { format!("{keys},{text}") };
+    Ok(())
+}
+
 fn set_retention(config: &mut Config, text: &str) -> SetResult {
     config.is_retention_given = true;
     assign(&mut config.auto_compaction_retention, Ok(text.to_owned()))
@@ -353,7 +360,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Backup "backup-interval" "1s" set!(days backup.interval), "How often new changes are uploaded. Not in etcd.";
     Backup "backup-base-interval" "24h" set!(days backup.base_interval), "How often a full snapshot is uploaded, if anything has changed. Not in etcd.";
     Backup "backup-retention" "7d" set!(days backup.retention), "How far back a restore must be able to go; older objects are deleted (0: keep everything). Not in etcd.";
-    Backup "backup-encrypt-to" "" set!(text backup.encrypt_to), "Encrypt the backup to these age public keys, or files with such keys, separated by commas. Not in etcd.";
+    Backup "backup-encrypt-to" "" Effect::Value(Form::Text, add_backup_keys), "Encrypt the backup to these age public keys, or files with such keys, separated by commas. Not in etcd.";
     Backup "backup-verify-interval" "0s" set!(days backup.verify_interval), "How often a follower restores the backup for a trial and checks its hash (0: never). Not in etcd.";
     Backup "backup-identity-file" "" set!(text backup.identity_file), "The file with an age secret key. Only the verification of an encrypted backup needs it. Not in etcd.";
 

@@ -112,7 +112,7 @@ pub fn from_command_line(
         })
     } else {
         notices.clear();
-        from_file(&config, &mut notices)
+        from_file(&config, environment, &mut notices)
     };
     match read {
         Ok(config) => Ok(Outcome::Serve(Box::new(config), notices)),
@@ -121,11 +121,22 @@ pub fn from_command_line(
 }
 
 /// Reads the configuration file that `given` names.
-fn from_file(given: &Config, notices: &mut Vec<Notice>) -> Result<Config, Refusal> {
+fn from_file(
+    given: &Config,
+    environment: &[(String, String)],
+    notices: &mut Vec<Notice>,
+) -> Result<Config, Refusal> {
     let mut config = Config::from_file(&given.config_file, notices)?;
     // The raft timeouts have no key in the file, so etcd takes them from the command line.
     config.raft_read_timeout = given.raft_read_timeout.max(RAFT_TIMEOUT);
     config.raft_write_timeout = given.raft_write_timeout.max(RAFT_TIMEOUT);
+    // Ignoring a key here, like the other flags and variables, would upload a backup unencrypted.
+    let key = environment.iter().find(|(name, _)| *name == variable("backup-encrypt-to"));
+    for key in [&given.backup.encrypt_to].into_iter().chain(key.map(|(_, value)| value)) {
+        if config.backup.encrypt_to.is_empty() {
+            config.backup.encrypt_to.clone_from(key);
+        }
+    }
     notices.insert(0, Notice::Loaded { path: given.config_file.clone() });
     Ok(config)
 }

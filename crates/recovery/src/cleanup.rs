@@ -15,7 +15,7 @@ static PATHS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 /// The result of starting the thread that waits for signals.
 static WATCHER: OnceLock<Result<(), String>> = OnceLock::new();
 
-/// Has a file or a directory removed on SIGINT and SIGTERM, until it is dropped.
+/// Has a file or a directory removed on SIGHUP, SIGINT and SIGTERM, until it is dropped.
 pub(crate) struct Cleanup(PathBuf);
 
 impl Cleanup {
@@ -44,16 +44,28 @@ fn watch() -> std::io::Result<()> {
     let wait = move || {
         tokio::runtime::Builder::new_current_thread().enable_io().build()?.block_on(async {
             let (mut interrupted, mut terminated) = (signal(interrupt)?, signal(terminate)?);
+            let mut hung_up =
+                (!is_hangup_ignored()).then(|| signal(SignalKind::hangup())).transpose()?;
             let _unheard = ready.send(());
             tokio::select! {
                 _ = interrupted.recv() => end(interrupt),
                 _ = terminated.recv() => end(terminate),
+                Some(()) = async { hung_up.as_mut()?.recv().await } => end(SignalKind::hangup()),
             }
         })
     };
     let thread: std::thread::JoinHandle<std::io::Result<()>> =
         std::thread::Builder::new().name("signals".to_owned()).spawn(wait)?;
     is_ready.recv().or_else(|_| thread.join().unwrap_or(Ok(())))
+}
+
+/// Whether the command runs under `nohup`, which a handler would defeat. If that cannot be found
+/// out, it is assumed.
+fn is_hangup_ignored() -> bool {
+    let status = platform::read_proc("self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    // SIGHUP has the number 1, and so the lowest bit.
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_none_or(|mask| mask & 1 == 1)
 }
 
 /// Removes the paths, and ends the process as the signal would have done.

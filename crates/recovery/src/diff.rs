@@ -61,7 +61,7 @@ fn run(call: &Call) -> Outcome {
     let from = Moment::read(values, "from", "from-revision", None)?;
     let to = Moment::read(values, "to", "to-revision", None)?;
     let source = Source::open(values)?;
-    let timeline = source.choose(from.target)?;
+    let timeline = source.choose()?;
     let from = Past::restore(values, &source, timeline, &from)?;
     let to = Past::restore(values, &source, timeline, &to)?;
     if is_json {

@@ -55,7 +55,7 @@ fn run(call: &Call) -> Outcome {
     }
     let moment = Moment::read(values, AT.name, REVISION.name, Some(INDEX.name))?;
     let source = Source::open(values)?;
-    let past = Past::restore(values, &source, source.choose(moment.target)?, &moment)?;
+    let past = Past::restore(values, &source, source.choose()?, &moment)?;
     let request = RangeRequest {
         key: if key.is_empty() { vec![0] } else { key.clone() }.into(),
         range_end: if is_prefix { base::key::prefix_end(key) } else { Vec::new() }.into(),

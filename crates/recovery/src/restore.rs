@@ -112,7 +112,7 @@ fn to_data_dir(values: &Values, moment: &Moment, bump: Option<u64>) -> Outcome {
     let member = NewMember::begin(values)?;
     let cleanup = Cleanup::of(&member.unfinished())?;
     let source = Source::open(values)?;
-    let timeline = source.choose(moment.target)?;
+    let timeline = source.choose()?;
     let restored = moment.restore(&source, timeline, &member.file())?;
     let plan = Plan::new(&source.timelines, &restored, bump)?;
     let (id, index) = (timeline.id, restored.position.index);
@@ -149,7 +149,7 @@ fn to_snapshot_file(values: &Values, moment: &Moment, bump: Option<u64>) -> Outc
     let path = values.text(SNAPSHOT_FILE.name);
     let file = SnapshotFile::begin(path)?;
     let source = Source::open(values)?;
-    let restored = moment.restore(&source, source.choose(moment.target)?, &file.database())?;
+    let restored = moment.restore(&source, source.choose()?, &file.database())?;
     let plan = Plan::new(&source.timelines, &restored, bump)?;
     drop(restored.store);
     file.finish(restored.database, plan.bumped())?;
@@ -165,6 +165,8 @@ struct Plan {
     highest: Revision,
     /// The names of the active alarms.
     alarms: Vec<&'static str>,
+    /// Whether the state has data of the v2 API, on which etcd does not start.
+    is_native: bool,
 }
 
 impl Plan {
@@ -179,7 +181,8 @@ impl Plan {
         let mut alarms: Vec<_> = alarms.iter().map(|it| it.alarm().as_str_name()).collect();
         alarms.sort_unstable();
         alarms.dedup();
-        Ok(Self { restored: restored.revision, new, highest, alarms })
+        let is_native = restored.store.handle().is_native();
+        Ok(Self { restored: restored.revision, new, highest, alarms, is_native })
     }
 
     fn bumped(&self) -> Option<Revision> {
@@ -187,7 +190,7 @@ impl Plan {
     }
 
     fn explain(&self) {
-        let Self { restored, new, highest, alarms } = self;
+        let Self { restored, new, highest, alarms, is_native } = self;
         if new > restored {
             report(format!(
                 "Raised the revision from {restored} to {new} and marked the history as compacted, \
@@ -200,6 +203,12 @@ impl Plan {
                 "Warning: clients may have seen revisions up to {highest}, which will be used \
                  again; restart those clients, or restore without --bump-revision"
             ));
+        }
+        if *is_native {
+            report(
+                "Note: the cluster has used the v2 API, so etcd does not start on this data until \
+                 \"quorate utl native-exit\" has converted the restored directory",
+            );
         }
         if !alarms.is_empty() {
             report(format!(

@@ -5,7 +5,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use backup::{Archive, Base, RestoreError, Scratch, Target, Timeline, TimelineId, Verified};
+use backup::{Archive, Base, RestoreError, Scratch, Timeline, TimelineId, Verified};
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, fail};
 use cli::flag::Flag;
@@ -67,7 +67,7 @@ fn run(call: &Call) -> Outcome {
     let is_json = crate::wants_json(values)?;
     let directory = ScratchDir::create(values)?;
     let source = Source::open(values)?;
-    let (timeline, file) = (source.choose(Target::Latest)?, directory.file());
+    let (timeline, file) = (source.choose()?, directory.file());
     let scratch = Scratch { disk: &Real, path: &file };
     let report = Report::of(&source.archive, timeline, scratch, values.bool("all"))?;
     crate::print_report(&report, is_json)?;

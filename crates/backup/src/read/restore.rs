@@ -43,7 +43,11 @@ impl Archive {
         self.descriptor(timeline)?;
         let oldest = timeline.bases.first().ok_or(RestoreError::NoBase(timeline.id))?;
         let mut damaged = Vec::new();
-        for base in timeline.bases.iter().rev().filter(|base| target.is_at_or_after(&base.parts)) {
+        let is_usable = |base: &&Listed<Base>| match target {
+            Target::Time(time_ms) if timeline.was_reached_after(&base.parts, time_ms) => false,
+            _ => target.is_at_or_after(&base.parts),
+        };
+        for base in timeline.bases.iter().rev().filter(is_usable) {
             let plan = Plan { timeline, base, target, hashes: Vec::new() };
             match self.restore_from(plan, scratch, progress) {
                 Ok((mut restored, _)) => {

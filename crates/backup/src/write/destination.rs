@@ -4,11 +4,14 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use age::{Encryptor, Recipient};
+use base::ClusterId;
 
 use super::Failure;
+use crate::FORMAT;
 use crate::bucket::Bucket;
 use crate::name::{Segment, TimelineId};
 use crate::segment;
+use crate::timeline::{Descriptor, Parent};
 
 /// Where a backup is written to, and who can decrypt it.
 #[derive(Clone)]
@@ -30,6 +33,18 @@ impl Destination {
             true => Box::new(Encryptor::new(&self.recipients, plain)?),
             false => Box::new(plain),
         })
+    }
+
+    /// Uploads `timeline.json`.
+    pub(super) fn put_descriptor(
+        &self,
+        timeline: TimelineId,
+        cluster: ClusterId,
+        parent: Option<Parent>,
+    ) -> Result<(), Failure> {
+        let descriptor = Descriptor { format: FORMAT, cluster: cluster.to_string(), parent };
+        let content = serde_json::to_string(&descriptor)? + "\n";
+        Ok(self.bucket.put(&timeline.descriptor(), content.into())?)
     }
 
     /// Uploads a segment, and returns its size.

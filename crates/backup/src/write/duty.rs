@@ -32,6 +32,8 @@ pub struct Report {
     pub is_failing: bool,
     /// Whether it uploads the log now.
     pub is_uploading: bool,
+    /// Whether it encrypts what it uploads.
+    pub is_encrypting: bool,
     /// Whether it has `--backup-verify-interval`.
     pub can_verify: bool,
     /// The timeline that it knows.

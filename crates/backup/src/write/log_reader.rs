@@ -1,14 +1,22 @@
 //! Reads consecutive committed entries from the WAL, and tracks their position.
+//!
+//! *Invariants.* No entry leaves the reader with a login's token, which is valid in the running
+//! cluster. Positions are computed from the entries without tokens, as a restore sees them.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use base::{LogIndex, Term};
-use proto::raftpb::Entry;
+use prost::Message as _;
+use proto::etcdserverpb::InternalRaftRequest;
+use proto::raftpb::{Entry, EntryType};
 use storage::disk::Disk;
 use storage::wal::{self, Cursor};
 
 use crate::name::{Position, Tracker};
+
+/// The number of the field `authenticate` in `InternalRaftRequest`.
+const AUTHENTICATE: u64 = 1012;
 
 /// A reader of a WAL, which may be in use.
 pub struct LogReader {
@@ -31,7 +39,7 @@ impl LogReader {
             if entry.index() != tracker.index().next().get() {
                 tracker = Tracker::default();
             }
-            tracker.advance(entry);
+            tracker.advance(without_token(entry));
             true
         })?;
         if tracker.index() != index {
@@ -64,10 +72,45 @@ impl LogReader {
             if entry.index() != tracker.index().next().get() {
                 return false;
             }
+            let entry = without_token(entry);
             is_paused = !visit(&entry);
             tracker.advance(entry);
             !is_paused
         })?;
         Ok(is_paused || tracker.index() == applied.0)
+    }
+}
+
+/// Removes the token and the password from a login. Neither is part of the stored state.
+fn without_token(mut entry: Entry) -> Entry {
+    let mut rest = entry.data();
+    let mut fields = std::iter::from_fn(|| proto::next_field(&mut rest));
+    if entry.r#type() == EntryType::EntryNormal
+        && fields.any(|(number, _)| number == AUTHENTICATE)
+        && let Ok(mut request) = proto::decode::<InternalRaftRequest>(entry.data())
+        && let Some(login) = &mut request.authenticate
+    {
+        login.simple_token.clear();
+        login.password.clear();
+        entry.data = Some(request.encode_to_vec().into());
+    }
+    entry
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::etcdserverpb::InternalAuthenticateRequest;
+
+    use super::*;
+
+    #[test]
+    fn a_login_keeps_its_user_and_loses_its_token() {
+        let login = |token: &str| {
+            let (name, password, simple_token) = ("root".into(), token.into(), token.into());
+            let authenticate = Some(InternalAuthenticateRequest { name, password, simple_token });
+            let request = InternalRaftRequest { id: 7, authenticate, ..Default::default() };
+            Entry { data: Some(request.encode_to_vec().into()), ..Entry::default() }
+        };
+        assert_eq!(without_token(login("secret")), login(""));
     }
 }

@@ -127,6 +127,8 @@ pub enum Event {
     StandingBy(MemberId),
     /// The entries from the first index to the second are no longer in this member's WAL.
     Gap(LogIndex, LogIndex),
+    /// Objects that this member has relied on are gone from the store.
+    ObjectsLost(TimelineId),
     /// A base of this size was uploaded.
     BaseUploaded(Base, u64),
     /// This many objects were deleted.

@@ -113,6 +113,7 @@ pub(super) struct State {
     /// Whether this member's object in the directory of writers exists.
     pub(super) is_announced: bool,
     pub(super) is_verifier: bool,
+    pub(super) is_encrypting: bool,
     /// A merged segment that waits for the upkeep worker.
     pub(super) merged: Option<Merged>,
     /// The database image that is being uploaded. It is kept here so that a stop can release it.
@@ -172,6 +173,7 @@ impl Backup {
             applied,
             is_failing: is_failing(Activity::Upload) || is_failing(Activity::Base),
             is_uploading: state.streaming.is_some(),
+            is_encrypting: state.is_encrypting,
             can_verify: self.settings.verify_interval.is_some(),
             timeline: state.status.timeline,
             restorable: state.status.restorable,

@@ -3,7 +3,7 @@
 //! *Invariants.* Each review decides from a fresh listing, not from memory. So a new base follows
 //! whatever has broken the log: an outage, a lost upload, or somebody else's deletion.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use super::state::{Activity, Backup, Origin, Restorable, Streaming};
 use super::{Event, Failure, Source, millis};
 use crate::bucket::Cause;
 use crate::name::{Note, Segment, WRITERS, parse_writer};
+use crate::record;
 use crate::timeline::{Listed, Timeline};
 
 /// The pause between two turns, most of which do nothing.
@@ -47,8 +48,8 @@ pub struct Upkeep {
     wanted_base: Option<(u64, LogIndex)>,
     /// The segments in the previous review's listing.
     seen: BTreeSet<Segment>,
-    /// The last segment of another writer that was compared with this member's log.
-    compared: Option<Segment>,
+    /// The other writers' last segments that were found to agree with this member's log.
+    compared: BTreeSet<Segment>,
     are_writers_pruned: bool,
     /// Whether the store has refused the last deletion. Merging would then only add objects.
     refuses_deletions: bool,
@@ -65,7 +66,7 @@ impl Upkeep {
             reviewed: None,
             wanted_base: None,
             seen: BTreeSet::new(),
-            compared: None,
+            compared: BTreeSet::new(),
             are_writers_pruned: false,
             refuses_deletions: false,
             retry_pause: RETRY_PAUSE_MIN,
@@ -151,6 +152,14 @@ impl Upkeep {
         let has_base = range.is_some_and(|range| range.last_index >= uploaded);
         if self.update(stream, |it| it.has_base = has_base).is_some() && !has_base {
             self.backup.set_restorable(range.map(Restorable::from));
+            if stream.has_base {
+                self.backup.state.lock().status.gaps += 1;
+                self.source.event(Event::ObjectsLost(id));
+            }
+        }
+        if !timeline.has_descriptor {
+            let parent = record::read(&*self.backup.disk, &self.backup.dir.member())?.parent;
+            self.destination.put_descriptor(id, self.source.identity().1, parent)?;
         }
         if !has_base || self.is_base_due(&timeline, uploaded, failed_ms) {
             self.wanted_base = Some((stream.number, uploaded));
@@ -163,16 +172,24 @@ impl Upkeep {
 
     /// Whether another cluster writes to the timeline, as a clone of this member's disk would.
     fn has_diverged(&mut self, timeline: &Timeline) -> Result<bool, Failure> {
-        let others = timeline.segments.iter().filter(|it| it.parts.writer != self.backup.writer());
-        let newest = others.max_by_key(|it| (it.object.modified_ms, it.parts.to.index));
-        let Some(newest) = newest.map(|it| it.parts).filter(|it| Some(*it) != self.compared) else {
-            return Ok(false);
-        };
-        let origin = self.backup.compare(&*self.source, newest.to)?;
-        if let Origin::Own(_) = origin {
-            self.compared = Some(newest);
+        // Segments before the newest base no longer matter to a restore of the latest state.
+        let base = timeline.bases.last().map(|base| base.parts.at.index).unwrap_or_default();
+        let mut others: Vec<Segment> = timeline.segments.iter().map(|it| it.parts).collect();
+        others.retain(|it| it.writer != self.backup.writer() && it.to.index >= base);
+        others.sort_by_key(|segment| segment.to.index);
+        let last: BTreeMap<u32, Segment> = others.into_iter().map(|it| (it.writer, it)).collect();
+        self.compared.retain(|segment| last.get(&segment.writer) == Some(segment));
+        for segment in last.into_values() {
+            if self.compared.contains(&segment) {
+                continue;
+            }
+            match self.backup.compare(&*self.source, segment.to)? {
+                Origin::Foreign => return Ok(true),
+                Origin::Own(_) => self.compared.extend([segment]),
+                Origin::NotAppliedYet => {}
+            }
         }
-        Ok(matches!(origin, Origin::Foreign))
+        Ok(false)
     }
 
     /// Updates the status, and returns the time of the last verification that found damage.

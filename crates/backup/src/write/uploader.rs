@@ -22,10 +22,9 @@ use super::duty::{Report, Roster};
 use super::state::{Activity, Backup, Origin, Restorable, Streaming};
 use super::stream::{Step, Stream};
 use super::{Event, Failure, Source};
-use crate::FORMAT;
 use crate::name::{TimelineId, WRITERS, writer_name};
 use crate::record::{self, Record};
-use crate::timeline::{Descriptor, Timeline};
+use crate::timeline::Timeline;
 
 /// The longest pause between two turns without a failure, so that a new leader takes over soon.
 const TURN_INTERVAL: Duration = Duration::from_millis(200);
@@ -67,6 +66,7 @@ pub struct Uploader {
 impl Uploader {
     /// Creates the worker. Start it once the member has published itself to the cluster.
     pub fn new(backup: Arc<Backup>, source: Arc<dyn Source>, destination: Destination) -> Self {
+        backup.state.lock().is_encrypting = destination.is_encrypted();
         Self {
             rng: Rng::new(backup.seed),
             backup,
@@ -127,6 +127,7 @@ impl Uploader {
         if self.stream.is_none() {
             self.learn(&reports, known.filter(|_| record.timeline.is_none()))?;
         }
+        self.check_encryption(reports.iter().any(|report| report.is_encrypting))?;
         if assignment.uploader != MemberId(own.member) {
             return self.stand_by(assignment.uploader);
         }
@@ -170,7 +171,9 @@ impl Uploader {
     /// Checks that the store can be listed and written, by announcing this member in it.
     fn probe(&mut self) -> Result<(), Failure> {
         let (bucket, name) = (&self.destination.bucket, writer_name(self.backup.writer()));
-        if !bucket.list(WRITERS)?.iter().any(|object| object.name == name) {
+        let is_listed = bucket.list(WRITERS)?.iter().any(|object| object.name == name);
+        // Only a write shows that a failure is over.
+        if !is_listed || self.backup.is_failing(Activity::Upload) {
             bucket.put(&name, Bytes::new())?;
         }
         self.roster.forget_strangers();
@@ -285,12 +288,7 @@ impl Uploader {
                 self.begin(id)
             };
         };
-        if end.is_encrypted && !self.destination.is_encrypted() {
-            return Err(Failure(format!(
-                "timeline {id} is encrypted, but this member has no --backup-encrypt-to; set the \
-                 flag, or use another location for a backup without encryption"
-            )));
-        }
+        self.check_encryption(end.is_encrypted)?;
         let mut reader = match self.backup.compare(&*self.source, end.at)? {
             Origin::Own(reader) => *reader,
             Origin::NotAppliedYet => return Ok(()),
@@ -307,6 +305,16 @@ impl Uploader {
         Ok(())
     }
 
+    /// Refuses to add plain objects to a backup that `is_encrypted`.
+    fn check_encryption(&self, is_encrypted: bool) -> Result<(), Failure> {
+        if is_encrypted && !self.destination.is_encrypted() {
+            let message = "the backup is encrypted, but this member has no --backup-encrypt-to; \
+                           set the flag, or use another location for a backup without encryption";
+            return Err(Failure(message.to_owned()));
+        }
+        Ok(())
+    }
+
     /// Chooses a new timeline, because another cluster has written to the current one.
     fn leave_timeline(&mut self) -> Result<(), Failure> {
         let (id, record) = (TimelineId(self.rng.next_u64()), self.record()?);
@@ -314,10 +322,8 @@ impl Uploader {
     }
 
     fn begin(&mut self, timeline: TimelineId) -> Result<(), Failure> {
-        let (cluster, parent) = (self.source.identity().1.to_string(), self.record()?.parent);
-        let descriptor = Descriptor { format: FORMAT, cluster, parent: parent.clone() };
-        let content = serde_json::to_string(&descriptor)? + "\n";
-        self.destination.bucket.put(&timeline.descriptor(), content.into())?;
+        let parent = self.record()?.parent;
+        self.destination.put_descriptor(timeline, self.source.identity().1, parent.clone())?;
         self.is_logged_as_uploading = true;
         self.source.event(Event::Began { timeline, parent });
         self.backup.set_restorable(None);

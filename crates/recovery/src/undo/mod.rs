@@ -90,7 +90,7 @@ async fn run(call: &mut Call) -> Outcome {
     let cluster = Requester::connect(call, plan::RESPONSE_BYTES_MAX).await?;
     let values = &call.values;
     let source = Source::open(values)?;
-    let timeline = source.choose(moment.target)?;
+    let timeline = source.choose()?;
     let descriptor = source.archive.descriptor(timeline).map_err(fail)?;
     let past = Past::restore(values, &source, timeline, &moment)?;
     let options =

@@ -11,7 +11,8 @@ impl Service {
         let status = self.backup.status();
         let seconds = |unix_ms: u64| unix_ms as f64 / 1000.0;
         let help = "Age of the oldest change that cannot be restored yet, or 0 if there is none.";
-        page.gauge("quorate_backup_lag_seconds", help, status.lag.as_secs_f64());
+        let lag = status.lag.max(self.unconfirmed());
+        page.gauge("quorate_backup_lag_seconds", help, lag.as_secs_f64());
         let help = "The newest revision that can be restored, or 0 if that is unknown.";
         let revision = status.restorable.map_or(0, |newest| newest.revision);
         page.gauge("quorate_backup_restorable_revision", help, revision as f64);
@@ -45,7 +46,8 @@ impl Service {
         page.count("quorate_backup_uploaded_objects_total", help, &[], status.uploaded_objects);
         let help = "Size of the bases and log segments that this member has uploaded.";
         page.count("quorate_backup_uploaded_bytes_total", help, &[], status.uploaded_bytes);
-        let help = "Times that entries had left this member's log before they could be uploaded.";
+        let help =
+            "Gaps in the backup: entries that were never uploaded, or objects that vanished.";
         page.count("quorate_backup_gaps_total", help, &[], status.gaps);
     }
 }

@@ -82,6 +82,10 @@ impl Source for MemberSource {
             Event::Gap(first, last) => log::warn("backup: the log has a gap; taking a new base")
                 .field("first-index", &first.get())
                 .field("last-index", &last.get()),
+            Event::ObjectsLost(timeline) => {
+                log::warn("backup: objects are missing from the store; taking a new base")
+                    .text("timeline", &timeline)
+            }
             Event::BaseUploaded(base, size) => log::info("backup: uploaded a base")
                 .field("index", &base.at.index.get())
                 .field("revision", &base.revision.get())

@@ -1,6 +1,6 @@
 //! Chooses one of the timelines at a location. Each error is one line that lists the candidates.
 
-use backup::{Range, Target, Timeline};
+use backup::Timeline;
 
 use super::{format_time, last_change_ms};
 
@@ -23,34 +23,17 @@ pub(super) fn by_prefix<'a>(all: &'a [Timeline], prefix: &str) -> Result<&'a Tim
     }
 }
 
-/// The only timeline that can answer `target`. A sole timeline is always chosen, because the
-/// restore explains best why it cannot answer.
-pub(super) fn by_target(all: &[Timeline], target: Target) -> Result<&Timeline, String> {
-    if let [one] = all {
-        return Ok(one);
-    }
-    let able: Vec<_> = all.iter().filter(|timeline| can_answer(timeline, target)).collect();
-    match able[..] {
+/// The only timeline. The requested moment cannot decide between several: retention may have
+/// removed it from the right timeline, while an old one still seems to answer.
+pub(super) fn only(all: &[Timeline]) -> Result<&Timeline, String> {
+    match all {
         [one] => Ok(one),
-        [] => Err(format!(
-            "no timeline holds that moment; \"backup list\" shows what can be restored from {}",
-            describe(&all.iter().collect::<Vec<_>>())
-        )),
         _ => Err(format!(
             "{} timelines could be meant; choose one with --timeline: {}",
-            able.len(),
-            describe(&able)
+            all.len(),
+            describe(&all.iter().collect::<Vec<_>>())
         )),
     }
-}
-
-fn can_answer(timeline: &Timeline, target: Target) -> bool {
-    let reaches = |range: &Range| match target {
-        Target::Latest | Target::Time(_) => true,
-        Target::Revision(revision) => revision <= range.last_revision,
-        Target::Index(index) => index <= range.last_index,
-    };
-    timeline.ranges().iter().any(|range| target.is_at_or_after(&range.first) && reaches(range))
 }
 
 /// Lists timelines, the most recently changed first.

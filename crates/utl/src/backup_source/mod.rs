@@ -1,6 +1,6 @@
 //! Reads a continuous backup, for `rescue` and for the `quorate backup` commands.
 //!
-//! *Invariants.* A timeline is chosen only if the user has named it, or if no other one can answer.
+//! *Invariants.* A timeline is chosen only if the user has named it, or if there is no other.
 
 mod choice;
 mod member;
@@ -34,8 +34,11 @@ pub const BACKUP_FROM: Flag = Flag::text(
 pub const IDENTITY: Flag =
     Flag::new("identity", Kind::Words, "", "File with the secret key of an encrypted backup");
 /// The flag that selects a timeline.
-pub const TIMELINE: Flag =
-    Flag::text("timeline", "", "ID of the timeline, or its first digits; needed if several fit");
+pub const TIMELINE: Flag = Flag::text(
+    "timeline",
+    "",
+    "ID of the timeline, or its first digits; needed if there are several",
+);
 /// The flag that hides objects.
 pub const EXCLUDE: Flag =
     Flag::new("exclude", Kind::Words, "", "Ignore the objects whose name contains this text");
@@ -98,12 +101,20 @@ impl Source {
         }
     }
 
-    /// The timeline that `--timeline` names, or else the only one that can answer `target`.
-    pub fn choose(&self, target: Target) -> Outcome<&Timeline> {
-        match self.named()? {
-            Some(timeline) => Ok(timeline),
-            None => choice::by_target(&self.timelines, target).map_err(fail),
+    /// The timeline that `--timeline` names, or else the only one. Warns if its end is missing.
+    pub fn choose(&self) -> Outcome<&Timeline> {
+        let timeline = match self.named()? {
+            Some(timeline) => timeline,
+            None => choice::only(&self.timelines).map_err(fail)?,
+        };
+        let (last, highest) = (timeline.last_revision(), timeline.highest_revision());
+        if last < highest {
+            report(format!(
+                "Warning: the cluster has recorded a hash of revision {highest}, but the backup \
+                 ends at revision {last}; the newest objects are lost, or are not uploaded yet"
+            ));
         }
+        Ok(timeline)
     }
 
     /// Builds the state at `target` in `file`, which the caller removes. Shows the progress, and

@@ -3,7 +3,7 @@
 use backup::{Base, Listed, Object, Position, Segment, TimelineId};
 use base::{LogIndex, Revision};
 
-use super::choice::{by_prefix, by_target};
+use super::choice::{by_prefix, only};
 use super::*;
 
 /// A timeline with a base and a segment, in which log indexes, revisions and times are equal.
@@ -28,30 +28,13 @@ fn short(chosen: Result<&Timeline, String>) -> Result<u64, String> {
 }
 
 #[test]
-fn a_timeline_is_chosen_only_if_no_other_can_answer() {
+fn a_timeline_is_chosen_only_if_it_is_alone() {
     let all = [timeline(0xa1, 10, 50), timeline(0xa2, 40, 90)];
-    let choose = |target| short(by_target(&all, target));
-    assert_eq!(choose(Target::Time(39)), Ok(0xa1));
-    assert_eq!(choose(Target::Revision(Revision(10))), Ok(0xa1));
-    assert_eq!(choose(Target::Revision(Revision(51))), Ok(0xa2));
-    assert_eq!(choose(Target::Index(LogIndex(90))), Ok(0xa2));
-    // An idle cluster uploads nothing, so the first timeline may still be current at time 70.
-    for target in [Target::Latest, Target::Time(70), Target::Revision(Revision(50))] {
-        let expected = "2 timelines could be meant; choose one with --timeline: \
-                        a200000000000000 (last change 1970-01-01T00:00:00.090Z, revision 90), \
-                        a100000000000000 (last change 1970-01-01T00:00:00.050Z, revision 50)";
-        assert_eq!(choose(target), Err(expected.to_owned()));
-    }
-    for target in [Target::Time(9), Target::Revision(Revision(91))] {
-        assert!(choose(target).unwrap_err().starts_with("no timeline holds that moment"));
-    }
-}
-
-#[test]
-fn a_timeline_without_a_base_is_chosen_only_if_it_is_alone() {
-    let all = [timeline(0xa1, 10, 50), Timeline { bases: Vec::new(), ..timeline(0xa2, 40, 90) }];
-    assert_eq!(short(by_target(&all, Target::Latest)), Ok(0xa1));
-    assert_eq!(short(by_target(&all[1..], Target::Latest)), Ok(0xa2));
+    assert_eq!(short(only(&all[1..])), Ok(0xa2));
+    let expected = "2 timelines could be meant; choose one with --timeline: \
+                    a200000000000000 (last change 1970-01-01T00:00:00.090Z, revision 90), \
+                    a100000000000000 (last change 1970-01-01T00:00:00.050Z, revision 50)";
+    assert_eq!(short(only(&all)), Err(expected.to_owned()));
 }
 
 #[test]

@@ -56,6 +56,7 @@ impl Candidate {
             entry: restored.position.index.0,
             term: restored.term.0,
             revision: restored.revision.0,
+            highest_revision: timeline.highest_revision().0,
             time: backup_source::format_time(restored.time_ms),
             damage: restored.damaged.iter().map(ToString::to_string).collect(),
             is_used: false,
@@ -148,7 +149,7 @@ fn choose_timeline<'a>(
     }
     let recorded: BTreeSet<_> = directories.iter().filter_map(|it| it.record.timeline).collect();
     match recorded.into_iter().collect::<Vec<_>>()[..] {
-        [] => source.choose(Target::Latest),
+        [] => source.choose(),
         [id] => source.timelines.iter().find(|timeline| timeline.id == id).ok_or_else(|| {
             fail(format!(
                 "the directories belong to timeline {id}, which {} does not hold; check the URL, \

@@ -186,6 +186,8 @@ pub(super) fn rescue(call: &Call) -> Outcome<(Report, Outcome)> {
             revision,
         });
     }
+    chosen.may_lack_acknowledged |=
+        report.backup.as_ref().is_some_and(|backup| chosen.revision < backup.highest_revision);
     report.chosen = Some(chosen);
     Ok((report, Ok(())))
 }

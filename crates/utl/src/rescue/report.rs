@@ -48,6 +48,9 @@ pub(super) struct Backup {
     pub(super) entry: u64,
     pub(super) term: u64,
     pub(super) revision: i64,
+    /// The highest revision that any object of the timeline mentions. It was committed.
+    #[serde(rename = "highestRevision")]
+    pub(super) highest_revision: i64,
     /// When the cluster had this state, in RFC 3339.
     pub(super) time: String,
     /// One line for each damaged or missing object.
@@ -189,11 +192,15 @@ impl Backup {
 
     /// Says which part of the chosen history comes from the backup.
     fn write_share(&self, chosen: &Chosen, out: &mut Formatter<'_>) -> fmt::Result {
-        let Self { revision, time, .. } = self;
+        let Self { revision, time, highest_revision, .. } = self;
+        if chosen.revision < *highest_revision {
+            let first = chosen.revision + 1;
+            writeln!(out, "lost: revisions {first} to {highest_revision}, which the backup names")?;
+        }
         if !self.is_used {
             return writeln!(
                 out,
-                "from the backup: nothing; the directories reach at least as far"
+                "from the backup: nothing; the directories reach as far as it can be restored"
             );
         }
         write!(out, "from the backup: revisions up to {revision}, the state at {time}")?;
