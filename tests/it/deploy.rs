@@ -196,6 +196,7 @@ fn the_manual_for_operators_names_only_existing_flags() {
         "skip-hash-check",
         "output-dir",
         "dry-run",
+        "backup-from",
     ];
     let pages = ["operations", "security", "limits", "monitoring", "backup", "troubleshooting"];
     let text = pages.map(|page| read(&format!("docs/{page}.md"))).concat();

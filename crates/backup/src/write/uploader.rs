@@ -37,9 +37,11 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 const PROBE_INTERVAL: Duration = Duration::from_secs(300);
 const PROBE_INTERVAL_FAILING: Duration = Duration::from_secs(10);
 
-/// How long a member that has just reached the store waits before it starts a timeline. By then it
-/// has fresh reports from the others, and they from it, so only one of them starts a timeline.
-const REPORTS_WAIT: Duration = Duration::from_millis(1500);
+/// How long a member must have been chosen as the uploader before it starts a timeline. By then it
+/// has fresh reports from the others, and they from it, so only one of them starts a timeline. A
+/// follower waits longer, because it may have been chosen only for lack of the leader's report.
+const LEADER_WAIT: Duration = Duration::from_millis(1500);
+const FOLLOWER_WAIT: Duration = Duration::from_secs(3);
 
 /// Uploads the log while that is this member's duty.
 pub struct Uploader {
@@ -57,8 +59,8 @@ pub struct Uploader {
     /// The timeline and the index after which the last gap began, so that it is reported once.
     last_gap: Option<(TimelineId, LogIndex)>,
     probed: Option<Moment>,
-    /// When the first probe succeeded.
-    announced: Moment,
+    /// Since when this member has been chosen as the uploader without interruption.
+    chosen: Option<Moment>,
     next_upload: Moment,
     retry_pause: Duration,
 }
@@ -79,7 +81,7 @@ impl Uploader {
             is_logged_as_uploading: false,
             last_gap: None,
             probed: None,
-            announced: Moment::default(),
+            chosen: None,
             next_upload: Moment::default(),
             retry_pause: RETRY_PAUSE_MIN,
         }
@@ -112,7 +114,6 @@ impl Uploader {
         let record = self.record()?;
         if self.probed.is_none() {
             self.probe()?;
-            self.announced = self.backup.clock.now();
             self.backup.state.lock().is_announced = true;
             self.source.event(Event::Connected);
             self.succeeded();
@@ -129,10 +130,15 @@ impl Uploader {
         }
         self.check_encryption(reports.iter().any(|report| report.is_encrypting))?;
         if assignment.uploader != MemberId(own.member) {
+            self.chosen = None;
             return self.stand_by(assignment.uploader);
         }
-        let is_early = !reports.is_empty() && now < self.announced + REPORTS_WAIT;
-        if is_early && self.record()?.timeline.is_none() {
+        let wait = match self.source.leader() == assignment.uploader {
+            true if reports.is_empty() => Duration::ZERO,
+            true => LEADER_WAIT,
+            false => FOLLOWER_WAIT,
+        };
+        if now < *self.chosen.get_or_insert(now) + wait && self.record()?.timeline.is_none() {
             return Ok(());
         }
         if self.stream.is_none() || now >= self.next_upload {

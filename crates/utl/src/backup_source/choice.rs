@@ -41,7 +41,7 @@ fn describe(timelines: &[&Timeline]) -> String {
     let mut sorted = timelines.to_vec();
     sorted.sort_by_key(|timeline| std::cmp::Reverse(last_change_ms(timeline)));
     let describe = |timeline: &&Timeline| {
-        let (time, revision) = (format_time(last_change_ms(timeline)), timeline.highest_revision());
+        let (time, revision) = (format_time(last_change_ms(timeline)), timeline.last_revision());
         format!("{} (last change {time}, revision {revision})", timeline.id)
     };
     let mut parts: Vec<String> = sorted.iter().take(LISTED_MAX).map(describe).collect();

@@ -186,8 +186,11 @@ pub(super) fn rescue(call: &Call) -> Outcome<(Report, Outcome)> {
             revision,
         });
     }
-    chosen.may_lack_acknowledged |=
-        report.backup.as_ref().is_some_and(|backup| chosen.revision < backup.highest_revision);
+    if let Some(backup) = &report.backup {
+        // A backup that is ahead of every log shows that the directories are outdated copies.
+        let is_ahead = directories.iter().all(|source| source.log_end().index.0 < backup.entry);
+        chosen.may_lack_acknowledged |= is_ahead || chosen.revision < backup.highest_revision;
+    }
     report.chosen = Some(chosen);
     Ok((report, Ok(())))
 }
