@@ -151,7 +151,7 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
-        name: "backup",
+        name: "continuous-backup",
         claim: "With a real S3 server behind a faulty proxy, a cluster that loses all disks loses \
                 at most two seconds of writes, and 200 past moments equal a model. An outage of \
                 ten minutes does not affect writes. Also measures the cost per put, the time and \
