@@ -3,7 +3,7 @@
 //! ```text
 //!  "QUORATEB" format timeline from to | block ... | SHA-256 of all that
 //!  block:   compressed length, plain length, an LZ4 block of records
-//!  record:  1, length, raftpb.Entry   or   2, index, revision, time
+//!  record:  1, length, raftpb.Entry   or   2, index, revision, time   or   3, learners
 //! ```
 //!
 //! *Invariants.*
@@ -31,6 +31,7 @@ const COMPRESSION_MAX: usize = 255;
 
 const ENTRY: u8 = 1;
 const MARK: u8 = 2;
+const LEARNERS_MAX: u8 = 3;
 
 /// A record of a segment.
 #[derive(Debug, Clone, PartialEq)]
@@ -39,6 +40,8 @@ pub(crate) enum Record {
     Entry(Entry),
     /// The following entries up to `index` were applied at this time, and led to `revision`.
     Mark { index: LogIndex, revision: Revision, time_ms: u64 },
+    /// The following entries were applied with this `--max-learners`.
+    LearnersMax(u64),
 }
 
 /// Encodes and compresses records.
@@ -64,6 +67,11 @@ impl Encoder {
         for number in [index.get(), revision.get().cast_unsigned(), time_ms] {
             encode_varint(number, &mut self.records);
         }
+    }
+
+    pub(crate) fn learners_max(&mut self, count: u64) {
+        self.records.push(LEARNERS_MAX);
+        encode_varint(count, &mut self.records);
     }
 
     /// The size of the closed blocks.
@@ -153,6 +161,7 @@ impl Decoder {
         }
         let record = self.decode().ok_or("a record cannot be decoded")?;
         match &record {
+            Record::LearnersMax(_) => {}
             Record::Mark { index, .. } => self.marked = *index,
             Record::Entry(entry) => {
                 let is_expected = self.index < self.last.min(self.marked);
@@ -189,6 +198,7 @@ impl Decoder {
                 let (index, revision) = (LogIndex(number()?), Revision(number()?.cast_signed()));
                 Some(Record::Mark { index, revision, time_ms: number()? })
             }
+            LEARNERS_MAX => decode_varint(records).ok().map(Record::LearnersMax),
             _ => None,
         }
     }

@@ -114,6 +114,7 @@ impl Site {
             base_interval: self.base_interval,
             retention: Some(20 * SECOND),
             verify_interval: None,
+            learners_max: 1,
         };
         let (clock, seed) = (self.time.clone(), seed << 32);
         let backup =

@@ -363,6 +363,7 @@ impl Plan {
             base_interval: Duration::from_secs(*rng.pick(&[3, 10, 3_600])),
             retention: rng.pick(&[None, Some(2), Some(10), Some(30)]).map(Duration::from_secs),
             verify_interval: None,
+            learners_max: 1,
         };
         let backups = Backups {
             settings,

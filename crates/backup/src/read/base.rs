@@ -71,7 +71,7 @@ pub(super) fn open(
                 false => RestoreError::local(error),
             }
         })?;
-    // The quota and the limit on learners are settings of a member, not replicated state.
+    // The quota does not change the state. Each segment has the limit on learners.
     let options = StoreOptions {
         quota_bytes: None,
         learners_max: usize::MAX,

@@ -6,13 +6,14 @@
 //! 3. Memory is bounded by the key index, one segment and one batch of changes.
 
 use base::{LogIndex, Moment, Revision};
-use proto::raftpb::Entry;
+use proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 use storage::bolt::Database;
 use store::Store;
 
 use super::Target;
 use super::error::RestoreError;
 use crate::name::{Base, Hash, Tracker};
+use crate::segment::Record;
 use crate::timeline::Listed;
 
 /// A batch is committed when it reaches this number of changes or of bytes.
@@ -42,6 +43,21 @@ pub(super) struct Batch {
     pub(super) index: LogIndex,
     pub(super) revision: Revision,
     pub(super) time_ms: u64,
+    learners_max: Option<u64>,
+}
+
+impl Batch {
+    /// Returns the entry in a record, or else notes what the record says about the next entries.
+    pub(super) fn take(&mut self, record: Record) -> Option<Entry> {
+        match record {
+            Record::Entry(entry) => return Some(entry),
+            Record::Mark { index, revision, time_ms } => {
+                *self = Self { index, revision, time_ms, ..*self };
+            }
+            Record::LearnersMax(count) => self.learners_max = Some(count),
+        }
+        None
+    }
 }
 
 impl Replay {
@@ -88,7 +104,9 @@ impl Replay {
             return Ok(());
         }
         let mismatch = |what| RestoreError::Mismatch { name: name.to_owned(), what };
-        let applied = self.store.apply(&entry, Moment::default());
+        let is_rejected = batch.learners_max.is_some_and(|max| self.exceeds_learners(&entry, max));
+        let empty = is_rejected.then(|| Entry { r#type: None, data: None, ..entry });
+        let applied = self.store.apply(empty.as_ref().unwrap_or(&entry), Moment::default());
         applied.map_err(|error| mismatch(error.to_string()))?;
         self.tracker.advance(entry);
         self.revision = self.store.handle().revision();
@@ -100,6 +118,15 @@ impl Replay {
             )));
         }
         self.settle()
+    }
+
+    /// Whether `entry` adds one learner more than `max`, so that the cluster has rejected it.
+    fn exceeds_learners(&self, entry: &Entry, max: u64) -> bool {
+        let adds_learner =
+            |change: ConfChange| change.r#type() == ConfChangeType::ConfChangeAddLearnerNode;
+        entry.r#type() == EntryType::EntryConfChange
+            && proto::decode(entry.data()).is_ok_and(adds_learner)
+            && self.store.handle().conf_state().learners.len() as u64 >= max
     }
 
     /// Finishes a compaction, commits a full batch, and compares the hash of this state if any.

@@ -19,7 +19,7 @@ use super::replay::{Batch, Replay};
 use super::{Archive, OnProgress, Progress, Restored, Scratch, Target, base as bases, read_error};
 use crate::bucket::Object;
 use crate::name::{Base, Hash, Position, Segment, Tracker};
-use crate::segment::{Decoder, Record};
+use crate::segment::Decoder;
 use crate::timeline::{Listed, Timeline};
 
 /// How often a restore lists the timeline again, because merging has replaced segments.
@@ -275,12 +275,7 @@ impl Run<'_> {
             && let Some(record) =
                 decoder.next().map_err(|what| RestoreError::damaged(name, what))?
         {
-            match record {
-                Record::Entry(entry) => tracker.advance(entry),
-                Record::Mark { index, revision, time_ms } => {
-                    batch = Batch { index, revision, time_ms }
-                }
-            }
+            batch.take(record).into_iter().for_each(|entry| tracker.advance(entry));
         }
         if tracker.position().conflicts_with(own) {
             return Err(self.forked(name, own.index));
@@ -299,15 +294,10 @@ impl Run<'_> {
             && let Some(record) =
                 decoder.next().map_err(|what| RestoreError::damaged(name, what))?
         {
-            match record {
-                Record::Mark { index, revision, time_ms } => {
-                    batch = Batch { index, revision, time_ms }
-                }
-                Record::Entry(entry) => {
-                    self.last_read.clone_from(name);
-                    replay.apply(entry, batch, name)?;
-                    self.check_named(replay)?;
-                }
+            if let Some(entry) = batch.take(record) {
+                self.last_read.clone_from(name);
+                replay.apply(entry, batch, name)?;
+                self.check_named(replay)?;
             }
         }
         Ok(())

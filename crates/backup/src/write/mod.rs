@@ -60,6 +60,8 @@ pub struct Settings {
     pub retention: Option<Duration>,
     /// The time between two verifications. `None` if this member does not verify.
     pub verify_interval: Option<Duration>,
+    /// `--max-learners`. It decides whether an entry that adds a learner has any effect.
+    pub learners_max: u64,
 }
 
 impl Settings {

@@ -67,6 +67,7 @@ impl Stream {
         let marks: Vec<_> = backup.marks.lock().after(from.index).collect();
         let Some(last) = marks.last() else { return Ok(Step::Complete) };
         let (mut encoder, mut upcoming) = (Encoder::default(), marks.iter());
+        encoder.learners_max(backup.settings.learners_max);
         let (mut marked, mut time_ms) = (from.index, 0);
         let is_continuous = self.reader.read((last.index, last.term), &mut |entry| {
             if entry.index() > marked.get()

@@ -84,6 +84,7 @@ pub(crate) fn prepare(
         base_interval: flags.base_interval,
         retention: unless_zero(flags.retention),
         verify_interval: unless_zero(flags.verify_interval),
+        learners_max: config.max_learners,
     };
     let mut seed = [0; 8];
     platform::fill_random(&mut seed).map_err(|error| format!("no random numbers: {error}"))?;

@@ -79,7 +79,13 @@ fn back_up(fixture: &Fixture, last: u64) -> (String, TimelineId) {
     let mut store = Store::open(database.view(), options, Moment::default()).unwrap();
     let leader = Arc::new(Leader { shared: store.handle(), applied: 0.into() });
     let (interval, base_interval) = (Duration::from_secs(1), Duration::from_secs(86_400));
-    let settings = Settings { interval, base_interval, retention: None, verify_interval: None };
+    let settings = Settings {
+        interval,
+        base_interval,
+        retention: None,
+        verify_interval: None,
+        learners_max: 1,
+    };
     let setup = Setup { settings, disk: Arc::new(Real), dir, clock: leader.clone(), seed: 1 };
     let backup = Arc::new(Backup::new(setup));
     backup.set_reports(Vec::new());
