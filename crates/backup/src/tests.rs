@@ -311,6 +311,20 @@ fn damage_is_named_and_leads_to_a_new_base() {
 }
 
 #[test]
+fn a_damaged_last_segment_is_named_although_a_shorter_one_overlaps_it() {
+    let site = Site::new();
+    let mut member = site.member(1, 1, &[]);
+    member.run(0..3);
+    let id = member.timeline();
+    let last = site.archive.timeline(id).unwrap().segments.pop().unwrap().parts;
+    let to = Position { index: last.to.index.next(), digest: 1 };
+    let name = Segment { to, ..last }.name(id);
+    site.archive.bucket.put(&name, Bytes::new()).unwrap();
+    let error = site.value(id, Target::Latest).unwrap_err().to_string();
+    assert!(error.contains(&name), "{error}");
+}
+
+#[test]
 fn a_wrong_hash_fails_the_verification() {
     let site = Site::new();
     let mut member = site.member(1, 1, &[]);

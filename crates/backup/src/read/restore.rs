@@ -8,7 +8,7 @@
 //! *Invariants.* The restored history agrees with every object of the timeline that covers a part
 //! of it. So if two clusters have written to the timeline, neither is chosen in silence.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Read as _;
 
 use base::LogIndex;
@@ -87,8 +87,7 @@ impl Archive {
             upcoming,
             named: BTreeMap::new(),
             last_read: base.object.name.clone(),
-            rejected: BTreeSet::new(),
-            damaged: Vec::new(),
+            rejected: BTreeMap::new(),
         };
         run.name_positions();
         bases::download(self, base, scratch, &mut |bytes| run.advance(bytes))?;
@@ -99,6 +98,8 @@ impl Archive {
         result?;
         replay.commit()?;
         let position = replay.tracker.position();
+        // A segment that has vanished was replaced by a merged one.
+        let is_damaged = |error: &RestoreError| !matches!(error, RestoreError::Vanished(_));
         let restored = Restored {
             position,
             term: replay.store.applied().1,
@@ -107,7 +108,7 @@ impl Archive {
             revision: replay.revision,
             time_ms: replay.time_ms,
             is_latest: run.timeline.end().is_none_or(|end| end.at.index <= position.index),
-            damaged: run.damaged,
+            damaged: run.rejected.into_values().filter(is_damaged).collect(),
             unprotected: run.protection.error.take(),
         };
         Ok((restored, replay.compared))
@@ -161,9 +162,8 @@ struct Run<'a> {
     named: BTreeMap<LogIndex, Vec<(Position, String)>>,
     /// The name of the object that the last entry came from.
     last_read: String,
-    /// The segments that could not be read.
-    rejected: BTreeSet<Segment>,
-    damaged: Vec<RestoreError>,
+    /// The segments that could not be read, with the reasons.
+    rejected: BTreeMap<Segment, RestoreError>,
 }
 
 impl Run<'_> {
@@ -191,31 +191,25 @@ impl Run<'_> {
 
     fn replay_log(&mut self, replay: &mut Replay) -> Result<(), RestoreError> {
         self.check_named(replay)?;
-        // The errors for the segments that have the next entry.
-        let (mut errors, mut listings) = (Vec::new(), 0);
+        let mut listings = 0;
         while !replay.has_reached_target() {
             let index = replay.tracker.index();
             let is_usable = |it: &&Listed<Segment>| {
-                it.parts.continues(index) && !self.rejected.contains(&it.parts)
+                it.parts.continues(index) && !self.rejected.contains_key(&it.parts)
             };
             let usable = self.timeline.segments.iter().filter(is_usable);
             let Some(segment) = usable.max_by_key(|it| it.parts.to.index).cloned() else {
-                return self.end_of_log(replay, errors);
+                return self.end_of_log(replay);
             };
             self.prefetch(Some(&segment.object));
             match self.replay_segment(replay, &segment) {
-                Ok(()) => {
-                    errors.retain(|error| !matches!(error, RestoreError::Vanished(_)));
-                    self.damaged.append(&mut errors);
-                    self.advance(segment.object.size)?;
-                }
+                Ok(()) => self.advance(segment.object.size)?,
                 Err(error) if error.is_about_one_object() => {
                     if matches!(error, RestoreError::Vanished(_)) && listings < LISTINGS_MAX {
                         listings += 1;
                         self.list_again(replay.tracker.index())?;
                     }
-                    self.rejected.insert(segment.parts);
-                    errors.push(error);
+                    self.rejected.insert(segment.parts, error);
                 }
                 Err(error) => return Err(error),
             }
@@ -235,14 +229,15 @@ impl Run<'_> {
     }
 
     /// Decides whether the target is reached, now that no segment has the next entry.
-    fn end_of_log(&self, replay: &Replay, errors: Vec<RestoreError>) -> Result<(), RestoreError> {
+    fn end_of_log(&self, replay: &Replay) -> Result<(), RestoreError> {
         let (index, revision, time_ms) = (replay.tracker.index(), replay.revision, replay.time_ms);
         let timeline = self.timeline.id;
         let gap = self.timeline.gap_after(index).map(|gap| RestoreError::Missing { timeline, gap });
         // A base at this entry shows that nothing had changed until it was taken.
         let bases = self.timeline.bases.iter().filter(|base| base.parts.at.index == index);
         let known_until_ms = bases.map(|base| base.parts.time_ms).fold(time_ms, u64::max);
-        match (errors.into_iter().next().or(gap), self.target) {
+        let unreadable = self.rejected.iter().find(|(segment, _)| segment.continues(index));
+        match (unreadable.map(|(_, error)| error.clone()).or(gap), self.target) {
             (None, Target::Latest | Target::Time(_)) => Ok(()),
             (None, _) => Err(RestoreError::TooLate { revision, index }),
             (Some(_), Target::Time(wanted_ms)) if wanted_ms <= known_until_ms => Ok(()),
