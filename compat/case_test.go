@@ -153,6 +153,7 @@ func b(s string) []byte { return []byte(s) }
 
 // W is one watch stream.
 type W struct {
+	peeked *pb.WatchResponse // the response that Next returns first
 	c      *C
 	stream pb.Watch_WatchClient
 	cancel context.CancelFunc
@@ -183,6 +184,25 @@ func (c *C) Watch(creates ...*pb.WatchCreateRequest) *W {
 	return w
 }
 
+// WatchHistory is like Watch for a watcher that starts in the past. If that asks for fragments, its first response must
+// be large enough to be split. etcd does not split a response that is ready before it has confirmed the watcher, so its
+// watcher is created again in that case.
+func (c *C) WatchHistory(create *pb.WatchCreateRequest) *W {
+	const attemptsMax = 5
+	logged := len(c.lines)
+	for attempt := 1; ; attempt++ {
+		w := c.Watch(create)
+		if !create.Fragment || c.M.Kind == harness.Ours || attempt == attemptsMax {
+			return w
+		}
+		if w.peeked = w.Next(); w.peeked.Fragment {
+			return w
+		}
+		w.cancel()
+		c.lines = c.lines[:logged]
+	}
+}
+
 // Send sends a watch request without waiting for a response.
 func (w *W) Send(q *pb.WatchRequest) { w.c.Must(w.stream.Send(q)) }
 
@@ -211,6 +231,10 @@ func (w *W) Progress() {
 
 // Next waits for the next response.
 func (w *W) Next() *pb.WatchResponse {
+	if p := w.peeked; p != nil {
+		w.peeked = nil
+		return p
+	}
 	select {
 	case p, ok := <-w.in:
 		if !ok {

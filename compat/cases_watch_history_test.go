@@ -57,7 +57,7 @@ func init() {
 				c.Put("a=" + strings.Repeat("x", 900_000))
 			}
 			sizes(c, c.Watch(&Q{Key: b("a"), StartRevision: c.Rev(1)}), 5)
-			sizes(c, c.Watch(&Q{Key: b("a"), StartRevision: c.Rev(1), Fragment: true}), 5)
+			sizes(c, c.WatchHistory(&Q{Key: b("a"), StartRevision: c.Rev(1), Fragment: true}), 5)
 		}},
 	)
 }

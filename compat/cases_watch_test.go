@@ -392,7 +392,7 @@ func registerWatchFragments() {
 		large(c)
 		large(c)
 		w.Key, w.RangeEnd, w.StartRevision, w.PrevKv = b("k"), b("l"), c.Rev(2), true
-		stream := c.Watch(w)
+		stream := c.WatchHistory(w)
 		for seen := 0; seen < 5; {
 			p := stream.Next()
 			seen += len(p.Events)

@@ -45,8 +45,15 @@ func TestHistoryPieces(t *testing.T) {
 			{Key: b("k"), RangeEnd: b("l"), StartRevision: 2, PrevKv: true},
 			{Key: b("k3"), StartRevision: 500},
 		} {
+			sizes := replayBatchSizes(t, conn, one, revisions+1)
+			if one.Fragment && kind != harness.Ours {
+				// etcd sometimes fails to split the first response (see WatchHistory), which shortens the list.
+				if again := replayBatchSizes(t, conn, one, revisions+1); len(again) > len(sizes) {
+					sizes = again
+				}
+			}
 			lines = append(lines, fmt.Sprintf("from %d, fragment %v, before %v: %s",
-				one.StartRevision, one.Fragment, one.PrevKv, replayBatchSizes(t, conn, one, revisions+1)))
+				one.StartRevision, one.Fragment, one.PrevKv, sizes))
 		}
 		if _, peak, _ := m.Memory(); kind == harness.Ours && !realTwice() && peak > before+64 {
 			lines = append(lines, fmt.Sprintf("%d MiB before, %d at most", before, peak))
