@@ -10,6 +10,10 @@ use base::{LogIndex, Revision, Term};
 /// The number of marks that are kept, about 4 MiB. Beyond it, older marks are thinned out.
 const MARKS_MAX: usize = if cfg!(test) { 256 } else { 1 << 17 };
 
+/// How long a mark outlives its release. A base can become restorable before the log that leads to
+/// it is uploaded.
+const LINGER_MS: u64 = 60_000;
+
 /// The state after a batch of entries was applied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Mark {
@@ -24,7 +28,7 @@ pub struct Mark {
     pub time_ms: u64,
 }
 
-/// The marks of the entries that cannot be restored yet, and always the newest mark.
+/// The marks of the entries that cannot be restored yet, and of the most recent others.
 #[derive(Debug, Default)]
 pub(super) struct Marks(VecDeque<Mark>);
 
@@ -65,10 +69,12 @@ impl Marks {
         self.0.range(self.0.partition_point(|mark| mark.index <= index)..).copied()
     }
 
-    /// Forgets the marks of the entries up to `index`.
+    /// Forgets the marks of the entries up to `index`, except for the most recent.
     pub(super) fn release(&mut self, index: LogIndex) {
         let released = self.0.partition_point(|mark| mark.index <= index);
-        self.0.drain(..released.min(self.0.len().saturating_sub(1)));
+        let Some(newest_ms) = released.checked_sub(1).map(|at| self.0[at].time_ms) else { return };
+        let is_old = |mark: &&Mark| mark.time_ms.abs_diff(newest_ms) > LINGER_MS;
+        self.0.drain(..self.0.range(..released).take_while(is_old).count());
     }
 }
 

@@ -304,11 +304,32 @@ impl Uploader {
         let range = timeline.ranges().pop();
         let has_base = range.is_some_and(|range| range.last_index == end.at.index);
         self.backup.set_restorable(range.map(Restorable::from));
-        self.start(id, Stream::new(id, reader, end.revision), has_base);
+        let stream = match self.before_last_base(&timeline, end.at.index)? {
+            Some(stream) => stream,
+            None => Stream::new(id, reader, end.revision),
+        };
+        self.start(id, stream, has_base);
         if !std::mem::replace(&mut self.is_logged_as_uploading, true) {
             self.source.event(Event::Resumed(id, end.at.index));
         }
         Ok(())
+    }
+
+    /// A stream from the end of the uploaded log, if a base at `end` has overtaken that and the WAL
+    /// still has it. Continuing after the base would leave the moments in between out.
+    fn before_last_base(
+        &self,
+        timeline: &Timeline,
+        end: LogIndex,
+    ) -> Result<Option<Stream>, Failure> {
+        let log = timeline.segments.iter().map(|it| (it.parts.to, it.parts.revision)).max();
+        let first = timeline.bases.first().map(|it| (it.parts.at, it.parts.revision));
+        let Some((at, revision)) = log.or(first).filter(|(at, _)| at.index < end) else {
+            return Ok(None);
+        };
+        let Some(mut reader) = self.backup.log_after(at.index)? else { return Ok(None) };
+        let is_in_wal = at.digest != 0 && reader.position() == at;
+        Ok(is_in_wal.then(|| Stream::new(timeline.id, reader, revision)))
     }
 
     /// Refuses to add plain objects to a backup that `is_encrypted`.
