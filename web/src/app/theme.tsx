@@ -1,0 +1,24 @@
+// The choice between the light and the dark theme. By default the console follows the system.
+import { useState } from "preact/hooks";
+
+const THEME_ITEM = "quorate-theme";
+
+export function restoreTheme() {
+  document.documentElement.dataset.theme = localStorage.getItem(THEME_ITEM) ?? "system";
+}
+
+export function ThemeSwitch() {
+  const [theme, setTheme] = useState(document.documentElement.dataset.theme);
+  const choose = (chosen: string) => {
+    localStorage.setItem(THEME_ITEM, chosen);
+    restoreTheme();
+    setTheme(chosen);
+  };
+  return (
+    <select aria-label="Theme" value={theme} onChange={(e) => choose(e.currentTarget.value)}>
+      <option value="system">System theme</option>
+      <option value="light">Light theme</option>
+      <option value="dark">Dark theme</option>
+    </select>
+  );
+}

@@ -1,0 +1,18 @@
+// Starts the console. The shared style sheets come first, so that a page's rules override them.
+import "./ui/theme.css";
+import "./ui/controls.css";
+import "./ui/content.css";
+import { render } from "preact";
+import { App } from "./app/app.tsx";
+import { restoreTheme } from "./app/theme.tsx";
+import { startRouter } from "./lib/router.ts";
+import { hasSecret, takeSecret } from "./lib/session.ts";
+import { startShortcuts } from "./lib/shortcuts.ts";
+
+const secret = takeSecret();
+// Pasting a new link into an open tab changes only the fragment, which loads nothing by itself.
+addEventListener("hashchange", () => hasSecret() && location.reload());
+restoreTheme();
+startRouter();
+startShortcuts();
+render(<App secret={secret} />, document.getElementById("app") ?? document.body);

@@ -1,0 +1,55 @@
+// Shows the command line that is equivalent to a view or an action.
+import { useEffect, useState } from "preact/hooks";
+import { commandPrefix, useSession } from "../lib/session.ts";
+import { commandLine, type CommandSpec } from "../lib/shell.ts";
+
+const MAX_SHOWN_CHARACTERS = 2000;
+const FEEDBACK_MS = 1500;
+
+export function Command({ of }: { of: CommandSpec | CommandSpec[] }) {
+  const prefix = commandPrefix(useSession());
+  const lines = [of].flat().map((spec) => commandLine(prefix, spec));
+  if (lines.includes(undefined)) {
+    return <p class="muted">No equivalent command: an argument cannot contain a NUL byte.</p>;
+  }
+  const text = lines.join("\n");
+  const isCut = text.length > MAX_SHOWN_CHARACTERS;
+  return (
+    <div class="command" role="group" aria-label="Equivalent command">
+      <code tabIndex={0}>{isCut ? `${text.slice(0, MAX_SHOWN_CHARACTERS)}…` : text}</code>
+      <CopyButton text={text} />
+    </div>
+  );
+}
+
+export function CopyButton({ text, label = "Copy" }: { text: string; label?: string }) {
+  const [feedback, setFeedback] = useState("");
+  useEffect(() => {
+    if (!feedback) return;
+    const timer = setTimeout(() => setFeedback(""), FEEDBACK_MS);
+    return () => clearTimeout(timer);
+  }, [feedback]);
+  const onClick = () =>
+    void copy(text).then(
+      () => setFeedback("Copied"),
+      () => setFeedback("Not copied"),
+    );
+  return (
+    <button type="button" class="small" aria-live="polite" onClick={onClick}>
+      {feedback || label}
+    </button>
+  );
+}
+
+async function copy(text: string) {
+  if (isSecureContext) return navigator.clipboard.writeText(text);
+  // A member that serves plain HTTP is not a secure context, which the Clipboard API requires.
+  const fill = (event: ClipboardEvent) => {
+    event.clipboardData?.setData("text/plain", text);
+    event.preventDefault();
+  };
+  document.addEventListener("copy", fill);
+  const isCopied = document.execCommand("copy");
+  document.removeEventListener("copy", fill);
+  if (!isCopied) throw new Error("the browser refused to copy");
+}

@@ -1,0 +1,42 @@
+// A modal dialog. The browser traps the focus in it and restores the focus afterwards.
+import type { ComponentChildren } from "preact";
+import { useId, useLayoutEffect, useRef } from "preact/hooks";
+
+interface Props {
+  title: string;
+  /** Called on Escape. The dialog stays open for as long as it is rendered. */
+  onClose: () => void;
+  isWide?: boolean;
+  /** The buttons at the bottom. */
+  actions?: ComponentChildren;
+  children: ComponentChildren;
+}
+
+export function Dialog({ title, onClose, isWide, actions, children }: Props) {
+  const element = useRef<HTMLDialogElement>(null);
+  const titleId = useId();
+  useLayoutEffect(() => {
+    const dialog = element.current;
+    dialog?.showModal();
+    return () => dialog?.close();
+  }, []);
+  const onCancel = (event: Event) => {
+    event.preventDefault();
+    onClose();
+  };
+  // Browsers close a dialog on a repeated Escape even if the event is prevented.
+  const reopen = () => element.current?.isConnected && element.current.showModal();
+  return (
+    <dialog
+      ref={element}
+      class={isWide ? "wide" : ""}
+      aria-labelledby={titleId}
+      onCancel={onCancel}
+      onClose={reopen}
+    >
+      <h2 id={titleId}>{title}</h2>
+      <div class="stack">{children}</div>
+      {actions && <div class="row end">{actions}</div>}
+    </dialog>
+  );
+}

@@ -1,0 +1,92 @@
+// What a view shows instead of its data: loading, empty, refused, disconnected or failed.
+import type { ComponentChildren } from "preact";
+import type { ApiError, ErrorKind } from "../api/error.ts";
+import type { Load } from "../lib/load.ts";
+import { Notice } from "./parts.tsx";
+
+export function Loading({ label = "Loading…" }: { label?: string }) {
+  return (
+    <div class="state loading" role="status" aria-busy="true">
+      {label}
+    </div>
+  );
+}
+
+export function Empty({ title, children }: { title: string; children?: ComponentChildren }) {
+  return (
+    <div class="state">
+      <strong>{title}</strong>
+      {children && <div>{children}</div>}
+    </div>
+  );
+}
+
+const TITLES: Record<ErrorKind, string> = {
+  disconnected: "Disconnected",
+  unavailable: "The cluster is unavailable",
+  session: "The session has ended",
+  login: "Login required",
+  refused: "Refused",
+  compacted: "The revision was compacted",
+  failed: "The request failed",
+};
+
+function sentence(message: string): string {
+  return message.charAt(0).toUpperCase() + message.slice(1).replace(/\.?$/, ".");
+}
+
+interface FailureProps {
+  error: ApiError;
+  /** Says which permission the view needs. It is shown if the request was refused. */
+  needs?: ComponentChildren;
+  retry?: () => void;
+}
+
+export function Failure({ error, needs, retry }: FailureProps) {
+  return (
+    <div class="state" role="alert">
+      <strong>{TITLES[error.kind]}</strong>
+      <div>
+        {sentence(error.message)} {error.kind === "refused" && needs}
+        {error.isTransient && "The console keeps trying."}
+      </div>
+      {retry && !error.isTransient && (
+        <button type="button" onClick={retry}>
+          Try again
+        </button>
+      )}
+    </div>
+  );
+}
+
+/** The error of an action, or nothing if there is none. */
+export function ErrorNotice({ error }: { error: ApiError | undefined }) {
+  if (!error) return null;
+  return (
+    <Notice tone="bad">
+      <strong>{TITLES[error.kind]}.</strong> {sentence(error.message)}
+    </Notice>
+  );
+}
+
+interface LoadedProps<T> {
+  load: Load<T>;
+  needs?: ComponentChildren;
+  children: (data: T) => ComponentChildren;
+}
+
+/** Renders the data of a load, or its state. Old data stays visible during an outage. */
+export function Loaded<T>({ load, needs, children }: LoadedProps<T>) {
+  const { data, error, reload } = load;
+  const keepsData = data !== undefined && (error?.isTransient || error?.kind === "login");
+  if (error && !keepsData) return <Failure error={error} needs={needs} retry={reload} />;
+  if (data === undefined) return <Loading />;
+  return (
+    <>
+      {error?.kind === "unavailable" && (
+        <Notice tone="warning">This view may be out of date. {sentence(error.message)}</Notice>
+      )}
+      {children(data)}
+    </>
+  );
+}
