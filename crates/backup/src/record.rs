@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use storage::disk::{Disk, Open};
+use storage::disk::{self, Disk};
 
 use crate::name::TimelineId;
 use crate::timeline::Parent;
@@ -37,25 +37,13 @@ impl Record {
 
 /// Reads the record in the directory `member`. A missing or damaged file gives the default record.
 pub fn read(disk: &dyn Disk, member: &Path) -> io::Result<Record> {
-    let path = member.join(NAME);
-    if !disk.exists(&path)? {
-        return Ok(Record::default());
-    }
-    let file = disk.open(&path, Open::Read)?;
-    let mut bytes = vec![0; file.len()?.min(BYTES_MAX) as usize];
-    file.read_exact_at(&mut bytes, 0)?;
-    Ok(serde_json::from_slice(&bytes).unwrap_or_default())
+    let bytes = disk::read_small(disk, &member.join(NAME), BYTES_MAX)?;
+    Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
 }
 
 /// Stores the record durably in the directory `member`.
 pub fn write(disk: &dyn Disk, member: &Path, record: &Record) -> io::Result<()> {
-    let path = member.join(NAME);
-    let temporary = path.with_extension("tmp");
-    let file = disk.open(&temporary, Open::Truncate)?;
-    file.write_all_at(&serde_json::to_vec(record)?, 0)?;
-    file.sync_data()?;
-    disk.rename(&temporary, &path)?;
-    disk.sync_dir(member)
+    disk::replace(disk, member, NAME, &serde_json::to_vec(record)?)
 }
 
 /// Makes the member leave its timeline, if it has one. Call this before `--force-new-cluster`
