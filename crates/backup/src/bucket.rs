@@ -54,6 +54,14 @@ pub trait Bucket: Send + Sync {
     /// Lists all objects below `directory`, in any order. The empty string lists everything.
     fn list(&self, directory: &str) -> Result<Vec<Object>, BucketError>;
 
+    /// Lists the objects below `directory` whose names sort after `name`. A store that charges for
+    /// each page of a listing skips the earlier pages.
+    fn list_after(&self, directory: &str, name: &str) -> Result<Vec<Object>, BucketError> {
+        let mut objects = self.list(directory)?;
+        objects.retain(|object| object.name.as_str() > name);
+        Ok(objects)
+    }
+
     /// Writes an object that fits in memory.
     fn put(&self, name: &str, content: Bytes) -> Result<(), BucketError>;
 

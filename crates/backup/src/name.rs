@@ -6,6 +6,7 @@
 //!  TIMELINE/log/FIRST-LAST-DIGEST-DIGEST-rREVISION-tTIME-wWRITER.log[.age]
 //!  TIMELINE/hash/rREVISION-cCOMPACTED-HASH-tTIME
 //!  notes/TIMELINE/restoring-INDEX-tTIME, verified-tTIME, failed-tTIME
+//!  notes/TIMELINE/keys-BASE-KEYS-tTIME
 //!  writers/WRITER
 //! ```
 //!
@@ -201,6 +202,12 @@ impl Segment {
             is_encrypted: name.ends_with(ENCRYPTED),
         };
         (from < segment.to.index && segment.name(timeline) == name).then_some(segment)
+    }
+
+    /// The directory of the segments, and a name after which only those sort that begin after
+    /// `index`.
+    pub(crate) fn names_after(timeline: TimelineId, index: LogIndex) -> (String, String) {
+        (format!("{timeline}/log"), format!("{timeline}/log/{:012}", index.next().get()))
     }
 
     /// Whether the segment holds the entry after `index`.

@@ -1,6 +1,8 @@
 //! Runs the workers on a member without raft, and restores what they have written. The simulator
 //! covers clusters and faults; these tests cover copies of a member, retention and damage.
 
+mod writers;
+
 use std::io::Read as _;
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -10,6 +12,7 @@ use std::time::Duration;
 
 use base::{Clock, ClusterId, LogIndex, MemberId, Moment, Revision, Term};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message as _;
 use proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 use proto::raftpb::Entry;
@@ -40,11 +43,14 @@ struct Alone {
     shared: Arc<Shared>,
     applied: AtomicU64,
     inode: u64,
+    id: MemberId,
+    may_fail: bool,
+    events: Mutex<Vec<Event>>,
 }
 
 impl Source for Alone {
     fn identity(&self) -> (MemberId, ClusterId) {
-        (MemberId(1), ClusterId(1))
+        (self.id, ClusterId(1))
     }
 
     fn leader(&self) -> MemberId {
@@ -68,15 +74,20 @@ impl Source for Alone {
     }
 
     fn event(&self, event: Event) {
-        assert!(!matches!(event, Event::Failed(..)), "{event:?}");
+        assert!(self.may_fail || !matches!(event, Event::Failed(..)), "{event:?}");
+        self.events.lock().push(event);
     }
 }
 
-/// A store and its clock.
+/// A store, its clock, and the settings of the next member.
 struct Site {
     time: Arc<Time>,
     archive: Archive,
     base_interval: Duration,
+    destination: Destination,
+    /// Member 1 is the leader.
+    id: MemberId,
+    may_fail: bool,
 }
 
 struct Member {
@@ -95,8 +106,11 @@ impl Site {
         let time = Arc::new(Time::default());
         let bucket = Arc::new(MemoryBucket::new(time.clone()));
         let identities = vec![age::Identity::generate()];
+        let recipients = vec![identities[0].recipient()];
+        let destination = Destination { bucket: bucket.clone(), recipients };
         let archive = Archive { bucket, identities, excluded: Vec::new(), clock: time.clone() };
-        Self { time, archive, base_interval: 10 * SECOND }
+        let (id, may_fail) = (MemberId(1), false);
+        Self { time, archive, base_interval: 10 * SECOND, destination, id, may_fail }
     }
 
     /// Creates a member whose log has one put for each of `values`.
@@ -108,7 +122,9 @@ impl Site {
         let database = Database::open(&*disk, &dir.database(), bolt::Options::default()).unwrap();
         let store = Store::open(database.view(), StoreOptions::default(), Moment::default());
         let store = store.unwrap();
-        let source = Arc::new(Alone { shared: store.handle(), applied: 0.into(), inode });
+        let (shared, (applied, events)) = (store.handle(), Default::default());
+        let Self { id, may_fail, .. } = *self;
+        let source = Arc::new(Alone { shared, applied, inode, id, may_fail, events });
         let settings = Settings {
             interval: SECOND,
             base_interval: self.base_interval,
@@ -120,8 +136,7 @@ impl Site {
         let backup =
             Arc::new(Backup::new(Setup { settings, disk: disk.clone(), dir, clock, seed }));
         backup.set_reports(Vec::new());
-        let recipients = vec![self.archive.identities[0].recipient()];
-        let to = Destination { bucket: Arc::clone(&self.archive.bucket), recipients };
+        let to = self.destination.clone();
         let uploader = Uploader::new(backup.clone(), source.clone(), to.clone());
         let workers = (uploader, Upkeep::new(backup.clone(), source.clone(), to));
         let time = self.time.clone();
@@ -132,7 +147,11 @@ impl Site {
 
     /// Creates a member with the record of `original`, as a copy of its directory would have.
     fn copy(&self, original: &Member, inode: u64, values: &[&str]) -> Member {
-        let (copy, dir) = (self.member(2, inode, values), Path::new("/m/member"));
+        self.copy_as(2, original, inode, values)
+    }
+
+    fn copy_as(&self, seed: u64, original: &Member, inode: u64, values: &[&str]) -> Member {
+        let (copy, dir) = (self.member(seed, inode, values), Path::new("/m/member"));
         record::write(&*copy.disk, dir, &record::read(&*original.disk, dir).unwrap()).unwrap();
         copy
     }
@@ -219,7 +238,7 @@ fn a_copied_directory_starts_its_own_timeline() {
 }
 
 #[test]
-fn the_histories_of_a_cloned_disk_are_never_mixed_and_soon_part() {
+fn the_histories_of_a_disk_that_is_cloned_within_seconds_are_never_mixed_and_soon_part() {
     let mut site = Site::new();
     let mut original = site.member(1, 1, &[]);
     original.run(["a", "b"]);
@@ -250,9 +269,7 @@ fn a_clone_is_noticed_behind_the_segments_of_a_restarted_original() {
     original.run(["a", "b"]);
     site.copy(&original, 1, &["a", "b"]).run(["clone"]);
     original.run(["c", "d"]);
-    let mut restarted = site.member(3, 1, &["a", "b", "c", "d"]);
-    let dir = Path::new("/m/member");
-    record::write(&*restarted.disk, dir, &record::read(&*original.disk, dir).unwrap()).unwrap();
+    let mut restarted = site.copy_as(3, &original, 1, &["a", "b", "c", "d"]);
     restarted.run(["e", "f", "g"]);
     assert_eq!(site.value(restarted.timeline(), Target::Latest).unwrap(), "g");
 }

@@ -92,11 +92,6 @@ impl Location {
             Some(service) => format!("{}://{bucket}/{prefix}", service.scheme()),
         }
     }
-
-    /// Whether this is a `file://` location.
-    pub fn is_local(&self) -> bool {
-        self.service.is_none()
-    }
 }
 
 impl FromStr for Location {

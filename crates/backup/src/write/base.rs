@@ -1,7 +1,10 @@
 //! Uploads a base, and the hash with which a restore is verified.
 //!
-//! *Invariants.* A base is byte for byte what `etcdctl snapshot save` would write. Everything in
-//! its name is read from the same view as its content.
+//! *Invariants.*
+//! 1. A base is byte for byte what `etcdctl snapshot save` would write. Everything in its name is
+//!    read from the same view as its content.
+//! 2. A hash is uploaded only after the history that it covers. Otherwise a cluster whose disk is
+//!    rolled back could continue the log, and reach the hash's revision with other keys.
 
 use std::io::{self, Read};
 
@@ -11,23 +14,23 @@ use bytes::{Buf as _, Bytes};
 use storage::bolt;
 use store::{ReadError, RevKey, Store, schema};
 
-use super::Failure;
 use super::destination::Destination;
-use super::state::Backup;
+use super::state::{Backup, Restorable};
+use super::{Failure, keys};
 use crate::name::{Base, Hash, TimelineId};
 
 /// The number of bytes that are read from the database at a time.
 const READ_BYTES: usize = 256 << 10;
 
-/// Uploads the last commit of the database, and returns the base and its size. Returns `None` if
-/// that commit does not include entry `from` yet.
+/// Uploads the last commit of the database, and returns the base, its size and the hash to record.
+/// Returns `None` if that commit does not include entry `from` yet.
 pub(super) fn upload_base(
     backup: &Backup,
     destination: &Destination,
     timeline: TimelineId,
     keys: std::sync::Arc<store::View>,
     from: LogIndex,
-) -> Result<Option<(Base, u64)>, Failure> {
+) -> Result<Option<(Base, u64, Option<Hash>)>, Failure> {
     let (database, time_ms) = (keys.database().clone(), backup.clock.unix_ms());
     let index = Store::consistent_index(&database)?;
     if index < from {
@@ -37,7 +40,7 @@ pub(super) fn upload_base(
     let revision = revision_of(&database, keys.revision())?;
     let is_encrypted = destination.is_encrypted();
     let base = Base { at: log.position(), revision, time_ms, is_encrypted };
-    upload_hash(backup, destination, timeline, &keys)?;
+    let keys_hash = hash_of(backup, &keys)?;
     let image = database.image();
     let size = image.len() + SHA256_OUTPUT_LEN as u64;
     drop((log, keys, database));
@@ -45,27 +48,49 @@ pub(super) fn upload_base(
         let mut state = backup.state.lock();
         state.image = (!state.is_stopped).then_some(image);
     }
+    if is_encrypted {
+        destination.bucket.put(&keys::note_name(timeline, &base, destination), Bytes::new())?;
+    }
     let hash = Some(Context::new(&SHA256));
     let mut content =
         destination.encrypt(Snapshot { backup, offset: 0, hash, piece: Bytes::new() })?;
     destination.bucket.put_stream(&base.name(timeline), size, &mut content)?;
-    Ok(Some((base, size)))
+    Ok(Some((base, size, keys_hash)))
 }
 
-/// Records the hash of `keys`. Does nothing if a compaction interrupts the hashing.
-pub(super) fn upload_hash(
-    backup: &Backup,
-    destination: &Destination,
-    timeline: TimelineId,
-    keys: &store::View,
-) -> Result<(), Failure> {
+/// Computes the hash of `keys`. Returns `None` if a compaction interrupts the hashing.
+pub(super) fn hash_of(backup: &Backup, keys: &store::View) -> Result<Option<Hash>, Failure> {
     let hash = match keys.hash_kv(Revision(0)) {
-        Err(ReadError::Compacted) => return Ok(()),
+        Err(ReadError::Compacted) => return Ok(None),
         result => result?.hash,
     };
     let (revision, compacted) = (keys.revision(), keys.compact_revision().max(Revision(0)));
-    let name = Hash { revision, compacted, hash, time_ms: backup.clock.unix_ms() }.name(timeline);
-    Ok(destination.bucket.put(&name, Bytes::new())?)
+    Ok(Some(Hash { revision, compacted, hash, time_ms: backup.clock.unix_ms() }))
+}
+
+/// Records that the stream with this `number` can be restored up to `newest`. First uploads its
+/// waiting hash if that is covered now, so that what is reported as restorable can be verified.
+pub(super) fn advance(
+    backup: &Backup,
+    destination: &Destination,
+    number: u64,
+    newest: Restorable,
+) -> Result<(), Failure> {
+    let mut state = backup.state.lock();
+    let Some(stream) = state.streaming.as_mut().filter(|it| it.number == number) else {
+        return Ok(());
+    };
+    let hash = stream.hash.take_if(|hash| hash.revision.get() <= newest.revision);
+    let name = hash.map(|hash| hash.name(stream.timeline));
+    drop(state);
+    if let Some(name) = name {
+        destination.bucket.put(&name, Bytes::new())?;
+    }
+    // The stream may have ended during the request, and its timeline with it.
+    if backup.state.lock().streaming.is_some_and(|it| it.number == number) {
+        backup.set_restorable(Some(newest));
+    }
+    Ok(())
 }
 
 /// The revision of a database, which is at most `bound`. Scans only its newest rows.

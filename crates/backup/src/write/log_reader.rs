@@ -19,6 +19,7 @@ use crate::name::{Position, Tracker};
 const AUTHENTICATE: u64 = 1012;
 
 /// A reader of a WAL, which may be in use.
+#[derive(Clone)]
 pub struct LogReader {
     cursor: Cursor,
     tracker: Tracker,
@@ -33,8 +34,17 @@ impl LogReader {
         index: LogIndex,
         applied: (LogIndex, Term),
     ) -> Result<Self, wal::Error> {
-        let mut cursor = Cursor::before(disk, dir, index)?;
-        let mut tracker = Tracker::default();
+        let cursor = Cursor::before(disk, dir, index)?;
+        Self { cursor, tracker: Tracker::default() }.skip_to(index, applied)
+    }
+
+    /// Moves on to the position after entry `index`.
+    pub(super) fn skip_to(
+        self,
+        index: LogIndex,
+        applied: (LogIndex, Term),
+    ) -> Result<Self, wal::Error> {
+        let Self { mut cursor, mut tracker } = self;
         cursor.read(applied, index, &mut |entry| {
             if entry.index() != tracker.index().next().get() {
                 tracker = Tracker::default();
@@ -84,7 +94,9 @@ impl LogReader {
 /// Removes the token and the password from a login. Neither is part of the stored state.
 fn without_token(mut entry: Entry) -> Entry {
     let mut rest = entry.data();
-    let mut fields = std::iter::from_fn(|| proto::next_field(&mut rest));
+    // Reading past the last field would allocate an error for every entry.
+    let next = || if rest.is_empty() { None } else { proto::next_field(&mut rest) };
+    let mut fields = std::iter::from_fn(next);
     if entry.r#type() == EntryType::EntryNormal
         && fields.any(|(number, _)| number == AUTHENTICATE)
         && let Ok(mut request) = proto::decode::<InternalRaftRequest>(entry.data())

@@ -13,6 +13,7 @@
 mod base;
 mod destination;
 mod duty;
+mod keys;
 mod log_reader;
 mod marks;
 mod retention;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Clock, LogIndex, Moment};
+use base::{Clock, LogIndex, Moment, Term};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use storage::bolt::Image;
@@ -18,11 +18,15 @@ use super::log_reader::LogReader;
 use super::marks::{Mark, Marks};
 use super::stream::Merged;
 use super::{Event, Failure, Settings, Setup, Source};
-use crate::name::{Position, TimelineId};
+use crate::name::{Hash, Position, TimelineId};
 use crate::timeline::Range;
 
 /// After failures for this long, a member lets the others try.
 const FAILING_AFTER: Duration = Duration::from_secs(2);
+
+/// After this long without a confirmation by the leader, that time counts as lag. A member that is
+/// cut off has uploaded all that it knows, and a learner does not notice the loss of its leader.
+const UNCONFIRMED_MAX: Duration = Duration::from_secs(20);
 
 /// How often a lasting failure is logged again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(300);
@@ -101,6 +105,8 @@ pub(super) struct Streaming {
     pub(super) has_base: bool,
     /// Whether another cluster writes to the timeline, so that this cluster must leave it.
     pub(super) has_diverged: bool,
+    /// A hash that waits until its revision can be restored.
+    pub(super) hash: Option<Hash>,
 }
 
 #[derive(Default)]
@@ -110,8 +116,10 @@ pub(super) struct State {
     pub(super) streaming: Option<Streaming>,
     /// The newest reports of the other members. `None` until they have been asked once.
     pub(super) reports: Option<Vec<Report>>,
-    /// Whether this member's object in the directory of writers exists.
-    pub(super) is_announced: bool,
+    /// When this member last made sure that its object in the directory of writers exists.
+    pub(super) probed: Option<Moment>,
+    /// When the leader last confirmed that this member is up to date.
+    confirmed: Option<Moment>,
     pub(super) is_verifier: bool,
     pub(super) is_encrypting: bool,
     /// A merged segment that waits for the upkeep worker.
@@ -146,6 +154,12 @@ impl Backup {
         self.marks.lock().push(mark);
     }
 
+    /// Records that this member has all of its cluster's changes. After the first call, a long time
+    /// without another counts as lag.
+    pub fn confirmed(&self) {
+        self.state.lock().confirmed = Some(self.clock.now());
+    }
+
     /// Replaces the reports with those of the other members that have just responded.
     pub fn set_reports(&self, reports: Vec<Report>) {
         self.state.lock().reports = Some(reports);
@@ -169,7 +183,7 @@ impl Backup {
         Report {
             member: member.get(),
             cluster: cluster.get(),
-            writer: state.is_announced.then(|| self.writer()),
+            writer: state.probed.map(|_| self.writer()),
             applied,
             is_failing: is_failing(Activity::Upload) || is_failing(Activity::Base),
             is_uploading: state.streaming.is_some(),
@@ -188,11 +202,14 @@ impl Backup {
         let mut status = state.status.clone();
         status.is_uploading = state.streaming.is_some();
         status.failing = state.failures.keys().copied().collect();
+        let unconfirmed = state.confirmed.map(|confirmed| self.clock.now().since(confirmed));
         drop(state);
         let restorable = LogIndex(status.restorable.map_or(0, |newest| newest.index));
         if let Some(oldest) = self.marks.lock().after(restorable).next() {
             status.lag = Duration::from_millis(self.clock.unix_ms().saturating_sub(oldest.time_ms));
         }
+        status.lag =
+            status.lag.max(unconfirmed.filter(|it| *it > UNCONFIRMED_MAX).unwrap_or_default());
         status
     }
 
@@ -244,26 +261,36 @@ impl Backup {
         status.uploaded_bytes += size;
     }
 
+    /// The index and the term of the last applied entry, if that is not before `index`.
+    fn applied_from(&self, index: LogIndex) -> Option<(LogIndex, Term)> {
+        let last = self.marks.lock().last().filter(|last| last.index >= index)?;
+        Some((last.index, last.term))
+    }
+
     /// Opens this member's WAL after entry `index`. Returns `None` until that entry is applied.
     pub(super) fn log_after(&self, index: LogIndex) -> Result<Option<LogReader>, Failure> {
-        let Some(last) = self.marks.lock().last().filter(|last| last.index >= index) else {
-            return Ok(None);
-        };
-        let (disk, applied) = (Arc::clone(&self.disk), (last.index, last.term));
-        Ok(Some(LogReader::after(disk, self.dir.wal(), index, applied)?))
+        let Some(applied) = self.applied_from(index) else { return Ok(None) };
+        Ok(Some(LogReader::after(Arc::clone(&self.disk), self.dir.wal(), index, applied)?))
     }
 
     /// Checks whether an object that ends at `position` can have come from this cluster. The object
-    /// must have been listed before this call.
+    /// must have been listed before this call. An `earlier` reader saves reading the WAL up to it.
     pub(super) fn compare(
         &self,
         source: &dyn Source,
         position: Position,
+        earlier: Option<LogReader>,
     ) -> Result<Origin, Failure> {
-        let Some(mut reader) = self.log_after(position.index)? else {
+        let Some(applied) = self.applied_from(position.index) else {
             let is_foreign = source.committed().is_some_and(|it| it < position.index);
             return Ok(if is_foreign { Origin::Foreign } else { Origin::NotAppliedYet });
         };
+        let mut reader = match earlier {
+            Some(reader) => reader.skip_to(position.index, applied),
+            None => {
+                LogReader::after(Arc::clone(&self.disk), self.dir.wal(), position.index, applied)
+            }
+        }?;
         let is_foreign = reader.position().conflicts_with(position);
         Ok(if is_foreign { Origin::Foreign } else { Origin::Own(Box::new(reader)) })
     }

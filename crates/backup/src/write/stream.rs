@@ -1,7 +1,9 @@
 //! Turns the WAL into consecutive segments, and collects small segments into a larger one.
 //!
-//! *Invariants.* A merged segment is built from the blocks in memory, because a member cannot
-//! decrypt what it has uploaded.
+//! *Invariants.*
+//! 1. A merged segment is built from the blocks in memory, because a member cannot decrypt what it
+//!    has uploaded.
+//! 2. After a pause, nothing is uploaded before a listing has shown that the log still ends here.
 
 use base::{LogIndex, Moment, Revision};
 
@@ -17,6 +19,10 @@ const SEGMENT_BYTES_MAX: usize = 8 << 20;
 
 /// Only segments below this size are merged, because merging uploads their bytes a second time.
 const SMALL_BYTES: usize = 1 << 20;
+
+/// After this long without an upload, a clone of the member may have continued the timeline. The
+/// check takes one request, so it adds at most 17,280 requests a day, and none to a busy cluster.
+const PAUSE_MS: u64 = 5000;
 
 /// Consecutive small segments as one.
 pub(super) struct Merged {
@@ -36,6 +42,8 @@ pub(super) enum Step {
     Backlog,
     /// The WAL lacks the next entry. The stream is unusable.
     Missing,
+    /// Another process has uploaded the next entry, maybe from another history.
+    Overtaken,
 }
 
 /// The upload of consecutive entries to one timeline. It is unusable after an error.
@@ -45,11 +53,19 @@ pub(super) struct Stream {
     /// The newest revision that is known to be in the uploaded entries.
     revision: Revision,
     merged: Option<Merged>,
+    /// When the stream began or last began an upload. This is the wall clock, because the monotonic
+    /// clock stands still while a virtual machine is suspended.
+    active_ms: u64,
 }
 
 impl Stream {
-    pub(super) const fn new(timeline: TimelineId, reader: LogReader, revision: Revision) -> Self {
-        Self { timeline, reader, revision, merged: None }
+    pub(super) const fn new(
+        timeline: TimelineId,
+        reader: LogReader,
+        revision: Revision,
+        now_ms: u64,
+    ) -> Self {
+        Self { timeline, reader, revision, merged: None, active_ms: now_ms }
     }
 
     /// The index and the revision of the last entry that was uploaded.
@@ -66,6 +82,11 @@ impl Stream {
         let from = self.reader.position();
         let marks: Vec<_> = backup.marks.lock().after(from.index).collect();
         let Some(last) = marks.last() else { return Ok(Step::Complete) };
+        let now_ms = backup.clock.unix_ms();
+        if now_ms.abs_diff(self.active_ms) >= PAUSE_MS && self.is_overtaken(to, from.index)? {
+            return Ok(Step::Overtaken);
+        }
+        self.active_ms = now_ms;
         let (mut encoder, mut upcoming) = (Encoder::default(), marks.iter());
         encoder.learners_max(backup.settings.learners_max);
         let (mut marked, mut time_ms) = (from.index, 0);
@@ -95,6 +116,13 @@ impl Stream {
             true if end.index < last.index => Step::Backlog,
             true => Step::Complete,
         })
+    }
+
+    /// Whether the store has a segment that begins after entry `last`.
+    fn is_overtaken(&self, to: &Destination, last: LogIndex) -> Result<bool, Failure> {
+        let (directory, name) = Segment::names_after(self.timeline, last);
+        let later = to.bucket.list_after(&directory, &name)?;
+        Ok(later.iter().any(|object| Segment::parse(self.timeline, &object.name).is_some()))
     }
 
     fn merge(&mut self, backup: &Backup, segment: Segment, blocks: Vec<u8>) {

@@ -9,18 +9,20 @@ use std::time::Duration;
 
 use base::{LogIndex, Moment};
 
-use super::base::{upload_base, upload_hash};
+use super::base::{advance, hash_of, upload_base};
 use super::destination::Destination;
 use super::retention::Review;
 use super::state::{Activity, Backup, Origin, Restorable, Streaming};
-use super::{Event, Failure, Source, millis};
-use crate::bucket::Cause;
+use super::{Event, Failure, Source, keys, millis};
+use crate::bucket::{Cause, Object};
 use crate::name::{Note, Segment, WRITERS, parse_writer};
 use crate::record;
 use crate::timeline::{Listed, Timeline};
 
-/// The pause between two turns, most of which do nothing.
-const TURN_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause between two turns, most of which do nothing. It is the upload interval, within these
+/// bounds, because waking a thread costs far more than such a turn.
+const TURN_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const TURN_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// The pause after a failure doubles from the first value up to the second.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -82,16 +84,18 @@ impl Upkeep {
                 self.destination.put_segment(merged.timeline, &merged.segment, &merged.blocks);
             size.into_iter().for_each(|size| self.backup.count_upload(size));
         }
-        let Some(stream) = self.backup.state.lock().streaming else { return TURN_INTERVAL };
+        let settings = &self.backup.settings;
+        let interval = settings.interval.min(settings.review_interval());
+        let interval = interval.clamp(TURN_INTERVAL_MIN, TURN_INTERVAL_MAX);
+        let Some(stream) = self.backup.state.lock().streaming else { return interval };
         let result = self.work(stream);
         self.backup.state.lock().image = None;
         match result {
+            Ok(()) if self.wanted_base.is_some() => TURN_INTERVAL_MIN,
             Ok(()) => {
-                if self.wanted_base.is_none() {
-                    self.retry_pause = RETRY_PAUSE_MIN;
-                    self.backup.note(&*self.source, Activity::Base, Ok(()));
-                }
-                TURN_INTERVAL
+                self.retry_pause = RETRY_PAUSE_MIN;
+                self.backup.note(&*self.source, Activity::Base, Ok(()));
+                interval
             }
             Err(Failure(message)) => {
                 self.backup.note(&*self.source, Activity::Base, Err(message));
@@ -115,19 +119,18 @@ impl Upkeep {
             return Ok(());
         };
         let uploaded = upload_base(&self.backup, &self.destination, stream.timeline, keys, from)?;
-        if let Some((base, size)) = uploaded {
-            self.wanted_base = None;
-            self.backup.count_upload(size);
-            // A stream that has begun meanwhile has not seen this base, and gets its own review.
-            if let Some(current) = self.update(stream, |it| it.has_base = true) {
-                let newest =
-                    Restorable { index: base.at.index.get(), revision: base.revision.get() };
-                let newest = std::cmp::max_by_key(newest, current.uploaded, |it| it.index);
-                self.backup.set_restorable(Some(newest));
-            }
-            self.source.event(Event::BaseUploaded(base, size));
-        }
-        Ok(())
+        let Some((base, size, hash)) = uploaded else { return Ok(()) };
+        self.wanted_base = None;
+        self.backup.count_upload(size);
+        // A stream that has begun meanwhile has not seen this base, and gets its own review.
+        let current = self.update(stream, |it| (it.has_base, it.hash) = (true, hash));
+        let result = current.map_or(Ok(()), |current| {
+            let newest = Restorable { index: base.at.index.get(), revision: base.revision.get() };
+            let newest = std::cmp::max_by_key(newest, current.uploaded, |it| it.index);
+            advance(&self.backup, &self.destination, stream.number, newest)
+        });
+        self.source.event(Event::BaseUploaded(base, size));
+        result
     }
 
     /// Changes the shared state of `stream` and returns it, unless that stream has ended.
@@ -141,8 +144,8 @@ impl Upkeep {
     fn review(&mut self, stream: Streaming) -> Result<(), Failure> {
         let (bucket, id) = (&*self.destination.bucket, stream.timeline);
         let timeline = Timeline::list(bucket, id)?;
-        let notes = bucket.list(&id.notes())?;
-        let notes: Vec<Note> = notes.iter().filter_map(|it| Note::parse(id, &it.name)).collect();
+        let listed = bucket.list(&id.notes())?;
+        let notes: Vec<Note> = listed.iter().filter_map(|it| Note::parse(id, &it.name)).collect();
         if self.has_diverged(&timeline)? {
             self.update(stream, |it| it.has_diverged = true);
             return Ok(());
@@ -161,12 +164,17 @@ impl Upkeep {
             let parent = record::read(&*self.backup.disk, &self.backup.dir.member())?.parent;
             self.destination.put_descriptor(id, self.source.identity().1, parent)?;
         }
-        if !has_base || self.is_base_due(&timeline, uploaded, failed_ms) {
+        let has_new_keys = keys::have_changed(&timeline, &listed, &self.destination);
+        if !has_base || has_new_keys || self.is_base_due(&timeline, uploaded, failed_ms) {
             self.wanted_base = Some((stream.number, uploaded));
-        } else if let Some(keys) = self.source.view().filter(|it| self.is_hash_due(&timeline, it)) {
-            upload_hash(&self.backup, &self.destination, id, &keys)?;
+        } else if stream.hash.is_none()
+            && let Some(keys) = self.source.view().filter(|it| self.is_hash_due(&timeline, it))
+        {
+            // The uploader writes the hash once it has uploaded the log up to this revision.
+            let hash = hash_of(&self.backup, &keys)?;
+            self.update(stream, |it| it.hash = hash);
         }
-        self.prune(&timeline, &notes);
+        self.prune(&timeline, &notes, &listed);
         Ok(())
     }
 
@@ -175,7 +183,10 @@ impl Upkeep {
         // Segments before the newest base no longer matter to a restore of the latest state.
         let base = timeline.bases.last().map(|base| base.parts.at.index).unwrap_or_default();
         let mut others: Vec<Segment> = timeline.segments.iter().map(|it| it.parts).collect();
-        others.retain(|it| it.writer != self.backup.writer() && it.to.index >= base);
+        // A clone of a running machine has this process's ID, but may have gone further.
+        let applied = self.backup.marks.lock().last().unwrap_or_default().index;
+        let is_own = |it: &Segment| it.writer == self.backup.writer() && it.to.index <= applied;
+        others.retain(|it| !is_own(it) && it.to.index >= base);
         others.sort_by_key(|segment| segment.to.index);
         let last: BTreeMap<u32, Segment> = others.into_iter().map(|it| (it.writer, it)).collect();
         self.compared.retain(|segment| last.get(&segment.writer) == Some(segment));
@@ -183,7 +194,7 @@ impl Upkeep {
             if self.compared.contains(&segment) {
                 continue;
             }
-            match self.backup.compare(&*self.source, segment.to)? {
+            match self.backup.compare(&*self.source, segment.to, None)? {
                 Origin::Foreign => return Ok(true),
                 Origin::Own(_) => self.compared.extend([segment]),
                 Origin::NotAppliedYet => {}
@@ -214,8 +225,7 @@ impl Upkeep {
         let log_bytes: u64 = log.map(|segment| segment.object.size).sum();
         let is_log_long = log_bytes > LOG_BYTES_MIN.max(object.size.saturating_mul(LOG_FACTOR));
         let is_damaged = (base.time_ms..now_ms).contains(&failed_ms);
-        let lacks_encryption = self.destination.is_encrypted() && !base.is_encrypted;
-        is_damaged || lacks_encryption || (uploaded > base.at.index && (is_old || is_log_long))
+        is_damaged || (uploaded > base.at.index && (is_old || is_log_long))
     }
 
     fn is_hash_due(&self, timeline: &Timeline, keys: &store::View) -> bool {
@@ -229,13 +239,14 @@ impl Upkeep {
         })
     }
 
-    fn prune(&mut self, timeline: &Timeline, notes: &[Note]) {
+    fn prune(&mut self, timeline: &Timeline, notes: &[Note], note_objects: &[Object]) {
         let listed = timeline.segments.iter().map(|segment| segment.parts).collect();
         let seen = std::mem::replace(&mut self.seen, listed);
         let (now_ms, retention) = (self.backup.clock.unix_ms(), self.backup.settings.retention);
         let is_settled = |segment: &Listed<Segment>| seen.contains(&segment.parts);
         let review = Review { timeline, notes, now_ms, retention, is_settled: &is_settled };
         let mut names = review.obsolete();
+        names.extend(keys::obsolete(timeline, note_objects));
         if !std::mem::replace(&mut self.are_writers_pruned, true) {
             let writers = self.destination.bucket.list(WRITERS).unwrap_or_default().into_iter();
             let cutoff = now_ms.saturating_sub(millis(WRITER_LIFETIME));

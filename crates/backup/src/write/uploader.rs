@@ -17,8 +17,10 @@ use std::time::Duration;
 use base::{LogIndex, MemberId, Moment, Revision, Rng};
 use bytes::Bytes;
 
+use super::base::advance;
 use super::destination::Destination;
 use super::duty::{Report, Roster};
+use super::log_reader::LogReader;
 use super::state::{Activity, Backup, Origin, Restorable, Streaming};
 use super::stream::{Step, Stream};
 use super::{Event, Failure, Source};
@@ -28,6 +30,9 @@ use crate::timeline::Timeline;
 
 /// The longest pause between two turns without a failure, so that a new leader takes over soon.
 const TURN_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The same for the member that uploads. It may hand over later, because an overlap is harmless.
+const TURN_INTERVAL_UPLOADING: Duration = Duration::from_secs(1);
 
 /// The pause after a failure doubles from the first value to the second.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -58,7 +63,6 @@ pub struct Uploader {
     is_logged_as_uploading: bool,
     /// The timeline and the index after which the last gap began, so that it is reported once.
     last_gap: Option<(TimelineId, LogIndex)>,
-    probed: Option<Moment>,
     /// Since when this member has been chosen as the uploader without interruption.
     chosen: Option<Moment>,
     next_upload: Moment,
@@ -80,7 +84,6 @@ impl Uploader {
             streams: 0,
             is_logged_as_uploading: false,
             last_gap: None,
-            probed: None,
             chosen: None,
             next_upload: Moment::default(),
             retry_pause: RETRY_PAUSE_MIN,
@@ -91,7 +94,7 @@ impl Uploader {
     pub fn turn(&mut self) -> Duration {
         match self.try_turn() {
             Ok(()) if self.stream.is_none() => TURN_INTERVAL.min(self.backup.settings.interval),
-            Ok(()) => TURN_INTERVAL.min(self.next_upload - self.backup.clock.now()),
+            Ok(()) => TURN_INTERVAL_UPLOADING.min(self.next_upload - self.backup.clock.now()),
             Err(Failure(message)) => {
                 self.end_stream();
                 self.backup.note(&*self.source, Activity::Upload, Err(message));
@@ -111,14 +114,35 @@ impl Uploader {
 
     fn try_turn(&mut self) -> Result<(), Failure> {
         let now = self.backup.clock.now();
-        let record = self.record()?;
-        if self.probed.is_none() {
+        self.record()?;
+        if self.backup.state.lock().probed.is_none() {
             self.probe()?;
-            self.backup.state.lock().is_announced = true;
             self.source.event(Event::Connected);
             self.succeeded();
         }
-        let Some(mut reports) = self.backup.state.lock().reports.clone() else { return Ok(()) };
+        let Some(reports) = self.backup.state.lock().reports.clone() else { return Ok(()) };
+        let (uploader, reports) = self.assign(now, reports)?;
+        self.check_encryption(reports.iter().any(|report| report.is_encrypting))?;
+        if uploader != self.source.identity().0 {
+            self.chosen = None;
+            return self.stand_by(uploader);
+        }
+        if !self.has_waited(now, !reports.is_empty()) && self.record()?.timeline.is_none() {
+            return Ok(());
+        }
+        if self.stream.is_none() || now >= self.next_upload {
+            self.upload(now)?;
+        }
+        self.probe_if_older(PROBE_INTERVAL).map(drop)
+    }
+
+    /// Chooses the uploader and the verifier, and learns from the other members. Returns the
+    /// uploader, and the reports of the members that share this member's store.
+    fn assign(
+        &mut self,
+        now: Moment,
+        mut reports: Vec<Report>,
+    ) -> Result<(MemberId, Vec<Report>), Failure> {
         let own = self.backup.report(&*self.source);
         reports.retain(|report| report.cluster == own.cluster);
         let known = reports.iter().find_map(|report| report.timeline);
@@ -126,25 +150,20 @@ impl Uploader {
         let assignment = self.roster.assign(now, self.source.leader(), &own, &reports);
         self.backup.state.lock().is_verifier = assignment.verifier == Some(MemberId(own.member));
         if self.stream.is_none() {
-            self.learn(&reports, known.filter(|_| record.timeline.is_none()))?;
+            self.learn(&reports, known.filter(|_| own.timeline.is_none()))?;
         }
-        self.check_encryption(reports.iter().any(|report| report.is_encrypting))?;
-        if assignment.uploader != MemberId(own.member) {
-            self.chosen = None;
-            return self.stand_by(assignment.uploader);
-        }
-        let wait = match self.source.leader() == assignment.uploader {
-            true if reports.is_empty() => Duration::ZERO,
-            true => LEADER_WAIT,
+        Ok((assignment.uploader, reports))
+    }
+
+    /// Records that this member is the uploader. Returns true if it has been that for long enough
+    /// to start a timeline.
+    fn has_waited(&mut self, now: Moment, has_others: bool) -> bool {
+        let wait = match self.source.leader() == self.source.identity().0 {
+            true if has_others => LEADER_WAIT,
+            true => Duration::ZERO,
             false => FOLLOWER_WAIT,
         };
-        if now < *self.chosen.get_or_insert(now) + wait && self.record()?.timeline.is_none() {
-            return Ok(());
-        }
-        if self.stream.is_none() || now >= self.next_upload {
-            self.upload(now)?;
-        }
-        self.probe_if_older(PROBE_INTERVAL).map(drop)
+        now >= *self.chosen.get_or_insert(now) + wait
     }
 
     /// Reads the member's record once. A copied directory must leave the original's timeline.
@@ -176,21 +195,30 @@ impl Uploader {
 
     /// Checks that the store can be listed and written, by announcing this member in it.
     fn probe(&mut self) -> Result<(), Failure> {
+        // The failure may be the lack of a key, which a successful write does not end.
+        let is_failing = self.backup.is_failing(Activity::Upload);
+        if is_failing
+            && !self.destination.is_encrypted()
+            && let Some(id) = self.record()?.timeline
+        {
+            let timeline = Timeline::list(&*self.destination.bucket, id)?;
+            self.check_encryption(timeline.end().is_some_and(|end| end.is_encrypted))?;
+        }
         let (bucket, name) = (&self.destination.bucket, writer_name(self.backup.writer()));
         let is_listed = bucket.list(WRITERS)?.iter().any(|object| object.name == name);
         // Only a write shows that a failure is over.
-        if !is_listed || self.backup.is_failing(Activity::Upload) {
+        if !is_listed || is_failing {
             bucket.put(&name, Bytes::new())?;
         }
         self.roster.forget_strangers();
-        self.probed = Some(self.backup.clock.now());
+        self.backup.state.lock().probed = Some(self.backup.clock.now());
         Ok(())
     }
 
     /// Returns true if a probe was due and has succeeded.
     fn probe_if_older(&mut self, interval: Duration) -> Result<bool, Failure> {
         let now = self.backup.clock.now();
-        if self.probed.is_some_and(|probed| now.since(probed) < interval) {
+        if self.backup.state.lock().probed.is_some_and(|probed| now.since(probed) < interval) {
             return Ok(false);
         }
         self.probe().map(|()| true)
@@ -255,6 +283,11 @@ impl Uploader {
         }
         let Some(stream) = &mut self.stream else { return Ok(()) };
         let step = stream.upload(&self.backup, &self.destination)?;
+        if step == Step::Overtaken {
+            // The next turn finds out whose entries those are.
+            self.end_stream();
+            return Ok(());
+        }
         let (index, revision) = stream.uploaded();
         let uploaded = Restorable { index: index.get(), revision: revision.get() };
         let streaming = self.backup.state.lock().streaming.as_mut().map(|streaming| {
@@ -263,7 +296,7 @@ impl Uploader {
         });
         let Some(streaming) = streaming else { return Ok(()) };
         if streaming.has_base {
-            self.backup.set_restorable(Some(uploaded));
+            advance(&self.backup, &self.destination, streaming.number, uploaded)?;
         }
         self.next_upload =
             if step == Step::Complete { now + self.backup.settings.interval } else { now };
@@ -295,7 +328,9 @@ impl Uploader {
             };
         };
         self.check_encryption(end.is_encrypted)?;
-        let mut reader = match self.backup.compare(&*self.source, end.at)? {
+        let overtaken = self.overtaken_log(&timeline, end.at.index)?;
+        let earlier = overtaken.as_ref().map(|(reader, _)| reader.clone());
+        let mut reader = match self.backup.compare(&*self.source, end.at, earlier)? {
             Origin::Own(reader) => *reader,
             Origin::NotAppliedYet => return Ok(()),
             Origin::Foreign => return self.leave_timeline(),
@@ -304,32 +339,29 @@ impl Uploader {
         let range = timeline.ranges().pop();
         let has_base = range.is_some_and(|range| range.last_index == end.at.index);
         self.backup.set_restorable(range.map(Restorable::from));
-        let stream = match self.before_last_base(&timeline, end.at.index)? {
-            Some(stream) => stream,
-            None => Stream::new(id, reader, end.revision),
-        };
-        self.start(id, stream, has_base);
+        let (reader, revision) = overtaken.unwrap_or((reader, end.revision));
+        let after = self.start(id, reader, revision, has_base);
         if !std::mem::replace(&mut self.is_logged_as_uploading, true) {
-            self.source.event(Event::Resumed(id, end.at.index));
+            self.source.event(Event::Resumed(id, after));
         }
         Ok(())
     }
 
-    /// A stream from the end of the uploaded log, if a base at `end` has overtaken that and the WAL
-    /// still has it. Continuing after the base would leave the moments in between out.
-    fn before_last_base(
+    /// The reader and the revision at the end of the uploaded log, if a base at `end` has overtaken
+    /// that and the WAL still has it. Continuing after the base would leave moments out.
+    fn overtaken_log(
         &self,
         timeline: &Timeline,
         end: LogIndex,
-    ) -> Result<Option<Stream>, Failure> {
+    ) -> Result<Option<(LogReader, Revision)>, Failure> {
         let log = timeline.segments.iter().map(|it| (it.parts.to, it.parts.revision)).max();
         let first = timeline.bases.first().map(|it| (it.parts.at, it.parts.revision));
-        let Some((at, revision)) = log.or(first).filter(|(at, _)| at.index < end) else {
+        let Some((at, revision)) = log.or(first).filter(|(at, _)| at.index < end && at.digest != 0)
+        else {
             return Ok(None);
         };
         let Some(mut reader) = self.backup.log_after(at.index)? else { return Ok(None) };
-        let is_in_wal = at.digest != 0 && reader.position() == at;
-        Ok(is_in_wal.then(|| Stream::new(timeline.id, reader, revision)))
+        Ok((reader.position() == at).then_some((reader, revision)))
     }
 
     /// Refuses to add plain objects to a backup that `is_encrypted`.
@@ -372,16 +404,25 @@ impl Uploader {
     fn start_here(&mut self, timeline: TimelineId) -> Result<Option<LogIndex>, Failure> {
         let Some(mark) = self.backup.marks.lock().last() else { return Ok(None) };
         let Some(reader) = self.backup.log_after(mark.index)? else { return Ok(None) };
-        self.start(timeline, Stream::new(timeline, reader, mark.revision), false);
-        Ok(Some(mark.index))
+        Ok(Some(self.start(timeline, reader, mark.revision, false)))
     }
 
-    fn start(&mut self, timeline: TimelineId, mut stream: Stream, has_base: bool) {
+    /// Starts a stream at the position of `reader`, and returns the index there.
+    fn start(
+        &mut self,
+        timeline: TimelineId,
+        reader: LogReader,
+        revision: Revision,
+        has_base: bool,
+    ) -> LogIndex {
+        let mut stream = Stream::new(timeline, reader, revision, self.backup.clock.unix_ms());
         let (LogIndex(index), Revision(revision)) = stream.uploaded();
         self.streams += 1;
         let (number, uploaded) = (self.streams, Restorable { index, revision });
+        let (has_diverged, hash) = (false, None);
         self.backup.state.lock().streaming =
-            Some(Streaming { timeline, number, uploaded, has_base, has_diverged: false });
+            Some(Streaming { timeline, number, uploaded, has_base, has_diverged, hash });
         self.stream = Some(stream);
+        LogIndex(index)
     }
 }

@@ -81,11 +81,12 @@ impl Remote {
             .map_err(|error| Failure::refused(root_text(&error)))
     }
 
-    fn objects(&self, directory: &str) -> Result<Vec<Object>, Failure> {
+    fn objects(&self, directory: &str, after: Option<&str>) -> Result<Vec<Object>, Failure> {
         let path = match directory {
             "" => Path::parse(&self.prefix).map_err(|error| Failure::refused(root_text(&error)))?,
             _ => self.path(directory)?,
         };
+        let offset = after.map(|name| self.path(name)).transpose()?;
         let (store, prefix) = (Arc::clone(&self.stores.main), self.prefix.clone());
         let object = move |meta: ObjectMeta| {
             let name = meta.location.as_ref().strip_prefix(&prefix)?.to_owned();
@@ -93,7 +94,10 @@ impl Remote {
             Some(Object { name, size: meta.size, modified_ms })
         };
         self.runtime.run(async move {
-            let objects = store.list(Some(&path));
+            let objects = match &offset {
+                Some(offset) => store.list_with_offset(Some(&path), offset),
+                None => store.list(Some(&path)),
+            };
             let objects = objects.try_filter_map(|meta| std::future::ready(Ok(object(meta))));
             objects.try_collect().await.map_err(explain)
         })
@@ -180,7 +184,16 @@ fn of_bucket(failure: Failure) -> Failure {
 impl Bucket for Remote {
     fn list(&self, directory: &str) -> Result<Vec<Object>, BucketError> {
         let directory = directory.trim_end_matches('/');
-        self.objects(directory).map_err(|failure| self.error(of_bucket(failure), "list", directory))
+        let objects = self.objects(directory, None);
+        objects.map_err(|failure| self.error(of_bucket(failure), "list", directory))
+    }
+
+    fn list_after(&self, directory: &str, name: &str) -> Result<Vec<Object>, BucketError> {
+        let objects = self.objects(directory, Some(name));
+        let mut objects = objects.map_err(|it| self.error(of_bucket(it), "list", directory))?;
+        // Some servers ignore the offset.
+        objects.retain(|object| object.name.as_str() > name);
+        Ok(objects)
     }
 
     fn put(&self, name: &str, content: Bytes) -> Result<(), BucketError> {

@@ -18,7 +18,8 @@ fn an_accepted_location_is_usable() {
         let parsed = Location::parse(&mutate_text(u, sample)?);
         if let Ok(location) = &parsed {
             assert_eq!(Location::parse(&location.to_string()).as_ref(), Ok(location));
-            assert!(location.is_local() || Path::parse(&location.prefix).is_ok(), "{location}");
+            let is_directory = location.service.is_none();
+            assert!(is_directory || Path::parse(&location.prefix).is_ok(), "{location}");
             let endpoint = location.options.endpoint.as_deref();
             assert!(endpoint.is_none_or(|url| url.parse::<http::Uri>().is_ok()), "{location}");
         }

@@ -57,6 +57,8 @@ fn check_contract(bucket: &dyn Bucket) {
     assert_eq!(names(bucket, "a"), ["a/1", "a/b/2"]);
     assert_eq!(names(bucket, "a/b/"), ["a/b/2"]);
     assert_eq!(bucket.list("none"), Ok(Vec::new()));
+    let later = bucket.list_after("a", "a/1").unwrap();
+    assert!(later.len() == 1 && later[0].name == "a/b/2", "{later:?}");
     let listed = &bucket.list("ab").unwrap()[0];
     assert!(listed.size == 600_000 && listed.modified_ms > 1_600_000_000_000, "{listed:?}");
     assert_eq!(read(bucket, "a/1").unwrap(), b"one");

@@ -17,14 +17,13 @@ mod source;
 mod threads;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use backup::{Backup, Mark, Report, Settings, Setup};
 use base::{Clock, LogIndex, Revision, Term};
 use config::Config;
 use member::Member;
 use net::Url;
-use parking_lot::Mutex;
 use storage::datadir::DataDir;
 use storage::disk::Real;
 use telemetry::log;
@@ -39,10 +38,8 @@ use threads::Threads;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often a member confirms that it has all of its cluster's changes, and after how long without
-/// a confirmation that time counts as lag.
+/// How often a member confirms that it has all of its cluster's changes.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
-const UNCONFIRMED_MAX: Duration = Duration::from_secs(20);
 
 /// How long a stopping member waits for its last segment.
 const FINISH_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -53,8 +50,6 @@ pub(crate) struct Service {
     source: Arc<MemberSource>,
     threads: Arc<Threads>,
     verify_interval: Duration,
-    /// When the leader last confirmed that this member is up to date.
-    confirmed: Arc<Mutex<Instant>>,
 }
 
 /// The backup of a member that is about to start.
@@ -74,7 +69,11 @@ pub(crate) fn prepare(
     let flags = &config.backup;
     if flags.to.is_empty() {
         if *flags != config::Backup::default() {
-            log::warn("backup: the --backup flags have no effect without --backup-to").emit();
+            log::warn(match config.config_file.as_str() {
+                "" => "backup: the --backup flags have no effect without --backup-to",
+                _ => "backup: no backup is made, because the configuration file has no backup-to",
+            })
+            .emit();
         }
         return Ok(None);
     }
@@ -113,10 +112,9 @@ impl Prepared {
         let source = Arc::new(MemberSource::new(member, dir));
         let threads = Threads::start(&backup, &source, config.backup.clone(), clock);
         tokio::spawn(poll_members(member.clone(), Arc::clone(&backup)));
-        let confirmed = Arc::new(Mutex::new(Instant::now()));
-        tokio::spawn(confirm(member.clone(), Arc::clone(&confirmed)));
+        tokio::spawn(confirm(member.clone(), Arc::clone(&backup)));
         let verify_interval = config.backup.verify_interval;
-        Service { backup, source, threads, verify_interval, confirmed }
+        Service { backup, source, threads, verify_interval }
     }
 }
 
@@ -124,12 +122,6 @@ impl Service {
     /// The response to [`peer::client::BACKUP_STATUS_PATH`].
     pub(crate) fn report(&self) -> String {
         serde_json::to_string(&self.backup.report(&*self.source)).unwrap_or_default()
-    }
-
-    /// The time for which changes may have gone unseen. A member that is cut off from its cluster
-    /// has uploaded all that it knows, and a learner does not even notice the loss of its leader.
-    fn unconfirmed(&self) -> Duration {
-        Some(self.confirmed.lock().elapsed()).filter(|it| *it > UNCONFIRMED_MAX).unwrap_or_default()
     }
 
     /// Uploads the last entries of a member that has stopped.
@@ -151,12 +143,14 @@ impl Drop for Service {
 }
 
 /// Records when a linearizable read last succeeded.
-async fn confirm(member: Member, confirmed: Arc<Mutex<Instant>>) {
+async fn confirm(member: Member, backup: Arc<Backup>) {
+    // The time without a confirmation counts from the start.
+    backup.confirmed();
     let mut ticker = Ticker::every(CONFIRM_INTERVAL);
     loop {
         ticker.tick().await;
         if member.read_index().await.is_ok() {
-            *confirmed.lock() = Instant::now();
+            backup.confirmed();
         }
     }
 }

@@ -70,9 +70,13 @@ impl Source for MemberSource {
     fn event(&self, event: Event) {
         let line = match event {
             Event::Connected => log::info("backup: connected to the store"),
-            Event::Began { timeline, parent } => log::info("backup: started a timeline")
-                .text("timeline", &timeline)
-                .field("parent", &parent),
+            Event::Began { timeline, parent } => {
+                let message = "backup: started a timeline";
+                // Another cluster writes to the old timeline, which an operator must know.
+                let has_diverged = parent.as_ref().is_some_and(|it| it.reason == "diverged");
+                let line = if has_diverged { log::warn(message) } else { log::info(message) };
+                line.text("timeline", &timeline).field("parent", &parent)
+            }
             Event::Resumed(timeline, index) => log::info("backup: continuing the upload")
                 .text("timeline", &timeline)
                 .field("after-index", &index.get()),

@@ -25,6 +25,7 @@ use super::segment::{self, Name};
 use crate::disk::Disk;
 
 /// A position in the WAL of a running member.
+#[derive(Clone)]
 pub struct Cursor {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -36,7 +37,7 @@ pub struct Cursor {
 }
 
 /// The entries that were read but not yet passed on. Raft's limit on uncommitted entries bounds it.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Tail {
     entries: VecDeque<Entry>,
     /// Entries up to this index are final.

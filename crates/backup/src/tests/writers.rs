@@ -1,0 +1,239 @@
+//! Tests of how the workers react to other writers, to failures of the store and to new keys.
+
+use std::io::Read;
+use std::sync::atomic::AtomicBool;
+
+use super::*;
+
+/// A store that can refuse the writes of one member, and counts its listings after a name.
+struct Guarded {
+    objects: Arc<dyn Bucket>,
+    refused: Mutex<Option<&'static str>>,
+    has_refused: AtomicBool,
+    partial_listings: AtomicU64,
+}
+
+impl Bucket for Guarded {
+    fn list(&self, directory: &str) -> Result<Vec<Object>, BucketError> {
+        self.objects.list(directory)
+    }
+
+    fn list_after(&self, directory: &str, name: &str) -> Result<Vec<Object>, BucketError> {
+        self.partial_listings.fetch_add(1, Ordering::Relaxed);
+        self.objects.list_after(directory, name)
+    }
+
+    fn put(&self, name: &str, content: Bytes) -> Result<(), BucketError> {
+        if self.refused.lock().is_some_and(|part| name.contains(part)) {
+            self.has_refused.store(true, Ordering::Relaxed);
+            return Err(BucketError { cause: Cause::Refused, message: "refused".to_owned() });
+        }
+        self.objects.put(name, content)
+    }
+
+    fn put_stream(&self, name: &str, size: u64, content: &mut dyn Read) -> Result<(), BucketError> {
+        self.objects.put_stream(name, size, content)
+    }
+
+    fn get(&self, name: &str) -> Result<Box<dyn Read + '_>, BucketError> {
+        self.objects.get(name)
+    }
+
+    fn delete(&self, names: &[String]) -> Result<(), BucketError> {
+        self.objects.delete(names)
+    }
+}
+
+impl Site {
+    /// Gives the next members a store of which the test controls the writes.
+    fn guard(&mut self) -> Arc<Guarded> {
+        let (refused, has_refused, partial_listings) = Default::default();
+        let objects = Arc::clone(&self.archive.bucket);
+        let guarded = Arc::new(Guarded { objects, refused, has_refused, partial_listings });
+        (self.destination.bucket, self.may_fail) = (guarded.clone(), true);
+        guarded
+    }
+
+    fn wait(&self, seconds: u64) {
+        self.time.0.fetch_add(1000 * seconds, Ordering::Relaxed);
+    }
+}
+
+impl Member {
+    fn count(&self, is_wanted: fn(&Event) -> bool) -> usize {
+        self.source.events.lock().iter().filter(|event| is_wanted(event)).count()
+    }
+
+    fn idle(&mut self, seconds: usize) {
+        (0..seconds).for_each(|_| self.work());
+    }
+}
+
+/// Lets two members of one cluster exchange their reports and work for a minute.
+fn work_together(one: &mut Member, other: &mut Member) {
+    for _ in 0..30 {
+        one.backup.set_reports(vec![other.backup.report(&*other.source)]);
+        other.backup.set_reports(vec![one.backup.report(&*one.source)]);
+        one.work();
+        other.work();
+    }
+}
+
+#[test]
+fn after_a_pause_a_member_does_not_write_into_the_history_of_its_clone() {
+    // A clone of a running machine also has the ID of the original's process.
+    for seed in [2, 1] {
+        let site = Site::new();
+        let mut original = site.member(1, 1, &[]);
+        original.run(["a", "b"]);
+        let shared = original.timeline();
+        site.wait(4);
+        site.copy_as(seed, &original, 1, &["a", "b"]).run(["clone"]);
+        let before = site.archive.timeline(shared);
+        original.put("c");
+        original.run(["d", "e", "f", "g"]);
+        assert_eq!(site.archive.timeline(shared), before);
+        assert_eq!(site.value(shared, Target::Latest).unwrap(), "clone");
+        assert_eq!(site.value(original.timeline(), Target::Latest).unwrap(), "g");
+    }
+}
+
+#[test]
+fn only_the_first_upload_after_a_pause_needs_a_listing() {
+    let mut site = Site::new();
+    let (store, mut member) = (site.guard(), site.member(1, 1, &[]));
+    member.run(0..20);
+    member.idle(20);
+    assert_eq!(store.partial_listings.load(Ordering::Relaxed), 0);
+    let id = member.timeline();
+    member.run(20..40);
+    assert_eq!(store.partial_listings.load(Ordering::Relaxed), 1);
+    assert_eq!(site.value(id, Target::Latest).unwrap(), "39");
+}
+
+#[test]
+fn a_hash_of_writes_that_were_rolled_back_is_never_recorded() {
+    let site = Site { base_interval: Duration::MAX, ..Site::new() };
+    let mut member = site.member(1, 1, &[]);
+    member.run(["a", "b"]);
+    site.wait(3600);
+    // The hourly hash includes a write whose upload never happens.
+    member.put("lost");
+    member.workers.1.turn();
+    assert_eq!(site.value(member.timeline(), Target::Latest).unwrap(), "b");
+    let mut rolled_back = site.copy(&member, 1, &["a", "b"]);
+    rolled_back.put("c");
+    rolled_back.workers.0.turn();
+    assert_eq!(rolled_back.timeline(), member.timeline());
+    assert_eq!(site.verify(member.timeline()).unwrap().revision, Revision(4));
+}
+
+#[test]
+fn the_log_that_a_base_has_overtaken_is_still_uploaded() {
+    let mut site = Site::new();
+    let (store, mut member) = (site.guard(), site.member(1, 1, &[]));
+    member.run(0..10);
+    site.wait(1);
+    member.put("skipped");
+    member.put("in the base");
+    member.workers.1.turn();
+    let id = member.timeline();
+    assert_eq!(site.archive.timeline(id).unwrap().bases.last().unwrap().parts.at.index.get(), 12);
+    *store.refused.lock() = Some("/log/");
+    member.work();
+    assert!(store.has_refused.load(Ordering::Relaxed));
+    *store.refused.lock() = None;
+    let mut restarted = site.copy(&member, 1, &[]);
+    (0..10).for_each(|value| restarted.put(&value.to_string()));
+    restarted.put("skipped");
+    restarted.put("in the base");
+    restarted.work();
+    assert_eq!(restarted.count(|event| matches!(event, Event::Resumed(_, LogIndex(10)))), 1);
+    assert_eq!(site.value(id, Target::Index(LogIndex(11))).unwrap(), "skipped");
+}
+
+#[test]
+fn a_member_that_is_cut_off_reports_that_time_as_lag() {
+    let site = Site::new();
+    let mut member = site.member(1, 1, &[]);
+    member.run(["a"]);
+    member.backup.confirmed();
+    member.idle(10);
+    assert_eq!(member.backup.status().lag, Duration::ZERO);
+    member.idle(20);
+    assert_eq!(member.backup.status().lag, 30 * SECOND);
+    member.backup.confirmed();
+    assert_eq!(member.backup.status().lag, Duration::ZERO);
+}
+
+#[test]
+fn a_leader_that_can_list_but_not_write_hands_over_until_it_can_write() {
+    let mut site = Site { id: MemberId(2), ..Site::new() };
+    let mut follower = site.member(2, 2, &["a"]);
+    site.id = MemberId(1);
+    let (store, mut leader) = (site.guard(), site.member(1, 1, &["a"]));
+    work_together(&mut leader, &mut follower);
+    *store.refused.lock() = Some("");
+    leader.put("b");
+    follower.put("b");
+    work_together(&mut leader, &mut follower);
+    assert_eq!(site.value(leader.timeline(), Target::Latest).unwrap(), "b");
+    assert_eq!(leader.count(|event| matches!(event, Event::Recovered(_))), 0);
+    assert!(follower.backup.status().is_uploading);
+    *store.refused.lock() = None;
+    work_together(&mut leader, &mut follower);
+    assert!(leader.backup.status().is_uploading && !follower.backup.status().is_uploading);
+}
+
+#[test]
+fn members_without_the_key_keep_failing_while_no_member_encrypts() {
+    let mut site = Site::new();
+    let mut encrypting = site.member(1, 1, &[]);
+    encrypting.run(["a"]);
+    let before = site.archive.timeline(encrypting.timeline());
+    (site.destination.recipients, site.may_fail) = (Vec::new(), true);
+    let mut leader = site.copy_as(2, &encrypting, 1, &["a", "b"]);
+    site.id = MemberId(2);
+    let mut follower = site.copy_as(3, &encrypting, 1, &["a", "b"]);
+    work_together(&mut leader, &mut follower);
+    for member in [leader, follower] {
+        assert_eq!(member.count(|event| matches!(event, Event::Failed(..))), 1);
+        assert_eq!(member.backup.status().failing, [Activity::Upload]);
+    }
+    assert_eq!(site.archive.timeline(encrypting.timeline()), before);
+}
+
+#[test]
+fn vanished_objects_are_reported_and_lead_to_a_new_base() {
+    let site = Site { base_interval: Duration::MAX, ..Site::new() };
+    let mut member = site.member(1, 1, &[]);
+    member.run(0..5);
+    let id = member.timeline();
+    let name = site.archive.timeline(id).unwrap().segments.remove(2).object.name;
+    site.archive.bucket.delete(&[name]).unwrap();
+    member.idle(30);
+    assert_eq!(member.count(|event| matches!(event, Event::ObjectsLost(_))), 1);
+    assert_eq!(member.backup.status().gaps, 1);
+    assert_eq!(site.value(id, Target::Latest).unwrap(), "4");
+}
+
+#[test]
+fn only_a_change_of_the_keys_leads_to_a_new_base() {
+    let mut site = Site { base_interval: Duration::MAX, ..Site::new() };
+    let mut first = site.member(1, 1, &[]);
+    first.run(["a"]);
+    let (id, new) = (first.timeline(), age::Identity::generate());
+    let bases = |site: &Site, seed, values: &[&str]| {
+        let mut restarted = site.copy_as(seed, &first, 1, values);
+        restarted.idle(30);
+        restarted.count(|event| matches!(event, Event::BaseUploaded(..)))
+    };
+    assert_eq!(bases(&site, 2, &["a", "b"]), 0);
+    site.destination.recipients.push(new.recipient());
+    assert_eq!(bases(&site, 3, &["a", "b", "c"]), 1);
+    site.destination.recipients.reverse();
+    assert_eq!(bases(&site, 4, &["a", "b", "c", "d"]), 0);
+    site.archive.identities = vec![new];
+    assert_eq!(site.value(id, Target::Latest).unwrap(), "d");
+    assert_eq!(site.archive.bucket.list(&id.notes()).unwrap().len(), 1);
+}
