@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"maps"
+	"net/http"
 	"os/exec"
 	"slices"
 	"strings"
@@ -231,6 +233,23 @@ func TestBackupOutage(t *testing.T) {
 	}
 }
 
+// A secret key that is passed as a public key by mistake is not served with the command line.
+func TestBackupMisplacedSecret(t *testing.T) {
+	t.Parallel()
+	m := harness.Launch(t, harness.Ours, "--enable-pprof", "--backup-encrypt-to=AGE-SECRET-KEY-1MISPLACED")
+	for _, path := range []string{"/debug/vars", "/debug/pprof/cmdline"} {
+		response, err := http.Get(m.ClientURL() + path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, _ := io.ReadAll(response.Body)
+		response.Body.Close()
+		if !bytes.Contains(body, []byte("--backup-encrypt-to=***")) || bytes.Contains(body, []byte("MISPLACED")) {
+			t.Errorf("%s: %s", path, body)
+		}
+	}
+}
+
 // A wrong setting is reported in one line, however often the member tries again, and the member serves.
 func TestBackupWrongSettings(t *testing.T) {
 	t.Parallel()
@@ -238,7 +257,8 @@ func TestBackupWrongSettings(t *testing.T) {
 	for _, wrong := range []struct{ bucket, secret, key, cause string }{
 		{bucket: "absent-", cause: "absent-bucket"},
 		{secret: "wrong-secret", cause: "AWS_SECRET_ACCESS_KEY"},
-		{key: "age1notakey", cause: "--backup-encrypt-to"},
+		{key: "--backup-encrypt-to=age1notakey", cause: "--backup-encrypt-to"},
+		{key: "--backup-encrypt-to=", cause: "the value is empty"},
 	} {
 		proxy := s.bucket.Proxy()
 		m := harness.Prepare(t, harness.Ours, "--backup-to="+strings.Replace(proxy.URL(), "s3://", "s3://"+wrong.bucket, 1))
@@ -246,7 +266,7 @@ func TestBackupWrongSettings(t *testing.T) {
 			m.Env = []string{"AWS_SECRET_ACCESS_KEY=" + wrong.secret}
 		}
 		if wrong.key != "" {
-			m.Flags = append(m.Flags, "--backup-encrypt-to="+wrong.key)
+			m.Flags = append(m.Flags, wrong.key)
 		}
 		harness.MustStart(t, m)
 		waitFor(t, m, "backup: failed")

@@ -2,6 +2,7 @@
 //!
 //! Blank lines, comments from `#` to the end of the line, CRLF and a byte order mark are accepted.
 
+use std::io::{self, Read};
 use std::str::FromStr;
 
 use crate::keys::{Identity, KeyError, Problem, Recipient};
@@ -9,17 +10,26 @@ use crate::keys::{Identity, KeyError, Problem, Recipient};
 /// What `age-keygen` prints before the public key. People save that line as it is.
 const PUBLIC_KEY_LABEL: &str = "Public key:";
 
+/// The size limit of a key file, far above its real size.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Reads the text of a key file. Invalid UTF-8 is replaced, so that the parsers can give UTF-16 and
+/// encrypted files their own errors.
+pub fn read_key_file(file: impl Read) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other("the file is larger than 1 MiB, so it is not a key file"));
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
 /// Parses a file of public keys.
-///
-/// Convert the file with [`String::from_utf8_lossy`], so that UTF-16 gets its own error.
 pub fn parse_recipients(text: &str) -> Result<Vec<Recipient>, KeyError> {
     parse(text, Problem::NoRecipient)
 }
 
 /// Parses a file of secret keys.
-///
-/// Convert the file with [`String::from_utf8_lossy`], so that UTF-16 and encrypted files get their
-/// own errors.
 pub fn parse_identities(text: &str) -> Result<Vec<Identity>, KeyError> {
     parse(text, Problem::NoIdentity)
 }

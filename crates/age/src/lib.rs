@@ -27,7 +27,7 @@ use std::io;
 
 use thiserror::Error;
 
-pub use key_file::{parse_identities, parse_recipients};
+pub use key_file::{parse_identities, parse_recipients, read_key_file};
 pub use keys::{Identity, KeyError, Recipient};
 pub use stream::{Decryptor, Encryptor};
 

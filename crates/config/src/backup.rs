@@ -11,6 +11,10 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The shortest time between two uploads, bases or verifications.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
+/// The flag with the public keys. Ignoring it would upload a backup unencrypted, so it is exempt
+/// from etcd's rules that ignore a setting.
+pub(crate) const ENCRYPT_TO: &str = "backup-encrypt-to";
+
 /// The settings of `--backup-to`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backup {
@@ -22,8 +26,9 @@ pub struct Backup {
     pub base_interval: Duration,
     /// How far back a restore must be able to go. Zero keeps everything.
     pub retention: Duration,
-    /// The public keys to encrypt to, and files with such keys, separated by commas.
-    pub encrypt_to: String,
+    /// The public keys to encrypt to, and files with such keys, separated by commas. `None` turns
+    /// encryption off. A value without a key, such as an unset shell variable, stops the uploads.
+    pub encrypt_to: Option<String>,
     /// The time between two verifications. Zero turns them off.
     pub verify_interval: Duration,
     /// The file with the secret key that a verification needs.
@@ -37,7 +42,7 @@ impl Default for Backup {
             interval: Duration::from_secs(1),
             base_interval: DAY,
             retention: 7 * DAY,
-            encrypt_to: String::new(),
+            encrypt_to: None,
             verify_interval: Duration::ZERO,
             identity_file: String::new(),
         }

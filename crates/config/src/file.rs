@@ -6,7 +6,7 @@
 //! ```
 //!
 //! *Invariants.* With a configuration file, flags and environment variables are ignored. The
-//! exceptions are the two raft timeouts, which have no key in the file.
+//! exceptions are the raft timeouts, which have no key in the file, and `--backup-encrypt-to`.
 //!
 //! *Contract.* `configYAML.configFromFile` in `server/embed/config.go` of etcd v3.7, and
 //! `sigs.k8s.io/yaml`.
@@ -20,6 +20,7 @@ use net::tls::Version;
 use serde_json::Value;
 use serde_saphyr::DuplicateKeyPolicy;
 
+use super::backup::ENCRYPT_TO;
 use super::flags::{DROP_V2_DATA, FLAGS, find, parse_urls, set_cors, similar};
 use super::gates::set_feature_gates;
 use super::keys::{self, Deferred, Flat, ValueError};
@@ -101,6 +102,10 @@ impl Config {
         config.file_values = flat.values;
         config.parse_deferred(&deferred, &file, &source)?;
         config.fill_file_defaults();
+        if config.given.contains(ENCRYPT_TO) {
+            // Unlike other keys, this one also counts without a value.
+            config.backup.encrypt_to.get_or_insert_default();
+        }
         for (key, value) in flat.unknown {
             if let Some(removed) = find_removed(&key) {
                 notices.extend(config.apply_removed(removed, &value).map(Notice::Warning));

@@ -173,7 +173,7 @@ fn set_host_whitelist(config: &mut Config, text: &str) -> SetResult {
 /// Adds to the keys of an earlier `--backup-encrypt-to`, so that a repeated flag loses none.
 fn add_backup_keys(config: &mut Config, text: &str) -> SetResult {
     let keys = &mut config.backup.encrypt_to;
-    *keys = if keys.is_empty() { text.to_owned() } else { format!("{keys},{text}") };
+    *keys = Some(keys.take().map_or_else(|| text.to_owned(), |keys| format!("{keys},{text}")));
     Ok(())
 }
 
@@ -272,6 +272,8 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Member "socket-reuse-port" "false" set!(bool socket_reuse_port), "Let several processes listen on the same port (SO_REUSEPORT).";
     Member "socket-reuse-address" "false" set!(bool socket_reuse_address), "Has no effect: SO_REUSEADDR is always set.";
     Member "enable-grpc-gateway" "true" set!(bool enable_grpc_gateway), "Also serve the v3 API as JSON over HTTP, under /v3.";
+    Member "enable-console" "false" set!(bool enable_console), "Serve the web console under /console/ on the client URLs. Not in etcd.";
+    Member "console-read-only" "false" set!(bool console_read_only), "Refuse every change that is requested through the console of --enable-console. Not in etcd.";
     Member "enable-v2" "false" set!(bool enable_v2), "Serve the v2 API under /v2. All members must run Quorate.";
     Member "raft-read-timeout" "5s" set!(duration raft_read_timeout), "The timeout for reading from a connection to another member (at least 5s).";
     Member "raft-write-timeout" "5s" set!(duration raft_write_timeout), "The timeout for writing to a connection to another member (at least 5s).";

@@ -51,7 +51,7 @@ pub use groups::{AutoJoin, Discovery, Proxy, ProxyMode, Tls};
 pub use help::{flag_listing, usage};
 pub use parse::{Notice, Outcome, Refusal, from_command_line};
 pub use reload::Reloaded;
-pub use secret::shown_words;
+pub use secret::{shown_command_line, shown_words};
 pub use value::parse_duration;
 
 /// The member name that is used when `--name` is not set.
@@ -108,6 +108,8 @@ pub struct Config {
     pub socket_reuse_port: bool,
     pub socket_reuse_address: bool,
     pub enable_grpc_gateway: bool,
+    pub enable_console: bool,
+    pub console_read_only: bool,
     pub enable_v2: bool,
     /// Whether `--v2-deprecation` is `write-only-drop-data`.
     pub drops_v2_data: bool,
@@ -249,6 +251,8 @@ impl Default for Config {
             socket_reuse_port: false,
             socket_reuse_address: false,
             enable_grpc_gateway: true,
+            enable_console: false,
+            console_read_only: false,
             enable_v2: false,
             drops_v2_data: false,
             raft_read_timeout: RAFT_TIMEOUT,

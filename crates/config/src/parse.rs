@@ -8,6 +8,7 @@ use base::go::format_duration;
 use telemetry::log::Level;
 use thiserror::Error;
 
+use super::backup::ENCRYPT_TO;
 use super::flags::{Effect, FLAGS, Flag, find, similar, variable};
 use super::removed::{Applied, REMOVED, RemovedFlag, find_removed};
 use super::secret::redact;
@@ -130,15 +131,38 @@ fn from_file(
     // The raft timeouts have no key in the file, so etcd takes them from the command line.
     config.raft_read_timeout = given.raft_read_timeout.max(RAFT_TIMEOUT);
     config.raft_write_timeout = given.raft_write_timeout.max(RAFT_TIMEOUT);
-    // Ignoring a key here, like the other flags and variables, would upload a backup unencrypted.
-    let key = environment.iter().find(|(name, _)| *name == variable("backup-encrypt-to"));
-    for key in [&given.backup.encrypt_to].into_iter().chain(key.map(|(_, value)| value)) {
-        if config.backup.encrypt_to.is_empty() {
-            config.backup.encrypt_to.clone_from(key);
-        }
-    }
+    review_backup_settings(&mut config, given, environment, notices);
     notices.insert(0, Notice::Loaded { path: given.config_file.clone() });
     Ok(config)
+}
+
+/// Handles the backup's flags and variables beside a configuration file. The public keys apply
+/// unless the file names some. Each other setting is ignored, with a warning if the file lacks it.
+fn review_backup_settings(
+    config: &mut Config,
+    given: &Config,
+    environment: &[(String, String)],
+    notices: &mut Vec<Notice>,
+) {
+    let value_of = |flag: &str| {
+        let wanted = variable(flag);
+        environment.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value.clone())
+    };
+    let keys =
+        [config.backup.encrypt_to.take(), given.backup.encrypt_to.clone(), value_of(ENCRYPT_TO)];
+    config.backup.encrypt_to = keys.into_iter().flatten().min_by_key(String::is_empty);
+    let names = FLAGS.iter().map(|flag| flag.name).filter(|name| name.starts_with("backup-"));
+    for name in names.filter(|name| *name != ENCRYPT_TO && !config.given.contains(name)) {
+        let source = match value_of(name) {
+            _ if given.given.contains(name) => format!("--{name}"),
+            Some(value) if !value.is_empty() => variable(name),
+            _ => continue,
+        };
+        notices.push(Notice::Warning(format!(
+            "{source} is ignored, because there is a configuration file; add the key `{name}` to {}",
+            config.config_file
+        )));
+    }
 }
 
 /// Handles `discovery` and `proxy` where they come from a variable or a file. etcd 3.7 ignores them
@@ -311,9 +335,8 @@ fn read_environment(
     let mut refused = None;
     for flag in flags {
         let name = variable(flag.name);
-        let Some(value) = values.get(name.as_str()).filter(|value| !value.is_empty()) else {
-            continue;
-        };
+        let counts = |value: &&&str| !value.is_empty() || flag.name == ENCRYPT_TO;
+        let Some(value) = values.get(name.as_str()).filter(counts) else { continue };
         if on_command_line.contains(&name) {
             continue;
         }

@@ -33,6 +33,11 @@ pub(crate) fn redact<'a>(name: &str, value: &'a str) -> &'a str {
     if is_secret || is_misplaced { HIDDEN } else { value }
 }
 
+/// The command line of this process, with secrets replaced by a placeholder.
+pub fn shown_command_line() -> Vec<String> {
+    shown_words(std::env::args_os().map(|word| word.to_string_lossy().into_owned()))
+}
+
 /// The arguments of a command line for the log, with secrets replaced by a placeholder.
 pub fn shown_words(words: impl Iterator<Item = String>) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();

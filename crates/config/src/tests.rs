@@ -361,6 +361,33 @@ fn a_file_overrides_all_flags_and_variables() {
 }
 
 #[test]
+fn an_empty_backup_key_differs_from_none_and_ignored_backup_flags_are_named() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let flag = format!("--config-file={}", file.path().display());
+    let keys = |arguments: &[&str], environment: &[(&str, &str)]| {
+        read(arguments, environment).unwrap().0.backup.encrypt_to
+    };
+    let (empty, variable) = (Some(String::new()), [("ETCD_BACKUP_ENCRYPT_TO", "")]);
+    assert_eq!((keys(&[], &[]), keys(&[&flag], &[])), (None, None));
+    assert_eq!(keys(&["--backup-encrypt-to="], &[]), empty);
+    assert_eq!(keys(&[], &variable), empty);
+    assert_eq!(keys(&[&flag], &variable), empty);
+    for (text, expected) in [("", "flag"), ("''", "flag"), ("file", "file")] {
+        std::fs::write(&file, format!("backup-encrypt-to: {text}\n")).unwrap();
+        assert_eq!(keys(&[&flag], &[]).unwrap(), text.trim_matches('\''));
+        assert_eq!(keys(&[&flag, "--backup-encrypt-to=flag"], &variable).unwrap(), expected);
+    }
+    std::fs::write(&file, "backup-interval: 2s\n").unwrap();
+    let arguments = [flag.as_str(), "--backup-to=file:///b", "--backup-interval=3s"];
+    let (_, notices) = read(&arguments, &[("ETCD_BACKUP_RETENTION", "1d")]).unwrap();
+    let [_, Notice::Warning(to), Notice::Warning(retention)] = &notices[..] else {
+        panic!("{notices:?}");
+    };
+    assert!(to.starts_with("--backup-to is ignored") && to.contains("key `backup-to` to /"));
+    assert!(retention.starts_with("ETCD_BACKUP_RETENTION is ignored"));
+}
+
+#[test]
 fn short_timeouts_between_members_are_raised() {
     let (config, notices) = read(&["--raft-read-timeout=1s"], &[]).expect("valid");
     assert_eq!(config.raft_read_timeout, Duration::from_secs(5));

@@ -66,7 +66,9 @@ pub(super) async fn serve(
         "/proxy/metrics" => {
             response::with_type(PROXY_METRICS, proxy.counts.render(proxy.cache.len()))
         }
-        path if offers_profiles && profiles::is_profile(path) => profiles::serve(&request).await,
+        path if offers_profiles && profiles::is_profile(path) => {
+            profiles::serve(&request, config::shown_command_line).await
+        }
         _ => response::not_found(),
     }
 }

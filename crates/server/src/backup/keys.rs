@@ -6,7 +6,8 @@
 use age::{Identity, Recipient};
 
 /// Parses `--backup-encrypt-to`: public keys and files with public keys, separated by commas.
-pub(super) fn recipients(flag: &str) -> Result<Vec<Recipient>, String> {
+pub(super) fn recipients(flag: Option<&str>) -> Result<Vec<Recipient>, String> {
+    let Some(flag) = flag else { return Ok(Vec::new()) };
     let failed = |what: String| format!("--backup-encrypt-to: {what}; nothing is uploaded");
     let mut recipients = Vec::new();
     for item in flag.split(',').map(str::trim).filter(|item| !item.is_empty()) {
@@ -18,8 +19,10 @@ pub(super) fn recipients(flag: &str) -> Result<Vec<Recipient>, String> {
         };
         recipients.extend(found.map_err(failed)?);
     }
-    if recipients.is_empty() && !flag.is_empty() {
-        return Err(failed("the value has no key; pass a public key from age-keygen".to_owned()));
+    if recipients.is_empty() {
+        let what = "the value is empty; pass a public key from age-keygen, or remove the setting \
+                    for a backup without encryption";
+        return Err(failed(what.to_owned()));
     }
     Ok(recipients)
 }
@@ -38,8 +41,9 @@ pub(super) fn identities(path: &str, recipients: &[Recipient]) -> Result<Vec<Ide
 }
 
 fn read<T>(path: &str, parse: fn(&str) -> Result<T, age::KeyError>) -> Result<T, String> {
-    let bytes = std::fs::read(path).map_err(|error| format!("cannot read {path}: {error}"))?;
-    parse(&String::from_utf8_lossy(&bytes)).map_err(|error| format!("{path}: {error}"))
+    let text = std::fs::File::open(path).and_then(age::read_key_file);
+    let text = text.map_err(|error| format!("cannot read {path}: {error}"))?;
+    parse(&text).map_err(|error| format!("{path}: {error}"))
 }
 
 #[cfg(test)]
@@ -50,12 +54,14 @@ mod tests {
     fn a_flag_without_a_usable_key_is_an_error_that_hides_the_value() {
         let (identity, file) = (Identity::generate(), tempfile::NamedTempFile::new().unwrap());
         let (public, path) = (identity.recipient(), file.path().to_str().unwrap());
-        for flag in [" ", ",", "age1wrong", "/no/such/file", path, &identity.expose()] {
-            let error = recipients(flag).unwrap_err();
+        for flag in
+            ["", " ", ",", "age1wrong", "/no/such/file", "/dev/zero", path, &identity.expose()]
+        {
+            let error = recipients(Some(flag)).unwrap_err();
             assert!(!error.contains(&identity.expose()) && error.ends_with("nothing is uploaded"));
         }
         std::fs::write(path, format!("# team\r\n{public}\r\n")).unwrap();
-        assert_eq!(recipients(&format!("{public}, {path}")).unwrap().len(), 2);
-        assert!(recipients("").unwrap().is_empty());
+        assert_eq!(recipients(Some(&format!("{public}, {path}"))).unwrap().len(), 2);
+        assert!(recipients(None).unwrap().is_empty());
     }
 }

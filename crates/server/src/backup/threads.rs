@@ -96,7 +96,7 @@ impl Threads {
     fn destination(&self) -> Result<Destination, String> {
         let location = Location::parse(&self.flags.to);
         let location = location.map_err(|error| format!("--backup-to: {error}"))?;
-        let recipients = keys::recipients(&self.flags.encrypt_to)?;
+        let recipients = keys::recipients(self.flags.encrypt_to.as_deref())?;
         let bucket = bucket::open(&location, Access::Member).map_err(|error| error.message)?;
         Ok(Destination { bucket, recipients })
     }

@@ -21,8 +21,7 @@ const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(1);
 pub(super) async fn variables(api: &Api) -> Response<Body> {
     let asked = tokio::time::timeout(PROGRESS_WAIT_MAX, api.member.progress()).await;
     let progress = asked.ok().and_then(Result::ok).flatten();
-    let arguments = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    let arguments = config::shown_words(arguments);
+    let arguments = config::shown_command_line();
     // Read `/proc` on a blocking thread, so that other connections are not delayed.
     let read = || {
         let process = Process::now();

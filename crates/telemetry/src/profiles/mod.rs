@@ -42,7 +42,7 @@ const GO_PPROF: HeaderName = HeaderName::from_static("x-go-pprof");
 /// The names and descriptions of the profiles on the index page.
 const LISTED: [(&str, &str); 7] = [
     ("allocs", "All memory allocations since the start, for go tool pprof."),
-    ("cmdline", "The command line of this process."),
+    ("cmdline", "The command line of this process, without secrets."),
     ("flamegraph", "A CPU profile as a flame graph. ?seconds=N sets the duration."),
     ("heap", "Memory in use, for go tool pprof. ?debug=1 returns the allocator's raw dump."),
     ("profile", "A CPU profile for go tool pprof. ?seconds=N sets the duration."),
@@ -110,15 +110,15 @@ pub fn is_profile(path: &str) -> bool {
     path.starts_with(ROOT) || path == ROOT.trim_end_matches('/')
 }
 
-/// Serves a request for a profile.
-pub async fn serve<B>(request: &Request<B>) -> Response<Body> {
+/// Serves a request for a profile. `command_line` returns the arguments without their secrets.
+pub async fn serve<B>(request: &Request<B>, command_line: fn() -> Vec<String>) -> Response<Body> {
     let Some(name) = request.uri().path().strip_prefix(ROOT) else { return redirect() };
     let query = Query::of(request.uri().query());
     let cpu_failed = |error: Error| error.respond("failed to take a CPU profile");
     let heap_failed = |error: Error| error.respond("failed to take a heap profile");
     match name {
         "" => page(&index()),
-        "cmdline" => response::text(StatusCode::OK, cmdline()),
+        "cmdline" => response::text(StatusCode::OK, command_line().join("\0")),
         "profile" => cpu::profile(&query).await.unwrap_or_else(cpu_failed),
         "flamegraph" => cpu::flamegraph(&query).await.unwrap_or_else(cpu_failed),
         "heap" => heap::profile("heap", &query).await.unwrap_or_else(heap_failed),
@@ -166,13 +166,6 @@ fn index() -> String {
         "<html>\n<head>\n<title>{ROOT}</title>\n</head>\n<body>\n{ROOT}\n<ul>\n{lines}</ul>\n\
          </body>\n</html>\n"
     )
-}
-
-/// Returns the command-line arguments, separated by NUL bytes.
-fn cmdline() -> String {
-    let words: Vec<_> =
-        std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    words.join("\0")
 }
 
 /// Builds a response that browsers save as a file.
