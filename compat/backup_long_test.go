@@ -131,23 +131,24 @@ func TestBackupLongOutage(t *testing.T) {
 
 // Members with and without a backup get the same load in turns. The medians of the rounds are compared.
 func TestBackupOverhead(t *testing.T) {
-	const rounds, ratioMax = 5, 1.1
+	const rounds, ratioMax = 11, 1.1
 	turn := time.Duration(harness.EnvInt(t, "COMPAT_BACKUP_TURN", 4)) * time.Second
-	s := newBackupSite(t)
-	c, _ := s.launch(1)
+	backedUp := harness.Launch(t, harness.Ours, "--backup-to="+harness.NewRemoteBucket(t).URL())
+	awaitRestorable(t, 1, backedUp)
 	var cpu, p99 [2][]float64
-	members := []*harness.Member{c.Members[0], harness.Launch(t, harness.Ours)}
+	members := []*harness.Member{backedUp, harness.Launch(t, harness.Ours)}
+	clients := []*clientv3.Client{backupClient(t, members[0]), backupClient(t, members[1])}
 	for round := range rounds {
 		for _, i := range []int{round % 2, 1 - round%2} {
-			client, before := backupClient(t, members[i]), cpuTime(t, members[i])
-			latencies := putRandom(t, client, 32, 256, 8*time.Millisecond, keysDuring(turn))
+			before := cpuTime(t, members[i])
+			latencies := putRandom(t, clients[i], 32, 256, 8*time.Millisecond, keysDuring(turn))
 			// The last upload belongs to this turn.
 			time.Sleep(time.Second)
 			cpu[i] = append(cpu[i], (cpuTime(t, members[i])-before).Seconds()*1e6/float64(len(latencies)))
 			p99[i] = append(p99[i], p99Millis(latencies))
 		}
 	}
-	awaitRestorable(t, c.Settle(), c.Members...)
+	awaitRestorable(t, mustGet(t, clients[0], "k/0").Header.Revision, backedUp)
 	for _, measure := range []struct {
 		name   string
 		values [2][]float64

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"sync"
 	"time"
 )
@@ -55,7 +54,7 @@ func (b *Bucket) Proxy() *S3Proxy {
 
 // URL is the value for --backup-to and --backup-from.
 func (p *S3Proxy) URL() string {
-	return fmt.Sprintf("s3://%s/%s?endpoint=%s", p.bucket.name, strings.TrimSuffix(BackupPrefix, "/"), p.server.URL)
+	return p.bucket.urlAt(p.server.URL)
 }
 
 // Close waits for the requests in progress, and accepts no others.

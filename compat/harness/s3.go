@@ -31,9 +31,14 @@ const (
 // s3 is the MinIO server that all tests share. It runs while a test has a bucket.
 var s3 struct {
 	sync.Mutex
-	address, dir   string
-	cmd            *exec.Cmd
+	server         *s3Server
 	users, buckets int
+}
+
+// s3Server is a running MinIO, with its objects and its log in dir.
+type s3Server struct {
+	address, dir string
+	cmd          *exec.Cmd
 }
 
 // useS3Credentials replaces the AWS variables of this process, and so of every program that it starts. No test can
@@ -65,62 +70,91 @@ type Object struct {
 // NewBucket creates an empty bucket, and starts the server if necessary.
 func NewBucket(t testing.TB) *Bucket {
 	t.Helper()
-	useS3Credentials()
 	s3.Lock()
 	defer s3.Unlock()
 	if s3.users == 0 {
-		if err := startS3(); err != nil {
-			t.Fatalf("the backup tests need minio (conda-forge's minio-server) in the PATH: %v", err)
-		}
+		s3.server = mustStartS3(t, "")
 	}
 	s3.users++
 	s3.buckets++
 	t.Cleanup(releaseS3)
-	b := &Bucket{t: t, address: s3.address, name: fmt.Sprintf("bucket%d", s3.buckets)}
+	return s3.server.newBucket(t, fmt.Sprintf("bucket%d", s3.buckets))
+}
+
+// NewRemoteBucket creates a bucket on a server that stands for another machine. That server runs only while a core is
+// idle, and keeps its objects in memory, so that it takes neither CPU time nor disk time from a member.
+func NewRemoteBucket(t testing.TB) *Bucket {
+	t.Helper()
+	server := mustStartS3(t, "/dev/shm", "chrt", "--idle", "0")
+	t.Cleanup(server.stop)
+	return server.newBucket(t, "remote")
+}
+
+// URL returns the location of the bucket, without a proxy.
+func (b *Bucket) URL() string { return b.urlAt("http://" + b.address) }
+
+func (b *Bucket) urlAt(endpoint string) string {
+	return fmt.Sprintf("s3://%s/%s?endpoint=%s", b.name, strings.TrimSuffix(BackupPrefix, "/"), endpoint)
+}
+
+func (s *s3Server) newBucket(t testing.TB, name string) *Bucket {
+	t.Helper()
+	b := &Bucket{t: t, address: s.address, name: name}
 	for deadline := time.Now().Add(StartTimeout); ; time.Sleep(50 * time.Millisecond) {
 		_, err := b.request(http.MethodPut, "", nil, nil)
 		if err == nil || strings.Contains(err.Error(), "BucketAlreadyOwnedByYou") {
 			return b
 		}
 		if time.Now().After(deadline) {
-			log, _ := os.ReadFile(filepath.Join(s3.dir, "log"))
+			log, _ := os.ReadFile(filepath.Join(s.dir, "log"))
 			t.Fatalf("cannot create a bucket: %v\n%s", err, log)
 		}
 	}
 }
 
-func startS3() error {
-	dir, err := os.MkdirTemp("", "minio")
+// mustStartS3 starts a server with a new directory in parent. The command line begins with wrapper.
+func mustStartS3(t testing.TB, parent string, wrapper ...string) *s3Server {
+	t.Helper()
+	useS3Credentials()
+	program, err := exec.LookPath("minio")
 	if err != nil {
-		return err
+		t.Fatalf("the backup tests need minio (conda-forge's minio-server) in the PATH: %v", err)
+	}
+	dir, err := os.MkdirTemp(parent, "minio")
+	if err != nil {
+		t.Fatal(err)
 	}
 	log, err := os.Create(filepath.Join(dir, "log"))
 	if err != nil {
-		return err
+		t.Fatal(err)
 	}
 	defer log.Close()
 	address := fmt.Sprintf("127.0.0.1:%d", FreePort())
-	cmd := exec.Command("minio", "server", "--quiet", "--address", address,
+	words := append(wrapper, program, "server", "--quiet", "--address", address,
 		"--certs-dir", filepath.Join(dir, "certs"), filepath.Join(dir, "data"))
+	cmd := exec.Command(words[0], words[1:]...)
 	cmd.Env = []string{"HOME=" + dir, "MINIO_ROOT_USER=" + s3Key, "MINIO_ROOT_PASSWORD=" + s3Secret,
 		"MINIO_UPDATE=off", "MINIO_BROWSER=off"}
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		os.RemoveAll(dir)
-		return err
+		t.Fatal(err)
 	}
-	s3.address, s3.dir, s3.cmd = address, dir, cmd
-	return nil
+	return &s3Server{address: address, dir: dir, cmd: cmd}
+}
+
+func (s *s3Server) stop() {
+	_ = s.cmd.Process.Kill()
+	_ = s.cmd.Wait()
+	os.RemoveAll(s.dir)
 }
 
 func releaseS3() {
 	s3.Lock()
 	defer s3.Unlock()
 	if s3.users--; s3.users == 0 {
-		_ = s3.cmd.Process.Kill()
-		_ = s3.cmd.Wait()
-		os.RemoveAll(s3.dir)
+		s3.server.stop()
 	}
 }
 
