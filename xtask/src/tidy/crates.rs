@@ -6,12 +6,13 @@
 use super::{File, Finding};
 
 /// Our crates from the bottom up, each with the crates of ours that it may depend on.
-const ARROWS: [(&str, &[&str]); 36] = [
+const ARROWS: [(&str, &[&str]); 40] = [
     ("base", &[]),
     ("platform", &[]),
     ("fuzz", &["base"]),
     ("http2", &[]),
     ("proto", &["base"]),
+    ("keyspace", &["base", "proto"]),
     ("raft", &["base", "proto"]),
     ("storage", &["base", "platform", "proto"]),
     ("store", &["base", "proto", "storage"]),
@@ -24,9 +25,11 @@ const ARROWS: [(&str, &[&str]); 36] = [
     ("jwt", &[]),
     ("peer", &["base", "proto", "net"]),
     ("rpc", &["base", "proto", "net"]),
+    ("explore", &["base", "proto", "keyspace", "rpc"]),
     ("recipes", &["base", "proto", "rpc"]),
     ("member", &["base", "proto", "raft", "storage", "store", "node", "worker", "net", "peer"]),
     ("grpc", &["base", "http2", "proto", "store", "node", "net"]),
+    ("webapp", &["base", "proto", "grpc"]),
     (
         "telemetry",
         &[
@@ -76,6 +79,7 @@ const ARROWS: [(&str, &[&str]); 36] = [
             "base",
             "platform",
             "proto",
+            "keyspace",
             "raft",
             "storage",
             "store",
@@ -94,6 +98,7 @@ const ARROWS: [(&str, &[&str]); 36] = [
             "process",
             "discovery",
             "proxies",
+            "webapp",
         ],
     ),
     ("cli", &["base", "platform", "net"]),
@@ -109,11 +114,12 @@ const ARROWS: [(&str, &[&str]); 36] = [
             "backup",
             "net",
             "bucket",
+            "member",
             "telemetry",
             "cli",
         ],
     ),
-    ("ctl", &["base", "platform", "proto", "net", "rpc", "telemetry", "cli", "utl"]),
+    ("ctl", &["base", "platform", "proto", "net", "rpc", "explore", "telemetry", "cli", "utl"]),
     ("ctl2", &["base", "proto", "storage", "store", "net", "cli", "utl"]),
     (
         "preflight",
@@ -156,6 +162,7 @@ const ARROWS: [(&str, &[&str]); 36] = [
             "cli",
         ],
     ),
+    ("console", &["platform", "proto", "rpc", "grpc", "webapp", "cli", "explore", "ctl"]),
     ("quorate-recipes", &["recipes"]),
     ("quorate-server", &["server"]),
     ("sim", &["base", "proto", "raft", "storage", "store", "node", "worker", "backup", "peer"]),

@@ -1,0 +1,113 @@
+//! The keys with one prefix that the caller may read, at one revision.
+
+use proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
+use tonic::{Code, Status};
+
+use super::scan::Scan;
+use super::span::{self, Span};
+use crate::Cluster;
+
+/// The keys with one prefix that the caller may read, at one revision.
+pub struct Subtree<'a> {
+    cluster: &'a dyn Cluster,
+    /// The readable ranges, in order.
+    pub(crate) spans: Vec<Span>,
+    is_serializable: bool,
+    /// The header of the first response.
+    pub header: ResponseHeader,
+    /// The revision of all reads.
+    pub revision: i64,
+    /// The number of keys.
+    pub keys: i64,
+    /// Whether the caller may read only a part of the prefix.
+    pub is_restricted: bool,
+}
+
+impl<'a> Subtree<'a> {
+    pub(crate) async fn open(
+        cluster: &'a dyn Cluster,
+        prefix: &[u8],
+        revision: i64,
+        is_serializable: bool,
+    ) -> Result<Subtree<'a>, Status> {
+        let wanted = Span::prefix(prefix);
+        let mut subtree = Subtree {
+            cluster,
+            spans: Vec::new(),
+            is_serializable,
+            header: ResponseHeader::default(),
+            revision: revision.max(0),
+            keys: 0,
+            is_restricted: false,
+        };
+        match subtree.add(wanted.clone()).await {
+            Err(denied) if denied.code() == Code::PermissionDenied => {
+                subtree.is_restricted = true;
+                for span in span::readable(cluster, &wanted, denied).await? {
+                    subtree.add(span).await?;
+                }
+            }
+            result => result?,
+        }
+        Ok(subtree)
+    }
+
+    /// Adds a range and counts its keys. The first range fixes the revision.
+    async fn add(&mut self, span: Span) -> Result<(), Status> {
+        let response = self.read(&span, count_only()).await?;
+        if self.spans.is_empty() {
+            self.header = response.header.unwrap_or_default();
+        }
+        if self.revision == 0 {
+            self.revision = self.header.revision;
+        }
+        self.keys += response.count;
+        self.spans.push(span);
+        Ok(())
+    }
+
+    /// Whether `key` has the prefix and the caller may read it, whether or not it exists.
+    pub fn includes(&self, key: &[u8]) -> bool {
+        let index = self.spans.partition_point(|span| !span.ends_after(key));
+        self.spans.get(index).is_some_and(|span| &span.start[..] <= key)
+    }
+
+    /// Reads all keys with their values.
+    pub fn rows(&self) -> Scan<'_> {
+        Scan::new(self, &Span::before(None), false)
+    }
+
+    /// Counts the readable keys in `range`.
+    pub(crate) async fn count(&self, range: &Span) -> Result<i64, Status> {
+        let mut count = 0;
+        for span in self.clip(range) {
+            count += self.read(&span, count_only()).await?.count;
+        }
+        Ok(count)
+    }
+
+    /// The readable parts of `range`.
+    pub(crate) fn clip(&self, range: &Span) -> Vec<Span> {
+        self.spans.iter().filter_map(|span| span.intersect(range)).collect()
+    }
+
+    /// Reads `span` with the options in `request`.
+    pub(crate) async fn read(
+        &self,
+        span: &Span,
+        request: RangeRequest,
+    ) -> Result<RangeResponse, Status> {
+        let request = RangeRequest {
+            key: span.start.clone(),
+            range_end: span.range_end(),
+            revision: self.revision,
+            serializable: self.is_serializable,
+            ..request
+        };
+        self.cluster.call(&rpc::kv::RANGE, &request).await
+    }
+}
+
+fn count_only() -> RangeRequest {
+    RangeRequest { count_only: true, ..RangeRequest::default() }
+}
