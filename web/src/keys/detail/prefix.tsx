@@ -1,0 +1,112 @@
+// One prefix: the first entries of its level, and the actions on all its keys.
+
+import { api, type ListResponse } from "../../api/index.ts";
+import { formatCount, formatSize, plural } from "../../lib/format.ts";
+import { useLoad } from "../../lib/load.ts";
+import { href } from "../../lib/router.ts";
+import { Command, Empty, Loaded } from "../../ui/index.ts";
+import { separatorFlag } from "../commands.ts";
+import { ancestors, type Key, keyBytes, toKey } from "../key.ts";
+import { Icon, Name, Path, TaskButton, useLink, usePage } from "../parts.tsx";
+
+const ENTRIES_SHOWN = 100;
+
+function Entries({ directory, page }: { directory: Key; page: ListResponse }) {
+  const link = useLink();
+  return (
+    <div class="key-table">
+      <table>
+        <thead>
+          <tr>
+            <th>Name</th>
+            <th class="number">Keys</th>
+            <th class="number">Size</th>
+            <th class="number">Version</th>
+            <th class="number">Revision</th>
+          </tr>
+        </thead>
+        <tbody>
+          {page.entries.map(({ key, is_directory: isDirectory, ...entry }) => (
+            <tr>
+              <td class="name truncate">
+                <Icon name={isDirectory ? "directory" : "key"} />
+                <a href={link({ [isDirectory ? "prefix" : "key"]: key })}>
+                  <Name of={toKey(key)} within={directory} />
+                </a>
+              </td>
+              <td class="number">{isDirectory && formatCount(entry.keys)}</td>
+              <td class="number">{!isDirectory && formatSize(entry.bytes)}</td>
+              <td class="number">{!isDirectory && entry.version}</td>
+              <td class="number">{!isDirectory && entry.mod_revision}</td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {page.next.length > 0 && (
+        <p class="muted">These are the first {page.entries.length} entries. The tree has all.</p>
+      )}
+    </div>
+  );
+}
+
+export function PrefixDetail({ prefix }: { prefix: Key }) {
+  const { separator, generation } = usePage();
+  const link = useLink();
+  const bytes = keyBytes(prefix);
+  const request = { prefix: bytes, separator: keyBytes(separator), limit: ENTRIES_SHOWN };
+  const load = useLoad((signal) => api.list(request, signal), [prefix, separator, generation]);
+  const obstacle = load.data?.keys === 0 && "No key has this prefix.";
+  return (
+    <section class="panel key-detail" aria-label="Prefix">
+      <div class="panel-header">
+        <h2 class="grow">{prefix ? <Path of={prefix} /> : "All keys"}</h2>
+        {prefix && (
+          <div class="row">
+            <TaskButton task={{ kind: "prefix", operation: "copy", prefix }} obstacle={obstacle}>
+              Copy prefix
+            </TaskButton>
+            <TaskButton task={{ kind: "prefix", operation: "rename", prefix }} obstacle={obstacle}>
+              Rename prefix
+            </TaskButton>
+            <TaskButton
+              class="danger"
+              task={{ kind: "prefix", operation: "delete", prefix }}
+              obstacle={obstacle}
+            >
+              Delete prefix
+            </TaskButton>
+          </div>
+        )}
+      </div>
+      <div class="panel-body stack">
+        <Loaded load={load} needs="Your roles do not allow you to read this prefix.">
+          {(page) =>
+            page.entries.length === 0 ? (
+              <Empty title={prefix ? "No key has this prefix" : "There are no keys yet"}>
+                The console shows only the keys that you may read.
+              </Empty>
+            ) : (
+              <>
+                <div class="row prefix-links">
+                  <strong class="grow">{plural(page.keys, "key")}</strong>
+                  <a href={link({ view: "search", prefix: bytes })}>Search here</a>
+                  <a href={link({ view: "space", prefix: bytes })}>Show space</a>
+                  <a href={href("live", { prefix: bytes })}>Watch changes</a>
+                </div>
+                <Entries directory={ancestors(prefix, separator).at(-1) ?? ""} page={page} />
+              </>
+            )
+          }
+        </Loaded>
+        <Command
+          of={{
+            tool: "quorate",
+            run: "ls",
+            flags: separatorFlag(separator),
+            args: prefix ? [bytes] : [],
+          }}
+        />
+      </div>
+    </section>
+  );
+}

@@ -1,0 +1,124 @@
+// The second step of an edit: the diff, the command, and what happened if the save conflicted.
+
+import { useMemo, useState } from "preact/hooks";
+import { Diff } from "../../editor/components.tsx";
+import { mergeEdits } from "../../editor/merge.ts";
+import { isSecret, utf8 } from "../../lib/bytes.ts";
+import { formatCount, formatId } from "../../lib/format.ts";
+import { useLoad } from "../../lib/load.ts";
+import { Command, Notice } from "../../ui/index.ts";
+import type { Syntax } from "../../values/highlight.ts";
+import { readableText } from "../../values/text.ts";
+import { COMMAND_VALUE_BYTES_MAX, txnCommand } from "../commands.ts";
+import { type Key, keyBytes } from "../key.ts";
+import { HiddenSecret } from "../parts.tsx";
+import type { Entry, KeyGuard, Write } from "../store.ts";
+
+const NOTHING = new Uint8Array();
+
+/** A value for a key, to be written only if the key is still `base`. */
+export interface Change {
+  key: Key;
+  value: Uint8Array;
+  base: Entry | undefined;
+  /** Set if a save failed. `seen` is the version that the edit started from. */
+  conflict?: { seen: Entry | undefined };
+}
+
+export function transactionOf({ key, value, base }: Change): [KeyGuard[], Write[]] {
+  const write: Write = { put: key, value, lease: base ? "keep" : 0n };
+  return [[{ key, revision: base?.modRevision ?? 0 }], [write]];
+}
+
+/** The user's value with the other writer's change applied too, if the two do not overlap. */
+export function mergedValue({ value, base, conflict }: Change): Uint8Array | undefined {
+  if (!base || !conflict?.seen) return undefined;
+  const [seen, ours, theirs] = [conflict.seen.value, value, base.value].map(readableText);
+  if (seen === undefined || ours === undefined || theirs === undefined) return undefined;
+  const merged = mergeEdits(seen, ours, theirs);
+  return merged === undefined ? undefined : utf8(merged);
+}
+
+function ConflictNotice({ base, seen }: { base?: Entry; seen?: Entry }) {
+  const cause = !base
+    ? "Somebody deleted this key meanwhile. Saving creates it again, without a lease."
+    : seen
+      ? `Somebody changed this key meanwhile, at revision ${base.modRevision}.`
+      : "This key exists already.";
+  return (
+    <Notice tone="bad">
+      <strong>Nothing was saved.</strong> {cause}
+    </Notice>
+  );
+}
+
+function SyntaxWarning({ value, syntax }: { value: Uint8Array; syntax: Syntax }) {
+  const load = useLoad(async () => {
+    const text = readableText(value);
+    if (syntax === "none" || text === undefined) return undefined;
+    return (await import("../../editor/validate.ts")).syntaxError(text, syntax);
+  }, [syntax]);
+  if (!load.data) return null;
+  return (
+    <Notice tone="warning">
+      The new value is not valid {syntax.toUpperCase()}: {load.data}
+    </Notice>
+  );
+}
+
+function SaveCommand({ change }: { change: Change }) {
+  if (change.value.length <= COMMAND_VALUE_BYTES_MAX) {
+    return <Command of={txnCommand(...transactionOf(change))} />;
+  }
+  const run = change.base ? "put --ignore-lease" : "put";
+  return (
+    <>
+      <small class="muted">
+        This command reads the value from standard input, and does not check the revision.
+      </small>
+      <Command of={{ run, args: [keyBytes(change.key)] }} />
+    </>
+  );
+}
+
+interface Props {
+  change: Change;
+  syntax: Syntax;
+  /** Whether the user asked to see the stored value before the edit began. */
+  isRevealed: boolean;
+  isExact: boolean;
+}
+
+export function Review({ change, syntax, isExact, ...props }: Props) {
+  const { key, value, base, conflict } = change;
+  const [isRevealed, setRevealed] = useState(props.isRevealed);
+  const command = useMemo(() => <SaveCommand change={change} />, [change]);
+  const diffs = (
+    <div class={conflict?.seen && base ? "stack conflict-diffs" : "stack"}>
+      {conflict?.seen && base && (
+        <>
+          <h3>Their change</h3>
+          <Diff before={conflict.seen.value} after={base.value} isExact={isExact} />
+          <h3>What overwriting would change</h3>
+        </>
+      )}
+      <Diff before={base?.value ?? NOTHING} after={value} isExact={isExact} />
+    </div>
+  );
+  const isHidden = base !== undefined && isSecret(keyBytes(key)) && !isRevealed;
+  return (
+    <>
+      {conflict && <ConflictNotice base={base} seen={conflict.seen} />}
+      <SyntaxWarning value={value} syntax={syntax} />
+      {isHidden ? <HiddenSecret onReveal={() => setRevealed(true)} /> : diffs}
+      <p class="muted">
+        {base
+          ? `From ${formatCount(base.value.length)} to ${formatCount(value.length)} bytes. ` +
+            `It is saved only if the key is still at revision ${base.modRevision}.`
+          : "It is saved only if the key does not exist."}
+        {base && base.lease !== 0n && ` The key keeps its lease ${formatId(base.lease)}.`}
+      </p>
+      {command}
+    </>
+  );
+}

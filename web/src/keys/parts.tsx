@@ -1,0 +1,125 @@
+// Small components that the views of the Keys page share.
+
+import { type ComponentChildren, createContext } from "preact";
+import { useContext, useEffect } from "preact/hooks";
+import { href, type Params } from "../lib/router.ts";
+import { useSession } from "../lib/session.ts";
+import { Bytes, Empty } from "../ui/index.ts";
+import type { EditRequest } from "./edit/dialog.tsx";
+import { ancestors, type Key, keyBytes } from "./key.ts";
+import type { Operation } from "./prefix/plan.ts";
+import type { Entry } from "./store.ts";
+
+export type Task =
+  | ({ kind: "edit" } & EditRequest)
+  | { kind: "delete"; entry: Entry }
+  | { kind: "prefix"; operation: Operation; prefix: Key };
+
+interface Context {
+  separator: Key;
+  /** Increases when the user writes or refreshes. All views then read again. */
+  generation: number;
+  /** Opens the dialog of a task. */
+  begin: (task: Task) => void;
+}
+
+export const PageContext = createContext<Context>({
+  separator: "/",
+  generation: 0,
+  begin: () => undefined,
+});
+
+export function usePage(): Context {
+  return useContext(PageContext);
+}
+
+export function pageLink(separator: Key, params: Params): string {
+  return href("keys", { ...params, separator: separator !== "/" && keyBytes(separator) });
+}
+
+/** Returns a function that makes links within the page. They keep only the separator. */
+export function useLink(): (params: Params) => string {
+  const { separator } = usePage();
+  return (params) => pageLink(separator, params);
+}
+
+/** A key without the part that its directory already shows. */
+export function Name({ of, within = "" }: { of: Key; within?: Key }) {
+  if (of === within) return <i class="muted">(the prefix itself)</i>;
+  return <Bytes value={keyBytes(of.slice(within.length))} limit={512} />;
+}
+
+/** A key or a prefix in which each directory is a link. */
+export function Path({ of, view }: { of: Key; view?: string }) {
+  const { separator } = usePage();
+  const link = useLink();
+  const directories = ancestors(of, separator).filter((directory) => directory !== of);
+  return (
+    <span class="key-path">
+      {directories.map((directory, index) => (
+        <a href={link({ view, prefix: keyBytes(directory) })}>
+          <Name of={directory} within={directories[index - 1]} />
+        </a>
+      ))}
+      <Bytes value={keyBytes(of.slice(directories.at(-1)?.length))} />
+    </span>
+  );
+}
+
+/** Asks the user before the tab is closed or reloaded. */
+export function useUnloadWarning(isNeeded: boolean) {
+  useEffect(() => {
+    if (!isNeeded) return;
+    const warn = (event: Event) => event.preventDefault();
+    addEventListener("beforeunload", warn);
+    return () => removeEventListener("beforeunload", warn);
+  }, [isNeeded]);
+}
+
+export const KEY_HINT = "Write other bytes as \\n, \\r, \\t or \\xNN, and a backslash as \\\\.";
+
+export const READ_ONLY_REASON = "The console is read-only, so keys cannot be changed.";
+
+interface TaskButtonProps {
+  task: Task;
+  class?: string;
+  /** Why the task is not possible now. */
+  obstacle?: string | false;
+  children: ComponentChildren;
+}
+
+/** A button that begins a write. In read-only mode it is disabled. */
+export function TaskButton({ task, obstacle, children, class: className }: TaskButtonProps) {
+  const { begin } = usePage();
+  const reason = useSession().isReadOnly ? READ_ONLY_REASON : obstacle || undefined;
+  return (
+    <button class={className} disabled={!!reason} title={reason} onClick={() => begin(task)}>
+      {children}
+    </button>
+  );
+}
+
+export function HiddenSecret({ onReveal }: { onReveal: () => void }) {
+  return (
+    <Empty title="This value is a secret">
+      <p>Values under /registry/secrets/ are hidden until you ask for them.</p>
+      <button class="reveal" onClick={onReveal}>
+        Show value
+      </button>
+    </Empty>
+  );
+}
+
+const ICONS = {
+  directory: "M1.5 3.5h4.5l1.5 1.5h7v8h-13z",
+  key: "M3.5 1.5h6l3 3v10h-9zM6 8h4M6 11h4",
+  chevron: "M6 4l4 4-4 4",
+};
+
+export function Icon({ name }: { name: keyof typeof ICONS }) {
+  return (
+    <svg class={`key-icon icon-${name}`} viewBox="0 0 16 16" aria-hidden="true">
+      <path d={ICONS[name]} />
+    </svg>
+  );
+}

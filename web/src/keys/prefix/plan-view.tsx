@@ -1,0 +1,113 @@
+// The preview of an operation on a prefix: what it will do to which keys, and its command.
+
+import { isSecret } from "../../lib/bytes.ts";
+import { formatCount, plural } from "../../lib/format.ts";
+import { useLoad } from "../../lib/load.ts";
+import { Badge, Command, Notice } from "../../ui/index.ts";
+import { readKey } from "../cluster.ts";
+import { COMMAND_VALUE_BYTES_MAX, txnCommand } from "../commands.ts";
+import { keyBytes } from "../key.ts";
+import { Name } from "../parts.tsx";
+import { overlaps, type Plan, type Step } from "./plan.ts";
+import { guards, writesOf } from "./run.ts";
+
+export const STEPS_SHOWN = 100;
+export const PAST_TENSE = { copy: "copied", rename: "renamed", delete: "deleted" };
+
+export function StepTable({ rows }: { rows: { step: Step; note?: string }[] }) {
+  const hasTargets = rows[0]?.step.target !== undefined;
+  return (
+    <div class="key-table steps" role="region" aria-label="Affected keys" tabIndex={0}>
+      <table>
+        <thead>
+          <tr>
+            <th>Key</th>
+            {hasTargets && <th>New key</th>}
+            <th class="number">Note</th>
+          </tr>
+        </thead>
+        <tbody>
+          {rows.map(({ step, note }) => (
+            <tr>
+              <td>
+                <Name of={step.source} />
+              </td>
+              {step.target && (
+                <td>
+                  <Name of={step.target.key} />
+                </td>
+              )}
+              <td class="number">{note && <Badge tone="warning">{note}</Badge>}</td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </div>
+  );
+}
+
+/** etcdctl cannot copy a prefix, so this shows the transaction of the first key. */
+function TransferCommand({ plan, step, keepsLeases }: Props & { step: Step }) {
+  const { data: entry } = useLoad((signal) => readKey(step.source, signal), [step.source]);
+  if (!entry) return null;
+  const isOmitted = isSecret(keyBytes(entry.key)) || entry.value.length > COMMAND_VALUE_BYTES_MAX;
+  const shown = isOmitted ? { ...entry, value: keyBytes("VALUE") } : entry;
+  return (
+    <>
+      <small class="muted">
+        etcdctl has no command for this. It takes one transaction like this for each key
+        {isOmitted && ", with the key's value in place of VALUE"}:
+      </small>
+      <Command of={txnCommand(guards(step), writesOf(plan, step, shown, keepsLeases))} />
+    </>
+  );
+}
+
+interface Props {
+  plan: Plan;
+  keepsLeases: boolean;
+}
+
+export function PlanView({ plan, keepsLeases }: Props) {
+  const { operation, steps, conflicts, total } = plan;
+  const isDelete = operation === "delete";
+  const note = plan.overwrites ? "overwritten" : "exists, skipped";
+  const rows = [
+    ...conflicts.slice(0, STEPS_SHOWN).map((step) => ({ step, note })),
+    ...steps
+      .filter(({ target }) => !target?.revision)
+      .slice(0, STEPS_SHOWN)
+      .map((step) => ({ step })),
+  ].slice(0, STEPS_SHOWN);
+  return (
+    <>
+      <p role="status">
+        <strong>
+          {plural(isDelete ? total : steps.length, "key")} will be {PAST_TENSE[operation]}.
+        </strong>{" "}
+        {plan.leased > 0 && keepsLeases && `${plural(plan.leased, "key")} will keep the lease. `}
+        Keys that change after this preview, at revision {plan.revision}, are left as they are.
+      </p>
+      {conflicts.length > 0 && (
+        <Notice tone="warning">
+          {plural(conflicts.length, "new name is", "new names are")} taken.{" "}
+          {plan.overwrites
+            ? "The existing keys will be overwritten."
+            : "These keys will be skipped."}
+        </Notice>
+      )}
+      {!isDelete && overlaps(plan) && (
+        <Notice>The prefixes overlap. Each key is {PAST_TENSE[operation]} only once.</Notice>
+      )}
+      {rows.length > 0 && <StepTable rows={rows} />}
+      {total > rows.length && (
+        <small class="muted">And {formatCount(total - rows.length)} more.</small>
+      )}
+      {isDelete ? (
+        <Command of={{ run: "del --prefix", args: [keyBytes(plan.source)] }} />
+      ) : (
+        steps[0] && <TransferCommand plan={plan} keepsLeases={keepsLeases} step={steps[0]} />
+      )}
+    </>
+  );
+}

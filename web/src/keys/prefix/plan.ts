@@ -1,0 +1,95 @@
+// Plans a copy, rename or deletion of all keys with a prefix, from a listing at one revision.
+
+import type { Key } from "../key.ts";
+
+export type Operation = "copy" | "rename" | "delete";
+
+export interface Listed {
+  key: Key;
+  modRevision: number;
+  hasLease: boolean;
+}
+
+/** The work for one key. It is done only while both keys have the revisions of the preview. */
+export interface Step {
+  source: Key;
+  sourceRevision: number;
+  /** Absent in a deletion. Its revision is 0 if the key must not exist. */
+  target?: { key: Key; revision: number };
+}
+
+export interface Request {
+  operation: Operation;
+  source: Key;
+  target: Key;
+  overwrites: boolean;
+}
+
+export interface Plan extends Request {
+  /** The revision of the preview. */
+  revision: number;
+  /** The number of keys with the source prefix. */
+  total: number;
+  /** In the order of execution. For a deletion, only the first keys. */
+  steps: Step[];
+  /** The steps whose target exists. They are also in `steps` if the request overwrites. */
+  conflicts: Step[];
+  /** How many of the steps have a source with a lease. */
+  leased: number;
+}
+
+export function overlaps({ source, target }: Request): boolean {
+  return source.startsWith(target) || target.startsWith(source);
+}
+
+/**
+ * If the prefixes overlap, the target of one key can be the source of another, which must go first.
+ * Every target is longer than its source by the same amount, or shorter, so sorting by length gives
+ * such an order.
+ */
+function inSafeOrder(request: Request, sources: Listed[]): Listed[] {
+  if (!overlaps(request)) return sources;
+  const growth = request.target.length - request.source.length;
+  return [...sources].sort((a, b) => (b.key.length - a.key.length) * growth);
+}
+
+/** Plans a copy or a rename. `existing` lists the keys with the target prefix. */
+export function planTransfer(
+  request: Request,
+  revision: number,
+  sources: Listed[],
+  existing: Listed[],
+): Plan {
+  const occupied = new Map(existing.map(({ key, modRevision }) => [key, modRevision]));
+  const total = sources.length;
+  const plan: Plan = { ...request, revision, total, steps: [], conflicts: [], leased: 0 };
+  for (const { key, modRevision, hasLease } of inSafeOrder(request, sources)) {
+    const targetKey = request.target + key.slice(request.source.length);
+    const target = { key: targetKey, revision: occupied.get(targetKey) ?? 0 };
+    const step = { source: key, sourceRevision: modRevision, target };
+    if (target.revision !== 0) {
+      plan.conflicts.push(step);
+      if (!request.overwrites) continue;
+    }
+    plan.steps.push(step);
+    if (hasLease) plan.leased += 1;
+    if (request.operation === "rename") occupied.delete(key);
+  }
+  return plan;
+}
+
+/**
+ * How many of `steps` fit into one transaction. A transaction cannot both delete and put a key, so
+ * the batch ends before a step whose target is the source of an earlier step.
+ */
+export function batchLength(steps: Step[], size: (step: Step) => number, bytesMax: number): number {
+  const sources = new Set<Key>();
+  let bytes = 0;
+  for (const [index, step] of steps.entries()) {
+    bytes += size(step);
+    const isChained = step.target !== undefined && sources.has(step.target.key);
+    if (index > 0 && (bytes > bytesMax || isChained)) return index;
+    sources.add(step.source);
+  }
+  return steps.length;
+}

@@ -1,0 +1,57 @@
+// Lists the keys that an operation on a prefix would affect.
+
+import { formatCount } from "../../lib/format.ts";
+import type { Key } from "../key.ts";
+import type { Store } from "../store.ts";
+import { type Listed, type Plan, planTransfer, type Request } from "./plan.ts";
+
+/** The most keys that one operation handles one by one. Their names are held in memory. */
+export const KEYS_MAX = 250_000;
+const PAGE_KEYS = 5000;
+/** A deletion is one request for the whole range, so its preview needs only a sample. */
+const SAMPLE_KEYS = 1000;
+
+class TooManyKeys extends Error {
+  constructor(count: number) {
+    super(
+      `The prefix has ${formatCount(count)} keys, and the console handles at most ` +
+        `${formatCount(KEYS_MAX)} one by one. Choose a longer prefix.`,
+    );
+  }
+}
+
+/** All keys with the prefix at `revision`, or at the latest revision if that is 0. */
+export async function listAll(store: Store, prefix: Key, revision: number, signal: AbortSignal) {
+  const keys: Listed[] = [];
+  for (let start = prefix; ;) {
+    const page = await store.scan({ prefix, start, limit: PAGE_KEYS, revision }, signal);
+    if (page.count > KEYS_MAX) throw new TooManyKeys(page.count);
+    revision ||= page.revision;
+    for (const { key, modRevision, lease } of page.entries) {
+      keys.push({ key, modRevision, hasLease: lease !== 0n });
+    }
+    const last = page.entries.at(-1);
+    if (last === undefined || page.count <= page.entries.length) return { revision, keys };
+    start = `${last.key}\0`;
+  }
+}
+
+export async function preview(store: Store, request: Request, signal: AbortSignal): Promise<Plan> {
+  const prefix = request.source;
+  if (request.operation === "delete") {
+    const scan = { prefix, start: prefix, limit: SAMPLE_KEYS, revision: 0 };
+    const { revision, count, entries } = await store.scan(scan, signal);
+    const steps = entries.map((entry) => ({
+      source: entry.key,
+      sourceRevision: entry.modRevision,
+    }));
+    return { ...request, revision, total: count, steps, conflicts: [], leased: 0 };
+  }
+  if (request.target === prefix) throw new Error("The two prefixes are equal. Choose another one.");
+  const { revision, keys } = await listAll(store, prefix, 0, signal);
+  if (request.target === "" && keys[0]?.key === prefix) {
+    throw new Error("One key equals the prefix, and its new name would be empty. Choose a prefix.");
+  }
+  const existing = await listAll(store, request.target, revision, signal);
+  return planTransfer(request, revision, keys, existing.keys);
+}

@@ -1,0 +1,183 @@
+// Executes a plan in guarded transactions, and records the outcome for every key.
+//
+// Each key is handled atomically: a rename puts the new key and deletes the old one in the same
+// transaction. A key that differs from the preview is skipped. A write is never repeated after an
+// error that leaves its outcome open.
+
+import type { Key } from "../key.ts";
+import { exceededLimit, isRejection } from "../store.ts";
+import type { Entry, KeyGuard, Store, Write } from "../store.ts";
+import { batchLength, type Plan, type Step } from "./plan.ts";
+import { listAll } from "./preview.ts";
+
+/** The default of `--max-txn-ops` is 128, and a key takes up to two comparisons and operations. */
+const BATCH_KEYS_MAX = 64;
+/** A third of the default of `--max-request-bytes`. */
+const BATCH_BYTES_MAX = 512 * 1024;
+/** The sizes of the values are unknown at first, so the first read is small. */
+const FIRST_READ_KEYS = 4;
+
+export type Outcome = "done" | "changed" | "too large" | "unknown";
+
+export interface Report {
+  steps: Step[];
+  /** A step without an outcome was not started. Empty if the whole prefix was deleted at once. */
+  outcomes: Map<Step, Outcome>;
+  counts: Record<Outcome, number>;
+  total: number;
+  /** Why the run ended early, unless the user stopped it. */
+  error?: unknown;
+}
+
+export interface Options {
+  /** Whether the new keys get the leases of their sources. */
+  keepsLeases: boolean;
+  /** Stops the run between two transactions. */
+  signal: AbortSignal;
+  onProgress: (report: Report) => void;
+}
+
+class Run {
+  readonly report: Report;
+  private keysMax = BATCH_KEYS_MAX;
+  private bytesMax = BATCH_BYTES_MAX;
+  private readKeys = FIRST_READ_KEYS;
+  private sources = new Map<Key, Entry | undefined>();
+
+  constructor(
+    private readonly store: Store,
+    private readonly plan: Plan,
+    private readonly options: Options,
+  ) {
+    const steps = plan.operation === "delete" ? [] : plan.steps;
+    const total = plan.operation === "delete" ? plan.total : steps.length;
+    const counts = { done: 0, changed: 0, "too large": 0, unknown: 0 };
+    this.report = { steps, outcomes: new Map(), counts, total };
+  }
+
+  /** Deletes the prefix at once if nothing in it is newer than the preview, or else key by key. */
+  async deletePrefix(): Promise<void> {
+    const { source: prefix, revision } = this.plan;
+    const guard = { prefix, revisionMax: revision };
+    const result = await this.store
+      .commit([guard], [{ deletePrefix: prefix }])
+      .catch((error: unknown) => {
+        if (!isRejection(error)) this.report.counts.unknown = this.report.total;
+        throw error;
+      });
+    if (result) {
+      this.report.counts.done = this.report.total = result.deleted;
+      return;
+    }
+    const { keys } = await listAll(this.store, prefix, 0, this.options.signal);
+    const steps = keys.map(({ key, modRevision }) => ({
+      source: key,
+      sourceRevision: modRevision,
+    }));
+    Object.assign(this.report, { steps, total: steps.length });
+    const isNewer = (step: Step) => step.sourceRevision > revision;
+    this.record(steps.filter(isNewer), "changed");
+    await this.applyAll(steps.filter((step) => !isNewer(step)));
+  }
+
+  async transfer(): Promise<void> {
+    const { steps } = this.plan;
+    for (let at = 0; at < steps.length && !this.options.signal.aborted;) {
+      const window = await this.readSources(steps.slice(at, at + this.readKeys));
+      at += window.length;
+      const isSame = (step: Step) =>
+        this.sources.get(step.source)?.modRevision === step.sourceRevision;
+      this.record(
+        window.filter((step) => !isSame(step)),
+        "changed",
+      );
+      await this.applyAll(window.filter(isSame));
+    }
+  }
+
+  /** Reads the values of a first part of `steps`, and returns that part. */
+  private async readSources(steps: Step[]): Promise<Step[]> {
+    try {
+      const entries = await this.store.read(steps.map((step) => step.source));
+      this.sources = new Map(steps.map((step, index) => [step.source, entries[index]]));
+    } catch (error) {
+      if (exceededLimit(error) === undefined || steps.length === 1) throw error;
+      this.keysMax = steps.length >> 1;
+      return this.readSources(steps.slice(0, this.keysMax));
+    }
+    const bytes = steps.reduce((sum, step) => sum + this.size(step), 0);
+    const fitting = Math.ceil((steps.length * BATCH_BYTES_MAX) / bytes);
+    this.readKeys = Math.min(fitting, steps.length * 2, this.keysMax);
+    return steps;
+  }
+
+  private size(step: Step): number {
+    const names = step.source.length + (step.target?.key.length ?? 0);
+    return 2 * names + (this.sources.get(step.source)?.value.length ?? 0);
+  }
+
+  private async applyAll(steps: Step[]): Promise<void> {
+    for (let at = 0; at < steps.length && !this.options.signal.aborted;) {
+      const next = steps.slice(at, at + this.keysMax);
+      const length = batchLength(next, (step) => this.size(step), this.bytesMax);
+      await this.apply(next.slice(0, length));
+      at += length;
+    }
+  }
+
+  /** Commits a batch. If a guard fails or a limit is exceeded, its halves are tried separately. */
+  private async apply(batch: Step[]): Promise<void> {
+    const half = Math.ceil(batch.length / 2);
+    const writes = batch.flatMap((step) =>
+      writesOf(this.plan, step, this.sources.get(step.source), this.options.keepsLeases),
+    );
+    try {
+      if (await this.store.commit(batch.flatMap(guards), writes)) return this.record(batch, "done");
+      if (batch.length === 1) return this.record(batch, "changed");
+    } catch (error) {
+      const limit = exceededLimit(error);
+      if (limit === undefined && !isRejection(error)) this.record(batch, "unknown");
+      if (limit === "bytes" && batch.length === 1) return this.record(batch, "too large");
+      if (limit === undefined || batch.length === 1) throw error;
+      if (limit === "operations") this.keysMax = half;
+      else this.bytesMax = batch.reduce((sum, step) => sum + this.size(step), 0) / 2;
+    }
+    await this.applyAll(batch.slice(0, half));
+    await this.applyAll(batch.slice(half));
+  }
+
+  private record(steps: Step[], outcome: Outcome): void {
+    for (const step of steps) this.report.outcomes.set(step, outcome);
+    this.report.counts[outcome] += steps.length;
+    this.options.onProgress(this.report);
+  }
+}
+
+export function guards({ source, sourceRevision, target }: Step): KeyGuard[] {
+  return [{ key: source, revision: sourceRevision }, ...(target ? [target] : [])];
+}
+
+/** `entry` is the source of the step. A deletion does not need it. */
+export function writesOf(plan: Plan, step: Step, entry: Entry | undefined, keepsLease: boolean) {
+  const deletion: Write = { delete: step.source };
+  if (step.target === undefined) return [deletion];
+  if (entry === undefined) throw new Error("A key was not read before it was copied.");
+  const put = { put: step.target.key, value: entry.value, lease: keepsLease ? entry.lease : 0n };
+  return plan.operation === "rename" ? [put, deletion] : [put];
+}
+
+export function notStarted({ total, counts }: Report): number {
+  return Object.values(counts).reduce((left, count) => left - count, total);
+}
+
+/** Never rejects: an error is part of the report. */
+export async function run(store: Store, plan: Plan, options: Options): Promise<Report> {
+  const execution = new Run(store, plan, options);
+  try {
+    await (plan.operation === "delete" ? execution.deletePrefix() : execution.transfer());
+  } catch (error) {
+    const isStop = error instanceof Error && error.name === "AbortError";
+    if (!isStop) execution.report.error = error;
+  }
+  return execution.report;
+}

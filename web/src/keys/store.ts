@@ -1,0 +1,67 @@
+// The reads and guarded writes that the Keys page needs, in terms that hide the JSON encoding.
+
+import type { Key } from "./key.ts";
+
+export interface Entry {
+  key: Key;
+  value: Uint8Array;
+  createRevision: number;
+  modRevision: number;
+  version: number;
+  /** 0 if the key has no lease. */
+  lease: bigint;
+}
+
+/** A condition on `mod_revision`, which is 0 for a key that does not exist. */
+export interface KeyGuard {
+  key: Key;
+  revision: number;
+}
+
+export type Guard = KeyGuard | { prefix: Key; revisionMax: number };
+
+export type Write =
+  { put: Key; value: Uint8Array; lease: bigint | "keep" } | { delete: Key } | { deletePrefix: Key };
+
+export interface Scan {
+  prefix: Key;
+  start: Key;
+  limit: number;
+  /** 0 for the latest. */
+  revision: number;
+}
+
+export interface ScanPage {
+  /** The latest revision of the store. */
+  revision: number;
+  /** The number of keys from the start of the page to the end of the prefix. */
+  count: number;
+  /** Without their values. */
+  entries: Entry[];
+}
+
+export interface Store {
+  scan(scan: Scan, signal: AbortSignal): Promise<ScanPage>;
+  /** Reads the keys in one transaction. */
+  read(keys: Key[]): Promise<(Entry | undefined)[]>;
+  /** Applies all writes if all guards hold. Otherwise it applies none, and returns undefined. */
+  commit(guards: Guard[], writes: Write[]): Promise<{ deleted: number } | undefined>;
+}
+
+/** The gRPC codes with which a server rejects a write before it applies the write. */
+const REJECTIONS = new Set<unknown>([3, 5, 7, 9, 11, 16]);
+
+/**
+ * Whether a failed write is known to have had no effect. A timeout or a lost connection leaves that
+ * open, and so does a full database: etcd may apply the write that raises the alarm.
+ */
+export function isRejection(error: unknown): boolean {
+  return error instanceof Error && "code" in error && REJECTIONS.has(error.code);
+}
+
+/** The limit of the server that a transaction exceeded, if that is why it failed. */
+export function exceededLimit(error: unknown): "operations" | "bytes" | undefined {
+  const message = error instanceof Error ? error.message : "";
+  if (message.includes("too many operations")) return "operations";
+  return /too large|larger than max/.test(message) ? "bytes" : undefined;
+}

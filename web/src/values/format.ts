@@ -1,0 +1,74 @@
+// Detects the format of a value, and renders the value in each format that suits it.
+
+import { toYaml } from "./document.ts";
+import { formatHex } from "./hex.ts";
+import { indentJson, parseJson } from "./json.ts";
+import { decodeBuiltIn, describeObject, encryption, type KubernetesObject } from "./kubernetes.ts";
+import { readableText } from "./text.ts";
+
+export type Format = "kubernetes" | "json" | "yaml" | "text" | "hex";
+
+export const FORMAT_NAMES: Record<Format, string> = {
+  kubernetes: "Kubernetes",
+  json: "JSON",
+  yaml: "YAML",
+  text: "Text",
+  hex: "Hex",
+};
+
+export interface Decoded {
+  value: Uint8Array;
+  /** The formats that can show the value, the best first. */
+  formats: [Format, ...Format[]];
+  text?: string | undefined;
+  object?: KubernetesObject | undefined;
+  encryption?: { provider: string; key: string } | undefined;
+}
+
+/** Almost any text is valid YAML, so this looks for a mapping or a list in the first lines. */
+function looksLikeYaml(text: string): boolean {
+  const lines = text.slice(0, 2000).split("\n");
+  const content = lines.filter((line) => !/^\s*(?:#|---|$)/.test(line));
+  const isEntry = (line: string) => /^\s*(?:- |["']?[\w./-]+["']?:(?:\s|$))/.test(line);
+  return isEntry(content[0] ?? "") && content.filter(isEntry).length >= 2;
+}
+
+export function decode(value: Uint8Array): Decoded {
+  const encrypted = encryption(value);
+  if (encrypted) return { value, formats: ["hex"], encryption: encrypted };
+  const builtIn = decodeBuiltIn(value);
+  if (builtIn) return { value, formats: ["kubernetes", "hex"], object: builtIn };
+  const text = readableText(value);
+  if (text === undefined) return { value, formats: ["hex"] };
+  const json = /^\s*[{[]/.test(text) ? parseJson(text) : undefined;
+  const object = describeObject(json);
+  if (object) return { value, text, object, formats: ["kubernetes", "json", "text", "hex"] };
+  if (json) return { value, text, formats: ["json", "yaml", "text", "hex"] };
+  return { value, text, formats: looksLikeYaml(text) ? ["yaml", "text", "hex"] : ["text", "hex"] };
+}
+
+/** The value as text in `format`, which is one of `decoded.formats`. */
+export function render(decoded: Decoded, format: Format): string {
+  const { value, text, object } = decoded;
+  if (format === "kubernetes" && object) return toYaml(object.document);
+  if (format === "hex" || text === undefined) return formatHex(value);
+  if (format === "json") return indentJson(text) ?? text;
+  const json = format === "yaml" && decoded.formats.includes("json") && parseJson(text);
+  return json ? toYaml(json) : text;
+}
+
+/**
+ * Two values in a common format for a diff. Values that differ never render alike: if indenting or
+ * decoding hides the difference, a more literal format is used. `isExact` allows only text and hex.
+ */
+export function renderPair(before: Uint8Array, after: Uint8Array, isExact: boolean) {
+  const sides = [decode(before), decode(after)] as const;
+  const candidates: Format[] = isExact ? ["text"] : ["json", "kubernetes", "text"];
+  const show = (side: Decoded, format: Format) => (side.value.length ? render(side, format) : "");
+  for (const format of candidates) {
+    if (!sides.every((side) => side.value.length === 0 || side.formats.includes(format))) continue;
+    const pair = { format, before: show(sides[0], format), after: show(sides[1], format) };
+    if (pair.before !== pair.after || format === "text") return pair;
+  }
+  return { format: "hex" as Format, before: formatHex(before), after: formatHex(after) };
+}

@@ -1,0 +1,150 @@
+// Shows a value in the formats that suit it. Long values render only their visible rows.
+
+import { useMemo, useState } from "preact/hooks";
+import { Badge, Bytes, CopyButton, Empty, Notice } from "../ui/index.ts";
+import { decode, type Format, FORMAT_NAMES, render } from "./format.ts";
+import { hexRow, hexRowCount } from "./hex.ts";
+import { highlight, type Syntax } from "./highlight.ts";
+import type { KubernetesObject } from "./kubernetes.ts";
+import { escapeCharacter, INVISIBLE, wrapLines } from "./text.ts";
+import { VirtualList } from "./virtual-list.tsx";
+import "./values.css";
+
+const ROW_HEIGHT = 19;
+/** Shorter text is rendered whole, so that it wraps and the browser can search it. */
+const WHOLE_LENGTH_MAX = 32 * 1024;
+const WHOLE_LINES_MAX = 1000;
+const ROW_LENGTH = 100;
+const LABELS_SHOWN_MAX = 40;
+
+const REGION = { class: "code-frame code-view", role: "region", "aria-label": "Value" } as const;
+const SYNTAXES: Partial<Record<Format, Syntax>> = {
+  json: "json",
+  yaml: "yaml",
+  kubernetes: "yaml",
+};
+
+function Line({ text, syntax }: { text: string; syntax: Syntax }) {
+  const visible = (part: string, index: number) =>
+    index % 2 ? <span class="escape">{escapeCharacter(part)}</span> : part;
+  return (
+    <span>
+      {highlight(text, syntax).map((token) => (
+        <span class={token.kind && `token-${token.kind}`}>
+          {token.text.split(INVISIBLE).map(visible)}
+        </span>
+      ))}
+    </span>
+  );
+}
+
+function TextView({ text, syntax }: { text: string; syntax: Syntax }) {
+  const { rows, isWhole } = useMemo(() => {
+    const isWhole = text.length <= WHOLE_LENGTH_MAX && text.split("\n").length <= WHOLE_LINES_MAX;
+    return { rows: wrapLines(text, isWhole ? Infinity : ROW_LENGTH), isWhole };
+  }, [text]);
+  const row = (index: number, style?: Record<string, string>) => (
+    <div key={index} class="code-line" style={style} data-number={rows[index]?.number}>
+      <Line text={rows[index]?.text ?? ""} syntax={syntax} />
+    </div>
+  );
+  if (!isWhole) {
+    return <VirtualList count={rows.length} rowHeight={ROW_HEIGHT} row={row} attributes={REGION} />;
+  }
+  return (
+    <div {...REGION} tabIndex={0}>
+      {rows.map((_, index) => row(index))}
+    </div>
+  );
+}
+
+function HexView({ value }: { value: Uint8Array }) {
+  const row = (index: number, style: Record<string, string>) => {
+    const { offset, digits, ascii } = hexRow(value, index);
+    return (
+      <div key={index} class="hex-line" style={style}>
+        <span class="muted">{offset}</span>
+        <span>{digits}</span>
+        <span class="token-name">{ascii}</span>
+      </div>
+    );
+  };
+  const count = hexRowCount(value);
+  return <VirtualList count={count} rowHeight={ROW_HEIGHT} row={row} attributes={REGION} />;
+}
+
+function ObjectSummary({ object }: { object: KubernetesObject }) {
+  const facts = {
+    Kind: `${object.kind} (${object.apiVersion})`,
+    Name: object.name,
+    Namespace: object.namespace,
+    Created: object.created,
+  };
+  const unshown = object.labels.length - LABELS_SHOWN_MAX;
+  return (
+    <dl class="facts object-summary">
+      {Object.entries(facts)
+        .filter(([, text]) => text)
+        .map(([name, text]) => (
+          <>
+            <dt>{name}</dt>
+            <dd>
+              <Bytes value={text} limit={256} />
+            </dd>
+          </>
+        ))}
+      {object.labels.length > 0 && (
+        <>
+          <dt>Labels</dt>
+          <dd class="labels">
+            {object.labels.slice(0, LABELS_SHOWN_MAX).map(([name, text]) => (
+              <Badge>
+                <Bytes value={`${name}=${text}`} limit={100} />
+              </Badge>
+            ))}
+            {unshown > 0 && `and ${unshown} more`}
+          </dd>
+        </>
+      )}
+    </dl>
+  );
+}
+
+export function ValueViewer({ value }: { value: Uint8Array }) {
+  const decoded = useMemo(() => decode(value), [value]);
+  const [chosen, choose] = useState<Format>();
+  const format = chosen && decoded.formats.includes(chosen) ? chosen : decoded.formats[0];
+  const text = useMemo(
+    () => (format === "hex" ? undefined : render(decoded, format)),
+    [decoded, format],
+  );
+  if (value.length === 0) return <Empty title="The value is empty" />;
+  return (
+    <div class="stack value-viewer">
+      <div class="row">
+        <div class="segmented" role="group" aria-label="Format">
+          {decoded.formats.map((name) => (
+            <button class="small" aria-pressed={name === format} onClick={() => choose(name)}>
+              {FORMAT_NAMES[name]}
+            </button>
+          ))}
+        </div>
+        <span class="grow" />
+        {text !== undefined && <CopyButton text={text} label={`Copy as ${FORMAT_NAMES[format]}`} />}
+      </div>
+      {decoded.encryption && (
+        <Notice>
+          Kubernetes' API server encrypted this value with the provider{" "}
+          <code>{decoded.encryption.provider}</code> and the key{" "}
+          <code>{decoded.encryption.key}</code>. Read it with <code>kubectl</code>.
+        </Notice>
+      )}
+      {format === "kubernetes" && decoded.object && <ObjectSummary object={decoded.object} />}
+      {text === undefined ? (
+        <HexView value={value} />
+      ) : (
+        <TextView key={format} text={text} syntax={SYNTAXES[format] ?? "none"} />
+      )}
+    </div>
+  );
+}
