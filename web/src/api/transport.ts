@@ -105,6 +105,8 @@ async function overNetwork<T>(operation: Promise<T>, signal?: AbortSignal): Prom
   try {
     return await operation;
   } catch (error) {
+    const isTimeout = error instanceof DOMException && error.name === "TimeoutError";
+    if (isTimeout) throw new ApiError("unavailable", "the server did not answer in time");
     if (signal?.aborted) throw error;
     connection.update({ isDisconnected: true });
     throw new ApiError("disconnected", "the server does not answer");

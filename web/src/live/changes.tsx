@@ -1,0 +1,137 @@
+// Shows the changes under a prefix as they happen.
+import { useEffect, useMemo, useState } from "preact/hooks";
+import { api, toApiError, type WatchResponse } from "../api/index.ts";
+import { credentials, noteError } from "../api/transport.ts";
+import { prefixRange } from "../lib/bytes.ts";
+import { formatCount, plural } from "../lib/format.ts";
+import { setParams, useRoute } from "../lib/router.ts";
+import { Command, Empty, Failure, Field, Loading, Notice, Panel } from "../ui/index.ts";
+import { ChangeTable } from "./change-table.tsx";
+import { PauseButton, PrefixField, StreamBadge } from "./controls.tsx";
+import { Feed, filtered, MAX_ROWS, type Change, type Filter } from "./feed.ts";
+import { useStream, type Stream } from "./stream.ts";
+
+/** The table is drawn at this interval, however fast the changes arrive. */
+const DRAW_MS = 250;
+
+function useWatch(prefix: Uint8Array, feed: Feed): Stream {
+  const [, setDrawn] = useState(0);
+  useEffect(() => {
+    const timer = setInterval(() => setDrawn(feed.received), DRAW_MS);
+    return () => clearInterval(timer);
+  }, [feed]);
+  const open = (signal: AbortSignal) => {
+    const start = { start_revision: feed.nextRevision, progress_notify: true };
+    return api.watch({ ...prefixRange(prefix), ...start }, signal);
+  };
+  const receive = (response: WatchResponse) => {
+    try {
+      feed.receive(response, Date.now());
+    } catch (thrown) {
+      // A watch reports an expired token in a response, where the transport does not look.
+      throw noteError(toApiError(thrown), credentials.token);
+    }
+  };
+  return useStream(open, receive, [feed]);
+}
+
+export function Changes() {
+  const { params, bytes } = useRoute();
+  const prefix = bytes("prefix");
+  const filter = { text: params.filter ?? "", kind: params.kind ?? "" };
+  const [restarts, setRestarts] = useState(0);
+  const feed = useMemo(() => new Feed(), [params.prefix, restarts]);
+  feed.filter = filter;
+  const stream = useWatch(prefix, feed);
+  // While the table is paused, the watch goes on, so that the server need not keep the changes.
+  const [frozen, setFrozen] = useState<{ feed: Feed; changes: Change[]; matched: number }>();
+  const paused = frozen?.feed === feed ? frozen : undefined;
+  const toggle = () =>
+    setFrozen(paused ? undefined : { feed, changes: feed.latest(), matched: feed.matched });
+  const changes = filtered(paused?.changes ?? feed.latest(), filter);
+  const status = (
+    <>
+      <span class="muted">
+        {plural(feed.received, "change")} received
+        {paused && `, ${formatCount(feed.matched - paused.matched)} new since the pause`}
+        {changes.length === MAX_ROWS && `; the table keeps ${MAX_ROWS}`}
+      </span>
+      <StreamBadge stream={stream} isPaused={Boolean(paused)} />
+    </>
+  );
+  return (
+    <>
+      <div class="row fields">
+        <PrefixField />
+        <FilterFields filter={filter} />
+        <span class="grow" />
+        <PauseButton isPaused={Boolean(paused)} toggle={toggle} />
+        <button onClick={() => setRestarts(restarts + 1)}>Clear</button>
+      </div>
+      <Gaps feed={feed} />
+      <Panel title="Changes" actions={status} class="grow" flush>
+        <Content stream={stream} changes={changes} isFiltered={feed.received > 0} />
+      </Panel>
+      <Command of={{ run: "watch --prefix", args: [prefix] }} />
+    </>
+  );
+}
+
+function FilterFields({ filter }: { filter: Filter }) {
+  return (
+    <>
+      <Field label="Key contains">
+        <input
+          class="mono"
+          type="search"
+          spellcheck={false}
+          value={filter.text}
+          onInput={(event) => setParams({ filter: event.currentTarget.value }, { replace: true })}
+        />
+      </Field>
+      <Field label="Kind">
+        <select value={filter.kind} onChange={(e) => setParams({ kind: e.currentTarget.value })}>
+          <option value="">All changes</option>
+          <option value="create">Creations</option>
+          <option value="update">Updates</option>
+          <option value="delete">Deletions</option>
+        </select>
+      </Field>
+    </>
+  );
+}
+
+function Gaps({ feed: { missed, rewoundTo } }: { feed: Feed }) {
+  return (
+    <>
+      {missed && (
+        <Notice tone="warning">
+          <strong>Some changes may be missing.</strong> Revisions between {missed.from} and{" "}
+          {missed.to} were compacted before the console could read them.
+        </Notice>
+      )}
+      {rewoundTo !== undefined && (
+        <Notice tone="warning">
+          <strong>The member is back at revision {rewoundTo}.</strong> It is catching up, or the
+          cluster was restored. Press Clear to watch from its present state.
+        </Notice>
+      )}
+    </>
+  );
+}
+
+function Content(props: { stream: Stream; changes: Change[]; isFiltered: boolean }) {
+  const { stream, changes, isFiltered } = props;
+  const { error, isOpen, retry } = stream;
+  if (error && !(error.isTransient && changes.length)) {
+    const needs = "You must be allowed to read all keys with the prefix. Enter a longer prefix.";
+    return <Failure error={error} needs={needs} retry={retry} />;
+  }
+  if (changes.length) return <ChangeTable changes={changes} />;
+  if (!isOpen) return <Loading />;
+  return (
+    <Empty title={isFiltered ? "No change matches the filter" : "No changes yet"}>
+      Changes appear here as they happen, the newest first.
+    </Empty>
+  );
+}

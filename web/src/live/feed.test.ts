@@ -1,0 +1,59 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { watchResponse } from "../api/etcd.ts";
+import { Feed, MAX_KEY_BYTES, MAX_ROWS, MAX_VALUE_BYTES } from "./feed.ts";
+
+function receive(feed: Feed, revision: number, response: object) {
+  feed.receive(watchResponse({ header: { revision }, ...response }), 0);
+}
+
+function puts(first: number, count: number, key = "k", value = "") {
+  const kv = (i: number) => ({ key: btoa(key), value: btoa(value), mod_revision: first + i });
+  return { events: Array.from({ length: count }, (_, i) => ({ kv: kv(i) })) };
+}
+
+test("a watch resumes after the last change that it has delivered", () => {
+  const feed = new Feed();
+  const steps = [
+    [10, { created: true }, 11],
+    [50, puts(11, 2), 13],
+    [60, { created: true }, 13],
+    [60, {}, 61],
+  ] as const;
+  for (const [revision, response, next] of steps) {
+    receive(feed, revision, response);
+    assert.deepEqual([feed.nextRevision, feed.rewoundTo], [next, undefined]);
+  }
+  receive(feed, 20, { created: true });
+  assert.deepEqual([feed.nextRevision, feed.rewoundTo], [61, 20]);
+});
+
+test("a compaction is recorded and skipped, and a refusal ends the watch", () => {
+  const feed = new Feed();
+  receive(feed, 10, { created: true });
+  const compacted = { canceled: true, compact_revision: 40 };
+  assert.throws(() => receive(feed, 0, compacted), { kind: "unavailable" });
+  assert.deepEqual([feed.missed, feed.nextRevision], [{ from: 11, to: 39 }, 40]);
+  const reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+  const refused = { created: true, canceled: true, cancel_reason: reason };
+  assert.throws(() => receive(feed, 50, refused), { kind: "refused" });
+});
+
+test("only the start of the newest changes is kept", () => {
+  const feed = new Feed();
+  receive(feed, 1000, puts(1, 1000, "k".repeat(2000), "v".repeat(2000)));
+  const [newest, ...older] = feed.latest();
+  assert.deepEqual([newest?.revision, older.length + 1, feed.received], [1000, MAX_ROWS, 1000]);
+  assert.deepEqual(
+    [newest?.key.buffer.byteLength, newest?.value.buffer.byteLength, newest?.valueSize],
+    [MAX_KEY_BYTES, MAX_VALUE_BYTES, 2000],
+  );
+});
+
+test("a busy key does not push out a rare match", () => {
+  const feed = new Feed();
+  feed.filter = { text: "RARE\\r", kind: "" };
+  receive(feed, 1, puts(1, 1, "/rare\r"));
+  receive(feed, 5001, puts(2, 5000, "/busy"));
+  assert.deepEqual([feed.latest().length, feed.latest()[0]?.revision], [1, 1]);
+});

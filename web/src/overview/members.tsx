@@ -1,0 +1,88 @@
+// The table of members. A member that does not answer keeps its row.
+import { formatCount, formatId, formatPercent, formatSize } from "../lib/format.ts";
+import { Badge, Bytes, Meter, type Tone } from "../ui/index.ts";
+import { seriesColor, Swatch } from "./chart.tsx";
+import { quotaFraction, quotaTone, type Condition, type MemberSummary } from "./summary.ts";
+
+const TONES: Record<Condition, Tone> = {
+  healthy: "good",
+  unstarted: "warning",
+  unknown: "warning",
+  unreachable: "bad",
+  "no leader": "bad",
+  "not serving": "bad",
+};
+
+const UNKNOWN = <span class="muted">–</span>;
+
+export function MemberTable({ members, isStale }: { members: MemberSummary[]; isStale: boolean }) {
+  return (
+    <table class="members">
+      <thead>
+        <tr>
+          <th>Name</th>
+          <th>State</th>
+          <th>Role</th>
+          <th>ID</th>
+          <th>Client URL</th>
+          <th>Version</th>
+          <th class="number">Lag</th>
+          <th class="number">Watchers</th>
+          <th class="number">Size</th>
+          <th>Quota</th>
+        </tr>
+      </thead>
+      <tbody>
+        {members.map((member, i) => (
+          <MemberRow key={member.member.ID} of={member} color={seriesColor(i)} isStale={isStale} />
+        ))}
+      </tbody>
+    </table>
+  );
+}
+
+function MemberRow({ of, color, isStale }: { of: MemberSummary; color: string; isStale: boolean }) {
+  const { name, member, condition, role, status, lag, counters, space } = of;
+  const fraction = quotaFraction(of);
+  return (
+    <tr>
+      <th scope="row">
+        <Swatch color={color} />
+        <Bytes value={name} />
+      </th>
+      <td>
+        {isStale ? (
+          <Badge>was {condition}</Badge>
+        ) : (
+          <Badge tone={TONES[condition]}>{condition}</Badge>
+        )}
+      </td>
+      <td>{role === "leader" ? <strong>{role}</strong> : role}</td>
+      <td class="mono muted">{formatId(member.ID)}</td>
+      <td class="mono muted">
+        {member.clientURLs.map((url) => (
+          <div>{url}</div>
+        ))}
+      </td>
+      <td>
+        {!status && UNKNOWN}
+        {status &&
+          (of.quorate_version ? `Quorate ${of.quorate_version}` : `etcd ${status.version}`)}
+      </td>
+      <td class="number" title="Committed log entries that the member has not applied">
+        {lag === undefined ? UNKNOWN : formatCount(lag)}
+      </td>
+      <td class="number">{counters ? formatCount(counters.watchers) : UNKNOWN}</td>
+      <td class="number">{space ? formatSize(space.used) : UNKNOWN}</td>
+      <td>
+        {space?.quota ? (
+          <>
+            <Meter fraction={fraction} tone={quotaTone(fraction)} /> {formatPercent(fraction)}
+          </>
+        ) : (
+          UNKNOWN
+        )}
+      </td>
+    </tr>
+  );
+}

@@ -1,0 +1,173 @@
+// The Overview page: the health of the cluster, its members, and charts of their activity.
+import { api, type OverviewResponse } from "../api/index.ts";
+import * as format from "../lib/format.ts";
+import { useLoad } from "../lib/load.ts";
+import { Command, Loaded, Page, Panel, Stat } from "../ui/index.ts";
+import { summarizeBackup, type BackupSummary } from "./backup.ts";
+import { Chart, seriesColor } from "./chart.tsx";
+import { MemberTable } from "./members.tsx";
+import { Problems } from "./problems.tsx";
+import { addSample, committedEarlier, latency, measured, POLL_MS, rate, sizes } from "./samples.ts";
+import type { Measure, Sample } from "./samples.ts";
+import { quotaFraction, quotaTone, summarize, verdict } from "./summary.ts";
+import type { MemberSummary, Summary, Verdict } from "./summary.ts";
+import "./overview.css";
+
+/** The samples outlive the page, so that a visit to another page does not empty the charts. */
+let recorded: Sample[] = [];
+
+/** A server that hangs must not leave the last healthy state on the screen. */
+const TIMEOUT_MS = 15_000;
+
+async function poll(signal: AbortSignal) {
+  // The members are asked at the start of the call, but a dead member delays its end.
+  const time = Date.now();
+  const overview = await api.overview(
+    {},
+    AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]),
+  );
+  recorded = addSample(recorded, overview, time);
+  return { overview, samples: recorded };
+}
+
+export function OverviewPage() {
+  const load = useLoad(poll, [], { refreshMs: POLL_MS });
+  const overview = load.data?.overview;
+  const facts = overview && (
+    <span class="muted">
+      Cluster <span class="mono">{format.formatId(overview.header.cluster_id)}</span> ·
+      Authentication {overview.is_auth_enabled ? "enabled" : "disabled"}
+    </span>
+  );
+  return (
+    <Page title="Overview" actions={facts}>
+      <Loaded load={load}>{(data) => <Cluster {...data} isStale={Boolean(load.error)} />}</Loaded>
+      <Command of={{ tool: "quorate", run: "cluster status" }} />
+    </Page>
+  );
+}
+
+function Cluster(props: { overview: OverviewResponse; samples: Sample[]; isStale: boolean }) {
+  const { overview, samples, isStale } = props;
+  const summary = summarize(overview, committedEarlier(samples));
+  const backup = summarizeBackup(summary.members);
+  const lastSeen = `Last answer at ${format.formatTime(samples.at(-1)?.time ?? 0)}`;
+  const health: Verdict = isStale
+    ? { tone: "neutral", title: "Unknown", detail: lastSeen }
+    : verdict(summary, overview.alarms.length);
+  return (
+    <>
+      <Figures summary={summary} health={health} backup={backup} />
+      <Problems summary={summary} alarms={overview.alarms} backup={backup} />
+      <Panel title="Members" flush>
+        <MemberTable members={summary.members} isStale={isStale} />
+      </Panel>
+      <Charts members={summary.members} samples={samples} />
+    </>
+  );
+}
+
+function Figures(props: { summary: Summary; health: Verdict; backup?: BackupSummary }) {
+  const { summary, health, backup } = props;
+  const { members, leader, mayFail, quorum, voters } = summary;
+  const latest = (of: (member: MemberSummary) => number | undefined) => {
+    const values = members.flatMap((member) => of(member) ?? []);
+    return values.length ? format.formatCount(Math.max(...values)) : "–";
+  };
+  const keys = (leader?.counters ?? members.find(({ counters }) => counters)?.counters)?.keys;
+  const term = Math.max(0, ...members.map(({ status }) => status?.raftTerm ?? 0));
+  return (
+    <dl class="stats">
+      <Stat label="Status" tone={health.tone} detail={health.detail}>
+        {health.title}
+      </Stat>
+      <Stat label="Members that may fail" detail={`The quorum is ${quorum} of ${voters}`}>
+        {health.title === "Unknown" ? "–" : mayFail}
+      </Stat>
+      <Stat label="Leader" detail={term > 0 && `Term ${format.formatCount(term)}`}>
+        {leader?.name ?? "None"}
+      </Stat>
+      <Stat label="Keys" detail={`Revision ${latest(({ status }) => status?.header.revision)}`}>
+        {keys === undefined ? "–" : format.formatCount(keys)}
+      </Stat>
+      <SpaceFigure members={members} />
+      <BackupFigure backup={backup} />
+    </dl>
+  );
+}
+
+function SpaceFigure({ members }: { members: MemberSummary[] }) {
+  const [fullest] = members
+    .filter(({ space }) => space)
+    .sort((a, b) => quotaFraction(b) - quotaFraction(a));
+  if (!fullest?.space) return <Stat label="Database">–</Stat>;
+  const { used, quota } = fullest.space;
+  const fraction = quotaFraction(fullest);
+  const detail = quota
+    ? `${format.formatPercent(fraction)} of the ${format.formatSize(quota)} quota`
+    : "No quota is reported";
+  return (
+    <Stat label="Database" tone={quotaTone(fraction)} detail={detail}>
+      {format.formatSize(used)}
+    </Stat>
+  );
+}
+
+function BackupFigure({ backup }: { backup?: BackupSummary }) {
+  if (!backup) {
+    return (
+      <Stat label="Continuous backup" tone="neutral" detail="No member reports a backup">
+        Off
+      </Stat>
+    );
+  }
+  const { uploaders, lagMs, revision, verifiedAt, problems } = backup;
+  const age = format.formatDuration(Date.now() - verifiedAt * 1000);
+  const detail = (
+    <>
+      <div>
+        {uploaders.length ? `By ${uploaders.join(", ")}` : "No member uploads"}
+        {revision > 0 && `, to revision ${format.formatCount(revision)}`}
+      </div>
+      <div>{verifiedAt ? `Verified ${age} ago` : "Never verified"}</div>
+    </>
+  );
+  const state = lagMs ? `${format.formatDuration(lagMs)} behind` : "Up to date";
+  return (
+    <Stat label="Continuous backup" tone={problems.length ? "warning" : undefined} detail={detail}>
+      {revision ? state : "Not restorable"}
+    </Stat>
+  );
+}
+
+const RATE = { unit: "per second", format: format.formatRate };
+const LATENCY = { unit: "mean latency", format: format.formatDuration };
+
+/** A chart without a measure shows the size of the database. */
+const CHARTS: (typeof RATE & { title: string; measure?: Measure })[] = [
+  { title: "Writes applied", measure: rate("applied"), ...RATE },
+  { title: "Reads", measure: rate("reads"), ...RATE },
+  { title: "Watch events", measure: rate("watch_events"), ...RATE },
+  { title: "WAL sync", measure: latency("wal_syncs", "wal_sync_us"), ...LATENCY },
+  {
+    title: "Database commit",
+    measure: latency("database_commits", "database_commit_us"),
+    ...LATENCY,
+  },
+  { title: "Database size", unit: "counted against the quota", format: format.formatSize },
+];
+
+function Charts({ members, samples }: { members: MemberSummary[]; samples: Sample[] }) {
+  return (
+    <div class="charts">
+      {CHARTS.map(({ measure, ...chart }) => {
+        const series = members.map(({ name, member: { ID } }, i) => ({
+          name,
+          color: seriesColor(i),
+          points: measure ? measured(samples, ID, measure) : sizes(samples, ID),
+        }));
+        return <Chart key={chart.title} {...chart} series={series} />;
+      })}
+    </div>
+  );
+}

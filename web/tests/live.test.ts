@@ -1,0 +1,89 @@
+// The Live page: changes and top.
+import assert from "node:assert/strict";
+import type { Page } from "playwright-core";
+import { browserTest, checkAccessibility, contentText, eventually } from "./harness/index.ts";
+import { shared, waitForText } from "./harness/index.ts";
+import { startRelay } from "./harness/relay.ts";
+
+function expectKeys(page: Page, keys: string[]) {
+  const links = page.getByRole("table").getByRole("link");
+  return eventually(async () => assert.deepEqual(await links.allInnerTexts(), keys));
+}
+
+browserTest("changes can be filtered and paused, and secrets are hidden", async (tools) => {
+  const cluster = await tools.start({ flags: ["--enable-console"] });
+  const { api } = cluster;
+  const page = await tools.open(cluster.memberConsole(), "#/live?prefix=/registry/");
+  await api.put("/other", "1");
+  await api.put("/registry/secrets/a", "hunter2");
+  await api.put("/registry/b\r", "<b>bold</b>");
+  await api.delete("/registry/b\r");
+  await expectKeys(page, ["/registry/b\\r", "/registry/b\\r", "/registry/secrets/a"]);
+  assert.match(await contentText(page), /delete .* create .* <b>bold<\/b>/);
+  assert.ok(!(await page.content()).includes("hunter2"));
+  await page.getByRole("button", { name: "Show secret" }).click();
+  await waitForText(page, ["hunter2"]);
+
+  await page.getByRole("button", { name: "Pause" }).click();
+  await page.getByLabel("Key contains").fill("SECRET");
+  await api.put("/registry/secrets/c", "");
+  await waitForText(page, ["1 new since the pause"]);
+  await expectKeys(page, ["/registry/secrets/a"]);
+  await page.getByRole("button", { name: "Resume" }).click();
+  await expectKeys(page, ["/registry/secrets/c", "/registry/secrets/a"]);
+
+  await page.getByLabel("Key contains").fill("");
+  await api.putAll(Array.from({ length: 2000 }, (_, i) => [`/registry/many/${i}`, ""]));
+  await waitForText(page, ["2,004 changes received", "/registry/many/1999"]);
+  assert.equal(await page.locator("tbody tr").count(), 300);
+});
+
+browserTest("changes resume after an outage, and a compaction is reported", async (tools) => {
+  const cluster = await tools.start({ flags: ["--enable-console"] });
+  const { api } = cluster;
+  const relay = await startRelay(cluster.memberConsole());
+  const page = await tools.open(relay.site, "#/live");
+  const banner = page.getByRole("alert").getByText("Disconnected.");
+  const duringOutage = async (change: () => Promise<unknown>) => {
+    relay.cut();
+    await banner.waitFor();
+    await change();
+    relay.mend();
+    await banner.waitFor({ state: "detached" });
+  };
+  await api.put("a", "");
+  await expectKeys(page, ["a"]);
+  await duringOutage(() => api.put("b", ""));
+  await expectKeys(page, ["b", "a"]);
+  assert.doesNotMatch(await contentText(page), /missing/);
+
+  await duringOutage(async () => {
+    for (const key of ["lost", "lost", "c"]) await api.put(key, "");
+    await api.call("kv/compaction", { revision: 6, physical: true });
+  });
+  await expectKeys(page, ["c", "b", "a"]);
+  await waitForText(page, ["Revisions between 4 and 5 were compacted"]);
+});
+
+browserTest("a watch that is refused says what to do", async ({ open }) => {
+  const page = await open((await shared.secured()).site, "#/live");
+  await waitForText(page, ["Refused", "Enter a longer prefix"]);
+  await page.getByLabel("Prefix").fill("/config/");
+  await page.keyboard.press("Enter");
+  await waitForText(page, ["No changes yet", "watch --prefix /config/"]);
+});
+
+browserTest("top leads from a busy prefix to its keys", async ({ open }) => {
+  const { cluster, site } = await shared.quorate();
+  const page = await open(site, "#/live?view=top");
+  const write = () => cluster.api.put("/top/busy/inner/key", "value");
+  await waitForText(page, ["/top/busy/", "Put"], write);
+  await page.getByRole("link", { name: "/top/busy/" }).click();
+  await waitForText(page, ["top --depth 2 /top/busy/"]);
+  await eventually(async () => {
+    await write();
+    assert.equal(await page.getByRole("link", { name: "/top/busy/inner/key" }).count(), 1);
+  });
+  await page.getByRole("button", { name: "Pause" }).click();
+  await checkAccessibility(page);
+});

@@ -1,0 +1,78 @@
+// The frame of the console: the one-time link, the login, the keyboard and the theme.
+import assert from "node:assert/strict";
+import { addUser, browserTest, checkAccessibility, go, logIn } from "./harness/index.ts";
+import { passwordOf, shared, waitForText } from "./harness/index.ts";
+
+browserTest("a link admits one browser, with all its tabs", async ({ open }) => {
+  const { cluster } = await shared.quorate();
+  const site = await cluster.startConsole();
+  const link = `#secret=${site.secret}`;
+  const page = await open(site, "#/overview");
+  const secondTab = await page.context().newPage();
+  await go(secondTab, link);
+  await waitForText(secondTab, ["Healthy"]);
+  assert.doesNotMatch(secondTab.url(), /secret/);
+
+  const stranger = await open({ base: site.base }, link);
+  await stranger.getByRole("heading", { name: "Open a new link" }).waitFor();
+  await checkAccessibility(stranger);
+});
+
+browserTest("a user logs in, renews an invalid token, and logs out", async ({ open, start }) => {
+  const cluster = await start({ flags: ["--enable-console"] });
+  await cluster.api.call("auth/role/add", { name: "root" });
+  await addUser(cluster.api, "root", ["root"]);
+  await addUser(cluster.api, "bob", ["root"]);
+  await cluster.enableAuth();
+  const page = await open(cluster.memberConsole(), "#/overview");
+  await page.getByLabel("User", { exact: true }).fill("bob");
+  await page.getByLabel("Password").fill("wrong");
+  await page.keyboard.press("Enter");
+  await page.getByRole("alert").getByText("invalid user ID or password").waitFor();
+  await checkAccessibility(page);
+
+  await logIn(page, "bob");
+  await page.reload();
+  await waitForText(page, ["Healthy", "--user bob cluster status"]);
+  assert.ok(!(await page.content()).includes(passwordOf("bob")));
+
+  // A change of the password revokes the user's tokens.
+  await cluster.api.call("auth/user/changepw", { name: "bob", password: "new" });
+  const dialog = page.getByRole("dialog", { name: "Your login has expired" });
+  await dialog.getByLabel("Password").fill("new");
+  await page.keyboard.press("Enter");
+  await dialog.waitFor({ state: "detached" });
+  await waitForText(page, ["Healthy"]);
+
+  await page.getByRole("button", { name: "Log out" }).click();
+  await page.getByRole("heading", { name: "Log in" }).waitFor();
+  assert.equal(await page.evaluate(() => sessionStorage.length), 0);
+});
+
+browserTest("the keyboard reaches every page, and the theme is remembered", async ({ open }) => {
+  const page = await open((await shared.quorate()).cluster.memberConsole(), "#/overview");
+  const heading = (name: string) => page.getByRole("heading", { name, level: 1 }).waitFor();
+  await page.keyboard.press("Tab");
+  await page.keyboard.press("Enter");
+  await page.locator("main:focus").waitFor();
+
+  await page.keyboard.type("gv");
+  await page.getByText("No changes yet").waitFor();
+  await page.keyboard.type("/gk");
+  assert.equal(await page.getByLabel("Prefix").inputValue(), "gk");
+  await page.goBack();
+  await heading("Overview");
+
+  await page.keyboard.press("?");
+  await page.getByRole("dialog").getByText("Go to Keys").waitFor();
+  await checkAccessibility(page);
+  await page.keyboard.press("Escape");
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+
+  await page.getByLabel("Theme").selectOption("dark");
+  await page.reload();
+  await heading("Overview");
+  assert.equal(await page.evaluate(() => getComputedStyle(document.body).colorScheme), "dark");
+  await go(page, "#/nowhere");
+  await heading("Not found");
+});
