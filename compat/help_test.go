@@ -74,6 +74,9 @@ var (
 var quorateOnly = []string{
 	"etcdctl auth why", "etcdctl snapshot restore", "etcdctl snapshot status", "etcdctl make-mirror --prune",
 	"etcdctl auth init", "etcdctl cluster", "etcdctl help cluster",
+	"etcdctl ls", "etcdctl du", "etcdctl find", "etcdctl top", "etcdctl history", "etcdctl export", "etcdctl import",
+	"etcdctl help ls", "etcdctl help du", "etcdctl help find", "etcdctl help top", "etcdctl help history",
+	"etcdctl help export", "etcdctl help import",
 	"etcdutl inspect", "etcdutl native-exit", "etcdutl rescue", "etcdutl v2-to-v3",
 }
 

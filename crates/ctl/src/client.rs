@@ -116,6 +116,15 @@ impl RequestError {
     }
 }
 
+impl From<RequestError> for Status {
+    fn from(error: RequestError) -> Status {
+        match error {
+            RequestError::Deadline => Status::deadline_exceeded(error.to_string()),
+            RequestError::Status(status) => *status,
+        }
+    }
+}
+
 impl From<RequestError> for Failure {
     fn from(error: RequestError) -> Failure {
         failure::fail(error)
@@ -224,7 +233,7 @@ impl Client {
     }
 
     /// Returns a gRPC client that sends the API version and the auth token with each request.
-    fn rpc(&self) -> rpc::Client {
+    pub(crate) fn rpc(&self) -> rpc::Client {
         let rpc = self.rpc.clone();
         match &self.login {
             Some(login) => login.authorize(rpc),
@@ -261,6 +270,14 @@ impl Client {
     ) -> Result<A, RequestError> {
         let sent = self.repeat(UNARY, method.encode(request), true);
         Ok(method.decode(sent.await?)?)
+    }
+
+    /// Like [`Client::send_repeatable`], for a request and a response that are encoded.
+    pub(crate) async fn send_encoded(
+        &self,
+        request: EncodedRequest,
+    ) -> Result<Bytes, RequestError> {
+        self.repeat(UNARY, request, true).await
     }
 
     /// Opens a response stream, retrying as [`Client::send`] does until the stream has started.

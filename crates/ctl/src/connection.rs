@@ -1,14 +1,20 @@
 //! Lends etcdctl's global flags and their variables to other tools that connect to a cluster.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
 use cli::command::Call;
 use cli::failure::Outcome;
 use cli::flag::Flag;
-use rpc::{Credentials, Method, TlsOptions, Unary};
+use explore::{Cluster, Pending};
+use rpc::{Credentials, EncodedRequest, Method, TlsOptions, Unary};
+use tonic::Status;
 
 use super::client::{Client, RequestError, bounded};
-use super::global;
+use super::global::{self, Settings};
 
 /// The flags that a command must inherit to use [`Connection::of`].
 pub static GLOBAL_FLAGS: &[Flag] = &global::FLAGS;
@@ -45,7 +51,7 @@ impl Connection {
 /// etcdctl's client, for a tool that sends many requests. Each has `--command-timeout`.
 pub struct Requester {
     client: Client,
-    timeout: Duration,
+    settings: Settings,
 }
 
 impl Requester {
@@ -56,7 +62,7 @@ impl Requester {
         let default = receive_bytes_max.max(settings.send_bytes_max.unwrap_or_default());
         settings.receive_bytes_max.get_or_insert(default);
         let client = Client::connect_unbounded(&settings).await?;
-        Ok(Self { client, timeout: settings.command_timeout })
+        Ok(Self { client, settings })
     }
 
     /// Sends a request that changes nothing. It is resent while members are unavailable.
@@ -65,7 +71,7 @@ impl Requester {
         method: &Method<Unary, Q, A>,
         request: &Q,
     ) -> Result<A, RequestError> {
-        bounded(self.timeout, self.client.send_repeatable(method, request)).await
+        bounded(self.settings.command_timeout, self.client.send_repeatable(method, request)).await
     }
 
     /// Sends a request that may change state. It is resent only if it certainly had no effect.
@@ -74,6 +80,44 @@ impl Requester {
         method: &Method<Unary, Q, A>,
         request: &Q,
     ) -> Result<A, RequestError> {
-        bounded(self.timeout, self.client.send(method, request)).await
+        bounded(self.settings.command_timeout, self.client.send(method, request)).await
+    }
+}
+
+impl Cluster for Requester {
+    fn read(&self, request: EncodedRequest) -> Pending<'_, Bytes> {
+        let sent = bounded(self.settings.command_timeout, self.client.send_encoded(request));
+        Box::pin(async { Ok(sent.await?) })
+    }
+
+    fn client(&self) -> Pending<'_, rpc::Client> {
+        Box::pin(async {
+            self.client.log_in().await?;
+            Ok(self.client.rpc())
+        })
+    }
+
+    fn user(&self) -> Option<String> {
+        user_name(self.settings.credentials.as_ref(), &self.settings.tls)
+    }
+
+    fn member(&self, client_urls: &[String]) -> Result<Arc<dyn Cluster>, Status> {
+        let client = Client::begin(&self.settings, client_urls, None);
+        let client = client.map_err(|failure| Status::unavailable(failure.reason()))?;
+        Ok(Arc::new(Self { client, settings: self.settings.clone() }))
+    }
+}
+
+/// The name by which a cluster knows the caller: that of the login, the one in a JSON Web Token, or
+/// the common name of the client certificate. Nothing is verified here.
+pub fn user_name(credentials: Option<&Credentials>, tls: &TlsOptions) -> Option<String> {
+    match credentials {
+        Some(Credentials::Password { user, .. }) => Some(user.clone()),
+        Some(Credentials::Token(token)) => {
+            let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+            let claims: serde_json::Value = serde_json::from_slice(&claims).ok()?;
+            Some(claims.get("username")?.as_str()?.to_owned())
+        }
+        None => net::tls::common_name(&tls.cert).ok().filter(|name| !name.is_empty()),
     }
 }

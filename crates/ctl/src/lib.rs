@@ -31,10 +31,12 @@ mod downgrade;
 mod elect;
 mod endpoint;
 mod events;
+mod explore;
 #[cfg(test)]
 mod fuzz;
 mod get;
 mod global;
+pub mod guarded;
 mod hint;
 mod lease;
 mod lock;
@@ -65,7 +67,8 @@ use cli::failure::Failure;
 use cli::{completion, help, tool};
 
 pub use client::RequestError;
-pub use connection::{Connection, GLOBAL_FLAGS, Requester};
+pub use cluster::state::{MemberMetrics, alarms_in};
+pub use connection::{Connection, GLOBAL_FLAGS, Requester, user_name};
 use print::print;
 
 static ROOT: Command = Command {
@@ -102,6 +105,15 @@ static ROOT: Command = Command {
         &elect::ELECT,
         &mirror::MAKE_MIRROR,
         &check::CHECK,
+        &explore::LS,
+        &explore::DU,
+        &explore::FIND,
+        &explore::TOP,
+        &explore::HISTORY,
+        &explore::EXPORT,
+        &explore::IMPORT,
+        &ABBREVIATIONS[0],
+        &ABBREVIATIONS[1],
         &OPTIONS,
         &COMPLETION,
         &HELP,
@@ -114,6 +126,12 @@ static ROOT: Command = Command {
 static COMPLETION: Command = Command { group: Group::Utility, ..completion::COMPLETION };
 
 static HELP: Command = Command { group: Group::Utility, ..tool::HELP };
+
+/// The abbreviations that etcdctl accepts, and that `history` and `top` would make ambiguous.
+static ABBREVIATIONS: [Command; 2] = [
+    Command { name: "h", hidden: true, ..tool::HELP },
+    Command { name: "t", hidden: true, ..txn::TXN },
+];
 
 static OPTIONS: Command = Command {
     name: "options",
@@ -163,6 +181,7 @@ mod tests {
             ("lease --endpoints x li", "etcdctl lease list | --endpoints x"),
             ("compact 5", "etcdctl compaction | 5"),
             ("mem li --hex", "etcdctl member list | --hex"),
+            ("t -i", "etcdctl t | -i"),
             ("put get v", "etcdctl put | get v"),
             ("lease nosuch", "etcdctl lease | nosuch"),
             ("nosuch", "unknown nosuch"),

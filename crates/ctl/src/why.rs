@@ -122,6 +122,8 @@ async fn why(call: &mut Call) -> Outcome {
     };
     let (user, key) = (utf8(user)?, key.clone());
     let range_end = if call.values.bool("prefix") { prefix_end(&key) } else { Vec::new() };
+    // As in `get "" --prefix`, the range of all keys starts at the smallest key.
+    let key = if key.is_empty() && !range_end.is_empty() { vec![0] } else { key };
     let client = global::connect(call).await?;
     let request = pb::AuthStatusRequest {};
     let is_enabled = client.send(&rpc::auth::AUTH_STATUS, &request).await?.enabled;

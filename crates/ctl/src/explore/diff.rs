@@ -1,0 +1,97 @@
+//! Shows the lines in which two values differ.
+//!
+//! A line starts with `+`, `-` or a space. Then follows a space and the line as it is, or a
+//! backslash and the line in quotes, if it has invisible characters or ends with white space.
+
+use std::time::{Duration, Instant};
+
+use similar::{Algorithm, ChangeTag};
+
+use super::text;
+
+/// The number of unchanged lines around a change.
+const CONTEXT_LINES: usize = 3;
+/// After this time, the search for the shortest diff settles for a longer one.
+const SEARCH_TIME: Duration = Duration::from_secs(1);
+
+/// Describes the change from `old`, if there was a value, to `new`.
+pub(super) fn render(old: Option<&[u8]>, new: &[u8]) -> String {
+    if old == Some(new) {
+        return "(the value is unchanged)\n".to_owned();
+    }
+    let Some(mut new_lines) = lines(new) else {
+        let before = old.map(|old| format!(", before {}", old.len())).unwrap_or_default();
+        return format!("(binary value of {}{before})\n", text::count(new.len() as i64, "byte"));
+    };
+    let (mut out, mut old_lines) = match old.map(|old| (old.len(), lines(old))) {
+        Some((_, Some(lines))) => (String::new(), lines),
+        Some((length, None)) => {
+            let size = text::count(length as i64, "byte");
+            (format!("(replaces a binary value of {size})\n"), Vec::new())
+        }
+        None => (String::new(), Vec::new()),
+    };
+    // A final line feed is shown, as an empty line, only if it was added or removed.
+    if new_lines.last() == Some(&"") && old_lines.last().is_none_or(|last| last.is_empty()) {
+        new_lines.pop();
+        old_lines.pop();
+    }
+    let deadline = Some(Instant::now() + SEARCH_TIME);
+    let steps =
+        similar::capture_diff_slices_deadline(Algorithm::Myers, &old_lines, &new_lines, deadline);
+    for group in similar::group_diff_ops(steps, CONTEXT_LINES) {
+        if let Some(first) = group.first().filter(|first| first.new_range().start > 0) {
+            out += &format!("@ line {}\n", first.new_range().start + 1);
+        }
+        for change in group.iter().flat_map(|step| step.iter_changes(&old_lines, &new_lines)) {
+            out += &line(change.tag(), change.value());
+        }
+    }
+    out
+}
+
+/// Splits a value into lines, unless it is binary.
+fn lines(value: &[u8]) -> Option<Vec<&str>> {
+    let text = std::str::from_utf8(value).ok().filter(|text| !text.contains('\0'))?;
+    Some(text.split('\n').collect())
+}
+
+fn line(tag: ChangeTag, line: &str) -> String {
+    let sign = match tag {
+        ChangeTag::Equal => ' ',
+        ChangeTag::Delete => '-',
+        ChangeTag::Insert => '+',
+    };
+    let is_visible = line.split('\t').all(|part| text::plain(part.as_bytes()).is_some());
+    if is_visible && !line.ends_with([' ', '\t']) {
+        format!("{sign} {line}\n")
+    } else {
+        format!("{sign}\\{}\n", text::quote(line.as_bytes()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_lines_near_a_change_are_shown() {
+        let diff = render(Some(b"1\n2\n3\n4\n5\n6\n"), b"1\n2\n3\n4\n5\nsix\n");
+        assert_eq!(diff, "@ line 3\n  3\n  4\n  5\n- 6\n+ six\n");
+        assert_eq!(render(None, b"a\n\tb\n"), "+ a\n+ \tb\n");
+    }
+
+    #[test]
+    fn invisible_changes_are_visible() {
+        assert_eq!(render(Some(b"a"), b"a\r"), "- a\n+\\\"a\\r\"\n");
+        assert_eq!(render(Some(b"a"), b"a "), "- a\n+\\\"a \"\n");
+        assert_eq!(render(Some(b"a"), b"a\n"), "  a\n+ \n");
+        assert_eq!(render(Some(b"a"), b"a"), "(the value is unchanged)\n");
+    }
+
+    #[test]
+    fn binary_values_are_shown_by_size() {
+        assert_eq!(render(Some(b"a"), b"k8s\0"), "(binary value of 4 bytes, before 1)\n");
+        assert_eq!(render(Some(b"\xff"), b"a"), "(replaces a binary value of 1 byte)\n+ a\n");
+    }
+}

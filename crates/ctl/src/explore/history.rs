@@ -1,0 +1,127 @@
+//! `history`: shows the changes of one key.
+
+use std::collections::VecDeque;
+
+use cli::command::{Call, Command, Group};
+use cli::failure::{Outcome, bad_args};
+use cli::flag::Flag;
+use proto::mvccpb::Event;
+use proto::mvccpb::event::EventType;
+use proto::quorate::v1::HistoryRequest;
+use serde_json::{Value, json};
+
+use super::{CONSISTENCY, Context, JsonList, QUOTED, diff, encoded, failed, text};
+
+pub(crate) static HISTORY: Command = Command {
+    name: "history",
+    usage: "<key>",
+    short: "Show the changes of a key, with the lines that differ",
+    long: "Show the changes of a key, newest first, with the lines that differ.\n\n\
+           The history includes deletions, and reaches back to the last compaction. Binary values\n\
+           are shown by size; -w json has the complete values. The exit code is 1 if the key has\n\
+           no history, and 2 if a request fails.",
+    example: "{tool} history /app/config\n\
+              {tool} history /app/config --limit 3",
+    group: Group::KeyValue,
+    flags: &[
+        CONSISTENCY,
+        Flag::int("limit", "Most changes to show; 0 means all"),
+        QUOTED,
+        Flag::int("rev", "Start at this revision; 0 means the current one"),
+    ],
+    run: Some(|call| Box::pin(run(call))),
+    ..Command::EMPTY
+};
+
+/// The number of changes in a page.
+const PAGE_EVENTS: i64 = 200;
+
+async fn run(call: &mut Call) -> Outcome {
+    let [key] = call.exactly("history takes one key")?;
+    let limit = super::limit(call)?;
+    let mut request = HistoryRequest {
+        key: super::argument(call, key)?,
+        revision: super::number(call, "rev")?,
+        // The change after the last one that is shown has the value to compare with.
+        limit: limit.saturating_add(1).min(PAGE_EVENTS),
+        serializable: super::is_serializable(call)?,
+    };
+    if request.key.is_empty() {
+        return Err(bad_args("the key must not be empty"));
+    }
+    let context = Context::open(call, "Reading changes").await?;
+    let mut page = context.explorer.history(&request).await.map_err(failed)?;
+    if context.is_json {
+        let head = json!({"key": encoded(&request.key), "compact_revision": page.compact_revision});
+        context.print(&JsonList::start(&head, "changes"))?;
+    }
+    let mut events = VecDeque::from(std::mem::take(&mut page.events));
+    let (mut list, mut shown) = (JsonList::default(), 0);
+    while shown < limit {
+        while events.len() < 2 && page.next != 0 {
+            request.revision = page.next;
+            page = context.explorer.history(&request).await.map_err(failed)?;
+            events.extend(page.events.drain(..));
+        }
+        let Some(event) = events.pop_front() else { break };
+        context.print(&match context.is_json {
+            true => list.item(&json(&event)),
+            false => describe(&event, events.front(), context.is_hex),
+        })?;
+        shown += 1;
+        context.bar.add(1);
+    }
+    let compacted = match page.compact_revision {
+        0 => String::new(),
+        revision => format!("A compaction has removed the history before revision {revision}."),
+    };
+    if context.is_json {
+        context.print(JsonList::END)?;
+    } else if !events.is_empty() {
+        context.print("There are more changes than --limit allows.\n")?;
+    } else if shown > 0 && !compacted.is_empty() {
+        context.print(&format!("{compacted}\n"))?;
+    }
+    if shown > 0 {
+        return Ok(());
+    }
+    let message = format!("The key {} has no history. {compacted}", context.show(&request.key));
+    Err(super::nothing(message.trim_end(), &request.key))
+}
+
+fn is_deletion(event: &Event) -> bool {
+    event.r#type == EventType::Delete as i32
+}
+
+/// Describes `event`. `older` is the change before it, if that is still stored.
+fn describe(event: &Event, older: Option<&Event>, is_hex: bool) -> String {
+    let row = event.kv.clone().unwrap_or_default();
+    if is_deletion(event) {
+        return format!("revision {}: deleted\n\n", row.mod_revision);
+    }
+    let old = older.filter(|older| !is_deletion(older)).and_then(|older| older.kv.as_ref());
+    let what = match (row.version, old) {
+        (1, _) => "created".to_owned(),
+        (version, Some(_)) => format!("version {version}"),
+        (version, None) => format!("version {version}, the oldest that is stored"),
+    };
+    let lease = if row.lease == 0 { String::new() } else { format!(", lease {:016x}", row.lease) };
+    let body = match is_hex {
+        true => format!("  {}\n", text::hex(&row.value)),
+        false => diff::render(old.map(|old| &old.value[..]), &row.value),
+    };
+    let size = text::size(row.value.len() as i64);
+    format!("revision {}: {what}, {size}{lease}\n{body}\n", row.mod_revision)
+}
+
+fn json(event: &Event) -> Value {
+    let row = event.kv.clone().unwrap_or_default();
+    json!({
+        "type": if is_deletion(event) { "DELETE" } else { "PUT" },
+        "mod_revision": row.mod_revision,
+        "create_revision": row.create_revision,
+        "version": row.version,
+        "lease": row.lease,
+        "value": encoded(&row.value),
+    })
+}

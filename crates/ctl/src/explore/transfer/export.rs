@@ -1,0 +1,121 @@
+//! `export`: writes the keys with a prefix to a file.
+//!
+//! *Invariants.* All keys are read at one revision. A file appears under its name only when it is
+//! complete and durable, and only its owner may read it.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use base::go;
+use cli::cleanup::Cleanup;
+use cli::command::{Call, Command, Group};
+use cli::failure::{self, Failure, Outcome, bad_args};
+use explore::Subtree;
+
+use super::format::{self, Summary};
+use crate::explore::{Context, QUOTED, REV, argument, failed, nothing, number, text};
+
+pub(crate) static EXPORT: Command = Command {
+    name: "export",
+    usage: "<prefix> [file]",
+    short: "Write the keys with a prefix to a file",
+    long: "Write the keys with a prefix to a file, or to stdout, for the import command.\n\n\
+           The file has the exact keys and values of one revision, as lines of JSON. It marks the\n\
+           keys that have a lease, but has neither the leases nor the history. The prefix \"\"\n\
+           selects all keys. The exit code is 1 if no key has the prefix, and 2 after an error.",
+    example: "{tool} export /app/ app.jsonl\n\
+              {tool} export /app/ before.jsonl --rev 1200",
+    group: Group::KeyValue,
+    flags: &[QUOTED, REV],
+    run: Some(|call| Box::pin(run(call))),
+    ..Command::EMPTY
+};
+
+/// The size of the pieces in which the export is written.
+const PIECE_BYTES: usize = 64 << 10;
+
+async fn run(call: &mut Call) -> Outcome {
+    let (prefix, file) = match &call.args[..] {
+        [prefix] => (prefix, None),
+        [prefix, file] => (prefix, Some(file.clone()).filter(|file| file != b"-")),
+        _ => return Err(bad_args("export takes a prefix, which may be \"\", and a file")),
+    };
+    let (prefix, revision) = (argument(call, prefix)?, number(call, REV.name)?);
+    let context = Context::open(call, "Exporting").await?;
+    let subtree = context.explorer.subtree(&prefix, revision).await.map_err(failed)?;
+    if subtree.keys == 0 {
+        let shown = context.show(&prefix);
+        let message =
+            format!("Nothing was exported: no key that you may read starts with {shown}.");
+        return Err(nothing(&message, &prefix));
+    }
+    let export = Export { context: &context, subtree: &subtree, prefix: &prefix };
+    let leased = match &file {
+        Some(file) => export.save(Path::new(OsStr::from_bytes(file))).await?,
+        None => export.write(&mut |text| context.print(text)).await?,
+    };
+    let keys = text::count(subtree.keys, "key");
+    context.note(&format!("Exported {keys} as of revision {}.", subtree.revision));
+    if leased > 0 {
+        context.note(&format!("Keys with a lease, which import skips by default: {leased}."));
+    }
+    if subtree.is_restricted {
+        context.note("Warning: you may read only a part of this prefix; the rest is left out.");
+    }
+    Ok(())
+}
+
+struct Export<'a> {
+    context: &'a Context,
+    subtree: &'a Subtree<'a>,
+    prefix: &'a [u8],
+}
+
+impl Export<'_> {
+    /// Passes the export to `output` in pieces, and returns the number of keys with a lease.
+    async fn write(&self, output: &mut dyn FnMut(&str) -> Outcome) -> Outcome<u64> {
+        self.context.bar.set_total(self.subtree.keys.cast_unsigned());
+        let (mut rows, mut summary, mut leased) = (self.subtree.rows(), Summary::default(), 0);
+        let mut piece = format::header(self.prefix, self.subtree.revision);
+        while let Some(row) = rows.next().await.map_err(failed)? {
+            piece += &summary.row(&row.key, &row.value, row.lease);
+            leased += u64::from(row.lease != 0);
+            if piece.len() >= PIECE_BYTES {
+                output(&std::mem::take(&mut piece))?;
+                self.context.bar.set(summary.keys.cast_unsigned());
+            }
+        }
+        output(&(piece + &summary.trailer()))?;
+        Ok(leased)
+    }
+
+    /// Like [`Export::write`], to the file at `path`.
+    async fn save(&self, path: &Path) -> Outcome<u64> {
+        let unwritable = |error: io::Error| {
+            let name = text::line(path.as_os_str().as_bytes());
+            let reason = format!("cannot write {name}: {}", go::error_text(&error));
+            Failure::new(failure::BAD_CONNECTION, reason)
+        };
+        let fill = async |mut file: &File| {
+            self.write(&mut |text| file.write_all(text.as_bytes()).map_err(unwritable)).await
+        };
+        // A pipe or a device must be written, not replaced.
+        if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
+            return fill(&File::options().write(true).open(path).map_err(unwritable)?).await;
+        }
+        let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path));
+        let path = path.map_err(unwritable)?;
+        let directory = File::open(path.parent().unwrap_or(&path)).map_err(unwritable)?;
+        let part = tempfile::NamedTempFile::with_prefix_in(".export-", path.with_file_name(""));
+        let part = part.map_err(|error| unwritable(error.kind().into()))?;
+        let _cleanup = Cleanup::of(part.path())?;
+        let leased = fill(part.as_file()).await?;
+        part.as_file().sync_all().map_err(unwritable)?;
+        part.persist(&path).map_err(|failed| unwritable(failed.error))?;
+        directory.sync_all().map_err(unwritable)?;
+        Ok(leased)
+    }
+}

@@ -1,0 +1,255 @@
+//! The format of an export: JSON lines with a header, a line for each key, and a trailer.
+//!
+//! *Invariants.* The writer produces only printable ASCII and line feeds, which survive any editor
+//! and terminal. The reader reports the end only after a trailer that matches the keys.
+//!
+//! *Contract.* "Export of a prefix" in docs/formats.md.
+
+use std::fmt::Write as _;
+use std::io::BufRead;
+
+use base::go;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use cli::failure::{self, Failure, Outcome};
+use serde_json::{Map, Value};
+use sha2::{Digest as _, Sha256};
+
+use super::lines::Lines;
+use crate::explore::text;
+
+const NAME: &str = "quorate-export";
+const VERSION: u64 = 1;
+
+/// A key of an export.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Row {
+    pub(super) key: Vec<u8>,
+    pub(super) value: Vec<u8>,
+    pub(super) has_lease: bool,
+}
+
+/// The number and the checksum of the keys so far.
+#[derive(Default)]
+pub(super) struct Summary {
+    pub(super) keys: i64,
+    digest: Sha256,
+}
+
+impl Summary {
+    fn add(&mut self, key: &[u8], value: &[u8]) {
+        self.keys += 1;
+        for bytes in [key, value] {
+            self.digest.update((bytes.len() as u64).to_be_bytes());
+            self.digest.update(bytes);
+        }
+    }
+
+    fn checksum(&self) -> String {
+        self.digest.clone().finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    /// Counts a key, and returns its line.
+    pub(super) fn row(&mut self, key: &[u8], value: &[u8], lease: i64) -> String {
+        self.add(key, value);
+        let lease = if lease == 0 { String::new() } else { format!(",\"lease\":\"{lease:016x}\"") };
+        format!("{{{},{}{lease}}}\n", field("key", key), field("value", value))
+    }
+
+    pub(super) fn trailer(&self) -> String {
+        format!("{{\"keys\":{},\"sha256\":\"{}\"}}\n", self.keys, self.checksum())
+    }
+}
+
+pub(super) fn header(prefix: &[u8], revision: i64) -> String {
+    let prefix = field("prefix", prefix);
+    format!("{{\"format\":\"{NAME}\",\"version\":{VERSION},{prefix},\"revision\":{revision}}}\n")
+}
+
+/// Formats the field `name` if `bytes` are text, and otherwise the field `name_base64`.
+fn field(name: &str, bytes: &[u8]) -> String {
+    let is_text = |text: &&str| text.chars().all(|c| !c.is_control() || "\t\n\r".contains(c));
+    let Some(text) = std::str::from_utf8(bytes).ok().filter(is_text) else {
+        return format!("\"{name}_base64\":\"{}\"", STANDARD.encode(bytes));
+    };
+    let mut out = format!("\"{name}\":");
+    for unit in Value::from(text).to_string().encode_utf16() {
+        let _ = match u8::try_from(unit) {
+            Ok(byte) if byte.is_ascii() => out.write_char(char::from(byte)),
+            _ => write!(out, "\\u{unit:04x}"),
+        };
+    }
+    out
+}
+
+type Object = Map<String, Value>;
+
+/// Reads and checks an export.
+pub(super) struct Reader<R> {
+    name: String,
+    lines: Lines<R>,
+    summary: Summary,
+    /// The prefix that was exported.
+    pub(super) prefix: Vec<u8>,
+}
+
+impl<R: BufRead> Reader<R> {
+    /// Reads the header. `name` is the name of the file in errors.
+    pub(super) fn new(name: &str, input: R) -> Outcome<Reader<R>> {
+        let mut lines = Lines::new(input).map_err(|error| unreadable(name, &error))?;
+        let first = lines.next().map_err(|error| unreadable(name, &error))?;
+        let header = first.and_then(|line| serde_json::from_slice::<Object>(&line).ok());
+        let Some(mut header) = header.filter(|it| it.get("format").is_some_and(|it| it == NAME))
+        else {
+            return Err(invalid(format!(
+                "{name} does not start with the header of an export; expected a file that the \
+                 export command has written, with one JSON object on each line"
+            )));
+        };
+        let (name, summary) = (name.to_owned(), Summary::default());
+        let mut reader = Reader { name, lines, summary, prefix: Vec::new() };
+        if header.get("version").and_then(Value::as_u64) != Some(VERSION) {
+            return Err(reader.error("the format's version is not 1; use a newer release"));
+        }
+        reader.prefix = reader.bytes(&mut header, "prefix")?;
+        Ok(reader)
+    }
+
+    /// Returns the next key, or `None` after a valid trailer.
+    pub(super) fn next(&mut self) -> Outcome<Option<Row>> {
+        let Some(mut object) = self.object()? else {
+            return Err(self.error("the file ends without its trailer; copy or export it again"));
+        };
+        if object.contains_key("keys") {
+            return self.finish(object).map(|()| None);
+        }
+        let (key, value) = (self.bytes(&mut object, "key")?, self.bytes(&mut object, "value")?);
+        let has_lease = object.remove("lease").is_some_and(|lease| !lease.is_null());
+        self.reject_other_fields(&object)?;
+        if key.is_empty() || !key.starts_with(&self.prefix) {
+            let (key, prefix) = (text::word(&key), text::word(&self.prefix));
+            return Err(
+                self.error(&format!("{key} is not a key with the header's prefix {prefix}"))
+            );
+        }
+        self.summary.add(&key, &value);
+        Ok(Some(Row { key, value, has_lease }))
+    }
+
+    fn finish(&mut self, mut trailer: Object) -> Outcome {
+        let found = self.summary.keys;
+        if trailer.remove("keys").is_none_or(|keys| keys != found) {
+            return Err(self.error(&format!(
+                "the trailer does not match the {} before it; if you added or removed lines, \
+                 correct \"keys\" and remove \"sha256\"",
+                text::count(found, "key")
+            )));
+        }
+        if trailer.remove("sha256").is_some_and(|sum| sum != self.summary.checksum()) {
+            return Err(self.error(
+                "the checksum does not match the keys; if you edited them, remove \"sha256\"",
+            ));
+        }
+        self.reject_other_fields(&trailer)?;
+        match self.object()? {
+            Some(_) => Err(self.error("text follows the trailer; import one export at a time")),
+            None => Ok(()),
+        }
+    }
+
+    fn object(&mut self) -> Outcome<Option<Object>> {
+        let line = self.lines.next().map_err(|error| unreadable(&self.name, &error))?;
+        let parsed = line.map(|line| serde_json::from_slice(&line)).transpose();
+        parsed.map_err(|error| match error.is_eof() {
+            true => self.error("the line is cut off; copy or export the file again"),
+            false => self.error(&format!("invalid JSON object at column {}", error.column())),
+        })
+    }
+
+    /// Removes the field `name` or `name_base64` from `object`, and decodes it.
+    fn bytes(&self, object: &mut Object, name: &str) -> Outcome<Vec<u8>> {
+        match (object.remove(name), object.remove(&format!("{name}_base64"))) {
+            (Some(Value::String(text)), None) => Ok(text.into_bytes()),
+            (None, Some(Value::String(text))) => STANDARD
+                .decode(text)
+                .map_err(|_| self.error(&format!("\"{name}_base64\" is not valid base64"))),
+            _ => Err(self.error(&format!("expected one string \"{name}\" or \"{name}_base64\""))),
+        }
+    }
+
+    fn reject_other_fields(&self, object: &Object) -> Outcome {
+        let unknown = |name: &String| format!("unknown field {}", text::quote(name.as_bytes()));
+        object.keys().next().map_or(Ok(()), |name| Err(self.error(&unknown(name))))
+    }
+
+    fn error(&self, reason: &str) -> Failure {
+        invalid(format!("{}, line {}: {reason}", self.name, self.lines.number))
+    }
+}
+
+pub(super) fn invalid(reason: String) -> Failure {
+    Failure::new(failure::INVALID_INPUT, reason)
+}
+
+pub(super) fn unreadable(name: &str, error: &std::io::Error) -> Failure {
+    invalid(format!("cannot read {name}: {}", go::error_text(error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rows() -> Vec<Row> {
+        let row = |key: &[u8], value: &[u8], has_lease| Row {
+            key: key.to_vec(),
+            value: value.to_vec(),
+            has_lease,
+        };
+        vec![row(b"/a", "é\u{202e}😀\r\n\"".as_bytes(), false), row(b"/\xff", b"\x7f", true)]
+    }
+
+    fn sample() -> String {
+        let (mut summary, mut text) = (Summary::default(), header(b"/", 7));
+        text.extend(rows().iter().map(|it| summary.row(&it.key, &it.value, it.has_lease.into())));
+        text + &summary.trailer()
+    }
+
+    fn read(bytes: &[u8]) -> Outcome<Vec<Row>> {
+        let mut reader = Reader::new("f", bytes)?;
+        std::iter::from_fn(|| reader.next().transpose()).collect()
+    }
+
+    #[test]
+    fn a_file_is_ascii_and_is_read_however_it_was_saved() {
+        let text = sample();
+        assert!(text.bytes().all(|byte| byte == b'\n' || (b' '..=b'~').contains(&byte)));
+        let windows = format!("\u{feff}{}", text.replace('\n', " \r\n\r\n"));
+        let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [text.as_bytes(), text.trim_end().as_bytes(), windows.as_bytes(), &utf16] {
+            assert_eq!(read(bytes).ok(), Some(rows()));
+        }
+    }
+
+    #[test]
+    fn every_truncation_is_detected() {
+        let text = sample();
+        for length in 0..text.trim_end().len() {
+            assert!(read(&text.as_bytes()[..length]).is_err(), "{length}");
+        }
+    }
+
+    #[test]
+    fn an_error_names_the_line_and_the_cause() {
+        for (old, new, expected) in [
+            ("\"version\":1", "\"version\":2", "f, line 1: the format's version"),
+            ("\"/a\"", "\"/b\"", "f, line 4: the checksum"),
+            ("\"/a\"", "\"a\"", "f, line 2: a is not a key with"),
+            ("\"lease\"", "\"ttl\"", "f, line 3: unknown field \"ttl\""),
+            ("\"keys\":2", "\"keys\":3", "f, line 4: the trailer"),
+        ] {
+            let failure = read(sample().replace(old, new).as_bytes()).err().unwrap();
+            assert!(failure.reason().starts_with(expected), "{}", failure.reason());
+        }
+        assert!(read(sample().repeat(2).as_bytes()).is_err());
+    }
+}
