@@ -73,6 +73,9 @@ func TestBackupOfEtcd(t *testing.T) {
 	}
 	s.refuses("--identity", "get", "k/log")
 	s.refuses("another key", "get", "k/log", "--identity", other)
+	if report := s.verify(); !strings.Contains(fmt.Sprint(report.Problems), "--identity") || s.lastNote() != "" {
+		t.Errorf("verify without the key: %+v, and the note says %q", report, s.lastNote())
+	}
 
 	// The base may be older than the first key, if the learner had not caught up yet.
 	base, file := s.bucket.List("/base/")[0].Key, filepath.Join(dir, "base.db")

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"quorate/compat/harness"
 )
 
 // After an accidental deletion, diff shows it and undo reverts it, except for a key that changes after the preview.
@@ -56,6 +58,38 @@ func TestBackupUndo(t *testing.T) {
 	}
 	s.run(append(undo, "--yes")...)
 	expect("after the undo", good)
+}
+
+// undo changes a cluster that was restored from the backup, but another one only on request.
+func TestBackupUndoOtherCluster(t *testing.T) {
+	t.Parallel()
+	s := newBackupSite(t)
+	_, revision := s.launchAndStop()
+	timeline, _, _ := strings.Cut(s.bucket.List("/base/")[0].Key, "/")
+	undo := func(m *harness.Member, flags ...string) []string {
+		return append([]string{"undo", "--prefix", "k", "--revision", fmt.Sprint(revision - 1), "--timeline", timeline,
+			"--endpoints", m.Endpoint()}, flags...)
+	}
+	expect := func(m *harness.Member, want string) {
+		t.Helper()
+		if got := keyValuesOf(t, backupClient(t, m), "k")["k"]; got != want {
+			t.Fatalf("the value is %q, want %q", got, want)
+		}
+	}
+	other := harness.Prepare(t, harness.Ours)
+	harness.MustStart(t, other)
+	s.refuses("--allow-other-cluster", undo(other, "--yes")...)
+	s.run(undo(other, "--dry-run")...)
+	expect(other, "")
+	s.run(undo(other, "--yes", "--allow-other-cluster")...)
+	expect(other, "2")
+
+	restored := harness.Prepare(t, harness.Ours, s.flags()...)
+	s.run(append([]string{"restore"}, restoreFlags(restored)...)...)
+	harness.MustStart(t, restored)
+	awaitRestorable(t, revision, restored)
+	s.run(undo(restored, "--yes")...)
+	expect(restored, "2")
 }
 
 // confirmUndo runs undo on a terminal, calls meanwhile when it asks, and then agrees. It returns the output.

@@ -12,6 +12,7 @@
 
 pub mod bar;
 pub mod child;
+pub mod cleanup;
 pub mod command;
 pub mod completion;
 pub mod discover;

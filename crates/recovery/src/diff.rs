@@ -11,10 +11,10 @@ use cli::output::{print, print_line};
 use proto::mvccpb::KeyValue;
 use serde_json::{Value, json};
 use store::View;
-use utl::backup_source::{Source, format_time};
+use utl::backup_source::{SCRATCH_DIR, Source, format_time};
 
 use crate::moment::Moment;
-use crate::past::{Past, SCRATCH_DIR};
+use crate::past::Past;
 use crate::subtree::{Subtree, is_same};
 use crate::text::printable;
 use crate::{WRITE_OUT, no_arguments, wants_json};

@@ -15,10 +15,10 @@ use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
 use serde::Serialize;
 use store::View;
-use utl::backup_source::Source;
+use utl::backup_source::{SCRATCH_DIR, Source};
 
 use crate::moment::{AT, INDEX, Moment, REVISION};
-use crate::past::{Past, SCRATCH_DIR};
+use crate::past::Past;
 use crate::text::{printable, printable_lines};
 
 pub(crate) static GET: Command = Command {

@@ -13,7 +13,6 @@
 //!
 //! *Absent.* The format and the replay of a backup, which are in the crate `backup`.
 
-mod cleanup;
 mod diff;
 mod get;
 mod list;
@@ -36,7 +35,7 @@ use cli::command::{Call, Command, Style};
 use cli::failure::{Outcome, bad_args, fail};
 use cli::flag::{Flag, Values};
 use cli::output::print;
-use cli::tool;
+use cli::{completion, tool};
 use serde::Serialize;
 use utl::backup_source::{BACKUP_FROM, EXCLUDE, IDENTITY, TIMELINE};
 
@@ -66,6 +65,8 @@ environment variables as for a member. A time without a zone is local time, as T
         &undo::UNDO,
         &verify::VERIFY,
         &tool::HELP,
+        &completion::COMPLETE,
+        &completion::COMPLETE_NAMES,
     ],
     ..Command::EMPTY
 };

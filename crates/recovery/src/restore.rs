@@ -7,6 +7,7 @@
 
 use backup::{Parent, Restored, Timeline};
 use base::Revision;
+use cli::cleanup::Cleanup;
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, bad_args};
 use cli::flag::{Flag, Kind, Values};
@@ -14,7 +15,6 @@ use cli::output::{print_line, report};
 use utl::backup_source::{NewMember, Source};
 use utl::bump;
 
-use crate::cleanup::Cleanup;
 use crate::moment::{AT, INDEX, Moment, REVISION};
 use crate::snapshot_file::SnapshotFile;
 
@@ -104,7 +104,12 @@ fn read_bump(values: &Values) -> Outcome<Option<u64>> {
              and pass --bump-revision 0 to keep both",
         ));
     }
-    bump::add(Revision(0), bump.unwrap_or_default())?;
+    if bump::add(Revision(0), bump.unwrap_or_default()).is_err() {
+        return Err(bad_args(
+            "--bump-revision is too large: it leaves no room for later revisions; omit it, or pass \
+             a smaller number",
+        ));
+    }
     Ok(bump)
 }
 

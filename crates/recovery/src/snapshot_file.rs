@@ -14,11 +14,10 @@ use std::path::{Path, PathBuf};
 
 use base::{Revision, go};
 use cli::bar::Bar;
+use cli::cleanup::Cleanup;
 use cli::failure::{Failure, Outcome, bad_args, fail};
 use sha2::{Digest as _, Sha256};
 use storage::bolt::{Batch, Database};
-
-use crate::cleanup::Cleanup;
 
 /// The number of bytes that are hashed at a time.
 const PIECE_BYTES: usize = 1 << 20;

@@ -1,19 +1,22 @@
 //! `backup verify`: restores into a scratch directory, and compares the result with the hashes that
 //! the cluster has recorded.
 //!
-//! *Invariants.* The command succeeds only if it has found no problem and has compared a hash.
+//! *Invariants.*
+//! 1. The command succeeds only if it has found no problem and has compared a hash.
+//! 2. The note for the cluster is about everything that the command has checked.
+//! 3. With `-w json`, a verification that cannot be carried out also prints a report.
 
 use std::fmt::{self, Display, Formatter};
 
-use backup::{Archive, Base, RestoreError, Scratch, Timeline, TimelineId, Verified};
+use backup::{Archive, Base, Gap, Range, RestoreError, Scratch, Timeline, TimelineId, Verified};
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, fail};
-use cli::flag::Flag;
+use cli::flag::{Flag, Values};
+use cli::output;
 use serde::Serialize;
 use storage::disk::Real;
-use utl::backup_source::{OnProgress, Source, format_time, with_progress};
+use utl::backup_source::{OnProgress, SCRATCH_DIR, ScratchDir, Source, format_time, with_progress};
 
-use crate::past::{SCRATCH_DIR, ScratchDir};
 use crate::text::printable;
 
 pub(crate) static VERIFY: Command = Command {
@@ -22,7 +25,8 @@ pub(crate) static VERIFY: Command = Command {
     long: "\
 Restore the newest base and the log after it into a scratch directory, and compare the result with
 the HashKV that the cluster recorded. The result is noted at the location, for \"list\" and for
-the members' metrics. The exit code is 1 if the backup is damaged or cannot be checked.",
+the members' metrics. The exit code is 1 if the backup is damaged or incomplete, or cannot be
+checked.",
     example: "\
 {tool} verify --backup-from s3://bucket/prod --identity key.txt
 {tool} verify --backup-from s3://bucket/prod --identity key.txt --all -w json",
@@ -35,12 +39,20 @@ the members' metrics. The exit code is 1 if the backup is damaged or cannot be c
     ..Command::EMPTY
 };
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Report {
-    timeline: TimelineId,
+    /// `None` if the command has failed before it could choose a timeline.
+    timeline: Option<TimelineId>,
     ok: bool,
+    /// Whether the latest state was verified, even if earlier moments have problems.
+    latest_ok: bool,
+    /// Whether the result was noted at the location.
+    recorded: bool,
     verified: Vec<Checked>,
     problems: Vec<String>,
+    /// Whether a problem is in the backup itself, unlike a wrong key.
+    #[serde(skip)]
+    is_damaged: bool,
 }
 
 /// A base and the log after it, which were restored without a problem.
@@ -65,62 +77,143 @@ fn run(call: &Call) -> Outcome {
     crate::no_arguments(call)?;
     let values = &call.values;
     let is_json = crate::wants_json(values)?;
-    let directory = ScratchDir::create(values)?;
-    let source = Source::open(values)?;
-    let (timeline, file) = (source.choose()?, directory.file());
-    let scratch = Scratch { disk: &Real, path: &file };
-    let report = Report::of(&source.archive, timeline, scratch, values.bool("all"))?;
-    crate::print_report(&report, is_json)?;
-    match report.ok {
-        true => Ok(()),
-        false => Err(fail(format!(
-            "timeline {} has failed the verification; save a snapshot now if the cluster runs",
-            timeline.id
+    let mut report = Report::default();
+    let outcome = verify(values, &mut report);
+    if let Err(failure) = &outcome {
+        report.problems.push(failure.reason().to_owned());
+    }
+    if is_json || outcome.is_ok() {
+        crate::print_report(&report, is_json)?;
+    }
+    let id = outcome?;
+    match (report.ok, report.latest_ok) {
+        (true, _) => Ok(()),
+        (false, true) => Err(fail(format!(
+            "the latest state of timeline {id} is verified, but some earlier moments are not"
+        ))),
+        (false, false) => Err(fail(format!(
+            "timeline {id} has failed the verification; save a snapshot now if the cluster runs"
         ))),
     }
 }
 
+/// Fills in `report`, and returns the timeline. Fails if the verification cannot be carried out.
+fn verify(values: &Values, report: &mut Report) -> Outcome<TimelineId> {
+    let directory = ScratchDir::create(values)?;
+    let source = Source::open(values)?;
+    let (archive, listed) = (&source.archive, source.named_or_only()?);
+    report.timeline = Some(listed.id);
+    // A member uploads a hash after the log that it covers, but a listing is not atomic. Only a
+    // second listing is certain to have that log.
+    let timeline = match listed.check_end(listed) {
+        Ok(()) => listed.clone(),
+        Err(_) => archive.timeline(listed.id).map_err(fail)?,
+    };
+    let scratch = Scratch { disk: &Real, path: &directory.file() };
+    if values.bool("all") {
+        report.check_earlier(archive, &timeline, scratch)?;
+    }
+    let earlier_problems = report.problems.len();
+    let newest = timeline.bases.len().saturating_sub(1);
+    match verify_base(archive, &timeline, newest, scratch) {
+        Ok(Verified { hash: None, .. }) => report.add(&RestoreError::NoHash(timeline.id)),
+        Ok(verified) => report.verified.push(Checked::of(&verified)),
+        Err(error) if error.is_damage() => report.add(&error),
+        Err(error) if values.bool("all") && is_about_a_part(&error) => report.add(&error),
+        Err(error) => return Err(fail(error)),
+    }
+    if let Err(error) = timeline.check_end(listed) {
+        report.add(&error);
+    }
+    report.latest_ok = report.problems.len() == earlier_problems;
+    report.ok = report.problems.is_empty();
+    if report.ok || report.is_damaged {
+        report.recorded = record(archive, timeline.id, report.ok);
+    }
+    Ok(timeline.id)
+}
+
+fn verify_base(
+    archive: &Archive,
+    timeline: &Timeline,
+    number: usize,
+    scratch: Scratch<'_>,
+) -> Result<Verified, RestoreError> {
+    let label = format!("Verifying base {} of {}", number + 1, timeline.bases.len().max(1));
+    with_progress(&label, |progress: OnProgress<'_>| {
+        archive.verify_base(timeline, number, scratch, progress)
+    })
+}
+
+/// Tells the cluster the result. Returns false after a warning if that is not possible.
+fn record(archive: &Archive, id: TimelineId, is_intact: bool) -> bool {
+    let recorded = match archive.excluded.is_empty() {
+        true => archive.record_verification(id, is_intact).map_err(|error| error.to_string()),
+        false => Err("--exclude may hide a part of the timeline".to_owned()),
+    };
+    if let Err(reason) = &recorded {
+        output::report(format!(
+            "Warning: the result was not recorded, so \"list\" and the members' metrics do not \
+             show it: {reason}"
+        ));
+    }
+    recorded.is_ok()
+}
+
 impl Report {
-    fn of(
+    fn add(&mut self, error: &RestoreError) {
+        self.is_damaged |= error.is_damage();
+        self.problems.push(error.to_string());
+    }
+
+    /// Verifies all bases but the newest, and reports the gaps that a later base has closed.
+    fn check_earlier(
+        &mut self,
         archive: &Archive,
         timeline: &Timeline,
         scratch: Scratch<'_>,
-        is_all: bool,
-    ) -> Outcome<Self> {
-        let (verified, problems) = Default::default();
-        let mut report = Self { timeline: timeline.id, ok: false, verified, problems };
-        let count = timeline.bases.len().max(1);
-        let mut gaps = if is_all { timeline.gaps() } else { Vec::new() };
-        for number in if is_all { 0 } else { count - 1 }..count {
-            let verify = |progress: OnProgress<'_>| match number + 1 == count {
-                true => archive.verify(timeline, scratch, progress),
-                false => archive.verify_base(timeline, number, scratch, progress),
-            };
-            match with_progress(&format!("Verifying base {} of {count}", number + 1), verify) {
-                Ok(verified) => report.verified.push(Checked::of(&verified)),
-                Err(error) if error.is_damage() || (is_all && is_about_a_part(&error)) => {
-                    if let RestoreError::Stopped { cause, .. } = &error
-                        && let RestoreError::Missing { gap, .. } = &**cause
-                    {
-                        gaps.retain(|other| other != gap);
-                    }
-                    report.problems.push(error.to_string());
-                }
+    ) -> Outcome {
+        let (ranges, gaps) = (timeline.ranges(), timeline.gaps());
+        let is_listed = |error: &RestoreError| match error {
+            RestoreError::Missing { gap, .. } => gaps.contains(gap),
+            _ => false,
+        };
+        for number in 0..timeline.bases.len().saturating_sub(1) {
+            match verify_base(archive, timeline, number, scratch) {
+                Ok(verified) => self.verified.push(Checked::of(&verified)),
+                Err(RestoreError::Stopped { cause, .. }) if is_listed(&cause) => {}
+                Err(error) if error.is_damage() || is_about_a_part(&error) => self.add(&error),
                 Err(error) => return Err(fail(error)),
             }
         }
-        let missing = |gap| RestoreError::Missing { timeline: timeline.id, gap }.to_string();
-        report.problems.extend(gaps.into_iter().map(missing));
-        report.ok = report.problems.is_empty();
-        Ok(report)
+        for ((before, after), gap) in ranges.iter().zip(ranges.iter().skip(1)).zip(&gaps) {
+            self.is_damaged = true;
+            self.problems.push(describe_gap(before, gap, &after.first));
+        }
+        Ok(())
     }
+}
+
+/// The names of the objects do not show whether entries were never uploaded, or were deleted.
+fn describe_gap(before: &Range, gap: &Gap, after: &Base) -> String {
+    format!(
+        "the moments between {} (revision {}) and {} (revision {}) cannot be restored: log entries \
+         {} to {} were not uploaded, as in a long outage of the store, or were deleted; the backup \
+         continues with a new base",
+        format_time(before.last_time_ms),
+        before.last_revision,
+        format_time(after.time_ms),
+        after.revision,
+        gap.first,
+        gap.last
+    )
 }
 
 /// Whether the other bases can still be verified after this error, which is not damage.
 fn is_about_a_part(error: &RestoreError) -> bool {
     match error {
         RestoreError::Stopped { cause, .. } => is_about_a_part(cause),
-        _ => matches!(error, RestoreError::WrongKey(_) | RestoreError::NoHash(_)),
+        _ => matches!(error, RestoreError::WrongKey(_)),
     }
 }
 
@@ -157,8 +250,8 @@ impl Display for Report {
         for problem in &self.problems {
             writeln!(f, "Problem: {}", printable(problem.as_bytes()))?;
         }
-        if self.ok {
-            writeln!(f, "Timeline {} is verified.", self.timeline)?;
+        if let Some(timeline) = self.timeline.filter(|_| self.ok) {
+            writeln!(f, "Timeline {timeline} is verified.")?;
         }
         Ok(())
     }

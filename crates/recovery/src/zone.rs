@@ -6,8 +6,8 @@
 use std::path::Path;
 
 use jiff::tz::TimeZone;
+use telemetry::log::read_zone;
 
-const DATABASE: &str = "/usr/share/zoneinfo";
 const SYSTEM_ZONE: &str = "/etc/localtime";
 
 /// A time zone, and its name for messages.
@@ -27,8 +27,7 @@ pub(crate) fn named(value: &str) -> Result<Zone, String> {
     if matches!(name, "" | "UTC" | "Etc/UTC") {
         return Ok((TimeZone::UTC, "UTC".to_owned()));
     }
-    // Joining an absolute path replaces the directory.
-    let zone = load(&Path::new(DATABASE).join(name)).or_else(|| TimeZone::posix(name).ok());
+    let zone = read_zone(name).or_else(|| TimeZone::posix(name).ok());
     zone.map(|zone| (zone, name.to_owned())).ok_or_else(|| {
         format!(
             "TZ={value:?} is not a time zone that this machine knows; correct TZ, or add Z or an \
@@ -42,16 +41,11 @@ fn system() -> Result<Zone, String> {
     if path.symlink_metadata().is_err() {
         return named("UTC");
     }
-    let zone = load(path).ok_or_else(|| {
+    let zone = read_zone(SYSTEM_ZONE).ok_or_else(|| {
         format!("{SYSTEM_ZONE} cannot be read; set TZ, or add Z or an offset to the time")
     })?;
     let target = path.read_link().unwrap_or_default();
     let target = target.to_string_lossy();
     let name = target.split_once("zoneinfo/").map_or("of this machine", |(_, name)| name);
     Ok((zone, name.to_owned()))
-}
-
-fn load(path: &Path) -> Option<TimeZone> {
-    let file = path.is_file().then(|| std::fs::read(path).ok())??;
-    TimeZone::tzif("local", &file).ok()
 }

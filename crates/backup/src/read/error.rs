@@ -75,6 +75,24 @@ pub enum RestoreError {
         /// The missing entries.
         gap: Gap,
     },
+    /// A recorded hash shows that the cluster has got further than the log.
+    #[error(
+        "revisions {} to {hashed} are missing: the cluster has recorded {hash}, but no object \
+         {timeline}/log/{:012}-* exists; the newest objects are lost",
+        revision.next(), index.next().get()
+    )]
+    EndMissing {
+        /// The timeline without an end.
+        timeline: TimelineId,
+        /// The last entry that the timeline has.
+        index: LogIndex,
+        /// The last revision that the timeline has.
+        revision: Revision,
+        /// The name of the hash.
+        hash: String,
+        /// The revision of the hash.
+        hashed: Revision,
+    },
     /// The log cannot be read up to the target.
     #[error(
         "{cause}; everything before that can be restored, up to {:.3} (--revision {revision}, or \
@@ -129,6 +147,7 @@ impl RestoreError {
             | Self::Vanished(_)
             | Self::Damaged { .. }
             | Self::Missing { .. }
+            | Self::EndMissing { .. }
             | Self::Forked { .. }
             | Self::Mismatch { .. } => true,
             _ => false,

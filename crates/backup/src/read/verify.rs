@@ -7,7 +7,8 @@ use bytes::Bytes;
 use super::error::RestoreError;
 use super::restore::Plan;
 use super::{Archive, OnProgress, Scratch, Target};
-use crate::name::{Base, Hash, Note};
+use crate::bucket::BucketError;
+use crate::name::{Base, Hash, Note, TimelineId};
 use crate::timeline::{Listed, Timeline};
 
 /// The result of a successful verification of one base and the log after it.
@@ -36,18 +37,24 @@ impl Archive {
     ) -> Result<Verified, RestoreError> {
         let newest = timeline.bases.len().saturating_sub(1);
         let result = self.verify_base(timeline, newest, scratch, progress);
-        let time_ms = self.clock.unix_ms();
-        let note = match &result {
+        let is_intact = match &result {
             Ok(Verified { hash: None, .. }) => return Err(RestoreError::NoHash(timeline.id)),
-            Ok(_) => Note::Verified { time_ms },
-            Err(error) if error.is_damage() => Note::Failed { time_ms },
+            Ok(_) => true,
+            Err(error) if error.is_damage() => false,
             Err(_) => return result,
         };
         // A result that rests on a part of the objects says nothing about the timeline.
         if self.excluded.is_empty() {
-            let _unrecorded = self.bucket.put(&note.name(timeline.id), Bytes::new());
+            let _unrecorded = self.record_verification(timeline.id, is_intact);
         }
         result
+    }
+
+    /// Leaves the note from which the cluster learns the result of a verification.
+    pub fn record_verification(&self, id: TimelineId, is_intact: bool) -> Result<(), BucketError> {
+        let time_ms = self.clock.unix_ms();
+        let note = if is_intact { Note::Verified { time_ms } } else { Note::Failed { time_ms } };
+        self.bucket.put(&note.name(id), Bytes::new())
     }
 
     /// Verifies the base `timeline.bases[number]` and the log up to the next base, or to the end.
@@ -78,6 +85,23 @@ impl Archive {
         // The file may not have been created.
         let _absent = scratch.disk.remove(scratch.path);
         result?
+    }
+}
+
+impl Timeline {
+    /// Checks that the log reaches every hash in `earlier`, which is this listing or an older one.
+    pub fn check_end(&self, earlier: &Self) -> Result<(), RestoreError> {
+        let revision = self.last_revision();
+        let Some(hash) = earlier.hashes.last().filter(|it| it.parts.revision > revision) else {
+            return Ok(());
+        };
+        Err(RestoreError::EndMissing {
+            timeline: self.id,
+            index: self.end().map(|end| end.at.index).unwrap_or_default(),
+            revision,
+            hash: hash.object.name.clone(),
+            hashed: hash.parts.revision,
+        })
     }
 }
 

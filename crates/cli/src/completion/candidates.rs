@@ -2,7 +2,7 @@
 
 use crate::command::{self, Arg, Args, Call, Command, Style, inherited, local};
 use crate::failure::{Failure, Outcome};
-use crate::flag::{Flag, HELP, Kind, parse_flags};
+use crate::flag::{Flag, HELP, HIDDEN, Kind, parse_flags};
 use crate::output::{print, report};
 use crate::{help, tool};
 
@@ -243,7 +243,7 @@ impl Position {
         };
         let mut words = Vec::new();
         for flag in self.inherited_flags.iter().chain(&self.own) {
-            if hidden(flag) || !wanted(flag) {
+            if hidden(flag) || flag.usage == HIDDEN || !wanted(flag) {
                 continue;
             }
             let short = flag.short.map(|short| format!("-{short}"));

@@ -12,19 +12,20 @@
 //! leases that have ended cannot be brought back.
 
 mod apply;
+mod origin;
 mod plan;
 
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, bad_args, fail};
-use cli::flag::Flag;
+use cli::flag::{Flag, HIDDEN};
 use cli::output::{Format, print_line, report, unsupported};
 use ctl::{RequestError, Requester};
-use utl::backup_source::Source;
+use utl::backup_source::{SCRATCH_DIR, Source};
 
 use crate::moment::{AT, Moment, REVISION};
-use crate::past::{Past, SCRATCH_DIR};
+use crate::past::Past;
 use crate::text::printable;
 use apply::{Applied, Skip};
 use plan::{Action, Options, Plan};
@@ -45,8 +46,31 @@ It is safe to repeat the command, which makes a new preview.
 A key gets its lease back if that still exists. If the lease has ended, the key is skipped, because
 it would never expire; --without-leases puts it back anyway.
 
-The connection flags and the ETCDCTL_* variables are those of etcdctl. --command-timeout applies
-to each request.";
+The cluster must be the one that wrote the timeline, or one that was restored from it and backs up
+to the same location. Any other cluster needs --allow-other-cluster.
+
+The connection flags and the ETCDCTL_* variables are those of etcdctl.";
+
+const ALLOW_OTHER_CLUSTER: Flag =
+    Flag::bool("allow-other-cluster", "Change the cluster even if this is not its backup");
+
+/// etcdctl's global flags, with the meanings that they have here. The flags for the output have no
+/// effect, but must exist for their `ETCDCTL_*` variables.
+static CONNECTION_FLAGS: [Flag; ctl::GLOBAL_FLAGS.len()] = {
+    let (mut flags, mut at) = ([ALLOW_OTHER_CLUSTER; ctl::GLOBAL_FLAGS.len()], 0);
+    while at < flags.len() {
+        let flag = &ctl::GLOBAL_FLAGS[at];
+        let usage = match flag.name.as_bytes() {
+            b"hex" | b"write-out" => HIDDEN,
+            b"command-timeout" => "Time limit of each request",
+            b"max-recv-bytes" => "Largest response to accept, in bytes; 0 means 64 MiB",
+            _ => flag.usage,
+        };
+        flags[at] = Flag { usage, ..*flag };
+        at += 1;
+    }
+    flags
+};
 
 pub(crate) static UNDO: Command = Command {
     name: "undo",
@@ -63,9 +87,10 @@ pub(crate) static UNDO: Command = Command {
         Flag::bool("dry-run", "Only list the changes"),
         Flag::bool("keep-new", "Leave the keys that did not exist at that moment"),
         Flag::bool("without-leases", "Put keys whose lease has ended back without a lease"),
+        ALLOW_OTHER_CLUSTER,
         SCRATCH_DIR,
     ],
-    inherited: ctl::GLOBAL_FLAGS,
+    inherited: &CONNECTION_FLAGS,
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
@@ -84,25 +109,31 @@ async fn run(call: &mut Call) -> Outcome {
     if Format::of(&call.values)? != Format::Simple {
         return Err(unsupported(call.values.text("write-out")));
     }
+    if call.values.bool("hex") {
+        return Err(bad_args("undo does not support --hex; it escapes unprintable bytes in keys"));
+    }
     let moment = Moment::read(&call.values, AT.name, REVISION.name, None)?;
     // The ETCDCTL_* variables set exactly the flags in this list.
-    call.inherited = ctl::GLOBAL_FLAGS.iter().collect();
+    call.inherited = CONNECTION_FLAGS.iter().collect();
     let cluster = Requester::connect(call, plan::RESPONSE_BYTES_MAX).await?;
     let values = &call.values;
     let source = Source::open(values)?;
     let timeline = source.choose()?;
-    let descriptor = source.archive.descriptor(timeline).map_err(fail)?;
     let past = Past::restore(values, &source, timeline, &moment)?;
     let options =
         Options { keeps_new: values.bool("keep-new"), drops_leases: values.bool("without-leases") };
     let plan = plan::make(&cluster, &past.view, &prefix, options).await?;
     preview(&plan, past.restored.revision.0)?;
-    let own = base::ClusterId(plan.cluster).to_string();
-    if let Some(other) = descriptor.map(|it| it.cluster).filter(|other| *other != own) {
-        print_line(format!(
-            "Note: the backup is of cluster {other}, but this is cluster {own}. That is expected \
-             after a restore; otherwise check --endpoints and --backup-from."
-        ))?;
+    let doubt = match values.bool(ALLOW_OTHER_CLUSTER.name) {
+        true => None,
+        false => origin::doubt(&source, timeline, base::ClusterId(plan.cluster))?,
+    };
+    if let Some(doubt) = doubt {
+        let advice = "check --endpoints and --backup-from, or pass --allow-other-cluster";
+        if !values.bool("dry-run") {
+            return Err(fail(format!("nothing was changed: {doubt}; {advice}")));
+        }
+        report(format!("Warning: {doubt}; {advice}"));
     }
     if plan.changes.is_empty() {
         return print_line("There is nothing to change.");

@@ -39,7 +39,7 @@ pub use output::{Entry, Output, Overflow, flush, start};
 pub use rotation::kind;
 pub use setup::{Settings, check, configure, rotated};
 pub use sink::Sink;
-pub use zone::local_time;
+pub use zone::{local_time, read_zone};
 
 /// The severity of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

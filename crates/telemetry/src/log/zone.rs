@@ -15,9 +15,15 @@ static ZONE: LazyLock<TimeZone> = LazyLock::new(|| load(std::env::var("TZ").ok()
 /// Loads the zone that the value of `TZ` names, or the system's zone if `TZ` is not set.
 fn load(tz: Option<&str>) -> TimeZone {
     let name = tz.map_or("/etc/localtime", |name| name.strip_prefix(':').unwrap_or(name));
+    read_zone(name).unwrap_or(TimeZone::UTC)
+}
+
+/// Reads a zone file, by its name in the system's database or by its absolute path.
+pub fn read_zone(name: &str) -> Option<TimeZone> {
     // Joining an absolute path replaces the directory.
-    let file = std::fs::read(Path::new("/usr/share/zoneinfo").join(name)).ok();
-    file.and_then(|file| TimeZone::tzif(name, &file).ok()).unwrap_or(TimeZone::UTC)
+    let path = Path::new("/usr/share/zoneinfo").join(name);
+    let file = path.is_file().then(|| std::fs::read(path).ok())??;
+    TimeZone::tzif(name, &file).ok()
 }
 
 /// Returns the date and time that the machine's clock shows at `at`.

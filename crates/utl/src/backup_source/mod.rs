@@ -4,17 +4,18 @@
 
 mod choice;
 mod member;
+mod scratch;
 #[cfg(test)]
 mod tests;
 
-use std::io::Read as _;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
+use ::member::clock::SystemClock;
 use backup::{Archive, Progress, RestoreError, Restored, Scratch, Target, Timeline};
-use base::{Clock, Moment, go};
+use base::go;
 use bucket::{Access, Location};
 use cli::bar::{Bar, Unit};
 use cli::failure::{Outcome, bad_args, fail};
@@ -23,6 +24,7 @@ use cli::output::report;
 use storage::disk::Real;
 
 pub use member::NewMember;
+pub use scratch::{SCRATCH_DIR, ScratchDir};
 
 /// The flag that names the backup's location.
 pub const BACKUP_FROM: Flag = Flag::text(
@@ -45,9 +47,6 @@ pub const EXCLUDE: Flag =
 
 /// The variable that names the location if `--backup-from` is omitted.
 const LOCATION_VARIABLE: &str = "ETCD_BACKUP_TO";
-
-/// The size limit of a key file, far above its real size.
-const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// An open backup location.
 pub struct Source {
@@ -74,7 +73,7 @@ impl Source {
             bucket: bucket::open(&location, Access::Tool).map_err(fail)?,
             identities,
             excluded: excluded.cloned().collect(),
-            clock: Arc::new(SystemClock(Instant::now())),
+            clock: Arc::new(SystemClock::start()),
         };
         let timelines = crate::spinner("Listing the backup", || archive.timelines());
         let timelines = timelines.map_err(fail)?;
@@ -101,18 +100,20 @@ impl Source {
         }
     }
 
-    /// The timeline that `--timeline` names, or else the only one. Warns if its end is missing.
+    /// The timeline that `--timeline` names, or else the only one.
+    pub fn named_or_only(&self) -> Outcome<&Timeline> {
+        self.named()?.map_or_else(|| choice::only(&self.timelines).map_err(fail), Ok)
+    }
+
+    /// Like [`Self::named_or_only`], but warns if the end of the timeline is missing.
     pub fn choose(&self) -> Outcome<&Timeline> {
-        let timeline = match self.named()? {
-            Some(timeline) => timeline,
-            None => choice::only(&self.timelines).map_err(fail)?,
-        };
-        let (last, highest) = (timeline.last_revision(), timeline.highest_revision());
-        if last < highest {
-            report(format!(
-                "Warning: the cluster has recorded a hash of revision {highest}, but the backup \
-                 ends at revision {last}; the newest objects are lost, or are not uploaded yet"
-            ));
+        let timeline = self.named_or_only()?;
+        // A listing is not atomic, so only a second one shows that the log is really missing.
+        if timeline.check_end(timeline).is_err()
+            && let Err(error) =
+                self.archive.timeline(timeline.id).and_then(|it| it.check_end(timeline))
+        {
+            report(format!("Warning: {error}"));
         }
         Ok(timeline)
     }
@@ -181,24 +182,8 @@ fn read_identities(file: &str) -> Outcome<Vec<age::Identity>> {
     if file.to_ascii_uppercase().contains("AGE-SECRET-KEY-") {
         return Err(bad_args("--identity takes a file name; save the secret key in a file"));
     }
-    let mut bytes = Vec::new();
-    std::fs::File::open(file)
-        .and_then(|opened| opened.take(KEY_FILE_BYTES_MAX).read_to_end(&mut bytes))
+    let text = std::fs::File::open(file)
+        .and_then(age::read_key_file)
         .map_err(|error| fail(format!("--identity {file}: {}", go::error_text(&error))))?;
-    age::parse_identities(&String::from_utf8_lossy(&bytes))
-        .map_err(|error| fail(format!("--identity {file}: {error}")))
-}
-
-/// The machine's clocks. Monotonic time counts from the given instant.
-struct SystemClock(Instant);
-
-impl Clock for SystemClock {
-    fn now(&self) -> Moment {
-        Moment::from_nanos(u64::try_from(self.0.elapsed().as_nanos()).unwrap_or(u64::MAX))
-    }
-
-    fn unix_ms(&self) -> u64 {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-    }
+    age::parse_identities(&text).map_err(|error| fail(format!("--identity {file}: {error}")))
 }

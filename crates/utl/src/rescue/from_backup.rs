@@ -6,14 +6,11 @@
 //! 2. The restored file has no name once it is complete, so it disappears with the process.
 
 use std::collections::BTreeSet;
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
 use backup::record::Record;
 use backup::{LogReader, Parent, Position, RestoreError, Restored, Scratch, Target, Timeline};
-use base::go;
 use cli::command::Call;
 use cli::failure::{Failure, Outcome, bad_args};
 use storage::bolt::Database;
@@ -21,7 +18,9 @@ use storage::disk::Real;
 
 use super::report;
 use super::source::Source;
-use crate::backup_source::{self, BACKUP_FROM, EXCLUDE, IDENTITY, TIMELINE};
+use crate::backup_source::{
+    self, BACKUP_FROM, EXCLUDE, IDENTITY, SCRATCH_DIR, ScratchDir, TIMELINE,
+};
 use crate::fail;
 
 const REASON: &str = "rescued";
@@ -40,7 +39,8 @@ impl Candidate {
     /// Restores the backup that the flags name, if any.
     pub(super) fn restore(call: &Call, directories: &[Source]) -> Outcome<Option<Self>> {
         if call.values.text(BACKUP_FROM.name).is_empty() {
-            let flags = [BACKUP_FROM.name, IDENTITY.name, TIMELINE.name, EXCLUDE.name];
+            let flags =
+                [BACKUP_FROM.name, IDENTITY.name, TIMELINE.name, EXCLUDE.name, SCRATCH_DIR.name];
             return match flags.iter().find(|name| call.values.changed(name)) {
                 Some(name) => Err(bad_args(format!("--{name} needs a URL in --backup-from"))),
                 None => Ok(None),
@@ -49,7 +49,7 @@ impl Candidate {
         let source = backup_source::Source::open(&call.values)?;
         let timeline = choose_timeline(&source, directories)?;
         let cluster = source.archive.descriptor(timeline).map_err(fail)?.map(|it| it.cluster);
-        let restored = restore_newest(&source, timeline)?;
+        let restored = restore_newest(&source, timeline, &ScratchDir::create(&call.values)?)?;
         let report = report::Backup {
             location: source.location.clone(),
             timeline: timeline.id,
@@ -165,14 +165,12 @@ fn choose_timeline<'a>(
 }
 
 /// Restores the end of the timeline or, if that is damaged, the state before the damage.
-fn restore_newest(source: &backup_source::Source, timeline: &Timeline) -> Outcome<Restored> {
-    let mut builder = tempfile::Builder::new();
-    builder.prefix("quorate-rescue-").permissions(Permissions::from_mode(0o700));
-    let directory = builder.tempdir().map_err(|error| {
-        let (parent, error) = (std::env::temp_dir(), go::error_text(&error.kind().into()));
-        fail(format!("cannot create a directory in {}: {error}; set TMPDIR", parent.display()))
-    })?;
-    let scratch = Scratch { disk: &Real, path: &directory.path().join("db") };
+fn restore_newest(
+    source: &backup_source::Source,
+    timeline: &Timeline,
+    directory: &ScratchDir,
+) -> Outcome<Restored> {
+    let scratch = Scratch { disk: &Real, path: &directory.file() };
     let restore = |target| {
         backup_source::with_progress("Restoring the backup", |progress| {
             source.archive.restore(timeline, target, scratch, progress)

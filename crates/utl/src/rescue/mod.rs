@@ -42,7 +42,7 @@ use storage::datadir::DataDir;
 use storage::disk::{Real, SimDisk};
 use store::schema::{self, ConfStateRow};
 
-use crate::backup_source::{BACKUP_FROM, EXCLUDE, IDENTITY, TIMELINE};
+use crate::backup_source::{BACKUP_FROM, EXCLUDE, IDENTITY, SCRATCH_DIR, TIMELINE};
 use crate::files::{check_exists, damage, data_dir, io_failure, path};
 use crate::snapshot::restore::{BUMP_REVISION, MARK_COMPACTED, PEER_URLS, WAL_DIR};
 use crate::snapshot::{Cluster, Directory, check_free};
@@ -64,7 +64,7 @@ never have been acknowledged, and whether acknowledged writes may be lost.
 
 With --backup-from, the newest state in that continuous backup is one more database, on which a
 log can be replayed. It must belong to the same history as the directories. It is restored into a
-file in $TMPDIR first, also in a dry run. The default timeline is that of the directories.
+file in --scratch-dir first, also in a dry run. The default timeline is that of the directories.
 
 Keys with their history, leases, alarms, users and roles are preserved. The new cluster has a
 new ID, so the old members cannot join it: start the new member, then add others with `etcdctl
@@ -109,6 +109,7 @@ pub(super) static RESCUE: Command = Command {
         IDENTITY,
         TIMELINE,
         EXCLUDE,
+        SCRATCH_DIR,
         Flag::bool("dry-run", "Print the report without writing anything"),
     ],
     run: Some(|call| Box::pin(async { run(call) })),

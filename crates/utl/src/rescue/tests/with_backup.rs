@@ -145,12 +145,45 @@ fn a_backup_that_is_ahead_wins_and_later_writes_are_reported_as_missing() {
     fixture.check(280, &COMPLETE);
 }
 
+/// Complete directories of all members, which prove that nothing is lost unless a backup objects.
+fn all_members(fixture: &Fixture) -> [DataDir; 3] {
+    let make = |member| fixture.make(&format!("m{member}"), &Remains { member, ..COMPLETE });
+    let dirs = [1, 2, 3].map(make);
+    assert_eq!(fixture.rescue(&dirs, &["--dry-run"])["chosen"]["mayLackAcknowledged"], false);
+    dirs
+}
+
+#[test]
+fn a_backup_that_is_ahead_of_all_members_shows_that_they_are_outdated() {
+    let fixture = Fixture::new();
+    let (flag, _) = back_up(&fixture, 280);
+    let report = fixture.rescue(&all_members(&fixture), &[&flag]);
+    assert_eq!(report["chosen"]["revision"], report["backup"]["highestRevision"]);
+    assert_eq!(report["chosen"]["mayLackAcknowledged"], true);
+}
+
+#[test]
+fn revisions_that_the_backup_has_only_after_a_gap_are_reported_as_lost() {
+    let fixture = Fixture::new();
+    let (flag, timeline) = back_up(&fixture, 280);
+    let log = fixture.0.path().join(format!("bucket/{timeline}/log"));
+    let mut names = Real.list(&log).unwrap().into_iter();
+    let lost = names.find(|name| name.to_str().unwrap().starts_with("000000000201-"));
+    std::fs::remove_file(log.join(lost.unwrap())).unwrap();
+    let words = fixture.words(&all_members(&fixture), &[&flag]);
+    let report = rescue(&parsed(&words)).unwrap().0.to_string();
+    assert!(report.contains("\nlost: revisions 246 to 275,"), "{report}");
+    assert!(report.contains("\nmay be lost: writes acknowledged after revision 245"), "{report}");
+    fixture.check(250, &COMPLETE);
+}
+
 #[test]
 fn a_backup_that_is_behind_is_not_used() {
     let fixture = Fixture::new();
     let (flag, _) = back_up(&fixture, 150);
-    let report = fixture.rescue(&[fixture.make("m1", &COMPLETE)], &[&flag]);
+    let report = fixture.rescue(&all_members(&fixture), &[&flag]);
     assert_eq!(report["backup"]["used"], false);
+    assert_eq!(report["chosen"]["mayLackAcknowledged"], false);
     fixture.check(250, &COMPLETE);
 }
 

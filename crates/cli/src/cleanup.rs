@@ -7,8 +7,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use cli::failure::{Outcome, fail};
 use tokio::signal::unix::{SignalKind, signal};
+
+use crate::failure::{Outcome, fail};
 
 static PATHS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
@@ -16,10 +17,11 @@ static PATHS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 static WATCHER: OnceLock<Result<(), String>> = OnceLock::new();
 
 /// Has a file or a directory removed on SIGHUP, SIGINT and SIGTERM, until it is dropped.
-pub(crate) struct Cleanup(PathBuf);
+pub struct Cleanup(PathBuf);
 
 impl Cleanup {
-    pub(crate) fn of(path: &Path) -> Outcome<Self> {
+    /// Registers `path`. The first call installs the signal handlers.
+    pub fn of(path: &Path) -> Outcome<Self> {
         let started = WATCHER.get_or_init(|| watch().map_err(|error| error.to_string()));
         started.clone().map_err(|error| fail(format!("cannot handle signals: {error}")))?;
         paths().push(path.to_owned());
