@@ -105,5 +105,6 @@ func (r *run) report(t testing.TB) {
 	if !r.isBroken() {
 		r.checkAgreement(t)
 		r.checkAuditLogs(t)
+		r.checkBackup(t)
 	}
 }

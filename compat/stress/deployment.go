@@ -43,7 +43,8 @@ type deployment struct {
 	tlsConfig *tls.Config
 	certFile  string
 	keyFile   string
-	proxy     *harness.Member // a process only, not a member of the cluster
+	proxy     *harness.Member  // a process only, not a member of the cluster
+	store     *harness.S3Proxy // the store of the backup, if there is one
 
 	joinsItself bool // the members run with --auto-join
 }
@@ -74,6 +75,9 @@ func deploy(t testing.TB, product harness.Kind, s settings, flags ...string) *de
 	}
 	if s.autoJoin && product == harness.Ours && os.Getenv("COMPAT_REAL_TWICE") == "" {
 		d.enableAutoJoin(t)
+	}
+	if s.backup && product == harness.Ours && os.Getenv("COMPAT_REAL_TWICE") == "" {
+		d.enableBackup(t)
 	}
 	if s.tls {
 		d.enableTLS(t)

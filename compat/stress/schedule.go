@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"quorate/compat/harness"
 )
 
 // settings apply to a cluster for an entire schedule.
@@ -17,6 +19,7 @@ type settings struct {
 	shortLog    bool   // a member that was away needs a snapshot
 	guards      bool   // Quorate only: limits and an audit log; with users, one of them exceeds its rate
 	autoJoin    bool   // members lose their volumes; Quorate runs with --auto-join, and etcd has an operator
+	backup      bool   // Quorate only: a continuous backup, whose store fails in each episode
 }
 
 // target selects members by their roles at the start of a condition.
@@ -90,6 +93,14 @@ var kinds = []*kind{
 // volumeLoss is not drawn like the other kinds, because it needs the setting autoJoin.
 var volumeLoss = &kind{"lost volume", 0, processes, oneMember, [2]int{1, 6}, "", nil, lostVolume}
 
+// One of the storeFaults is added to each episode of a schedule with the setting backup.
+var storeFaults = []*kind{
+	{"slow backup store", 0, 0, nil, outageSeconds, "", nil, failStore(harness.S3Delay)},
+	{"backup store refuses", 0, 0, nil, outageSeconds, "", nil, failStore(harness.S3Deny)},
+	{"backup store is down", 0, 0, nil, outageSeconds, "", nil, failStore(harness.S3Reset)},
+	{"backup store drops responses", 0, 0, nil, outageSeconds, "", nil, failStore(harness.S3Drop)},
+}
+
 // A condition is a kind with its parameters.
 type condition struct {
 	*kind
@@ -120,14 +131,20 @@ func drawSchedule(seed int64, episodes int) schedule {
 		tokens: pick(random, []string{"", "simple", "jwt"}),
 		tls:    random.Intn(2) == 0, memoryLimit: random.Intn(3) == 0,
 		proxy: random.Intn(3) == 0, shortLog: random.Intn(2) == 0,
-		guards: seed%2 == 1, autoJoin: seed%5 == 2,
+		guards: seed%2 == 1, autoJoin: seed%5 == 2, backup: seed%3 == 1,
 	}}
+	// With a source of their own, the faults of the store do not change the other conditions of a seed.
+	storeRandom := rand.New(rand.NewSource(^seed))
 	for i := range episodes {
 		var first *kind
 		if s.settings.autoJoin && i%2 == 0 {
 			first = volumeLoss
 		}
-		s.episodes = append(s.episodes, drawEpisode(random, first))
+		e := drawEpisode(random, first)
+		if s.settings.backup {
+			e = append(e, drawCondition(storeRandom, pick(storeRandom, storeFaults), true))
+		}
+		s.episodes = append(s.episodes, e)
 	}
 	return s
 }
@@ -147,14 +164,18 @@ func drawEpisode(random *rand.Rand, first *kind) episode {
 		if len(e) == 0 && first != nil {
 			k = first
 		}
-		c := condition{kind: k, target: pick(random, k.targets), amount: pick(random, k.amounts)}
-		c.duration = time.Duration(k.seconds[0]+random.Intn(k.seconds[1]-k.seconds[0]+1)) * time.Second
-		if len(e) > 0 {
-			c.delay = time.Duration(random.Int63n(int64(delayMax))).Truncate(100 * time.Millisecond)
-		}
-		e = append(e, c)
+		e = append(e, drawCondition(random, k, len(e) > 0))
 	}
 	return e
+}
+
+func drawCondition(random *rand.Rand, k *kind, isDelayed bool) condition {
+	c := condition{kind: k, target: pick(random, k.targets), amount: pick(random, k.amounts)}
+	c.duration = time.Duration(k.seconds[0]+random.Intn(k.seconds[1]-k.seconds[0]+1)) * time.Second
+	if isDelayed {
+		c.delay = time.Duration(random.Int63n(int64(delayMax))).Truncate(100 * time.Millisecond)
+	}
+	return c
 }
 
 // pick returns the zero value if there are no choices.
@@ -206,6 +227,7 @@ func (s settings) String() string {
 	add(s.shortLog, "short log")
 	add(s.guards, "limits and audit log")
 	add(s.autoJoin, "automatic joining")
+	add(s.backup, "continuous backup")
 	return strings.Join(parts, ", ")
 }
 

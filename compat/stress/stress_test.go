@@ -31,7 +31,7 @@ func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 		all.WriteString(s.String())
 	}
 	expected := []string{"no users", "simple tokens", "jwt tokens", "TLS", "memory limit", "gRPC proxy", "audit log"}
-	for _, k := range append(kinds, volumeLoss) {
+	for _, k := range append(slices.Concat(kinds, storeFaults), volumeLoss) {
 		expected = append(expected, k.name)
 	}
 	for _, text := range expected {
