@@ -27,7 +27,12 @@ export function txnCommand(guards: KeyGuard[], writes: Write[]): CommandSpec {
   };
 }
 
-/** The flag that passes the separator to `quorate ctl`, unless it is the default. */
-export function separatorFlag(separator: Key): CommandSpec["flags"] {
-  return { "--separator": separator === "/" ? undefined : keyBytes(separator) };
+/** `quorate ctl ls` or `du` for one level. */
+export function levelCommand(name: "ls" | "du", prefix: Key, separator: Key): CommandSpec {
+  return {
+    tool: "quorate",
+    run: prefix === "" || prefix.endsWith(separator) ? name : `${name} --exact`,
+    flags: { "--separator": separator === "/" ? undefined : keyBytes(separator) },
+    args: prefix ? [keyBytes(prefix)] : [],
+  };
 }

@@ -29,6 +29,20 @@ export const VIEWS: View[] = [
     route: "#/keys?key=/config/checkout/settings&tab=history",
     shows: ["2500", "4000"],
   },
+  { name: "search", route: "#/keys?view=search&q=gateway/b", shows: ["/config/gateway/banner"] },
+  {
+    name: "space",
+    route: "#/keys?view=space&prefix=/",
+    shows: ["config/"],
+    privileged: ["registry/"],
+  },
+  { name: "top", route: "#/live?tab=top", shows: ["/config/heartbeat/"], isLive: true },
+  {
+    name: "search",
+    route: "#/keys?view=search&q=sunday&in=values&anycase=true",
+    shows: ["banner"],
+  },
+  { name: "space", route: "#/keys?view=space", shows: ["/config/"], privileged: ["/registry/"] },
   { name: "live", route: "#/live?prefix=/config/", shows: ["heartbeat"], isLive: true },
   { name: "leases", route: "#/leases", shows: ["/services/billing/"], privileged: ["/health/"] },
   {

@@ -5,7 +5,7 @@ import { formatCount, formatSize, plural } from "../../lib/format.ts";
 import { useLoad } from "../../lib/load.ts";
 import { href } from "../../lib/router.ts";
 import { Command, Empty, Loaded } from "../../ui/index.ts";
-import { separatorFlag } from "../commands.ts";
+import { levelCommand } from "../commands.ts";
 import { ancestors, type Key, keyBytes, toKey } from "../key.ts";
 import { Icon, Name, Path, TaskButton, useLink, usePage } from "../parts.tsx";
 
@@ -98,14 +98,7 @@ export function PrefixDetail({ prefix }: { prefix: Key }) {
             )
           }
         </Loaded>
-        <Command
-          of={{
-            tool: "quorate",
-            run: "ls",
-            flags: separatorFlag(separator),
-            args: prefix ? [bytes] : [],
-          }}
-        />
+        <Command of={levelCommand("ls", prefix, separator)} />
       </div>
     </section>
   );

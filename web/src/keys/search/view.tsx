@@ -42,8 +42,8 @@ function commandOf(request: FindRequest): CommandSpec {
     request.is_regex && "--regex",
     request.ignore_case && "--ignore-case",
   ];
-  const args = request.prefix?.length ? [request.pattern, request.prefix] : [request.pattern];
-  return { tool: "quorate", run: words.filter(Boolean).join(" "), args };
+  const flags = { "--prefix": request.prefix?.length ? request.prefix : undefined };
+  return { tool: "quorate", run: words.filter(Boolean).join(" "), flags, args: [request.pattern] };
 }
 
 function SearchForm({ initial, onSearch }: { initial: Query; onSearch: (query: Query) => void }) {

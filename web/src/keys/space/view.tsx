@@ -5,8 +5,8 @@ import type { UsageEntry, UsageResponse } from "../../api/index.ts";
 import { formatCount, formatPercent, formatSize, plural } from "../../lib/format.ts";
 import { useLoad } from "../../lib/load.ts";
 import { Command, Empty, Loaded, Panel, Stat } from "../../ui/index.ts";
-import { separatorFlag } from "../commands.ts";
-import { ancestors, type Key, keyBytes, toKey } from "../key.ts";
+import { levelCommand } from "../commands.ts";
+import { ancestors, type Key, toKey } from "../key.ts";
 import { Name, Path, useLink, usePage } from "../parts.tsx";
 import { colourOf, type Share, Treemap } from "./treemap.tsx";
 import { loadUsage, remainder, totalBytes } from "./usage.ts";
@@ -120,7 +120,6 @@ export function SpaceView({ prefix }: { prefix: Key }) {
     (signal) => loadUsage(prefix, separator, signal),
     [prefix, separator, generation],
   );
-  const args = prefix ? [keyBytes(prefix)] : [];
   return (
     <>
       <nav class="row" aria-label="Prefix">
@@ -131,7 +130,7 @@ export function SpaceView({ prefix }: { prefix: Key }) {
       <Loaded load={load} needs="Your roles do not allow you to read this prefix.">
         {(usage) => <Usage usage={usage} within={ancestors(prefix, separator).at(-1) ?? ""} />}
       </Loaded>
-      <Command of={{ tool: "quorate", run: "du", flags: separatorFlag(separator), args }} />
+      <Command of={levelCommand("du", prefix, separator)} />
     </>
   );
 }

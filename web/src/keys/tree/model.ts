@@ -77,7 +77,7 @@ export class Tree {
   }
 
   get isLoading(): boolean {
-    return Array.from(this.levels.values()).some((level) => level.pending);
+    return Array.from(this.levels.values()).some((level) => level.pending !== undefined);
   }
 
   async open(prefix: Key): Promise<void> {
