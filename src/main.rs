@@ -19,6 +19,7 @@ enum Product {
     Server,
     Ctl,
     Utl,
+    Console,
     Backup,
     Bench,
     Preflight,
@@ -27,9 +28,10 @@ enum Product {
 }
 
 /// The first argument that selects each program, and etcd's name for it if it is a separate binary.
-const PROGRAMS: [(Product, &str, Option<&str>); 7] = [
+const PROGRAMS: [(Product, &str, Option<&str>); 8] = [
     (Product::Ctl, "ctl", Some("etcdctl")),
     (Product::Utl, "utl", Some("etcdutl")),
+    (Product::Console, "console", None),
     (Product::Backup, "backup", None),
     (Product::Bench, "bench", Some("benchmark")),
     (Product::Preflight, "preflight", None),
@@ -58,6 +60,7 @@ fn main() -> ExitCode {
         }
         Product::Ctl => ctl::main(words.into_iter()),
         Product::Utl => utl::main(words.into_iter()),
+        Product::Console => console::main(words.into_iter()),
         Product::Backup => recovery::main(words.into_iter()),
         Product::Bench => bench::main(words.into_iter()),
         Product::Preflight => preflight::main(words.into_iter()),
@@ -181,6 +184,7 @@ mod tests {
             ("etcdutl", "defrag", Product::Utl, "etcdutl | defrag"),
             ("etcdutl", "ctl", Product::Utl, "etcdutl | ctl"),
             ("quorate", "backup list", Product::Backup, "quorate backup | list"),
+            ("quorate", "help console", Product::Console, "quorate | console --help"),
             ("quorate", "bench", Product::Bench, "quorate bench |"),
             ("benchmark", "put", Product::Bench, "benchmark | put"),
             ("quorate", "preflight d", Product::Preflight, "quorate | preflight d"),

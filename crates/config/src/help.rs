@@ -36,6 +36,7 @@ pub fn usage(program: &str) -> String {
 Commands:
   ctl          Read and write keys, and manage a running cluster (replaces etcdctl)
   utl          Restore snapshots and inspect the files of a stopped member (replaces etcdutl)
+  console      Explore a Quorate or etcd cluster in a web browser
   backup       List, restore, inspect and verify a continuous backup (see --backup-to)
   preflight    Check whether Quorate can replace an etcd member, and how
   bench        Generate load and measure a cluster (replaces etcd's benchmark)

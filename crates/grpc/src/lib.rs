@@ -24,6 +24,7 @@ pub mod encoded;
 #[cfg(test)]
 mod fuzz;
 mod item;
+pub mod json;
 pub mod method;
 
 pub mod plain;

@@ -59,6 +59,13 @@ pub struct EncodedRequest {
     pub(crate) message: Bytes,
 }
 
+impl EncodedRequest {
+    /// Wraps a message that is already encoded, for the method at `path`.
+    pub fn new(path: &'static str, message: Bytes) -> Self {
+        Self { path, message }
+    }
+}
+
 fn encode<Q: Message>(request: &Q) -> Bytes {
     request.encode_to_vec().into()
 }

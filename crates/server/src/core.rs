@@ -21,6 +21,10 @@ use crate::damage::DamageReporter;
 use crate::pool::Pool;
 use crate::reload::Live;
 
+/// Few threads explore keys, so that they leave the other cores to the cluster's clients. There are
+/// two, so that one slow search does not block all others.
+const EXPLORE_THREADS: usize = 2;
+
 /// The minimum interval of watch progress notifications. As in etcd, shorter settings are raised to
 /// it.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -40,6 +44,8 @@ pub(crate) struct Options {
     pub(crate) heartbeat: Duration,
     pub(crate) fast_lease_keep_alive: bool,
     pub(crate) enable_grpc_gateway: bool,
+    /// The settings of the web console, if it is enabled.
+    pub(crate) console: Option<webapp::App>,
     pub(crate) enable_v2: bool,
     /// Whether the duration of each call is recorded (`--metrics extensive`).
     pub(crate) are_calls_timed: bool,
@@ -69,6 +75,10 @@ impl Options {
             election_timeout: Duration::from_millis(config.election_timeout_ms),
             heartbeat: Duration::from_millis(config.heartbeat_interval_ms),
             enable_grpc_gateway: config.enable_grpc_gateway,
+            console: config.enable_console.then_some(webapp::App {
+                mode: webapp::Mode::Member,
+                is_read_only: config.console_read_only,
+            }),
             enable_v2: config.enable_v2,
             are_calls_timed: config.times_calls(),
             fast_lease_keep_alive: config.gate(Gate::FastLeaseKeepAlive),
@@ -115,6 +125,8 @@ pub(crate) struct Core {
     pub(crate) scans: Pool,
     /// Hashes the database, which may take minutes.
     pub(crate) hashes: Pool,
+    /// Lists, sums and searches keys for `quorate.v1`.
+    pub(crate) explorers: Pool,
     pub(crate) damage: DamageReporter,
     /// Changes whenever streams that require a leader must be closed because there is no leader.
     pub(crate) leaderless: sync::watch::Receiver<u64>,
@@ -143,6 +155,7 @@ impl Core {
             pool: Pool::new("read", options.capacities.read_threads),
             scans: Pool::new("scan", options.capacities.scan_threads),
             hashes: Pool::new("hash", options.capacities.scan_threads),
+            explorers: Pool::new("explore", EXPLORE_THREADS),
             damage,
             member,
             clock,

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use proto::quorate::v1::BackupState;
 use serde_json::{Value, json};
 
 use super::metrics::Page;
@@ -24,6 +25,8 @@ pub(super) struct Reported {
     lag: Duration,
     /// When the last successful verification ended, as the time since the Unix epoch.
     verified: Option<Duration>,
+    /// When the last failed verification ended.
+    verification_failed: Option<Duration>,
     /// Whether the last verification found damage.
     is_damaged: bool,
     /// The activities whose last attempt failed.
@@ -40,6 +43,7 @@ impl Reported {
             series.filter(|(_, value)| *value > 0.0).map(|(text, _)| text.to_owned())
         };
         let verified = time("quorate_backup_verified_timestamp_seconds");
+        let verification_failed = time("quorate_backup_verification_failed_timestamp_seconds");
         let revision = page.number("quorate_backup_restorable_revision");
         Some(Self {
             is_uploading: page.number("quorate_backup_is_uploading")? > 0.0,
@@ -47,9 +51,23 @@ impl Reported {
             revision: revision.filter(|it| *it > 0.0).map(|it| it as u64),
             lag: seconds("quorate_backup_lag_seconds")?,
             verified,
-            is_damaged: time("quorate_backup_verification_failed_timestamp_seconds") > verified,
+            verification_failed,
+            is_damaged: verification_failed > verified,
             failing: labels("quorate_backup_failing", "activity").collect(),
         })
+    }
+
+    /// The same state in the form of the `Overview` call.
+    pub(super) fn into_state(self) -> BackupState {
+        let seconds = |time: Option<Duration>| time.map_or(0, |time| time.as_secs() as i64);
+        BackupState {
+            is_uploading: self.is_uploading,
+            lag_ms: self.lag.as_millis() as i64,
+            restorable_revision: self.revision.unwrap_or_default() as i64,
+            failing: self.failing,
+            verified_at: seconds(self.verified),
+            verification_failed_at: seconds(self.verification_failed),
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rpc::Target;
+use rpc::{Target, TlsOptions};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::check::metrics_dialer;
@@ -11,7 +11,7 @@ use crate::global::Settings;
 /// The size limit of the response.
 const PAGE_BYTES_MAX: u64 = 64 << 20;
 
-const WAL_SYNC: &str = "etcd_disk_wal_fsync_duration_seconds";
+pub(super) const WAL_SYNC: &str = "etcd_disk_wal_fsync_duration_seconds";
 /// etcd's histogram of round-trip times, which gets only one sample in 30 seconds.
 const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds";
 /// Quorate's gauge of the latest round-trip time.
@@ -38,8 +38,17 @@ pub(super) struct Page(pub(super) String);
 
 /// Fetches the metrics within the command timeout. `None` if the endpoint does not serve them.
 pub(super) async fn fetch(settings: &Settings, endpoint: &str) -> Option<Page> {
-    let dialer = match settings.tls.dialer(&[endpoint.to_owned()]).ok()? {
-        Some(_) => Some(metrics_dialer(&settings.tls).ok()?),
+    fetch_within(&settings.tls, endpoint, settings.command_timeout).await
+}
+
+/// Like [`fetch`], with a time limit of its own.
+pub(super) async fn fetch_within(
+    tls: &TlsOptions,
+    endpoint: &str,
+    time_max: Duration,
+) -> Option<Page> {
+    let dialer = match tls.dialer(&[endpoint.to_owned()]).ok()? {
+        Some(_) => Some(metrics_dialer(tls).ok()?),
         None => None,
     };
     let target = Target::new(endpoint, dialer);
@@ -52,7 +61,7 @@ pub(super) async fn fetch(settings: &Settings, endpoint: &str) -> Option<Page> {
         stream.take(PAGE_BYTES_MAX).read_to_string(&mut page).await.ok()?;
         Some(Page(page))
     };
-    tokio::time::timeout(settings.command_timeout, exchange).await.ok()?
+    tokio::time::timeout(time_max, exchange).await.ok()?
 }
 
 impl Page {

@@ -6,6 +6,7 @@ mod metrics;
 mod probe;
 mod render;
 mod shrink;
+pub(crate) mod state;
 mod status;
 mod summary;
 

@@ -90,7 +90,7 @@ pub(super) fn state(probed: &Probed) -> &'static str {
 }
 
 /// Parses an error text such as `memberID:42 alarm:NOSPACE`.
-fn parse_alarm(text: &str) -> Option<(u64, String)> {
+pub(super) fn parse_alarm(text: &str) -> Option<(u64, String)> {
     let field = |name| text.split_whitespace().find_map(|word| word.strip_prefix(name));
     let member = field("memberID:").and_then(|id| id.parse().ok()).unwrap_or(0);
     Some((member, field("alarm:")?.to_owned()))

@@ -2,12 +2,13 @@
 //! longer and how to reproduce a failure.
 
 use fuzz::{Verdict, fuzz, int, mutate_text};
+use grpc::json::routes;
 use grpc::plain::Path;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use net::RemoteAddress;
 
+use super::headers;
 use super::path::{self, Target};
-use super::{headers, routes};
 
 #[test]
 fn paths_and_headers_are_refused_or_read() {

@@ -16,7 +16,7 @@ pub(super) async fn drain(input: &mut Source) {
 }
 
 /// Reads the whole body and returns its first JSON value, or `None` if the body has no value.
-pub(super) async fn value(
+pub(crate) async fn value(
     input: &mut Source,
     pipeline: &Pipeline,
 ) -> Result<Option<Bytes>, Failure> {

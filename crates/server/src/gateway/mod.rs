@@ -27,13 +27,13 @@ mod headers;
 mod input;
 mod path;
 mod response;
-mod routes;
 mod stream;
 mod unary;
 mod websocket;
 
 use std::time::Duration;
 
+use grpc::json::routes;
 use grpc::plain::response::redirect;
 use grpc::{Body, Source};
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
@@ -42,6 +42,7 @@ use crate::auth::Origin;
 use crate::pipeline::Pipeline;
 use response::Failure;
 
+pub(crate) use input::value as read_value;
 pub(crate) use path::{Target, target};
 pub(crate) use websocket::Sockets;
 

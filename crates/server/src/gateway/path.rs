@@ -22,7 +22,8 @@ pub(crate) fn target(uri: &Uri, path: &Path) -> Option<Target> {
     // Only literal dots and slashes make a path unclean, and a redirect keeps the escapes.
     let given = rename(uri.path());
     let clean = String::from_utf8(store::v2::clean_path(given.as_bytes())).ok()?;
-    if clean == given && rename(&path.route).starts_with("/v3/") {
+    let route = rename(&path.route);
+    if clean == given && (route.starts_with("/v3/") || route.starts_with("/quorate/v1/")) {
         return Some(Target::Path(rename(&String::from_utf8_lossy(&path.bytes))));
     }
     let slash = match percent::decode_valid(&clean)?.strip_prefix("/v3")? {

@@ -4,6 +4,7 @@
 //!
 //! *Contract.* `server/etcdserver/api/etcdhttp` and `server/embed/serve.go` of etcd v3.7.
 
+mod console;
 mod forwarded;
 #[cfg(test)]
 mod fuzz;
@@ -60,6 +61,11 @@ pub(crate) async fn serve(
         && let Some(refusal) = access.refuse(request.headers(), request.uri())
     {
         return refusal;
+    }
+    if let Some(app) = pipeline.options().console
+        && console::serves(request.uri().path())
+    {
+        return Box::pin(console::serve(pipeline, app, &origin, request)).await;
     }
     let headers = request.headers().clone();
     let mut response = if request.method() == Method::OPTIONS {

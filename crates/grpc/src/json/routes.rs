@@ -57,10 +57,23 @@ const ROUTES: &[(&str, &str)] = &[
     ("election/resign", "v3electionpb.Election/Resign"),
 ];
 
+/// Each path below `/quorate/v1/` with its gRPC method.
+const OWN_ROUTES: &[(&str, &str)] = &[
+    ("list", "quorate.v1.Explorer/List"),
+    ("usage", "quorate.v1.Explorer/Usage"),
+    ("find", "quorate.v1.Explorer/Find"),
+    ("history", "quorate.v1.Explorer/History"),
+    ("top", "quorate.v1.Explorer/Top"),
+    ("overview", "quorate.v1.Explorer/Overview"),
+];
+
 /// Looks up the gRPC method for a path.
-pub(super) fn find(path: &str) -> Option<&'static Method> {
-    let below = path.strip_prefix("/v3/")?;
-    let (_, method) = ROUTES.iter().find(|(route, _)| *route == below)?;
+pub fn find(path: &str) -> Option<&'static Method> {
+    let (routes, below) = match path.strip_prefix("/v3/") {
+        Some(below) => (ROUTES, below),
+        None => (OWN_ROUTES, path.strip_prefix("/quorate/v1/")?),
+    };
+    let (_, method) = routes.iter().find(|(route, _)| *route == below)?;
     proto::json::METHODS.iter().find(|known| known.path.strip_prefix('/') == Some(method))
 }
 
@@ -73,8 +86,12 @@ mod tests {
         for (path, _) in ROUTES {
             assert!(find(&format!("/v3/{path}")).is_some(), "{path}");
         }
+        for (path, _) in OWN_ROUTES {
+            assert!(find(&format!("/quorate/v1/{path}")).is_some(), "{path}");
+        }
         for method in proto::json::METHODS {
-            let is_routed = ROUTES.iter().any(|(_, known)| method.path.ends_with(known));
+            let mut routes = ROUTES.iter().chain(OWN_ROUTES);
+            let is_routed = routes.any(|(_, known)| method.path.ends_with(known));
             assert_eq!(is_routed, method.path != "/etcdserverpb.KV/RangeStream", "{}", method.path);
         }
         for path in ["/v3/kv/range/", "/v3/", "/v3/kv", "/v3beta/kv/range", "/v3/KV/range"] {

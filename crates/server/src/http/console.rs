@@ -1,0 +1,98 @@
+//! Serves the web console below `/console/`, with `--enable-console`.
+//!
+//! *Invariants.*
+//! 1. The console's API is the JSON gateway, so its requests take the same pipeline as all others.
+//! 2. No response has CORS headers, whatever `--cors` allows for the other paths.
+//!
+//! *Absent.* Websockets, because their messages would bypass the check of a read-only console.
+
+use grpc::json::{Failure, failure, routes};
+use grpc::plain::response::redirect;
+use grpc::{Body, Source};
+use http::{Request, Response, StatusCode, request};
+use webapp::{App, read_only};
+
+use crate::auth::Origin;
+use crate::gateway::{self, Sockets, Target};
+use crate::pipeline::Pipeline;
+
+const NO_SESSION: Failure =
+    Failure::constant(7, "the console's API needs the header X-Console-Session");
+
+/// Whether `path` belongs to the console.
+pub(super) fn serves(path: &str) -> bool {
+    path == "/console" || path.starts_with("/console/")
+}
+
+/// Serves a request for which [`serves`] is true.
+pub(super) async fn serve(
+    pipeline: &Pipeline,
+    app: App,
+    origin: &Origin,
+    request: Request<Source>,
+) -> Response<Body> {
+    let (mut head, mut body) = request.into_parts();
+    let response = match admit(pipeline, app, &head, &mut body).await {
+        Admitted::Call(path) => {
+            head.extensions.remove::<Sockets>();
+            let request = Request::from_parts(head, body);
+            gateway::serve(pipeline, Target::Path(path), origin, request).await
+        }
+        Admitted::Answered(response) => {
+            // A response before the end of the request would reset an HTTP/2 stream.
+            body.drain().await;
+            *response
+        }
+    };
+    webapp::secure(response)
+}
+
+/// The result of the console's own checks.
+enum Admitted {
+    /// The gateway serves the request, at this path.
+    Call(String),
+    Answered(Box<Response<Body>>),
+}
+
+async fn admit(
+    pipeline: &Pipeline,
+    app: App,
+    head: &request::Parts,
+    body: &mut Source,
+) -> Admitted {
+    let answered = |response| Admitted::Answered(Box::new(response));
+    let Some(name) = head.uri.path().strip_prefix("/console/") else {
+        // The location is relative, so that it is also right behind a proxy that adds a prefix.
+        return answered(redirect(StatusCode::TEMPORARY_REDIRECT, &head.method, "console/"));
+    };
+    if let Some(response) = app.answer(head, name).await {
+        return answered(response);
+    }
+    if !head.headers.contains_key(webapp::SESSION) {
+        return answered(failure(&NO_SESSION));
+    }
+    let path = format!("/{name}");
+    if app.is_read_only
+        && let Err(refusal) = check_read_only(pipeline, &path, body).await
+    {
+        return answered(failure(&refusal));
+    }
+    Admitted::Call(path)
+}
+
+/// Refuses a request that may write. If it reads the body, it puts back exactly what it has checked.
+async fn check_read_only(
+    pipeline: &Pipeline,
+    path: &str,
+    body: &mut Source,
+) -> Result<(), Failure> {
+    let method = routes::find(path).ok_or(Failure::NOT_FOUND)?;
+    let mut request = Vec::new();
+    if read_only::depends_on_request(method) {
+        let value = gateway::read_value(body, pipeline).await?.unwrap_or_else(|| "{}".into());
+        request = proto::json::decode(method.request, &value)
+            .map_err(|error| Failure::invalid(error.to_string()))?;
+        *body = Source::Unary(value);
+    }
+    read_only::check(method, &request)
+}
