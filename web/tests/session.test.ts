@@ -63,11 +63,11 @@ browserTest("the keyboard reaches every page, and the theme is remembered", asyn
   await page.goBack();
   await heading("Overview");
 
-  await page.keyboard.press("?");
+  await page.getByRole("link", { name: "Keys" }).press("?");
   await page.getByRole("dialog").getByText("Go to Keys").waitFor();
   await checkAccessibility(page);
   await page.keyboard.press("Escape");
-  await page.getByRole("dialog").waitFor({ state: "detached" });
+  await page.locator("a:focus", { hasText: "Keys" }).waitFor();
 
   await page.getByLabel("Theme").selectOption("dark");
   await page.reload();

@@ -44,7 +44,7 @@ test("the failure of a replaced token does not ask for another login", async () 
   answer('{"code":16,"message":"etcdserver: invalid auth token"}', 401);
   const pending = api.range({ key });
   credentials.token = "new";
-  await assert.rejects(pending, { kind: "login" });
+  await assert.rejects(pending, { isTransient: true });
   assert.ok(!connection.get().needsLogin);
 });
 

@@ -57,10 +57,11 @@ export async function* stream<T>(
 /** Asks for a session or a login if the error calls for one. `token` is the token that was sent. */
 export function noteError(error: ApiError, token: string): ApiError {
   if (error.kind === "session") connection.update({ needsSession: true });
-  // A slow request may fail with a token that a login has replaced meanwhile.
-  if (error.kind === "login" && token === credentials.token) {
-    connection.update({ needsLogin: true });
+  if (error.kind !== "login") return error;
+  if (token !== credentials.token) {
+    return new ApiError("unavailable", "the request was sent before the last login");
   }
+  connection.update({ needsLogin: true });
   return error;
 }
 

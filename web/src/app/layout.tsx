@@ -35,9 +35,11 @@ export function Layout({ isDisconnected }: { isDisconnected: boolean }) {
             <PageLink key={entry.name} entry={entry} isCurrent={entry === current} />
           ))}
         </nav>
-        <Account />
-        <ThemeSwitch />
-        <ShortcutHelp />
+        <div class="top-tools">
+          <Account />
+          <ThemeSwitch />
+          <ShortcutHelp />
+        </div>
         {isDisconnected && (
           <Notice tone="bad">
             <strong>Disconnected.</strong> {mode === "local" ? "quorate console" : "The member"}{" "}

@@ -75,7 +75,7 @@ export function hasInvisible(text: string): boolean {
   return INVISIBLE.test(text);
 }
 
-/** A run of ordinary text, or one escape sequence. */
+/** A run of ordinary text, or of escape sequences. */
 export interface Segment {
   text: string;
   isEscape: boolean;
@@ -94,9 +94,9 @@ export function segments(bytes: Uint8Array): Segment[] {
   units.forEach((unit, i) => {
     const escape = i < first || i > last ? "\\x20" : escapeOf(unit, isNormalized && i > 0);
     const previous = result.at(-1);
-    if (escape) result.push({ text: escape, isEscape: true });
-    else if (previous && !previous.isEscape) previous.text += unit;
-    else result.push({ text: String(unit), isEscape: false });
+    const segment = { text: escape ?? String(unit), isEscape: escape !== undefined };
+    if (previous?.isEscape === segment.isEscape) previous.text += segment.text;
+    else result.push(segment);
   });
   return result;
 }

@@ -2,18 +2,18 @@
 import type { ComponentChildren } from "preact";
 import type { SlowRequest, Traffic } from "../api/index.ts";
 import { equalBytes, prefixEnd, showBytes } from "../lib/bytes.ts";
-import { formatDuration, formatRate, formatSize } from "../lib/format.ts";
+import { formatDuration, formatPercent, formatRate, formatSize } from "../lib/format.ts";
 import { hrefWith } from "../lib/router.ts";
 import { Bytes, Empty, Meter } from "../ui/index.ts";
 import { COLUMNS, weightOf, type Column } from "./traffic.ts";
 
 const HEADINGS: Record<Column, string> = {
-  writes: "Writes/s",
-  write_bytes: "Written/s",
-  reads: "Reads/s",
-  read_bytes: "Read/s",
-  watch_events: "Events/s",
-  watch_bytes: "Watched/s",
+  writes: "Writes",
+  write_bytes: "Write bytes",
+  reads: "Reads",
+  read_bytes: "Read bytes",
+  watch_events: "Watch events",
+  watch_bytes: "Watch bytes",
 };
 
 export function prefixCell(name: Uint8Array) {
@@ -61,7 +61,7 @@ export function TrafficTable({ heading, rows, name, order, isWritesOnly }: Props
           <tr key={showBytes(row.name)}>
             <td class="truncate">{name(row.name)}</td>
             <td class="number">
-              <Meter fraction={weightOf(row, order) / total} />
+              <Share fraction={weightOf(row, order) / (total || 1)} />
             </td>
             {columns.map((column) => {
               const format = column.endsWith("bytes") ? formatSize : formatRate;
@@ -72,6 +72,15 @@ export function TrafficTable({ heading, rows, name, order, isWritesOnly }: Props
         ))}
       </tbody>
     </table>
+  );
+}
+
+function Share({ fraction }: { fraction: number }) {
+  return (
+    <>
+      <Meter fraction={fraction} />
+      <span class="traffic-share">{formatPercent(fraction)}</span>
+    </>
   );
 }
 

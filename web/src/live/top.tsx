@@ -80,6 +80,7 @@ function Tables({ reports }: { reports: TopResponse[] }) {
       {formatRate(count)}/s
     </Stat>
   );
+  const unit = <small class="muted">per second</small>;
   const table = { order, isWritesOnly };
   return (
     <>
@@ -103,12 +104,12 @@ function Tables({ reports }: { reports: TopResponse[] }) {
           {formatDuration(Math.round(seconds) * 1000)}
         </Stat>
       </dl>
-      <Panel title="By prefix" class="top-table" flush>
+      <Panel title="By prefix" actions={unit} class="top-table" flush>
         <TrafficTable heading="Prefix" rows={prefixes} name={prefixCell} {...table} />
       </Panel>
       {!isWritesOnly && (
         <>
-          <Panel title="By user" class="top-table" flush>
+          <Panel title="By user" actions={unit} class="top-table" flush>
             <TrafficTable heading="User" rows={users} name={userCell} {...table} />
           </Panel>
           <Panel title="Slowest requests" flush>

@@ -132,7 +132,9 @@ function BackupFigure({ backup }: { backup?: BackupSummary }) {
       <div>{verifiedAt ? `Verified ${age} ago` : "Never verified"}</div>
     </>
   );
-  const state = lagMs ? `${format.formatDuration(lagMs)} behind` : "Up to date";
+  // Whole seconds keep the figure from changing with every poll.
+  const lag = format.formatDuration(Math.ceil(lagMs / 1000) * 1000);
+  const state = lagMs ? `${lag} behind` : "Up to date";
   return (
     <Stat label="Continuous backup" tone={problems.length ? "warning" : undefined} detail={detail}>
       {revision ? state : "Not restorable"}
