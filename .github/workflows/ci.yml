@@ -25,6 +25,8 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - name: Allow the network namespaces that isolate the fuzzers
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Use the runner's Chrome, because Ubuntu packages Chromium only as a snap
+        run: command -v chromium || sudo ln -s "$(command -v google-chrome)" /usr/local/bin/chromium
       - run: .ci/run
 
   advisories:

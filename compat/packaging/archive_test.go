@@ -130,6 +130,7 @@ func TestArchive(t *testing.T) {
 		requireContains(t, "LICENSE", readFile(filepath.Join(top, "LICENSE")), "Apache License")
 		notices := readFile(filepath.Join(top, "THIRD-PARTY-LICENSES"))
 		requireContains(t, "the notices", notices, "GNU LESSER GENERAL PUBLIC LICENSE", "Tokio Contributors")
+		requireContains(t, "the SBOM", readFile(artifact(t, "*-"+runtime.GOARCH+".cdx.json")), "pkg:npm/preact@", "pkg:npm/%40codemirror/view@")
 		checkSBOM(t, etcd, notices)
 	})
 }

@@ -12,6 +12,7 @@ mod chart;
 mod comparison;
 mod lint;
 mod packaging;
+mod web;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -53,7 +54,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     if has_go(root) {
         go_builds.start(root.join("compat"), comparison::preparation(root))?;
     }
-    let steps: [Step<'_>; 10] = [
+    let steps: [Step<'_>; 11] = [
         ("build", &build),
         ("test", &|root| test(root, &release_builds)),
         ("fuzz", &fuzz),
@@ -61,6 +62,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         ("sim", &|root| sim(root, &release_builds)),
         ("count", &count_instructions),
         ("compat", &|root| compat(root, &go_builds, &lint)),
+        ("web", &web::run),
         ("package", &packaging::run),
         ("chart", &chart::run),
         ("lint", &|_| lint.wait().map(|()| Outcome::Done(Counts::default()))),

@@ -13,7 +13,7 @@ const TAIL_LINES_MAX: usize = 300;
 /// The text after this marker in an output line goes on the evidence page.
 const EVIDENCE: &str = "evidence: ";
 
-/// The test results that cargo and Go report.
+/// The test results that cargo, Go and Node.js report.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) passed: usize,
@@ -48,6 +48,16 @@ impl Counts {
             };
             self.passed += number("passed");
             self.failed += number("failed");
+            return true;
+        }
+        // Node.js ends its report with totals, in the format TAP or in its own.
+        let total = line.strip_prefix("# ").or(line.strip_prefix("ℹ "));
+        if let Some((kind, number)) = total.and_then(|total| total.split_once(' ')) {
+            match (kind, number.parse::<usize>()) {
+                ("pass", Ok(number)) => self.passed += number,
+                ("fail" | "cancelled", Ok(number)) => self.failed += number,
+                _ => return false,
+            }
             return true;
         }
         let Some(rest) = line.strip_prefix("--- ") else {
@@ -229,13 +239,16 @@ mod tests {
             "    --- FAIL: TestA/b (0.10s)",
             "--- SKIP: TestC (0.00s)",
             "    state_test.go:9: evidence: 12 crashes, seed 7",
+            "# pass 5",
+            "ℹ fail 1",
+            "ℹ tests 6",
             "some text",
         ] {
             counts.take(line);
         }
         let expected = Counts {
-            passed: 31,
-            failed: 3,
+            passed: 36,
+            failed: 4,
             skipped: vec!["TestC".to_owned()],
             evidence: vec!["12 crashes, seed 7".to_owned()],
         };

@@ -17,6 +17,10 @@ use crate::job::cargo;
 /// a C library keep its licence one level down.
 const LICENCE_DEPTH_MAX: usize = 1;
 
+/// The list of the npm packages in the console's bundle. The console's build writes it, so that a
+/// release does not need Node.js.
+const NPM_PACKAGES: &str = "web/dist/packages.json";
+
 /// A library that is linked into the binary.
 pub(super) struct Component {
     pub(super) name: String,
@@ -25,14 +29,15 @@ pub(super) struct Component {
     pub(super) licence: String,
     /// The package URL, by which scanners look up vulnerabilities.
     pub(super) purl: String,
-    /// The files with its copyright notices and licence texts.
-    pub(super) notices: Vec<PathBuf>,
+    /// Its copyright notices and licence texts.
+    pub(super) notices: Vec<String>,
 }
 
-/// Lists the system's libraries, and then the crates in the order of their names.
+/// Lists the system's libraries, the crates in the order of their names, and the npm packages.
 pub(super) fn list(staged: &Staged) -> Result<Vec<Component>> {
     let mut components = vec![glibc(staged)?, standard_library(staged)?];
     components.extend(crates(staged)?);
+    components.extend(npm_packages(&staged.root)?);
     Ok(components)
 }
 
@@ -54,8 +59,8 @@ fn glibc(staged: &Staged) -> Result<Component> {
         version,
         licence: "LGPL-2.1-or-later".to_owned(),
         notices: vec![
-            format!("/usr/share/doc/{package}/copyright").into(),
-            "/usr/share/common-licenses/LGPL-2.1".into(),
+            tool::read(Path::new(&format!("/usr/share/doc/{package}/copyright")))?,
+            tool::read(Path::new("/usr/share/common-licenses/LGPL-2.1"))?,
         ],
     })
 }
@@ -68,7 +73,7 @@ fn standard_library(staged: &Staged) -> Result<Component> {
         purl: format!("pkg:generic/rust-std@{version}"),
         version,
         licence: "MIT OR Apache-2.0".to_owned(),
-        notices: vec!["/usr/share/common-licenses/Apache-2.0".into()],
+        notices: vec![tool::read(Path::new("/usr/share/common-licenses/Apache-2.0"))?],
     })
 }
 
@@ -96,16 +101,38 @@ fn crates(staged: &Staged) -> Result<Vec<Component>> {
             continue;
         }
         let directory = Path::new(field("manifest_path")?).with_file_name("");
+        let files = licence_files(&directory, LICENCE_DEPTH_MAX)?;
         components.push(Component {
             name: name.to_owned(),
             version: version.to_owned(),
             // Old crates separate alternatives by a slash.
             licence: field("license")?.replace(" / ", "/").replace('/', " OR "),
             purl: format!("pkg:cargo/{name}@{}", version.replace('+', "%2B")),
-            notices: licence_files(&directory, LICENCE_DEPTH_MAX)?,
+            notices: files.iter().map(|path| tool::read(path)).collect::<Result<_>>()?,
         });
     }
     components.sort_by(|a, b| (&a.name, &a.version).cmp(&(&b.name, &b.version)));
+    Ok(components)
+}
+
+fn npm_packages(root: &Path) -> Result<Vec<Component>> {
+    let list = tool::read(&root.join(NPM_PACKAGES))?;
+    let packages: Vec<Value> = serde_json::from_str(&list).context(NPM_PACKAGES)?;
+    let mut components = Vec::new();
+    for package in &packages {
+        let field = |key: &str| {
+            let text = package[key].as_str().filter(|text| !text.is_empty());
+            text.with_context(|| format!("{NPM_PACKAGES}: {} has no {key}", package["name"]))
+        };
+        let (name, version) = (field("name")?, field("version")?);
+        components.push(Component {
+            name: name.to_owned(),
+            version: version.to_owned(),
+            licence: field("license")?.to_owned(),
+            purl: format!("pkg:npm/{}@{}", name.replace('@', "%40"), version.replace('+', "%2B")),
+            notices: vec![field("notice")?.to_owned()],
+        });
+    }
     Ok(components)
 }
 
@@ -135,4 +162,21 @@ fn licence_files(directory: &Path, depth: usize) -> Result<Vec<PathBuf>> {
         }
     }
     Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// cargo-deny checks only the crates against this list.
+    #[test]
+    fn the_bundled_npm_packages_have_licences_that_deny_toml_allows() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let allowed = tool::read(&root.join("deny.toml")).unwrap();
+        let packages = npm_packages(&root).unwrap();
+        assert!(packages.iter().any(|package| package.purl.starts_with("pkg:npm/preact@")));
+        for Component { name, licence, .. } in &packages {
+            assert!(allowed.contains(&format!("\n    \"{licence}\",\n")), "{name}: {licence}");
+        }
+    }
 }

@@ -9,8 +9,8 @@ use super::stage::DOCUMENTS;
 use super::{Staged, tool};
 
 const INTRODUCTION: &str = "\
-The Quorate binary is statically linked with the libraries that are listed below. Their copyright
-notices and licences follow the list.
+The Quorate binary contains the libraries that are listed below: they are statically linked, or
+bundled into its web console. Their copyright notices and licences follow the list.
 
 The GNU C Library (glibc) is covered by the GNU Lesser General Public License, version 2.1 or later.
 It is used unmodified, from the Debian or Ubuntu package of the listed version; `apt-get source`
@@ -22,11 +22,11 @@ run `cargo xtask release` in Quorate's source code.
 /// Writes the file into the staged tree. A text that several libraries share appears once.
 pub(super) fn write(staged: &Staged, components: &[Component]) -> Result<()> {
     let mut file = INTRODUCTION.to_owned();
-    let mut users_by_text: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    let mut users_by_text: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for Component { name, version, licence, notices, .. } in components {
         file += &format!("  {name} {version}: {licence}\n");
-        for path in notices {
-            users_by_text.entry(tool::read(path)?.trim_end().to_owned()).or_default().push(name);
+        for text in notices {
+            users_by_text.entry(text.trim_end()).or_default().push(name);
         }
     }
     let mut sections: Vec<_> =

@@ -13,6 +13,7 @@ mod release;
 mod rust;
 mod source;
 mod text;
+mod web;
 mod words;
 
 use std::fmt;
@@ -50,7 +51,7 @@ impl File {
     }
 
     fn is_generated(&self) -> bool {
-        self.path.contains("/generated/")
+        self.path.contains("/generated/") || web::is_tool_output(&self.path)
     }
 }
 
@@ -77,6 +78,7 @@ fn check(files: &[File], paths: &[String]) -> Vec<Finding> {
         if file.path.ends_with(".md") {
             findings.extend(text::check_links(file, paths));
         }
+        findings.extend(web::check(file));
         findings.extend(text::check_machine_paths(file));
     }
     findings.extend(crates::check(files));

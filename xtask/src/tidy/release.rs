@@ -1,7 +1,7 @@
 //! Checks that the targeted etcd release is named in only one file, and that the comparison tests
 //! and the example pod use the same release.
 
-use super::{File, Finding};
+use super::{File, Finding, web};
 
 /// The file that names the targeted etcd release.
 const HOME: &str = "crates/base/src/etcd.rs";
@@ -38,7 +38,8 @@ pub(super) fn check(files: &[File]) -> Vec<Finding> {
             }
             continue;
         }
-        if file.path == HOME || HISTORY.iter().any(|start| file.path.starts_with(start)) {
+        let is_history = HISTORY.iter().any(|start| file.path.starts_with(start));
+        if file.path == HOME || is_history || web::is_tool_output(&file.path) {
             continue;
         }
         for (index, line) in file.text.lines().enumerate() {

@@ -4,7 +4,7 @@ use super::source::{Line, lines};
 use super::{File, Finding, determinism, platform, words};
 
 /// The maximum number of lines in a file.
-const LINES_MAX: usize = 1200;
+pub(super) const LINES_MAX: usize = 1200;
 /// The maximum width of a line.
 const COLUMNS_MAX: usize = 100;
 
