@@ -45,6 +45,7 @@ browserTest("every page works before and after the leader is killed", async ({ o
   await go(page, "#/live?prefix=/config/");
   await waitForText(page, ["before-the-kill"], () => api.put("/config/before-the-kill", ""));
   await leader.program.kill();
+  await cluster.leader();
   await waitForText(page, ["after-the-kill"], () => api.put("/config/after-the-kill", ""));
   await showAll(page, api);
   await go(page, "#/overview");
@@ -97,6 +98,9 @@ browserTest("markup in keys, values, users and roles stays text", async ({ open 
     "#/keys?prefix=/markup/",
     `#/keys?key=${nested}`,
     `#/keys?key=${nested}&tab=history`,
+    "#/keys?view=search&q=injected",
+    "#/keys?view=search&in=values&q=injected",
+    "#/keys?view=space&prefix=/markup/",
     "#/leases",
     "#/leases?tab=locks",
     `#/leases?id=${markup}`,
@@ -105,7 +109,9 @@ browserTest("markup in keys, values, users and roles stays text", async ({ open 
   ]) {
     await check(route);
   }
-  await check("#/live?prefix=/markup/", () => cluster.api.put(`/markup/${MARKUP}/live`, MARKUP));
+  for (const route of ["#/live?prefix=/markup/", "#/live?view=top"]) {
+    await check(route, () => cluster.api.put(`/markup/${MARKUP}/live`, MARKUP));
+  }
 });
 
 browserTest("the server of a read-only console refuses writes", async ({ open, start }) => {

@@ -9,7 +9,7 @@ import { VIEWS, show } from "./harness/pages.ts";
 import { ROOT } from "./harness/process.ts";
 import { seed } from "./harness/seed.ts";
 
-const README_ROUTE = "#/keys?prefix=/registry/";
+const README_ROUTE = "#/keys?view=space&prefix=/registry/";
 
 const [target, filter = ""] = process.argv.slice(2);
 if (!target) {
@@ -21,6 +21,10 @@ const cluster = await Cluster.start({ size: 3 });
 await seed(cluster.api);
 await cluster.enableAuth();
 const { page, close } = await visit(await cluster.startConsole({ user: "root" }), "#/overview");
+// The default font differs between machines, so pick one of the console's own fallbacks.
+await page.evaluate(() => {
+  document.documentElement.style.setProperty("--font", '"Liberation Sans", Arial, sans-serif');
+});
 
 if (target === "--readme") {
   await go(page, README_ROUTE);

@@ -1,4 +1,5 @@
 // The list of leases, and the details of one lease.
+import type { ComponentChildren } from "preact";
 import { useMemo } from "preact/hooks";
 import { formatCount, formatDuration, formatId, plural } from "../lib/format.ts";
 import { hrefWith, setParams, useRoute } from "../lib/router.ts";
@@ -17,37 +18,40 @@ const MAX_KEYS_IN_DETAILS = 500;
 
 export function Leases({ ask }: { ask: AskRevoke }) {
   const list = usePolled(listLeases, []);
-  const filter = useRoute().params.filter ?? "";
   return (
     <>
-      <div class="row">
-        <Filter
-          label="Filter by lease ID"
-          value={filter}
-          onChange={(filter) => setParams({ filter, page: undefined }, { replace: true })}
-        />
-        <span class="grow" />
-        <Refresh load={list} />
-      </div>
       <Loaded load={list} needs="You see only the leases of keys that you may read.">
-        {(data) => <LeaseTable list={data} filter={filter} ask={ask} />}
+        {(data) => <LeaseTable list={data} refresh={<Refresh load={list} />} ask={ask} />}
       </Loaded>
       <Command of={{ run: "lease list" }} />
     </>
   );
 }
 
-function LeaseTable({ list, filter, ask }: { list: LeaseList; filter: string; ask: AskRevoke }) {
+function LeaseTable(props: { list: LeaseList; refresh: ComponentChildren; ask: AskRevoke }) {
+  const { list, refresh, ask } = props;
+  const filter = useRoute().params.filter ?? "";
   const ids = useMemo(() => filterIds(list.ids, filter), [list, filter]);
   const page = usePage(ids, LEASES_PER_PAGE);
   const total = plural(list.ids.length, "lease");
+  const actions = (
+    <>
+      {refresh}
+      <Pager page={page} />
+      <Filter
+        label="Filter by lease ID"
+        value={filter}
+        onChange={(filter) => setParams({ filter, page: undefined }, { replace: true })}
+      />
+    </>
+  );
   return (
     <>
       {list.sample && <SampleNotice {...list.sample} />}
       <Panel
         flush
         title={filter ? `${formatCount(ids.length)} of ${total}` : total}
-        actions={<Pager page={page} />}
+        actions={actions}
       >
         {ids.length === 0 ? (
           <NoLeases list={list} filter={filter} />

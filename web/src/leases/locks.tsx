@@ -24,7 +24,8 @@ export function Locks({ ask }: { ask: AskRevoke }) {
   const command: CommandSpec = {
     tool: "quorate",
     run: "find --regex",
-    args: prefix.length ? [CONTENDER_PATTERN, prefix] : [CONTENDER_PATTERN],
+    flags: { "--prefix": prefix.length ? prefix : undefined },
+    args: [CONTENDER_PATTERN],
   };
   return (
     <>

@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { Api } from "./api.ts";
 import type { Site } from "./browser.ts";
 import { certificate } from "./certificates.ts";
-import { Program, binaries, freePort, temporaryDirectory } from "./process.ts";
+import { Program, binaries, eventually, freePort, temporaryDirectory } from "./process.ts";
 
 export interface ClusterOptions {
   product?: "quorate" | "etcd";
@@ -74,14 +74,16 @@ export class Cluster {
     return member;
   }
 
-  async leader(): Promise<Member> {
-    for (const member of this.members) {
-      const status = await member.api.call<{ header: { member_id: string }; leader?: string }>(
-        "maintenance/status",
-      );
-      if (status.leader === status.header.member_id) return member;
-    }
-    throw new Error("the cluster has no leader");
+  /** Waits until a running member is the leader, and returns it. */
+  leader(): Promise<Member> {
+    type Status = { header: { member_id: string }; leader?: string };
+    return eventually(async () => {
+      for (const member of this.members.filter(({ program }) => program.isRunning)) {
+        const { header, leader } = await member.api.call<Status>("maintenance/status");
+        if (leader === header.member_id) return member;
+      }
+      throw new Error("the cluster has no leader");
+    });
   }
 
   /** Turns authentication on. The user root must exist. */

@@ -36,7 +36,7 @@ export const VIEWS: View[] = [
     shows: ["config/"],
     privileged: ["registry/"],
   },
-  { name: "top", route: "#/live?tab=top", shows: ["/config/heartbeat/"], isLive: true },
+  { name: "top", route: "#/live?view=top", shows: ["/config/heartbeat/"], isLive: true },
   {
     name: "search",
     route: "#/keys?view=search&q=sunday&in=values&anycase=true",
@@ -44,6 +44,7 @@ export const VIEWS: View[] = [
   },
   { name: "space", route: "#/keys?view=space", shows: ["/config/"], privileged: ["/registry/"] },
   { name: "live", route: "#/live?prefix=/config/", shows: ["heartbeat"], isLive: true },
+  { name: "top", route: "#/live?view=top&prefix=/config/", shows: ["heartbeat"], isLive: true },
   { name: "leases", route: "#/leases", shows: ["/services/billing/"], privileged: ["/health/"] },
   {
     name: "locks",

@@ -13,7 +13,7 @@ import { fileURLToPath } from "node:url";
 export const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 
 /** How long anything may take before it counts as hanging. This is not a performance target. */
-export const PATIENCE_MS = 60_000;
+export const PATIENCE_MS = Number(process.env.TEST_TIMEOUT_MS ?? 60_000);
 
 const POLL_MS = 50;
 const OUTPUT_CHARS_MAX = 100_000;
@@ -56,9 +56,13 @@ export class Program {
     });
   }
 
+  get isRunning(): boolean {
+    return running.has(this);
+  }
+
   /** Polls `check` until it succeeds. Fails with the program's output if the program exits. */
   async waitFor<T>(check: () => Promise<T> | T): Promise<T> {
-    const result = await eventually(async () => running.has(this) && { value: await check() });
+    const result = await eventually(async () => this.isRunning && { value: await check() });
     if (result) return result.value;
     throw new Error(`${this.child.spawnargs.join(" ")} has exited:\n${this.output}`);
   }
