@@ -17,7 +17,7 @@ use protox::prost_reflect::prost_types::FileDescriptorSet;
 use crate::jsontable;
 
 /// The `.proto` files to compile. Their imports are resolved in the same directory.
-const FILES: [&str; 15] = [
+const FILES: [&str; 16] = [
     "authpb.proto",
     "etcdserver.proto",
     "health.proto",
@@ -25,6 +25,7 @@ const FILES: [&str; 15] = [
     "membershippb.proto",
     "mvccpb.proto",
     "otlp.proto",
+    "quorate.proto",
     "raft_internal.proto",
     "raftpb.proto",
     "rpc.proto",
@@ -36,11 +37,12 @@ const FILES: [&str; 15] = [
 ];
 
 /// Maps each proto package to the Rust module that holds its messages, for use in the service code.
-const PACKAGES: [(&str, &str); 6] = [
+const PACKAGES: [(&str, &str); 7] = [
     (".etcdserverpb", "::proto::etcdserverpb"),
     (".grpc.health.v1", "::proto::health"),
     (".mvccpb", "::proto::mvccpb"),
     (".opentelemetry.proto.collector.trace.v1", "::proto::otlp"),
+    (".quorate.v1", "::proto::quorate::v1"),
     (".v3electionpb", "::proto::v3electionpb"),
     (".v3lockpb", "::proto::v3lockpb"),
 ];

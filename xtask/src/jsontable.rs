@@ -13,7 +13,7 @@ use protox::prost_reflect::prost_types::{
 };
 
 /// The proto packages whose services the JSON gateway serves.
-const SERVED: [&str; 3] = ["etcdserverpb", "v3electionpb", "v3lockpb"];
+const SERVED: [&str; 4] = ["etcdserverpb", "quorate.v1", "v3electionpb", "v3lockpb"];
 
 /// All declared messages and enums, by fully qualified name with a leading dot.
 #[derive(Default)]

@@ -42,6 +42,10 @@ package!(
     "opentelemetry.proto.collector.trace.v1",
     "The OTLP messages that export spans to a trace collector."
 );
+/// Quorate's own services.
+pub mod quorate {
+    package!(v1, "quorate.v1", "The service for exploring keys, traffic and members.");
+}
 package!(raftpb, "raftpb", "Consensus messages, entries and snapshots.");
 package!(snappb, "snappb", "The envelope of a `.snap` file.");
 package!(v3electionpb, "v3electionpb", "The election service.");

@@ -15,8 +15,11 @@ use prost::Message;
 use prost::encoding::decode_varint;
 use thiserror::Error;
 
-use crate::DepthError;
-use crate::next_field;
+use crate::quorate::v1 as quorate;
+use crate::{
+    DepthError, authpb, etcdserverpb, health, leasepb, membershippb, mvccpb, next_field, raftpb,
+    snappb, v3electionpb, v3lockpb, walpb,
+};
 
 /// The maximum nesting depth of messages. Each nested transaction adds two levels.
 pub const LEVELS_MAX: usize = 1_100;
@@ -124,7 +127,7 @@ macro_rules! shapes {
         $(
             static $static: Shape = Shape { nested: &[$(($number, &$inner)),*] };
 
-            impl Shaped for crate::$package::$message {
+            impl Shaped for $package::$message {
                 const SHAPE: &'static Shape = &$static;
             }
         )*
@@ -137,7 +140,7 @@ macro_rules! shapes {
 
 macro_rules! flat {
     ($($package:ident: $($message:ident)*;)*) => {
-        $($(impl Shaped for crate::$package::$message {
+        $($(impl Shaped for $package::$message {
             const SHAPE: &'static Shape = &FLAT;
         })*)*
 
@@ -161,6 +164,7 @@ flat! {
     health: HealthCheckRequest HealthListRequest;
     leasepb: Lease;
     mvccpb: KeyValue;
+    quorate: FindRequest HistoryRequest ListRequest OverviewRequest TopRequest UsageRequest;
     raftpb: ConfChange ConfState HardState;
     snappb: Snapshot;
     v3electionpb: CampaignRequest LeaderKey LeaderRequest;
@@ -200,14 +204,14 @@ mod tests {
 
     use super::*;
     use crate::etcdserverpb::{InternalRaftRequest, PutRequest, TxnRequest, WatchRequest};
-    use crate::raftpb;
 
-    const SOURCES: [(&str, &str); 11] = [
+    const SOURCES: [(&str, &str); 12] = [
         ("etcdserverpb", include_str!("generated/etcdserverpb.rs")),
         ("health", include_str!("generated/grpc.health.v1.rs")),
         ("leasepb", include_str!("generated/leasepb.rs")),
         ("membershippb", include_str!("generated/membershippb.rs")),
         ("mvccpb", include_str!("generated/mvccpb.rs")),
+        ("quorate", include_str!("generated/quorate.v1.rs")),
         ("raftpb", include_str!("generated/raftpb.rs")),
         ("snappb", include_str!("generated/snappb.rs")),
         ("walpb", include_str!("generated/walpb.rs")),

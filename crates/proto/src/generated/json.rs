@@ -43,6 +43,12 @@ pub static METHODS: &[Method] = &[
     Method { path: "/etcdserverpb.Auth/RoleDelete", request: &ETCDSERVERPB_AUTHROLEDELETEREQUEST, response: &ETCDSERVERPB_AUTHROLEDELETERESPONSE, is_client_stream: false, is_server_stream: false },
     Method { path: "/etcdserverpb.Auth/RoleGrantPermission", request: &ETCDSERVERPB_AUTHROLEGRANTPERMISSIONREQUEST, response: &ETCDSERVERPB_AUTHROLEGRANTPERMISSIONRESPONSE, is_client_stream: false, is_server_stream: false },
     Method { path: "/etcdserverpb.Auth/RoleRevokePermission", request: &ETCDSERVERPB_AUTHROLEREVOKEPERMISSIONREQUEST, response: &ETCDSERVERPB_AUTHROLEREVOKEPERMISSIONRESPONSE, is_client_stream: false, is_server_stream: false },
+    Method { path: "/quorate.v1.Explorer/List", request: &QUORATE_V1_LISTREQUEST, response: &QUORATE_V1_LISTRESPONSE, is_client_stream: false, is_server_stream: false },
+    Method { path: "/quorate.v1.Explorer/Usage", request: &QUORATE_V1_USAGEREQUEST, response: &QUORATE_V1_USAGERESPONSE, is_client_stream: false, is_server_stream: false },
+    Method { path: "/quorate.v1.Explorer/Find", request: &QUORATE_V1_FINDREQUEST, response: &QUORATE_V1_FINDRESPONSE, is_client_stream: false, is_server_stream: false },
+    Method { path: "/quorate.v1.Explorer/History", request: &QUORATE_V1_HISTORYREQUEST, response: &QUORATE_V1_HISTORYRESPONSE, is_client_stream: false, is_server_stream: false },
+    Method { path: "/quorate.v1.Explorer/Top", request: &QUORATE_V1_TOPREQUEST, response: &QUORATE_V1_TOPRESPONSE, is_client_stream: false, is_server_stream: true },
+    Method { path: "/quorate.v1.Explorer/Overview", request: &QUORATE_V1_OVERVIEWREQUEST, response: &QUORATE_V1_OVERVIEWRESPONSE, is_client_stream: false, is_server_stream: false },
     Method { path: "/v3electionpb.Election/Campaign", request: &V3ELECTIONPB_CAMPAIGNREQUEST, response: &V3ELECTIONPB_CAMPAIGNRESPONSE, is_client_stream: false, is_server_stream: false },
     Method { path: "/v3electionpb.Election/Proclaim", request: &V3ELECTIONPB_PROCLAIMREQUEST, response: &V3ELECTIONPB_PROCLAIMRESPONSE, is_client_stream: false, is_server_stream: false },
     Method { path: "/v3electionpb.Election/Leader", request: &V3ELECTIONPB_LEADERREQUEST, response: &V3ELECTIONPB_LEADERRESPONSE, is_client_stream: false, is_server_stream: false },
@@ -103,6 +109,15 @@ static ETCDSERVERPB_WATCHCREATEREQUEST_FILTERTYPE: Enum = Enum { name: "etcdserv
 static MVCCPB_EVENT_EVENTTYPE: Enum = Enum { name: "mvccpb.Event.EventType", values: &[
     (0, "PUT"),
     (1, "DELETE"),
+] };
+static QUORATE_V1_FINDREQUEST_TARGET: Enum = Enum { name: "quorate.v1.FindRequest.Target", values: &[
+    (0, "KEYS"),
+    (1, "VALUES"),
+    (2, "KEYS_AND_VALUES"),
+] };
+static QUORATE_V1_USAGEREQUEST_ORDER: Enum = Enum { name: "quorate.v1.UsageRequest.Order", values: &[
+    (0, "SIZE"),
+    (1, "KEY"),
 ] };
 /// `authpb.Permission`.
 pub static AUTHPB_PERMISSION: Message = Message {
@@ -820,6 +835,223 @@ pub static MVCCPB_KEYVALUE: Message = Message {
     Field { number: 4, name: "version", json_name: "version", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 5, name: "value", json_name: "value", kind: Kind::Bytes, is_repeated: false, oneof: None },
     Field { number: 6, name: "lease", json_name: "lease", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.BackupState`.
+pub static QUORATE_V1_BACKUPSTATE: Message = Message {
+    name: "quorate.v1.BackupState",
+    fields: &[
+    Field { number: 1, name: "is_uploading", json_name: "isUploading", kind: Kind::Bool, is_repeated: false, oneof: None },
+    Field { number: 2, name: "lag_ms", json_name: "lagMs", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "restorable_revision", json_name: "restorableRevision", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "failing", json_name: "failing", kind: Kind::String, is_repeated: true, oneof: None },
+    Field { number: 5, name: "verified_at", json_name: "verifiedAt", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 6, name: "verification_failed_at", json_name: "verificationFailedAt", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.Counters`.
+pub static QUORATE_V1_COUNTERS: Message = Message {
+    name: "quorate.v1.Counters",
+    fields: &[
+    Field { number: 1, name: "keys", json_name: "keys", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 2, name: "watchers", json_name: "watchers", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "applied", json_name: "applied", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "reads", json_name: "reads", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 5, name: "watch_events", json_name: "watchEvents", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 6, name: "wal_syncs", json_name: "walSyncs", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 7, name: "wal_sync_us", json_name: "walSyncUs", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 8, name: "database_commits", json_name: "databaseCommits", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 9, name: "database_commit_us", json_name: "databaseCommitUs", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 10, name: "leader_changes", json_name: "leaderChanges", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.FindMatch`.
+pub static QUORATE_V1_FINDMATCH: Message = Message {
+    name: "quorate.v1.FindMatch",
+    fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "bytes", json_name: "bytes", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "mod_revision", json_name: "modRevision", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "excerpt", json_name: "excerpt", kind: Kind::Bytes, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.FindRequest`.
+pub static QUORATE_V1_FINDREQUEST: Message = Message {
+    name: "quorate.v1.FindRequest",
+    fields: &[
+    Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "pattern", json_name: "pattern", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 3, name: "start", json_name: "start", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 4, name: "limit", json_name: "limit", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 5, name: "revision", json_name: "revision", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 6, name: "serializable", json_name: "serializable", kind: Kind::Bool, is_repeated: false, oneof: None },
+    Field { number: 7, name: "target", json_name: "target", kind: Kind::Enum(&QUORATE_V1_FINDREQUEST_TARGET), is_repeated: false, oneof: None },
+    Field { number: 8, name: "is_regex", json_name: "isRegex", kind: Kind::Bool, is_repeated: false, oneof: None },
+    Field { number: 9, name: "ignore_case", json_name: "ignoreCase", kind: Kind::Bool, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.FindResponse`.
+pub static QUORATE_V1_FINDRESPONSE: Message = Message {
+    name: "quorate.v1.FindResponse",
+    fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: None },
+    Field { number: 2, name: "matches", json_name: "matches", kind: Kind::Message(&QUORATE_V1_FINDMATCH), is_repeated: true, oneof: None },
+    Field { number: 3, name: "next", json_name: "next", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 4, name: "searched", json_name: "searched", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 5, name: "keys", json_name: "keys", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.HistoryRequest`.
+pub static QUORATE_V1_HISTORYREQUEST: Message = Message {
+    name: "quorate.v1.HistoryRequest",
+    fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "revision", json_name: "revision", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "limit", json_name: "limit", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "serializable", json_name: "serializable", kind: Kind::Bool, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.HistoryResponse`.
+pub static QUORATE_V1_HISTORYRESPONSE: Message = Message {
+    name: "quorate.v1.HistoryResponse",
+    fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: None },
+    Field { number: 2, name: "events", json_name: "events", kind: Kind::Message(&MVCCPB_EVENT), is_repeated: true, oneof: None },
+    Field { number: 3, name: "next", json_name: "next", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "compact_revision", json_name: "compactRevision", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.ListEntry`.
+pub static QUORATE_V1_LISTENTRY: Message = Message {
+    name: "quorate.v1.ListEntry",
+    fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "is_directory", json_name: "isDirectory", kind: Kind::Bool, is_repeated: false, oneof: None },
+    Field { number: 3, name: "keys", json_name: "keys", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "bytes", json_name: "bytes", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 5, name: "mod_revision", json_name: "modRevision", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 6, name: "version", json_name: "version", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.ListRequest`.
+pub static QUORATE_V1_LISTREQUEST: Message = Message {
+    name: "quorate.v1.ListRequest",
+    fields: &[
+    Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "separator", json_name: "separator", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 3, name: "start", json_name: "start", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 4, name: "limit", json_name: "limit", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 5, name: "revision", json_name: "revision", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 6, name: "serializable", json_name: "serializable", kind: Kind::Bool, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.ListResponse`.
+pub static QUORATE_V1_LISTRESPONSE: Message = Message {
+    name: "quorate.v1.ListResponse",
+    fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: None },
+    Field { number: 2, name: "entries", json_name: "entries", kind: Kind::Message(&QUORATE_V1_LISTENTRY), is_repeated: true, oneof: None },
+    Field { number: 3, name: "next", json_name: "next", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 4, name: "keys", json_name: "keys", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.MemberState`.
+pub static QUORATE_V1_MEMBERSTATE: Message = Message {
+    name: "quorate.v1.MemberState",
+    fields: &[
+    Field { number: 1, name: "member", json_name: "member", kind: Kind::Message(&ETCDSERVERPB_MEMBER), is_repeated: false, oneof: None },
+    Field { number: 2, name: "status", json_name: "status", kind: Kind::Message(&ETCDSERVERPB_STATUSRESPONSE), is_repeated: false, oneof: None },
+    Field { number: 3, name: "error", json_name: "error", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 4, name: "is_reachable", json_name: "isReachable", kind: Kind::Bool, is_repeated: false, oneof: None },
+    Field { number: 5, name: "quorate_version", json_name: "quorateVersion", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 6, name: "counters", json_name: "counters", kind: Kind::Message(&QUORATE_V1_COUNTERS), is_repeated: false, oneof: None },
+    Field { number: 7, name: "backup", json_name: "backup", kind: Kind::Message(&QUORATE_V1_BACKUPSTATE), is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.OverviewRequest`.
+pub static QUORATE_V1_OVERVIEWREQUEST: Message = Message {
+    name: "quorate.v1.OverviewRequest",
+    fields: &[
+] };
+/// `quorate.v1.OverviewResponse`.
+pub static QUORATE_V1_OVERVIEWRESPONSE: Message = Message {
+    name: "quorate.v1.OverviewResponse",
+    fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: None },
+    Field { number: 2, name: "members", json_name: "members", kind: Kind::Message(&QUORATE_V1_MEMBERSTATE), is_repeated: true, oneof: None },
+    Field { number: 3, name: "alarms", json_name: "alarms", kind: Kind::Message(&ETCDSERVERPB_ALARMMEMBER), is_repeated: true, oneof: None },
+    Field { number: 4, name: "is_auth_enabled", json_name: "isAuthEnabled", kind: Kind::Bool, is_repeated: false, oneof: None },
+    Field { number: 5, name: "user", json_name: "user", kind: Kind::String, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.SlowRequest`.
+pub static QUORATE_V1_SLOWREQUEST: Message = Message {
+    name: "quorate.v1.SlowRequest",
+    fields: &[
+    Field { number: 1, name: "method", json_name: "method", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 2, name: "key", json_name: "key", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 3, name: "range_end", json_name: "rangeEnd", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 4, name: "user", json_name: "user", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 5, name: "client", json_name: "client", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 6, name: "duration_us", json_name: "durationUs", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 7, name: "response_bytes", json_name: "responseBytes", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.TopRequest`.
+pub static QUORATE_V1_TOPREQUEST: Message = Message {
+    name: "quorate.v1.TopRequest",
+    fields: &[
+    Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "separator", json_name: "separator", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 3, name: "depth", json_name: "depth", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "interval_ms", json_name: "intervalMs", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 5, name: "limit", json_name: "limit", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.TopResponse`.
+pub static QUORATE_V1_TOPRESPONSE: Message = Message {
+    name: "quorate.v1.TopResponse",
+    fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: None },
+    Field { number: 2, name: "interval_ms", json_name: "intervalMs", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "total", json_name: "total", kind: Kind::Message(&QUORATE_V1_TRAFFIC), is_repeated: false, oneof: None },
+    Field { number: 4, name: "prefixes", json_name: "prefixes", kind: Kind::Message(&QUORATE_V1_TRAFFIC), is_repeated: true, oneof: None },
+    Field { number: 5, name: "users", json_name: "users", kind: Kind::Message(&QUORATE_V1_TRAFFIC), is_repeated: true, oneof: None },
+    Field { number: 6, name: "slowest", json_name: "slowest", kind: Kind::Message(&QUORATE_V1_SLOWREQUEST), is_repeated: true, oneof: None },
+    Field { number: 7, name: "is_writes_only", json_name: "isWritesOnly", kind: Kind::Bool, is_repeated: false, oneof: None },
+    Field { number: 8, name: "warnings", json_name: "warnings", kind: Kind::String, is_repeated: true, oneof: None },
+] };
+/// `quorate.v1.Traffic`.
+pub static QUORATE_V1_TRAFFIC: Message = Message {
+    name: "quorate.v1.Traffic",
+    fields: &[
+    Field { number: 1, name: "name", json_name: "name", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "writes", json_name: "writes", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "write_bytes", json_name: "writeBytes", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "reads", json_name: "reads", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 5, name: "read_bytes", json_name: "readBytes", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 6, name: "watch_events", json_name: "watchEvents", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 7, name: "watch_bytes", json_name: "watchBytes", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.UsageEntry`.
+pub static QUORATE_V1_USAGEENTRY: Message = Message {
+    name: "quorate.v1.UsageEntry",
+    fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "is_directory", json_name: "isDirectory", kind: Kind::Bool, is_repeated: false, oneof: None },
+    Field { number: 3, name: "keys", json_name: "keys", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "live_bytes", json_name: "liveBytes", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 5, name: "history_revisions", json_name: "historyRevisions", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 6, name: "history_bytes", json_name: "historyBytes", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.UsageRequest`.
+pub static QUORATE_V1_USAGEREQUEST: Message = Message {
+    name: "quorate.v1.UsageRequest",
+    fields: &[
+    Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "separator", json_name: "separator", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 3, name: "start", json_name: "start", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 4, name: "limit", json_name: "limit", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 5, name: "order", json_name: "order", kind: Kind::Enum(&QUORATE_V1_USAGEREQUEST_ORDER), is_repeated: false, oneof: None },
+    Field { number: 6, name: "serializable", json_name: "serializable", kind: Kind::Bool, is_repeated: false, oneof: None },
+    Field { number: 7, name: "largest", json_name: "largest", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.UsageResponse`.
+pub static QUORATE_V1_USAGERESPONSE: Message = Message {
+    name: "quorate.v1.UsageResponse",
+    fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: None },
+    Field { number: 2, name: "entries", json_name: "entries", kind: Kind::Message(&QUORATE_V1_USAGEENTRY), is_repeated: true, oneof: None },
+    Field { number: 3, name: "next", json_name: "next", kind: Kind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 4, name: "total", json_name: "total", kind: Kind::Message(&QUORATE_V1_USAGEENTRY), is_repeated: false, oneof: None },
+    Field { number: 5, name: "total_entries", json_name: "totalEntries", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 6, name: "largest", json_name: "largest", kind: Kind::Message(&QUORATE_V1_USAGEENTRY), is_repeated: true, oneof: None },
+    Field { number: 7, name: "is_history_unknown", json_name: "isHistoryUnknown", kind: Kind::Bool, is_repeated: false, oneof: None },
 ] };
 /// `v3electionpb.CampaignRequest`.
 pub static V3ELECTIONPB_CAMPAIGNREQUEST: Message = Message {
