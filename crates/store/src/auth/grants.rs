@@ -46,6 +46,11 @@ impl Grants {
         grants
     }
 
+    /// The ranges that the user may read.
+    pub(super) fn readable(&self) -> &Ranges {
+        &self.read.ranges
+    }
+
     /// Whether the user has `right` for a single key, or for every key of a range.
     pub(super) fn allow(&self, right: Right, key: &[u8], range_end: &[u8]) -> bool {
         let granted = match right {

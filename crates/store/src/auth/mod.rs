@@ -21,6 +21,7 @@ mod grants;
 pub mod need;
 pub mod password;
 mod ranges;
+mod readable;
 mod tokens;
 mod tree;
 
@@ -41,6 +42,7 @@ use crate::sync::RwLock;
 pub use change::AuthAnswer;
 use grants::Grants;
 pub use need::{Need, Right};
+pub use readable::Readable;
 pub use tokens::Tokens;
 
 /// The name of the user that cannot be deleted, and of the role that has every permission.
@@ -231,6 +233,26 @@ impl Auth {
         who.revision < self.revision && !is_on(Mutant::HonourOldRevision)
     }
 
+    /// The keys that the caller may read.
+    pub fn readable(&self, who: Identity<'_>) -> Result<Readable, ApplyError> {
+        if !self.is_enabled {
+            return Ok(Readable::ALL);
+        }
+        let user = self.key_user(who)?;
+        Ok(Readable((!user.is_root()).then(|| self.grants(user).readable().clone())))
+    }
+
+    /// The user whose permissions decide about the caller's access to keys.
+    fn key_user(&self, who: Identity<'_>) -> Result<&User, ApplyError> {
+        if who.revision == 0 {
+            return Err(ApplyError::UserEmpty);
+        }
+        if self.is_outdated(who) {
+            return Err(ApplyError::AuthOldRevision);
+        }
+        self.user(who.user).ok_or(ApplyError::PermissionDenied)
+    }
+
     fn judge_keys(
         &self,
         who: Identity<'_>,
@@ -238,13 +260,7 @@ impl Auth {
         key: &[u8],
         range_end: &[u8],
     ) -> Result<(), ApplyError> {
-        if who.revision == 0 {
-            return Err(ApplyError::UserEmpty);
-        }
-        if self.is_outdated(who) {
-            return Err(ApplyError::AuthOldRevision);
-        }
-        let user = self.user(who.user).ok_or(ApplyError::PermissionDenied)?;
+        let user = self.key_user(who)?;
         if user.is_root() || self.grants(user).allow(right, key, range_end) {
             return Ok(());
         }

@@ -13,7 +13,7 @@ pub(super) fn is_before(key: &[u8], end: &[u8]) -> bool {
 }
 
 /// Half-open key ranges in ascending order, no two of which overlap or touch.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Ranges(Vec<(Bytes, Bytes)>);
 
 impl Ranges {
@@ -33,6 +33,22 @@ impl Ranges {
             }
         }
         Self(merged)
+    }
+
+    /// The range of all keys.
+    pub(super) fn all() -> Self {
+        Self(vec![(Bytes::new(), Bytes::new())])
+    }
+
+    /// The parts of the ranges that lie within `key..end`.
+    pub(super) fn within(&self, key: &[u8], end: &[u8]) -> Vec<(Bytes, Bytes)> {
+        let skipped = self.0.partition_point(|(_, last)| !is_before(key, last));
+        let clipped = self.0[skipped..].iter().map(|(first, last)| {
+            let last = if !last.is_empty() && is_before(last, end) { &last[..] } else { end };
+            (key.max(first), last)
+        });
+        let overlapping = clipped.take_while(|(first, last)| is_before(first, last));
+        overlapping.map(|(first, last)| (first.to_vec().into(), last.to_vec().into())).collect()
     }
 
     /// The last range that starts at or before `key`.
@@ -83,6 +99,11 @@ mod tests {
             if key < end {
                 let all = (key..end).all(|key| has(&intervals, key));
                 assert_eq!(ranges.covers(&[key], &[end]), all, "{intervals:?} {key} {end}");
+            }
+            let within = ranges.within(&[key], &[end]);
+            for other in b'a'..b'a' + 13 {
+                let expected = (key..end).contains(&other) && has(&intervals, other);
+                assert_eq!(has(&within, other), expected, "{intervals:?} {key} {end}");
             }
             let endless = intervals.iter().any(|(_, end)| end.is_empty());
             let all = endless && (key..b'a' + 12).all(|key| has(&intervals, key));

@@ -122,9 +122,9 @@ mod tests {
     use base::LeaseId;
 
     use super::super::index::Progress;
-    use super::super::key_index::Payload;
     use super::super::revision::RevKey;
     use super::super::run::{Change, Row, Run};
+    use super::super::stamp::Payload;
     use super::*;
 
     /// The number of distinct keys: enough for several groups, which are small in tests.

@@ -22,10 +22,11 @@ use base::{LeaseId, Revision};
 
 use super::chunk::SLOT_BYTES;
 use super::groups::{Groups, overlapping};
-use super::key_index::{Found, KeyIndex, Payload, Retained};
+use super::key_index::{Found, KeyIndex, Retained};
 use super::merge::Merger;
 use super::revision::RevKey;
 use super::run::Run;
+use super::stamp::Payload;
 use crate::restore::Join;
 use crate::sync::RwLock;
 

@@ -9,8 +9,7 @@
 //! 1. Revisions ascend within a generation and across generations.
 //! 2. The last revision of a closed generation is a delete, and no other revision is.
 //! 3. A live key with one revision needs no memory besides its slot in the index.
-//! 4. The length of a key's newest row can be computed from its [`Payload`] without reading the
-//!    row.
+//! 4. The length of a row can be computed from its [`Payload`] without reading the row.
 //!
 //! *Contract.* `server/storage/mvcc/key_index.go` of etcd v3.7.
 
@@ -18,6 +17,7 @@ use base::Revision;
 
 use super::revision::RevKey;
 use super::row::Parts;
+use super::stamp::{Payload, Stamp};
 
 /// The index's information about one version of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(crate) struct Found {
     pub(crate) version: i64,
     /// Whether any put since the key's creation had a lease. The current lease is in the row.
     pub(crate) is_leased: bool,
-    /// The size of the value and lease fields. Known only for the key's newest put.
+    /// The size of the value and lease fields.
     pub(crate) payload: Payload,
 }
 
@@ -49,22 +49,6 @@ impl Found {
     /// The length of the stored row, if the index knows it.
     pub(crate) fn row_bytes(&self, key: &[u8]) -> Option<usize> {
         Some(self.known_bytes(key) + self.payload.bytes()?)
-    }
-}
-
-/// The encoded size of a row's value and lease, which the index does not store. May be unknown.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Payload(u32);
-
-impl Payload {
-    const UNKNOWN: Self = Self(u32::MAX);
-
-    pub(crate) fn of(bytes: Option<usize>) -> Self {
-        bytes.and_then(|bytes| u32::try_from(bytes).ok()).map_or(Self::UNKNOWN, Self)
-    }
-
-    pub(crate) fn bytes(self) -> Option<usize> {
-        (self != Self::UNKNOWN).then_some(self.0 as usize)
     }
 }
 
@@ -115,8 +99,6 @@ pub(crate) struct Generations {
     closed: Vec<Generation>,
     /// The current generation. Empty while the key is deleted.
     open: Generation,
-    /// The payload size of the newest put in the open generation.
-    payload: Payload,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -124,7 +106,7 @@ struct Generation {
     create: Creation,
     /// The key's version after the last revision in `revs`. A delete also increments it.
     version: i64,
-    revs: Vec<RevKey>,
+    revs: Vec<Stamp>,
 }
 
 /// The revision of a key that a compaction retains.
@@ -137,12 +119,12 @@ pub(crate) struct Retained {
 }
 
 impl Generation {
-    fn push(&mut self, at: RevKey) {
+    fn push(&mut self, at: RevKey, payload: Payload) {
         if self.revs.len() == self.revs.capacity() {
             // Grow by a quarter instead of doubling, because the index may hold millions of these.
             self.revs.reserve_exact(self.revs.len() / 4 + 1);
         }
-        self.revs.push(at);
+        self.revs.push(Stamp::new(at, payload));
         self.version += 1;
     }
 
@@ -151,7 +133,7 @@ impl Generation {
     }
 
     fn last(&self) -> Option<RevKey> {
-        self.revs.last().copied()
+        self.revs.last().map(|last| last.at())
     }
 
     /// The position of the newest revision at or below `at`.
@@ -160,15 +142,19 @@ impl Generation {
     }
 
     fn found(&self, at: Revision) -> Option<Found> {
-        let position = self.newest(at)?;
-        let after = (self.revs.len() - 1 - position) as i64;
-        Some(Found {
-            modified: self.revs[position],
+        self.newest(at).map(|position| self.put_at(position))
+    }
+
+    /// Describes the put at a position in `revs`.
+    fn put_at(&self, position: usize) -> Found {
+        let (stamp, after) = (self.revs[position], (self.revs.len() - 1 - position) as i64);
+        Found {
+            modified: stamp.at(),
             create: self.create.revision(),
             version: self.version - after,
             is_leased: self.create.is_leased(),
-            payload: Payload::UNKNOWN,
-        })
+            payload: stamp.payload(),
+        }
     }
 }
 
@@ -185,16 +171,16 @@ impl KeyIndex {
             (Ok(sub), Ok(version)) => Self::One { main: at.main.0, create, version, sub, payload },
             _ => Self::Many(Box::new(Generations {
                 closed: Vec::new(),
-                open: Generation { create, version, revs: vec![at] },
-                payload,
+                open: Generation { create, version, revs: vec![Stamp::new(at, payload)] },
             })),
         }
     }
 
     /// Creates the entry for a key whose oldest row is a delete, because its puts were compacted.
     pub(crate) fn restored_tombstone(at: RevKey) -> Self {
+        let revs = vec![Stamp::new(at, Payload::default())];
         Self::Many(Box::new(Generations {
-            closed: vec![Generation { version: 1, revs: vec![at], ..Generation::default() }],
+            closed: vec![Generation { version: 1, revs, ..Generation::default() }],
             ..Generations::default()
         }))
     }
@@ -248,7 +234,7 @@ impl KeyIndex {
             Self::One { .. } => 0,
             Self::Many(many) => {
                 let revs =
-                    |generation: &Generation| generation.revs.capacity() * size_of::<RevKey>();
+                    |generation: &Generation| generation.revs.capacity() * size_of::<Stamp>();
                 size_of::<Generations>()
                     + many.closed.capacity() * size_of::<Generation>()
                     + many.closed.iter().map(revs).sum::<usize>()
@@ -261,9 +247,9 @@ impl KeyIndex {
         if let Self::One { main, create, version, sub, payload } = *self {
             let at = RevKey::new(Revision(main), i64::from(sub));
             let mut revs = Vec::with_capacity(2);
-            revs.push(at);
+            revs.push(Stamp::new(at, payload));
             let open = Generation { create, version: i64::from(version), revs };
-            *self = Self::Many(Box::new(Generations { closed: Vec::new(), open, payload }));
+            *self = Self::Many(Box::new(Generations { closed: Vec::new(), open }));
         }
         match self {
             Self::Many(many) => many,
@@ -283,19 +269,20 @@ impl KeyIndex {
     pub(crate) fn restore(&mut self, key: &[u8], at: RevKey, row_bytes: usize) {
         self.put(at, Payload::UNKNOWN);
         let known = self.get(at.main).map(|found| found.known_bytes(key));
-        self.many().payload = Payload::of(known.and_then(|known| row_bytes.checked_sub(known)));
+        let payload = Payload::of(known.and_then(|known| row_bytes.checked_sub(known)));
+        if let Some(newest) = self.many().open.revs.last_mut() {
+            *newest = Stamp::new(at, payload);
+        }
     }
 
     /// Records a put.
     pub(crate) fn put(&mut self, at: RevKey, payload: Payload) {
         assert!(self.newest().is_none_or(|newest| newest < at), "revisions of a key ascend");
-        let many = self.many();
-        many.payload = payload;
-        let open = &mut many.open;
+        let open = &mut self.many().open;
         if open.revs.is_empty() {
             open.create = Creation::at(at.main);
         }
-        open.push(at);
+        open.push(at, payload);
     }
 
     /// Marks the newest put as having a lease.
@@ -313,7 +300,7 @@ impl KeyIndex {
             return false;
         }
         let many = self.many();
-        many.open.push(at);
+        many.open.push(at, Payload::default());
         if many.closed.len() == many.closed.capacity() {
             // Grow geometrically, because growing by one would copy all generations each time.
             many.closed.reserve_exact(many.closed.len() / 4 + 1);
@@ -334,11 +321,7 @@ impl KeyIndex {
             }),
             Self::Many(many) => {
                 if many.open.first().is_some_and(|first| first <= at.0) {
-                    let mut found = many.open.found(at)?;
-                    if many.open.last() == Some(found.modified) {
-                        found.payload = many.payload;
-                    }
-                    return Some(found);
+                    return many.open.found(at);
                 }
                 let is_over = |closed: &Generation| closed.last().is_some_and(|end| end.main <= at);
                 many.closed.get(many.closed.partition_point(is_over))?.found(at)
@@ -358,8 +341,33 @@ impl KeyIndex {
         let closed = many.closed[many.ending(from)..].iter().map(|closed| (closed, closed.last()));
         for (Generation { revs, .. }, delete) in closed.chain([(&many.open, None)]) {
             let first = revs.partition_point(|at| at.main < from);
-            if !revs[first..].iter().all(|at| show(*at, Some(*at) == delete)) {
+            if !revs[first..].iter().all(|rev| show(rev.at(), Some(rev.at()) == delete)) {
                 return;
+            }
+        }
+    }
+
+    /// Calls `show` with each change up to and including `upto`, newest first, until `show` returns
+    /// false. A put comes with its description, and a delete with `None`.
+    pub(crate) fn changes_before(
+        &self,
+        upto: RevKey,
+        mut show: impl FnMut(RevKey, Option<Found>) -> bool,
+    ) {
+        let Self::Many(many) = self else {
+            if let Some(found) = self.get(upto.main).filter(|found| found.modified <= upto) {
+                show(found.modified, Some(found));
+            }
+            return;
+        };
+        let begun = many.closed.partition_point(|closed| closed.first() <= Some(upto.main.0));
+        let closed = many.closed[..begun].iter().rev().map(|closed| (closed, closed.last()));
+        for (generation, delete) in [(&many.open, None)].into_iter().chain(closed) {
+            for position in (0..generation.revs.partition_point(|rev| rev.at() <= upto)).rev() {
+                let at = generation.revs[position].at();
+                if !show(at, (Some(at) != delete).then(|| generation.put_at(position))) {
+                    return;
+                }
             }
         }
     }
@@ -370,7 +378,8 @@ impl KeyIndex {
             Self::One { .. } => self.newest() == Some(at),
             Self::Many(many) => {
                 let position = many.closed.partition_point(|closed| closed.last() < Some(at));
-                many.closed.get(position).unwrap_or(&many.open).revs.binary_search(&at).is_ok()
+                let revs = &many.closed.get(position).unwrap_or(&many.open).revs;
+                revs.binary_search_by_key(&at, |rev| rev.at()).is_ok()
             }
         }
     }
@@ -401,7 +410,7 @@ impl KeyIndex {
                 let generation = many.closed.get(chosen).unwrap_or(&many.open);
                 let position = generation.newest(at)?;
                 let tombstone = chosen < many.closed.len() && position + 1 == generation.revs.len();
-                Some(Retained { at: generation.revs[position], tombstone })
+                Some(Retained { at: generation.revs[position].at(), tombstone })
             }
         }
     }
@@ -427,7 +436,7 @@ impl KeyIndex {
             match (many.open.revs.as_slice(), many.open.create, many.open.version) {
                 ([], ..) => return false,
                 ([one], create, version) => {
-                    *self = Self::restored(*one, create.revision(), version, many.payload);
+                    *self = Self::restored(one.at(), create.revision(), version, one.payload());
                     if create.is_leased() {
                         self.mark_leased();
                     }
@@ -488,7 +497,7 @@ mod tests {
     #[test]
     fn a_slot_is_small() {
         assert_eq!(size_of::<KeyIndex>(), 32);
-        assert_eq!(size_of::<Generations>(), 72);
+        assert_eq!(size_of::<Generations>(), 64);
     }
 
     #[test]
@@ -507,16 +516,16 @@ mod tests {
     }
 
     #[test]
-    fn the_payload_is_that_of_the_newest_put() {
+    fn every_put_has_its_payload() {
         let payload = |key: &KeyIndex, main| key.get(Revision(main))?.payload.bytes();
         let mut key = KeyIndex::created(at(1), Payload::of(Some(1)));
         assert_eq!(payload(&key, 1), Some(1));
         key.put(at(2), Payload::of(Some(2)));
-        assert_eq!((payload(&key, 1), payload(&key, 2)), (None, Some(2)));
+        assert_eq!((payload(&key, 1), payload(&key, 2)), (Some(1), Some(2)));
         assert!(key.compact(Revision(2)));
         assert_eq!((payload(&key, 2), payload(&key, 9)), (Some(2), Some(2)));
         assert!(key.delete(at(3)));
-        assert_eq!((payload(&key, 2), payload(&key, 3)), (None, None));
+        assert_eq!((payload(&key, 2), payload(&key, 3)), (Some(2), None));
         key.put(at(4), Payload::of(Some(usize::MAX)));
         assert_eq!(payload(&key, 4), None);
     }

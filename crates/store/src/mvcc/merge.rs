@@ -5,9 +5,10 @@
 use base::LeaseId;
 
 use super::index::IndexSize;
-use super::key_index::{KeyIndex, Payload};
+use super::key_index::KeyIndex;
 use super::row::Parts;
 use super::run::{Change, Row, Sorted, head_of};
+use super::stamp::Payload;
 
 /// The most rows merged into a chunk at once, which bounds the memory for decoded rows.
 pub(super) const ROWS_MAX: usize = 512;

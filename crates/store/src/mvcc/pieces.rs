@@ -118,15 +118,14 @@ impl View {
         let keys_max = plan.limit.filter(|_| stops_at_limit).map_or(max, |limit| limit.min(max));
         let keys = count::skip(&self.core.index, &request.key, plan.end, plan.at, keys_max)?.keys;
         let by_value = request.sort_target == SortTarget::Value as i32;
-        let may_read_rows = by_value || plan.from_index || plan.at < self.revision();
+        let may_read_rows = by_value || plan.from_index;
         if keys >= max || !may_read_rows {
             return Ok(keys);
         }
         let (mut cost, mut left) = (keys, keys);
         index::visit(&self.core.index, &request.key, plan.end, plan.at, |key, found| {
-            let bytes = found.row_bytes(key);
-            if by_value || if plan.from_index { found.is_leased } else { bytes.is_none() } {
-                cost += bytes.unwrap_or(UNKNOWN_ROW_BYTES) / BYTES_PER_KEY_COST;
+            if by_value || found.is_leased {
+                cost += found.row_bytes(key).unwrap_or(UNKNOWN_ROW_BYTES) / BYTES_PER_KEY_COST;
             }
             left = left.saturating_sub(1);
             left > 0 && cost < max

@@ -115,8 +115,8 @@ mod tests {
     use arbtest::arbtest;
 
     use super::super::index::{Progress, visit, visit_once};
-    use super::super::key_index::Payload;
     use super::super::revision::RevKey;
+    use super::super::stamp::Payload;
     use super::*;
 
     fn key(u: &mut Unstructured<'_>) -> Result<Vec<u8>> {

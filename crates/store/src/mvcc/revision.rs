@@ -56,6 +56,11 @@ impl RevKey {
         Self { main, sub: 0 }
     }
 
+    /// An upper bound for all changes of the transaction with revision `main`.
+    pub(crate) const fn last_of(main: Revision) -> Self {
+        Self { main, sub: NUMBER_MAX }
+    }
+
     /// Identifies the next change of the same transaction.
     pub const fn next(self) -> Self {
         Self { main: self.main, sub: self.sub + 1 }

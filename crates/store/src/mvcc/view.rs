@@ -131,7 +131,7 @@ impl View {
     }
 
     /// Validates the revision that a read requests. Zero or less means the newest revision.
-    pub(super) fn read_at(&self, asked: i64) -> Result<Revision, ReadError> {
+    pub fn read_at(&self, asked: i64) -> Result<Revision, ReadError> {
         let at = if asked <= 0 { self.revision } else { Revision(asked) };
         if at > self.revision {
             return Err(ReadError::FutureRevision);

@@ -19,9 +19,10 @@ use proto::mvccpb::KeyValue;
 
 use super::deferred::Deferring;
 use super::index::{self, End};
-use super::key_index::{Found, Payload};
+use super::key_index::Found;
 use super::revision::RevKey;
 use super::row::{self, Parts};
+use super::stamp::Payload;
 use super::txn::{self, Path, TxnError, header, response};
 use super::view::{Change, View};
 use crate::backend::{Memtable, Row};

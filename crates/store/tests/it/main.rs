@@ -4,6 +4,7 @@ mod fixtures;
 mod fuzz;
 mod history;
 mod hub;
+mod inventory;
 mod member;
 mod model;
 mod open;

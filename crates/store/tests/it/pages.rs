@@ -118,7 +118,7 @@ fn a_selection_costs_its_keys_and_the_rows_that_it_has_to_read() {
     assert_eq!(cost(all.clone()), 100);
     assert_eq!(cost(RangeRequest { limit: 5, ..all.clone() }), 5);
     assert_eq!(cost(RangeRequest { keys_only: true, ..all.clone() }), 100);
-    assert!(cost(RangeRequest { revision: before, ..all.clone() }) >= 4_096);
+    assert_eq!(cost(RangeRequest { revision: before, ..all.clone() }), 100);
     // This request returns one row, but has to read all rows.
     let (sort_target, sort_order) = (SortTarget::Value as i32, SortOrder::Ascend as i32);
     assert!(cost(RangeRequest { sort_target, sort_order, limit: 1, ..all }) >= 4_096);
