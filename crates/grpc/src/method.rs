@@ -117,6 +117,12 @@ methods! {
     Leader "v3electionpb.Election" "Leader" Unary;
     Observe "v3electionpb.Election" "Observe" ServerStream;
     Resign "v3electionpb.Election" "Resign" Unary;
+    List "quorate.v1.Explorer" "List" Unary;
+    Usage "quorate.v1.Explorer" "Usage" Unary;
+    Find "quorate.v1.Explorer" "Find" Unary;
+    History "quorate.v1.Explorer" "History" Unary;
+    Top "quorate.v1.Explorer" "Top" ServerStream;
+    Overview "quorate.v1.Explorer" "Overview" Unary;
     HealthCheck "grpc.health.v1.Health" "Check" Unary;
     HealthList "grpc.health.v1.Health" "List" Unary;
     HealthWatch "grpc.health.v1.Health" "Watch" ServerStream;

@@ -167,6 +167,15 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
+        name: "exploring",
+        claim: "Among a million keys, `ls` takes under 10 ms, and `du` and `find` under a second. \
+                The p99 of puts meanwhile is at most x1.5. Also measures ten million keys.",
+        commands: &[
+            BUILD,
+            long!("^TestExploreSpeed$", &[("COMPAT_EXPLORE_KEYS", "10000000/2000000")]),
+        ],
+    },
+    Proof {
         name: "crashes",
         claim: "A member is killed fifty times under load. No acknowledged write is lost, \
                 revisions never decrease, and etcd reads the same data from the directory.",

@@ -24,6 +24,8 @@ pub(super) enum Rare {
     Namespaced(Translation),
     /// Forwarded without regard to the namespace.
     Unchanged,
+    /// Forwarded unless there is a namespace. Clients then fall back to etcd's methods.
+    WithoutNamespace,
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]
@@ -52,6 +54,7 @@ pub(super) const fn route(method: Method) -> Route {
         M::Proclaim => Namespaced(T::of::<election::ProclaimRequest, election::ProclaimResponse>()),
         M::Leader => Namespaced(T::of::<election::LeaderRequest, election::LeaderResponse>()),
         M::Resign => Namespaced(T::of::<election::ResignRequest, election::ResignResponse>()),
+        M::List | M::Usage | M::Find | M::History | M::Top => Rare::WithoutNamespace,
         // These methods carry no keys.
         M::LeaseGrant
         | M::LeaseRevoke
@@ -68,6 +71,7 @@ pub(super) const fn route(method: Method) -> Route {
         | M::MemberPromote
         | M::Alarm
         | M::Status
+        | M::Overview
         | M::Defragment
         | M::Hash
         | M::HashKv

@@ -152,7 +152,13 @@ fn rare(
             Rare::KeepAlive => lease::keep_alive(proxy, headers, body).await,
             Rare::MemberList => cluster::list(proxy, headers, body).await,
             Rare::Namespaced(kind) => forward::namespaced(proxy, method, headers, body, kind).await,
-            Rare::Unchanged => forward::passthrough(proxy, method, headers, body).await,
+            Rare::WithoutNamespace if !proxy.namespace.is_none() => {
+                let text = "this method is not available through a proxy with --namespace";
+                Err(Status::new(Code::Unimplemented, text))
+            }
+            Rare::Unchanged | Rare::WithoutNamespace => {
+                forward::passthrough(proxy, method, headers, body).await
+            }
         };
         if may_change_any_key(method) {
             proxy.cache.clear();

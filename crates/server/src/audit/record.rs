@@ -176,6 +176,12 @@ fn is_write(method: Method, request: &dyn Request) -> bool {
         | Method::RoleList
         | Method::Leader
         | Method::Observe
+        | Method::List
+        | Method::Usage
+        | Method::Find
+        | Method::History
+        | Method::Top
+        | Method::Overview
         | Method::HealthCheck
         | Method::HealthList
         | Method::HealthWatch => false,

@@ -191,8 +191,8 @@ fn durations(page: &mut Page, metrics: &Metrics) {
 }
 
 /// etcd registers these services after it has initialized the gRPC metrics of all others, so their
-/// series appear only after the first call.
-const LATE_SERVICES: [&str; 2] = ["v3lockpb.Lock", "v3electionpb.Election"];
+/// series appear only after the first call. So do those of the service that etcd lacks.
+const LATE_SERVICES: [&str; 3] = ["v3lockpb.Lock", "v3electionpb.Election", "quorate.v1.Explorer"];
 
 /// Adds the `grpc_server_*` metrics of every gRPC method.
 pub fn grpc(page: &mut Page, metrics: &Metrics, are_calls_timed: bool) {

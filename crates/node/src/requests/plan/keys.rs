@@ -25,7 +25,7 @@ use crate::requests::error::Rejected;
 const PROXY_PROBE_KEY: &[u8] = b"__lostleader";
 
 /// A serializable read uses the current view; a linearizable read first waits for a read index.
-fn read_way(is_serializable: bool) -> Way {
+pub(super) fn read_way(is_serializable: bool) -> Way {
     if is_serializable { Way::View } else { Way::ConfirmedView }
 }
 

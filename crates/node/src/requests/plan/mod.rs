@@ -19,6 +19,7 @@
 
 mod cluster;
 mod entry;
+mod explore;
 mod keys;
 mod recipes;
 mod users;

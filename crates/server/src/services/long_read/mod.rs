@@ -26,11 +26,11 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
 use store::{Allowance, Counts, RangeSummary, TxnError, View, select_txn};
 
-use super::range::with_newest_view;
+use super::range::{short_bytes_max, with_newest_view};
 use crate::api::Api;
 use crate::memory::{Purpose, Reserved};
 use crate::pool::Pool;
-use layout::Layout;
+use layout::{Layout, Part};
 pub(super) use transfer::lengths_differ;
 
 /// A read that costs more than visiting this many keys runs on the scan pool, so that it does not
@@ -74,6 +74,8 @@ pub(super) struct Found {
     pub(super) response: EncodedResponse,
     /// The number of rows in each range.
     pub(super) rows: Vec<usize>,
+    /// The size of the rows in each range.
+    pub(super) sizes: Vec<usize>,
     /// The store's revision when the rows were selected.
     pub(super) revision: Revision,
     /// The last key of this chunk, if another chunk must follow.
@@ -106,7 +108,7 @@ pub(super) async fn read(
         let job = Job { api: Arc::clone(api), query: Arc::clone(&query), allowance, reserved };
         let (selected, held) = job.run().await?;
         let Selected { layout, revision, continues_after, counts, complete } = selected;
-        let (rows, needed) = (layout.row_counts(), layout.memory_bytes());
+        let (rows, sizes, needed) = (layout.row_counts(), layout.row_sizes(), layout.memory_bytes());
         let response = if let Some(framed) = complete {
             EncodedResponse::Single(framed)
         } else if layout.is_complete()
@@ -123,9 +125,27 @@ pub(super) async fn read(
             continue;
         };
         api.metrics.count(counts);
-        return Ok(Found { response, rows, revision, continues_after });
+        return Ok(Found { response, rows, sizes, revision, continues_after });
     }
     Err(memory.refuse("a range that keeps growing"))
+}
+
+/// Encodes a response that is complete in memory. A long one holds `reserved` until it is sent, and
+/// is aborted like any long read if its client stalls.
+pub(super) fn encode_in_memory(
+    api: &Arc<Api>,
+    response: &impl prost::Message,
+    mut reserved: Reserved,
+    encoding: Encoding,
+) -> EncodedResponse {
+    if response.encoded_len() <= short_bytes_max(api) {
+        return EncodedResponse::of(response);
+    }
+    let parts = vec![Part::Literal(response.encode_to_vec().into())];
+    let source = api.store.view().row_source(std::iter::empty());
+    let layout = Layout::framed(Bytes::new(), parts, source);
+    reserved.shrink_to(layout.fixed_bytes());
+    transfer::start(api, layout, Some(reserved), encoding)
 }
 
 /// Reserves the memory for a selection if it is available without waiting.

@@ -1,0 +1,128 @@
+//go:build soak
+
+package compat
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"quorate/compat/harness"
+)
+
+// explorePage holds the fields of the responses of quorate.v1 that the benchmark checks.
+type explorePage struct {
+	Entries, Matches []struct{ Keys string }
+	Next             []byte
+}
+
+// exploreAll requests all pages of a call through the JSON routes, and returns the number of entries and matches.
+func exploreAll(t *testing.T, m *harness.Member, route, prefix, pattern string) (items int) {
+	encode := base64.StdEncoding.EncodeToString
+	for start := []byte{}; start != nil; {
+		body := fmt.Sprintf(`{"prefix":%q,"start":%q`, encode([]byte(prefix)), encode(start))
+		if pattern != "" {
+			body += fmt.Sprintf(`,"pattern":%q`, encode([]byte(pattern)))
+		}
+		response, err := http.Post(m.ClientURL()+"/quorate/v1/"+route, "application/json", strings.NewReader(body+"}"))
+		if err != nil {
+			t.Error(err)
+			return items
+		}
+		var page explorePage
+		err = json.NewDecoder(response.Body).Decode(&page)
+		response.Body.Close()
+		if err != nil || response.StatusCode != http.StatusOK {
+			t.Errorf("%s: %s, %v", route, response.Status, err)
+			return items
+		}
+		items, start = items+len(page.Entries)+len(page.Matches), page.Next
+	}
+	return items
+}
+
+// fillTree writes the keys with the numbers from first up to end, spread over 100 directories.
+func fillTree(t *testing.T, client *clientv3.Client, first, end int) {
+	const perTxn = 2_000
+	for ; first < end; first += perTxn {
+		var puts []clientv3.Op
+		for i := first; i < min(first+perTxn, end); i++ {
+			key := fmt.Sprintf("/kind-%02d/namespace-%03d/object-%08d", i/perTxn%100, i%997, i)
+			puts = append(puts, clientv3.OpPut(key, "0123456789abcdef"))
+		}
+		if _, err := client.Txn(t.Context()).Then(puts...).Commit(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func medianOf(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
+
+// exploreCall is one of the measured calls, with the number of items that it must return.
+type exploreCall struct {
+	name, route, pattern string
+	items                int
+	millisMax            float64
+}
+
+// measure returns the median time of the call, and the median ratio of the p99 of puts with and without the call
+// repeating beside them.
+func (call exploreCall) measure(t *testing.T, m *harness.Member, client *clientv3.Client) (millis, p99Ratio float64) {
+	const rounds, turn = 7, 1500 * time.Millisecond
+	run := func() {
+		if items := exploreAll(t, m, call.route, "/", call.pattern); items != call.items {
+			t.Errorf("%s returns %d items, want %d", call.name, items, call.items)
+		}
+	}
+	puts := func() float64 { return p99Millis(putRandom(t, client, 8, 256, 4*time.Millisecond, keysDuring(turn))) }
+	var times, ratios []float64
+	for range rounds {
+		begun := time.Now()
+		run()
+		times = append(times, time.Since(begun).Seconds()*1000)
+		alone := puts()
+		busy, stop := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			for ; busy.Err() == nil; time.Sleep(10 * time.Millisecond) {
+				run()
+			}
+		})
+		ratios = append(ratios, puts()/alone)
+		stop()
+		wg.Wait()
+	}
+	return medianOf(times), medianOf(ratios)
+}
+
+// Measures ls, du and find among a tenth of COMPAT_EXPLORE_KEYS, and then among all of them.
+func TestExploreSpeed(t *testing.T) {
+	const targetKeys, p99RatioMax = 1_000_000, 1.5
+	total := harness.EnvInt(t, "COMPAT_EXPLORE_KEYS", 10_000_000)
+	m := harness.Launch(t, harness.Ours, "--max-txn-ops=2000", "--quota-backend-bytes=8589934592")
+	client, written := backupClient(t, m), 0
+	for _, keys := range []int{total / 10, total} {
+		fillTree(t, client, written, keys)
+		written = keys
+		for _, call := range []exploreCall{
+			{"ls of 100 entries", "list", "", 100, 10},
+			{"du of the top level", "usage", "", 100, 1000},
+			{"find in keys", "find", "object-0001234", 10, 1000},
+		} {
+			millis, ratio := call.measure(t, m, client)
+			t.Logf("evidence: %d keys: %s takes %.1f ms; the p99 of puts meanwhile is x%.2f", keys, call.name, millis, ratio)
+			if ratio > p99RatioMax || keys <= targetKeys && millis > call.millisMax {
+				harness.Timing(t).Errorf("%s misses its target", call.name)
+			}
+		}
+	}
+}

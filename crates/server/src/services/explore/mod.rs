@@ -1,0 +1,126 @@
+//! Serves `List`, `Usage`, `Find` and `History` of `quorate.v1`.
+//!
+//! ```text
+//!  request ─► reserve memory ─► revision, readable ranges ─► slice ─► slice ─► … ─► one page
+//! ```
+//!
+//! *Invariants.*
+//! 1. The work runs on its own pool, in short slices. So requests take turns, a cancelled request
+//!    stops after its current slice, and no view stays pinned between slices.
+//! 2. A page is computed again if the caller's permissions changed meanwhile.
+
+mod find;
+mod history;
+mod list;
+mod usage;
+mod walk;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base::Revision;
+use grpc::wire::Encoding;
+use grpc::{EncodedResponse, Status};
+use node::requests::Rejected;
+use node::requests::plan::Request;
+use proto::etcdserverpb::ResponseHeader;
+use store::auth::Readable;
+use store::{ReadError, View};
+
+use super::range::NEWER_VIEWS_MAX;
+use super::{Admitted, long_read};
+use crate::memory::{Purpose, Reserved};
+use crate::pipeline::Permit;
+
+pub(super) use find::Find;
+pub(super) use history::History;
+pub(super) use list::List;
+pub(super) use usage::Usage;
+
+/// How long a job works before the next request gets the thread.
+const SLICE_TIME: Duration = Duration::from_millis(2);
+
+/// The memory for a page, its encoding, and a batch of keys.
+const PAGE_MEMORY_BYTES: usize = 4 << 20;
+
+/// The computation of one page.
+pub(super) trait Job: Sized + Send + 'static {
+    type Request: Request + Send + 'static;
+    type Response: prost::Message;
+
+    /// The memory that the job needs in addition to its page.
+    const EXTRA_MEMORY_BYTES: usize = 0;
+
+    /// The revision that the page must be read at, or 0 for the latest.
+    fn revision(request: &Self::Request) -> i64;
+
+    /// Prepares to read revision `at`.
+    fn start(request: &Self::Request, readable: &Readable, at: Revision) -> Result<Self, Status>;
+
+    /// Does a small amount of work, and returns whether the page is complete.
+    fn step(&mut self, view: &View) -> Result<bool, ReadError>;
+
+    fn finish(self, header: ResponseHeader) -> Self::Response;
+}
+
+/// Serves a request.
+pub(super) async fn serve<J: Job>(
+    (permit, request): Admitted<'_, J::Request>,
+    encoding: Encoding,
+) -> Result<EncodedResponse, Status> {
+    let bytes = PAGE_MEMORY_BYTES + J::EXTRA_MEMORY_BYTES;
+    let reserved = Arc::new(permit.memory.reserve(Purpose::Selection, bytes).await?);
+    let (asked, request) = (J::revision(&request), Arc::new(request));
+    let mut obstacle = Rejected::Compacted;
+    for _ in 0..NEWER_VIEWS_MAX {
+        let (latest, at) = {
+            let view = permit.store.view();
+            (view.revision(), view.read_at(asked).map_err(|error| permit.damage.status(error))?)
+        };
+        let readable = Arc::new(permit.readable(&*request).await?);
+        let (moved, allowed) = (Arc::clone(&request), Arc::clone(&readable));
+        let job = permit.explorers.run(move || J::start(&moved, &allowed, at)).await??;
+        let job = match complete(permit, job, &reserved).await? {
+            Ok(job) => job,
+            // The next attempt reads a newer revision, or rejects the one that was asked for.
+            Err(ReadError::Compacted) => continue,
+            Err(error) => return Err(permit.damage.status(error)),
+        };
+        if permit.readable(&*request).await? != *readable {
+            obstacle = Rejected::AuthOldRevision;
+            continue;
+        }
+        let response = job.finish(permit.member.header(latest));
+        let reserved = Arc::into_inner(reserved).unwrap_or_default();
+        return Ok(long_read::encode_in_memory(permit, &response, reserved, encoding));
+    }
+    Err(obstacle.into())
+}
+
+/// Runs a job to its end.
+async fn complete<J: Job>(
+    permit: &Permit,
+    mut job: J,
+    reserved: &Arc<Reserved>,
+) -> Result<Result<J, ReadError>, Status> {
+    loop {
+        // The slice shares the reservation, because it may outlive the request.
+        let (store, reserved) = (Arc::clone(&permit.store), Arc::clone(reserved));
+        let slice = move || {
+            let (_reserved, view, began) = (reserved, store.view(), Instant::now());
+            while !job.step(&view)? {
+                if began.elapsed() >= SLICE_TIME {
+                    return Ok((job, false));
+                }
+                // On a busy machine, let the threads that serve other requests go first.
+                std::thread::yield_now();
+            }
+            Ok((job, true))
+        };
+        match permit.explorers.run(slice).await? {
+            Ok((complete, true)) => return Ok(Ok(complete)),
+            Ok((unfinished, false)) => job = unfinished,
+            Err(error) => return Ok(Err(error)),
+        }
+    }
+}
