@@ -49,6 +49,9 @@ pub const JOIN_STATUS_PATH: &str = "/members/auto-join";
 /// The path at which a member with `--backup-to` reports on its backup. Other members answer 404.
 pub const BACKUP_STATUS_PATH: &str = "/members/backup";
 
+/// The path at which a member reports its status and counters. etcd answers 404.
+pub const STATE_PATH: &str = "/members/state";
+
 /// A request to another member failed.
 #[derive(Debug, Error)]
 pub enum ClientError {
@@ -247,6 +250,16 @@ impl Client {
     /// `GET /members/backup`: the state of the member's backup, as JSON.
     pub async fn backup_status(&self, url: &Url, within: Duration) -> Result<Bytes, ClientError> {
         Ok(self.get(url, BACKUP_STATUS_PATH, within).await?.body)
+    }
+
+    /// `GET /members/state`: the member's status and counters, as a `quorate.v1.MemberState`.
+    pub async fn state(&self, url: &Url, within: Duration) -> Result<Bytes, ClientError> {
+        Ok(self.get(url, STATE_PATH, within).await?.body)
+    }
+
+    /// `GET /metrics`. Only client ports serve it, so this client must dial with their TLS.
+    pub async fn metrics(&self, url: &Url, within: Duration) -> Result<Bytes, ClientError> {
+        Ok(self.get(url, "/metrics", within).await?.body)
     }
 
     /// `GET /version`: the member's server, cluster and storage versions.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use base::limits::SNAPSHOTS_SERVED_MAX;
 use config::Config;
 use net::Executor;
+use process::tls::Tls;
 use telemetry::metrics::{Gauge, Kind, Page, Scraped};
 use tokio::sync::Semaphore;
 
@@ -17,6 +18,8 @@ use crate::core::Core;
 use crate::limits::Limits;
 use crate::memory::Memory;
 use crate::native::Native;
+use crate::overview::Overview;
+use crate::top::Top;
 
 /// The maximum number of calls that wait for a lock or an election. Each waiter holds a call, a key
 /// and a lease.
@@ -64,6 +67,10 @@ pub(crate) struct Api {
     pub(crate) native: Arc<Native>,
     /// The executors of client connections, for the liveness check.
     pub(crate) executors: Vec<Executor>,
+    /// The viewers of this member's traffic.
+    pub(crate) top: Top,
+    /// The recent state of all members.
+    pub(crate) overview: Overview,
 }
 
 impl Deref for Api {
@@ -81,6 +88,7 @@ impl Api {
         backup: Option<backup::Service>,
         memory_limit: Option<u64>,
         executors: &[Executor],
+        tls: Tls,
     ) -> Self {
         let Guards { auth, auditor, limits } = guards;
         let (limits, backup) = (limits.map(Arc::new), backup.map(Arc::new));
@@ -107,6 +115,8 @@ impl Api {
             waiting_snapshots: Gauge::default(),
             native: Arc::default(),
             executors: executors.to_vec(),
+            top: Top::default(),
+            overview: Overview::new(tls),
         }
     }
 }

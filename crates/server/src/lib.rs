@@ -39,6 +39,7 @@ mod library;
 mod limits;
 mod memory;
 mod native;
+mod overview;
 mod peer_port;
 mod pipeline;
 mod pool;
@@ -47,6 +48,7 @@ mod run;
 mod services;
 mod startup;
 mod tasks;
+mod top;
 mod v2;
 
 pub use auth::check_auth_token;

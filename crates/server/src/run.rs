@@ -142,6 +142,7 @@ struct Prepared {
     /// The executors that serve connections from other members.
     peer_executors: Arc<Executors>,
     network: Network,
+    tls: Tls,
     failed: mpsc::Sender<String>,
     failures: mpsc::Receiver<String>,
 }
@@ -195,6 +196,7 @@ impl Prepared {
             peer_addresses,
             peer_executors,
             network,
+            tls,
             failed,
             failures,
         })
@@ -281,6 +283,7 @@ impl Prepared {
             backup,
             memory::limit(config),
             executors.all(),
+            self.tls,
         ));
         let service = Arc::new(Service::new(Arc::clone(&api), config));
         cluster::start(&core, config);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use grpc::method::Method as Rpc;
 use grpc::plain::response::{self, JSON};
 use grpc::{Body, Source, Status};
-use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use node::requests::plan::{self, RateClass, Subject, Way};
 use node::requests::{Rejected, lease};
@@ -21,14 +21,12 @@ use store::auth::need::Judge;
 use store::{ApplyError, Shared};
 use telemetry::log;
 
-use super::peer::{CLUSTER_ID, member_list, refused_promotion, with_cluster_id};
+use super::peer::{CLUSTER_ID, PROTOBUF, member_list, refused_promotion, with_cluster_id};
 use crate::api::Api;
 use crate::audit::{self, Name, Outcome};
 use crate::auth::{Caller, Origin};
 use crate::cluster::{leases, members, wait_applied};
 use crate::pipeline::{Operation, Permit, Pipeline};
-
-const PROTOBUF: HeaderValue = HeaderValue::from_static("application/protobuf");
 
 /// The maximum body size of a request from another member.
 const BODY_BYTES_MAX: usize = 64 * 1024;

@@ -11,12 +11,15 @@ use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
 use node::Priority;
 use node::requests::Rejected;
 use peer::Transport;
-use peer::client::{BACKUP_STATUS_PATH, KNOWS_V2, MARKED, show_round_trips};
+use peer::client::{BACKUP_STATUS_PATH, KNOWS_V2, MARKED, STATE_PATH, show_round_trips};
+use prost::Message as _;
 
 use crate::api::Api;
 use crate::cluster::members;
+use crate::overview;
 
 pub(super) const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
+pub(super) const PROTOBUF: HeaderValue = HeaderValue::from_static("application/protobuf");
 const PLAIN: HeaderValue = HeaderValue::from_static("text/plain");
 
 /// A Quorate-only path that reports whether the leader would promote a learner.
@@ -34,6 +37,9 @@ pub(super) async fn probe(api: &Api, method: &Method, path: &str) -> Option<Resp
         "/downgrade/enabled" => with_cluster_id(cluster, downgrade_enabled(api).await),
         BACKUP_STATUS_PATH if method == Method::GET => {
             response::with_type(JSON, api.backup.as_ref()?.report())
+        }
+        STATE_PATH if method == Method::GET => {
+            response::with_type(PROTOBUF, overview::own::state(api).encode_to_vec())
         }
         _ if method == Method::GET => {
             let id = MemberId(path.strip_prefix(PROMOTABLE)?.parse().ok()?);

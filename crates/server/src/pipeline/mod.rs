@@ -17,6 +17,7 @@
 //! *Absent.* Health, metrics and version probes need no user, and are served by `http::Probes`.
 
 mod authorize;
+mod observe;
 mod operation;
 mod permit;
 
@@ -60,6 +61,11 @@ impl Pipeline {
     /// The pool for long jobs.
     pub(crate) fn scans(&self) -> &Pool {
         &self.0.scans
+    }
+
+    /// Whether somebody views this member's traffic.
+    pub(crate) fn is_observed(&self) -> bool {
+        self.0.top.is_active()
     }
 
     pub(crate) fn is_memory_limited(&self) -> bool {

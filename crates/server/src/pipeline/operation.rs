@@ -12,6 +12,7 @@ use super::{Permit, Pipeline};
 use crate::audit::{Name, Outcome, Record};
 use crate::auth::Caller;
 use crate::limits::Meter;
+use crate::top::access::Finished;
 
 /// The state of a request from its arrival until its audit line is written.
 pub(crate) struct Operation {
@@ -188,6 +189,11 @@ impl Operation {
     /// The account that the response is charged to, if the user has a rate limit.
     pub(crate) fn meter(&self) -> Option<&Meter> {
         self.meter.as_ref()
+    }
+
+    /// Offers a unary request that has ended to the viewers of the slowest requests.
+    pub(crate) fn record_duration(&self, request: &Finished<'_>) {
+        self.permit.top.record_duration(self.permit.client(), request);
     }
 
     /// The audit record, so that a handler can add facts that are known only after execution.

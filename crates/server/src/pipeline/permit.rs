@@ -15,12 +15,14 @@ use node::requests::reclaim::alarm_request;
 use node::requests::{Code, Rejected};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
-use store::Response;
+use store::auth::Readable;
+use store::{ApplyError, Response};
 
 use super::Pipeline;
 use super::authorize::authorize;
 use crate::api::Api;
 use crate::auth::{AuthInfo, Caller};
+use crate::top::access;
 
 /// A type-erased request for the raft log. The code that waits for the result is then compiled once
 /// instead of once per request type, which shortens the build.
@@ -42,7 +44,7 @@ impl<E: Entry> Proposal for E {
     }
 }
 
-/// How often a request is proposed again because users or roles changed before it was applied.
+/// How often a request is checked or proposed again because users or roles changed meanwhile.
 const STALE_TRIES_MAX: usize = 8;
 
 /// Access to the store and the member on behalf of an admitted caller.
@@ -88,6 +90,21 @@ impl Permit {
     /// Checks the caller's current permissions for a request.
     pub(crate) async fn authorize(&self, request: &dyn Request) -> Result<(), Rejected> {
         Box::pin(authorize(self, &self.caller, request)).await.result.map(drop)
+    }
+
+    /// Checks the caller's current permissions for a request, and returns the keys that the caller
+    /// may read.
+    pub(crate) async fn readable(&self, request: &dyn Request) -> Result<Readable, Rejected> {
+        for _ in 0..STALE_TRIES_MAX {
+            let auth_info = Box::pin(authorize(self, &self.caller, request)).await.result?;
+            let Some(auth_info) = auth_info else { return Ok(Readable::ALL) };
+            match self.store.auth().read(|auth| auth.readable(auth_info.identity())) {
+                // Users or roles have just changed. A JWT would fail again.
+                Err(ApplyError::AuthOldRevision) if !auth_info.is_signed => {}
+                result => return Ok(result?),
+            }
+        }
+        Err(Rejected::AuthOldRevision)
     }
 
     /// Checks the admitted request again if users or roles have changed since the admission.
@@ -186,10 +203,18 @@ impl Permit {
     /// Proposes a request of any type. [`Self::answer`] converts the result to the matching
     /// response type.
     pub(crate) async fn execute(&self, request: Box<dyn Proposal>) -> Result<Response, Rejected> {
-        if self.limits.is_some() || self.store.auth().is_enabled() {
-            return Box::pin(self.propose_within_limits(&*request)).await;
+        if self.limits.is_some() || self.store.auth().is_enabled() || self.top.is_active() {
+            return Box::pin(self.propose_and_count(&*request)).await;
         }
         self.propose(request.into_entry()).await
+    }
+
+    async fn propose_and_count(&self, request: &dyn Proposal) -> Result<Response, Rejected> {
+        let response = self.propose_within_limits(request).await?;
+        if self.top.is_active() {
+            self.record_traffic(&access::of_entry(&request.entry(), &response));
+        }
+        Ok(response)
     }
 
     async fn propose_within_limits(&self, request: &dyn Proposal) -> Result<Response, Rejected> {

@@ -19,7 +19,7 @@ fn header(api: &Api) -> Option<ResponseHeader> {
     Some(ResponseHeader { revision: 0, ..api.header() })
 }
 
-fn show(member: store::Member) -> Member {
+pub(crate) fn show(member: store::Member) -> Member {
     Member {
         id: member.id.get(),
         name: member.name,

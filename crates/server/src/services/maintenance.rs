@@ -33,6 +33,10 @@ pub(crate) fn alarm_text(alarm: &AlarmMember) -> String {
 }
 
 pub(super) fn status((api, _): Admitted<'_, StatusRequest>) -> EncodedResponse {
+    EncodedResponse::of(&own_status(api))
+}
+
+pub(crate) fn own_status(api: &Api) -> StatusResponse {
     let status = api.member.status();
     let downgrade = api.store.downgrade();
     let mut errors = Vec::new();
@@ -45,7 +49,7 @@ pub(super) fn status((api, _): Admitted<'_, StatusRequest>) -> EncodedResponse {
         0 => api.store.quota().map_or(0, signed),
         given => given,
     };
-    EncodedResponse::of(&StatusResponse {
+    StatusResponse {
         header: Some(api.header()),
         version: VERSION.to_owned(),
         db_size: signed(api.store.db_size()),
@@ -62,7 +66,7 @@ pub(super) fn status((api, _): Admitted<'_, StatusRequest>) -> EncodedResponse {
             enabled: downgrade.enabled,
             target_version: downgrade.target_version,
         }),
-    })
+    }
 }
 
 /// Shrinks the database file by a small step with each commit, so that no request is blocked.

@@ -16,16 +16,19 @@ mod call;
 mod cluster;
 mod compression;
 pub(crate) mod concurrency;
+mod explore;
 mod health;
 mod lease;
 mod locks;
 mod long_read;
 mod maintenance;
 mod output;
+mod overview;
 mod range;
 mod snapshot;
 mod stats;
 mod stream;
+mod top;
 mod txn;
 mod watch;
 mod watch_response;
@@ -52,7 +55,11 @@ use crate::audit::Outcome;
 use crate::auth::Origin;
 use crate::pipeline::{Permit, Pipeline};
 use call::Call;
+use explore::{Find, History, List, Usage};
 use stream::Stream;
+
+pub(crate) use cluster::show as show_member;
+pub(crate) use maintenance::own_status;
 
 /// Serves one gRPC request, which comes from an HTTP/2 connection or from the gateway.
 pub(crate) async fn serve(pipeline: Pipeline, origin: Origin, request: Request) -> Response<Body> {
@@ -161,14 +168,14 @@ async fn dispatch(
         // A future is as large as its largest branch. Boxing the rare calls keeps the frequent
         // calls small.
         _ => {
-            let response: BoxFuture<'_, _> = Box::pin(rare(call, message));
+            let response: BoxFuture<'_, _> = Box::pin(rare(call, message, encoding));
             response.await
         }
     }
 }
 
 /// Runs the handler of an infrequent unary request.
-async fn rare(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
+async fn rare(call: &mut Call, message: Bytes, encoding: Encoding) -> Result<EncodedResponse, Status> {
     match call.method() {
         Method::Compact => call.write::<CompactionRequest>(message).await,
         Method::LeaseGrant => lease::grant(call, message).await,
@@ -187,6 +194,11 @@ async fn rare(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status
         Method::HashKv => maintenance::hash_kv(call.ready(message).await?).await,
         Method::MoveLeader => maintenance::move_leader(call.ready(message).await?).await,
         Method::Downgrade => maintenance::downgrade(call.ready(message).await?).await,
+        Method::List => explore::serve::<List>(call.ready(message).await?, encoding).await,
+        Method::Usage => explore::serve::<Usage>(call.ready(message).await?, encoding).await,
+        Method::Find => explore::serve::<Find>(call.ready(message).await?, encoding).await,
+        Method::History => explore::serve::<History>(call.ready(message).await?, encoding).await,
+        Method::Overview => overview::overview(call.ready(message).await?).await,
         Method::HealthCheck => health::check(&call.open(message).await?.1),
         Method::HealthList => health::list(&call.open(message).await?.1),
         Method::Lock
@@ -223,6 +235,7 @@ async fn rare(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status
         | Method::LeaseKeepAlive
         | Method::Snapshot
         | Method::Observe
+        | Method::Top
         | Method::HealthWatch => Err(unimplemented(call.method())),
     }
 }
@@ -280,6 +293,7 @@ async fn streaming(
                 Method::RangeStream => range::stream(&mut stream, request).await,
                 Method::Snapshot => snapshot::send(&mut stream, request).await,
                 Method::Observe => locks::observe(&mut stream, request).await,
+                Method::Top => top::run(&mut stream, request).await,
                 Method::HealthWatch => health::watch(&mut stream, request).await,
                 _ => Err(unimplemented(method)),
             }

@@ -22,6 +22,7 @@ use super::stats::ResponseCounts;
 use super::stream::Stream;
 use crate::api::Api;
 use crate::pipeline::Permit;
+use crate::top::access::Access;
 
 /// The most rows and bytes that an executor reads for one request before the pool takes over.
 const SLICE_ROWS: usize = 128;
@@ -79,6 +80,11 @@ pub(super) async fn range(
     let result = range_planned(permit, request, encoding).await;
     let took = asked.elapsed();
     permit.metrics.read_seconds.observe(result.is_ok(), took);
+    if permit.top.is_active()
+        && let Ok(response) = &result
+    {
+        permit.record_traffic(&[Access::read(request, response.message_bytes())]);
+    }
     if took > permit.options.live.thresholds.apply() {
         let outcome = result.as_ref().map_err(|status| &*status.message).map(|response| {
             let counts = ResponseCounts::of(response).unwrap_or_default();
@@ -186,6 +192,9 @@ pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), St
         let found = found?;
         permit.authorize(&asked).await?;
         let bytes = found.response.message_bytes();
+        if permit.top.is_active() {
+            permit.record_traffic(&[Access::chunk(&asked.0, bytes, revision.is_none())]);
+        }
         stream.respond(found.response).await?;
         let Some(last_key) = found.continues_after else { return Ok(()) };
         sent += found.rows.iter().sum::<usize>() as i64;

@@ -14,6 +14,7 @@ use telemetry::trace::timing::Timing;
 
 use super::call::Call;
 use crate::audit::Outcome;
+use crate::top::access::Finished;
 
 /// Protobuf field numbers in response messages.
 const HEADER: u64 = 1;
@@ -60,6 +61,11 @@ impl ResponseCounts {
             }
         }
         Some(counts)
+    }
+
+    /// Whether the comparisons of a transaction succeeded.
+    pub(super) fn succeeded(&self) -> bool {
+        self.outcome != 0
     }
 
     /// Reads the fields in one piece. Returns how many bytes of the last field are in later pieces.
@@ -113,7 +119,7 @@ pub(super) fn audit_unary(call: &mut Call, result: &Result<EncodedResponse, Stat
     let mut outcome = Outcome::of(result);
     if let Some(counts) = result.as_ref().ok().and_then(ResponseCounts::of) {
         outcome.revision = counts.revision;
-        outcome.succeeded = (call.method() == Method::Txn).then_some(counts.outcome != 0);
+        outcome.succeeded = (call.method() == Method::Txn).then_some(counts.succeeded());
     }
     call.operation.end(&outcome);
 }
@@ -127,6 +133,10 @@ pub(super) fn report_unary(
     timing: Timing,
 ) {
     let took = call.began.elapsed();
+    if call.pipeline().is_observed() {
+        let response_bytes = result.as_ref().map_or(0, EncodedResponse::message_bytes);
+        report_to_top(call, Some(message), took, response_bytes);
+    }
     if call.pipeline().options().live.thresholds.is_slow(took) {
         let result = result
             .as_ref()
@@ -142,7 +152,7 @@ pub(super) fn report_unary(
             remote: call.peer(),
             message: Some(message),
             result: result.map(|(counts, bytes)| (counts.map_or(-1, count_of), bytes)),
-            succeeded: counts.is_some_and(|counts| counts.outcome != 0),
+            succeeded: counts.is_some_and(|counts| counts.succeeded()),
             took,
             timing,
         };
@@ -154,6 +164,9 @@ pub(super) fn report_unary(
 /// Logs a slow unary call that ended without a response, because the client disconnected or the
 /// deadline passed.
 pub(super) fn report_abandoned(call: &Call, took: Duration) {
+    if call.pipeline().is_observed() {
+        report_to_top(call, None, took, 0);
+    }
     if call.pipeline().options().live.thresholds.is_slow(took) {
         let request = slow::Request {
             method: call.method(),
@@ -165,6 +178,14 @@ pub(super) fn report_abandoned(call: &Call, took: Duration) {
             timing: Timing::default(),
         };
         call.pipeline().log_slow(&request);
+    }
+}
+
+/// Offers a unary call to the lists of the slowest requests, unless it waits for other clients.
+fn report_to_top(call: &Call, message: Option<&Bytes>, took: Duration, response_bytes: usize) {
+    let method = call.method();
+    if !matches!(method, Method::Lock | Method::Campaign) {
+        call.operation.record_duration(&Finished { method, message, took, response_bytes });
     }
 }
 

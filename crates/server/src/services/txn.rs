@@ -3,7 +3,6 @@
 //! *Invariants.* An executor thread reads only single keys, and only if the response is short. All
 //! other reads go to `long_read`, so that they do not delay writes on the same executor.
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use grpc::encoded::TxnRows;
@@ -19,6 +18,7 @@ use super::range::{short_bytes_max, with_newest_view};
 use super::stats::ResponseCounts;
 use crate::api::Api;
 use crate::pipeline::Permit;
+use crate::top::access;
 
 /// Runs a transaction.
 pub(super) async fn txn(
@@ -65,19 +65,23 @@ async fn read_planned(
     result
 }
 
-async fn read(api: &Arc<Api>, request: &TxnRequest, encoding: Encoding) -> Result<Found, Status> {
+async fn read(permit: &Permit, request: &TxnRequest, encoding: Encoding) -> Result<Found, Status> {
     let mut counts = Counts::default();
-    let short = with_newest_view(api, |view| {
+    let short = with_newest_view(permit, |view| {
         counts = Counts::default();
-        is_short(api, view, request)
-            .then(|| read_short(api, view, request, &mut counts))
+        is_short(permit, view, request)
+            .then(|| read_short(permit, view, request, &mut counts))
             .transpose()
     });
-    api.metrics.count(counts);
+    permit.metrics.count(counts);
     if let Some(found) = short? {
         return Ok(found);
     }
-    let found = Box::pin(long_read::read(api, Query::Txn(request.clone()), encoding)).await?;
+    let found = Box::pin(long_read::read(permit, Query::Txn(request.clone()), encoding)).await?;
+    if permit.top.is_active() {
+        let succeeded = ResponseCounts::of(&found.response).is_some_and(|it| it.succeeded());
+        permit.record_traffic(&access::of_read_txn(request, succeeded, &found.sizes));
+    }
     Ok((found.response, found.rows))
 }
 
@@ -89,16 +93,28 @@ fn is_short(api: &Api, view: &View, request: &TxnRequest) -> bool {
 }
 
 fn read_short(
-    api: &Api,
+    permit: &Permit,
     view: &View,
     request: &TxnRequest,
     counts: &mut Counts,
 ) -> Result<Found, TxnError> {
     let mut rows = TxnRows::default();
     let header = ResponseHeader { revision: view.revision().get(), ..Default::default() };
+    let (mut sizes, mut size) = (permit.top.is_active().then(Vec::new), 0);
     let succeeded = read_txn(view, request, counts, &mut |part| match part {
-        TxnPart::Row(row) => rows.push(row),
-        TxnPart::End(summary) => rows.end_range(&header, summary.more, summary.count),
+        TxnPart::Row(row) => {
+            rows.push(row);
+            size += access::row_bytes(row.len());
+        }
+        TxnPart::End(summary) => {
+            rows.end_range(&header, summary.more, summary.count);
+            if let Some(sizes) = &mut sizes {
+                sizes.push(std::mem::take(&mut size));
+            }
+        }
     })?;
-    Ok(rows.finish(&api.member.header(view.revision()), succeeded))
+    if let Some(sizes) = sizes {
+        permit.record_traffic(&access::of_read_txn(request, succeeded, &sizes));
+    }
+    Ok(rows.finish(&permit.member.header(view.revision()), succeeded))
 }

@@ -36,6 +36,7 @@ use super::stream::Stream;
 use super::watch_response::{self, Header};
 use crate::api::Api;
 use crate::pipeline::Permit;
+use crate::top::access;
 
 /// The number of history slices that one pool job may scan without finding an event. That takes a
 /// few milliseconds, after which other jobs and the stream's own requests get a turn.
@@ -325,6 +326,10 @@ async fn send_and_handle_requests(
     let header = (api.member.cluster_id(), api.member.id(), api.member.status().term);
     let lengths: Vec<usize> = responses.iter().map(|it| it.encoded_len(header)).collect();
     call.sent_many(lengths.len() as u64, lengths.iter().sum());
+    if api.top.is_active() {
+        let events = responses.iter().flat_map(|response| access::of_events(response, session));
+        requests.owner.record_traffic(&events.collect::<Vec<_>>());
+    }
     let mut sending = pin!(send_all(&api, output, responses.into_iter().zip(lengths), header));
     loop {
         let has_room = requests.is_open && session.waiting_responses() < WAITING_RESPONSES_MAX;

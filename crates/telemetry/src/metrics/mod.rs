@@ -218,13 +218,13 @@ declare_metrics! {
 
         // Disk.
         /// Time to sync the write-ahead log to disk.
-        "etcd_disk_wal_fsync_duration_seconds" => wal_sync_seconds: Histogram(0.001, 14),
+        "etcd_disk_wal_fsync_duration_seconds" => pub wal_sync_seconds: Histogram(0.001, 14),
         /// Time of one write to the write-ahead log.
         "etcd_disk_wal_write_duration_seconds" => wal_write_seconds: Histogram(0.001, 14),
         /// Bytes written to the write-ahead log.
         "etcd_disk_wal_write_bytes_total" => wal_write_bytes: Gauge,
         /// Time to commit a batch of changes to the database.
-        "etcd_disk_backend_commit_duration_seconds" => commit_seconds: Histogram(0.001, 14),
+        "etcd_disk_backend_commit_duration_seconds" => pub commit_seconds: Histogram(0.001, 14),
         /// Time that a database commit spends building its pages.
         "etcd_debugging_disk_backend_commit_spill_duration_seconds" =>
             commit_spill_seconds: Histogram(0.001, 14),

@@ -148,6 +148,11 @@ impl Layout {
         selections(&self.parts).map(|selection| selection.rows).collect()
     }
 
+    /// The size of the rows in each range, with their length prefixes.
+    pub(super) fn row_sizes(&self) -> Vec<usize> {
+        selections(&self.parts).map(|selection| selection.delimited_bytes).collect()
+    }
+
     /// The encoded length of the longest row.
     pub(super) fn row_bytes_max(&self) -> usize {
         selections(&self.parts).map(|it| framed_len(it.row_bytes_max)).max().unwrap_or(0)

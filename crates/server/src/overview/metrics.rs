@@ -1,0 +1,113 @@
+//! Derives the state of an etcd member from its `/metrics`.
+//!
+//! *Absent.* The metrics have neither the raft term, nor the storage version, nor a downgrade.
+
+use base::{ClusterId, MemberId};
+use node::requests::Rejected;
+use proto::etcdserverpb::{ResponseHeader, StatusResponse};
+use proto::quorate::v1::{Counters, MemberState};
+
+/// The samples of a response in the text format of Prometheus, without the buckets of histograms
+/// and the series of gRPC methods, which are most of the response.
+struct Samples<'a>(Vec<&'a str>);
+
+impl<'a> Samples<'a> {
+    fn of(text: &'a str) -> Self {
+        let is_used = |line: &&str| line.starts_with("etcd_") && !line.contains("_bucket{");
+        Self(text.lines().filter(is_used).collect())
+    }
+
+    /// The value of a metric without labels, or 0 if it is missing.
+    fn number(&self, name: &str) -> f64 {
+        let value = |line: &&str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
+        self.0.iter().find_map(value).unwrap_or_default()
+    }
+
+    /// The value of the only label of a metric.
+    fn label(&self, name: &str) -> Option<&'a str> {
+        self.0.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix('{')?.split('"').nth(1))
+    }
+}
+
+/// Returns `None` unless these are the metrics of member `id`. They tell only whether a follower
+/// has a leader, so that leader is assumed to be `known_leader`.
+pub(super) fn state(
+    text: &str,
+    cluster: ClusterId,
+    id: MemberId,
+    known_leader: MemberId,
+) -> Option<MemberState> {
+    let samples = Samples::of(text);
+    if samples.label("etcd_server_id")? != id.to_string() {
+        return None;
+    }
+    let integer = |name| samples.number(name) as i64;
+    let micros = |name| (samples.number(name) * 1e6) as i64;
+    let has_leader = integer("etcd_server_has_leader") > 0;
+    let leader = match integer("etcd_server_is_leader") > 0 {
+        true => id,
+        false if has_leader && known_leader != id => known_leader,
+        false => MemberId::NONE,
+    };
+    let revision = integer("etcd_debugging_mvcc_current_revision");
+    let (cluster_id, member_id) = (cluster.get(), id.get());
+    let status = StatusResponse {
+        header: Some(ResponseHeader { cluster_id, member_id, revision, raft_term: 0 }),
+        version: samples.label("etcd_server_version")?.to_owned(),
+        db_size: integer("etcd_mvcc_db_total_size_in_bytes"),
+        db_size_in_use: integer("etcd_mvcc_db_total_size_in_use_in_bytes"),
+        db_size_quota: integer("etcd_server_quota_backend_bytes"),
+        leader: leader.get(),
+        raft_index: samples.number("etcd_server_proposals_committed_total") as u64,
+        raft_applied_index: samples.number("etcd_server_proposals_applied_total") as u64,
+        errors: (!has_leader).then(|| Rejected::NoLeader.to_string()).into_iter().collect(),
+        is_learner: integer("etcd_server_is_learner") > 0,
+        ..StatusResponse::default()
+    };
+    let counters = Counters {
+        keys: integer("etcd_debugging_mvcc_keys_total"),
+        watchers: integer("etcd_debugging_mvcc_watcher_total"),
+        applied: integer("etcd_server_proposals_applied_total"),
+        reads: integer("etcd_mvcc_range_total"),
+        watch_events: integer("etcd_debugging_mvcc_events_total"),
+        wal_syncs: integer("etcd_disk_wal_fsync_duration_seconds_count"),
+        wal_sync_us: micros("etcd_disk_wal_fsync_duration_seconds_sum"),
+        database_commits: integer("etcd_disk_backend_commit_duration_seconds_count"),
+        database_commit_us: micros("etcd_disk_backend_commit_duration_seconds_sum"),
+        leader_changes: integer("etcd_server_leader_changes_seen_total"),
+    };
+    // A release of Quorate that has no `/members/state` does not report its version either.
+    let is_quorate = text.contains("\nquorate_");
+    Some(MemberState {
+        status: Some(status),
+        is_reachable: true,
+        quorate_version: if is_quorate { "unknown".to_owned() } else { String::new() },
+        counters: Some(counters),
+        ..MemberState::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FOLLOWER: &str = "# HELP etcd_server_id The ID.\n\
+        etcd_server_id{server_id=\"a\"} 1\n\
+        etcd_server_version{server_version=\"3.5.21\"} 1\n\
+        etcd_server_has_leader 1\n\
+        etcd_server_quota_backend_bytes 2.147483648e+09\n\
+        etcd_disk_wal_fsync_duration_seconds_sum 0.25\n";
+
+    #[test]
+    fn only_the_metrics_of_the_asked_member_count() {
+        let read = |text: &str, id| state(text, ClusterId(1), MemberId(id), MemberId(7));
+        let follower = read(FOLLOWER, 10).unwrap();
+        let status = follower.status.unwrap();
+        assert_eq!((&*status.version, status.leader, status.db_size_quota), ("3.5.21", 7, 1 << 31));
+        assert_eq!(follower.counters.unwrap().wal_sync_us, 250_000);
+        let cut_off = read(&FOLLOWER.replace("has_leader 1", "has_leader 0"), 10);
+        assert_eq!(cut_off.unwrap().status.unwrap().leader, 0);
+        assert_eq!(read(FOLLOWER, 11), None);
+        assert_eq!(read("<html>", 10), None);
+    }
+}

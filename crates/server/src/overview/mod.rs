@@ -1,0 +1,176 @@
+//! Collects the status, the counters and the backup state of all members, without a quorum.
+//!
+//! ```text
+//!  this member ─► own::state
+//!  another ─────► GET /members/state on its peer port ─ 404 ─► GET /metrics on its client port
+//! ```
+//!
+//! *Invariants.*
+//! 1. At most one round of requests is under way, and all callers share its result.
+//! 2. The requests carry no credentials of any caller.
+//! 3. An answer counts only if it names the member that was asked.
+
+mod metrics;
+pub(crate) mod own;
+
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use base::MemberId;
+use bytes::Bytes;
+use discovery::peers::readable;
+use net::Url;
+use node::requests::Rejected;
+use peer::client::ClientError;
+use process::tls::Tls;
+use prost::Message as _;
+use proto::quorate::v1::MemberState;
+use tokio::sync::Mutex;
+
+use crate::api::Api;
+use crate::services::show_member;
+
+/// For how long after its end a round answers further callers.
+const REUSE_TIME: Duration = Duration::from_millis(500);
+
+/// The time for a member to answer on its peer port, and again on its client port.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// The number of a port's URLs that are tried. They share the timeout.
+const URLS_MAX: usize = 3;
+
+/// The end and the result of a round.
+type Round = (Instant, Vec<MemberState>);
+
+/// The state that the callers of [`members`] share.
+pub(crate) struct Overview {
+    latest: Arc<Mutex<Option<Round>>>,
+    tls: Tls,
+    /// The client for the members' client ports. It is created when an etcd member needs it.
+    metrics_client: OnceLock<peer::Client>,
+}
+
+impl Overview {
+    pub(crate) fn new(tls: Tls) -> Self {
+        Self { latest: Arc::default(), tls, metrics_client: OnceLock::new() }
+    }
+
+    fn metrics_client(&self) -> Result<&peer::Client, String> {
+        if let Some(client) = self.metrics_client.get() {
+            return Ok(client);
+        }
+        let dialer = Arc::new(self.tls.dial_clients(&["http/1.1"])?);
+        Ok(self.metrics_client.get_or_init(|| peer::Client::new(dialer, ANSWER_TIMEOUT)))
+    }
+}
+
+/// The recent state of every member, in the order of the member list.
+pub(crate) async fn members(api: &Arc<Api>) -> Result<Vec<MemberState>, Rejected> {
+    let asked = Instant::now();
+    let mut latest = Arc::clone(&api.overview.latest).lock_owned().await;
+    if let Some((ended, states)) = &*latest
+        && asked < *ended + REUSE_TIME
+    {
+        return Ok(states.clone());
+    }
+    // The task holds the lock, so a caller that gives up does not cause another round.
+    let api = Arc::clone(api);
+    let round = tokio::spawn(async move {
+        let states = ask_all(&api).await;
+        *latest = Some((Instant::now(), states.clone()));
+        states
+    });
+    round.await.map_err(|_| Rejected::Stopped)
+}
+
+/// Asks all members at the same time, so that their log indexes can be compared.
+async fn ask_all(api: &Arc<Api>) -> Vec<MemberState> {
+    let members = api.store.members();
+    let spawn = |member: &store::Member| tokio::spawn(ask(Arc::clone(api), member.clone()));
+    let tasks: Vec<_> = members.iter().map(spawn).collect();
+    let mut states = Vec::new();
+    for (member, task) in members.into_iter().zip(tasks) {
+        let state = task.await.unwrap_or_else(|error| unknown(false, error.to_string()));
+        states.push(MemberState { member: Some(show_member(member)), ..state });
+    }
+    states
+}
+
+/// The state of a member whose status is unknown.
+fn unknown(is_reachable: bool, error: String) -> MemberState {
+    MemberState { is_reachable, error, ..MemberState::default() }
+}
+
+async fn ask(api: Arc<Api>, member: store::Member) -> MemberState {
+    if member.id == api.member.id() {
+        return own::state(&api);
+    }
+    let mut state = unknown(false, "the member has no valid peer URL".to_owned());
+    let Some(client) = api.member.peers() else { return state };
+    for (url, within) in attempts(&member.peer_urls) {
+        state = match client.state(&url, within).await {
+            Ok(body) => match read_state(body, &api, member.id) {
+                Some(state) => return state,
+                None => unknown(false, format!("{url}: another server answers at this address")),
+            },
+            Err(ClientError::Refused { status: 404, .. }) => {
+                return ask_metrics(&api, &member).await.unwrap_or_else(|error| {
+                    unknown(true, format!("cannot read the metrics of this etcd member: {error}"))
+                });
+            }
+            Err(error @ ClientError::Refused { .. }) => {
+                return unknown(true, describe(&url, &error));
+            }
+            Err(error) => unknown(false, describe(&url, &error)),
+        };
+    }
+    state
+}
+
+/// Decodes a member's state. Returns `None` unless it is that of member `id` of this cluster.
+fn read_state(body: Bytes, api: &Api, id: MemberId) -> Option<MemberState> {
+    let state = MemberState::decode(body).ok()?;
+    let header = state.status.as_ref()?.header?;
+    let expected = (api.member.cluster_id().get(), id.get());
+    ((header.cluster_id, header.member_id) == expected).then_some(state)
+}
+
+/// Reads the state of an etcd member from its metrics, which need no login, unlike its status.
+async fn ask_metrics(api: &Api, member: &store::Member) -> Result<MemberState, String> {
+    let client = api.overview.metrics_client()?;
+    let mut failure = "it has no valid client URL".to_owned();
+    for (url, within) in attempts(&member.client_urls) {
+        failure = match client.metrics(&url, within).await {
+            Ok(body) => {
+                let (cluster, leader) = (api.member.cluster_id(), api.member.status().leader);
+                match metrics::state(&String::from_utf8_lossy(&body), cluster, member.id, leader) {
+                    Some(state) => return Ok(state),
+                    None => format!("{url}: another server answers at this address"),
+                }
+            }
+            Err(error) => describe(&url, &error),
+        };
+    }
+    Err(failure)
+}
+
+/// The URLs to try in turn, each with its timeout.
+fn attempts(urls: &[String]) -> Vec<(Url, Duration)> {
+    let urls: Vec<Url> = readable(urls).take(URLS_MAX).collect();
+    let within = ANSWER_TIMEOUT / urls.len().max(1) as u32;
+    urls.into_iter().map(|url| (url, within)).collect()
+}
+
+/// Describes a failed request without the body of its response, which any server may have written.
+fn describe(url: &Url, error: &ClientError) -> String {
+    match error {
+        ClientError::Refused { status: 503, .. } => {
+            format!("{url}: the member is starting or busy")
+        }
+        ClientError::Refused { status, .. } => format!("{url}: HTTP status {status}"),
+        ClientError::Call(peer::client::CallError::Dial { source, .. }) => {
+            format!("{url}: {source}")
+        }
+        error => format!("{url}: {error}"),
+    }
+}

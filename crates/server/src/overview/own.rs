@@ -1,0 +1,43 @@
+//! This member's state. It has nothing that `Status` and `/metrics` do not have.
+
+use proto::quorate::v1::{Counters, MemberState};
+use telemetry::metrics::Histogram;
+
+use crate::api::Api;
+use crate::services::own_status;
+
+/// The state without the entry of the member list, which the asking member adds.
+pub(crate) fn state(api: &Api) -> MemberState {
+    MemberState {
+        status: Some(own_status(api)),
+        is_reachable: true,
+        quorate_version: env!("CARGO_PKG_VERSION").to_owned(),
+        counters: Some(counters(api)),
+        backup: api.backup.as_ref().map(|backup| backup.state()),
+        ..MemberState::default()
+    }
+}
+
+fn counters(api: &Api) -> Counters {
+    let metrics = &api.metrics;
+    let (wal_syncs, wal_sync_us) = totals(&metrics.wal_sync_seconds);
+    let (database_commits, database_commit_us) = totals(&metrics.commit_seconds);
+    Counters {
+        keys: api.store.index_size().live as i64,
+        watchers: metrics.watchers.get().saturating_sub(metrics.watchers_ended.get()).cast_signed(),
+        applied: api.member.status().applied.get().cast_signed(),
+        reads: metrics.ranges.get().cast_signed(),
+        watch_events: api.store.hub().totals().0.cast_signed(),
+        wal_syncs,
+        wal_sync_us,
+        database_commits,
+        database_commit_us,
+        leader_changes: metrics.leader_changes.get().cast_signed(),
+    }
+}
+
+/// The number of durations in a histogram, and their sum in microseconds.
+fn totals(seconds: &Histogram) -> (i64, i64) {
+    let counted = seconds.counted();
+    (counted.buckets.iter().sum::<u64>().cast_signed(), (counted.sum * 1e6) as i64)
+}

@@ -1,0 +1,36 @@
+//! Connects admitted requests to `top`: who sent a request, and what a viewer may see.
+
+use node::requests::Rejected;
+use node::requests::plan::Request;
+
+use super::Permit;
+use crate::top::access::Access;
+use crate::top::{Client, Scope};
+
+impl Permit {
+    /// The sender of the request, as authorization identified it.
+    pub(super) fn client(&self) -> Client<'_> {
+        let user = self.auth_info.as_ref().map(|auth_info| &auth_info.user);
+        let user = user.or(self.caller.admitted_user()).map(|user| &**user);
+        Client { user, caller: &self.caller }
+    }
+
+    /// Counts the caller's traffic. Call this only if `top` is active.
+    pub(crate) fn record_traffic(&self, accesses: &[Access<'_>]) {
+        self.top.record(self.client(), accesses);
+    }
+
+    /// The caller's user name. Empty while authentication is disabled.
+    pub(crate) fn user_name(&self) -> &str {
+        self.client().user.unwrap_or_default()
+    }
+
+    /// The traffic that the user of a long call may see now.
+    pub(crate) async fn traffic_scope(&self, request: &dyn Request) -> Result<Scope, Rejected> {
+        let readable = self.readable(request).await?;
+        Ok(match readable.is_all() {
+            true => Scope::Root,
+            false => Scope::User(self.user_name().into(), readable),
+        })
+    }
+}
