@@ -261,8 +261,8 @@ pub struct Backups {
     pub refuses_deletions: bool,
     /// Whether members get no reports at times, so that several of them upload.
     pub withholds_reports: bool,
-    /// Whether the store has the backup of another cluster with the same IDs.
-    pub has_earlier_cluster: bool,
+    /// Whether a second cluster with the same IDs backs up to the same location.
+    pub has_neighbour: bool,
 }
 
 /// The plan of a run.
@@ -373,7 +373,7 @@ impl Plan {
             outage_one_in: *rng.pick(&[0, 6, 12]),
             refuses_deletions: rng.one_in(4),
             withholds_reports: rng.one_in(2),
-            has_earlier_cluster: rng.one_in(4),
+            has_neighbour: rng.one_in(4),
         };
         let think = Duration::from_millis(400);
         Self {

@@ -84,7 +84,7 @@ fn run_backups(seed: u64, with_trace: bool) -> Report {
     let mut world = World::new(Plan::draw_backups(seed));
     world.trace = with_trace.then(Vec::new);
     judge(seed, world, |world| {
-        world.run_earlier_cluster()?;
+        world.start_neighbour()?;
         world.run_for(BACKUP_FAULT_PHASE_TIME)?;
         world.finish_backups()
     })

@@ -2,10 +2,11 @@
 //!
 //! *Invariants.* It keeps the promises of [`Bucket`], and no others.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::sync::Arc;
 
-use backup::{Bucket, BucketError, Cause, MemoryBucket, Object};
+use backup::{Bucket, BucketError, Cause, MemoryBucket, Object, TimelineId};
 use base::Rng;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -32,6 +33,8 @@ pub(super) struct State {
     pub(super) coverage: Coverage,
     /// The number of segments that were offered.
     pub(super) segments: u64,
+    /// The timelines in which, or in whose notes, a change was requested.
+    pub(super) timelines: BTreeSet<TimelineId>,
     rng: Rng,
     /// The requests that have failed, and will still take effect.
     late: Vec<Change>,
@@ -49,10 +52,10 @@ fn failure(cause: Cause) -> BucketError {
 }
 
 impl Faulty {
-    pub(super) fn new(objects: MemoryBucket, seed: u64) -> Self {
-        let (trouble, coverage, late) = Default::default();
-        let state = State { trouble, coverage, segments: 0, rng: Rng::new(seed), late };
-        Self { objects: Arc::new(objects), state: Mutex::new(state) }
+    pub(super) fn new(objects: Arc<MemoryBucket>, seed: u64) -> Self {
+        let (trouble, coverage, timelines, late) = Default::default();
+        let state = State { trouble, coverage, segments: 0, timelines, rng: Rng::new(seed), late };
+        Self { objects, state: Mutex::new(state) }
     }
 
     /// Lets each late request take effect with a chance of one in `times`.
@@ -83,6 +86,12 @@ impl Faulty {
     }
 
     fn change(&self, mut change: Change) -> Result<(), BucketError> {
+        let names = match &change {
+            Change::Put(name, _) => std::slice::from_ref(name),
+            Change::Delete(names) => names,
+        };
+        let timeline = |name: &String| name.split('/').find_map(|it| it.parse::<TimelineId>().ok());
+        self.state.lock().timelines.extend(names.iter().filter_map(timeline));
         let Err(error) = self.admit() else { return self.execute(change) };
         let mut state = self.state.lock();
         if state.trouble.is_down || state.rng.one_in(3) {

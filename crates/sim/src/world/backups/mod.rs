@@ -1,9 +1,9 @@
 //! Members that back up the cluster continuously, to an object store with faults.
 //!
 //! *Invariants checked.* 1. What a member reports as restorable is in the store. 2. No member takes
-//! its own cluster's objects for another's. 3. After the faults, the backup catches up. 4. The
-//! objects of an earlier cluster with the same IDs stay as they are. Restores have their own
-//! checks: see [`restores`].
+//! its own cluster's objects for another's. 3. After the faults, the backup catches up. 4. A
+//! second cluster with the same IDs can use the location at the same time, and neither cluster
+//! changes a timeline of the other. Restores have their own checks: see [`restores`].
 //!
 //! *Absent.* Encryption, whose keys are random. Each turn of a worker is one event, so two turns
 //! never overlap.
@@ -11,13 +11,12 @@
 mod bucket;
 mod restores;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{Archive, Bucket, MemoryBucket, Object, TimelineId};
+use backup::{Archive, Bucket, MemoryBucket, TimelineId};
 use base::{Clock, LogIndex, MemberId, Moment};
-use bytes::Bytes;
 
 use super::{Failure, World, within};
 use crate::checkers::Violation;
@@ -40,6 +39,9 @@ const OUTAGE_MAX: Duration = Duration::from_secs(45);
 /// pause after a failed base.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(90);
 
+/// The second cluster runs during one in this many ticks, which keeps a run short.
+const NEIGHBOUR_ONE_IN: u64 = 3;
+
 /// An event of the backup.
 pub(super) enum Event {
     Turn { member: MemberId, life: u32, worker: Worker },
@@ -58,19 +60,41 @@ pub(super) struct Site {
     chosen: BTreeMap<MemberId, bool>,
     /// For each index, the earliest time that any member's clock showed when it reached that index.
     reached_ms: BTreeMap<LogIndex, u64>,
-    /// The objects that an earlier cluster has left.
-    foreign: Vec<Object>,
+    /// A second cluster that backs up to the same location. It has a time of its own.
+    neighbour: Option<Box<World>>,
+    /// The timelines that the other cluster has changed.
+    foreign: BTreeSet<TimelineId>,
 }
 
 impl Site {
-    fn is_foreign(&self, timeline: TimelineId) -> bool {
-        self.foreign.iter().any(|object| object.name.starts_with(&timeline.to_string()))
+    /// Lets the other cluster do `work`, and checks that the clusters have no timeline in common.
+    fn run_neighbour(
+        &mut self,
+        work: impl FnOnce(&mut World) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let Some(neighbour) = &mut self.neighbour else { return Ok(()) };
+        let Some(other) = &mut neighbour.site else { return Ok(()) };
+        let (own, bucket) = (self.bucket.state.lock().timelines.clone(), Arc::clone(&other.bucket));
+        other.foreign.clone_from(&own);
+        work(neighbour).map_err(|failure| wrong(format!("the second cluster: {failure}")))?;
+        self.foreign.clone_from(&bucket.state.lock().timelines);
+        match own.intersection(&self.foreign).next() {
+            Some(timeline) => Err(wrong(format!("two clusters have changed {timeline}"))),
+            None => Ok(()),
+        }
     }
 
     /// The last index that can be restored from a timeline.
     fn restorable(&self, timeline: TimelineId) -> Result<LogIndex, Failure> {
         let range = self.archive.timeline(timeline).map_err(wrong)?.ranges().pop();
         Ok(range.map(|range| range.last_index).unwrap_or_default())
+    }
+
+    /// Whether a hash was recorded with the newest base or after it.
+    fn has_hash(&self, timeline: TimelineId) -> Result<bool, Failure> {
+        let timeline = self.archive.timeline(timeline).map_err(wrong)?;
+        let base = timeline.bases.last().map(|base| base.parts.revision);
+        Ok(timeline.hashes.last().map(|hash| hash.parts.revision) >= base)
     }
 
     /// Records the time of a member's clock at which it began to apply entries up to an index.
@@ -93,7 +117,8 @@ fn content(bucket: &dyn Bucket, name: &str) -> Result<Vec<u8>, Failure> {
 impl World {
     pub(super) fn add_site(&mut self, plan: Backups) {
         let clock = Arc::new(Skewed::new(&self.time, Duration::ZERO, 0)) as Arc<dyn Clock>;
-        let bucket = Faulty::new(MemoryBucket::new(Arc::clone(&clock)), self.rng.next_u64());
+        let bucket =
+            Faulty::new(Arc::new(MemoryBucket::new(Arc::clone(&clock))), self.rng.next_u64());
         let objects = Arc::clone(&bucket.objects) as Arc<dyn Bucket>;
         self.site = Some(Site {
             plan,
@@ -104,7 +129,8 @@ impl World {
             withholds_reports: false,
             chosen: BTreeMap::new(),
             reached_ms: BTreeMap::new(),
-            foreign: Vec::new(),
+            neighbour: None,
+            foreign: BTreeSet::new(),
         });
         self.plan_backup(TICK / 10, Event::Tick);
     }
@@ -113,25 +139,26 @@ impl World {
         self.agenda.plan(self.time.now() + after, super::Event::Backup(event));
     }
 
-    /// Fills the store with the backup of another cluster with the same IDs, if that is planned.
-    pub fn run_earlier_cluster(&mut self) -> Result<(), Failure> {
-        let Some(site) = self.site.as_mut().filter(|site| site.plan.has_earlier_cluster) else {
+    /// Starts a second cluster with the same IDs and the same location, if that is planned.
+    pub fn start_neighbour(&mut self) -> Result<(), Failure> {
+        let Some(site) = self.site.as_mut().filter(|site| site.plan.has_neighbour) else {
             return Ok(());
         };
         let backups = Some(Backups { fail_one_in: 0, outage_one_in: 0, ..site.plan });
         let plan = Plan { backups, ..Plan::quiet(self.rng.next_u64(), self.plan.founders) };
-        let mut earlier = Self::new(plan);
-        earlier.wait_for_leader()?;
-        earlier.put_many(20, "earlier")?;
-        earlier.catch_up()?;
-        let Some(Site { archive: Archive { bucket, .. }, .. }) = earlier.site else {
-            return Ok(());
-        };
-        for Object { name, .. } in bucket.list("").map_err(wrong)? {
-            let content = Bytes::from(content(&*bucket, &name)?);
-            site.archive.bucket.put(&name, content).map_err(wrong)?;
+        let mut neighbour = Self::new(plan);
+        if let Some(other) = &mut neighbour.site {
+            let objects = Arc::clone(&site.bucket.objects);
+            other.bucket = Arc::new(Faulty::new(objects, self.rng.next_u64()));
+            other.archive.bucket = Arc::clone(&site.archive.bucket);
         }
-        site.foreign = site.archive.bucket.list("").map_err(wrong)?;
+        site.neighbour = Some(Box::new(neighbour));
+        // Otherwise both clusters begin with an empty location.
+        if self.rng.one_in(2) {
+            site.run_neighbour(|it| {
+                it.put_many(20, "earlier").and_then(|_| it.catch_up().map(drop))
+            })?;
+        }
         self.coverage.add(Mark::BackupBesideAnother);
         Ok(())
     }
@@ -172,6 +199,13 @@ impl World {
             Event::Tick => {
                 self.plan_backup(TICK, Event::Tick);
                 self.change_store_faults()?;
+                if let Some(site) = self.site.as_mut().filter(|site| site.neighbour.is_some())
+                    && self.rng.one_in(NEIGHBOUR_ONE_IN)
+                {
+                    site.run_neighbour(|it| {
+                        it.put_many(2, "other").and_then(|_| it.run_for(TICK))
+                    })?;
+                }
                 self.exchange_reports()
             }
         }
@@ -242,7 +276,7 @@ impl World {
             let backup::Report { timeline: Some(timeline), restorable, .. } = own.report() else {
                 continue;
             };
-            if site.is_foreign(timeline) {
+            if site.foreign.contains(&timeline) {
                 return Err(wrong(format!("{id} uses timeline {timeline} of another cluster")));
             }
             let (claimed, actual) =
@@ -272,6 +306,7 @@ impl World {
             if let Some(timeline) = all[0].timeline
                 && all.iter().all(is_done)
                 && site.restorable(timeline)? >= applied
+                && site.has_hash(timeline)?
             {
                 return Ok(Some(timeline));
             }
@@ -295,14 +330,11 @@ impl World {
         self.heal_store()?;
         self.finish()?;
         let current = self.catch_up()?;
-        let Some(site) = self.site.take() else { return Ok(()) };
+        let Some(mut site) = self.site.take() else { return Ok(()) };
         self.coverage.merge(&site.bucket.state.lock().coverage);
-        let objects = site.archive.bucket.list("").map_err(wrong)?;
-        if let Some(lost) = site.foreign.iter().find(|object| !objects.contains(object)) {
-            return Err(wrong(format!("{} of another cluster was changed", lost.name)));
-        }
+        site.run_neighbour(Self::finish_backups)?;
         for timeline in site.archive.timelines().map_err(wrong)? {
-            if !site.is_foreign(timeline.id) {
+            if !site.foreign.contains(&timeline.id) {
                 self.check_restores(&site, &timeline, Some(timeline.id) == current)?;
             }
         }
