@@ -175,7 +175,11 @@ async fn dispatch(
 }
 
 /// Runs the handler of an infrequent unary request.
-async fn rare(call: &mut Call, message: Bytes, encoding: Encoding) -> Result<EncodedResponse, Status> {
+async fn rare(
+    call: &mut Call,
+    message: Bytes,
+    encoding: Encoding,
+) -> Result<EncodedResponse, Status> {
     match call.method() {
         Method::Compact => call.write::<CompactionRequest>(message).await,
         Method::LeaseGrant => lease::grant(call, message).await,

@@ -108,7 +108,8 @@ pub(super) async fn read(
         let job = Job { api: Arc::clone(api), query: Arc::clone(&query), allowance, reserved };
         let (selected, held) = job.run().await?;
         let Selected { layout, revision, continues_after, counts, complete } = selected;
-        let (rows, sizes, needed) = (layout.row_counts(), layout.row_sizes(), layout.memory_bytes());
+        let (rows, sizes, needed) =
+            (layout.row_counts(), layout.row_sizes(), layout.memory_bytes());
         let response = if let Some(framed) = complete {
             EncodedResponse::Single(framed)
         } else if layout.is_complete()
