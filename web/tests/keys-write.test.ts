@@ -61,6 +61,7 @@ browserTest("a conflict saves nothing, and offers to merge or overwrite", async 
   await press(page, "Edit");
   await append(page, " mine");
   await checkAccessibility(page);
+  await page.evaluate(() => (location.hash = "#/overview"));
   await page.keyboard.press("Escape");
   await press(page, "Keep editing");
   await cluster.api.put(key, "theirs\ntwo\nthree");

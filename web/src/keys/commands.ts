@@ -1,30 +1,38 @@
 // The etcdctl commands that are equivalent to the page's writes.
 
+import { hexByte } from "../lib/bytes.ts";
 import { formatId } from "../lib/format.ts";
-import { type CommandSpec, quoteForTxn } from "../lib/shell.ts";
-import { type Key, keyBytes } from "./key.ts";
+import type { CommandSpec } from "../lib/shell.ts";
+import { type Key, keyBytes, toKey } from "./key.ts";
 import type { KeyGuard, Write } from "./store.ts";
 
 /** etcdctl reads longer lines too, but nobody would paste them into a terminal. */
 export const COMMAND_VALUE_BYTES_MAX = 64 * 1024;
 
-const quoted = (key: Key) => quoteForTxn(keyBytes(key));
+const ESCAPES: Record<string, string> = { '"': '\\"', "\\": "\\\\", "\n": "\\n" };
+
+/** A string literal of Go, which is what `etcdctl txn` reads. It has only printable ASCII. */
+function quoted(bytes: Key): string {
+  const escape = (byte: string) => ESCAPES[byte] ?? `\\x${hexByte(byte.charCodeAt(0))}`;
+  return `"${bytes.replace(/["\\]|[^ -~]/g, escape)}"`;
+}
 
 function operationLine(write: Write): string {
   if ("delete" in write) return `del -- ${quoted(write.delete)}`;
   if ("deletePrefix" in write) return `del --prefix -- ${quoted(write.deletePrefix)}`;
   const { lease } = write;
   const flag = lease === "keep" ? " --ignore-lease" : lease ? ` --lease=${formatId(lease)}` : "";
-  return `put${flag} -- ${quoted(write.put)} ${quoteForTxn(write.value)}`;
+  return `put${flag} -- ${quoted(write.put)} ${quoted(toKey(write.value))}`;
 }
 
-/** The input of `etcdctl txn` has three sections, and an empty line ends each. */
+/**
+ * The input of `etcdctl txn` has three sections, and an empty line ends each. The shell expands
+ * nothing in the here-document, and no line can end it, because stored bytes are always quoted.
+ */
 export function txnCommand(guards: KeyGuard[], writes: Write[]): CommandSpec {
   const compares = guards.map(({ key, revision }) => `mod(${quoted(key)}) = "${revision}"`);
-  return {
-    run: "txn",
-    stdin: [...compares, "", ...writes.map(operationLine), "", "", ""].join("\n"),
-  };
+  const input = [...compares, "", ...writes.map(operationLine), "", ""];
+  return { run: ["txn <<'END'", ...input, "END"].join("\n") };
 }
 
 /** `quorate ctl ls` or `du` for one level. */

@@ -1,7 +1,7 @@
 // The Keys page: its three views, and the dialogs that write.
 //
 // The URL holds the view, the selected key or prefix, and the separator. The dialogs belong to the
-// page, so that the back button does not discard an edit.
+// page, so that they outlive the view that opened them.
 
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { navigate, setParams, useRoute } from "../lib/router.ts";

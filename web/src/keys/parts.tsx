@@ -1,7 +1,7 @@
 // Small components that the views of the Keys page share.
 
 import { type ComponentChildren, createContext } from "preact";
-import { useContext, useEffect } from "preact/hooks";
+import { useContext } from "preact/hooks";
 import { href, type Params } from "../lib/router.ts";
 import { useSession } from "../lib/session.ts";
 import { Bytes, Empty } from "../ui/index.ts";
@@ -64,16 +64,6 @@ export function Path({ of, view }: { of: Key; view?: string }) {
       <Bytes value={keyBytes(of.slice(directories.at(-1)?.length))} />
     </span>
   );
-}
-
-/** Asks the user before the tab is closed or reloaded. */
-export function useUnloadWarning(isNeeded: boolean) {
-  useEffect(() => {
-    if (!isNeeded) return;
-    const warn = (event: Event) => event.preventDefault();
-    addEventListener("beforeunload", warn);
-    return () => removeEventListener("beforeunload", warn);
-  }, [isNeeded]);
 }
 
 export const KEY_HINT = "Write other bytes as \\n, \\r, \\t or \\xNN, and a backslash as \\\\.";

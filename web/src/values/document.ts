@@ -3,7 +3,7 @@
 // A number keeps its digits and a map keeps its order and duplicates, which JavaScript's own
 // values would not.
 
-import { escapeCharacter, INVISIBLE } from "./text.ts";
+import { ALL_INVISIBLE, escapeCharacter, INVISIBLE } from "./text.ts";
 
 export type Item = string | { literal: string } | { list: Item[] } | { map: [string, Item][] };
 
@@ -13,7 +13,6 @@ export const DEPTH_MAX = 64;
 const PLAIN = /^[A-Za-z_/][\w./@+=-]*(?:[: ][\w./@+=-]+)*$/;
 /** Words that YAML 1.1 or 1.2 reads as a boolean or null. */
 const RESERVED = /^(?:true|false|null|yes|no|on|off|y|n)$/i;
-const ALL_INVISIBLE = new RegExp(INVISIBLE.source, "gu");
 
 function quote(text: string): string {
   if (text.length < 1000 && PLAIN.test(text) && !RESERVED.test(text)) return text;

@@ -118,6 +118,8 @@ test("values that differ never look alike in a diff", () => {
   assert.equal(renderPair(utf8('{"a":1}'), utf8('{"a":2}'), false).format, "json");
   assert.equal(renderPair(utf8('{"a":1}'), utf8('{"a": 1}'), false).format, "text");
   assert.equal(renderPair(utf8('{"a":1}'), utf8('{"a":2}'), true).format, "text");
+  assert.equal(renderPair(utf8("a\r\n"), utf8("a\n"), true).before, "a‹\\r›\n");
+  assert.equal(renderPair(utf8("\r"), utf8("‹\\r›"), true).format, "hex");
   assert.equal(renderPair(new Uint8Array(), DEPLOYMENT, false).format, "kubernetes");
   assert.equal(renderPair(builtIn(field(1)), builtIn(field(1, field(2))), false).format, "hex");
 });

@@ -8,6 +8,7 @@ const BINARY = /[\x00-\x08\x0b\x0c\x0e-\x1a\x1c-\x1f]/;
 
 /** Characters that have no glyph, look like a space, or reorder the text around them. */
 export const INVISIBLE = /((?![\t\n ])[\p{Cc}\p{Cf}\p{Z}])/u;
+export const ALL_INVISIBLE = new RegExp(INVISIBLE.source, "gu");
 
 /** The value as a string, or undefined if it is not UTF-8 or looks like binary data. */
 export function readableText(value: Uint8Array): string | undefined {
@@ -21,6 +22,11 @@ export function escapeCharacter(character: string): string {
   const code = character.codePointAt(0) ?? 0;
   const [letter, width] = code < 0x80 ? ["x", 2] : code < 0x10000 ? ["u", 4] : ["U", 8];
   return `\\${letter}${code.toString(16).padStart(width, "0")}`;
+}
+
+/** Replaces each invisible character with its escape sequence in angle brackets. */
+export function markInvisible(text: string): string {
+  return text.replace(ALL_INVISIBLE, (character) => `‹${escapeCharacter(character)}›`);
 }
 
 /** Splits text into rows of at most `width` UTF-16 units, without splitting a character. */

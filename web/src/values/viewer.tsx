@@ -130,7 +130,12 @@ export function ValueViewer({ value }: { value: Uint8Array }) {
           ))}
         </div>
         <span class="grow" />
-        {text !== undefined && <CopyButton text={text} label={`Copy as ${FORMAT_NAMES[format]}`} />}
+        {text !== undefined && (
+          <CopyButton
+            text={text}
+            label={`Copy as ${FORMAT_NAMES[format === "kubernetes" ? "yaml" : format]}`}
+          />
+        )}
       </div>
       {decoded.encryption && (
         <Notice>

@@ -9,8 +9,9 @@ import { formatSize } from "../../lib/format.ts";
 import { useLoad } from "../../lib/load.ts";
 import { Badge, Command, Empty, Loaded } from "../../ui/index.ts";
 import { ValueViewer } from "../../values/viewer.tsx";
+import { usePageLoad } from "../hooks.ts";
 import { type Key, keyBytes } from "../key.ts";
-import { TaskButton, usePage } from "../parts.tsx";
+import { TaskButton } from "../parts.tsx";
 import type { Entry } from "../store.ts";
 
 const PAGE_CHANGES = 25;
@@ -41,7 +42,7 @@ function ChangeDiff({ event, previous }: { event: KeyEvent; previous: KeyEvent |
       });
       return { before: older?.events[0]?.kv.value };
     },
-    [event],
+    [kv.mod_revision],
   );
   return (
     <Loaded load={load}>
@@ -81,7 +82,7 @@ function Changes(props: Props & { page: HistoryResponse; children: ComponentChil
   const event = events[index];
   return (
     <div class="key-history">
-      <div class="stack changes">
+      <div class="stack">
         <ul aria-label="Changes">
           {events.map((change, at) => (
             <li key={change.kv.mod_revision}>
@@ -117,14 +118,13 @@ function Changes(props: Props & { page: HistoryResponse; children: ComponentChil
 }
 
 export function History(props: Props) {
-  const { generation } = usePage();
   const key = keyBytes(props.name);
   // The revision at which each page after the first begins.
   const [starts, setStarts] = useState<number[]>([]);
   const revision = starts.at(-1) ?? 0;
-  const load = useLoad(
+  const load = usePageLoad(
     (signal) => api.history({ key, revision, limit: PAGE_CHANGES }, signal),
-    [revision, generation],
+    [revision],
   );
   const pager = (next: number) => (
     <div class="row">
@@ -140,7 +140,7 @@ export function History(props: Props) {
     <>
       <Loaded load={load}>
         {(page) => (
-          <Changes {...props} page={page}>
+          <Changes key={page.events[0]?.kv.mod_revision} {...props} page={page}>
             {(page.next > 0 || revision > 0) && pager(page.next)}
           </Changes>
         )}

@@ -3,13 +3,13 @@
 import { useState } from "preact/hooks";
 import { isSecret } from "../../lib/bytes.ts";
 import { formatCount, formatId, formatSize } from "../../lib/format.ts";
-import { useLoad } from "../../lib/load.ts";
 import { href, hrefWith, useRoute } from "../../lib/router.ts";
 import { Command, Empty, Loaded, Tabs } from "../../ui/index.ts";
 import { ValueViewer } from "../../values/viewer.tsx";
 import { readKey } from "../cluster.ts";
+import { usePageLoad } from "../hooks.ts";
 import { type Key, keyBytes } from "../key.ts";
-import { HiddenSecret, Path, TaskButton, usePage } from "../parts.tsx";
+import { HiddenSecret, Path, TaskButton } from "../parts.tsx";
 import type { Entry } from "../store.ts";
 import { History } from "./history.tsx";
 
@@ -55,9 +55,8 @@ function Actions({ name, entry, isHidden }: { name: Key; entry?: Entry; isHidden
 
 /** The caller gives each key its own instance, so that a revealed secret does not reveal the next. */
 export function KeyDetail({ name }: { name: Key }) {
-  const { generation } = usePage();
   const tab = useRoute().params.tab === "history" ? "history" : "value";
-  const load = useLoad(async (signal) => ({ entry: await readKey(name, signal) }), [generation]);
+  const load = usePageLoad(async (signal) => ({ entry: await readKey(name, signal) }), []);
   const [isRevealed, setRevealed] = useState(false);
   const isHidden = isSecret(keyBytes(name)) && !isRevealed;
   const hidden = isHidden && <HiddenSecret onReveal={() => setRevealed(true)} />;
@@ -78,7 +77,7 @@ export function KeyDetail({ name }: { name: Key }) {
     </>
   );
   return (
-    <section class="panel key-detail" aria-label="Key">
+    <section class="panel key-detail" aria-label="Key" aria-busy={load.isLoading}>
       <div class="panel-header">
         <h2 class="grow">
           <Path of={name} />

@@ -1,43 +1,51 @@
 // One prefix: the first entries of its level, and the actions on all its keys.
 
-import { api, type ListResponse } from "../../api/index.ts";
+import { api, type ListEntry, type ListResponse } from "../../api/index.ts";
 import { formatCount, formatSize, plural } from "../../lib/format.ts";
-import { useLoad } from "../../lib/load.ts";
 import { href } from "../../lib/router.ts";
 import { Command, Empty, Loaded } from "../../ui/index.ts";
 import { levelCommand } from "../commands.ts";
+import { usePageLoad } from "../hooks.ts";
 import { ancestors, type Key, keyBytes, toKey } from "../key.ts";
 import { Icon, Name, Path, TaskButton, useLink, usePage } from "../parts.tsx";
 
 const ENTRIES_SHOWN = 100;
 
+const COLUMNS = [
+  { title: "Keys", ofDirectory: true, cell: (entry: ListEntry) => formatCount(entry.keys) },
+  { title: "Size", ofDirectory: false, cell: (entry: ListEntry) => formatSize(entry.bytes) },
+  { title: "Version", ofDirectory: false, cell: (entry: ListEntry) => entry.version },
+  { title: "Revision", ofDirectory: false, cell: (entry: ListEntry) => entry.mod_revision },
+];
+
 function Entries({ directory, page }: { directory: Key; page: ListResponse }) {
   const link = useLink();
+  const hasDirectories = page.entries.some((entry) => entry.is_directory);
+  const hasKeys = page.entries.some((entry) => !entry.is_directory);
+  const columns = COLUMNS.filter((column) => (column.ofDirectory ? hasDirectories : hasKeys));
   return (
     <div class="key-table">
       <table>
         <thead>
           <tr>
             <th>Name</th>
-            <th class="number">Keys</th>
-            <th class="number">Size</th>
-            <th class="number">Version</th>
-            <th class="number">Revision</th>
+            {columns.map(({ title }) => (
+              <th class="number">{title}</th>
+            ))}
           </tr>
         </thead>
         <tbody>
-          {page.entries.map(({ key, is_directory: isDirectory, ...entry }) => (
+          {page.entries.map((entry) => (
             <tr>
               <td class="name truncate">
-                <Icon name={isDirectory ? "directory" : "key"} />
-                <a href={link({ [isDirectory ? "prefix" : "key"]: key })}>
-                  <Name of={toKey(key)} within={directory} />
+                <Icon name={entry.is_directory ? "directory" : "key"} />
+                <a href={link({ [entry.is_directory ? "prefix" : "key"]: entry.key })}>
+                  <Name of={toKey(entry.key)} within={directory} />
                 </a>
               </td>
-              <td class="number">{isDirectory && formatCount(entry.keys)}</td>
-              <td class="number">{!isDirectory && formatSize(entry.bytes)}</td>
-              <td class="number">{!isDirectory && entry.version}</td>
-              <td class="number">{!isDirectory && entry.mod_revision}</td>
+              {columns.map(({ ofDirectory, cell }) => (
+                <td class="number">{ofDirectory === entry.is_directory && cell(entry)}</td>
+              ))}
             </tr>
           ))}
         </tbody>
@@ -50,14 +58,14 @@ function Entries({ directory, page }: { directory: Key; page: ListResponse }) {
 }
 
 export function PrefixDetail({ prefix }: { prefix: Key }) {
-  const { separator, generation } = usePage();
+  const { separator } = usePage();
   const link = useLink();
   const bytes = keyBytes(prefix);
   const request = { prefix: bytes, separator: keyBytes(separator), limit: ENTRIES_SHOWN };
-  const load = useLoad((signal) => api.list(request, signal), [prefix, separator, generation]);
+  const load = usePageLoad((signal) => api.list(request, signal), [prefix, separator]);
   const obstacle = load.data?.keys === 0 && "No key has this prefix.";
   return (
-    <section class="panel key-detail" aria-label="Prefix">
+    <section class="panel key-detail" aria-label="Prefix" aria-busy={load.isLoading}>
       <div class="panel-header">
         <h2 class="grow">{prefix ? <Path of={prefix} /> : "All keys"}</h2>
         {prefix && (

@@ -8,8 +8,9 @@ import { Dialog, ErrorNotice, Field, Notice } from "../../ui/index.ts";
 import { decode } from "../../values/format.ts";
 import type { Syntax } from "../../values/highlight.ts";
 import { cluster, readKey } from "../cluster.ts";
+import { useLeaveGuard } from "../hooks.ts";
 import { type Key, parseKey, showKey } from "../key.ts";
-import { KEY_HINT, Name, useUnloadWarning } from "../parts.tsx";
+import { KEY_HINT, Name } from "../parts.tsx";
 import type { Entry } from "../store.ts";
 import { ValueForm } from "./form.tsx";
 import { type Change, mergedValue, Review, transactionOf } from "./review.tsx";
@@ -106,7 +107,7 @@ export function EditDialog(props: Props) {
   const edit = useEdit(props);
   const { change, syntax } = edit;
   const [isLeaving, setLeaving] = useState(false);
-  useUnloadWarning(edit.isDirty);
+  useLeaveGuard(edit.isDirty);
   const isNew = !base && !revert;
   // The button that led to the diff has gone, so the focus needs a new place.
   const subject = useRef<HTMLParagraphElement>(null);

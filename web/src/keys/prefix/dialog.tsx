@@ -5,8 +5,9 @@ import { plural } from "../../lib/format.ts";
 import { useAction } from "../../lib/load.ts";
 import { Dialog, ErrorNotice, Field, Loading } from "../../ui/index.ts";
 import { cluster } from "../cluster.ts";
+import { useLeaveGuard } from "../hooks.ts";
 import { type Key, parseKey, showKey } from "../key.ts";
-import { KEY_HINT, Name, useUnloadWarning } from "../parts.tsx";
+import { KEY_HINT, Name } from "../parts.tsx";
 import type { Operation, Plan, Request } from "./plan.ts";
 import { PlanView } from "./plan-view.tsx";
 import { preview } from "./preview.ts";
@@ -137,7 +138,7 @@ export function PrefixDialog({ operation, prefix, onClose }: Props) {
   const request = { operation, source: prefix, target: parseKey(choices.target), overwrites };
   const stages = useStages(request, keepsLeases);
   const { stage, previewing } = stages;
-  useUnloadWarning(stage.name === "running");
+  useLeaveGuard(stage.name === "running");
   useEffect(() => {
     if (operation === "delete") stages.showPreview();
   }, []);

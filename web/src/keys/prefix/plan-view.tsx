@@ -5,16 +5,19 @@ import { formatCount, plural } from "../../lib/format.ts";
 import { useLoad } from "../../lib/load.ts";
 import { Badge, Command, Notice } from "../../ui/index.ts";
 import { readKey } from "../cluster.ts";
-import { COMMAND_VALUE_BYTES_MAX, txnCommand } from "../commands.ts";
+import { txnCommand } from "../commands.ts";
 import { keyBytes } from "../key.ts";
 import { Name } from "../parts.tsx";
 import { overlaps, type Plan, type Step } from "./plan.ts";
 import { guards, writesOf } from "./run.ts";
 
+/** A longer value would drown the example of a transaction. */
+const EXAMPLE_BYTES_MAX = 100;
 export const STEPS_SHOWN = 100;
 export const PAST_TENSE = { copy: "copied", rename: "renamed", delete: "deleted" };
 
 export function StepTable({ rows }: { rows: { step: Step; note?: string }[] }) {
+  const hasNotes = rows.some(({ note }) => note);
   const hasTargets = rows[0]?.step.target !== undefined;
   return (
     <div class="key-table steps" role="region" aria-label="Affected keys" tabIndex={0}>
@@ -23,7 +26,7 @@ export function StepTable({ rows }: { rows: { step: Step; note?: string }[] }) {
           <tr>
             <th>Key</th>
             {hasTargets && <th>New key</th>}
-            <th class="number">Note</th>
+            {hasNotes && <th class="number">Note</th>}
           </tr>
         </thead>
         <tbody>
@@ -37,7 +40,7 @@ export function StepTable({ rows }: { rows: { step: Step; note?: string }[] }) {
                   <Name of={step.target.key} />
                 </td>
               )}
-              <td class="number">{note && <Badge tone="warning">{note}</Badge>}</td>
+              {hasNotes && <td class="number">{note && <Badge tone="warning">{note}</Badge>}</td>}
             </tr>
           ))}
         </tbody>
@@ -50,7 +53,7 @@ export function StepTable({ rows }: { rows: { step: Step; note?: string }[] }) {
 function TransferCommand({ plan, step, keepsLeases }: Props & { step: Step }) {
   const { data: entry } = useLoad((signal) => readKey(step.source, signal), [step.source]);
   if (!entry) return null;
-  const isOmitted = isSecret(keyBytes(entry.key)) || entry.value.length > COMMAND_VALUE_BYTES_MAX;
+  const isOmitted = isSecret(keyBytes(entry.key)) || entry.value.length > EXAMPLE_BYTES_MAX;
   const shown = isOmitted ? { ...entry, value: keyBytes("VALUE") } : entry;
   return (
     <>

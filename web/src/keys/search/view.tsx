@@ -2,7 +2,7 @@
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { FindMatch, FindRequest } from "../../api/index.ts";
-import { isSecret, parseBytes, utf8 } from "../../lib/bytes.ts";
+import { isSecret, parseBytes, showBytes, utf8 } from "../../lib/bytes.ts";
 import { formatCount, formatSize, plural } from "../../lib/format.ts";
 import { hrefWith, setParams, useRoute } from "../../lib/router.ts";
 import type { CommandSpec } from "../../lib/shell.ts";
@@ -11,6 +11,8 @@ import { KeyDetail } from "../detail/key.tsx";
 import { type Key, toKey } from "../key.ts";
 import { usePage } from "../parts.tsx";
 import { MATCHES_MAX, type Results, useSearch } from "./use-search.ts";
+
+const KEY_BYTES_SHOWN = 512;
 
 const TARGETS = [
   { name: "keys", label: "Keys", target: "KEYS" },
@@ -92,18 +94,48 @@ function SearchForm({ initial, onSearch }: { initial: Query; onSearch: (query: Q
   );
 }
 
-function Match({ match, selected }: { match: FindMatch; selected: Key }) {
+/**
+ * Marks the first occurrence of a substring. A regular expression is not marked, because the
+ * browser's syntax differs from the server's.
+ */
+function Marked({ value, request }: { value: Uint8Array; request: FindRequest }) {
+  const fold = (text: string) =>
+    request.ignore_case ? text.replace(/[A-Z]+/g, (letters) => letters.toLowerCase()) : text;
+  const [text, pattern] = [showBytes(value), showBytes(request.pattern)];
+  const start = request.is_regex ? -1 : fold(text).indexOf(fold(pattern));
+  const end = start + pattern.length;
+  if (start < 0) return <span class="bytes">{text}</span>;
+  return (
+    <span class="bytes">
+      {text.slice(0, start)}
+      <mark>{text.slice(start, end)}</mark>
+      {text.slice(end)}
+    </span>
+  );
+}
+
+function Match(props: { match: FindMatch; request: FindRequest; selected: Key }) {
+  const { match, request, selected } = props;
   const { key, excerpt } = match;
+  const isMarked = request.target !== "VALUES" && key.length <= KEY_BYTES_SHOWN;
   return (
     <li>
       <a href={hrefWith({ key })} aria-current={toKey(key) === selected}>
-        <span class="match-key">
-          <Bytes value={key} limit={512} />
+        <span>
+          {isMarked ? (
+            <Marked value={key} request={request} />
+          ) : (
+            <Bytes value={key} limit={KEY_BYTES_SHOWN} />
+          )}
         </span>
         <span class="size">{formatSize(match.bytes)}</span>
         {excerpt.length > 0 && (
           <span class="excerpt truncate">
-            {isSecret(key) ? <i>The value matches. It is a secret.</i> : <Bytes value={excerpt} />}
+            {isSecret(key) ? (
+              <i>The value matches. It is a secret.</i>
+            ) : (
+              <Marked value={excerpt} request={request} />
+            )}
           </span>
         )}
       </a>
@@ -144,7 +176,7 @@ function Matches({ request, selected }: { request: FindRequest; selected: Key })
       )}
       <ul class="matches">
         {matches.map((match) => (
-          <Match match={match} selected={selected} />
+          <Match match={match} request={request} selected={selected} />
         ))}
       </ul>
     </section>

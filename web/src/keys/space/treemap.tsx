@@ -2,7 +2,7 @@
 
 import { useMemo, useRef } from "preact/hooks";
 import type { UsageEntry } from "../../api/index.ts";
-import { formatSize } from "../../lib/format.ts";
+import { formatSize, plural } from "../../lib/format.ts";
 import { useSize } from "../../values/virtual-list.tsx";
 import { type Key, showKey, toKey } from "../key.ts";
 import { Name } from "../parts.tsx";
@@ -58,7 +58,10 @@ export function Treemap({ shares, within }: { shares: Share[]; within: Key }) {
                 <strong class="truncate">
                   {href ? <Name of={key} within={within} /> : "Others"}
                 </strong>
-                <span class="truncate">{formatSize(totalBytes(usage))}</span>
+                <span class="truncate">
+                  {formatSize(totalBytes(usage))}
+                  {usage.is_directory && ` · ${plural(usage.keys, "key")}`}
+                </span>
               </span>
             )}
           </a>

@@ -3,9 +3,9 @@
 import { useMemo } from "preact/hooks";
 import type { UsageEntry, UsageResponse } from "../../api/index.ts";
 import { formatCount, formatPercent, formatSize, plural } from "../../lib/format.ts";
-import { useLoad } from "../../lib/load.ts";
 import { Command, Empty, Loaded, Panel, Stat } from "../../ui/index.ts";
 import { levelCommand } from "../commands.ts";
+import { usePageLoad } from "../hooks.ts";
 import { ancestors, type Key, toKey } from "../key.ts";
 import { Name, Path, useLink, usePage } from "../parts.tsx";
 import { colourOf, type Share, Treemap } from "./treemap.tsx";
@@ -37,7 +37,9 @@ function ShareTable({ shares, usage, within }: TableProps) {
         {shares.map((share, index) => (
           <tr>
             <td class="name truncate">
-              {isLevel && <span class="swatch" style={{ "--colour": colourOf(share, index) }} />}
+              {isLevel && (
+                <span class="tile-sample" style={{ "--colour": colourOf(share, index) }} />
+              )}
               {share.href ? (
                 <a href={share.href}>
                   <Name of={toKey(share.usage.key)} within={within} />
@@ -92,7 +94,12 @@ function Usage({ usage, within }: { usage: UsageResponse; within: Key }) {
   if (shares.length === 0) return <Empty title="Nothing is stored here" />;
   const legend = !usage.is_history_unknown && (
     <small class="row muted">
-      <span class="swatch" /> Live <span class="swatch history" /> History
+      <span>
+        <span class="tile-sample" /> Live
+      </span>
+      <span>
+        <span class="tile-sample history" /> History
+      </span>
     </small>
   );
   return (
@@ -114,15 +121,12 @@ function Usage({ usage, within }: { usage: UsageResponse; within: Key }) {
 }
 
 export function SpaceView({ prefix }: { prefix: Key }) {
-  const { separator, generation } = usePage();
+  const { separator } = usePage();
   const link = useLink();
-  const load = useLoad(
-    (signal) => loadUsage(prefix, separator, signal),
-    [prefix, separator, generation],
-  );
+  const load = usePageLoad((signal) => loadUsage(prefix, separator, signal), [prefix, separator]);
   return (
     <>
-      <nav class="row" aria-label="Prefix">
+      <nav class="row" aria-label="Prefix" aria-busy={load.isLoading}>
         {prefix ? <a href={link({ view: "space" })}>All keys</a> : <strong>All keys</strong>}
         {prefix && <span class="muted">›</span>}
         <Path of={prefix} view="space" />

@@ -46,10 +46,12 @@ export function TreePanel({ target, isKey }: { target: Key; isKey: boolean }) {
   useShortcut("j", "Jump to a key or prefix", () => jumpField.current?.select());
   useShortcut("t", "Focus the tree", focusTree);
 
+  const hasFailed = tree.root?.error !== undefined && tree.root.entries.length === 0;
   // Many key spaces have everything below a leading separator, so that directory starts open.
   useEffect(() => {
+    if (hasFailed) return;
     void tree.reveal(target || tree.separator, isKey).then((id) => id && setCursor({ id }));
-  }, [tree, target, isKey]);
+  }, [tree, target, isKey, hasFailed]);
 
   const select = ({ key, isDirectory }: Pick<TreeEntry, "key" | "isDirectory">) =>
     navigate(link({ [isDirectory ? "prefix" : "key"]: keyBytes(key) }));
