@@ -19,6 +19,9 @@ use super::global::{self, Settings};
 /// The flags that a command must inherit to use [`Connection::of`].
 pub static GLOBAL_FLAGS: &[Flag] = &global::FLAGS;
 
+/// The least time that a member gets for a request that walks all keys.
+const LONG_READ_TIMEOUT: Duration = Duration::from_secs(600);
+
 /// How to connect to a cluster.
 pub struct Connection {
     /// The endpoints that the user has named. Unlike in `ctl`, there is no default.
@@ -87,6 +90,12 @@ impl Requester {
 impl Cluster for Requester {
     fn read(&self, request: EncodedRequest) -> Pending<'_, Bytes> {
         let sent = bounded(self.settings.command_timeout, self.client.send_encoded(request));
+        Box::pin(async { Ok(sent.await?) })
+    }
+
+    fn read_long(&self, request: EncodedRequest) -> Pending<'_, Bytes> {
+        let timeout = self.settings.command_timeout.max(LONG_READ_TIMEOUT);
+        let sent = bounded(timeout, self.client.send_encoded(request));
         Box::pin(async { Ok(sent.await?) })
     }
 

@@ -41,6 +41,11 @@ pub trait Cluster: Send + Sync {
     /// Sends a request that changes nothing, with the caller's timeout, retries and login.
     fn read(&self, request: EncodedRequest) -> Pending<'_, Bytes>;
 
+    /// Like [`Cluster::read`], for a request whose duration grows with the number of keys.
+    fn read_long(&self, request: EncodedRequest) -> Pending<'_, Bytes> {
+        self.read(request)
+    }
+
     /// Returns a client with a valid login, for opening a stream.
     fn client(&self) -> Pending<'_, rpc::Client>;
 
@@ -87,9 +92,10 @@ impl Explorer {
 
     /// Returns the sizes of the entries of one level. etcd does not reveal the size of the history.
     pub async fn usage(&self, request: &UsageRequest) -> Result<UsageResponse, Status> {
-        match self.cluster.call(&rpc::explorer::USAGE, request).await {
+        let method = &rpc::explorer::USAGE;
+        match self.cluster.read_long(method.encode(request)).await {
             Err(status) if is_unimplemented(&status) => etcd::usage(self, request).await,
-            result => result,
+            result => method.decode(result?),
         }
     }
 

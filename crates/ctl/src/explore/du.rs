@@ -52,6 +52,9 @@ async fn run(call: &mut Call) -> Outcome {
     }
     let context = Context::open(call, "Measuring").await?;
     let prefix = context.directory(call, &level).await?;
+    // The measurement has a long timeout, so a short request first shows that the cluster answers.
+    let probe = ListRequest { prefix: prefix.clone(), limit: 1, ..level.clone() };
+    context.explorer.list(&probe).await.map_err(failed)?;
     let request = UsageRequest {
         prefix: prefix.clone(),
         separator: level.separator,

@@ -54,6 +54,7 @@ impl Top {
         request: &TopRequest,
     ) -> Result<Top, Status> {
         let members = match member_list(&*cluster).await {
+            // A learner does not list the members, so only its own clients can be observed.
             Err(status) if status.message() == rpc::status::LEARNER => Vec::new(),
             result => result?,
         };
