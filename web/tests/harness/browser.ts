@@ -38,7 +38,17 @@ export interface Visit {
   close: () => Promise<void>;
 }
 
+const DISABLED_FEATURES = [
+  // Each of these starts a process per window. Together they take over a second of CPU per test.
+  "InitialWebUI,PreloadTopChromeWebUI,SpareRendererForSitePerProcess",
+  "WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIOmniboxFullPopup",
+  // The flag replaces Playwright's own list, from which these are needed.
+  "AvoidUnnecessaryBeforeUnloadCheckSync,DestroyProfileOnBrowserClose,HttpsUpgrades,PaintHolding",
+  "AimEnabled,MediaRouter,NetworkTimeServiceQuerying,OptimizationHints,PreconnectToSearch",
+];
+
 const FLAGS = [
+  `--disable-features=${DISABLED_FEATURES.join(",")}`,
   "--disable-gpu",
   "--disable-quic",
   "--no-proxy-server",
