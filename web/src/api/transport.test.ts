@@ -1,3 +1,4 @@
+// Tests the encoding of calls, their errors and their streams against canned responses.
 import assert from "node:assert/strict";
 import { afterEach, mock, test } from "node:test";
 import { utf8 } from "../lib/bytes.ts";

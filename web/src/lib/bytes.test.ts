@@ -1,3 +1,4 @@
+// Tests that bytes are shown unambiguously and can be typed back.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { isSecret, parseBytes, prefixRange, showBytes, utf8 } from "./bytes.ts";

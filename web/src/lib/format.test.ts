@@ -1,3 +1,4 @@
+// Tests the rounding and the units of formatted numbers.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { formatDuration, formatPercent, formatRate, formatSize, plural } from "./format.ts";

@@ -1,3 +1,4 @@
+// Tests that a page's state survives in its URL.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { oddByteStrings } from "./odd-bytes.ts";

@@ -3,6 +3,7 @@ import { bool, list, message, text } from "../api/decode.ts";
 import { api, toApiError } from "../api/index.ts";
 import { call, connection, credentials, getJson } from "../api/transport.ts";
 import { quote } from "./shell.ts";
+import { readItem, writeItem } from "./storage.ts";
 import { createStore, useStore } from "./store.ts";
 
 export interface Session {
@@ -63,7 +64,7 @@ export async function startSession(secret: string | undefined) {
     const command = `etcdctl --endpoints ${quote(location.origin)}`;
     session.update({ isReadOnly, endpoints: [location.origin], command });
   }
-  const { name, token } = savedLogin(readItem(sessionStorage, LOGIN_ITEM));
+  const { name, token } = savedLogin(readItem("sessionStorage", LOGIN_ITEM));
   credentials.token = token;
   session.update({ user: name, loginName: name });
 }
@@ -71,7 +72,7 @@ export async function startSession(secret: string | undefined) {
 async function redeem(secret: string) {
   try {
     const granted = await call("session", { secret }, localSession);
-    localStorage.setItem(SESSION_ITEM, JSON.stringify(granted));
+    writeItem("localStorage", SESSION_ITEM, granted);
   } catch (thrown) {
     // The link was used before. If this browser used it, the stored session is still valid.
     if (toApiError(thrown).isTransient) throw thrown;
@@ -79,18 +80,10 @@ async function redeem(secret: string) {
 }
 
 function restoreLocalSession() {
-  const { token, endpoints, command } = localSession(readItem(localStorage, SESSION_ITEM));
+  const { token, endpoints, command } = localSession(readItem("localStorage", SESSION_ITEM));
   credentials.session = token || "none";
   session.update({ endpoints, command: command || "etcdctl" });
   connection.update({ needsSession: !token, needsLogin: false });
-}
-
-function readItem(storage: Storage, name: string): unknown {
-  try {
-    return JSON.parse(storage.getItem(name) ?? "{}");
-  } catch {
-    return {};
-  }
 }
 
 export async function logIn(name: string, password: string) {
@@ -98,14 +91,14 @@ export async function logIn(name: string, password: string) {
   credentials.token = "";
   const { token } = await api.authenticate({ name, password });
   credentials.token = token;
-  sessionStorage.setItem(LOGIN_ITEM, JSON.stringify({ name, token }));
+  writeItem("sessionStorage", LOGIN_ITEM, { name, token });
   session.update({ user: name, loginName: name });
   connection.update({ needsLogin: false, epoch: connection.get().epoch + 1 });
 }
 
 /** Reloads the page, so that nothing that the user has read stays in memory. */
 export function logOut() {
-  sessionStorage.removeItem(LOGIN_ITEM);
+  writeItem("sessionStorage", LOGIN_ITEM, undefined);
   location.reload();
 }
 

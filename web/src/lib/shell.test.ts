@@ -1,12 +1,13 @@
+// Tests the quoting of commands by running them in bash.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { concatBytes, hasInvisible, utf8 } from "./bytes.ts";
+import { asText, concatBytes, hasInvisible, utf8 } from "./bytes.ts";
 import { oddByteStrings } from "./odd-bytes.ts";
-import { commandLine, quote, quoteForTxn } from "./shell.ts";
+import { commandLine, quote } from "./shell.ts";
 
 /** Runs in an empty directory, because a fault in the quoting could create files. */
 function bash(lines: (string | undefined)[]): Uint8Array {
@@ -25,10 +26,12 @@ test("bash reads a quoted word as the original bytes", () => {
   assert.deepEqual(bash(lines), concatBytes(...words.flatMap((word) => [word, Uint8Array.of(0)])));
 });
 
-test("standard input gets the original bytes, also NUL", () => {
-  const inputs = oddByteStrings(150);
-  const lines = inputs.map((stdin) => commandLine("cat", { run: "-", stdin }));
-  assert.deepEqual(bash(lines), concatBytes(...inputs));
+test("input is passed unexpanded, and is not mistaken for the password", () => {
+  const spec = { run: "txn", input: ["$HOME `a` \\n", ""] };
+  const tool = 'PASSWORD="a b"; etcdctl() { printf "[%s]" "$@"; cat; }';
+  const output = (prefix: string) => asText(bash([tool, commandLine(prefix, spec)]));
+  assert.equal(output("etcdctl"), "[txn]$HOME `a` \\n\n\n");
+  assert.match(output("etcdctl --user u") ?? "", /^\[--user]\[u]\[--password]\[a b]\[txn]/);
 });
 
 test("a command line is as plain as its arguments allow", () => {
@@ -40,8 +43,4 @@ test("a command line is as plain as its arguments allow", () => {
     "quorate ctl --user a find --prefix='a b'",
   );
   assert.equal(line({ run: "get", args: ["a\0"] }), undefined);
-});
-
-test("a word in a transaction has nothing at which etcdctl splits", () => {
-  assert.equal(quoteForTxn('a "b"\n'), '"a\\x20\\x22b\\x22\\n"');
 });

@@ -11,7 +11,8 @@ export interface CommandSpec {
   /** Flags with values, such as `{ "--prefix": key }`. Undefined values are left out. */
   flags?: Record<string, Word | undefined>;
   args?: Word[];
-  stdin?: Word;
+  /** The lines of a here-document. Stored text in them must be escaped, so that none is "END". */
+  input?: string[];
 }
 
 const toBytes = (word: Word) => (typeof word === "string" ? utf8(word) : word);
@@ -28,23 +29,13 @@ export function quote(word: Word): string {
   if (text !== undefined) {
     return /^[\w@%+:,./-][\w@%+:,./=-]*$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
   }
-  const escaped = escapeBytes(toBytes(word), "'\\!", (byte) => `\\x${hexByte(byte)}`);
-  return `$'${escaped}'`;
+  return `$'${Array.from(toBytes(word), escapeByte).join("")}'`;
 }
 
-function escapeBytes(bytes: Uint8Array, special: string, escape: (byte: number) => string) {
-  return Array.from(bytes, (byte) => {
-    const character = String.fromCharCode(byte);
-    if (character === "\n") return "\\n";
-    return byte < 0x20 || byte > 0x7e || special.includes(character) ? escape(byte) : character;
-  }).join("");
-}
-
-/** A command that writes exactly these bytes. */
-function printf(input: Word): string {
-  if (visibleText(input) !== undefined) return `printf %s ${quote(input)}`;
-  const octal = (byte: number) => `\\${byte.toString(8).padStart(3, "0")}`;
-  return `printf -- '${escapeBytes(toBytes(input), "'\\%", octal)}'`;
+function escapeByte(byte: number): string {
+  const character = String.fromCharCode(byte);
+  if (character === "\n") return "\\n";
+  return /[^ -~]|['\\!]/.test(character) ? `\\x${hexByte(byte)}` : character;
 }
 
 /**
@@ -60,18 +51,15 @@ export function commandLine(prefix: string, spec: CommandSpec): string | undefin
     return undefined;
   }
   const looksLikeFlag = args.some((arg) => arg[0] === "-".charCodeAt(0));
-  return [
-    ...(spec.stdin === undefined ? [] : [printf(spec.stdin), "|"]),
+  // Without --password, the tool would take the first line of the input for the password.
+  const needsPassword = spec.input !== undefined && / --user[ =]/.test(prefix);
+  const line = [
     spec.tool === "quorate" ? prefix.replace(/^etcdctl/, "quorate ctl") : prefix,
+    ...(needsPassword ? ['--password "${PASSWORD:?}"'] : []),
     spec.run,
     ...flags.map(({ name, value }) => `${name}=${quote(value)}`),
     ...(looksLikeFlag ? ["--"] : []),
     ...args.map(quote),
   ].join(" ");
-}
-
-/** Quotes a key or a value for the input of `etcdctl txn`, which reads Go's string literals. */
-export function quoteForTxn(word: Word): string {
-  // etcdctl splits the line at spaces and quotes before it decodes the literals.
-  return `"${escapeBytes(toBytes(word), "\"'\\ ()", (byte) => `\\x${hexByte(byte)}`)}"`;
+  return spec.input ? [`${line} <<'END'`, ...spec.input, "END"].join("\n") : line;
 }

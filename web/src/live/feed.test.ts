@@ -1,3 +1,4 @@
+// Tests where a watch resumes, and what the feed of changes keeps.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { watchResponse } from "../api/etcd.ts";

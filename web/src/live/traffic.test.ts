@@ -1,3 +1,4 @@
+// Tests the averages over Top's reports.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { topResponse } from "../api/explorer.ts";

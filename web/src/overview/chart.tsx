@@ -17,17 +17,19 @@ interface Props {
   unit: string;
   series: Series[];
   format: (value: number) => string;
+  /** The axis reaches at least this value. */
+  minTop?: number;
 }
 
 const MIN_SPAN_MS = 30_000;
 
-export function Chart({ title, unit, series, format }: Props) {
+export function Chart({ title, unit, series, format, minTop = 0 }: Props) {
   const [pointer, setPointer] = useState<number>();
   const times = series[0]?.points.map(({ time }) => time) ?? [];
   const end = times.at(-1) ?? 0;
   const values = series.flatMap(({ points }) => points.flatMap(({ value }) => value ?? []));
   const start = Math.min(times[0] ?? end, end - MIN_SPAN_MS);
-  const scale: Scale = { start, end, top: roundTop(Math.max(0, ...values)) };
+  const scale: Scale = { start, end, top: roundTop(Math.max(minTop, ...values)) };
   const distances = times.map((time) => Math.abs(xOf(scale, time) - (pointer ?? 100)));
   const shown = distances.indexOf(Math.min(...distances));
   const hovered = pointer === undefined ? undefined : times[shown];

@@ -1,6 +1,6 @@
 // The table of members. A member that does not answer keeps its row.
 import { formatCount, formatId, formatPercent, formatSize } from "../lib/format.ts";
-import { Badge, Bytes, Meter, type Tone } from "../ui/index.ts";
+import { Badge, Meter, type Tone } from "../ui/index.ts";
 import { seriesColor, Swatch } from "./chart.tsx";
 import { quotaFraction, quotaTone, type Condition, type MemberSummary } from "./summary.ts";
 
@@ -48,7 +48,7 @@ function MemberRow({ of, color, isStale }: { of: MemberSummary; color: string; i
     <tr>
       <th scope="row">
         <Swatch color={color} />
-        <Bytes value={name} />
+        {name}
       </th>
       <td>
         {isStale ? (

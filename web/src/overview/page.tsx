@@ -142,11 +142,11 @@ function BackupFigure({ backup }: { backup?: BackupSummary }) {
   );
 }
 
-const RATE = { unit: "per second", format: format.formatRate };
+const RATE = { unit: "per second", format: format.formatRate, minTop: 2 };
 const LATENCY = { unit: "mean latency", format: format.formatDuration };
 
 /** A chart without a measure shows the size of the database. */
-const CHARTS: (typeof RATE & { title: string; measure?: Measure })[] = [
+const CHARTS: (typeof LATENCY & { title: string; measure?: Measure })[] = [
   { title: "Writes applied", measure: rate("applied"), ...RATE },
   { title: "Reads", measure: rate("reads"), ...RATE },
   { title: "Watch events", measure: rate("watch_events"), ...RATE },

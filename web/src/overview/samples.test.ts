@@ -1,3 +1,4 @@
+// Tests the points and the lines of the charts.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { overviewResponse } from "../api/explorer.ts";

@@ -1,3 +1,4 @@
+// Tests the verdicts on the members, the cluster and its backup.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { overviewResponse } from "../api/explorer.ts";

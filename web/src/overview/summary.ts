@@ -4,6 +4,7 @@
 // writes a log entry to test each voter. The console never writes by itself, so it checks that a
 // voter follows the leader and has applied what was committed some seconds ago.
 import type { MemberState, OverviewResponse } from "../api/index.ts";
+import { showBytes, utf8 } from "../lib/bytes.ts";
 import { formatId, plural } from "../lib/format.ts";
 import type { Tone } from "../ui/index.ts";
 
@@ -11,6 +12,7 @@ export type Condition =
   "healthy" | "unstarted" | "unreachable" | "unknown" | "no leader" | "not serving";
 
 export interface MemberSummary extends MemberState {
+  /** The name with its invisible characters escaped, or the id of a member without a name. */
   name: string;
   role: "leader" | "follower" | "voter" | "learner";
   condition: Condition;
@@ -44,7 +46,7 @@ export function summarize(overview: OverviewResponse, committedEarlier = 0): Sum
     const condition = conditionOf(state, leaderId, Math.min(committed, committedEarlier));
     return {
       ...state,
-      name: member.name || formatId(member.ID),
+      name: showBytes(utf8(member.name)) || formatId(member.ID),
       role: roleOf(state, leaderId),
       condition,
       lag: status && Math.max(0, committed - status.raftAppliedIndex),

@@ -44,7 +44,6 @@ export const VIEWS: View[] = [
   },
   { name: "space", route: "#/keys?view=space", shows: ["/config/"], privileged: ["/registry/"] },
   { name: "live", route: "#/live?prefix=/config/", shows: ["heartbeat"], isLive: true },
-  { name: "top", route: "#/live?view=top&prefix=/config/", shows: ["heartbeat"], isLive: true },
   { name: "leases", route: "#/leases", shows: ["/services/billing/"], privileged: ["/health/"] },
   {
     name: "locks",
