@@ -102,6 +102,11 @@ impl RequestError {
         ))
     }
 
+    /// Whether the cluster or the client has rejected a message for its size.
+    pub fn is_too_large(&self) -> bool {
+        explore::is_too_large(self.message())
+    }
+
     /// Formats the error as grpc-go does, with the status code even for etcd's own errors.
     pub(crate) fn raw(&self) -> String {
         match self {

@@ -102,7 +102,7 @@ pub async fn apply<C>(
         let skip = match cluster.write(&rpc::kv::TXN, &request).await {
             Ok(response) => (!response.succeeded).then_some(Skip::Changed),
             Err(error) if error.message() == NO_LEASE => Some(Skip::LeaseEnded),
-            Err(error) if explore::is_too_large(error.message()) => Some(Skip::TooLarge),
+            Err(error) if error.is_too_large() => Some(Skip::TooLarge),
             Err(error) if error.message() == TOO_MANY && batch.len() > 1 => {
                 size_max = batch.len() / 2;
                 size = size_max;

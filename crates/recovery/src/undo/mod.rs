@@ -11,27 +11,23 @@
 //! *Absent.* Atomicity: clients can see a subtree that is partly put back. Old revision numbers and
 //! leases that have ended cannot be brought back.
 
-mod apply;
 mod origin;
 mod plan;
-
-use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, bad_args, fail};
 use cli::flag::{Flag, HIDDEN};
 use cli::output::{Format, print_line, report, unsupported};
-use ctl::{RequestError, Requester};
+use ctl::Requester;
+use ctl::guarded::{self, Write};
+use store::View;
 use utl::backup_source::{SCRATCH_DIR, Source};
 
 use crate::moment::{AT, Moment, REVISION};
 use crate::past::Past;
+use crate::subtree;
 use crate::text::printable;
-use apply::{Applied, Skip};
-use plan::{Action, Options, Plan};
-
-/// The size limit of the typed answer.
-const ANSWER_BYTES_MAX: u64 = 1024;
+use plan::{Action, Change, Options, Plan};
 
 const LONG: &str = "\
 Put the keys with a prefix in a running Quorate or etcd cluster back to a past moment: re-create
@@ -142,9 +138,24 @@ async fn run(call: &mut Call) -> Outcome {
         return print_line("Nothing was changed, because this is a dry run.");
     }
     if !values.bool("yes") {
-        confirm().await?;
+        guarded::confirm().await?;
     }
-    conclude(&apply::apply(&cluster, &past.view, &plan.changes).await, plan.changes.len())
+    let applied = guarded::apply(&cluster, &plan.changes, |change| write(&past.view, change));
+    applied.await.conclude(printable)
+}
+
+/// The write that makes `change`, with the value in `past`.
+fn write(past: &View, change: &Change) -> Outcome<Write> {
+    let value = match change.action {
+        Action::Delete => None,
+        Action::Recreate | Action::Revert => Some(subtree::get(past, change.key.clone())?.value),
+    };
+    Ok(Write {
+        key: change.key.clone(),
+        value,
+        lease: change.lease,
+        mod_revision: change.mod_revision,
+    })
 }
 
 /// Lists the changes that lead back to `revision`.
@@ -176,56 +187,4 @@ fn preview(plan: &Plan, revision: i64) -> Outcome {
     ];
     let mut notes = notes.iter().filter(|(_, count)| *count > 0);
     notes.try_for_each(|(what, count)| print_line(format!("{what}: {count}.")))
-}
-
-async fn confirm() -> Outcome {
-    if !io::stdin().is_terminal() {
-        return Err(fail("nothing was changed: there is no terminal to confirm on; pass --yes"));
-    }
-    report("Type yes to make these changes:");
-    // The connections must go on answering pings while the user thinks.
-    let answer = tokio::task::spawn_blocking(|| {
-        let mut answer = String::new();
-        io::stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut answer).map(|_| answer)
-    });
-    match answer.await {
-        Ok(Ok(answer)) if answer.trim().eq_ignore_ascii_case("yes") => Ok(()),
-        _ => Err(fail("nothing was changed: the answer was not \"yes\"")),
-    }
-}
-
-/// Prints what has become of the `total` changes, and fails unless all were made.
-fn conclude(applied: &Applied<'_>, total: usize) -> Outcome {
-    for (change, skip) in &applied.skipped {
-        let why = match skip {
-            Skip::Changed => "it changed after the preview",
-            Skip::LeaseEnded => "its lease ended after the preview",
-            Skip::TooLarge => "it exceeds --max-request-bytes of the cluster or of this command",
-        };
-        print_line(format!("skip {}: {why}", printable(&change.key)))?;
-    }
-    let unknown = applied.stop.as_ref().map_or(&[][..], |stop| stop.unknown);
-    for change in unknown {
-        print_line(format!("unknown {}: it may or may not be changed", printable(&change.key)))?;
-    }
-    let (done, skipped, unknown) = (applied.done, applied.skipped.len(), unknown.len());
-    print_line(format!("Made {done} of {total} changes."))?;
-    match &applied.stop {
-        Some(stop) => Err(fail(format!(
-            "{}; of the other changes, {unknown} may have been made, {skipped} were skipped and {} \
-             were not made; it is safe to repeat the command",
-            stop.reason,
-            total - done - skipped - unknown
-        ))),
-        None if skipped > 0 => Err(fail(format!(
-            "skipped {skipped} of {total} changes; repeat the command for a new preview of them"
-        ))),
-        None => Ok(()),
-    }
-}
-
-/// Whether the cluster or the client has rejected a message for its size.
-fn is_too_large(error: &RequestError) -> bool {
-    let signs = ["request is too large", "message larger than max", "message length too large"];
-    signs.iter().any(|sign| error.message().contains(sign))
 }

@@ -12,7 +12,6 @@ use proto::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest};
 use proto::mvccpb::KeyValue;
 use store::View;
 
-use super::is_too_large;
 use crate::subtree::{self, Subtree};
 
 /// The size limit of a response. A page that exceeds it is requested again with fewer keys.
@@ -77,7 +76,7 @@ pub(super) async fn make(
     let mut request = RangeRequest { limit: PAGE_KEYS_FIRST, ..subtree::request(prefix) };
     loop {
         let page = match cluster.read(&rpc::kv::RANGE, &request).await {
-            Err(error) if is_too_large(&error) && request.limit > 1 => {
+            Err(error) if error.is_too_large() && request.limit > 1 => {
                 request.limit = (request.limit / PAGE_KEYS_FIRST).max(1);
                 continue;
             }

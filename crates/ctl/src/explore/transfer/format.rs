@@ -98,7 +98,8 @@ impl<R: BufRead> Reader<R> {
     pub(super) fn new(name: &str, input: R) -> Outcome<Reader<R>> {
         let mut lines = Lines::new(input).map_err(|error| unreadable(name, &error))?;
         let first = lines.next().map_err(|error| unreadable(name, &error))?;
-        let header = first.and_then(|line| serde_json::from_slice::<Object>(&line).ok());
+        let first = first.ok_or_else(|| invalid(format!("{name} is empty; export it again")))?;
+        let header = serde_json::from_slice::<Object>(&first).ok();
         let Some(mut header) = header.filter(|it| it.get("format").is_some_and(|it| it == NAME))
         else {
             return Err(invalid(format!(
@@ -109,7 +110,7 @@ impl<R: BufRead> Reader<R> {
         let (name, summary) = (name.to_owned(), Summary::default());
         let mut reader = Reader { name, lines, summary, prefix: Vec::new() };
         if header.get("version").and_then(Value::as_u64) != Some(VERSION) {
-            return Err(reader.error("the format's version is not 1; use a newer release"));
+            return Err(reader.error("expected \"version\":1; a later one needs a newer release"));
         }
         reader.prefix = reader.bytes(&mut header, "prefix")?;
         Ok(reader)
@@ -223,7 +224,7 @@ mod tests {
     fn a_file_is_ascii_and_is_read_however_it_was_saved() {
         let text = sample();
         assert!(text.bytes().all(|byte| byte == b'\n' || (b' '..=b'~').contains(&byte)));
-        let windows = format!("\u{feff}{}", text.replace('\n', " \r\n\r\n"));
+        let windows = format!("\u{feff}# A comment\r\n{}", text.replace('\n', " \r\n\r\n"));
         let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [text.as_bytes(), text.trim_end().as_bytes(), windows.as_bytes(), &utf16] {
             assert_eq!(read(bytes).ok(), Some(rows()));
@@ -241,7 +242,7 @@ mod tests {
     #[test]
     fn an_error_names_the_line_and_the_cause() {
         for (old, new, expected) in [
-            ("\"version\":1", "\"version\":2", "f, line 1: the format's version"),
+            ("\"version\":1", "\"version\":2", "f, line 1: expected \"version"),
             ("\"/a\"", "\"/b\"", "f, line 4: the checksum"),
             ("\"/a\"", "\"a\"", "f, line 2: a is not a key with"),
             ("\"lease\"", "\"ttl\"", "f, line 3: unknown field \"ttl\""),

@@ -24,7 +24,7 @@ impl<R: BufRead> Lines<R> {
         Ok(Lines { input, utf16, number: 0 })
     }
 
-    /// Returns the next line that is not blank, in UTF-8 and without white space around it.
+    /// Returns the next line that is neither blank nor a comment, in UTF-8 and trimmed.
     pub(super) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         loop {
             let line = self.read()?;
@@ -36,7 +36,7 @@ impl<R: BufRead> Lines<R> {
                 return Err(io::Error::other(format!("line {} is too long", self.number)));
             }
             let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line).trim_ascii();
-            if !text.is_empty() {
+            if !text.is_empty() && !text.starts_with(b"#") && !text.starts_with(b"//") {
                 return Ok(Some(text.to_vec()));
             }
         }
