@@ -32,6 +32,7 @@ var entryPoints = map[string]func(*fixture) []cell{
 	"gRPC":               func(f *fixture) []cell { return f.v3Cells(f.overGRPC(f.member.Endpoint()), true) },
 	"JSON over HTTP/1.1": func(f *fixture) []cell { return f.v3Cells(f.overJSON(f.member.ClientURL(), 1), true) },
 	"JSON over HTTP/2":   func(f *fixture) []cell { return f.v3Cells(f.overJSON(f.member.ClientURL(), 2), true) },
+	"console":            func(f *fixture) []cell { return f.v3Cells(f.overConsole(), true) },
 	"websocket":          func(f *fixture) []cell { return f.v3Cells(f.overWebsocket, true) },
 	"v2":                 func(f *fixture) []cell { return f.v2Cells(f.member.ClientURL(), true) },
 	"peer port":          (*fixture).peerCells,
@@ -147,6 +148,10 @@ func (f *fixture) httpCaller(base string, version int) func(p principal, method,
 			// This header marks the required client certificate as a proxy's, so that it does not identify the caller.
 			request.Header.Set("Grpcgateway-Accept", "*/*")
 		}
+		if strings.HasPrefix(path, "/console/") {
+			request.Header.Set("Content-Type", "application/json")
+			request.Header.Set("X-Console-Session", "none")
+		}
 		if authorization != "" {
 			request.Header.Set("Authorization", authorization)
 		}
@@ -161,11 +166,15 @@ func (f *fixture) httpCaller(base string, version int) func(p principal, method,
 	}
 }
 
-func (f *fixture) overJSON(base string, version int) carrier {
+func (f *fixture) overJSON(base string, version int) carrier { return f.overJSONAt(base, "", version) }
+
+func (f *fixture) overConsole() carrier { return f.overJSONAt(f.member.ClientURL(), "/console", 1) }
+
+func (f *fixture) overJSONAt(base, prefix string, version int) carrier {
 	call := f.httpCaller(base, version)
 	return func(p principal, method protoreflect.MethodDescriptor, request proto.Message) []func() string {
 		return f.jsonRoutes(method, request, func(path string, body []byte) string {
-			return call(p, "POST", path, p.token(), body)
+			return call(p, "POST", prefix+path, p.token(), body)
 		})
 	}
 }

@@ -49,7 +49,8 @@ func TestPipelineCoversAllRoutes(t *testing.T) {
 	covered = append(covered, gatewayRoutes(t)...)
 	for file, pattern := range map[string]string{
 		"http/forwarded.rs": `"(/[a-z][a-z/]*)"`, "http/peer.rs": `"(/[a-z][a-z/]*)"`, "http/probes.rs": `"(/[a-z][a-z/]*)"`,
-		"v2/mod.rs": `"(/v2/[a-z/]+)"`, "v2/discovery.rs": `NEW: &str = "(.*)"`, "gateway/routes.rs": `\("([a-z/-]+)", "`,
+		"v2/mod.rs": `"(/v2/[a-z/]+)"`, "v2/discovery.rs": `NEW: &str = "(.*)"`,
+		"../../grpc/src/json/routes.rs": `\("([a-z/-]+)", "(?:etcdserverpb|v3)`,
 	} {
 		source, err := os.ReadFile(filepath.Join(harness.Root(), "../crates/server/src", file))
 		found := regexp.MustCompile(pattern).FindAllStringSubmatch(string(source), -1)
@@ -174,7 +175,7 @@ func newFixture(t *testing.T) *fixture {
 	dir := t.TempDir()
 	s, flags := withUserCertificates(t)
 	f := &fixture{t: t, certs: s, secure: harness.FreePort()}
-	f.member = harness.Prepare(t, harness.Ours, append(flags, "--enable-v2", "--audit-log-path="+dir+"/audit",
+	f.member = harness.Prepare(t, harness.Ours, append(flags, "--enable-v2", "--enable-console", "--audit-log-path="+dir+"/audit",
 		"--limits="+write(t, dir+"/limits", `users: [{users: ["*"], requestsPerSecond: 1M}]`),
 		"--auth-token=jwt,sign-method=HS256,priv-key="+write(t, dir+"/secret", tokenSecret))...)
 	f.member.Flags = append(f.member.Flags, "--listen-client-urls="+f.member.ClientURL()+","+local("https", f.secure))

@@ -286,7 +286,7 @@ impl Cluster {
             .await;
         if let Ok(client) = client {
             // A login needs a quorum. Without one, the current token may still be valid.
-            let _kept = timeout(self.settings().dial_timeout, login.refresh(&client)).await;
+            let _may_fail = timeout(self.settings().dial_timeout, login.refresh(&client)).await;
         }
     }
 }

@@ -44,7 +44,9 @@ Explore a Quorate or etcd cluster in a web browser: its members, keys, traffic, 
 
 The command connects with etcdctl's flags and variables, serves the console on a loopback port and
 prints a link. The link works once; press Enter for another one. To use the console from another
-machine, forward the port with ssh -L.";
+machine, forward the port with ssh -L.
+
+Here, the default of --max-request-bytes is 16 MiB, and that of --max-recv-bytes is 64 MiB.";
 
 static CONSOLE: Command = Command {
     name: "console",

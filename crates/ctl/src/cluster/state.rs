@@ -55,7 +55,7 @@ impl MemberMetrics {
     }
 }
 
-/// The cluster's alarms, as a member's status names them. Unlike listing them, this needs no quorum.
+/// The cluster's alarms, from a member's status. Unlike listing them, this needs no quorum.
 pub fn alarms_in(status: &StatusResponse) -> Vec<AlarmMember> {
     let alarm = |(member_id, name): (u64, String)| {
         Some(AlarmMember { member_id, alarm: AlarmType::from_str_name(&name)? as i32 })

@@ -80,7 +80,7 @@ async fn admit(
     Admitted::Call(path)
 }
 
-/// Refuses a request that may write. If it reads the body, it puts back exactly what it has checked.
+/// Refuses a request that may write. A body that was read is replaced by the checked value.
 async fn check_read_only(
     pipeline: &Pipeline,
     path: &str,
