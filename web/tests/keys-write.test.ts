@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { readFileSync } from "node:fs";
 
 import type { Page } from "playwright-core";
 
@@ -157,3 +158,24 @@ for (const product of ["quorate", "etcd"] as const) {
     assert.equal((await api.keys("/a/")).length, 31);
   });
 }
+
+browserTest("a rename that loses its connection accounts for every key", async ({ open }) => {
+  const { cluster, site } = await shared.quorate();
+  await cluster.api.putAll(Array.from({ length: 20 }, (_, n) => [`/t/cut/${10 + n}`, "v"]));
+  const page = await open(site, "#/keys?prefix=/t/cut/");
+  let writes = 0;
+  await page.route("**/txn", (route) => {
+    const isWrite = route.request().postData()?.includes("request_put");
+    return isWrite && ++writes === 2 ? route.abort() : route.continue();
+  });
+  await press(page, "Rename prefix");
+  await page.getByLabel("New prefix").fill("/t/moved/");
+  await press(page, "Preview", "Rename 20 keys");
+  await waitForText(page, ["4 keys were renamed", "8 keys: in a request", "8 keys: not started"]);
+  await checkAccessibility(page);
+  const download = page.waitForEvent("download");
+  await press(page, "Download the list of all keys");
+  const report = readFileSync(await (await download).path(), "utf8");
+  const done = [...report.matchAll(/^done\t.*\t(.*)$/gm)].map(([, target]) => target);
+  assert.deepEqual(done, await cluster.api.keys("/t/moved/"));
+});

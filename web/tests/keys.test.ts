@@ -55,7 +55,7 @@ browserTest("a large level is paged, and search covers all of it", async ({ open
 
   await page.keyboard.press("/");
   await page.getByLabel("Find").fill("^value 499\\d");
-  await page.getByRole("combobox").selectOption("Values");
+  await page.getByRole("search").getByRole("combobox").selectOption("Values");
   await page.getByLabel("Regular expression").check();
   await button(page, "Search").click();
   await waitForText(page, ["10 matches in 5,000 keys", "/flat/04999"]);
@@ -145,4 +145,13 @@ browserTest("empty, refused and read-only are explained", async ({ open, start }
   await page.getByRole("treeitem").click();
   for (const name of ["New key", "Edit", "Delete"])
     assert.ok(await button(page, name).isDisabled());
+});
+
+browserTest("the tree recovers from a lost connection", async ({ open }) => {
+  const page = await open((await shared.quorate()).site, "#/keys?view=space");
+  await page.route("**/list", (route) => route.abort());
+  await go(page, "#/keys?key=/config/gateway/banner");
+  await waitForText(page, ["The console keeps trying"]);
+  await page.unroute("**/list");
+  await page.getByRole("treeitem", { name: /^banner/, selected: true }).waitFor();
 });

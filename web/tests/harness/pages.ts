@@ -37,14 +37,8 @@ export const VIEWS: View[] = [
     privileged: ["registry/"],
   },
   { name: "top", route: "#/live?view=top", shows: ["/config/heartbeat/"], isLive: true },
-  {
-    name: "search",
-    route: "#/keys?view=search&q=sunday&in=values&anycase=true",
-    shows: ["banner"],
-  },
-  { name: "space", route: "#/keys?view=space", shows: ["/config/"], privileged: ["/registry/"] },
   { name: "live", route: "#/live?prefix=/config/", shows: ["heartbeat"], isLive: true },
-  { name: "leases", route: "#/leases", shows: ["/services/billing/"], privileged: ["/health/"] },
+  { name: "leases", route: "#/leases", shows: ["/services/catalog/"], privileged: ["/health/"] },
   {
     name: "locks",
     route: "#/leases?tab=locks",
