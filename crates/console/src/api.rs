@@ -37,14 +37,10 @@ pub(crate) async fn call(
     request: Bytes,
 ) -> Result<Response<Body>, Failure> {
     if method.is_server_stream {
-        let messages = Messages::open(cluster, method, request)
-            .await
-            .map_err(failure_of)?;
+        let messages = Messages::open(cluster, method, request).await.map_err(failure_of)?;
         return Ok(stream(method, messages));
     }
-    let message = unary(cluster, overview, method, request)
-        .await
-        .map_err(failure_of)?;
+    let message = unary(cluster, overview, method, request).await.map_err(failure_of)?;
     let mut text = Vec::new();
     write_json(method, &message, &mut text)?;
     Ok(response::json(StatusCode::OK, text))
@@ -74,49 +70,32 @@ async fn unary(
         }
         path => {
             let effect = effect(method, &request);
-            return cluster
-                .unary(effect, EncodedRequest::new(path, request))
-                .await;
+            return cluster.unary(effect, EncodedRequest::new(path, request)).await;
         }
     };
     Ok(response.into())
 }
 
 fn effect(method: &Method, request: &[u8]) -> Effect {
-    if read_only::check(method, request).is_ok() {
-        Effect::Reads
-    } else {
-        Effect::MayWrite
-    }
+    if read_only::check(method, request).is_ok() { Effect::Reads } else { Effect::MayWrite }
 }
 
 /// The encoded responses of a streaming call.
 enum Messages {
-    Member {
-        first: Option<Bytes>,
-        rest: Box<Streaming<Bytes>>,
-    },
+    Member { first: Option<Bytes>, rest: Box<Streaming<Bytes>> },
     Top(Box<explore::Top>),
 }
 
 impl Messages {
     async fn open(cluster: Cluster, method: &Method, request: Bytes) -> Result<Self, Status> {
         if method.path == rpc::explorer::TOP.path() {
-            let top = Explorer::new(Arc::new(cluster))
-                .top(&decode(request)?)
-                .await?;
+            let top = Explorer::new(Arc::new(cluster)).top(&decode(request)?).await?;
             return Ok(Self::Top(Box::new(top)));
         }
-        let (effect, is_watch) = (
-            effect(method, &request),
-            method.path == rpc::watch::WATCH.path(),
-        );
+        let (effect, is_watch) =
+            (effect(method, &request), method.path == rpc::watch::WATCH.path());
         let request = EncodedRequest::new(method.path, request);
-        cluster
-            .send(effect, |client| {
-                Self::attempt(client, request.clone(), is_watch)
-            })
-            .await
+        cluster.send(effect, |client| Self::attempt(client, request.clone(), is_watch)).await
     }
 
     /// Starts a call and waits for its first message, which shows whether the token was accepted.
@@ -174,10 +153,7 @@ async fn send_lines(
         let mut line = b"{\"result\":".to_vec();
         write_json(method, &message, &mut line)?;
         line.extend_from_slice(b"}\n");
-        lines
-            .send(Item::Message(line.into()))
-            .await
-            .map_err(|_| Failure::GONE)?;
+        lines.send(Item::Message(line.into())).await.map_err(|_| Failure::GONE)?;
     }
     Ok(())
 }
@@ -195,13 +171,6 @@ fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
 /// Converts a status. Every failure that a reconnect may cure has the code `Unavailable`.
 fn failure_of(status: Status) -> Failure {
     let is_temporary = crate::cluster::is_temporary(&status);
-    let code = if is_temporary {
-        tonic::Code::Unavailable
-    } else {
-        status.code()
-    };
-    Failure {
-        code: code as u32,
-        message: status.message().to_owned().into(),
-    }
+    let code = if is_temporary { tonic::Code::Unavailable } else { status.code() };
+    Failure { code: code as u32, message: status.message().to_owned().into() }
 }

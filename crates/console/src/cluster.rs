@@ -81,35 +81,17 @@ impl Cluster {
     /// Connects and logs in. A cluster without a quorum is accepted, because the console helps to
     /// examine it.
     pub(crate) async fn connect(settings: Settings) -> Outcome<Self> {
-        let endpoints = Endpoints {
-            all: settings.endpoints.clone(),
-            preferred: 0.into(),
-        };
-        let (login, time_max) = (
-            settings.credentials.clone().map(Login::new),
-            settings.command_timeout,
-        );
+        let endpoints = Endpoints { all: settings.endpoints.clone(), preferred: 0.into() };
+        let (login, time_max) =
+            (settings.credentials.clone().map(Login::new), settings.command_timeout);
         let (links, has_logged_in, browser_logins) = Default::default();
-        let shared = Arc::new(Shared {
-            settings,
-            links,
-            login,
-            has_logged_in,
-            browser_logins,
-        });
-        let cluster = Self {
-            shared,
-            endpoints: Arc::new(endpoints),
-            identity: Identity::Flags,
-            time_max,
-        };
+        let shared = Arc::new(Shared { settings, links, login, has_logged_in, browser_logins });
+        let cluster =
+            Self { shared, endpoints: Arc::new(endpoints), identity: Identity::Flags, time_max };
         let failed = |reason| Failure::new(failure::BAD_CONNECTION, reason);
         let reached = cluster.reach().await;
         reached.map_err(|causes| failed(format!("{}; {}", unreached(&causes), remedy(&causes))))?;
-        match cluster
-            .send(Effect::Reads, |_| Box::pin(async { Ok(()) }))
-            .await
-        {
+        match cluster.send(Effect::Reads, |_| Box::pin(async { Ok(()) })).await {
             Err(status) if !is_temporary(&status) => Err(failed(format!(
                 "cannot log in: {}; check --user and its password",
                 status.message()
@@ -123,27 +105,15 @@ impl Cluster {
     }
 
     pub(crate) fn with_identity(&self, identity: Identity) -> Self {
-        Self {
-            identity,
-            ..self.clone()
-        }
+        Self { identity, ..self.clone() }
     }
 
     pub(crate) fn with_endpoints(&self, all: Vec<String>) -> Self {
-        Self {
-            endpoints: Arc::new(Endpoints {
-                all,
-                preferred: 0.into(),
-            }),
-            ..self.clone()
-        }
+        Self { endpoints: Arc::new(Endpoints { all, preferred: 0.into() }), ..self.clone() }
     }
 
     pub(crate) fn with_time_max(&self, time_max: Duration) -> Self {
-        Self {
-            time_max,
-            ..self.clone()
-        }
+        Self { time_max, ..self.clone() }
     }
 
     /// Records the user to whom the cluster has given `token`. etcd has no call that tells it.
@@ -184,8 +154,7 @@ impl Cluster {
         effect: Effect,
         request: EncodedRequest,
     ) -> Result<Bytes, Status> {
-        self.send(effect, |client| client.unary_encoded(request.clone()))
-            .await
+        self.send(effect, |client| client.unary_encoded(request.clone())).await
     }
 
     /// Runs `attempt` on one endpoint after another, until a member answers.
@@ -234,10 +203,7 @@ impl Cluster {
     /// Retires a connection that may be dead, and returns the error for the request.
     fn timed_out(&self, connection: &Connection, endpoint: &str) -> Status {
         connection.retire();
-        Status::unavailable(format!(
-            "{endpoint} did not answer within {:?}",
-            self.time_max
-        ))
+        Status::unavailable(format!("{endpoint} did not answer within {:?}", self.time_max))
     }
 
     /// Runs `attempt` with this identity's token, and renews the token if that is possible.
@@ -266,9 +232,7 @@ impl Cluster {
                 logins += 1;
             }
             let answer = attempt(login.authorize(client.clone())).await;
-            needs_login = answer
-                .as_ref()
-                .is_err_and(|status| lacks_login(status.message()));
+            needs_login = answer.as_ref().is_err_and(|status| lacks_login(status.message()));
             if !needs_login || !login.is_renewable() || logins == LOGINS_MAX {
                 return answer;
             }
@@ -277,13 +241,9 @@ impl Cluster {
 
     /// Replaces the token of the flags' login, if the cluster allows that now.
     async fn renew_token(&self) {
-        let (Identity::Flags, Some(login)) = (&self.identity, &self.shared.login) else {
-            return;
-        };
+        let (Identity::Flags, Some(login)) = (&self.identity, &self.shared.login) else { return };
         let anonymous = self.with_identity(Identity::Anonymous);
-        let client = anonymous
-            .send(Effect::Reads, |client| Box::pin(async { Ok(client) }))
-            .await;
+        let client = anonymous.send(Effect::Reads, |client| Box::pin(async { Ok(client) })).await;
         if let Ok(client) = client {
             // A login needs a quorum. Without one, the current token may still be valid.
             let _may_fail = timeout(self.settings().dial_timeout, login.refresh(&client)).await;
@@ -299,19 +259,14 @@ impl explore::Cluster for Cluster {
     fn client(&self) -> Pending<'_, Client> {
         Box::pin(async {
             self.renew_token().await;
-            self.send(Effect::Reads, |client| Box::pin(async { Ok(client) }))
-                .await
+            self.send(Effect::Reads, |client| Box::pin(async { Ok(client) })).await
         })
     }
 
     fn user(&self) -> Option<String> {
-        let Identity::Browser(token) = &self.identity else {
-            return self.settings().user.clone();
-        };
+        let Identity::Browser(token) = &self.identity else { return self.settings().user.clone() };
         let logins = self.shared.browser_logins.lock();
-        let login = logins
-            .iter()
-            .find(|(known, _)| known.as_bytes() == token.as_bytes());
+        let login = logins.iter().find(|(known, _)| known.as_bytes() == token.as_bytes());
         login.map(|(_, user)| user.clone())
     }
 
@@ -325,35 +280,25 @@ impl explore::Cluster for Cluster {
 
 /// Whether an error text says that the request had no valid token.
 pub(crate) fn lacks_login(text: &str) -> bool {
-    OUTDATED_TOKEN
-        .iter()
-        .chain(&[USER_EMPTY])
-        .any(|known| text.ends_with(known))
+    OUTDATED_TOKEN.iter().chain(&[USER_EMPTY]).any(|known| text.ends_with(known))
 }
 
 /// Whether another member, or a later attempt, may succeed. Only a transport error has a source.
 pub(crate) fn is_temporary(status: &Status) -> bool {
-    matches!(
-        status.code(),
-        Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled
-    ) || status.source().is_some()
+    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
+        || status.source().is_some()
 }
 
 /// Names each endpoint with the reason why it accepted no connection.
 pub(crate) fn unreached(causes: &[(&str, ConnectError)]) -> String {
-    let causes: Vec<_> = causes
-        .iter()
-        .map(|(to, cause)| format!("{to} ({cause})"))
-        .collect();
+    let causes: Vec<_> = causes.iter().map(|(to, cause)| format!("{to} ({cause})")).collect();
     format!("cannot connect to {}", causes.join(", "))
 }
 
 fn remedy(causes: &[(&str, ConnectError)]) -> &'static str {
     let is_about_tls = |cause: &ConnectError| match cause {
         ConnectError::Handshake(_) | ConnectError::PlainHandshake(_) => true,
-        _ => ["tls", "certificate"]
-            .iter()
-            .any(|word| cause.to_string().contains(word)),
+        _ => ["tls", "certificate"].iter().any(|word| cause.to_string().contains(word)),
     };
     if causes.iter().any(|(_, cause)| is_about_tls(cause)) {
         "check the scheme in --endpoints, and --cacert, --cert and --key"

@@ -56,15 +56,8 @@ static CONSOLE: Command = Command {
 {tool} console
 {tool} console --read-only --endpoints https://10.0.0.1:2379 --cacert ca.pem --user ann",
     flags: &[
-        Flag::text(
-            "listen",
-            "127.0.0.1:0",
-            "Loopback address to serve on; port 0 is a free port",
-        ),
-        Flag::bool(
-            "read-only",
-            "Refuse every request that would change the cluster",
-        ),
+        Flag::text("listen", "127.0.0.1:0", "Loopback address to serve on; port 0 is a free port"),
+        Flag::bool("read-only", "Refuse every request that would change the cluster"),
     ],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
@@ -93,15 +86,10 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
 
 async fn run(call: &mut Call) -> Outcome {
     if !call.args.is_empty() {
-        return Err(bad_args(
-            "console takes only flags; name the members in --endpoints",
-        ));
+        return Err(bad_args("console takes only flags; name the members in --endpoints"));
     }
     let (listener, address) = listen::bind(call.values.text("listen")).await?;
-    let app = App {
-        mode: Mode::Local,
-        is_read_only: call.values.bool("read-only"),
-    };
+    let app = App { mode: Mode::Local, is_read_only: call.values.bool("read-only") };
     let cluster = Cluster::connect(Settings::of(call)?).await?;
     let site = Arc::new(Site::new(app, cluster));
     terminal::offer_links(Arc::clone(&site), address)?;

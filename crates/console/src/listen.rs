@@ -26,11 +26,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Binds the address of `--listen`, and returns the listener with its actual address.
 pub(crate) async fn bind(text: &str) -> Outcome<(TcpListener, SocketAddr)> {
     let address = parse(text)?;
-    let failed = |error| {
-        fail(format!(
-            "cannot listen on {address}: {error}; change --listen"
-        ))
-    };
+    let failed = |error| fail(format!("cannot listen on {address}: {error}; change --listen"));
     let listener = TcpListener::bind(address).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
     Ok((listener, address))
@@ -38,13 +34,8 @@ pub(crate) async fn bind(text: &str) -> Outcome<(TcpListener, SocketAddr)> {
 
 /// Parses `ADDRESS:PORT`, `localhost:PORT`, `:PORT` or `PORT`.
 fn parse(text: &str) -> Outcome<SocketAddr> {
-    let port = text
-        .strip_prefix("localhost:")
-        .or(text.strip_prefix(':'))
-        .unwrap_or(text);
-    let address = port
-        .parse::<u16>()
-        .map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+    let port = text.strip_prefix("localhost:").or(text.strip_prefix(':')).unwrap_or(text);
+    let address = port.parse::<u16>().map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
     match address.or_else(|_| text.parse()) {
         Ok(address) if address.ip().is_loopback() => Ok(address),
         Ok(_) => Err(bad_args(format!(
@@ -79,12 +70,8 @@ async fn connection(stream: TcpStream, site: Arc<Site>) {
         async move { Ok::<_, Infallible>(site.serve(request).await) }
     });
     let mut builder = http1::Builder::new();
-    builder
-        .timer(TokioTimer::new())
-        .header_read_timeout(IDLE_TIME_MAX);
-    let _browser_left = builder
-        .serve_connection(TokioIo::new(stream), service)
-        .await;
+    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIME_MAX);
+    let _browser_left = builder.serve_connection(TokioIo::new(stream), service).await;
 }
 
 #[cfg(test)]
@@ -98,15 +85,8 @@ mod tests {
             assert_eq!(parsed(text).as_deref(), Some("127.0.0.1:8080"), "{text}");
         }
         assert_eq!(parsed("[::1]:1").as_deref(), Some("[::1]:1"));
-        for text in [
-            "0.0.0.0:1",
-            "[::]:1",
-            "192.0.2.1:1",
-            "a.example:1",
-            "127.0.0.1",
-            "",
-            "70000",
-        ] {
+        for text in ["0.0.0.0:1", "[::]:1", "192.0.2.1:1", "a.example:1", "127.0.0.1", "", "70000"]
+        {
             assert_eq!(parsed(text), None, "{text}");
         }
     }

@@ -40,10 +40,7 @@ pub(crate) struct Overview {
 
 impl Overview {
     pub(crate) async fn read(&self, cluster: &Cluster) -> Result<OverviewResponse, Status> {
-        let mut overview = match cluster
-            .ask(&rpc::explorer::OVERVIEW, &OverviewRequest {})
-            .await
-        {
+        let mut overview = match cluster.ask(&rpc::explorer::OVERVIEW, &OverviewRequest {}).await {
             Err(status) if status.code() == Code::Unimplemented => self.of_etcd(cluster).await?,
             answer => answer?,
         };
@@ -57,10 +54,7 @@ impl Overview {
         let urls = urls.cloned().collect();
         probe_all(cluster, urls, &mut overview.members).await;
         // The member that has applied most has the current alarms.
-        let statuses = overview
-            .members
-            .iter()
-            .filter_map(|state| state.status.as_ref());
+        let statuses = overview.members.iter().filter_map(|state| state.status.as_ref());
         if let Some(status) = statuses.max_by_key(|status| status.raft_applied_index)
             && overview.alarms.is_empty()
         {
@@ -71,41 +65,24 @@ impl Overview {
 
     /// The members of an etcd cluster, without their states.
     async fn of_etcd(&self, cluster: &Cluster) -> Result<OverviewResponse, Status> {
-        let request = pb::MemberListRequest {
-            linearizable: false,
-        };
+        let request = pb::MemberListRequest { linearizable: false };
         let listed = cluster.ask(&rpc::cluster::MEMBER_LIST, &request).await;
-        if listed
-            .as_ref()
-            .is_err_and(|status| cluster::lacks_login(status.message()))
-        {
+        if listed.as_ref().is_err_and(|status| cluster::lacks_login(status.message())) {
             *self.auth_status.lock() = Some((Instant::now(), true));
         }
         let list = listed?;
         let is_auth_enabled = self.is_auth_enabled(cluster).await;
         let state = |member: pb::Member| {
             let is_started = !member.client_ur_ls.is_empty();
-            let error = if is_started {
-                ""
-            } else {
-                "the member has not started yet"
-            }
-            .to_owned();
-            MemberState {
-                member: Some(member),
-                error,
-                ..MemberState::default()
-            }
+            let error = if is_started { "" } else { "the member has not started yet" }.to_owned();
+            MemberState { member: Some(member), error, ..MemberState::default() }
         };
         Ok(OverviewResponse {
             header: list.header,
             members: list.members.into_iter().map(state).collect(),
             alarms: Vec::new(),
             is_auth_enabled,
-            user: cluster
-                .user()
-                .filter(|_| is_auth_enabled)
-                .unwrap_or_default(),
+            user: cluster.user().filter(|_| is_auth_enabled).unwrap_or_default(),
         })
     }
 
@@ -117,9 +94,7 @@ impl Overview {
             return is_enabled;
         }
         let cluster = cluster.with_time_max(cluster.settings().dial_timeout);
-        let is_enabled = match cluster
-            .ask(&rpc::auth::AUTH_STATUS, &pb::AuthStatusRequest {})
-            .await
+        let is_enabled = match cluster.ask(&rpc::auth::AUTH_STATUS, &pb::AuthStatusRequest {}).await
         {
             Ok(status) => status.enabled,
             Err(status) if status.message() == USER_EMPTY => true,
@@ -146,9 +121,7 @@ struct Probe {
 
 /// Probes the endpoints concurrently, and adds their answers to the states of the members.
 async fn probe_all(cluster: &Cluster, endpoints: Vec<String>, members: &mut [MemberState]) {
-    let tasks = endpoints
-        .into_iter()
-        .map(|endpoint| Probe::of(cluster.clone(), endpoint));
+    let tasks = endpoints.into_iter().map(|endpoint| Probe::of(cluster.clone(), endpoint));
     for probe in tasks.collect::<JoinSet<_>>().join_all().await {
         members.iter_mut().for_each(|state| probe.add_to(state));
     }
@@ -157,17 +130,11 @@ async fn probe_all(cluster: &Cluster, endpoints: Vec<String>, members: &mut [Mem
 impl Probe {
     async fn of(cluster: Cluster, endpoint: String) -> Self {
         let settings = cluster.settings();
-        let member = cluster
-            .with_endpoints(vec![endpoint.clone()])
-            .with_time_max(settings.dial_timeout);
+        let member =
+            cluster.with_endpoints(vec![endpoint.clone()]).with_time_max(settings.dial_timeout);
         if let Err(causes) = member.reach().await {
             let status = Err(cluster::unreached(&causes));
-            return Self {
-                endpoint,
-                status,
-                metrics: None,
-                is_reachable: false,
-            };
+            return Self { endpoint, status, metrics: None, is_reachable: false };
         }
         let (status, metrics) = tokio::join!(
             member.ask(&rpc::maintenance::STATUS, &pb::StatusRequest {}),
@@ -175,12 +142,7 @@ impl Probe {
         );
         let is_reachable = metrics.is_some() || !status.as_ref().is_err_and(cluster::is_temporary);
         let status = status.map_err(|status| status.message().to_owned());
-        Self {
-            endpoint,
-            status,
-            metrics,
-            is_reachable,
-        }
+        Self { endpoint, status, metrics, is_reachable }
     }
 
     fn add_to(&self, state: &mut MemberState) {

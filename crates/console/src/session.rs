@@ -30,11 +30,7 @@ impl Sessions {
 
     /// Uses up the secret and returns the token of a new session. `None` if the secret is wrong.
     pub(crate) fn open(&mut self, secret: &[u8]) -> io::Result<Option<String>> {
-        if self
-            .secret
-            .take_if(|known| is_equal(known, secret))
-            .is_none()
-        {
+        if self.secret.take_if(|known| is_equal(known, secret)).is_none() {
             return Ok(None);
         }
         let token = random_text()?;
@@ -69,10 +65,7 @@ mod tests {
     fn only_the_latest_secret_works_and_only_once() {
         let mut sessions = Sessions::default();
         assert_eq!(sessions.open(b"").unwrap(), None);
-        let (old, secret) = (
-            sessions.new_secret().unwrap(),
-            sessions.new_secret().unwrap(),
-        );
+        let (old, secret) = (sessions.new_secret().unwrap(), sessions.new_secret().unwrap());
         assert_eq!(sessions.open(old.as_bytes()).unwrap(), None);
         assert!(!sessions.is_open(secret.as_bytes()));
         let token = sessions.open(secret.as_bytes()).unwrap().unwrap();
@@ -89,10 +82,6 @@ mod tests {
         };
         let tokens: Vec<_> = (0..=SESSIONS_MAX).map(|_| open()).collect();
         assert!(!sessions.is_open(tokens[0].as_bytes()));
-        assert!(
-            tokens[1..]
-                .iter()
-                .all(|token| sessions.is_open(token.as_bytes()))
-        );
+        assert!(tokens[1..].iter().all(|token| sessions.is_open(token.as_bytes())));
     }
 }

@@ -27,13 +27,8 @@ const REQUEST_BYTES_MAX: usize = 16 << 20;
 
 impl Settings {
     pub(crate) fn of(call: &mut Call) -> Outcome<Self> {
-        let ctl::Connection {
-            mut endpoints,
-            tls,
-            credentials,
-            dial_timeout,
-            command_timeout,
-        } = ctl::Connection::of(call)?;
+        let ctl::Connection { mut endpoints, tls, credentials, dial_timeout, command_timeout } =
+            ctl::Connection::of(call)?;
         let values = &call.values;
         if endpoints.is_empty() {
             endpoints = values.words("endpoints").to_vec();
@@ -50,11 +45,7 @@ impl Settings {
             Credentials::Password { user, password } => !user.is_empty() && !password.is_empty(),
             Credentials::Token(_) => true,
         });
-        let limit = |name| {
-            usize::try_from(values.int(name))
-                .ok()
-                .filter(|given| *given > 0)
-        };
+        let limit = |name| usize::try_from(values.int(name)).ok().filter(|given| *given > 0);
         let ping_interval = Some(values.duration("keepalive-time")).filter(|it| !it.is_zero());
         Ok(Self {
             user: ctl::user_name(credentials.as_ref(), &tls),
@@ -62,11 +53,7 @@ impl Settings {
             tls,
             credentials,
             http2: rpc::http2(ping_interval, values.duration("keepalive-timeout")),
-            dial_timeout: if dial_timeout.is_zero() {
-                command_timeout
-            } else {
-                dial_timeout
-            },
+            dial_timeout: if dial_timeout.is_zero() { command_timeout } else { dial_timeout },
             command_timeout,
             request_bytes_max: limit("max-request-bytes").unwrap_or(REQUEST_BYTES_MAX),
             response_bytes_max: limit("max-recv-bytes").unwrap_or(explore::RESPONSE_BYTES_MAX),
@@ -103,10 +90,7 @@ impl Settings {
 
 /// Quotes `text` for a POSIX shell, if necessary.
 fn shell_word(text: &str) -> String {
-    if text
-        .bytes()
-        .all(|byte| byte.is_ascii_alphanumeric() || b"-_./:,@".contains(&byte))
-    {
+    if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:,@".contains(&byte)) {
         return text.to_owned();
     }
     format!("'{}'", text.replace('\'', r"'\''"))
@@ -120,9 +104,6 @@ mod tests {
     fn words_are_quoted_only_if_a_shell_would_change_them() {
         assert_eq!(shell_word("https://a:1,b:2"), "https://a:1,b:2");
         assert_eq!(shell_word("[::1]:2379"), "'[::1]:2379'");
-        assert_eq!(
-            shell_word("ann's $files/ca.pem"),
-            r"'ann'\''s $files/ca.pem'"
-        );
+        assert_eq!(shell_word("ann's $files/ca.pem"), r"'ann'\''s $files/ca.pem'");
     }
 }

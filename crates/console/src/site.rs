@@ -47,21 +47,12 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new(app: App, cluster: Cluster) -> Self {
-        Self {
-            app,
-            cluster,
-            sessions: Mutex::default(),
-            overview: Overview::default(),
-        }
+        Self { app, cluster, sessions: Mutex::default(), overview: Overview::default() }
     }
 
     pub(crate) async fn serve(&self, request: Request<Incoming>) -> Response<Body> {
         let (head, body) = request.into_parts();
-        webapp::secure(
-            self.route(&head, body)
-                .await
-                .unwrap_or_else(|cause| failure(&cause)),
-        )
+        webapp::secure(self.route(&head, body).await.unwrap_or_else(|cause| failure(&cause)))
     }
 
     async fn route(
@@ -69,21 +60,11 @@ impl Site {
         head: &request::Parts,
         body: Incoming,
     ) -> Result<Response<Body>, Failure> {
-        if !head
-            .headers
-            .get(header::HOST)
-            .is_some_and(|host| is_loopback(host.as_bytes()))
-        {
-            return Ok(response::error(
-                StatusCode::MISDIRECTED_REQUEST,
-                FOREIGN_HOST,
-            ));
+        if !head.headers.get(header::HOST).is_some_and(|host| is_loopback(host.as_bytes())) {
+            return Ok(response::error(StatusCode::MISDIRECTED_REQUEST, FOREIGN_HOST));
         }
         let path = head.uri.path();
-        if let Some(response) = self
-            .app
-            .answer(head, path.strip_prefix('/').unwrap_or(path))
-            .await
+        if let Some(response) = self.app.answer(head, path.strip_prefix('/').unwrap_or(path)).await
         {
             return Ok(response);
         }
@@ -97,11 +78,7 @@ impl Site {
         let method = routes::find(path).ok_or(Failure::NOT_FOUND)?;
         let bytes_max = self.cluster.settings().request_bytes_max;
         let text = read(body, bytes_max.saturating_mul(JSON_BYTES_PER_BYTE)).await?;
-        let text = if text.trim_ascii().is_empty() {
-            &b"{}"[..]
-        } else {
-            &text
-        };
+        let text = if text.trim_ascii().is_empty() { &b"{}"[..] } else { &text };
         let request = proto::json::check_syntax(text)
             .and_then(|()| proto::json::decode(method.request, text))
             .map_err(|error| Failure::invalid(error.to_string()))?;
@@ -118,9 +95,7 @@ impl Site {
         let opened = self.sessions.lock().open(secret.as_bytes());
         let no_random = |_| Failure::constant(13, "the system provides no random bytes");
         let Some(token) = opened.map_err(no_random)? else {
-            return Ok(no_session(
-                "this link was already used, or is not the latest one",
-            ));
+            return Ok(no_session("this link was already used, or is not the latest one"));
         };
         let settings = self.cluster.settings();
         let (endpoints, command) = (&settings.endpoints, settings.command());
@@ -139,38 +114,25 @@ fn no_session(cause: &str) -> Response<Body> {
 /// Whether a Host header names this machine. A page that rebinds its own DNS name to a loopback
 /// address still sends that name. Any port is accepted, because a tunnel may change it.
 fn is_loopback(host: &[u8]) -> bool {
-    let Ok(authority) = Authority::try_from(host) else {
-        return false;
-    };
-    let address = authority
-        .host()
-        .trim_start_matches('[')
-        .trim_end_matches(']')
-        .parse::<IpAddr>();
+    let Ok(authority) = Authority::try_from(host) else { return false };
+    let address = authority.host().trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
     let is_local = authority.host().eq_ignore_ascii_case("localhost");
     !host.contains(&b'@') && (is_local || address.is_ok_and(|address| address.is_loopback()))
 }
 
 fn identity(headers: &HeaderMap) -> Result<Identity, Failure> {
-    let Some(value) = headers.get(header::AUTHORIZATION) else {
-        return Ok(Identity::Flags);
-    };
-    let token = value
-        .to_str()
-        .ok()
-        .map(|text| text.strip_prefix("Bearer ").unwrap_or(text));
+    let Some(value) = headers.get(header::AUTHORIZATION) else { return Ok(Identity::Flags) };
+    let token = value.to_str().ok().map(|text| text.strip_prefix("Bearer ").unwrap_or(text));
     let token = token.and_then(|token| token.parse::<Token>().ok());
-    token
-        .map(Identity::Browser)
-        .ok_or(Failure::constant(16, rpc::status::OUTDATED_TOKEN[0]))
+    token.map(Identity::Browser).ok_or(Failure::constant(16, rpc::status::OUTDATED_TOKEN[0]))
 }
 
 async fn read(body: Incoming, bytes_max: usize) -> Result<Bytes, Failure> {
     match tokio::time::timeout(BODY_TIME_MAX, Limited::new(body, bytes_max).collect()).await {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(Failure::exhausted(format!(
-            "the request is larger than {bytes_max} bytes"
-        ))),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => {
+            Err(Failure::exhausted(format!("the request is larger than {bytes_max} bytes")))
+        }
         Ok(Err(_)) => Err(Failure::GONE),
         Err(_) => Err(Failure::REQUEST_TIMEOUT),
     }
@@ -182,23 +144,11 @@ mod tests {
 
     #[test]
     fn only_loopback_hosts_are_served() {
-        for host in [
-            "127.0.0.1:80",
-            "127.0.0.2",
-            "localhost:9",
-            "LOCALHOST",
-            "[::1]:8080",
-        ] {
+        for host in ["127.0.0.1:80", "127.0.0.2", "localhost:9", "LOCALHOST", "[::1]:8080"] {
             assert!(is_loopback(host.as_bytes()), "{host}");
         }
-        for host in [
-            "",
-            "a.example",
-            "127.0.0.1.example",
-            "localhost.a",
-            "0.0.0.0",
-            "a@localhost",
-        ] {
+        for host in ["", "a.example", "127.0.0.1.example", "localhost.a", "0.0.0.0", "a@localhost"]
+        {
             assert!(!is_loopback(host.as_bytes()), "{host}");
         }
     }

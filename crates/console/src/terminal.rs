@@ -18,11 +18,7 @@ const BACKGROUND_PAUSE: Duration = Duration::from_secs(1);
 
 /// Prints the first link, and starts the thread that prints the others.
 pub(crate) fn offer_links(site: Arc<Site>, address: SocketAddr) -> Outcome {
-    let kind = if site.app.is_read_only {
-        "read-only console"
-    } else {
-        "console"
-    };
+    let kind = if site.app.is_read_only { "read-only console" } else { "console" };
     let endpoints = site.cluster.settings().endpoints.join(", ");
     report(format!(
         "Serving the {kind} for {endpoints}.\n\
@@ -30,10 +26,7 @@ pub(crate) fn offer_links(site: Arc<Site>, address: SocketAddr) -> Outcome {
     ));
     print_link(&site, address)?;
     let thread = std::thread::Builder::new().name("terminal".to_owned());
-    thread
-        .spawn(move || answer_lines(&site, address))
-        .map(drop)
-        .map_err(fail)
+    thread.spawn(move || answer_lines(&site, address)).map(drop).map_err(fail)
 }
 
 fn print_link(site: &Site, address: SocketAddr) -> Outcome {
