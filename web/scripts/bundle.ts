@@ -40,6 +40,7 @@ export async function bundle({ minify = true } = {}): Promise<Bundle> {
   for (const name of readdirSync(join(ROOT, "static"))) {
     files.set(name, readFileSync(join(ROOT, "static", name), "utf8"));
   }
+  files.set("index.html", withPreloads(files.get("index.html") ?? "", metafile, names));
   return { files, packages: bundledPackages(metafile) };
 }
 
@@ -57,6 +58,14 @@ function fixedNames({ outputs }: Metafile): Map<string, string> {
     names.set(basename(path), name);
   }
   return names;
+}
+
+/** Names the chunks that app.js imports, so that the browser fetches them at the same time. */
+function withPreloads(html: string, { outputs }: Metafile, names: Map<string, string>): string {
+  const links = (outputs["dist/app.js"]?.imports ?? [])
+    .filter(({ kind }) => kind === "import-statement")
+    .map(({ path }) => `  <link rel="modulepreload" href="${names.get(basename(path))}" />\n  `);
+  return html.replace("</head>", `${links.join("")}</head>`);
 }
 
 function bundledPackages({ outputs }: Metafile): string[] {

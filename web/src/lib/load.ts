@@ -1,5 +1,5 @@
 // Hooks that run API calls on behalf of a component.
-import { useEffect, useMemo, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { toApiError, type ApiError } from "../api/error.ts";
 import { connection } from "../api/transport.ts";
 import { showBytes } from "./bytes.ts";
@@ -43,7 +43,8 @@ export function useLoad<T>(
   const isLoading = result?.subject !== subject || result.attempt !== attempt;
   const reload = useMemo(() => () => setAttempt((count) => count + 1), []);
 
-  useEffect(() => {
+  // A layout effect sends the request without waiting for the next frame.
+  useLayoutEffect(() => {
     const controller = new AbortController();
     const { signal } = controller;
     load(signal).then(
