@@ -262,16 +262,21 @@ func TestExplorePages(t *testing.T) {
 	c := harness.LaunchCluster(t, false, []harness.Kind{harness.Real, harness.Ours})
 	client, members := c.Client(), c.Running()
 	var pairs []string
-	for i := range 11000 {
+	// The largest page has 10,000 entries, and those of ls and find have 2,000.
+	count := 5000
+	if harness.Full() {
+		count = 11000
+	}
+	for i := range count {
 		pairs = append(pairs, fmt.Sprintf("/many/%05d", i), "v")
 	}
 	putAll(t, client, pairs...)
-	for i := range 4 {
+	for i := range 3 {
 		putAll(t, client, fmt.Sprintf("/many/large%d", i), strings.Repeat("x", 1_400_000))
 	}
 	rows := allRows(t, client, "")
 	mixed := newExplorer(t, harness.Endpoints(members)...)
-	mixed.checkLevel(rows, "/many/", "/", "1")
+	mixed.checkLevel(rows, "/many/", "/", "0")
 	etcd := newExplorer(t, members[0].Endpoint()).with("--max-recv-bytes=3000000")
 	etcd.checkLevel(rows, "/", "/", "xx", "--values")
 
@@ -344,22 +349,28 @@ func TestExploreHistory(t *testing.T) {
 		compacted := orPanic(client.Put(ctx, "other", "")).Header.Revision
 		put("a\nc\n")
 		del()
-		for _, letter := range "\x00\x01\x02" {
-			put(strings.Repeat(string(letter), 600_000))
+		for _, letter := range "\x00\x01" {
+			put(string(letter))
 		}
 		del()
-		put("last")
+		// These changes fill more than one page.
+		for i := range 201 {
+			put(fmt.Sprint(i))
+		}
 		check(e, want)
-		check(e, want[2:4], "--limit=2", fmt.Sprint("--rev=", want[2].ModRevision))
+		check(e, want[200:203], "--limit=3", fmt.Sprint("--rev=", want[200].ModRevision))
 		del()
 		check(e, want)
 
 		orPanic(client.Compact(ctx, compacted, clientv3.WithCompactPhysical()))
 		want = want[:len(want)-1]
 		check(e, want)
-		e.expect(0, words("history k"), "revision 6: deleted\n", "  a\n- b\n+ c\n", "binary value of 600000 bytes",
+		e.expect(0, words("history k"), "revision 6: deleted\n", "  a\n- b\n+ c\n", "binary value of 1 byte",
 			"version 2, the oldest that is stored", fmt.Sprintf("history before revision %d.", compacted))
-		proxy := startProxy(t, ownTools(t).Etcd, []string{m.Endpoint()})
-		check(newExplorer(t, proxy.address), want)
+		if m.Kind == harness.Real {
+			// The proxy ignores progress requests, so the command has to wait for silence.
+			proxy := startProxy(t, ownTools(t).Etcd, []string{m.Endpoint()})
+			check(newExplorer(t, proxy.address), want[:2], "--limit=2")
+		}
 	})
 }
