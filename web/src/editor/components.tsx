@@ -4,8 +4,9 @@ import { useLayoutEffect, useMemo, useRef } from "preact/hooks";
 import { ApiError } from "../api/error.ts";
 import { useLoad } from "../lib/load.ts";
 import { Empty, Loaded } from "../ui/index.ts";
-import { FORMAT_NAMES, renderPair } from "../values/format.ts";
+import { FORMAT_NAMES } from "../values/format.ts";
 import type { Syntax } from "../values/highlight.ts";
+import { renderPair } from "../values/pair.ts";
 
 type Library = typeof import("./codemirror.ts");
 type Mount = (library: Library, host: HTMLElement) => { destroy(): void };
@@ -57,7 +58,7 @@ export function Editor(props: EditorProps) {
 interface DiffProps {
   before: Uint8Array;
   after: Uint8Array;
-  /** Compares the stored text or bytes, instead of indented JSON or decoded objects. */
+  /** Compares the stored lines or bytes, instead of reformatted or decoded values. */
   isExact?: boolean;
 }
 

@@ -6,9 +6,6 @@ import type { CommandSpec } from "../lib/shell.ts";
 import { type Key, keyBytes, toKey } from "./key.ts";
 import type { KeyGuard, Write } from "./store.ts";
 
-/** etcdctl reads longer lines too, but nobody would paste them into a terminal. */
-export const COMMAND_VALUE_BYTES_MAX = 64 * 1024;
-
 const ESCAPES: Record<string, string> = { '"': '\\"', "\\": "\\\\", "\n": "\\n" };
 
 /** A string literal of Go, which is what `etcdctl txn` reads. It has only printable ASCII. */
@@ -25,14 +22,11 @@ function operationLine(write: Write): string {
   return `put${flag} -- ${quoted(write.put)} ${quoted(toKey(write.value))}`;
 }
 
-/**
- * The input of `etcdctl txn` has three sections, and an empty line ends each. The shell expands
- * nothing in the here-document, and no line can end it, because stored bytes are always quoted.
- */
+/** The input of `etcdctl txn` has three sections, and an empty line ends each. */
 export function txnCommand(guards: KeyGuard[], writes: Write[]): CommandSpec {
   const compares = guards.map(({ key, revision }) => `mod(${quoted(key)}) = "${revision}"`);
   const input = [...compares, "", ...writes.map(operationLine), "", ""];
-  return { run: ["txn <<'END'", ...input, "END"].join("\n") };
+  return { run: "txn", input };
 }
 
 /** `quorate ctl ls` or `du` for one level. */

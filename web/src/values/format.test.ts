@@ -4,10 +4,11 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { parse } from "yaml";
 import { concatBytes, utf8 } from "../lib/bytes.ts";
-import { decode, render, renderPair } from "./format.ts";
+import { decode, render } from "./format.ts";
 import { formatHex, hexRow, parseHex } from "./hex.ts";
 import { highlight } from "./highlight.ts";
 import { indentJson } from "./json.ts";
+import { renderPair } from "./pair.ts";
 import { wrapLines } from "./text.ts";
 
 function field(number: number, ...parts: (string | Uint8Array)[]): Uint8Array {
@@ -117,11 +118,22 @@ test("the YAML form of JSON means the same to a YAML parser", () => {
 test("values that differ never look alike in a diff", () => {
   assert.equal(renderPair(utf8('{"a":1}'), utf8('{"a":2}'), false).format, "json");
   assert.equal(renderPair(utf8('{"a":1}'), utf8('{"a": 1}'), false).format, "text");
-  assert.equal(renderPair(utf8('{"a":1}'), utf8('{"a":2}'), true).format, "text");
+  assert.equal(renderPair(utf8('{"a":1}'), utf8('{"a":2}\n'), true).format, "text");
   assert.equal(renderPair(utf8("a\r\n"), utf8("a\n"), true).before, "a‹\\r›\n");
   assert.equal(renderPair(utf8("\r"), utf8("‹\\r›"), true).format, "hex");
   assert.equal(renderPair(new Uint8Array(), DEPLOYMENT, false).format, "kubernetes");
   assert.equal(renderPair(builtIn(field(1)), builtIn(field(1, field(2))), false).format, "hex");
+});
+
+test("a small change in a large value gives a small diff", () => {
+  const padding = "x".repeat(5000);
+  const text = renderPair(utf8(`${padding}old${padding}`), utf8(`${padding}new!${padding}`), true);
+  const omitted = "‹4,800 unchanged characters›";
+  assert.equal(text.after, `${omitted}${"x".repeat(200)}new!${"x".repeat(200)}${omitted}`);
+  assert.equal(text.before, text.after.replace("new!", "old"));
+  const all = Uint8Array.from({ length: 256 }, (_, byte) => byte);
+  const hex = renderPair(all, concatBytes(Uint8Array.of(0xff), all), true);
+  assert.equal(hex.after, `ff\n${hex.before}`);
 });
 
 test("hex is read back exactly, and a mistake names its line", () => {

@@ -1,11 +1,10 @@
 // Detects the format of a value, and renders the value in each format that suits it.
 
-import { equalBytes } from "../lib/bytes.ts";
 import { toYaml } from "./document.ts";
 import { formatHex } from "./hex.ts";
 import { indentJson, parseJson } from "./json.ts";
 import { decodeBuiltIn, describeObject, encryption, type KubernetesObject } from "./kubernetes.ts";
-import { markInvisible, readableText } from "./text.ts";
+import { readableText } from "./text.ts";
 
 export type Format = "kubernetes" | "json" | "yaml" | "text" | "hex";
 
@@ -56,21 +55,4 @@ export function render(decoded: Decoded, format: Format): string {
   if (format === "json") return indentJson(text) ?? text;
   const json = format === "yaml" && decoded.formats.includes("json") && parseJson(text);
   return json ? toYaml(json) : text;
-}
-
-/**
- * Two values in a common format for a diff. Values that differ never render alike: if indenting or
- * decoding hides the difference, a more literal format is used. `isExact` allows only text and hex.
- */
-export function renderPair(before: Uint8Array, after: Uint8Array, isExact: boolean) {
-  const sides = [decode(before), decode(after)] as const;
-  const candidates: Format[] = isExact ? ["text"] : ["json", "kubernetes", "text"];
-  const show = (side: Decoded, format: Format) =>
-    side.value.length > 0 ? markInvisible(render(side, format)) : "";
-  for (const format of candidates) {
-    if (!sides.every((side) => side.value.length === 0 || side.formats.includes(format))) continue;
-    const pair = { format, before: show(sides[0], format), after: show(sides[1], format) };
-    if (pair.before !== pair.after || equalBytes(before, after)) return pair;
-  }
-  return { format: "hex" as Format, before: formatHex(before), after: formatHex(after) };
 }

@@ -9,7 +9,7 @@ import { useLoad } from "../../lib/load.ts";
 import { Command, Notice } from "../../ui/index.ts";
 import type { Syntax } from "../../values/highlight.ts";
 import { readableText } from "../../values/text.ts";
-import { COMMAND_VALUE_BYTES_MAX, txnCommand } from "../commands.ts";
+import { txnCommand } from "../commands.ts";
 import { type Key, keyBytes } from "../key.ts";
 import { HiddenSecret } from "../parts.tsx";
 import type { Entry, KeyGuard, Write } from "../store.ts";
@@ -66,21 +66,6 @@ function SyntaxWarning({ value, syntax }: { value: Uint8Array; syntax: Syntax })
   );
 }
 
-function SaveCommand({ change }: { change: Change }) {
-  if (change.value.length <= COMMAND_VALUE_BYTES_MAX) {
-    return <Command of={txnCommand(...transactionOf(change))} />;
-  }
-  const run = change.base ? "put --ignore-lease" : "put";
-  return (
-    <>
-      <small class="muted">
-        This command reads the value from standard input, and does not check the revision.
-      </small>
-      <Command of={{ run, args: [keyBytes(change.key)] }} />
-    </>
-  );
-}
-
 interface Props {
   change: Change;
   syntax: Syntax;
@@ -92,7 +77,7 @@ interface Props {
 export function Review({ change, syntax, isExact, ...props }: Props) {
   const { key, value, base, conflict } = change;
   const [isRevealed, setRevealed] = useState(props.isRevealed);
-  const command = useMemo(() => <SaveCommand change={change} />, [change]);
+  const command = useMemo(() => <Command of={txnCommand(...transactionOf(change))} />, [change]);
   const diffs = (
     <div class={conflict?.seen && base ? "stack conflict-diffs" : "stack"}>
       {conflict?.seen && base && (

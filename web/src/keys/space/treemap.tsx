@@ -10,8 +10,8 @@ import { layOut } from "./layout.ts";
 import { totalBytes } from "./usage.ts";
 
 const COLOURS = 5;
-const LABEL_WIDTH_MIN = 56;
-const LABEL_HEIGHT_MIN = 44;
+const LABEL_LENGTH_MIN = 64;
+const LABEL_DEPTH_MIN = 42;
 
 export interface Share {
   usage: UsageEntry;
@@ -53,17 +53,18 @@ export function Treemap({ shares, within }: { shares: Share[]; within: Key }) {
               class="history"
               style={{ height: `${(100 * usage.history_bytes) / totalBytes(usage)}%` }}
             />
-            {width >= LABEL_WIDTH_MIN && height >= LABEL_HEIGHT_MIN && (
-              <span class="label">
-                <strong class="truncate">
-                  {href ? <Name of={key} within={within} /> : "Others"}
-                </strong>
-                <span class="truncate">
-                  {formatSize(totalBytes(usage))}
-                  {usage.is_directory && ` · ${plural(usage.keys, "key")}`}
+            {Math.max(width, height) >= LABEL_LENGTH_MIN &&
+              Math.min(width, height) >= LABEL_DEPTH_MIN && (
+                <span class={width < LABEL_LENGTH_MIN ? "label upright" : "label"}>
+                  <strong class="truncate">
+                    {href ? <Name of={key} within={within} /> : "Others"}
+                  </strong>
+                  <span class="truncate">
+                    {formatSize(totalBytes(usage))}
+                    {usage.is_directory && ` · ${plural(usage.keys, "key")}`}
+                  </span>
                 </span>
-              </span>
-            )}
+              )}
           </a>
         );
       })}
