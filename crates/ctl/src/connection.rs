@@ -19,9 +19,6 @@ use super::global::{self, Settings};
 /// The flags that a command must inherit to use [`Connection::of`].
 pub static GLOBAL_FLAGS: &[Flag] = &global::FLAGS;
 
-/// The least time that a member gets for a request that walks all keys.
-const LONG_READ_TIMEOUT: Duration = Duration::from_secs(600);
-
 /// How to connect to a cluster.
 pub struct Connection {
     /// The endpoints that the user has named. Unlike in `ctl`, there is no default.
@@ -94,7 +91,7 @@ impl Cluster for Requester {
     }
 
     fn read_long(&self, request: EncodedRequest) -> Pending<'_, Bytes> {
-        let timeout = self.settings.command_timeout.max(LONG_READ_TIMEOUT);
+        let timeout = self.settings.command_timeout.max(explore::LONG_READ_TIMEOUT);
         let sent = bounded(timeout, self.client.send_encoded(request));
         Box::pin(async { Ok(sent.await?) })
     }

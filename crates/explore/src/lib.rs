@@ -16,6 +16,7 @@ mod top;
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use proto::quorate::v1::{
@@ -36,15 +37,17 @@ pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The future that a method of [`Cluster`] returns.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Status>> + Send + 'a>>;
 
+/// The least time that a member gets for a request that walks all keys.
+pub const LONG_READ_TIMEOUT: Duration = Duration::from_secs(600);
+
 /// The connections of one caller to a cluster.
 pub trait Cluster: Send + Sync {
     /// Sends a request that changes nothing, with the caller's timeout, retries and login.
     fn read(&self, request: EncodedRequest) -> Pending<'_, Bytes>;
 
-    /// Like [`Cluster::read`], for a request whose duration grows with the number of keys.
-    fn read_long(&self, request: EncodedRequest) -> Pending<'_, Bytes> {
-        self.read(request)
-    }
+    /// Like [`Cluster::read`], for a request whose duration grows with the number of keys. Its
+    /// timeout is at least [`LONG_READ_TIMEOUT`].
+    fn read_long(&self, request: EncodedRequest) -> Pending<'_, Bytes>;
 
     /// Returns a client with a valid login, for opening a stream.
     fn client(&self) -> Pending<'_, rpc::Client>;

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn an_excerpt_is_short_and_has_whole_characters() {
+    fn an_excerpt_is_short_and_cuts_no_character() {
         let value = format!("{0}needle{0}", "€".repeat(100));
         let pattern = Pattern::new(&request(b"needle", Target::Values)).unwrap();
         let excerpt = str::from_utf8(pattern.find(b"k", value.as_bytes()).unwrap()).unwrap();

@@ -162,7 +162,7 @@ const ARROWS: [(&str, &[&str]); 40] = [
             "cli",
         ],
     ),
-    ("console", &["platform", "proto", "rpc", "grpc", "webapp", "cli", "explore", "ctl"]),
+    ("console-command", &["platform", "proto", "rpc", "grpc", "webapp", "cli", "explore", "ctl"]),
     ("quorate-recipes", &["recipes"]),
     ("quorate-server", &["server"]),
     ("sim", &["base", "proto", "raft", "storage", "store", "node", "worker", "backup", "peer"]),

@@ -11,7 +11,7 @@ use crate::global::Settings;
 /// The size limit of the response.
 const PAGE_BYTES_MAX: u64 = 64 << 20;
 
-pub(super) const WAL_SYNC: &str = "etcd_disk_wal_fsync_duration_seconds";
+const WAL_SYNC: &str = "etcd_disk_wal_fsync_duration_seconds";
 /// etcd's histogram of round-trip times, which gets only one sample in 30 seconds.
 const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds";
 /// Quorate's gauge of the latest round-trip time.

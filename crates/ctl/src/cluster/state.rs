@@ -5,12 +5,11 @@ use std::time::Duration;
 use proto::etcdserverpb::{AlarmMember, AlarmType, StatusResponse};
 use proto::quorate::v1::{BackupState, Counters};
 use rpc::TlsOptions;
+use telemetry::metrics::counters_of;
 
 use super::backup::Reported;
-use super::metrics::{self, Page, WAL_SYNC};
+use super::metrics::{self, Page};
 use super::summary::parse_alarm;
-
-const DATABASE_COMMIT: &str = "etcd_disk_backend_commit_duration_seconds";
 
 /// What the metrics of a member say about it.
 #[derive(Debug)]
@@ -32,24 +31,10 @@ impl MemberMetrics {
     }
 
     fn of(page: &Page) -> Option<Self> {
-        let count = |name: &str| page.number(name).unwrap_or_default() as i64;
-        let micros = |name: &str| (page.number(name).unwrap_or_default() * 1e6) as i64;
-        let counters = Counters {
-            keys: count("etcd_debugging_mvcc_keys_total"),
-            watchers: count("etcd_debugging_mvcc_watcher_total"),
-            applied: count("etcd_server_proposals_applied_total"),
-            reads: count("etcd_mvcc_range_total"),
-            watch_events: count("etcd_debugging_mvcc_events_total"),
-            wal_syncs: count(&format!("{WAL_SYNC}_count")),
-            wal_sync_us: micros(&format!("{WAL_SYNC}_sum")),
-            database_commits: count(&format!("{DATABASE_COMMIT}_count")),
-            database_commit_us: micros(&format!("{DATABASE_COMMIT}_sum")),
-            leader_changes: count("etcd_server_leader_changes_seen_total"),
-        };
         Some(Self {
             id: u64::from_str_radix(page.label("etcd_server_id", "server_id")?, 16).ok()?,
             is_quorate: page.label("quorate_leader_priority", "priority").is_some(),
-            counters,
+            counters: counters_of(&|name| page.number(name).unwrap_or_default()),
             backup: Reported::from_metrics(page).map(Reported::into_state),
         })
     }

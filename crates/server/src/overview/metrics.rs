@@ -5,7 +5,8 @@
 use base::{ClusterId, MemberId};
 use node::requests::Rejected;
 use proto::etcdserverpb::{ResponseHeader, StatusResponse};
-use proto::quorate::v1::{Counters, MemberState};
+use proto::quorate::v1::MemberState;
+use telemetry::metrics::counters_of;
 
 /// The samples of a response in the text format of Prometheus, without the buckets of histograms
 /// and the series of gRPC methods, which are most of the response.
@@ -42,7 +43,6 @@ pub(super) fn state(
         return None;
     }
     let integer = |name| samples.number(name) as i64;
-    let micros = |name| (samples.number(name) * 1e6) as i64;
     let has_leader = integer("etcd_server_has_leader") > 0;
     let leader = match integer("etcd_server_is_leader") > 0 {
         true => id,
@@ -64,25 +64,13 @@ pub(super) fn state(
         is_learner: integer("etcd_server_is_learner") > 0,
         ..StatusResponse::default()
     };
-    let counters = Counters {
-        keys: integer("etcd_debugging_mvcc_keys_total"),
-        watchers: integer("etcd_debugging_mvcc_watcher_total"),
-        applied: integer("etcd_server_proposals_applied_total"),
-        reads: integer("etcd_mvcc_range_total"),
-        watch_events: integer("etcd_debugging_mvcc_events_total"),
-        wal_syncs: integer("etcd_disk_wal_fsync_duration_seconds_count"),
-        wal_sync_us: micros("etcd_disk_wal_fsync_duration_seconds_sum"),
-        database_commits: integer("etcd_disk_backend_commit_duration_seconds_count"),
-        database_commit_us: micros("etcd_disk_backend_commit_duration_seconds_sum"),
-        leader_changes: integer("etcd_server_leader_changes_seen_total"),
-    };
     // A release of Quorate that has no `/members/state` does not report its version either.
     let is_quorate = text.contains("\nquorate_");
     Some(MemberState {
         status: Some(status),
         is_reachable: true,
         quorate_version: if is_quorate { "unknown".to_owned() } else { String::new() },
-        counters: Some(counters),
+        counters: Some(counters_of(&|name| samples.number(name))),
         ..MemberState::default()
     })
 }

@@ -14,6 +14,7 @@
 //! *Contract.* Names, labels and buckets match etcd v3.7. Metrics that only Quorate has begin with
 //! `quorate_`.
 
+mod counters;
 mod declare;
 mod disk;
 pub mod families;
@@ -44,6 +45,7 @@ use declare::declare_metrics;
 use text::Render as _;
 use versions::Versions;
 
+pub use counters::counters_of;
 pub use disk::Measured;
 pub use number::{Counter, Gauge, Histogram, Outcomes};
 pub use proxy::{Dropped, ProxyMetrics};

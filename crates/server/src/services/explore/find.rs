@@ -29,7 +29,7 @@ pub(in crate::services) struct Find {
     limit: usize,
     began: Instant,
     /// The readable ranges of all pages.
-    whole: Ranges,
+    all_ranges: Ranges,
     walk: Walk<LiveKey>,
     /// The position of the next key in the walk's current batch.
     position: usize,
@@ -56,7 +56,7 @@ impl Job for Find {
             at,
             limit: page_items(request.limit, PAGE_ITEMS),
             began: Instant::now(),
-            whole: walk::ranges(readable, &request.prefix, &[]),
+            all_ranges: walk::ranges(readable, &request.prefix, &[]),
             walk: Walk::new(walk::ranges(readable, &request.prefix, &request.start)),
             position: 0,
             page_bytes: 0,
@@ -67,7 +67,7 @@ impl Job for Find {
     fn step(&mut self, view: &View) -> Result<bool, ReadError> {
         let is_complete = !self.fill_batch(view)? || self.search_batch(view)?;
         if is_complete {
-            self.page.keys = walk::count(view, &self.whole, self.at)?;
+            self.page.keys = walk::count(view, &self.all_ranges, self.at)?;
         }
         Ok(is_complete)
     }

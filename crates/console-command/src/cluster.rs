@@ -256,6 +256,11 @@ impl explore::Cluster for Cluster {
         Box::pin(self.unary(Effect::Reads, request))
     }
 
+    fn read_long(&self, request: EncodedRequest) -> Pending<'_, Bytes> {
+        let patient = self.with_time_max(self.time_max.max(explore::LONG_READ_TIMEOUT));
+        Box::pin(async move { patient.unary(Effect::Reads, request).await })
+    }
+
     fn client(&self) -> Pending<'_, Client> {
         Box::pin(async {
             self.renew_token().await;
