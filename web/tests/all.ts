@@ -3,13 +3,17 @@
 import { readdirSync } from "node:fs";
 import { test } from "node:test";
 
-async function importAll(): Promise<void> {
-  const directory = new URL(".", import.meta.url);
-  const names = readdirSync(directory).filter((name) => name.endsWith(".test.ts"));
-  for (const name of names.sort()) await import(new URL(name, directory).href);
-}
+import { collectTests } from "./harness/index.ts";
 
-// The runner finishes as soon as its queue is empty. This test holds the queue open until all files
-// have added their tests.
-const imported = importAll();
-void test("the test files load", () => imported);
+/** Tests spend much of their time waiting for elections, polls and reports. */
+const CONCURRENCY = 3;
+
+const directory = new URL(".", import.meta.url);
+const files = readdirSync(directory).filter((name) => name.endsWith(".test.ts"));
+
+void test("the console in a browser", { concurrency: CONCURRENCY }, async (suite) => {
+  const tests = await collectTests(async () => {
+    for (const name of files.sort()) await import(new URL(name, directory).href);
+  });
+  await Promise.all(tests.map(([name, run]) => suite.test(name, run)));
+});

@@ -21,10 +21,6 @@ const cluster = await Cluster.start({ size: 3 });
 await seed(cluster.api);
 await cluster.enableAuth();
 const { page, close } = await visit(await cluster.startConsole({ user: "root" }), "#/overview");
-// The default font differs between machines, so pick one of the console's own fallbacks.
-await page.evaluate(() => {
-  document.documentElement.style.setProperty("--font", '"Liberation Sans", Arial, sans-serif');
-});
 
 if (target === "--readme") {
   await go(page, README_ROUTE);

@@ -16,10 +16,10 @@ import { PATIENCE_MS, binaries } from "./process.ts";
 export interface Site {
   /** The URL of the page, which ends with a slash. */
   base: string;
-  /** The one-time secret of `quorate console`, until the first visit has used it. */
-  secret?: string | undefined;
+  /** The one-time secret of `quorate console`, which the first visit uses. */
+  secret?: string;
   /** The browser's storage after that visit. It holds the session. */
-  storage?: Awaited<ReturnType<BrowserContext["storageState"]>>;
+  storage?: ReturnType<BrowserContext["storageState"]>;
   /** The client certificate that the browser presents. */
   certificate?: Certificate;
 }
@@ -84,7 +84,7 @@ export async function blankTab(site: Site, options: VisitOptions = {}): Promise<
     reducedMotion: "reduce",
     locale: "en-US",
     timezoneId: "UTC",
-    ...(storage && { storageState: storage }),
+    ...(storage && { storageState: await storage }),
     ...(certificate && {
       ignoreHTTPSErrors: true,
       clientCertificates: [{ origin, certPath: certificate.cert, keyPath: certificate.key }],
@@ -102,12 +102,15 @@ export async function blankTab(site: Site, options: VisitOptions = {}): Promise<
 
 /** Opens a route such as `#/keys` in a new tab, and waits until the page has loaded its data. */
 export async function visit(site: Site, route: string, options?: VisitOptions): Promise<Visit> {
-  const tab = await blankTab(site, options);
+  const opening = blankTab(site, options);
   if (site.secret !== undefined) {
-    await go(tab.page, `#secret=${site.secret}`);
-    site.secret = undefined;
-    site.storage = await tab.page.context().storageState();
+    // This is set before any `await`, so that a concurrent visit waits for the same session.
+    site.storage ??= opening.then(async ({ page }) => {
+      await go(page, `#secret=${site.secret}`);
+      return page.context().storageState();
+    });
   }
+  const [tab] = await Promise.all([opening, site.storage]);
   await go(tab.page, route);
   return tab;
 }

@@ -1,6 +1,6 @@
 // What a browser test imports: `browserTest`, the shared clusters, and the rest of the harness.
 
-import { after, test } from "node:test";
+import { after, test, type TestContext } from "node:test";
 
 import type { Page } from "playwright-core";
 
@@ -45,7 +45,7 @@ function fixture(options: ClusterOptions, user?: string): () => Promise<Fixture>
   return () => (started ??= start());
 }
 
-/** Single members that start on first use. A test may change only keys that it has created. */
+/** Single members that start on first use. Tests run concurrently: change only your own keys. */
 export const shared = {
   quorate: fixture({ flags: ["--enable-console"] }),
   etcd: fixture({ product: "etcd" }),
@@ -53,9 +53,21 @@ export const shared = {
   secured: fixture({ tls: true, flags: ["--enable-console"] }, "alice"),
 };
 
+type Definition = [name: string, run: (context: TestContext) => Promise<void>];
+
+let define = (...[name, run]: Definition) => void test(name, run);
+
+/** Returns the tests that `load` defines, instead of running them one by one. */
+export async function collectTests(load: () => Promise<unknown>): Promise<Definition[]> {
+  const definitions: Definition[] = [];
+  define = (...definition) => void definitions.push(definition);
+  await load();
+  return definitions;
+}
+
 /** Defines a test, and closes its tabs and its own clusters afterwards. */
 export function browserTest(name: string, body: (tools: Tools) => Promise<void>): void {
-  void test(name, async (context) => {
+  define(name, async (context) => {
     const visits: Visit[] = [];
     const clusters: Cluster[] = [];
     const errors: unknown[] = [];
