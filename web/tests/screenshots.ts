@@ -7,7 +7,7 @@ import { closeBrowser, go, visit } from "./harness/browser.ts";
 import { Cluster } from "./harness/cluster.ts";
 import { VIEWS, show } from "./harness/pages.ts";
 import { ROOT } from "./harness/process.ts";
-import { seed } from "./harness/seed.ts";
+import { seed, seedBulk } from "./harness/seed.ts";
 
 const README_ROUTE = "#/keys?view=space&prefix=/registry/";
 
@@ -19,6 +19,7 @@ if (!target) {
 
 const cluster = await Cluster.start({ size: 3 });
 await seed(cluster.api);
+await seedBulk(cluster.api);
 await cluster.enableAuth();
 const { page, close } = await visit(await cluster.startConsole({ user: "root" }), "#/overview");
 

@@ -137,6 +137,29 @@ export async function seedMarkup(api: Api): Promise<void> {
   await addUser(api, MARKUP, [MARKUP]);
 }
 
+/** Megabytes of Kubernetes objects with old versions, so that screenshots have realistic sizes. */
+export async function seedBulk(api: Api): Promise<void> {
+  const kinds: [kind: string, objects: number, bytes: number, versions: number][] = [
+    ["Pod", 640, 3800, 2],
+    ["Event", 2300, 520, 1],
+    ["ConfigMap", 45, 30_000, 1],
+    ["Lease", 60, 480, 40],
+    ["ReplicaSet", 380, 2600, 1],
+    ["Deployment", 96, 3000, 3],
+    ["Secret", 130, 4200, 1],
+    ["EndpointSlice", 96, 1100, 4],
+    ["Service", 96, 1500, 1],
+  ];
+  for (const [kind, objects, bytes, versions] of kinds) {
+    const pairs = count(objects).map((n) => {
+      const [namespace = "", app = ""] = [NAMESPACES[n % 4], SERVICES[n % 6]];
+      const spec = field(2, "x".repeat(bytes * (0.5 + ((n * 0.618) % 1))));
+      return kubernetes(kind, namespace, `${app}-${suffix(1000 + n)}`, app, spec);
+    });
+    for (let version = 0; version < versions; version++) await api.putAll(pairs);
+  }
+}
+
 export async function seed(api: Api): Promise<void> {
   await seedKeys(api);
   await seedLeases(api);
