@@ -30,6 +30,10 @@ const LOGINS_MAX: usize = 3;
 /// The most logins of the browser whose user names are remembered.
 const BROWSER_LOGINS_MAX: usize = 64;
 
+/// The end of the error for a login that got no answer.
+pub(crate) const LOGIN_NEEDS_QUORUM: &str =
+    "a login needs a quorum, so the cluster probably has none";
+
 /// An auth token of the cluster.
 pub(crate) type Token = MetadataValue<Ascii>;
 
@@ -175,17 +179,23 @@ impl Cluster {
                     continue;
                 }
             };
-            let sent = timeout(self.time_max, self.logged_in(&connection, &attempt)).await;
+            let is_logging_in = AtomicBool::new(false);
+            let sent = self.logged_in(&connection, &attempt, &is_logging_in);
+            let sent = timeout(self.time_max, sent).await;
             match sent.unwrap_or_else(|_| Err(self.timed_out(&connection, endpoint))) {
                 Err(status) if status.message() == LEARNER => last = Some(status),
                 Err(status) if is_temporary(&status) => {
                     preferred.store((index + 1) % all.len(), Relaxed);
-                    if effect == Effect::MayWrite {
-                        let cause = status.message();
+                    let cause = status.message();
+                    let text = if is_logging_in.load(Relaxed) {
+                        format!("cannot log in: {cause}; {LOGIN_NEEDS_QUORUM}")
+                    } else if effect == Effect::MayWrite {
                         let text = format!("{cause}; the change may or may not have been made");
                         return Err(Status::unavailable(text));
-                    }
-                    last = Some(Status::unavailable(status.message()));
+                    } else {
+                        cause.to_owned()
+                    };
+                    last = Some(Status::unavailable(text));
                     // After two timeouts, the cluster probably has no quorum.
                     if started.elapsed() >= self.time_max.saturating_mul(2) {
                         break;
@@ -207,10 +217,12 @@ impl Cluster {
     }
 
     /// Runs `attempt` with this identity's token, and renews the token if that is possible.
+    /// `is_logging_in` stays set if the call fails or is cancelled during a login.
     async fn logged_in<T>(
         &self,
         connection: &Connection,
         attempt: &impl Fn(Client) -> Pending<'static, T>,
+        is_logging_in: &AtomicBool,
     ) -> Result<T, Status> {
         let client = Arc::clone(connection)
             .into_client()
@@ -227,7 +239,9 @@ impl Cluster {
         let (mut needs_login, mut logins) = (!self.shared.has_logged_in.load(Relaxed), 0);
         loop {
             if needs_login {
+                is_logging_in.store(true, Relaxed);
                 login.refresh(&client).await?;
+                is_logging_in.store(false, Relaxed);
                 self.shared.has_logged_in.store(true, Relaxed);
                 logins += 1;
             }

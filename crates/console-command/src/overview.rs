@@ -8,7 +8,7 @@
 //! A Quorate member is asked first, because it also reaches the members whose URLs cannot be
 //! reached from here, such as those behind a tunnel.
 //!
-//! *Invariants.* Nothing here needs a quorum. A member that does not answer changes only its own
+//! *Invariants.* Only a login needs a quorum. A member that does not answer changes only its own
 //! entry. An answer counts for the member whose ID it has, whichever address it came from.
 
 use std::time::Duration;
@@ -40,8 +40,17 @@ pub(crate) struct Overview {
 
 impl Overview {
     pub(crate) async fn read(&self, cluster: &Cluster) -> Result<OverviewResponse, Status> {
-        let mut overview = match cluster.ask(&rpc::explorer::OVERVIEW, &OverviewRequest {}).await {
-            Err(status) if status.code() == Code::Unimplemented => self.of_etcd(cluster).await?,
+        let answer = match cluster.ask(&rpc::explorer::OVERVIEW, &OverviewRequest {}).await {
+            Err(status) if status.code() == Code::Unimplemented => self.of_etcd(cluster).await,
+            answer => answer,
+        };
+        let mut overview = match answer {
+            Err(status) if status.message().ends_with(cluster::LOGIN_NEEDS_QUORUM) => {
+                let (cause, known) = (status.message(), describe_without_login(cluster).await);
+                return Err(Status::unavailable(format!(
+                    "{cause}. According to /metrics, {known}"
+                )));
+            }
             answer => answer?,
         };
         let given = &cluster.settings().endpoints;
@@ -98,12 +107,31 @@ impl Overview {
         {
             Ok(status) => status.enabled,
             Err(status) if status.message() == USER_EMPTY => true,
-            Err(status) if status.code() == Code::PermissionDenied => true,
+            Err(status) if explore::code_of(&status) == Code::PermissionDenied => true,
             Err(_) => known.map_or(cluster.user().is_some(), |(_, is_enabled)| is_enabled),
         };
         *self.auth_status.lock() = Some((Instant::now(), is_enabled));
         is_enabled
     }
+}
+
+/// Says for each given endpoint whether it has a leader. The metrics need no login.
+async fn describe_without_login(cluster: &Cluster) -> String {
+    let describe = |endpoint: &String| {
+        let (cluster, endpoint) = (cluster.clone(), endpoint.clone());
+        async move {
+            let settings = cluster.settings();
+            match MemberMetrics::fetch(&settings.tls, &endpoint, settings.dial_timeout).await {
+                Some(metrics) if metrics.has_leader => format!("{endpoint} has a leader"),
+                Some(_) => format!("{endpoint} has no leader"),
+                None => format!("{endpoint} does not answer"),
+            }
+        }
+    };
+    let tasks: JoinSet<_> = cluster.settings().endpoints.iter().map(describe).collect();
+    let mut states = tasks.join_all().await;
+    states.sort();
+    states.join(", ")
 }
 
 fn is_complete(state: &MemberState) -> bool {
@@ -156,9 +184,18 @@ impl Probe {
                 "unknown".clone_into(&mut state.quorate_version);
             }
         }
-        if state.status.is_some() {
-            return;
+        if state.status.is_none() {
+            self.add_status_to(state, id, is_advertised);
         }
+        if let (Some(status), Some(metrics)) = (&mut state.status, metrics)
+            && status.db_size_quota == 0
+        {
+            status.db_size_quota = metrics.quota;
+        }
+    }
+
+    fn add_status_to(&self, state: &mut MemberState, id: u64, is_advertised: bool) {
+        let has_metrics = self.metrics.as_ref().is_some_and(|metrics| metrics.id == id);
         let answered_by = |status: &pb::StatusResponse| status.header.unwrap_or_default().member_id;
         match &self.status {
             Ok(status) if answered_by(status) == id => {
@@ -169,11 +206,39 @@ impl Probe {
                 let other = answered_by(status);
                 state.error = format!("member {other:x} answers at {}", self.endpoint);
             }
-            Err(error) if (is_advertised || metrics.is_some()) && state.error.is_empty() => {
+            Err(error) if (is_advertised || has_metrics) && state.error.is_empty() => {
                 state.error.clone_from(error);
                 state.is_reachable |= self.is_reachable;
             }
             _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::quorate::v1::Counters;
+
+    use super::*;
+
+    #[test]
+    fn the_metrics_supply_only_a_quota_that_the_status_lacks() {
+        for (db_size_quota, id, expected) in [(0, 7, 900), (500, 7, 500), (0, 8, 0)] {
+            let header = Some(pb::ResponseHeader { member_id: 7, ..Default::default() });
+            let status = Ok(pb::StatusResponse { header, db_size_quota, ..Default::default() });
+            let metrics = Some(MemberMetrics {
+                id,
+                is_quorate: false,
+                has_leader: true,
+                quota: 900,
+                counters: Counters::default(),
+                backup: None,
+            });
+            let member = Some(pb::Member { id: 7, ..Default::default() });
+            let mut state = MemberState { member, ..Default::default() };
+            let probe = Probe { endpoint: String::new(), status, metrics, is_reachable: true };
+            probe.add_to(&mut state);
+            assert_eq!(state.status.unwrap().db_size_quota, expected);
         }
     }
 }

@@ -18,6 +18,10 @@ pub struct MemberMetrics {
     pub id: u64,
     /// False for a member of etcd.
     pub is_quorate: bool,
+    /// Whether the member knows a leader.
+    pub has_leader: bool,
+    /// The quota in bytes, or 0 if it is unknown. The status of etcd before 3.6 lacks it.
+    pub quota: i64,
     /// The totals from which a client computes rates and latencies.
     pub counters: Counters,
     /// `None` unless the member has `--backup-to`.
@@ -34,6 +38,8 @@ impl MemberMetrics {
         Some(Self {
             id: u64::from_str_radix(page.label("etcd_server_id", "server_id")?, 16).ok()?,
             is_quorate: page.label("quorate_leader_priority", "priority").is_some(),
+            has_leader: page.number("etcd_server_has_leader").is_some_and(|value| value > 0.0),
+            quota: page.number("etcd_server_quota_backend_bytes").unwrap_or_default() as i64,
             counters: counters_of(&|name| page.number(name).unwrap_or_default()),
             backup: Reported::from_metrics(page).map(Reported::into_state),
         })
