@@ -17,6 +17,7 @@ type ctlTopReport struct {
 	Prefixes     []struct {
 		Name          []byte
 		Writes, Reads int64
+		WatchEvents   int64 `json:"watch_events"`
 	}
 }
 
@@ -94,6 +95,14 @@ func TestExploreTop(t *testing.T) {
 			if top.warns("runs etcd") != (third == harness.Real) {
 				t.Errorf("wrong warnings:\n%s", top.printed())
 			}
+			// Only top watches, and only top reads the entire key space.
+			for _, report := range top.reports() {
+				for _, row := range report.Prefixes {
+					if row.WatchEvents > 0 || len(row.Name) == 0 {
+						t.Fatalf("top counts its own traffic: %+v", row)
+					}
+				}
+			}
 			members[0].Kill()
 			eventually(t, "top warns", func() bool { return top.warns("member " + members[0].Name + " is missing") })
 			c.WaitLeader(members[1:]...)
@@ -113,4 +122,23 @@ func TestExploreTop(t *testing.T) {
 			t.Errorf("two intervals are printed as %q", out)
 		}
 	})
+}
+
+// TestExploreTopMovesItsWatch checks that top goes on with etcd, whichever member had the watch.
+func TestExploreTopMovesItsWatch(t *testing.T) {
+	t.Parallel()
+	c := harness.LaunchCluster(t, false, []harness.Kind{harness.Real, harness.Real, harness.Real})
+	members := c.Running()
+	top := startCtlTop(t, members[0])
+	top.await(members[0], "start")
+	watching := slices.IndexFunc(members, func(m *harness.Member) bool {
+		return scrape(m)["etcd_debugging_mvcc_watcher_total"] > 0
+	})
+	if watching < 0 {
+		t.Fatal("no member has the watch")
+	}
+	members[watching].Kill()
+	members = slices.Delete(members, watching, watching+1)
+	c.WaitLeader(members...)
+	top.await(members[0], "later")
 }

@@ -69,7 +69,7 @@ func TestExploreTransfer(t *testing.T) {
 
 		e.expect(3, words("import cut --prefix /b/ --yes"), "without its trailer")
 		e.expect(0, words("import a.jsonl --prefix /b/ --dry-run"), "create /b/x\n", "34 to create", "skip /b/leased")
-		e.expect(1, words("import a.jsonl --prefix /b/"), "pass --yes")
+		e.expect(2, words("import a.jsonl --prefix /b/"), "pass --yes")
 		if written := valuesBelow(t, client, "/b/"); len(written) > 0 {
 			t.Errorf("%d keys were written without consent", len(written))
 		}

@@ -96,10 +96,7 @@ impl RequestError {
     /// Whether the error proves that the request had no effect. "Database space exceeded" does not:
     /// etcd applies the write that crosses the quota, and still returns that error.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, RequestError::Status(s) if matches!(
-            s.code(),
-            Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated
-        ))
+        matches!(self, RequestError::Status(status) if explore::is_refusal(status))
     }
 
     /// Whether the cluster or the client has rejected a message for its size.

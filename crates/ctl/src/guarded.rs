@@ -10,13 +10,15 @@ use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 
 use bytes::Bytes;
 use cli::bar::{Bar, Unit};
-use cli::failure::{Outcome, fail};
+use cli::failure::{Failure, Outcome, fail};
 use cli::output::{print_line, report};
+use explore::Backoff;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 
 use super::Requester;
+use super::client::RequestError;
 
 /// etcd's default of `--max-txn-ops`.
 const OPERATIONS_MAX: usize = 128;
@@ -27,6 +29,7 @@ const ANSWER_BYTES_MAX: u64 = 1024;
 
 const TOO_MANY: &str = "etcdserver: too many operations in txn request";
 const NO_LEASE: &str = "etcdserver: requested lease not found";
+const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
 /// The change of one key.
 pub struct Write {
@@ -62,6 +65,8 @@ pub struct Applied {
     error: Option<String>,
     /// The keys that may or may not have been changed, all or none of them.
     unknown: Vec<Bytes>,
+    /// The error in printing the result.
+    unprinted: Option<Failure>,
 }
 
 /// Asks on the terminal whether to make the previewed changes, and fails unless the user agrees.
@@ -99,8 +104,8 @@ pub async fn apply<C>(
             }
         };
         let batch = &request.compare[..];
-        let skip = match cluster.write(&rpc::kv::TXN, &request).await {
-            Ok(response) => (!response.succeeded).then_some(Skip::Changed),
+        let skip = match send(cluster, &request).await {
+            Ok(succeeded) => (!succeeded).then_some(Skip::Changed),
             Err(error) if error.message() == NO_LEASE => Some(Skip::LeaseEnded),
             Err(error) if error.is_too_large() => Some(Skip::TooLarge),
             Err(error) if error.message() == TOO_MANY && batch.len() > 1 => {
@@ -109,7 +114,7 @@ pub async fn apply<C>(
                 continue;
             }
             Err(error) => {
-                if !error.is_refusal() {
+                if !had_no_effect(cluster, batch, &error).await {
                     applied.unknown = batch.iter().map(|guard| guard.key.clone()).collect();
                 }
                 applied.error = Some(error.to_string());
@@ -131,6 +136,38 @@ pub async fn apply<C>(
         rest = &rest[batch.len()..];
     }
     applied
+}
+
+/// Sends a transaction, waiting for a rate limit, and returns whether its guards held.
+async fn send(cluster: &Requester, request: &TxnRequest) -> Result<bool, RequestError> {
+    let mut backoff = Backoff::default();
+    loop {
+        match cluster.write(&rpc::kv::TXN, request).await {
+            Err(error) if backoff.should_retry(error.message()).await => {}
+            result => return Ok(result?.succeeded),
+        }
+    }
+}
+
+/// Whether the transaction with `guards`, which has failed with `error`, certainly changed nothing.
+async fn had_no_effect(cluster: &Requester, guards: &[Compare], error: &RequestError) -> bool {
+    match error.message().strip_prefix(NO_SPACE) {
+        // etcd applies the write that crosses the quota, and still returns this error. The request
+        // is finished in either case, so its guards tell whether it was applied.
+        Some("") => {
+            let check = TxnRequest { compare: guards.to_vec(), ..TxnRequest::default() };
+            send(cluster, &check).await.unwrap_or(false)
+        }
+        // The rest of the text names a prefix limit, which is checked before the write.
+        Some(_) => true,
+        None => error.is_refusal() || error.message() == explore::TOO_MANY_REQUESTS,
+    }
+}
+
+/// Adds `what` to a failure to write to stdout, which has no text of its own for a closed pipe.
+pub(crate) fn not_printed(what: &str, failure: &Failure) -> Failure {
+    let cause = Some(failure.reason()).filter(|reason| !reason.is_empty());
+    fail(format!("{what}: {}", cause.unwrap_or("stdout is closed")))
 }
 
 /// The transaction for as many of the first `writes` as fit into one, and at least for one.
@@ -162,7 +199,13 @@ fn transaction(writes: impl Iterator<Item = Outcome<Write>>) -> Outcome<TxnReque
 
 impl Applied {
     /// Prints the result, with keys as `show` formats them. Fails unless all changes were made.
-    pub fn conclude(&self, show: impl Fn(&[u8]) -> String) -> Outcome {
+    pub fn conclude(mut self, show: impl Fn(&[u8]) -> String) -> Outcome {
+        self.record(self.print(show));
+        self.outcome()
+    }
+
+    /// Prints the result, with keys as `show` formats them.
+    pub(crate) fn print(&self, show: impl Fn(&[u8]) -> String) -> Outcome {
         for (key, skip) in &self.skipped {
             let why = match skip {
                 Skip::Changed => "it changed after the preview",
@@ -176,8 +219,17 @@ impl Applied {
         for key in &self.unknown {
             print_line(format!("unknown {}: it may or may not be changed", show(key)))?;
         }
-        print_line(format!("Made {} of {} changes.", self.done, self.total))?;
-        self.outcome()
+        print_line(format!("Made {} of {} changes.", self.done, self.total))
+    }
+
+    /// Records whether the result could be printed.
+    pub(crate) fn record(&mut self, printed: Outcome) {
+        self.unprinted = printed.err();
+    }
+
+    /// Whether there was an error, as opposed to keys that were skipped.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.error.is_some() || self.unprinted.is_some()
     }
 
     /// The number of changes that the cluster has confirmed.
@@ -188,16 +240,31 @@ impl Applied {
     /// Fails unless all changes were made.
     pub(crate) fn outcome(&self) -> Outcome {
         let (total, skipped, unknown) = (self.total, self.skipped.len(), self.unknown.len());
-        match &self.error {
-            Some(reason) => Err(fail(format!(
-                "{reason}; of the other changes, {unknown} may have been made, {skipped} were \
-                 skipped and {} were not made; it is safe to repeat the command",
-                total - self.done - skipped - unknown
-            ))),
-            None if skipped > 0 => Err(fail(format!(
-                "skipped {skipped} of {total} changes; repeat the command for a new preview of them"
-            ))),
-            None => Ok(()),
+        let done = self.done;
+        if let Some(reason) = &self.error {
+            let rest = total - done - skipped - unknown;
+            let unknown = match unknown {
+                0 => String::new(),
+                count => format!("{count} may have been made, "),
+            };
+            return Err(fail(format!(
+                "{reason}; of {total} changes, {done} were made, {unknown}{skipped} were skipped \
+                 and {rest} were not made; it is safe to repeat the command"
+            )));
         }
+        if let Some(failure) = &self.unprinted {
+            let what = format!("made {done} of {total} changes, but cannot print the result");
+            return Err(not_printed(&what, failure));
+        }
+        let too_large = self.skipped.iter().filter(|(_, skip)| *skip == Skip::TooLarge).count();
+        let remedy = match too_large {
+            _ if skipped == 0 => return Ok(()),
+            0 => "repeat the command for a new preview of them".to_owned(),
+            _ => format!(
+                "for {too_large} of them, first raise --max-request-bytes of the cluster or of \
+                 this command"
+            ),
+        };
+        Err(fail(format!("skipped {skipped} of {total} changes; {remedy}")))
     }
 }

@@ -10,7 +10,9 @@
 //! cursors. The pages of one listing may therefore come from different members of a mixed cluster.
 //!
 //! *Absent.* Connections, logins, timeouts and retries, which the caller provides as a [`Cluster`].
+//! Only a request that exceeds a rate limit is retried here.
 
+mod errors;
 mod etcd;
 mod top;
 
@@ -26,6 +28,7 @@ use proto::quorate::v1::{
 use rpc::{EncodedRequest, Method, Unary};
 use tonic::{Code, Status};
 
+pub use errors::{Backoff, COMPACTED, TOO_MANY_REQUESTS, code_of, is_refusal};
 pub use etcd::scan::{Scan, is_too_large};
 pub use etcd::subtree::Subtree;
 pub use top::Top;
@@ -61,7 +64,19 @@ pub trait Cluster: Send + Sync {
 
 impl dyn Cluster + '_ {
     async fn call<Q, A>(&self, method: &Method<Unary, Q, A>, request: &Q) -> Result<A, Status> {
-        method.decode(self.read(method.encode(request)).await?)
+        method.decode(paced(|| self.read(method.encode(request))).await?)
+    }
+}
+
+/// Sends a request, and sends it again while it exceeds a rate limit.
+async fn paced<'a>(send: impl Fn() -> Pending<'a, Bytes>) -> Result<Bytes, Status> {
+    let mut backoff = Backoff::default();
+    loop {
+        let result = send().await;
+        let Err(status) = &result else { return result };
+        if !backoff.should_retry(status.message()).await {
+            return result;
+        }
     }
 }
 
@@ -96,7 +111,7 @@ impl Explorer {
     /// Returns the sizes of the entries of one level. etcd does not reveal the size of the history.
     pub async fn usage(&self, request: &UsageRequest) -> Result<UsageResponse, Status> {
         let method = &rpc::explorer::USAGE;
-        match self.cluster.read_long(method.encode(request)).await {
+        match paced(|| self.cluster.read_long(method.encode(request))).await {
             Err(status) if is_unimplemented(&status) => etcd::usage(self, request).await,
             result => method.decode(result?),
         }

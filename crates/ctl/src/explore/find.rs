@@ -15,8 +15,7 @@ pub(crate) static FIND: Command = Command {
     short: "Search keys or values for a text or a regular expression",
     long: "Search keys or values for a text or a regular expression.\n\n\
            Each line has a key. If its value matches, an excerpt follows in quotes. All pages\n\
-           are read at one revision. The exit code is 1 if nothing matches, and 2 if a request\n\
-           fails.",
+           are read at one revision. The exit code is 1 if nothing matches, and 2 after an error.",
     example: "{tool} find nginx\n\
               {tool} find -i password --values --prefix /app/\n\
               {tool} find --regex 'node-[0-9]+$'",

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 
 use cli::command::{Call, Command, Group};
-use cli::failure::{Outcome, bad_args};
+use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
-use proto::quorate::v1::HistoryRequest;
+use proto::quorate::v1::{HistoryRequest, ListRequest};
 use serde_json::{Value, json};
 
 use super::{CONSISTENCY, Context, JsonList, QUOTED, diff, encoded, failed, text};
@@ -19,7 +19,7 @@ pub(crate) static HISTORY: Command = Command {
     long: "Show the changes of a key, newest first, with the lines that differ.\n\n\
            The history includes deletions, and reaches back to the last compaction. Binary values\n\
            are shown by size; -w json has the complete values. The exit code is 1 if the key has\n\
-           no history, and 2 if a request fails.",
+           no history, and 2 after an error.",
     example: "{tool} history /app/config\n\
               {tool} history /app/config --limit 3",
     group: Group::KeyValue,
@@ -85,8 +85,33 @@ async fn run(call: &mut Call) -> Outcome {
     if shown > 0 {
         return Ok(());
     }
-    let message = format!("The key {} has no history. {compacted}", context.show(&request.key));
-    Err(super::nothing(message.trim_end(), &request.key))
+    Err(no_history(&context, &request, page.compact_revision, &compacted).await)
+}
+
+/// Explains why `request` has found no change. `compacted` describes the last compaction.
+async fn no_history(
+    context: &Context,
+    request: &HistoryRequest,
+    compact_revision: i64,
+    compacted: &str,
+) -> Failure {
+    if (1..compact_revision).contains(&request.revision) {
+        let reason = format!("{}; pass --rev {compact_revision} or later", explore::COMPACTED);
+        return Failure::new(failure::BAD_CONNECTION, reason);
+    }
+    let key = context.show(&request.key);
+    let mut message = format!("The key {key} has no history. {compacted}").trim_end().to_owned();
+    let below = ListRequest {
+        prefix: [request.key.strip_suffix(b"/").unwrap_or(&request.key), b"/"].concat().into(),
+        separator: "/".into(),
+        limit: 1,
+        serializable: request.serializable,
+        ..ListRequest::default()
+    };
+    if context.explorer.list(&below).await.is_ok_and(|level| level.keys > 0) {
+        message += "\nHint: this is a directory, and history takes one key; list the keys with ls.";
+    }
+    super::nothing(&message, &request.key)
 }
 
 fn is_deletion(event: &Event) -> bool {

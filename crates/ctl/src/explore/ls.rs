@@ -15,7 +15,7 @@ pub(crate) static LS: Command = Command {
     long: "List one level of the key tree, with the number of keys below each entry.\n\n\
            If there are keys below the prefix and a separator, that level is listed. Without a\n\
            prefix, the level / is listed if all keys start with it. All pages are read at one\n\
-           revision. The exit code is 1 if no key has the prefix, and 2 if a request fails.",
+           revision. The exit code is 1 if no key has the prefix, and 2 after an error.",
     example: "{tool} ls\n\
               {tool} ls /registry/pods\n\
               {tool} ls user: --separator : -w json",

@@ -3,7 +3,7 @@
 //!
 //! *Invariants.* Stored bytes reach a terminal only through [`text`]. `--command-timeout` applies
 //! to each request, not to the command. As with grep, the exit code is 1 if nothing was found, and
-//! 2 if a request failed.
+//! 2 after an error, including one in writing the output.
 //!
 //! *Absent.* The difference between Quorate and etcd, which crate `explore` hides.
 
@@ -12,6 +12,7 @@ mod du;
 mod find;
 mod history;
 mod ls;
+mod screen;
 mod text;
 mod top;
 mod transfer;
@@ -63,7 +64,8 @@ struct Context {
 impl Context {
     /// Connects to the cluster. `label` names the work in the progress bar.
     async fn open(call: &mut Call, label: &str) -> Outcome<Context> {
-        let cluster = Arc::new(Requester::connect(call, explore::RESPONSE_BYTES_MAX).await?);
+        let cluster = Requester::connect(call, explore::RESPONSE_BYTES_MAX).await;
+        let cluster = Arc::new(cluster.map_err(as_error)?);
         let is_json = match Format::of(&call.values)? {
             Format::Simple | Format::Table => false,
             Format::Json => true,
@@ -87,7 +89,7 @@ impl Context {
     }
 
     fn print(&self, text: &str) -> Outcome {
-        self.bar.suspend(|| print(text.as_bytes()))
+        self.bar.suspend(|| print(text.as_bytes())).map_err(as_error)
     }
 
     fn note(&self, line: &str) {
@@ -109,7 +111,7 @@ impl Context {
         }
         request.prefix = directory.clone();
         let inside = match self.explorer.list(&request).await {
-            Err(status) if status.code() == Code::PermissionDenied => 0,
+            Err(status) if explore::code_of(&status) == Code::PermissionDenied => 0,
             result => result.map_err(failed)?.keys,
         };
         let outside = all.keys - inside;
@@ -156,7 +158,23 @@ fn encoded(bytes: &[u8]) -> String {
 
 /// The failure for a request that has failed.
 fn failed(status: Status) -> Failure {
-    Failure::new(failure::BAD_CONNECTION, status.message())
+    let remedy = match status.message() {
+        explore::COMPACTED => {
+            "; repeat the command at a later revision or without --rev, and if compactions keep \
+             interrupting it, choose a smaller prefix or let the cluster keep more history"
+        }
+        explore::TOO_MANY_REQUESTS => "; try again when your other clients are less busy",
+        _ => "",
+    };
+    Failure::new(failure::BAD_CONNECTION, format!("{}{remedy}", status.message()))
+}
+
+/// Changes the general exit code 1 to 2, because these commands use 1 for a result.
+fn as_error(failure: Failure) -> Failure {
+    match failure.code {
+        failure::ERROR => Failure { code: failure::BAD_CONNECTION, ..failure },
+        _ => failure,
+    }
 }
 
 /// The failure for a command that has found nothing for the argument `typed`.

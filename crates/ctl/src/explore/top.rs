@@ -6,10 +6,10 @@ use std::time::Duration;
 use cli::command::{Call, Command, Group};
 use cli::failure::{Outcome, bad_args};
 use cli::flag::{Flag, Kind};
-use cli::output::print;
 use proto::quorate::v1::{SlowRequest, TopRequest, TopResponse, Traffic};
 use serde_json::{Value, json};
 
+use super::screen::Screen;
 use super::{Context, QUOTED, SEPARATOR, encoded, failed, text};
 
 pub(crate) static TOP: Command = Command {
@@ -37,26 +37,24 @@ pub(crate) static TOP: Command = Command {
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
-
-/// Moves the cursor to the top, clears the screen, and cuts long lines instead of wrapping them.
-const SCREEN_START: &str = "\x1b[H\x1b[J\x1b[?7l";
-const SCREEN_END: &str = "\x1b[?7h";
+const DEPTH_MAX: i64 = 32;
+const ROWS_MAX: i64 = 1000;
 
 fn request(call: &Call) -> Outcome<TopRequest> {
     let interval = call.values.duration("interval");
     if !(INTERVAL_MIN..=INTERVAL_MAX).contains(&interval) {
         return Err(bad_args("--interval must be between 100ms and 1m"));
     }
-    let positive = |name| match call.values.int(name) {
-        ..1 => Err(bad_args(format!("--{name} must be at least 1"))),
-        number => Ok(number),
+    let at_most = |name, max: i64| match call.values.int(name) {
+        number if (1..=max).contains(&number) => Ok(number),
+        _ => Err(bad_args(format!("--{name} must be between 1 and {max}"))),
     };
     Ok(TopRequest {
         prefix: super::optional_prefix(call)?,
         separator: super::separator(call)?,
-        depth: positive("depth")?,
+        depth: at_most("depth", DEPTH_MAX)?,
         interval_ms: interval.as_millis() as i64,
-        limit: positive("limit")?,
+        limit: at_most("limit", ROWS_MAX)?,
     })
 }
 
@@ -71,29 +69,23 @@ async fn run(call: &mut Call) -> Outcome {
         let report = top.next().await.map_err(failed)?;
         let out = match (context.is_json, redraws) {
             (true, _) => format!("{}\n", json(&report)),
-            (false, true) => screen(&tables(&context, &report)),
-            (false, false) => tables(&context, &report) + "\n",
+            (false, true) => {
+                let screen = Screen::of_stdout();
+                screen.redraw(&tables(&context, &report, screen))
+            }
+            (false, false) => tables(&context, &report, Screen::UNLIMITED) + "\n",
         };
-        print(out.as_bytes())?;
+        context.print(&out)?;
     }
     Ok(())
 }
 
-/// Replaces the content of the terminal with as many lines of `text` as fit.
-fn screen(text: &str) -> String {
-    let rows = rustix::termios::tcgetwinsize(io::stdout()).map_or(0, |size| size.ws_row);
-    let fitting = usize::from(rows).checked_sub(1).unwrap_or(usize::MAX);
-    let lines: String = text.split_inclusive('\n').take(fitting).collect();
-    format!("{SCREEN_START}{lines}{SCREEN_END}")
-}
-
-fn tables(context: &Context, report: &TopResponse) -> String {
+fn tables(context: &Context, report: &TopResponse, screen: Screen) -> String {
     let seconds = report.interval_ms.max(1) as f64 / 1000.0;
     let columns = if report.is_writes_only { 2 } else { 6 };
-    let row = |cells: [String; 6], name: &str| {
-        let cells: String = cells[..columns].iter().map(|cell| format!("{cell:>9} ")).collect();
-        format!("{cells} {name}\n")
-    };
+    let row = |cells: [String; 6], name: &str| [&cells[..columns], &[name.to_owned()]].concat();
+    // A long name displaces the bytes of events, and then those of reads.
+    let table = |rows: &[Vec<String>]| screen.table(rows, columns, &[5, 3]);
     let head = |name| {
         let names = ["WRITES/s", "BYTES/s", "READS/s", "BYTES/s", "EVENTS/s", "BYTES/s"];
         row(names.map(str::to_owned), name)
@@ -116,20 +108,24 @@ fn tables(context: &Context, report: &TopResponse) -> String {
     out.extend(
         report.warnings.iter().map(|it| format!("Warning: {}\n", text::line(it.as_bytes()))),
     );
-    out += &head("PREFIX");
-    out += &line(&report.total.clone().unwrap_or_default(), "(in total)");
-    out.extend(report.prefixes.iter().map(|it| match it.name.is_empty() {
+    let total = report.total.clone().unwrap_or_default();
+    let mut rows = vec![head("PREFIX"), line(&total, "(in total)")];
+    rows.extend(report.prefixes.iter().map(|it| match it.name.is_empty() {
         true => line(it, "(all keys)"),
         false => line(it, &context.show(&it.name)),
     }));
+    out += &table(&rows);
     if report.users.iter().any(|it| !it.name.is_empty()) {
-        out += &format!("\n{}", head("USER"));
-        out.extend(report.users.iter().map(|it| line(it, &user(&it.name))));
+        let mut rows = vec![head("USER")];
+        rows.extend(report.users.iter().map(|it| line(it, &user(&it.name))));
+        out += &format!("\n{}", table(&rows));
     }
     if !report.slowest.is_empty() {
-        out +=
-            &format!("\n{}", slow_row(["SLOWEST", "RESPONSE", "METHOD", "USER", "CLIENT", "KEY"]));
-        out.extend(report.slowest.iter().map(|it| slow_line(context, it)));
+        let names = ["SLOWEST", "RESPONSE", "METHOD", "USER", "CLIENT", "KEY"];
+        let mut rows = vec![names.map(str::to_owned).to_vec()];
+        rows.extend(report.slowest.iter().map(|it| slow_row(context, it)));
+        // A long key displaces the client, and then the size of the response.
+        out += &format!("\n{}", screen.table(&rows, 2, &[4, 1]));
     }
     out
 }
@@ -138,24 +134,20 @@ fn user(name: &[u8]) -> String {
     if name.is_empty() { "(no user)".to_owned() } else { text::word(name) }
 }
 
-fn slow_row([time, size, method, user, client, key]: [&str; 6]) -> String {
-    format!("{time:>9} {size:>9}  {method:<12} {user:<10} {client:<21} {key}\n")
-}
-
-fn slow_line(context: &Context, request: &SlowRequest) -> String {
+fn slow_row(context: &Context, request: &SlowRequest) -> Vec<String> {
     let keys = match (&request.key[..], &request.range_end[..]) {
         ([], []) => String::new(),
         (key, []) => context.show(key),
         (key, end) => format!("{} to {}", context.show(key), context.show(end)),
     };
-    slow_row([
-        &format!("{:.1} ms", request.duration_us as f64 / 1000.0),
-        &text::size(request.response_bytes),
-        &text::line(request.method.as_bytes()),
-        &user(request.user.as_bytes()),
-        &text::line(request.client.as_bytes()),
-        &keys,
-    ])
+    vec![
+        format!("{:.1} ms", request.duration_us as f64 / 1000.0),
+        text::size(request.response_bytes),
+        text::line(request.method.as_bytes()),
+        user(request.user.as_bytes()),
+        text::line(request.client.as_bytes()),
+        keys,
+    ]
 }
 
 fn json(report: &TopResponse) -> Value {

@@ -16,8 +16,8 @@ use proto::quorate::v1::{HistoryRequest, HistoryResponse};
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
-use super::watch::{COMPACTED, Watch};
-use crate::{Cluster, Explorer};
+use super::watch::Watch;
+use crate::{COMPACTED, Cluster, Explorer};
 
 /// The silence after which a watch is asked whether it has caught up.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(150);

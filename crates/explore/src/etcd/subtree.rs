@@ -5,7 +5,7 @@ use tonic::{Code, Status};
 
 use super::scan::Scan;
 use super::span::{self, Span};
-use crate::Cluster;
+use crate::{Cluster, code_of};
 
 /// The keys with one prefix that the caller may read, at one revision.
 pub struct Subtree<'a> {
@@ -41,7 +41,7 @@ impl<'a> Subtree<'a> {
             is_restricted: false,
         };
         match subtree.add(wanted.clone()).await {
-            Err(denied) if denied.code() == Code::PermissionDenied => {
+            Err(denied) if code_of(&denied) == Code::PermissionDenied => {
                 subtree.is_restricted = true;
                 for span in span::readable(cluster, &wanted, denied).await? {
                     subtree.add(span).await?;

@@ -9,10 +9,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
-use crate::Cluster;
-
-/// etcd's error for a revision that is no longer stored.
-pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+use crate::{COMPACTED, Cluster};
 
 pub(crate) struct Watch {
     requests: mpsc::Sender<RequestUnion>,

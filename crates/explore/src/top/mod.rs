@@ -12,6 +12,7 @@
 //! *Invariants.* No member is counted twice. A source that fails delays at most one response, and
 //! is retried until it works again.
 
+mod hosts;
 mod merge;
 mod source;
 mod writes;
@@ -21,13 +22,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyspace::Grouping;
-use proto::etcdserverpb::{Member, MemberListRequest};
+use proto::etcdserverpb::{Member, MemberListRequest, MemberListResponse};
 use proto::quorate::v1::{TopRequest, TopResponse};
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
-use tonic::{Code, Status};
+use tonic::Status;
 
-use crate::{Cluster, is_unimplemented};
+use crate::{Cluster, TOO_MANY_REQUESTS, is_refusal, is_unimplemented};
+use hosts::Hosts;
 use source::Source;
 
 /// How late a report may be before its source counts as missing.
@@ -39,8 +40,8 @@ const MEMBERS_INTERVAL: Duration = Duration::from_secs(15);
 pub struct Top {
     cluster: Arc<dyn Cluster>,
     request: TopRequest,
-    /// Notified by a source that finds a member without the Top call.
-    needs_watch: Arc<Notify>,
+    /// The sources add the members that lack the Top call.
+    hosts: Arc<Hosts>,
     endpoint: Source,
     watch: Source,
     members: BTreeMap<u64, (Member, Source)>,
@@ -53,23 +54,25 @@ impl Top {
         cluster: Arc<dyn Cluster>,
         request: &TopRequest,
     ) -> Result<Top, Status> {
-        let members = match member_list(&*cluster).await {
+        let list = match member_list(&*cluster).await {
             // A learner does not list the members, so only its own clients can be observed.
-            Err(status) if status.message() == rpc::status::LEARNER => Vec::new(),
+            Err(status) if status.message() == rpc::status::LEARNER => {
+                MemberListResponse::default()
+            }
             result => result?,
         };
-        let needs_watch = Arc::new(Notify::new());
+        let (hosts, cluster_id) = (Arc::default(), list.header.unwrap_or_default().cluster_id);
         let mut top = Top {
-            endpoint: Source::member(Ok(Arc::clone(&cluster)), request, &needs_watch),
-            watch: Source::watch(&cluster, request, &needs_watch),
+            endpoint: Source::member(Ok(Arc::clone(&cluster)), false, request, &hosts),
+            watch: Source::watch(cluster_id, request, &hosts),
             cluster,
             request: request.clone(),
-            needs_watch,
+            hosts,
             members: BTreeMap::new(),
             listed_at: Instant::now(),
             has_reported: false,
         };
-        top.observe(members);
+        top.observe(list.members);
         Ok(top)
     }
 
@@ -79,7 +82,7 @@ impl Top {
         for member in members.into_iter().filter(|member| !member.client_ur_ls.is_empty()) {
             self.members.entry(member.id).or_insert_with(|| {
                 let connection = self.cluster.member(&member.client_ur_ls);
-                (member, Source::member(connection, &self.request, &self.needs_watch))
+                (member, Source::member(connection, true, &self.request, &self.hosts))
             });
         }
     }
@@ -89,15 +92,17 @@ impl Top {
     pub async fn next(&mut self) -> Result<TopResponse, Status> {
         if self.listed_at.elapsed() >= MEMBERS_INTERVAL {
             self.listed_at = Instant::now();
-            if let Ok(Ok(members)) = timeout(GRACE, member_list(&*self.cluster)).await {
-                self.observe(members);
+            if let Ok(Ok(list)) = timeout(GRACE, member_list(&*self.cluster)).await {
+                self.observe(list.members);
             }
         }
         let Grouping { interval, limit, .. } = Grouping::of(&self.request);
         let end = Instant::now() + interval;
         let mut round = self.collect(end + GRACE).await;
         if round.reports.is_empty() && round.writes.is_none() {
-            let is_final = |status: &&Status| !self.has_reported || is_refusal(status);
+            let is_final = |status: &&Status| {
+                is_refusal(status) || !self.has_reported && status.message() != TOO_MANY_REQUESTS
+            };
             if let Some(status) = round.errors.iter().find(is_final) {
                 return Err(status.clone());
             }
@@ -175,12 +180,7 @@ impl Round {
     }
 }
 
-/// Whether a retry would fail in the same way.
-fn is_refusal(status: &Status) -> bool {
-    matches!(status.code(), Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated)
-}
-
-async fn member_list(cluster: &dyn Cluster) -> Result<Vec<Member>, Status> {
+async fn member_list(cluster: &dyn Cluster) -> Result<MemberListResponse, Status> {
     let request = MemberListRequest { linearizable: false };
-    Ok(cluster.call(&rpc::cluster::MEMBER_LIST, &request).await?.members)
+    cluster.call(&rpc::cluster::MEMBER_LIST, &request).await
 }

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use keyspace::Grouping;
 use proto::quorate::v1::{TopRequest, TopResponse};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
+use super::hosts::{Host, Hosts};
 use super::{GRACE, writes};
 use crate::{Cluster, is_unimplemented};
 
@@ -34,41 +35,52 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Follows the Top call of a member, and notifies `needs_watch` if the member lacks it.
+    /// Follows the Top call of a member or of the caller's endpoints. A connection that lacks the
+    /// call is offered to `hosts`.
     pub(super) fn member(
         member: Result<Arc<dyn Cluster>, Status>,
+        is_member: bool,
         request: &TopRequest,
-        needs_watch: &Arc<Notify>,
+        hosts: &Arc<Hosts>,
     ) -> Source {
-        let (request, needs_watch) = (request.clone(), Arc::clone(needs_watch));
+        let (request, hosts) = (request.clone(), Arc::clone(hosts));
         Source::spawn(|reports| async move {
             loop {
                 let Err(status) = match &member {
                     Ok(member) => follow(&**member, &request, &reports).await,
                     Err(status) => Err(status.clone()),
                 };
-                let is_etcd = is_unimplemented(&status);
-                if is_etcd {
-                    needs_watch.notify_one();
-                }
+                let etcd = member.clone().ok().filter(|_| is_unimplemented(&status));
                 let _ = reports.try_send(Err(status));
-                sleep(if is_etcd { ETCD_RETRY_INTERVAL } else { RETRY_INTERVAL }).await;
+                if let Some(cluster) = etcd {
+                    let host = Arc::new(Host { cluster, is_member });
+                    hosts.add(&host);
+                    sleep(ETCD_RETRY_INTERVAL).await;
+                } else {
+                    sleep(RETRY_INTERVAL).await;
+                }
             }
         })
     }
 
-    /// Counts the writes that a watch shows, from the moment at which `needs_watch` is notified.
-    pub(super) fn watch(
-        cluster: &Arc<dyn Cluster>,
-        request: &TopRequest,
-        needs_watch: &Arc<Notify>,
-    ) -> Source {
-        let (cluster, needs_watch) = (Arc::clone(cluster), Arc::clone(needs_watch));
-        let request = request.clone();
+    /// Counts the writes that a watch on one of `hosts` shows, and moves to the next host after a
+    /// failure. `cluster_id` is 0 if it is unknown.
+    pub(super) fn watch(cluster_id: u64, request: &TopRequest, hosts: &Arc<Hosts>) -> Source {
+        let (request, hosts) = (request.clone(), Arc::clone(hosts));
         Source::spawn(|reports| async move {
-            needs_watch.notified().await;
+            let mut failures = 0;
             loop {
-                let Err(status) = writes::follow(&*cluster, &request, &reports).await;
+                let host = hosts.next().await;
+                let opened = timeout(OPEN_TIMEOUT, writes::open(&*host, cluster_id, &request));
+                let Err(status) = match opened.await.unwrap_or_else(|_| Err(no_answer())) {
+                    Ok(watch) => writes::follow(watch, &request, &reports).await,
+                    Err(_) if failures + 1 < hosts.count() => {
+                        failures += 1;
+                        continue;
+                    }
+                    Err(status) => Err(status),
+                };
+                failures = 0;
                 let _ = reports.try_send(Err(status));
                 sleep(RETRY_INTERVAL).await;
             }

@@ -17,22 +17,33 @@ use crate::{Cluster, Subtree};
 /// The most groups in one interval. Writes to further groups count only towards the total.
 const GROUPS_MAX: usize = 20_000;
 
-/// Sends a report after each interval, until the watch fails.
-pub(super) async fn follow(
+/// Watches the keys of `request` that the caller may read.
+pub(super) async fn open(
     cluster: &dyn Cluster,
+    cluster_id: u64,
     request: &TopRequest,
-    reports: &Reports,
-) -> Result<Infallible, Status> {
-    let grouping = Grouping::of(request);
+) -> Result<Watch, Status> {
     let subtree = Subtree::open(cluster, &request.prefix, 0, true).await?;
+    // An advertised URL such as localhost:2379 may lead elsewhere from the caller's machine.
+    if cluster_id != 0 && subtree.header.cluster_id != cluster_id {
+        return Err(Status::unavailable("a member's client URL leads to another cluster"));
+    }
     let watchers = subtree.spans.iter().map(|span| WatchCreateRequest {
         key: span.start.clone(),
         range_end: span.range_end(),
         ..WatchCreateRequest::default()
     });
     let watchers: Vec<WatchCreateRequest> = watchers.collect();
-    let mut watch = Watch::open(cluster, watchers).await?;
-    let mut header = Some(subtree.header);
+    Watch::open(cluster, watchers).await
+}
+
+/// Sends a report after each interval, until the watch fails.
+pub(super) async fn follow(
+    mut watch: Watch,
+    request: &TopRequest,
+    reports: &Reports,
+) -> Result<Infallible, Status> {
+    let (grouping, mut header) = (Grouping::of(request), None);
     loop {
         let start = Instant::now();
         let end = start + grouping.interval;

@@ -16,7 +16,7 @@ use cli::failure::{self, Failure, Outcome, bad_args};
 use explore::Subtree;
 
 use super::format::{self, Summary};
-use crate::explore::{Context, QUOTED, REV, argument, failed, nothing, number, text};
+use crate::explore::{Context, QUOTED, REV, argument, as_error, failed, nothing, number, text};
 
 pub(crate) static EXPORT: Command = Command {
     name: "export",
@@ -111,7 +111,7 @@ impl Export<'_> {
         let directory = File::open(path.parent().unwrap_or(&path)).map_err(unwritable)?;
         let part = tempfile::NamedTempFile::with_prefix_in(".export-", path.with_file_name(""));
         let part = part.map_err(|error| unwritable(error.kind().into()))?;
-        let _cleanup = Cleanup::of(part.path())?;
+        let _cleanup = Cleanup::of(part.path()).map_err(as_error)?;
         let leased = fill(part.as_file()).await?;
         part.as_file().sync_all().map_err(unwritable)?;
         part.persist(&path).map_err(|failed| unwritable(failed.error))?;

@@ -23,8 +23,8 @@ use cli::flag::Flag;
 use serde_json::{Value, json};
 
 use super::format::{Reader, invalid, unreadable};
-use crate::explore::{Context, QUOTED, argument, encoded, failed, text};
-use crate::guarded::{self, Write};
+use crate::explore::{Context, QUOTED, argument, as_error, encoded, failed, text};
+use crate::guarded::{self, Applied, Write};
 
 pub(crate) static IMPORT: Command = Command {
     name: "import",
@@ -33,8 +33,9 @@ pub(crate) static IMPORT: Command = Command {
     long: "Write the keys of an export to the cluster. The file - is stdin.\n\n\
            The entire file is checked first. Then the changes are listed, and are made after you\n\
            confirm them. Keys that are not in the file stay. A key that is written or deleted\n\
-           after the preview is skipped, and the exit code is then 1. The changes are made in\n\
-           several transactions, not atomically. It is safe to repeat the command.\n\n\
+           after the preview is skipped, and the exit code is then 1; after an error, it is 2.\n\
+           The changes are made in several transactions, not atomically. It is safe to repeat\n\
+           the command.\n\n\
            A key that had a lease is skipped, because it would never expire. A key that has a\n\
            lease in the cluster keeps it.",
     example: "{tool} import app.jsonl --dry-run\n\
@@ -84,6 +85,15 @@ struct Import {
 }
 
 async fn run(call: &mut Call) -> Outcome {
+    match import(call).await.map_err(as_error)? {
+        Some(applied) if applied.has_failed() => applied.outcome().map_err(as_error),
+        Some(applied) => applied.outcome(),
+        None => Ok(()),
+    }
+}
+
+/// Previews and makes the changes, and prints the result. Returns `None` if none were attempted.
+async fn import(call: &mut Call) -> Outcome<Option<Applied>> {
     let mut import = load(call)?;
     let context = Context::open(call, "Comparing").await?;
     import.compare(&context).await?;
@@ -95,16 +105,22 @@ async fn run(call: &mut Call) -> Outcome {
     let changes: Vec<&Item> = import.items.iter().filter(is_write).collect();
     let is_idle = changes.is_empty() || call.values.bool("dry-run");
     if is_json && is_idle {
-        return cli::output::print_line(import.json(0));
+        return cli::output::print_line(import.json(0)).map(|()| None);
     } else if is_json && !call.values.bool("yes") {
         return Err(failure::bad_args("with -w json, pass --dry-run or --yes"));
     } else if !is_json {
-        import.preview(show)?;
+        import.preview(show).map_err(|failure| match is_idle {
+            true => failure,
+            false => {
+                guarded::not_printed("nothing was changed: cannot print the preview", &failure)
+            }
+        })?;
     }
     if changes.is_empty() {
-        return cli::output::print_line("There is nothing to change.");
+        return cli::output::print_line("There is nothing to change.").map(|()| None);
     } else if is_idle {
-        return cli::output::print_line("Nothing was changed, because this is a dry run.");
+        return cli::output::print_line("Nothing was changed, because this is a dry run.")
+            .map(|()| None);
     } else if !call.values.bool("yes") {
         guarded::confirm().await?;
     }
@@ -112,12 +128,13 @@ async fn run(call: &mut Call) -> Outcome {
         let (key, value) = (item.key.clone(), Some(value(&import.values, item)?.into()));
         Ok(Write { key, value, lease: item.lease, mod_revision: item.mod_revision })
     };
-    let applied = guarded::apply(&cluster, &changes, write).await;
-    if is_json {
-        cli::output::print_line(import.json(applied.done()))?;
-        return applied.outcome();
-    }
-    applied.conclude(show)
+    let mut applied = guarded::apply(&cluster, &changes, write).await;
+    let printed = match is_json {
+        true => cli::output::print_line(import.json(applied.done())),
+        false => applied.print(show),
+    };
+    applied.record(printed);
+    Ok(Some(applied))
 }
 
 /// Reads and checks the entire file.
