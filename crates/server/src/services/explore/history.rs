@@ -6,6 +6,7 @@ use base::Revision;
 use bytes::Bytes;
 use grpc::Status;
 use keyspace::{HISTORY_PAGE_ITEMS, PAGE_BYTES_MAX, page_items};
+use node::requests::Rejected;
 use proto::etcdserverpb::ResponseHeader;
 use proto::mvccpb::event::EventType;
 use proto::mvccpb::{Event, KeyValue};
@@ -38,10 +39,13 @@ impl Job for History {
     }
 
     fn start(request: &HistoryRequest, _: &Readable, at: Revision) -> Result<Self, Status> {
+        if request.revision > at.get() {
+            return Err(Rejected::FutureRevision.into());
+        }
         Ok(Self {
             key: request.key.clone(),
             limit: page_items(request.limit, HISTORY_PAGE_ITEMS),
-            upto: if request.revision > 0 { at.min(Revision(request.revision)) } else { at },
+            upto: if request.revision > 0 { Revision(request.revision) } else { at },
             page_bytes: 0,
             page: HistoryResponse::default(),
         })
