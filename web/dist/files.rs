@@ -2,6 +2,7 @@
 [
     ("app.css", include_bytes!("app.css")),
     ("app.js", include_bytes!("app.js")),
+    ("chunk-2.js", include_bytes!("chunk-2.js")),
     ("chunk.js", include_bytes!("chunk.js")),
     ("codemirror.js", include_bytes!("codemirror.js")),
     ("icon.svg", include_bytes!("icon.svg")),

@@ -179,3 +179,23 @@ browserTest("a rename that loses its connection accounts for every key", async (
   const done = [...report.matchAll(/^done\t.*\t(.*)$/gm)].map(([, target]) => target);
   assert.deepEqual(done, await cluster.api.keys("/t/moved/"));
 });
+
+for (const product of ["quorate", "etcd"] as const) {
+  browserTest(`a rename that fills ${product} says what it did`, async ({ open, start }) => {
+    const cluster = await start({ product, flags: ["--quota-backend-bytes=1500000"] });
+    const { api } = cluster;
+    for (let n = 0; n < 10; n++) await api.put(`/a/${n}`, "x".repeat(100_000));
+    const page = await open(await cluster.startConsole(), "#/keys?prefix=/a/");
+    await press(page, "Rename prefix");
+    await page.getByLabel("New prefix").fill("/b/");
+    await press(page, "Preview", "Rename 10 keys");
+    await waitForText(page, ["The database is full", "--quota-backend-bytes"]);
+    const moved = (await api.keys("/b/")).length;
+    await waitForText(page, [`${moved} keys were renamed`]);
+    assert.equal(await page.getByText("perhaps").count(), 0);
+    if (product === "etcd") return;
+    await press(page, "Close");
+    await page.evaluate(() => (location.hash = "#/keys?view=space&prefix=/"));
+    await waitForText(page, ["deleted /a/0"]);
+  });
+}

@@ -17,7 +17,7 @@ browserTest("the overview follows a cluster from healthy to gone", async ({ open
   await page.getByRole("row", { name: /member-3 unreachable/ }).waitFor();
 
   await cluster.member(1).program.kill();
-  await waitForText(page, ["No quorum", "Leader None", "Writes need 2 of 3 voters"]);
+  await waitForText(page, ["No quorum", "Leader None", "but only 1 answers", "utl rescue"]);
   await checkAccessibility(page);
 
   await cluster.member(0).program.kill();

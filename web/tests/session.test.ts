@@ -1,7 +1,9 @@
 // The frame of the console: the one-time link, the login, the keyboard and the theme.
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { addUser, browserTest, checkAccessibility, go, logIn } from "./harness/index.ts";
 import { passwordOf, shared, waitForText } from "./harness/index.ts";
+import { binaries } from "./harness/process.ts";
 
 browserTest("a link admits one browser, with all its tabs", async ({ open }) => {
   const { cluster } = await shared.quorate();
@@ -75,4 +77,49 @@ browserTest("the keyboard reaches every page, and the theme is remembered", asyn
   assert.equal(await page.evaluate(() => getComputedStyle(document.body).colorScheme), "dark");
   await go(page, "#/nowhere");
   await heading("Not found");
+});
+
+browserTest("a login without a quorum says what it lacks", async ({ open, start }) => {
+  const cluster = await start({ size: 2, flags: ["--enable-console"] });
+  await cluster.api.call("auth/role/add", { name: "root" });
+  await addUser(cluster.api, "root", ["root"]);
+  await cluster.enableAuth();
+  await cluster.member(1).program.kill();
+  const [form, site] = await Promise.all([
+    open(cluster.memberConsole(), "#/overview"),
+    cluster.startConsole({ user: "root" }),
+  ]);
+  await form.getByLabel("User", { exact: true }).fill("root");
+  await form.getByLabel("Password").fill(passwordOf("root"));
+  await form.keyboard.press("Enter");
+  const overview = await open(site, "#/overview");
+  await waitForText(overview, ["a login needs a quorum", "has no leader"]);
+  await waitForText(form, ["A login needs a quorum"]);
+});
+
+browserTest("an edit survives a new login, and its error does not", async ({ open, start }) => {
+  const cluster = await start({ flags: ["--enable-console"] });
+  await cluster.api.put("/note", "a\rb");
+  await cluster.api.call("auth/role/add", { name: "root" });
+  await addUser(cluster.api, "root", ["root"]);
+  await addUser(cluster.api, "bob", ["root"]);
+  await cluster.enableAuth();
+  const page = await open(cluster.memberConsole(), "#/keys?key=/note");
+  const press = (name: string) => page.getByRole("button", { name, exact: true }).click();
+  await logIn(page, "bob");
+  await press("Edit");
+  await page.locator(".cm-specialChar", { hasText: "\\r" }).waitFor();
+  await page.keyboard.type("x");
+  await press("Review");
+  await waitForText(page, ["xa‹\\r›b"]);
+  const command = await page.locator("dialog .command code").innerText();
+  await cluster.api.call("auth/user/changepw", { name: "bob", password: "new" });
+  await press("Save");
+  await page.getByLabel("Password").fill("new");
+  await press("Log in");
+  await page.getByText("Login required").waitFor({ state: "detached" });
+
+  const script = `etcdctl() { "$0" ctl "$@"; }; PASSWORD=new; ${command}`;
+  execFileSync("bash", ["-c", script, binaries.quorate()]);
+  assert.equal(await cluster.api.get("/note"), "xa\rb");
 });

@@ -12,6 +12,8 @@ export type ErrorKind =
   /** The user lacks a permission, or the console is read-only. */
   | "refused"
   | "compacted"
+  /** The database has reached its quota. The write that raises the alarm may still be applied. */
+  | "full"
   | "failed";
 
 export class ApiError extends Error {
@@ -47,7 +49,7 @@ export function errorFromBody(body: ErrorBody): ApiError {
   const code = body.code ?? body.grpc_code ?? 0;
   const message = (body.message ?? "unknown error")
     .replace(/^rpc error: code = \w+ desc = /, "")
-    .replace(/^etcdserver: /, "");
+    .replace(/^(etcdserver: )?(mvcc: )?/, "");
   return new ApiError(body.session ? "session" : classify(code, message), message, code);
 }
 
@@ -56,6 +58,7 @@ function classify(code: number, message: string): ErrorKind {
   if (code === UNAUTHENTICATED || needsLogin.test(message)) return "login";
   if (code === PERMISSION_DENIED || message === "permission denied") return "refused";
   if (code === UNAVAILABLE || code === DEADLINE_EXCEEDED) return "unavailable";
+  if (message === "database space exceeded") return "full";
   return message.endsWith("required revision has been compacted") ? "compacted" : "failed";
 }
 

@@ -47,7 +47,7 @@ export function Layout({ isDisconnected }: { isDisconnected: boolean }) {
           </Notice>
         )}
       </header>
-      <main id="content" ref={main} tabIndex={-1}>
+      <main id="content" data-page={page} ref={main} tabIndex={-1}>
         <Content key={page} entry={current} />
       </main>
     </div>

@@ -51,6 +51,12 @@ export function LoginForm() {
         <input ref={password} type="password" autocomplete="current-password" />
       </Field>
       <ErrorNotice error={action.error} />
+      {action.error?.kind === "unavailable" && (
+        <p>
+          A login needs a quorum, so the cluster probably has none. Start or reconnect its members.
+          Each member's <code>/health</code> and <code>/metrics</code> need no login.
+        </p>
+      )}
       <button class="primary" aria-busy={action.isRunning}>
         Log in
       </button>

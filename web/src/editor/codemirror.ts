@@ -14,6 +14,7 @@ import { EditorView, highlightSpecialChars, keymap, lineNumbers } from "@codemir
 import { tags } from "@lezer/highlight";
 
 import type { Syntax } from "../values/highlight.ts";
+import { escapeCharacter, INVISIBLE } from "../values/text.ts";
 
 /** After this time the diff becomes coarser instead of blocking the page. */
 const DIFF_TIMEOUT_MS = 300;
@@ -36,7 +37,7 @@ const theme = EditorView.theme({
   ".cm-lineNumbers .cm-gutterElement": { minWidth: "4ch" },
   ".cm-panels": { background: "var(--surface-muted)", color: "var(--text)" },
   ".cm-button, .cm-textfield": { background: "transparent", color: "inherit" },
-  ".cm-specialChar": { color: "var(--code-literal)" },
+  ".cm-specialChar": { background: "var(--warning-soft)", color: "var(--warning)" },
   ".cm-collapsedLines": { background: "var(--surface-muted)", color: "var(--text-muted)" },
   ".cm-deletedChunk": { background: "var(--bad-soft)" },
   "&.cm-merge-b .cm-changedLine": { background: "var(--good-soft)" },
@@ -50,6 +51,14 @@ const theme = EditorView.theme({
   "&.cm-merge-b .cm-line, &.cm-merge-b .cm-deletedChunk": { paddingLeft: "16px" },
 });
 
+/** CodeMirror's default is a control picture such as U+240D, which many fonts lack. */
+function renderEscape(code: number): HTMLElement {
+  const element = document.createElement("span");
+  element.className = "cm-specialChar";
+  element.textContent = escapeCharacter(String.fromCodePoint(code));
+  return element;
+}
+
 function mount(host: HTMLElement, doc: string, label: string, extensions: Extension): EditorView {
   const root = host.shadowRoot ?? host.attachShadow({ mode: "open" });
   return new EditorView({
@@ -61,7 +70,7 @@ function mount(host: HTMLElement, doc: string, label: string, extensions: Extens
       EditorState.lineSeparator.of("\n"),
       EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),
       EditorView.lineWrapping,
-      highlightSpecialChars({ addSpecialChars: /[\r\u00a0]/ }),
+      highlightSpecialChars({ addSpecialChars: INVISIBLE, render: renderEscape }),
       lineNumbers(),
       theme,
       extensions,

@@ -49,7 +49,10 @@ export function RevokeDialog(props: { id: bigint; onClose: () => void; onRevoked
     <Dialog title={`Revoke lease ${formatId(id)}?`} onClose={onClose} actions={actions}>
       <Loaded load={lease}>{(data) => <Consequences id={id} lease={data} />}</Loaded>
       <Command of={{ run: "lease revoke", args: [formatId(id)] }} />
-      <ErrorNotice error={action.error} />
+      <ErrorNotice
+        error={action.error}
+        needs="You must be allowed to write all keys of the lease."
+      />
     </Dialog>
   );
 }

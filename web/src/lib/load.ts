@@ -78,7 +78,7 @@ export interface Action {
 }
 
 export function useAction(): Action {
-  const [state, setState] = useState<{ isRunning: boolean; error?: ApiError }>({
+  const [state, setState] = useState<{ isRunning: boolean; error?: ApiError; epoch?: number }>({
     isRunning: false,
   });
   const run = (task: () => Promise<unknown>) => {
@@ -86,8 +86,11 @@ export function useAction(): Action {
     setState({ isRunning: true });
     task().then(
       () => setState({ isRunning: false }),
-      (thrown) => setState({ isRunning: false, error: toApiError(thrown) }),
+      (thrown) =>
+        setState({ isRunning: false, error: toApiError(thrown), epoch: connection.get().epoch }),
     );
   };
-  return { run, isRunning: state.isRunning, error: state.error };
+  const { epoch } = useStore(connection);
+  const hasLoggedInSince = state.error?.kind === "login" && state.epoch !== epoch;
+  return { run, isRunning: state.isRunning, error: hasLoggedInSince ? undefined : state.error };
 }

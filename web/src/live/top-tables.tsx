@@ -92,7 +92,7 @@ export function SlowTable({ requests }: { requests: SlowRequest[] }) {
         <tr>
           <th>Method</th>
           <th>Keys</th>
-          <th>User</th>
+          <th>User or host</th>
           <th>Client</th>
           <th class="number">Response</th>
           <th class="number">Duration</th>

@@ -110,7 +110,7 @@ function Tables({ reports }: { reports: TopResponse[] }) {
       {!isWritesOnly && (
         <>
           <Panel title="By user" actions={unit} class="top-table" flush>
-            <TrafficTable heading="User" rows={users} name={userCell} {...table} />
+            <TrafficTable heading="User or host" rows={users} name={userCell} {...table} />
           </Panel>
           <Panel title="Slowest requests" flush>
             <SlowTable requests={slowest} />

@@ -4,7 +4,7 @@ import { formatId, formatPercent } from "../lib/format.ts";
 import { href } from "../lib/router.ts";
 import { Command, Notice } from "../ui/index.ts";
 import type { BackupSummary } from "./backup.ts";
-import { quotaFraction, quotaTone } from "./summary.ts";
+import { quorumProblem, quotaFraction, quotaTone } from "./summary.ts";
 import type { Condition, MemberSummary, Summary } from "./summary.ts";
 
 const REMEDIES: Record<Exclude<Condition, "healthy">, [problem: string, remedy: string]> = {
@@ -22,7 +22,7 @@ interface Props {
 }
 
 export function Problems({ summary, alarms, backup }: Props) {
-  const { members, healthyVoters, quorum, voters } = summary;
+  const { members, healthyVoters, quorum } = summary;
   const raisers = (kind: Alarm["alarm"]) =>
     alarms
       .filter(({ alarm }) => alarm === kind)
@@ -33,10 +33,9 @@ export function Problems({ summary, alarms, backup }: Props) {
     <>
       {healthyVoters < quorum && (
         <Notice tone="bad">
-          <strong>
-            Writes need {quorum} of {voters} voters, and {healthyVoters} can be seen to work.
-          </strong>{" "}
-          Start or reconnect the others. If they are lost for good, restore a backup.
+          <strong>{quorumProblem(summary)}</strong> Start or reconnect the members. If a majority is
+          lost for good, <code>quorate utl rescue</code> creates a new cluster from the data
+          directory of a surviving member. If no directory is left, restore a backup.
         </Notice>
       )}
       {raisers("CORRUPT") && (

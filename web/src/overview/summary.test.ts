@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { overviewResponse } from "../api/explorer.ts";
 import { summarizeBackup } from "./backup.ts";
-import { summarize, verdict } from "./summary.ts";
+import { quorumProblem, summarize, verdict } from "./summary.ts";
 
 function member(ID: number, status?: object, rest: object = {}) {
   const healthy = { leader: 1, raftTerm: 8, raftIndex: 100, raftAppliedIndex: 100 };
@@ -48,6 +48,14 @@ test("a minority is never called a quorum", () => {
   const refusing = member(2, undefined, { is_reachable: true });
   const { title, rows } = judge([member(1, {}), refusing, member(3)]);
   assert.deepEqual([title, rows[1]], ["Quorum unconfirmed", "voter, unknown"]);
+});
+
+test("a lost quorum is explained by the voters that answer", () => {
+  const problem = (...members: object[]) => quorumProblem(judge(members));
+  const [first, second] = [member(1, { leader: 0 }), member(2, { leader: 0 })];
+  assert.match(problem(first, member(2), member(3)), /2 of 3 voters, but only 1 answers/);
+  assert.match(problem(first, second, member(3)), /they have no leader/);
+  assert.match(problem(member(1, {}), second, member(3)), /only 1 is known to be healthy/);
 });
 
 test("a lag is a fault only if it lasts", () => {

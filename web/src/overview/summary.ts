@@ -118,6 +118,20 @@ export function quotaTone(fraction: number): Tone | undefined {
   return fraction > 0.8 ? "warning" : undefined;
 }
 
+/** Says why fewer than a quorum of the voters are healthy. */
+export function quorumProblem({ members, leader, voters, healthyVoters, quorum }: Summary): string {
+  const need = `Writes need ${quorum} of ${plural(voters, "voter")}`;
+  const only = (count: number, one: string, many: string) =>
+    count === 0 ? `none ${one}` : `only ${count} ${count === 1 ? one : many}`;
+  const answering = members.filter((m) => m.role !== "learner" && (m.status || m.is_reachable));
+  if (answering.length < quorum)
+    return `${need}, but ${only(answering.length, "answers", "answer")}.`;
+  if (!leader && answering.every(({ status }) => status)) {
+    return `${need}. Enough voters answer, but they have no leader.`;
+  }
+  return `${need}, but ${only(healthyVoters, "is", "are")} known to be healthy.`;
+}
+
 export interface Verdict {
   tone: Tone;
   title: string;

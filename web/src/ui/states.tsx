@@ -2,6 +2,7 @@
 import type { ComponentChildren } from "preact";
 import type { ApiError, ErrorKind } from "../api/error.ts";
 import type { Load } from "../lib/load.ts";
+import { href } from "../lib/router.ts";
 import { Notice } from "./parts.tsx";
 
 export function Loading({ label = "Loading…" }: { label?: string }) {
@@ -28,6 +29,7 @@ const TITLES: Record<ErrorKind, string> = {
   login: "Login required",
   refused: "Refused",
   compacted: "The revision was compacted",
+  full: "The database is full",
   failed: "The request failed",
 };
 
@@ -60,11 +62,22 @@ export function Failure({ error, needs, retry }: FailureProps) {
 }
 
 /** The error of an action, or nothing if there is none. */
-export function ErrorNotice({ error }: { error: ApiError | undefined }) {
+export function ErrorNotice({ error, needs }: { error?: ApiError; needs?: ComponentChildren }) {
   if (!error) return null;
   return (
     <Notice tone="bad">
-      <strong>{TITLES[error.kind]}.</strong> {sentence(error.message)}
+      <strong>{TITLES[error.kind]}.</strong> {sentence(error.message)}{" "}
+      {error.kind === "refused" && needs}
+      {error.kind === "full" && (
+        <>
+          Delete keys and compact the history, or raise <code>--quota-backend-bytes</code>, and then
+          clear the alarm. The{" "}
+          <a href={href("overview")} target="_blank">
+            overview
+          </a>{" "}
+          shows the commands.
+        </>
+      )}
     </Notice>
   );
 }

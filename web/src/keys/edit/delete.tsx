@@ -43,7 +43,7 @@ export function DeleteDialog({ entry, onClose }: { entry: Entry; onClose: () => 
           <strong>Nothing was deleted.</strong> The key was changed or deleted after you opened it.
         </Notice>
       )}
-      <ErrorNotice error={deleting.error} />
+      <ErrorNotice error={deleting.error} needs="You must be allowed to read and write the key." />
     </Dialog>
   );
 }

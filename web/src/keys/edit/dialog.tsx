@@ -157,8 +157,11 @@ export function EditDialog(props: Props) {
         />
       )}
       {edit.problem && <Notice tone="bad">{edit.problem}</Notice>}
-      <ErrorNotice error={edit.saving.error} />
-      {edit.saving.error?.isTransient && (
+      <ErrorNotice
+        error={edit.saving.error}
+        needs="You must be allowed to read and write the key."
+      />
+      {(edit.saving.error?.isTransient || edit.saving.error?.kind === "full") && (
         <p>The value may have been saved. It is safe to save again, which checks the key first.</p>
       )}
     </Dialog>

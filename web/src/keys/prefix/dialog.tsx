@@ -11,7 +11,7 @@ import { KEY_HINT, Name } from "../parts.tsx";
 import type { Operation, Plan, Request } from "./plan.ts";
 import { PlanView } from "./plan-view.tsx";
 import { preview } from "./preview.ts";
-import { Progress, ReportView } from "./report-view.tsx";
+import { NEEDS, Progress, ReportView } from "./report-view.tsx";
 import { type Report, run } from "./run.ts";
 
 const VERBS = { copy: "Copy", rename: "Rename", delete: "Delete" };
@@ -170,7 +170,7 @@ export function PrefixDialog({ operation, prefix, onClose }: Props) {
         />
       )}
       {previewing.isRunning && <Loading label="Listing the keys…" />}
-      <ErrorNotice error={previewing.error} />
+      <ErrorNotice error={previewing.error} needs={NEEDS[operation]} />
       {stage.name === "preview" && <PlanView plan={stage.plan} keepsLeases={keepsLeases} />}
       {stage.name === "running" && <Progress report={stage.report} />}
       {stage.name === "finished" && <ReportView plan={stage.plan} report={stage.report} />}

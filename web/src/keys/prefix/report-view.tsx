@@ -4,7 +4,7 @@ import { toApiError } from "../../api/index.ts";
 import { formatCount, plural } from "../../lib/format.ts";
 import { ErrorNotice, Notice } from "../../ui/index.ts";
 import { showKey } from "../key.ts";
-import type { Plan, Step } from "./plan.ts";
+import type { Operation, Plan, Step } from "./plan.ts";
 import { PAST_TENSE, STEPS_SHOWN, StepTable } from "./plan-view.tsx";
 import { notStarted, type Outcome, type Report } from "./run.ts";
 
@@ -13,6 +13,12 @@ const NOTES: Record<Outcome, string> = {
   changed: "changed after the preview",
   "too large": "too large for one request",
   unknown: "outcome unknown",
+};
+/** The permissions that each operation needs. */
+export const NEEDS: Record<Operation, string> = {
+  copy: "You must be allowed to read all keys with either prefix, and to write the new keys.",
+  rename: "You must be allowed to read and write all keys with either prefix.",
+  delete: "You must be allowed to read and write all keys with the prefix. Choose a longer prefix.",
 };
 /** The browser needs the URL until it has started the download. */
 const DOWNLOAD_URL_MS = 60_000;
@@ -63,13 +69,16 @@ export function ReportView({ plan, report }: Props) {
     "changed after the preview, and left alone": counts.changed,
     "too large for one request, and left alone": counts["too large"],
     "skipped, because the new name is taken": plan.overwrites ? 0 : plan.conflicts.length,
-    [`in a request without an answer, and perhaps ${verb}`]: counts.unknown,
+    [`in a request whose outcome is unknown, and perhaps ${verb}`]: counts.unknown,
     "not started": notStarted(report),
   }).filter(([, count]) => count > 0);
   const open = account({ plan, report }).filter(({ note }) => note !== NOTES.done);
   return (
     <>
-      <ErrorNotice error={error === undefined ? undefined : toApiError(error)} />
+      <ErrorNotice
+        error={error === undefined ? undefined : toApiError(error)}
+        needs={NEEDS[plan.operation]}
+      />
       <Notice tone={others.length > 0 ? "warning" : "good"}>
         <strong>
           {plural(counts.done, "key was", "keys were")} {verb}.

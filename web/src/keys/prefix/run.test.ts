@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ApiError } from "../../api/error.ts";
+import { ApiError, errorFromBody } from "../../api/error.ts";
 import { keyBytes, toKey } from "../key.ts";
 import type { Entry, Guard, Scan, Store, Write } from "../store.ts";
 import type { Operation, Plan } from "./plan.ts";
@@ -176,6 +176,20 @@ test("a stop, a refusal and a lost answer are reported exactly", async () => {
     for (const step of report.steps) {
       assert.equal(store.entries.has(step.source), !report.outcomes.has(step));
     }
+  }
+});
+
+test("a full database is reported exactly, whether it has applied the request or not", async () => {
+  for (const moment of ["beforeCommit", "afterCommit"] as const) {
+    const store = new MemoryStore(numbered("a/", 100));
+    store[moment] = () => {
+      const message = "etcdserver: mvcc: database space exceeded";
+      if (store.commits === 2) throw errorFromBody({ code: 8, message });
+    };
+    const report = await execute(store, await plan(store, "rename", "a/", "b/"));
+    assert.equal((report.error as ApiError).kind, "full");
+    assert.equal(report.counts.done, store.under("b/").length);
+    assert.equal(notStarted(report), store.under("a/").length);
   }
 });
 

@@ -4,6 +4,8 @@
 // transaction. A key that differs from the preview is skipped. A write is never repeated after an
 // error that leaves its outcome open.
 
+import { toApiError } from "../../api/error.ts";
+import { equalBytes } from "../../lib/bytes.ts";
 import type { Key } from "../key.ts";
 import { exceededLimit, isRejection } from "../store.ts";
 import type { Entry, KeyGuard, Store, Write } from "../store.ts";
@@ -136,7 +138,7 @@ class Run {
       if (batch.length === 1) return this.record(batch, "changed");
     } catch (error) {
       const limit = exceededLimit(error);
-      if (limit === undefined && !isRejection(error)) this.record(batch, "unknown");
+      if (limit === undefined && !isRejection(error)) await this.recordFailed(batch, error);
       if (limit === "bytes" && batch.length === 1) return this.record(batch, "too large");
       if (limit === undefined || batch.length === 1) throw error;
       if (limit === "operations") this.keysMax = half;
@@ -144,6 +146,25 @@ class Run {
     }
     await this.applyAll(batch.slice(0, half));
     await this.applyAll(batch.slice(half));
+  }
+
+  /**
+   * Records a batch that may have been applied despite its error. A full database gives the same
+   * answer whether it has applied the batch or not, so the new keys are read.
+   */
+  private async recordFailed(batch: Step[], error: unknown): Promise<void> {
+    const targets = batch.flatMap(({ target }) => target?.key ?? []);
+    const canTell = toApiError(error).kind === "full" && targets.length > 0;
+    const entries = canTell && (await this.store.read(targets).catch(() => undefined));
+    if (!entries) return this.record(batch, "unknown");
+    const isUnchanged = ({ target }: Step, index: number) =>
+      (entries[index]?.modRevision ?? 0) === target?.revision;
+    if (batch.every(isUnchanged)) return;
+    const isWritten = (step: Step, index: number) => {
+      const [source, entry] = [this.sources.get(step.source), entries[index]];
+      return source && entry && !isUnchanged(step, index) && equalBytes(source.value, entry.value);
+    };
+    this.record(batch, batch.every(isWritten) ? "done" : "unknown");
   }
 
   private record(steps: Step[], outcome: Outcome): void {

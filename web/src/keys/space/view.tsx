@@ -3,7 +3,7 @@
 import { useMemo } from "preact/hooks";
 import type { UsageEntry, UsageResponse } from "../../api/index.ts";
 import { formatCount, formatPercent, formatSize, plural } from "../../lib/format.ts";
-import { Command, Empty, Loaded, Panel, Stat } from "../../ui/index.ts";
+import { Badge, Command, Empty, Loaded, Panel, Stat } from "../../ui/index.ts";
 import { levelCommand } from "../commands.ts";
 import { usePageLoad } from "../hooks.ts";
 import { ancestors, type Key, toKey } from "../key.ts";
@@ -39,6 +39,11 @@ function ShareTable({ shares, usage, within }: TableProps) {
             <td class="name truncate">
               {isLevel && (
                 <span class="tile-sample" style={{ "--colour": colourOf(share, index) }} />
+              )}
+              {share.href && share.usage.keys === 0 && (
+                <>
+                  <Badge>deleted</Badge>{" "}
+                </>
               )}
               {share.href ? (
                 <a href={share.href}>
