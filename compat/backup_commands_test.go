@@ -74,6 +74,9 @@ func TestBackupLostEnd(t *testing.T) {
 		!strings.Contains(text, hash) || !strings.Contains(text, fmt.Sprintf("to %d are missing", revision)) {
 		t.Errorf("%+v, and the note says %q", report, s.lastNote())
 	}
+	if out := s.run("list"); !strings.Contains(out, "the newest objects are lost") || !strings.Contains(out, `"verify --all"`) {
+		t.Errorf("list does not warn:\n%s", out)
+	}
 
 	listings := 0
 	s.proxy.Inject(func(kind string) harness.S3Fault {

@@ -10,6 +10,7 @@
 //! 1. Blocks are independent, so segments are merged by concatenating their blocks.
 //! 2. A mark comes before the entries that it covers, so a reader knows the time of an entry before
 //!    it applies the entry.
+//! 3. A mark with index 0 covers no entry. Its time is the lower bound for the next mark's entries.
 
 use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use base::{LogIndex, Revision};
@@ -40,6 +41,8 @@ pub(crate) enum Record {
     Entry(Entry),
     /// The following entries up to `index` were applied at this time, and led to `revision`.
     Mark { index: LogIndex, revision: Revision, time_ms: u64 },
+    /// The entries of the next mark were applied late, and may be as old as this time.
+    Earliest(u64),
     /// The following entries were applied with this `--max-learners`.
     LearnersMax(u64),
 }
@@ -67,6 +70,10 @@ impl Encoder {
         for number in [index.get(), revision.get().cast_unsigned(), time_ms] {
             encode_varint(number, &mut self.records);
         }
+    }
+
+    pub(crate) fn earliest(&mut self, time_ms: u64) {
+        self.mark(LogIndex(0), Revision(0), time_ms);
     }
 
     pub(crate) fn learners_max(&mut self, count: u64) {
@@ -161,7 +168,7 @@ impl Decoder {
         }
         let record = self.decode().ok_or("a record cannot be decoded")?;
         match &record {
-            Record::LearnersMax(_) => {}
+            Record::LearnersMax(_) | Record::Earliest(_) => {}
             Record::Mark { index, .. } => self.marked = *index,
             Record::Entry(entry) => {
                 let is_expected = self.index < self.last.min(self.marked);
@@ -196,7 +203,11 @@ impl Decoder {
             MARK => {
                 let mut number = || decode_varint(records).ok();
                 let (index, revision) = (LogIndex(number()?), Revision(number()?.cast_signed()));
-                Some(Record::Mark { index, revision, time_ms: number()? })
+                let time_ms = number()?;
+                Some(match index {
+                    LogIndex(0) => Record::Earliest(time_ms),
+                    _ => Record::Mark { index, revision, time_ms },
+                })
             }
             LEARNERS_MAX => decode_varint(records).ok().map(Record::LearnersMax),
             _ => None,

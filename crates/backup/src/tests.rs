@@ -1,6 +1,7 @@
 //! Runs the workers on a member without raft, and restores what they have written. The simulator
 //! covers clusters and faults; these tests cover copies of a member, retention and damage.
 
+mod times;
 mod writers;
 
 use std::io::Read as _;
@@ -156,6 +157,10 @@ impl Site {
         copy
     }
 
+    fn wait(&self, seconds: u64) {
+        self.time.0.fetch_add(1000 * seconds, Ordering::Relaxed);
+    }
+
     /// Restores a state, and returns the value of its last put.
     fn value(&self, id: TimelineId, target: Target) -> Result<String, RestoreError> {
         self.value_while(id, target, &mut || ())
@@ -260,6 +265,18 @@ fn the_histories_of_a_disk_that_is_cloned_within_seconds_are_never_mixed_and_soo
     }
     assert_eq!(site.value(original.timeline(), Target::Latest).unwrap(), "d");
     assert_eq!(site.value(clone.timeline(), Target::Latest).unwrap(), "clone");
+}
+
+#[test]
+fn names_show_a_fork_if_two_histories_end_at_one_index() {
+    let site = Site::new();
+    let mut original = site.member(1, 1, &[]);
+    original.run(["a", "b"]);
+    let id = original.timeline();
+    site.copy(&original, 1, &["a", "b"]).run(["clone"]);
+    assert_eq!(site.archive.timeline(id).unwrap().fork(), None);
+    original.run(["c"]);
+    assert_eq!(site.archive.timeline(id).unwrap().fork(), Some(LogIndex(3)));
 }
 
 #[test]

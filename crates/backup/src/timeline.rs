@@ -162,6 +162,14 @@ impl Timeline {
         last.is_some_and(|it| it.time_ms > time_ms) && self.ranges().iter().any(is_inside)
     }
 
+    /// The first index at which the names show two histories. They may have parted earlier.
+    pub fn fork(&self) -> Option<LogIndex> {
+        let starts = self.segments.iter().map(|it| it.parts.from);
+        let mut positions: Vec<Position> = self.ends().map(|end| end.at).chain(starts).collect();
+        positions.sort_unstable();
+        positions.windows(2).find(|pair| pair[0].conflicts_with(pair[1])).map(|pair| pair[0].index)
+    }
+
     /// The total size of the bases and the segments.
     pub fn size(&self) -> u64 {
         self.ends().map(|end| end.object.size).sum()

@@ -51,6 +51,8 @@ struct Summary {
     last_change: String,
     ranges: Vec<Span>,
     gaps: Vec<Missing>,
+    /// The reasons why the ranges promise too much, or end too early.
+    warnings: Vec<String>,
     bases: Objects,
     segments: Objects,
     verification: Option<Verification>,
@@ -113,6 +115,19 @@ impl Objects {
     }
 }
 
+fn warnings(archive: &Archive, timeline: &Timeline) -> Vec<String> {
+    let fork = timeline.fork().map(|index| {
+        format!(
+            "two clusters have written to this timeline; from log index {index} or earlier, a \
+             restore fails unless --exclude leaves out one of them"
+        )
+    });
+    // A listing is not atomic, so only a second one shows that the log is really missing.
+    let again = |_| archive.timeline(timeline.id)?.check_end(timeline);
+    let lost_end = timeline.check_end(timeline).or_else(again).err();
+    fork.into_iter().chain(lost_end.map(|error| error.to_string())).collect()
+}
+
 impl Summary {
     fn of(archive: &Archive, timeline: &Timeline) -> Outcome<Self> {
         // One timeline that cannot be read must not hide the others.
@@ -136,6 +151,7 @@ impl Summary {
             last_change: format_time(last_change_ms(timeline)),
             ranges: timeline.ranges().iter().map(Span::of).collect(),
             gaps: gaps.collect(),
+            warnings: warnings(archive, timeline),
             bases: Objects::of(bases.iter().map(|it| (it.object.size, it.parts.is_encrypted))),
             segments: Objects::of(
                 segments.iter().map(|it| (it.object.size, it.parts.is_encrypted)),
@@ -166,6 +182,7 @@ impl Summary {
                 ));
             }
         }
+        lines.extend(self.warnings.iter().map(|warning| ("Warning", warning.clone())));
         lines.push(("Last change", self.last_change.clone()));
         let Self { bases, segments, .. } = self;
         for (label, objects) in [("Bases", bases), ("Log segments", segments)] {
@@ -179,7 +196,9 @@ impl Summary {
         let verified = match &self.verification {
             None => "never".to_owned(),
             Some(Verification { time, ok: true }) => time.clone(),
-            Some(Verification { time, .. }) => format!("FAILED at {time}; \"verify\" shows why"),
+            Some(Verification { time, .. }) => {
+                format!("FAILED at {time}; \"verify --all\" shows why")
+            }
         };
         lines.extend([("Encrypted", encrypted), ("Verified", verified)]);
         lines

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use backup::{Restored, Target, Timeline};
+use backup::{Doubt, Restored, Target, Timeline};
 use base::{LogIndex, Revision};
 use cli::failure::{Outcome, bad_args};
 use cli::flag::{Flag, Kind, Values};
@@ -86,6 +86,16 @@ impl Moment {
                 "The backup ends there, before the requested time: either nothing changed \
                  afterwards, or later changes were not uploaded.",
             );
+        }
+        if let Some(Doubt { from_ms, until_ms, last_revision }) = restored.doubt {
+            report(format!(
+                "Warning: the backup does not know the times of the writes between {} and {}, so \
+                 the cluster may have had any revision from {} to {last_revision} at the requested \
+                 time; this is the oldest of them, and a revision selects an exact state",
+                format_time(from_ms),
+                format_time(until_ms),
+                restored.revision
+            ));
         }
         Ok(restored)
     }

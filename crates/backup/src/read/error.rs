@@ -112,8 +112,8 @@ pub enum RestoreError {
     /// Two objects belong to different histories.
     #[error(
         "two clusters have written to this timeline: {one} and {other} differ at log index \
-         {index}; restore an earlier moment, or leave out one cluster's objects with --exclude \
-         and the wXXXXXXXX in their names"
+         {index}; restore an earlier moment, or leave out one cluster's objects with one --exclude \
+         for the wXXXXXXXX in the names of its segments, and one for the name of each of its bases"
     )]
     Forked {
         /// The name of one object.

@@ -3,9 +3,10 @@
 //! *Invariants.*
 //! 1. Nothing is written into a timeline. A reader only leaves notes beside it, and works without
 //!    the permission to do so.
-//! 2. A restore yields exactly the state that was asked for, or an error.
+//! 2. A restore yields exactly the state that was asked for, an error, or a [`Doubt`].
 
 mod base;
+mod doubt;
 mod error;
 mod note;
 mod replay;
@@ -23,6 +24,7 @@ use storage::bolt::Database;
 use storage::disk::Disk;
 use store::Store;
 
+pub use doubt::Doubt;
 pub use error::RestoreError;
 pub(crate) use note::NOTE_LIFETIME;
 pub use verify::Verified;
@@ -97,6 +99,8 @@ pub struct Restored {
     /// The time of the last entry, or of the base if no entry was applied, in milliseconds since
     /// the Unix epoch.
     pub time_ms: u64,
+    /// Set if the target is a time at which the cluster may have had a later revision.
+    pub doubt: Option<Doubt>,
     /// Whether the timeline has no later entry.
     pub is_latest: bool,
     /// The errors for damaged or missing objects, if other objects could take their place.

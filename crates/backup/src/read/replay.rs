@@ -29,8 +29,8 @@ pub(super) struct Replay {
     /// The time of the last entry, or of the base.
     pub(super) time_ms: u64,
     target: Target,
-    /// Whether an entry after the target time was seen.
-    is_past_target: bool,
+    /// The first batch after the target time, once it was seen.
+    pub(super) next_batch: Option<Batch>,
     /// The recorded hashes that are yet to be compared.
     hashes: Vec<Listed<Hash>>,
     /// The hashes that were compared and found equal.
@@ -43,6 +43,10 @@ pub(super) struct Batch {
     pub(super) index: LogIndex,
     pub(super) revision: Revision,
     pub(super) time_ms: u64,
+    /// How old the entries may be, if they were applied late.
+    pub(super) earliest_ms: Option<u64>,
+    /// The same for the next batch.
+    next_earliest_ms: Option<u64>,
     learners_max: Option<u64>,
 }
 
@@ -52,8 +56,10 @@ impl Batch {
         match record {
             Record::Entry(entry) => return Some(entry),
             Record::Mark { index, revision, time_ms } => {
-                *self = Self { index, revision, time_ms, ..*self };
+                let earliest_ms = self.next_earliest_ms.take();
+                *self = Self { index, revision, time_ms, earliest_ms, ..*self };
             }
+            Record::Earliest(time_ms) => self.next_earliest_ms = Some(time_ms),
             Record::LearnersMax(count) => self.learners_max = Some(count),
         }
         None
@@ -74,7 +80,7 @@ impl Replay {
             revision: base.revision,
             time_ms: base.time_ms,
             target,
-            is_past_target: false,
+            next_batch: None,
             hashes,
             compared: Vec::new(),
         };
@@ -85,7 +91,7 @@ impl Replay {
     pub(super) fn has_reached_target(&self) -> bool {
         match self.target {
             Target::Latest => false,
-            Target::Time(_) => self.is_past_target,
+            Target::Time(_) => self.next_batch.is_some(),
             Target::Revision(revision) => self.revision >= revision,
             Target::Index(index) => self.tracker.index() >= index,
         }
@@ -100,7 +106,7 @@ impl Replay {
         name: &str,
     ) -> Result<(), RestoreError> {
         if matches!(self.target, Target::Time(time_ms) if batch.time_ms > time_ms) {
-            self.is_past_target = true;
+            self.next_batch = Some(batch);
             return Ok(());
         }
         let mismatch = |what| RestoreError::Mismatch { name: name.to_owned(), what };

@@ -18,7 +18,7 @@ use super::note::Protection;
 use super::replay::{Batch, Replay};
 use super::{Archive, OnProgress, Progress, Restored, Scratch, Target, base as bases, read_error};
 use crate::bucket::Object;
-use crate::name::{Base, Hash, Position, Segment, Tracker};
+use crate::name::{Base, Hash, Position, Segment, TimelineId, Tracker};
 use crate::segment::Decoder;
 use crate::timeline::{Listed, Timeline};
 
@@ -96,6 +96,10 @@ impl Archive {
         let result = run.replay_log(&mut replay).and_then(|()| run.check_overlaps(&mut replay));
         self.bucket.prefetch(&[]);
         result?;
+        let doubt = match target {
+            Target::Time(time_ms) => self.doubt(&run.timeline, &replay, time_ms)?,
+            _ => None,
+        };
         replay.commit()?;
         let position = replay.tracker.position();
         // A segment that has vanished was replaced by a merged one.
@@ -107,11 +111,26 @@ impl Archive {
             store: replay.store,
             revision: replay.revision,
             time_ms: replay.time_ms,
+            doubt,
             is_latest: run.timeline.end().is_none_or(|end| end.at.index <= position.index),
             damaged: run.rejected.into_values().filter(is_damaged).collect(),
             unprotected: run.protection.error.take(),
         };
         Ok((restored, replay.compared))
+    }
+
+    /// Downloads a segment, and verifies its checksum.
+    pub(super) fn segment(
+        &self,
+        timeline: TimelineId,
+        segment: &Listed<Segment>,
+    ) -> Result<Decoder, RestoreError> {
+        let Object { name, size, .. } = &segment.object;
+        let mut content = Vec::with_capacity((*size).min(RESERVED_BYTES_MAX) as usize);
+        let read = self.open(name, segment.parts.is_encrypted)?.read_to_end(&mut content);
+        read.map_err(|error| read_error(name, error))?;
+        Decoder::open(timeline, &segment.parts, content.into())
+            .map_err(|what| RestoreError::damaged(name, what))
     }
 }
 
@@ -233,27 +252,23 @@ impl Run<'_> {
         let (index, revision, time_ms) = (replay.tracker.index(), replay.revision, replay.time_ms);
         let timeline = self.timeline.id;
         let gap = self.timeline.gap_after(index).map(|gap| RestoreError::Missing { timeline, gap });
-        // A base at this entry shows that nothing had changed until it was taken.
+        // A range lasts until its last base was taken. That base may have lacked the newest
+        // entries, so the result is in doubt before a gap, and an unreadable segment is an error.
         let bases = self.timeline.bases.iter().filter(|base| base.parts.at.index == index);
-        let known_until_ms = bases.map(|base| base.parts.time_ms).fold(time_ms, u64::max);
+        let listed_until_ms = bases.map(|base| base.parts.time_ms).fold(time_ms, u64::max);
         let unreadable = self.rejected.iter().find(|(segment, _)| segment.continues(index));
         match (unreadable.map(|(_, error)| error.clone()).or(gap), self.target) {
             (None, Target::Latest | Target::Time(_)) => Ok(()),
             (None, _) => Err(RestoreError::TooLate { revision, index }),
-            (Some(_), Target::Time(wanted_ms)) if wanted_ms <= known_until_ms => Ok(()),
+            (Some(_), Target::Time(wanted_ms))
+                if unreadable.is_none() && wanted_ms <= listed_until_ms =>
+            {
+                Ok(())
+            }
             (Some(cause), _) => {
                 Err(RestoreError::Stopped { cause: Box::new(cause), index, revision, time_ms })
             }
         }
-    }
-
-    fn download(&self, segment: &Listed<Segment>) -> Result<Decoder, RestoreError> {
-        let Object { name, size, .. } = &segment.object;
-        let mut content = Vec::with_capacity((*size).min(RESERVED_BYTES_MAX) as usize);
-        let read = self.archive.open(name, segment.parts.is_encrypted)?.read_to_end(&mut content);
-        read.map_err(|error| read_error(name, error))?;
-        Decoder::open(self.timeline.id, &segment.parts, content.into())
-            .map_err(|what| RestoreError::damaged(name, what))
     }
 
     /// Skips the entries of `segment` that are already applied, and checks that they lead to the
@@ -264,7 +279,8 @@ impl Run<'_> {
         segment: &Listed<Segment>,
     ) -> Result<(Decoder, Batch), RestoreError> {
         let (name, own) = (&segment.object.name, replay.tracker.position());
-        let (mut decoder, mut batch) = (self.download(segment)?, Batch::default());
+        let (mut decoder, mut batch) =
+            (self.archive.segment(self.timeline.id, segment)?, Batch::default());
         let mut tracker = Tracker::at(segment.parts.from);
         while tracker.index() < own.index
             && let Some(record) =

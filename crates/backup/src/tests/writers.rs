@@ -53,10 +53,6 @@ impl Site {
         (self.destination.bucket, self.may_fail) = (guarded.clone(), true);
         guarded
     }
-
-    fn wait(&self, seconds: u64) {
-        self.time.0.fetch_add(1000 * seconds, Ordering::Relaxed);
-    }
 }
 
 impl Member {
@@ -201,6 +197,47 @@ fn members_without_the_key_keep_failing_while_no_member_encrypts() {
         assert_eq!(member.backup.status().failing, [Activity::Upload]);
     }
     assert_eq!(site.archive.timeline(encrypting.timeline()), before);
+}
+
+#[test]
+fn members_without_the_key_start_no_child_of_an_encrypted_timeline() {
+    let mut site = Site::new();
+    let mut encrypting = site.member(1, 1, &[]);
+    encrypting.run(["a"]);
+    let before = site.archive.timelines();
+    (site.destination.recipients, site.may_fail) = (Vec::new(), true);
+    let mut copied = site.copy_as(2, &encrypting, 2, &["a", "b"]);
+    site.id = MemberId(2);
+    let mut forced = site.copy_as(3, &encrypting, 1, &["a", "b"]);
+    record::leave_timeline(&*forced.disk, Path::new("/m/member")).unwrap();
+    work_together(&mut copied, &mut forced);
+    for member in [&copied, &forced] {
+        assert_eq!(member.count(|event| matches!(event, Event::Failed(..))), 1);
+        assert_eq!(member.backup.status().failing, [Activity::Upload]);
+    }
+    assert_eq!(site.archive.timelines(), before);
+    // Another location is not affected.
+    let mut elsewhere = Site::new();
+    elsewhere.destination.recipients.clear();
+    let mut moved = elsewhere.copy(&encrypting, 2, &["a"]);
+    moved.run(["b"]);
+    assert_eq!(elsewhere.value(moved.timeline(), Target::Latest).unwrap(), "b");
+}
+
+#[test]
+fn bases_that_vanish_while_the_member_is_stopped_are_reported() {
+    for (part, warnings) in [("nothing", 0), ("/base/", 1), ("", 1)] {
+        let site = Site::new();
+        let mut member = site.member(1, 1, &[]);
+        member.run(["a", "b"]);
+        let names = site.archive.bucket.list("").unwrap().into_iter().map(|it| it.name);
+        let names: Vec<_> = names.filter(|name| name.contains(part)).collect();
+        site.archive.bucket.delete(&names).unwrap();
+        let mut restarted = site.copy(&member, 1, &["a", "b"]);
+        restarted.idle(5);
+        assert_eq!(restarted.count(|event| matches!(event, Event::ObjectsLost(_))), warnings);
+        assert_eq!(site.value(member.timeline(), Target::Latest).unwrap(), "b");
+    }
 }
 
 #[test]

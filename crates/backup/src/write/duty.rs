@@ -101,8 +101,11 @@ impl Roster {
         let oldest = self.applied.front().filter(|(at, _)| now.since(*at) >= LAG_MAX);
         let expected = oldest.map_or(0, |(_, index)| index.get());
         let all = || others.iter().chain([own]);
+        // A member without a key refuses to upload while another member encrypts.
+        let needs_key = all().any(|it| it.is_encrypting);
         let rank = |it: &&Report| {
-            (it.is_failing, it.applied < expected, it.member != leader.get(), it.member)
+            let lacks_key = needs_key && !it.is_encrypting;
+            (lacks_key, it.is_failing, it.applied < expected, it.member != leader.get(), it.member)
         };
         let uploader = all().min_by_key(rank).unwrap_or(own).member;
         let rank = |it: &&Report| {
@@ -133,6 +136,7 @@ mod tests {
         assert_eq!(assign(2, &[report(1), report(2)]), (2, 1));
         assert_eq!(assign(7, &[report(1), report(2)]), (1, 2));
         assert_eq!(assign(1, &[Report { is_failing: true, ..report(1) }]), (3, 3));
+        assert_eq!(assign(3, &[Report { is_encrypting: true, ..report(1) }]).0, 1);
         assert_eq!(assign(7, &[Report { applied: 8, ..report(1) }]), (3, 1));
     }
 }

@@ -160,6 +160,12 @@ impl Backup {
         self.state.lock().confirmed = Some(self.clock.now());
     }
 
+    /// Records that the cluster had committed no entry after `index` at `time_ms`. Without such a
+    /// call every second, the times of entries count as unknown.
+    pub fn was_current(&self, time_ms: u64, index: LogIndex) {
+        self.marks.lock().bound(index, time_ms);
+    }
+
     /// Replaces the reports with those of the other members that have just responded.
     pub fn set_reports(&self, reports: Vec<Report>) {
         self.state.lock().reports = Some(reports);
@@ -206,7 +212,8 @@ impl Backup {
         drop(state);
         let restorable = LogIndex(status.restorable.map_or(0, |newest| newest.index));
         if let Some(oldest) = self.marks.lock().after(restorable).next() {
-            status.lag = Duration::from_millis(self.clock.unix_ms().saturating_sub(oldest.time_ms));
+            status.lag =
+                Duration::from_millis(self.clock.unix_ms().saturating_sub(oldest.mark.time_ms));
         }
         status.lag =
             status.lag.max(unconfirmed.filter(|it| *it > UNCONFIRMED_MAX).unwrap_or_default());

@@ -81,7 +81,7 @@ impl Stream {
         }
         let from = self.reader.position();
         let marks: Vec<_> = backup.marks.lock().after(from.index).collect();
-        let Some(last) = marks.last() else { return Ok(Step::Complete) };
+        let Some(last) = marks.last().map(|it| it.mark) else { return Ok(Step::Complete) };
         let now_ms = backup.clock.unix_ms();
         if now_ms.abs_diff(self.active_ms) >= PAUSE_MS && self.is_overtaken(to, from.index)? {
             return Ok(Step::Overtaken);
@@ -92,8 +92,12 @@ impl Stream {
         let (mut marked, mut time_ms) = (from.index, 0);
         let is_continuous = self.reader.read((last.index, last.term), &mut |entry| {
             if entry.index() > marked.get()
-                && let Some(mark) = upcoming.next()
+                && let Some(next) = upcoming.next()
             {
+                if let Some(earliest_ms) = next.late_since() {
+                    encoder.earliest(earliest_ms);
+                }
+                let mark = next.mark;
                 encoder.mark(mark.index, mark.revision, mark.time_ms);
                 (marked, time_ms) = (mark.index, mark.time_ms);
             }
@@ -102,8 +106,8 @@ impl Stream {
         })?;
         let end = self.reader.position();
         if end.index > from.index {
-            let reached = marks.iter().take_while(|mark| mark.index <= end.index).last();
-            let revision = reached.map_or(self.revision, |mark| mark.revision);
+            let reached = marks.iter().take_while(|it| it.mark.index <= end.index).last();
+            let revision = reached.map_or(self.revision, |it| it.mark.revision);
             let (writer, is_encrypted) = (backup.writer(), to.is_encrypted());
             let segment = Segment { from, to: end, revision, time_ms, writer, is_encrypted };
             let blocks = encoder.finish();

@@ -57,6 +57,8 @@ pub struct Uploader {
     roster: Roster,
     /// The content of the member's file; `None` until it has been read.
     record: Option<Record>,
+    /// The timeline from before the restart, until this process has looked for its bases.
+    earlier_timeline: Option<TimelineId>,
     stream: Option<Stream>,
     streams: u64,
     /// Whether the last event said that this member uploads.
@@ -80,6 +82,7 @@ impl Uploader {
             destination,
             roster: Roster::default(),
             record: None,
+            earlier_timeline: None,
             stream: None,
             streams: 0,
             is_logged_as_uploading: false,
@@ -178,6 +181,7 @@ impl Uploader {
             record = record.branch("copied");
         }
         self.backup.state.lock().status.timeline = record.timeline;
+        self.earlier_timeline = record.timeline;
         Ok(self.record.insert(record).clone())
     }
 
@@ -197,12 +201,8 @@ impl Uploader {
     fn probe(&mut self) -> Result<(), Failure> {
         // The failure may be the lack of a key, which a successful write does not end.
         let is_failing = self.backup.is_failing(Activity::Upload);
-        if is_failing
-            && !self.destination.is_encrypted()
-            && let Some(id) = self.record()?.timeline
-        {
-            let timeline = Timeline::list(&*self.destination.bucket, id)?;
-            self.check_encryption(timeline.end().is_some_and(|end| end.is_encrypted))?;
+        if is_failing {
+            self.check_stored_encryption()?;
         }
         let (bucket, name) = (&self.destination.bucket, writer_name(self.backup.writer()));
         let is_listed = bucket.list(WRITERS)?.iter().any(|object| object.name == name);
@@ -315,12 +315,17 @@ impl Uploader {
     fn resume(&mut self) -> Result<(), Failure> {
         let record = self.record()?;
         let Some(id) = record.timeline else {
+            self.check_stored_encryption()?;
             let id = TimelineId(self.rng.next_u64());
             self.set_timeline(id, record)?;
             return self.begin(id);
         };
         let timeline = Timeline::list(&*self.destination.bucket, id)?;
+        if self.earlier_timeline.take() == Some(id) && timeline.bases.is_empty() {
+            self.source.event(Event::ObjectsLost(id));
+        }
         let Some(end) = timeline.end() else {
+            self.check_stored_encryption()?;
             return if timeline.has_descriptor {
                 self.start_here(id).map(drop)
             } else {
@@ -370,6 +375,20 @@ impl Uploader {
             let message = "the backup is encrypted, but this member has no --backup-encrypt-to; \
                            set the flag, or use another location for a backup without encryption";
             return Err(Failure(message.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::check_encryption`] for the timeline, or for its parent while it is empty.
+    fn check_stored_encryption(&mut self) -> Result<(), Failure> {
+        if self.destination.is_encrypted() {
+            return Ok(());
+        }
+        let Record { timeline, parent, .. } = self.record()?;
+        for id in timeline.into_iter().chain(parent.map(|parent| parent.timeline)) {
+            if let Some(end) = Timeline::list(&*self.destination.bucket, id)?.end() {
+                return self.check_encryption(end.is_encrypted);
+            }
         }
         Ok(())
     }

@@ -116,6 +116,13 @@ async fn run(call: &mut Call) -> Outcome {
     let source = Source::open(values)?;
     let timeline = source.choose()?;
     let past = Past::restore(values, &source, timeline, &moment)?;
+    if let Some(doubt) = past.restored.doubt {
+        return Err(fail(format!(
+            "nothing was changed: the state at that time is not known; choose a revision from {} \
+             to {} with \"backup diff\", and pass it as --revision",
+            past.restored.revision, doubt.last_revision
+        )));
+    }
     let options =
         Options { keeps_new: values.bool("keep-new"), drops_leases: values.bool("without-leases") };
     let plan = plan::make(&cluster, &past.view, &prefix, options).await?;

@@ -38,8 +38,9 @@ use threads::Threads;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often a member confirms that it has all of its cluster's changes.
-const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a member confirms that it has all of its cluster's changes. This must be well
+/// below the 1.5 s after which the times of entries count as unknown.
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a stopping member waits for its last segment.
 const FINISH_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -110,9 +111,9 @@ impl Prepared {
     pub(crate) fn start(self, member: &Member, config: &Config, clock: Arc<dyn Clock>) -> Service {
         let Self(backup, dir) = self;
         let source = Arc::new(MemberSource::new(member, dir));
-        let threads = Threads::start(&backup, &source, config.backup.clone(), clock);
+        let threads = Threads::start(&backup, &source, config.backup.clone(), Arc::clone(&clock));
         tokio::spawn(poll_members(member.clone(), Arc::clone(&backup)));
-        tokio::spawn(confirm(member.clone(), Arc::clone(&backup)));
+        tokio::spawn(confirm(member.clone(), Arc::clone(&backup), clock));
         let verify_interval = config.backup.verify_interval;
         Service { backup, source, threads, verify_interval }
     }
@@ -143,15 +144,19 @@ impl Drop for Service {
 }
 
 /// Records when a linearizable read last succeeded.
-async fn confirm(member: Member, backup: Arc<Backup>) {
+async fn confirm(member: Member, backup: Arc<Backup>, clock: Arc<dyn Clock>) {
     // The time without a confirmation counts from the start.
     backup.confirmed();
+    // The first read follows at once, so that the first writes of clients have known times.
+    member.published().await;
     let mut ticker = Ticker::every(CONFIRM_INTERVAL);
     loop {
-        ticker.tick().await;
+        let begun_ms = clock.unix_ms();
         if member.read_index().await.is_ok() {
+            backup.was_current(begun_ms, member.status().committed);
             backup.confirmed();
         }
+        ticker.tick().await;
     }
 }
 

@@ -225,9 +225,13 @@ impl World {
             Sight { leader: member.status().leader, committed, shared: Some(member.shared()) };
         let segments = |world: &Self| world.site.as_ref().map(|it| it.bucket.state.lock().segments);
         let before = segments(self);
+        let now_ms = self.slots.get(&id).map_or(0, |slot| slot.setup.clock.unix_ms());
         let Some(workers) = self.member(id).and_then(|member| member.backups.as_mut()) else {
             return Ok(TICK);
         };
+        if let Some(index) = committed {
+            workers.backup.was_current(now_ms, index);
+        }
         let (pause, events) = workers.turn(worker, sight);
         let has_merged = worker == Worker::Upkeep && segments(self) > before;
         self.coverage.add_if(has_merged, Mark::BackupMerged);
