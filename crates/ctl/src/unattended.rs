@@ -53,7 +53,7 @@ impl From<RequestError> for Obstacle {
 /// Words the cause of a failed request. Fails if a later attempt cannot succeed.
 async fn reason_to_wait(settings: &Settings, error: &RequestError) -> Outcome<String> {
     let is_denied = matches!(error, RequestError::Status(status)
-        if matches!(status.code(), Code::InvalidArgument | Code::PermissionDenied));
+        if matches!(explore::code_of(status), Code::InvalidArgument | Code::PermissionDenied));
     match error.message() {
         USER_EMPTY if settings.credentials.is_none() => Err(fail(format!(
             "{error}; authentication is on, so give root's password with --password-file"

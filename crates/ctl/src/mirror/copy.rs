@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use cli::failure::{self, Failure};
+use explore::code_of;
 use proto::etcdserverpb as pb;
 use proto::mvccpb::KeyValue;
 use tonic::Code;
@@ -49,7 +50,7 @@ pub(super) async fn copy(
     ours.is_done = !mirror.map.owns_destination();
     match ours.fill().await {
         Ok(()) => {}
-        Err(RequestError::Status(status)) if status.code() == Code::PermissionDenied => {
+        Err(RequestError::Status(status)) if code_of(&status) == Code::PermissionDenied => {
             ours.is_done = true;
             log("the destination cannot be read: everything is written, nothing removed", &[]);
         }

@@ -166,7 +166,7 @@ impl Interrupt {
     fn of(side: &'static str, error: RequestError) -> Interrupt {
         let again = match &error {
             RequestError::Deadline => true,
-            RequestError::Status(status) => match status.code() {
+            RequestError::Status(status) => match explore::code_of(status) {
                 Code::Unavailable
                 | Code::Internal
                 | Code::Unknown
