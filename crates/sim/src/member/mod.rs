@@ -111,6 +111,8 @@ pub enum Shown {
     Installed(LogIndex),
     /// A leader gave leadership to a better placed member.
     Relocated(Relocation),
+    /// The member found its database damaged, and began a repair.
+    FoundDamage,
     /// The backup was told of applied entries.
     Marked(backup::Mark),
 }

@@ -75,8 +75,10 @@ impl Outputs for Outside {
     }
 
     fn report(&mut self, report: Report) {
-        if let Report::Relocated(relocation) = report {
-            self.shown.push(Shown::Relocated(relocation));
+        match report {
+            Report::Relocated(relocation) => self.shown.push(Shown::Relocated(relocation)),
+            Report::Damaged(_) => self.shown.push(Shown::FoundDamage),
+            _ => {}
         }
     }
 

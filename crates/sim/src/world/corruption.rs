@@ -29,6 +29,8 @@ pub(super) struct Corruption {
     pages: Vec<(usize, Vec<u8>, Vec<u8>)>,
     /// Whether the corruption is undone when the process exits.
     heals: bool,
+    /// Whether the member has begun a repair because of it.
+    is_found: bool,
 }
 
 fn database() -> PathBuf {
@@ -45,7 +47,7 @@ impl Corruption {
     fn begin(disk: &SimDisk, heals: bool, at: &[(usize, usize, u8)]) -> Self {
         let path = database();
         let before = pages(disk);
-        let mut rot = Self { pages: Vec::new(), heals };
+        let mut rot = Self { pages: Vec::new(), heals, is_found: false };
         for &(page, byte, mask) in at {
             let Some(good) = before.get(page) else { continue };
             if disk.corrupt(&path, (page * PAGE + byte) as u64, mask).is_ok() {
@@ -79,6 +81,18 @@ fn flip_back(disk: &SimDisk, path: &Path, start: usize, good: &[u8], bad: &[u8])
 }
 
 impl super::Slot {
+    pub(super) fn note_corruption_found(&mut self) {
+        self.corruption.iter_mut().for_each(|rot| rot.is_found = true);
+    }
+
+    /// Undoes temporary corruption in a running member, unless its repair has begun. That repair
+    /// goes on anyway, and ends the process if the member has been removed meanwhile.
+    pub(super) fn heal_corruption(&mut self) {
+        if !self.corruption.as_ref().is_some_and(|rot| rot.is_found) {
+            self.end_corruption();
+        }
+    }
+
     pub(super) fn end_corruption(&mut self) {
         self.corruption = self.corruption.take().and_then(|rot| rot.end(&self.disk));
     }

@@ -415,6 +415,7 @@ impl World {
                 }
             }
             Shown::Marked(mark) => self.site.iter_mut().for_each(|site| site.reached(mark)),
+            Shown::FoundDamage => slot.note_corruption_found(),
             Shown::Relocated(relocation) => {
                 self.coverage.add(Mark::Relocated);
                 self.trace(|| format!("{id} is badly placed: {relocation:?}"));

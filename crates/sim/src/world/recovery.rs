@@ -53,7 +53,7 @@ impl World {
     fn heal_one(&mut self, id: MemberId) {
         let never = Moment::default();
         let Some(slot) = self.slots.get_mut(&id) else { return };
-        slot.end_corruption();
+        slot.heal_corruption();
         slot.disk.set_capacity(None);
         slot.disk.crash_at(u64::MAX);
         (slot.paused_until, slot.stalled_until) = (never, never);
