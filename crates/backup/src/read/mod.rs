@@ -11,6 +11,7 @@ mod error;
 mod note;
 mod replay;
 mod restore;
+mod resume;
 mod verify;
 
 use std::io::{self, Read};

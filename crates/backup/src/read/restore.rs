@@ -48,7 +48,7 @@ impl Archive {
             _ => target.is_at_or_after(&base.parts),
         };
         for base in timeline.bases.iter().rev().filter(is_usable) {
-            let plan = Plan { timeline, base, target, hashes: Vec::new() };
+            let plan = Plan { timeline, base, is_local: false, target, hashes: Vec::new() };
             match self.restore_from(plan, scratch, progress) {
                 Ok((mut restored, _)) => {
                     restored.damaged.splice(..0, damaged);
@@ -74,7 +74,7 @@ impl Archive {
         scratch: Scratch<'_>,
         on_progress: OnProgress<'_>,
     ) -> Result<(Restored, Vec<Hash>), RestoreError> {
-        let Plan { timeline, base, target, hashes } = plan;
+        let Plan { timeline, base, is_local, target, hashes } = plan;
         let upcoming = upcoming(timeline, base.parts.at.index, target);
         let total = base.object.size + upcoming.iter().map(|object| object.size).sum::<u64>();
         let mut run = Run {
@@ -90,7 +90,9 @@ impl Archive {
             rejected: BTreeMap::new(),
         };
         run.name_positions();
-        bases::download(self, base, scratch, &mut |bytes| run.advance(bytes))?;
+        if !is_local {
+            bases::download(self, base, scratch, &mut |bytes| run.advance(bytes))?;
+        }
         run.prefetch(None);
         let mut replay = Replay::new(&base.parts, bases::open(base, scratch)?, target, hashes)?;
         let result = run.replay_log(&mut replay).and_then(|()| run.check_overlaps(&mut replay));
@@ -138,6 +140,8 @@ impl Archive {
 pub(super) struct Plan<'a> {
     pub(super) timeline: &'a Timeline,
     pub(super) base: &'a Listed<Base>,
+    /// Whether `base` is no object, but describes the database that is in the scratch file.
+    pub(super) is_local: bool,
     pub(super) target: Target,
     /// The recorded hashes to compare on the way.
     pub(super) hashes: Vec<Listed<Hash>>,

@@ -71,7 +71,13 @@ impl Archive {
         let next = timeline.bases.get(number + 1).map(|next| next.parts);
         let target = next.map_or(Target::Latest, |next| Target::Index(next.at.index));
         let last = next.map_or_else(|| timeline.last_revision(), |next| next.revision);
-        let plan = Plan { timeline, base, target, hashes: hashes(timeline, &base.parts, last) };
+        let plan = Plan {
+            timeline,
+            base,
+            is_local: false,
+            target,
+            hashes: hashes(timeline, &base.parts, last),
+        };
         let result = self.restore_from(plan, scratch, progress).map(|(restored, compared)| {
             let verified = Verified {
                 base: base.parts,

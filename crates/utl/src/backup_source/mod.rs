@@ -3,6 +3,7 @@
 //! *Invariants.* A timeline is chosen only if the user has named it, or if there is no other.
 
 mod choice;
+mod lineage;
 mod member;
 mod scratch;
 #[cfg(test)]
@@ -23,6 +24,7 @@ use cli::flag::{Flag, Kind, Values};
 use cli::output::report;
 use storage::disk::Real;
 
+pub use lineage::Lineage;
 pub use member::NewMember;
 pub use scratch::{SCRATCH_DIR, ScratchDir};
 

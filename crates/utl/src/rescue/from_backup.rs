@@ -1,82 +1,220 @@
-//! Restores the newest state of a continuous backup, as one more database for `rescue`.
+//! Gets more databases for `rescue` from a continuous backup: its newest state, and the states that
+//! its log yields on top of the directories' data.
 //!
 //! *Invariants.*
 //! 1. A backup is refused if its cluster ID, or its history as far as a log can tell, differs from
 //!    that of a directory. Cluster IDs repeat, so the ID alone does not tell histories apart.
-//! 2. The restored file has no name once it is complete, so it disappears with the process.
+//! 2. A restored file has no name once it is complete, so it disappears with the process.
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::Arc;
 
 use backup::record::Record;
-use backup::{LogReader, Parent, Position, RestoreError, Restored, Scratch, Target, Timeline};
+use backup::{Parent, Position, RestoreError, Restored, Scratch, Target, Timeline};
+use base::LogIndex;
 use cli::command::Call;
 use cli::failure::{Failure, Outcome, bad_args};
 use storage::bolt::Database;
 use storage::disk::Real;
 
-use super::report;
+use super::choose::{self, Choice};
+use super::report::{self, State};
 use super::source::Source;
+use super::{join, successors};
 use crate::backup_source::{
-    self, BACKUP_FROM, EXCLUDE, IDENTITY, SCRATCH_DIR, ScratchDir, TIMELINE,
+    self, BACKUP_FROM, EXCLUDE, IDENTITY, Lineage, SCRATCH_DIR, ScratchDir, TIMELINE, with_progress,
 };
 use crate::fail;
 
 const REASON: &str = "rescued";
 
-/// The newest state that a backup can restore.
+/// A timeline of a backup, and the states that were built from it.
 pub(super) struct Candidate {
-    database: Database,
-    position: Position,
+    source: backup_source::Source,
+    lineage: Lineage,
     timeline: Timeline,
     /// The cluster ID in the timeline's descriptor, in hexadecimal.
     cluster: Option<String>,
+    /// The states, oldest first. Each is one of the sources that follow the directories.
+    states: Vec<(Database, State)>,
+    /// The position of the newest state.
+    position: Position,
     report: report::Backup,
 }
 
 impl Candidate {
-    /// Restores the backup that the flags name, if any.
-    pub(super) fn restore(call: &Call, directories: &[Source]) -> Outcome<Option<Self>> {
+    /// Lists the backup that the flags name, if any.
+    pub(super) fn open(call: &Call, directories: &[Source]) -> Outcome<Option<Self>> {
         if call.values.text(BACKUP_FROM.name).is_empty() {
-            let flags =
-                [BACKUP_FROM.name, IDENTITY.name, TIMELINE.name, EXCLUDE.name, SCRATCH_DIR.name];
+            if call.values.changed(BACKUP_FROM.name) {
+                return Err(bad_args(
+                    "--backup-from is empty; pass the URL that the members have as --backup-to, or \
+                     omit the flag",
+                ));
+            }
+            let flags = [IDENTITY.name, TIMELINE.name, EXCLUDE.name, SCRATCH_DIR.name];
             return match flags.iter().find(|name| call.values.changed(name)) {
                 Some(name) => Err(bad_args(format!("--{name} needs a URL in --backup-from"))),
                 None => Ok(None),
             };
         }
         let source = backup_source::Source::open(&call.values)?;
-        let timeline = choose_timeline(&source, directories)?;
-        let cluster = source.archive.descriptor(timeline).map_err(fail)?.map(|it| it.cluster);
-        let restored = restore_newest(&source, timeline, &ScratchDir::create(&call.values)?)?;
+        let timeline = choose_timeline(&source, directories)?.clone();
+        let cluster = source.archive.descriptor(&timeline).map_err(fail)?.map(|it| it.cluster);
         let report = report::Backup {
             location: source.location.clone(),
             timeline: timeline.id,
-            entry: restored.position.index.0,
-            term: restored.term.0,
-            revision: restored.revision.0,
+            restored: None,
+            joined: Vec::new(),
             highest_revision: timeline.highest_revision().0,
-            time: backup_source::format_time(restored.time_ms),
-            damage: restored.damaged.iter().map(ToString::to_string).collect(),
+            damage: Vec::new(),
             is_used: false,
+            used: None,
+            successors: Vec::new(),
         };
-        let Restored { database, position, .. } = restored;
-        Ok(Some(Self { database, position, timeline: timeline.clone(), cluster, report }))
+        let (states, position) = Default::default();
+        let lineage = Lineage::read(&source)?;
+        Ok(Some(Self { source, lineage, timeline, cluster, states, position, report }))
     }
 
-    /// The restored database, as a source without a log.
-    pub(super) fn source(&self) -> Outcome<Source> {
-        Source::of_database(self.database.view(), Path::new(&self.report.location))
+    /// Restores the newest state from a base. Returns `None` if damage prevents that.
+    pub(super) fn restore(&mut self, call: &Call) -> Outcome<Option<Source>> {
+        let restored = self.newest(call, |this, target, scratch| {
+            Ok(with_progress("Restoring the backup", |progress| {
+                this.source.archive.restore(&this.timeline, target, scratch, progress)
+            }))
+        })?;
+        let Some(restored) = restored else { return Ok(None) };
+        self.report.restored = Some(State::of(&restored));
+        let name = self.report.location.clone();
+        self.keep(restored, &name).map(Some)
     }
 
-    pub(super) fn report(&self, is_used: bool) -> report::Backup {
-        report::Backup { is_used, ..self.report.clone() }
+    /// Replays the backup's log on the best history in `sources`. Returns `None` unless that yields
+    /// a later state than the backup has yielded so far.
+    pub(super) fn join(&mut self, call: &Call, sources: &[Source]) -> Outcome<Option<Source>> {
+        let Some(choice) = choose::choose(sources)? else { return Ok(None) };
+        let Some(at) = self.meeting_point(&choice, sources)? else { return Ok(None) };
+        let restored = self.newest(call, |this, target, scratch| {
+            let start = (at, join::build(&choice, at.index, scratch.path)?);
+            Ok(with_progress("Applying the backup's log", |progress| {
+                this.source.archive.resume(&this.timeline, start, target, scratch, progress)
+            }))
+        })?;
+        let Some(restored) = restored.filter(|it| it.position.index > at.index) else {
+            return Ok(None);
+        };
+        self.report.joined.push(report::Joined { after: at.index.0, end: State::of(&restored) });
+        let database = choice.base.map(|(_, base)| base.path.as_path());
+        let log = choice.log.map(|source| source.dir.wal());
+        let mut parts: Vec<_> =
+            database.into_iter().chain(log).map(|path| path.display().to_string()).collect();
+        parts.push(self.report.location.clone());
+        self.keep(restored, &parts.join(" + ")).map(Some)
     }
 
-    /// Refuses a backup of another history. `restored` is the result of [`Self::source`].
-    pub(super) fn check_history(&self, restored: &Source, directories: &[Source]) -> Outcome {
-        let members: BTreeSet<_> = restored.member_ids().collect();
+    /// The latest position of the chosen history that an intact segment is proven to continue.
+    fn meeting_point(
+        &mut self,
+        choice: &Choice<'_>,
+        sources: &[Source],
+    ) -> Outcome<Option<Position>> {
+        let indexes = join::indexes(choice, sources, &self.timeline);
+        let reached = self.position.index;
+        for index in indexes.into_iter().filter(|index| *index >= reached) {
+            let backed_up = match self.source.archive.position_at(&self.timeline, index) {
+                Ok(Some(position)) => position,
+                Ok(None) => continue,
+                Err(error) => {
+                    self.tolerate(&error)?;
+                    continue;
+                }
+            };
+            let Some((source, own)) = join::position(choice, sources, index) else { continue };
+            if own == backed_up {
+                return Ok(Some(own));
+            }
+            if own.conflicts_with(backed_up) && index <= choose::certain(choice, sources) {
+                let why = format!("their logs differ at or before entry {index}");
+                return Err(self.foreign(source, &why));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Runs `build` up to the end of the timeline or, if that is damaged, up to the damage.
+    fn newest(
+        &mut self,
+        call: &Call,
+        build: impl Fn(&Self, Target, Scratch<'_>) -> Outcome<Result<Restored, RestoreError>>,
+    ) -> Outcome<Option<Restored>> {
+        let run = |this: &Self, target| {
+            let directory = ScratchDir::create(&call.values)?;
+            build(this, target, Scratch { disk: &Real, path: &directory.file() })
+        };
+        let mut result = run(self, Target::Latest)?;
+        if let Err(RestoreError::Stopped { cause, index, .. }) = &result {
+            self.tolerate(cause)?;
+            result = run(self, Target::Index(*index))?;
+        }
+        match result {
+            Ok(restored) => {
+                restored.damaged.iter().for_each(|error| self.note(error));
+                Ok(Some(restored))
+            }
+            Err(error) => self.tolerate(&error).map(|()| None),
+        }
+    }
+
+    /// Reports damage, around which the rescue works. Fails for an error that the user can remedy.
+    fn tolerate(&mut self, error: &RestoreError) -> Outcome {
+        if !error.is_damage() || matches!(error, RestoreError::Forked { .. }) {
+            return Err(fail(error));
+        }
+        self.note(error);
+        Ok(())
+    }
+
+    fn note(&mut self, error: &RestoreError) {
+        let line = error.to_string();
+        if !self.report.damage.contains(&line) {
+            self.report.damage.push(line);
+        }
+    }
+
+    /// Keeps a restored database open, and returns it as a source without a log.
+    fn keep(&mut self, restored: Restored, name: &str) -> Outcome<Source> {
+        let source = Source::of_database(restored.database.view(), Path::new(name))?;
+        let state = State::of(&restored);
+        self.position = restored.position;
+        self.states.push((restored.database, state));
+        Ok(source)
+    }
+
+    /// Describes the backup. `used` is the number of the state on which the new cluster is built.
+    pub(super) fn report(&self, used: Option<usize>) -> report::Backup {
+        let used = used.and_then(|number| self.states.get(number)).map(|(_, state)| state.clone());
+        report::Backup { is_used: used.is_some(), used, ..self.report.clone() }
+    }
+
+    /// The descendants of the timeline that have writes which a history up to `revision` lacks.
+    pub(super) fn successors(&self, revision: i64) -> Vec<report::Successor> {
+        successors::find(&self.source, &self.lineage, &self.timeline, revision)
+    }
+
+    /// The last entry that any object names, even one that cannot be restored.
+    pub(super) fn last_index(&self) -> LogIndex {
+        self.positions().map(|at| at.index).max().unwrap_or_default()
+    }
+
+    fn positions(&self) -> impl Iterator<Item = Position> {
+        let bases = self.timeline.bases.iter().map(|base| base.parts.at);
+        bases.chain(self.timeline.segments.iter().flat_map(|it| [it.parts.from, it.parts.to]))
+    }
+
+    /// Refuses a backup of another history. `restored` has the result of [`Self::restore`].
+    pub(super) fn check_history(&self, restored: &[Source], directories: &[Source]) -> Outcome {
+        let members: BTreeSet<_> = restored.iter().flat_map(Source::member_ids).collect();
         let mut agrees = false;
         for source in directories {
             if let (Some((_, own)), Some(cluster)) = (source.identity, &self.cluster)
@@ -105,7 +243,8 @@ impl Candidate {
             let has_same_id = source.identity.is_some() && self.cluster.is_some();
             let own = source.identity.map(|(member, _)| member);
             let ids: BTreeSet<_> = source.member_ids().chain(own).collect();
-            if !has_same_id && !ids.is_empty() && ids.is_disjoint(&members) {
+            let are_known = !ids.is_empty() && !members.is_empty();
+            if !has_same_id && are_known && ids.is_disjoint(&members) {
                 return Err(self.foreign(source, "they have no member in common"));
             }
         }
@@ -116,16 +255,10 @@ impl Candidate {
     /// are known. The log may end before the backup does.
     fn common_position(&self, source: &Source) -> Option<(Position, Position)> {
         let last = source.log.last?;
-        let bases = self.timeline.bases.iter().map(|base| base.parts.at);
-        let segments = self.timeline.segments.iter().flat_map(|it| [it.parts.from, it.parts.to]);
         let is_comparable =
             |at: &Position| at.digest != 0 && at.index <= last.0 && source.log.agreed(at.index);
-        let earlier = bases.chain(segments).filter(|at| at.index < self.position.index);
-        let backed_up = earlier.chain([self.position]).filter(is_comparable).max()?;
-        // The damage that makes a log unreadable here is in the report already.
-        let reader = LogReader::after(Arc::new(Real), source.dir.wal(), backed_up.index, last);
-        let own = reader.ok()?.position();
-        (own.digest != 0).then_some((own, backed_up))
+        let backed_up = self.positions().chain([self.position]).filter(is_comparable).max()?;
+        Some((join::position_in_log(source, backed_up.index)?, backed_up))
     }
 
     fn foreign(&self, source: &Source, why: &str) -> Failure {
@@ -164,34 +297,10 @@ fn choose_timeline<'a>(
     }
 }
 
-/// Restores the end of the timeline or, if that is damaged, the state before the damage.
-fn restore_newest(
-    source: &backup_source::Source,
-    timeline: &Timeline,
-    directory: &ScratchDir,
-) -> Outcome<Restored> {
-    let scratch = Scratch { disk: &Real, path: &directory.file() };
-    let restore = |target| {
-        backup_source::with_progress("Restoring the backup", |progress| {
-            source.archive.restore(timeline, target, scratch, progress)
-        })
-    };
-    match restore(Target::Latest) {
-        Err(RestoreError::Stopped { cause, index, .. }) if cause.is_damage() => {
-            let mut restored = restore(Target::Index(index)).map_err(fail)?;
-            if !restored.damaged.contains(&cause) {
-                restored.damaged.push(*cause);
-            }
-            Ok(restored)
-        }
-        result => result.map_err(fail),
-    }
-}
-
 /// The record that makes the new cluster's timeline a child of the old one, if that is known.
 pub(super) fn record(backup: Option<&report::Backup>, directories: &[Source]) -> Option<Record> {
     if let Some(backup) = backup {
-        let (timeline, revision) = (backup.timeline, Some(backup.revision));
+        let (timeline, revision) = (backup.timeline, backup.newest().map(|it| it.revision));
         let parent = Parent { timeline, revision, reason: REASON.to_owned() };
         return Some(Record { parent: Some(parent), ..Record::default() });
     }

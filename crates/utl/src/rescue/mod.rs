@@ -7,7 +7,8 @@
 //!            read only)                                fresh log and snapshot ─► member/
 //! ```
 //!
-//! The newest state in a backup is one more source, with a database and no log.
+//! The newest state in a backup is one more source, with a database and no log. So is the state
+//! that the backup's log yields on top of the best other choice: see [`join`].
 //!
 //! *Invariants.*
 //! 1. The old directories are only read, and only while no other process uses them.
@@ -21,8 +22,10 @@
 mod apply;
 mod choose;
 mod from_backup;
+mod join;
 mod report;
 mod source;
+mod successors;
 #[cfg(test)]
 pub(super) mod tests;
 
@@ -63,8 +66,10 @@ on a matching database. The report shows which revisions are known to be committ
 never have been acknowledged, and whether acknowledged writes may be lost.
 
 With --backup-from, the newest state in that continuous backup is one more database, on which a
-log can be replayed. It must belong to the same history as the directories. It is restored into a
-file in --scratch-dir first, also in a dry run. The default timeline is that of the directories.
+log can be replayed. If a base or a part of the backup's log is lost, the rest of that log is
+replayed on the data of the directories. The backup must belong to the same history as the
+directories. It is restored into a file in --scratch-dir first, also in a dry run. The default
+timeline is that of the directories; the report names its descendants that have later writes.
 
 Keys with their history, leases, alarms, users and roles are preserved. The new cluster has a
 new ID, so the old members cannot join it: start the new member, then add others with `etcdctl
@@ -146,29 +151,21 @@ pub(super) fn rescue(call: &Call) -> Outcome<(Report, Outcome)> {
     new_cluster(call, &[])?;
     let mut sources =
         dirs.into_iter().map(|dir| Source::open(call, dir)).collect::<Outcome<Vec<Source>>>()?;
-    let backup = Candidate::restore(call, &sources)?;
     let count = sources.len();
-    // The backup comes last, so that a directory wins a tie.
-    sources.extend(backup.as_ref().map(Candidate::source).transpose()?);
-    let floor = choose::floor(&sources);
-    for source in &mut sources[..count] {
-        source.read_log(floor);
-    }
+    let backup = read_logs_and_backup(call, &mut sources)?;
     let (directories, restored) = sources.split_at(count);
-    choose::check_cluster(directories)?;
-    if let Some((backup, restored)) = backup.as_ref().zip(restored.first()) {
-        backup.check_history(restored, directories)?;
-    }
     let cluster = new_cluster(call, &sources)?;
     let mut report = Report::about(directories);
     let Some(choice) = choose(&sources)? else {
         let reason = "nothing can be rescued: no database is intact, and no log holds the entire \
                       history (the log of a restored cluster never does)";
+        report.backup = backup.map(|backup| backup.report(None));
         return Ok((report, Err(fail(reason))));
     };
-    let base = choice.base.map(|(source, _)| source).zip(restored.first());
-    let is_used = base.is_some_and(|(chosen, restored)| std::ptr::eq(chosen, restored));
-    report.backup = backup.as_ref().map(|backup| backup.report(is_used));
+    let is_chosen =
+        |source: &Source| choice.base.is_some_and(|(chosen, _)| std::ptr::eq(chosen, source));
+    let used = restored.iter().position(is_chosen);
+    report.backup = backup.as_ref().map(|backup| backup.report(used));
     let record = from_backup::record(report.backup.as_ref(), directories);
     let work = Work { choice: &choice, sources: &sources, cluster: &cluster, bump, record };
     let mut chosen = Chosen::of(&choice, &sources);
@@ -187,13 +184,40 @@ pub(super) fn rescue(call: &Call) -> Outcome<(Report, Outcome)> {
             revision,
         });
     }
-    if let Some(backup) = &report.backup {
-        // A backup that is ahead of every log shows that the directories are outdated copies.
-        let is_ahead = directories.iter().all(|source| source.log_end().index.0 < backup.entry);
-        chosen.may_lack_acknowledged |= is_ahead || chosen.revision < backup.highest_revision;
+    if let Some((backup, found)) = backup.as_ref().zip(report.backup.as_mut()) {
+        let (last, revision) = (backup.last_index(), chosen.revision);
+        let is_older = |source: &Source| source.log_end().index.max(source.committed()) < last;
+        chosen.doubt(directories.iter().all(is_older), "the directories are older than the backup");
+        chosen.doubt(revision < found.highest_revision, "the backup names later revisions");
+        found.successors = backup.successors(revision);
+        chosen.doubt(!found.successors.is_empty(), "a descendant timeline has later writes");
     }
     report.chosen = Some(chosen);
     Ok((report, Ok(())))
+}
+
+/// Reads the logs of the directories in `sources`, and appends the states that the backup yields.
+/// They come last, so that a directory wins a tie.
+fn read_logs_and_backup(call: &Call, sources: &mut Vec<Source>) -> Outcome<Option<Candidate>> {
+    let count = sources.len();
+    let mut backup = Candidate::open(call, sources)?;
+    if let Some(backup) = &mut backup {
+        sources.extend(backup.restore(call)?);
+    }
+    let floor = choose::floor(sources);
+    for source in &mut sources[..count] {
+        source.read_log(floor);
+    }
+    let (directories, restored) = sources.split_at(count);
+    choose::check_cluster(directories)?;
+    if let Some(backup) = &mut backup {
+        backup.check_history(restored, directories)?;
+        // Each round gets further in the timeline, across one of its gaps.
+        while let Some(joined) = backup.join(call, sources)? {
+            sources.push(joined);
+        }
+    }
+    Ok(backup)
 }
 
 fn report_end(chosen: &mut Chosen, end: &End, choice: &Choice<'_>, sources: &[Source]) {
@@ -203,8 +227,11 @@ fn report_end(chosen: &mut Chosen, end: &End, choice: &Choice<'_>, sources: &[So
     (chosen.voters, chosen.complete_voters) = (voters, complete);
     // Every acknowledged write is in the logs of a majority. None is missing if a majority left
     // complete logs and the chosen history is not behind any of them.
-    chosen.may_lack_acknowledged =
-        complete <= voters / 2 || chosen.lost_entries.is_some() || choice.last < farthest;
+    let few = format!("only {complete} of {voters} voting members left a complete log");
+    chosen.doubt(complete <= voters / 2, &few);
+    chosen.doubt(chosen.lost_entries.is_some(), "committed entries cannot be recovered");
+    let unusable = "a complete log goes further, but continues no intact database";
+    chosen.doubt(choice.last < farthest, unusable);
     let alarm = |alarm: &AlarmMember| {
         format!("{} of member {:x}", alarm.alarm().as_str_name(), alarm.member_id)
     };

@@ -3,11 +3,12 @@
 use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
 
-use backup::TimelineId;
+use backup::{Restored, TimelineId};
 use serde::Serialize;
 
 use super::choose::{self, Choice};
 use super::source::Source;
+use crate::backup_source::format_time;
 
 /// The contents of the old directories, the chosen history, and the new cluster.
 #[derive(Debug, Default, Serialize)]
@@ -40,24 +41,59 @@ pub(super) struct Found {
     pub(super) damage: Vec<String>,
 }
 
-/// The newest state that could be restored from a backup.
+/// What a backup has yielded.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Backup {
     pub(super) location: String,
     pub(super) timeline: TimelineId,
-    pub(super) entry: u64,
-    pub(super) term: u64,
-    pub(super) revision: i64,
+    /// The newest state that the backup yields alone; `None` if damage prevents any restore.
+    #[serde(flatten)]
+    pub(super) restored: Option<State>,
+    /// The parts of the backup's log that were replayed on the data of the directories.
+    pub(super) joined: Vec<Joined>,
     /// The highest revision that any object of the timeline mentions. It was committed.
     #[serde(rename = "highestRevision")]
     pub(super) highest_revision: i64,
-    /// When the cluster had this state, in RFC 3339.
-    pub(super) time: String,
     /// One line for each damaged or missing object.
     pub(super) damage: Vec<String>,
-    /// Whether the new cluster is built on this state.
+    /// Whether the new cluster is built on one of these states.
     #[serde(rename = "used")]
     pub(super) is_used: bool,
+    /// The state on which the new cluster is built.
+    #[serde(skip)]
+    pub(super) used: Option<State>,
+    /// The descendants of the timeline that have writes which the new cluster lacks.
+    pub(super) successors: Vec<Successor>,
+}
+
+/// A state that a backup has yielded.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct State {
+    pub(super) entry: u64,
+    pub(super) term: u64,
+    pub(super) revision: i64,
+    /// When the cluster had this state, in RFC 3339.
+    pub(super) time: String,
+}
+
+/// A part of a backup's log that continues the data of the directories.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct Joined {
+    /// The entry before that part.
+    pub(super) after: u64,
+    #[serde(flatten)]
+    pub(super) end: State,
+}
+
+/// A timeline in which a copy or a successor of the cluster has gone on.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct Successor {
+    pub(super) timeline: TimelineId,
+    /// How the timeline arose, such as `copied`.
+    pub(super) reason: String,
+    pub(super) revision: i64,
+    /// The time of its last change, in RFC 3339.
+    pub(super) time: String,
 }
 
 /// An intact database.
@@ -93,6 +129,8 @@ pub(super) struct Chosen {
     pub(super) complete_voters: usize,
     /// Whether the old cluster may have acknowledged writes that the new cluster lacks.
     pub(super) may_lack_acknowledged: bool,
+    /// The reasons why it may have.
+    pub(super) doubts: Vec<String>,
     /// The alarms that remain active in the new cluster.
     pub(super) alarms: Vec<String>,
 }
@@ -139,7 +177,7 @@ impl Display for Report {
         self.directories.iter().try_for_each(|found| found.write(out))?;
         self.backup.iter().try_for_each(|backup| backup.write(out))?;
         if let Some(chosen) = &self.chosen {
-            chosen.write(out)?;
+            chosen.write(self.backup.as_ref().is_some_and(Backup::is_join_used), out)?;
             self.backup.iter().try_for_each(|backup| backup.write_share(chosen, out))?;
         }
         if let Some(made) = &self.made {
@@ -179,32 +217,73 @@ impl Found {
     }
 }
 
+impl State {
+    pub(super) fn of(restored: &Restored) -> Self {
+        Self {
+            entry: restored.position.index.0,
+            term: restored.term.0,
+            revision: restored.revision.0,
+            time: format_time(restored.time_ms),
+        }
+    }
+}
+
+impl Display for State {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        let Self { entry, term, revision, time } = self;
+        write!(out, "entry {entry} of term {term}, revision {revision}, at {time}")
+    }
+}
+
 impl Backup {
+    fn is_join_used(&self) -> bool {
+        let used = self.used.as_ref().map(|state| state.entry);
+        self.joined.iter().any(|joined| Some(joined.end.entry) == used)
+    }
+
+    /// The latest state that the backup has yielded, alone or with the directories.
+    pub(super) fn newest(&self) -> Option<&State> {
+        self.joined.last().map(|joined| &joined.end).or(self.restored.as_ref())
+    }
+
     fn write(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        let Self { location, timeline, entry, term, revision, time, .. } = self;
+        let Self { location, timeline, .. } = self;
         writeln!(out, "backup {location}")?;
-        writeln!(
-            out,
-            "  timeline {timeline}: entry {entry} of term {term}, revision {revision}, at {time}"
-        )?;
+        match &self.restored {
+            Some(state) => writeln!(out, "  timeline {timeline}: {state}")?,
+            None => writeln!(out, "  timeline {timeline}: cannot be restored on its own")?,
+        }
+        for Joined { after, end } in &self.joined {
+            writeln!(out, "  its log continues the directories after entry {after}, up to {end}")?;
+        }
         self.damage.iter().try_for_each(|line| writeln!(out, "  DAMAGE {line}"))
     }
 
-    /// Says which part of the chosen history comes from the backup.
+    /// Says which part of the chosen history comes from the backup, and what else the backup has.
     fn write_share(&self, chosen: &Chosen, out: &mut Formatter<'_>) -> fmt::Result {
-        let Self { revision, time, highest_revision, .. } = self;
+        for Successor { timeline, reason, revision, time } in &self.successors {
+            writeln!(
+                out,
+                "NOT INCLUDED: timeline {timeline} ({}) descends from this one, and has writes up \
+                 to revision {revision}, at {time}; to continue from those instead, run \"quorate \
+                 backup restore --timeline {timeline}\" with the same --backup-from",
+                reason.escape_debug()
+            )?;
+        }
+        let highest_revision = &self.highest_revision;
         if chosen.revision < *highest_revision {
             let first = chosen.revision + 1;
             writeln!(out, "lost: revisions {first} to {highest_revision}, which the backup names")?;
         }
-        if !self.is_used {
-            return writeln!(
-                out,
-                "from the backup: nothing; the directories reach as far as it can be restored"
-            );
-        }
+        let Some(State { entry, revision, time, .. }) = &self.used else {
+            let why = match chosen.revision < *highest_revision {
+                true => "none of its intact objects is proven to continue the directories",
+                false => "the directories reach as far as this timeline",
+            };
+            return writeln!(out, "from the backup: nothing; {why}");
+        };
         write!(out, "from the backup: revisions up to {revision}, the state at {time}")?;
-        if chosen.may_lack_acknowledged && chosen.entry == self.entry {
+        if chosen.may_lack_acknowledged && chosen.entry == *entry {
             write!(out, "; writes after that time may be missing")?;
         }
         writeln!(out)
@@ -227,7 +306,16 @@ impl Chosen {
         }
     }
 
-    fn write(&self, out: &mut Formatter<'_>) -> fmt::Result {
+    /// Records `reason` as a sign that acknowledged writes may be lost, if it `applies`.
+    pub(super) fn doubt(&mut self, applies: bool, reason: &str) {
+        if applies {
+            self.may_lack_acknowledged = true;
+            self.doubts.push(reason.to_owned());
+        }
+    }
+
+    /// `is_joined` means that the database was built from the directories and a backup's log.
+    fn write(&self, is_joined: bool, out: &mut Formatter<'_>) -> fmt::Result {
         let shown = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let Self { entry, term, voters, complete_voters, .. } = self;
         let Self { revision, certain_revision: certain, .. } = self;
@@ -235,6 +323,7 @@ impl Chosen {
             (Some(database), Some(log)) => {
                 write!(out, "chosen: {database} and the later entries of {log}")?
             }
+            (Some(database), None) if is_joined => write!(out, "chosen: {database}")?,
             (Some(database), None) => write!(out, "chosen: {database} alone")?,
             (None, log) => write!(out, "chosen: all of {}", log.unwrap_or_default())?,
         }
@@ -254,10 +343,11 @@ impl Chosen {
                 "LOST: entries {first} to {last} were committed, but cannot be recovered"
             )?;
         }
-        let of = format!("{complete_voters} of {voters} voting members left a complete log");
         if self.may_lack_acknowledged {
-            writeln!(out, "may be lost: writes acknowledged after revision {revision}: {of}")?;
+            let why = self.doubts.join("; ");
+            writeln!(out, "may be lost: writes acknowledged after revision {revision}: {why}")?;
         } else {
+            let of = format!("{complete_voters} of {voters} voting members left a complete log");
             writeln!(out, "nothing that was acknowledged is lost: {of}")?;
         }
         for alarm in &self.alarms {

@@ -162,19 +162,126 @@ fn a_backup_that_is_ahead_of_all_members_shows_that_they_are_outdated() {
     assert_eq!(report["chosen"]["mayLackAcknowledged"], true);
 }
 
+/// The object of a timeline whose name starts with `prefix`, in its directory `kind`.
+fn object(fixture: &Fixture, timeline: TimelineId, kind: &str, prefix: &str) -> PathBuf {
+    let dir = fixture.0.path().join(format!("bucket/{timeline}/{kind}"));
+    let mut names = Real.list(&dir).unwrap().into_iter();
+    dir.join(names.find(|name| name.to_str().unwrap().starts_with(prefix)).unwrap())
+}
+
+fn segment(fixture: &Fixture, timeline: TimelineId, first: u64) -> PathBuf {
+    object(fixture, timeline, "log", &format!("{first:012}-"))
+}
+
+fn text(fixture: &Fixture, dirs: &[DataDir], flags: &[&str]) -> String {
+    rescue(&parsed(&fixture.words(dirs, flags))).unwrap().0.to_string()
+}
+
 #[test]
-fn revisions_that_the_backup_has_only_after_a_gap_are_reported_as_lost() {
+fn revisions_after_a_gap_that_no_directory_fills_are_reported_as_lost() {
     let fixture = Fixture::new();
     let (flag, timeline) = back_up(&fixture, 280);
-    let log = fixture.0.path().join(format!("bucket/{timeline}/log"));
-    let mut names = Real.list(&log).unwrap().into_iter();
-    let lost = names.find(|name| name.to_str().unwrap().starts_with("000000000201-"));
-    std::fs::remove_file(log.join(lost.unwrap())).unwrap();
-    let words = fixture.words(&all_members(&fixture), &[&flag]);
-    let report = rescue(&parsed(&words)).unwrap().0.to_string();
+    std::fs::remove_file(segment(&fixture, timeline, 251)).unwrap();
+    let report = text(&fixture, &all_members(&fixture), &[&flag]);
     assert!(report.contains("\nlost: revisions 246 to 275,"), "{report}");
-    assert!(report.contains("\nmay be lost: writes acknowledged after revision 245"), "{report}");
+    let verdict = "\nmay be lost: writes acknowledged after revision 245: the directories are \
+                   older than the backup; the backup names later revisions\n";
+    assert!(report.contains(verdict), "{report}");
     fixture.check(250, &COMPLETE);
+}
+
+#[test]
+fn the_log_after_a_gap_continues_the_directory() {
+    let cases = [
+        // Only the backup proves that the entries up to the end of its gap were committed.
+        (COMPLETE, 241, 280),
+        (Remains { log: 255, commit: 255, database: 255, ..COMPLETE }, 201, 280),
+        (LOG_ONLY, 201, 280),
+        // A new leader has overwritten the end of this log.
+        (
+            Remains {
+                log: 290,
+                commit: 195,
+                database: 150,
+                other_term: Some((200, 3)),
+                ..COMPLETE
+            },
+            151,
+            280,
+        ),
+        // The overwritten entries are in the gap, so nothing continues them.
+        (Remains { other_term: Some((245, 5)), ..COMPLETE }, 241, 250),
+    ];
+    for (left, lost, end) in cases {
+        let fixture = Fixture::new();
+        let (flag, timeline) = back_up(&fixture, 280);
+        std::fs::remove_file(segment(&fixture, timeline, lost)).unwrap();
+        let report = fixture.rescue(&[fixture.make("m1", &left)], &[&flag]);
+        assert_eq!(report["chosen"]["entry"], end, "{report}");
+        fixture.check(end, if end == 280 { &COMPLETE } else { &left });
+    }
+}
+
+#[test]
+fn the_log_continues_the_directory_if_the_base_is_damaged_or_missing() {
+    for is_missing in [false, true] {
+        let fixture = Fixture::new();
+        let (flag, timeline) = back_up(&fixture, 280);
+        let base = object(&fixture, timeline, "base", "");
+        if is_missing {
+            std::fs::remove_file(base).unwrap()
+        } else {
+            flip(&base, 60)
+        }
+        flip(&segment(&fixture, timeline, 271), 60);
+        let report = fixture.rescue(&[fixture.make("m1", &COMPLETE)], &[&flag]);
+        assert_eq!(report["backup"]["damage"].as_array().unwrap().len(), 2, "{report}");
+        assert_eq!(report["chosen"]["certainRevision"], revision(270));
+        fixture.check(270, &COMPLETE);
+    }
+}
+
+#[test]
+fn the_log_after_a_gap_never_continues_another_history() {
+    let fixture = Fixture::new();
+    let (flag, timeline) = back_up(&fixture, 280);
+    std::fs::remove_file(segment(&fixture, timeline, 201)).unwrap();
+    let left = Remains { log: 255, commit: 255, other_term: Some((253, 9)), ..COMPLETE };
+    let error = fixture.refused(&[fixture.make("m1", &left)], &[&flag]);
+    assert!(error.contains("their logs differ at or before entry 255"), "{error}");
+}
+
+#[test]
+fn descendant_timelines_with_later_writes_are_named() {
+    let fixture = Fixture::new();
+    let (flag, timeline) = back_up(&fixture, 150);
+    let base = object(&fixture, timeline, "base", "");
+    let name = base.file_name().unwrap().to_str().unwrap();
+    let (position, rest) = name.split_once("-r").unwrap();
+    let (_, time) = rest.split_once('-').unwrap();
+    // A child without later writes, a child and a grandchild with some, and a stranger.
+    let others = [(1, timeline.0, 245), (2, timeline.0, 246), (3, 1, 300), (4, 9, 300)];
+    for (id, parent, revision) in others {
+        let dir = fixture.0.path().join(format!("bucket/{}", TimelineId(id)));
+        std::fs::create_dir_all(dir.join("base")).unwrap();
+        std::fs::copy(&base, dir.join(format!("base/{position}-r{revision}-{time}"))).unwrap();
+        let parent = serde_json::json!({ "timeline": TimelineId(parent), "reason": "copied" });
+        let descriptor = serde_json::json!({ "format": 1, "cluster": "c1", "parent": parent });
+        std::fs::write(dir.join("timeline.json"), descriptor.to_string()).unwrap();
+    }
+    let report =
+        text(&fixture, &all_members(&fixture), &[&flag, &format!("--timeline={timeline}")]);
+    let is_named = |id| report.contains(&format!("restore --timeline {}", TimelineId(id)));
+    assert_eq!([1, 2, 3, 4].map(is_named), [false, true, true, false], "{report}");
+    assert!(report.contains("revision 245: a descendant timeline has later writes"), "{report}");
+    assert!(!report.contains("nothing that was acknowledged is lost"), "{report}");
+}
+
+#[test]
+fn an_empty_location_is_refused() {
+    let fixture = Fixture::new();
+    let error = fixture.refused(&[fixture.make("m1", &COMPLETE)], &["--backup-from="]);
+    assert!(error.contains("--backup-from is empty"), "{error}");
 }
 
 #[test]
