@@ -43,7 +43,8 @@ A key gets its lease back if that still exists. If the lease has ended, the key 
 it would never expire; --without-leases puts it back anyway.
 
 The cluster must be the one that wrote the timeline, or one that was restored from it and backs up
-to the same location. Any other cluster needs --allow-other-cluster.
+to the same location. Any other cluster needs --allow-other-cluster, and so does a cluster whose
+revision is behind the backup.
 
 The connection flags and the ETCDCTL_* variables are those of etcdctl.";
 
@@ -126,10 +127,11 @@ async fn run(call: &mut Call) -> Outcome {
     let options =
         Options { keeps_new: values.bool("keep-new"), drops_leases: values.bool("without-leases") };
     let plan = plan::make(&cluster, &past.view, &prefix, options).await?;
-    preview(&plan, past.restored.revision.0)?;
+    let (revision, present) =
+        (past.restored.revision.0, (base::ClusterId(plan.cluster), plan.revision));
     let doubt = match values.bool(ALLOW_OTHER_CLUSTER.name) {
         true => None,
-        false => origin::doubt(&source, timeline, base::ClusterId(plan.cluster))?,
+        false => origin::doubt(&source, timeline, revision, present)?,
     };
     if let Some(doubt) = doubt {
         let advice = "check --endpoints and --backup-from, or pass --allow-other-cluster";
@@ -138,6 +140,7 @@ async fn run(call: &mut Call) -> Outcome {
         }
         report(format!("Warning: {doubt}; {advice}"));
     }
+    preview(&plan, revision)?;
     if plan.changes.is_empty() {
         return print_line("There is nothing to change.");
     }
