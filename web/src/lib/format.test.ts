@@ -1,7 +1,8 @@
 // Tests the rounding and the units of formatted numbers.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { formatDuration, formatPercent, formatRate, formatSize, plural } from "./format.ts";
+import { compareNames, formatCount, formatDuration, formatPercent } from "./format.ts";
+import { formatRate, formatSize, plural } from "./format.ts";
 
 test("a value that rounds up moves to the next unit", () => {
   const sizes = [0, 999, 1000, 9960, 999_600, 2 ** 31].map(formatSize);
@@ -19,4 +20,9 @@ test("a duration has at most two units", () => {
 test("small shares and counts read naturally", () => {
   assert.deepEqual([0, 0.001, 0.424].map(formatPercent), ["0%", "<1%", "42%"]);
   assert.deepEqual([plural(1, "key"), plural(2000, "key")], ["1 key", "2,000 keys"]);
+});
+
+test("digits are grouped in counts, and compared as numbers in names", () => {
+  assert.deepEqual([999.5, 12, -1234567].map(formatCount), ["1,000", "12", "-1,234,567"]);
+  assert.deepEqual(["m-10", "m-2", "a"].sort(compareNames), ["a", "m-2", "m-10"]);
 });

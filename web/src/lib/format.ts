@@ -1,10 +1,9 @@
-// Formats numbers for people, with the units that etcdctl uses.
-
-const grouped = new Intl.NumberFormat("en-US", { maximumFractionDigits: 0 });
+// Formats numbers for people, with the units that etcdctl uses. It avoids `Intl`, because loading
+// the locale data delays the first page.
 
 /** "1,234,567" */
 export function formatCount(count: number): string {
-  return grouped.format(count);
+  return String(Math.round(count)).replace(/\B(?=(\d{3})+$)/g, ",");
 }
 
 /** "1 key", "2,000 keys" */
@@ -54,5 +53,13 @@ export function formatId(id: bigint): string {
 
 /** "14:03:59", in local time. */
 export function formatTime(epochMilliseconds: number): string {
-  return new Date(epochMilliseconds).toTimeString().slice(0, 8);
+  const date = new Date(epochMilliseconds);
+  const parts = [date.getHours(), date.getMinutes(), date.getSeconds()];
+  return parts.map((part) => String(part).padStart(2, "0")).join(":");
+}
+
+/** Orders names so that "member-2" comes before "member-10". */
+export function compareNames(one: string, other: string): number {
+  const padded = (name: string) => name.replace(/\d+/g, (digits) => digits.padStart(20, "0"));
+  return Number(padded(one) > padded(other)) - Number(padded(one) < padded(other));
 }

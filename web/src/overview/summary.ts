@@ -5,7 +5,7 @@
 // voter follows the leader and has applied what was committed some seconds ago.
 import type { MemberState, OverviewResponse } from "../api/index.ts";
 import { showBytes, utf8 } from "../lib/bytes.ts";
-import { formatId, plural } from "../lib/format.ts";
+import { compareNames, formatId, plural } from "../lib/format.ts";
 import type { Tone } from "../ui/index.ts";
 
 export type Condition =
@@ -54,7 +54,7 @@ export function summarize(overview: OverviewResponse, committedEarlier = 0): Sum
     };
   };
   const members = overview.members.map(describe);
-  members.sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+  members.sort((a, b) => compareNames(a.name, b.name));
   const voters = members.filter(({ role }) => role !== "learner");
   const healthyVoters = voters.filter(({ condition }) => condition === "healthy").length;
   const quorum = Math.floor(voters.length / 2) + 1;
