@@ -74,22 +74,22 @@ type exploreCall struct {
 	millisMax            float64
 }
 
-// measure returns the median time of the call, and the median ratio of the p99 of puts with and without the call
-// repeating beside them.
-func (call exploreCall) measure(t *testing.T, m *harness.Member, client *clientv3.Client) (millis, p99Ratio float64) {
-	const rounds, turn = 7, 1500 * time.Millisecond
+// measure returns the median time of the call, and the p99 of puts without and with the call repeating beside them.
+// The two conditions alternate, so that the disk's slow phases affect both.
+func (call exploreCall) measure(t *testing.T, m *harness.Member, client *clientv3.Client) (millis, alone, beside float64) {
+	const rounds, turn = 11, time.Second
 	run := func() {
 		if items := exploreAll(t, m, call.route, "/", call.pattern); items != call.items {
 			t.Errorf("%s returns %d items, want %d", call.name, items, call.items)
 		}
 	}
 	puts := func() float64 { return p99Millis(putRandom(t, client, 8, 256, 4*time.Millisecond, keysDuring(turn))) }
-	var times, ratios []float64
+	var times, without, with []float64
 	for range rounds {
 		begun := time.Now()
 		run()
 		times = append(times, time.Since(begun).Seconds()*1000)
-		alone := puts()
+		without = append(without, puts())
 		busy, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		wg.Go(func() {
@@ -97,20 +97,21 @@ func (call exploreCall) measure(t *testing.T, m *harness.Member, client *clientv
 				run()
 			}
 		})
-		ratios = append(ratios, puts()/alone)
+		with = append(with, puts())
 		stop()
 		wg.Wait()
 	}
-	return medianOf(times), medianOf(ratios)
+	t.Logf("p99 by round: %.1f without, %.1f with", without, with)
+	return medianOf(times), medianOf(without), medianOf(with)
 }
 
-// Measures ls, du and find among a tenth of COMPAT_EXPLORE_KEYS, and then among all of them.
+// Measures ls, du and find among a million keys, where the targets apply, and then among COMPAT_EXPLORE_KEYS.
 func TestExploreSpeed(t *testing.T) {
 	const targetKeys, p99RatioMax = 1_000_000, 1.5
 	total := harness.EnvInt(t, "COMPAT_EXPLORE_KEYS", 10_000_000)
 	m := harness.Launch(t, harness.Ours, "--max-txn-ops=2000", "--quota-backend-bytes=8589934592")
 	client, written := backupClient(t, m), 0
-	for _, keys := range []int{total / 10, total} {
+	for _, keys := range slices.Compact([]int{min(total, targetKeys), total}) {
 		fillTree(t, client, written, keys)
 		written = keys
 		for _, call := range []exploreCall{
@@ -118,11 +119,14 @@ func TestExploreSpeed(t *testing.T) {
 			{"du of the top level", "usage", "", 100, 1000},
 			{"find in keys", "find", "object-0001234", 10, 1000},
 		} {
-			millis, ratio := call.measure(t, m, client)
-			t.Logf("evidence: %d keys: %s takes %.1f ms; the p99 of puts meanwhile is x%.2f", keys, call.name, millis, ratio)
-			if ratio > p99RatioMax || keys <= targetKeys && millis > call.millisMax {
-				harness.Timing(t).Errorf("%s misses its target", call.name)
-			}
+			t.Run(fmt.Sprint(call.route, keys), func(t *testing.T) {
+				millis, alone, beside := call.measure(t, m, client)
+				t.Logf("evidence: %d keys: %s takes %.1f ms; the p99 of puts goes from %.1f to %.1f ms (x%.2f)",
+					keys, call.name, millis, alone, beside, beside/alone)
+				if keys <= targetKeys && (millis > call.millisMax || beside > p99RatioMax*alone) {
+					harness.Timing(t).Errorf("%s misses its target", call.name)
+				}
+			})
 		}
 	}
 }

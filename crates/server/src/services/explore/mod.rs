@@ -40,6 +40,11 @@ pub(super) use usage::Usage;
 /// How long a job works before the next request gets the thread.
 const SLICE_TIME: Duration = Duration::from_millis(2);
 
+/// A job leaves its core idle for `PAUSE` after each `BURST` of work. On a machine with few cores,
+/// the threads of a write would otherwise wait for the scheduler to interrupt the job.
+const BURST: Duration = Duration::from_micros(150);
+const PAUSE: Duration = Duration::from_micros(200);
+
 /// The memory for a page, its encoding, and a batch of keys.
 const PAGE_MEMORY_BYTES: usize = 4 << 20;
 
@@ -108,12 +113,15 @@ async fn complete<J: Job>(
         let (store, reserved) = (Arc::clone(&permit.store), Arc::clone(reserved));
         let slice = move || {
             let (_reserved, view, began) = (reserved, store.view(), Instant::now());
+            let mut resumed = began;
             while !job.step(&view)? {
                 if began.elapsed() >= SLICE_TIME {
                     return Ok((job, false));
                 }
-                // On a busy machine, let the threads that serve other requests go first.
-                std::thread::yield_now();
+                if resumed.elapsed() >= BURST {
+                    std::thread::sleep(PAUSE);
+                    resumed = Instant::now();
+                }
             }
             Ok((job, true))
         };
