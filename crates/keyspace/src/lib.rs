@@ -9,11 +9,13 @@ mod grouping;
 mod level;
 mod pattern;
 mod ranking;
+mod search;
 mod tally;
 
 pub use grouping::Grouping;
 pub use level::{Level, range_from};
-pub use pattern::{PATTERN_MEMORY_BYTES_MAX, Pattern, PatternError};
+pub use pattern::{Pattern, PatternError};
+pub use search::PATTERN_MEMORY_BYTES_MAX;
 pub use tally::{KeySize, Tally};
 
 /// The number of entries or matches in a page, if the request names no limit.

@@ -1,23 +1,16 @@
 //! The pattern of a `FindRequest`. A substring is compiled as a regular expression too, so that
 //! both kinds ignore case in the same way.
-//!
-//! *Invariants.* A search takes time linear in the text, and bounded memory.
 
 use std::fmt::Write as _;
 
 use proto::quorate::v1::FindRequest;
 use proto::quorate::v1::find_request::Target;
-use regex::bytes::{Regex, RegexBuilder};
 use thiserror::Error;
+
+use crate::search::Search;
 
 /// The longest pattern.
 const PATTERN_BYTES_MAX: usize = 16 * 1024;
-
-/// The limit for the compiled pattern, and again for the cache of its automaton.
-const COMPILED_BYTES_MAX: usize = 4 << 20;
-
-/// The memory that a pattern may use.
-pub const PATTERN_MEMORY_BYTES_MAX: usize = 2 * COMPILED_BYTES_MAX;
 
 /// The length of an excerpt, and how much of it precedes the match.
 const EXCERPT_BYTES: usize = 160;
@@ -32,6 +25,9 @@ pub enum PatternError {
     /// The compiled pattern would exceed the memory limit.
     #[error("the regular expression is too large; use smaller repetition counts")]
     TooLarge,
+    /// Searching a key or value of this length would take too long.
+    #[error("the pattern is too costly for a text of {0} bytes; use smaller repetition counts")]
+    TooCostly(usize),
     /// The regular expression is not text.
     #[error(r"the regular expression is not UTF-8; write other bytes like (?-u:\xFF)")]
     NotUtf8,
@@ -41,9 +37,9 @@ pub enum PatternError {
 }
 
 /// A compiled pattern, and what it is matched against.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct Pattern {
-    regex: Regex,
+    search: Search,
     target: Target,
 }
 
@@ -57,13 +53,7 @@ impl Pattern {
             true => str::from_utf8(&request.pattern).map_err(|_| PatternError::NotUtf8)?.to_owned(),
             false => escape(&request.pattern),
         };
-        let regex = RegexBuilder::new(&source)
-            .case_insensitive(request.ignore_case)
-            .size_limit(COMPILED_BYTES_MAX)
-            .dfa_size_limit(COMPILED_BYTES_MAX)
-            .build()
-            .map_err(describe)?;
-        Ok(Self { regex, target: request.target() })
+        Ok(Self { search: Search::new(source, request.ignore_case)?, target: request.target() })
     }
 
     /// Whether the search needs the values.
@@ -73,13 +63,22 @@ impl Pattern {
 
     /// Returns `None` if the key does not match. Otherwise returns the excerpt of the value, which
     /// is empty if only the key matches. `value` is ignored unless [`Self::reads_values`].
-    pub fn find<'a>(&self, key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
+    pub fn find<'a>(
+        &mut self,
+        key: &[u8],
+        value: &'a [u8],
+    ) -> Result<Option<&'a [u8]>, PatternError> {
         if self.reads_values()
-            && let Some(found) = self.regex.find(value)
+            && let Some(start) = self.search.find(value)?
         {
-            return Some(excerpt(value, found.start()));
+            return Ok(Some(excerpt(value, start)));
         }
-        (self.target != Target::Values && self.regex.is_match(key)).then_some(&[])
+        Ok((self.target != Target::Values && self.search.find(key)?.is_some()).then_some(&[]))
+    }
+
+    /// An upper bound for the steps that a search of this many bytes takes.
+    pub fn steps(&self, bytes: usize) -> usize {
+        self.search.steps(bytes)
     }
 }
 
@@ -87,23 +86,13 @@ impl Pattern {
 fn escape(bytes: &[u8]) -> String {
     let mut source = String::new();
     for chunk in bytes.utf8_chunks() {
-        source += &regex::escape(chunk.valid());
+        source += &regex_syntax::escape(chunk.valid());
         for byte in chunk.invalid() {
             // Writing to a string cannot fail.
             _ = write!(source, r"(?-u:\x{byte:02X})");
         }
     }
     source
-}
-
-fn describe(error: regex::Error) -> PatternError {
-    if matches!(error, regex::Error::CompiledTooBig(_)) {
-        return PatternError::TooLarge;
-    }
-    // The library draws the pattern over several lines, and names the cause in the last one.
-    let text = error.to_string();
-    let cause = text.lines().last().unwrap_or_default();
-    PatternError::Syntax(cause.trim_start_matches("error: ").to_owned())
 }
 
 /// The part of `value` around `position`. No UTF-8 character is cut in two.
@@ -129,17 +118,21 @@ mod tests {
 
     #[test]
     fn a_substring_matches_only_its_own_bytes() {
-        let pattern = Pattern::new(&request(b"a.\xff(", Target::Keys)).unwrap();
-        assert!(pattern.find(b"xa.\xff(y", b"").is_some());
-        assert!(pattern.find(b"xab\xff(y", b"a.\xff(").is_none());
+        let mut pattern = Pattern::new(&request(b"a.\xff(", Target::Keys)).unwrap();
+        assert!(pattern.find(b"xa.\xff(y", b"").unwrap().is_some());
+        assert!(pattern.find(b"xab\xff(y", b"a.\xff(").unwrap().is_none());
         let any_case = FindRequest { ignore_case: true, ..request("Ä".as_bytes(), Target::Keys) };
-        assert!(Pattern::new(&any_case).unwrap().find("bär".as_bytes(), b"").is_some());
+        assert!(Pattern::new(&any_case).unwrap().find("bär".as_bytes(), b"").unwrap().is_some());
     }
 
     #[test]
     fn the_target_selects_keys_or_values() {
         let find = |target, key, value| {
-            Pattern::new(&request(b"x", target)).unwrap().find(key, value).map(<[u8]>::to_vec)
+            Pattern::new(&request(b"x", target))
+                .unwrap()
+                .find(key, value)
+                .unwrap()
+                .map(<[u8]>::to_vec)
         };
         assert_eq!(find(Target::Values, b"x", b"v"), None);
         assert_eq!(find(Target::Values, b"k", b"axb"), Some(b"axb".to_vec()));
@@ -149,8 +142,9 @@ mod tests {
     #[test]
     fn an_excerpt_is_short_and_cuts_no_character() {
         let value = format!("{0}needle{0}", "€".repeat(100));
-        let pattern = Pattern::new(&request(b"needle", Target::Values)).unwrap();
-        let excerpt = str::from_utf8(pattern.find(b"k", value.as_bytes()).unwrap()).unwrap();
+        let mut pattern = Pattern::new(&request(b"needle", Target::Values)).unwrap();
+        let excerpt =
+            str::from_utf8(pattern.find(b"k", value.as_bytes()).unwrap().unwrap()).unwrap();
         assert!(excerpt.contains("€needle€") && excerpt.len() <= EXCERPT_BYTES, "{excerpt}");
     }
 

@@ -11,7 +11,9 @@ pub(crate) mod subtree;
 pub(crate) mod watch;
 
 use bytes::Bytes;
-use keyspace::{KeySize, Level, PAGE_BYTES_MAX, PAGE_ITEMS, Pattern, Tally, page_items};
+use keyspace::{
+    KeySize, Level, PAGE_BYTES_MAX, PAGE_ITEMS, Pattern, PatternError, Tally, page_items,
+};
 use prost::Message as _;
 use proto::quorate::v1::{
     FindMatch, FindRequest, FindResponse, ListEntry, ListRequest, ListResponse, UsageRequest,
@@ -112,7 +114,8 @@ pub(crate) async fn find(
     explorer: &Explorer,
     request: &FindRequest,
 ) -> Result<FindResponse, Status> {
-    let pattern = Pattern::new(request).map_err(|it| Status::invalid_argument(it.to_string()))?;
+    let invalid = |error: PatternError| Status::invalid_argument(error.to_string());
+    let mut pattern = Pattern::new(request).map_err(invalid)?;
     let (cluster, prefix) = (&*explorer.cluster, &request.prefix);
     let subtree = Subtree::open(cluster, prefix, request.revision, request.serializable).await?;
     let mut progress = Progress::new(explorer, &subtree, &request.start).await?;
@@ -127,7 +130,7 @@ pub(crate) async fn find(
             page.next = Bytes::copy_from_slice(&row.key);
             break;
         }
-        if let Some(excerpt) = pattern.find(&row.key, &row.value) {
+        if let Some(excerpt) = pattern.find(&row.key, &row.value).map_err(invalid)? {
             let key = Bytes::copy_from_slice(&row.key);
             if keys_only {
                 sizes.want(&key, page.searched);

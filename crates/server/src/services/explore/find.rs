@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use base::Revision;
 use bytes::Bytes;
 use grpc::Status;
-use keyspace::{PAGE_BYTES_MAX, PAGE_ITEMS, PATTERN_MEMORY_BYTES_MAX, Pattern, page_items};
+use keyspace::{
+    PAGE_BYTES_MAX, PAGE_ITEMS, PATTERN_MEMORY_BYTES_MAX, Pattern, PatternError, page_items,
+};
 use node::requests::Code;
 use proto::etcdserverpb::ResponseHeader;
 use proto::quorate::v1::{FindMatch, FindRequest, FindResponse};
@@ -23,6 +25,9 @@ const PAGE_TIME_MAX: Duration = Duration::from_millis(500);
 const STEP_BYTES_MAX: usize = 128 * 1024;
 const LOOKUP_BYTES: usize = 2 * 1024;
 
+/// A step also ends when its searches may have taken this many steps of the automaton.
+const SEARCH_STEPS_MAX: usize = 4_000_000;
+
 pub(in crate::services) struct Find {
     pattern: Pattern,
     at: Revision,
@@ -35,6 +40,11 @@ pub(in crate::services) struct Find {
     position: usize,
     page_bytes: usize,
     page: FindResponse,
+    failure: Option<PatternError>,
+}
+
+fn invalid(error: PatternError) -> Status {
+    Status::new(Code::InvalidArgument, error.to_string())
 }
 
 impl Job for Find {
@@ -49,8 +59,7 @@ impl Job for Find {
 
     fn start(request: &FindRequest, readable: &Readable, at: Revision) -> Result<Self, Status> {
         walk::check_access(readable, &request.prefix)?;
-        let pattern = Pattern::new(request)
-            .map_err(|error| Status::new(Code::InvalidArgument, error.to_string()))?;
+        let pattern = Pattern::new(request).map_err(invalid)?;
         Ok(Self {
             pattern,
             at,
@@ -61,6 +70,7 @@ impl Job for Find {
             position: 0,
             page_bytes: 0,
             page: FindResponse::default(),
+            failure: None,
         })
     }
 
@@ -72,8 +82,11 @@ impl Job for Find {
         Ok(is_complete)
     }
 
-    fn finish(self, header: ResponseHeader) -> FindResponse {
-        FindResponse { header: Some(header), ..self.page }
+    fn finish(self, header: ResponseHeader) -> Result<FindResponse, Status> {
+        match self.failure {
+            Some(error) => Err(invalid(error)),
+            None => Ok(FindResponse { header: Some(header), ..self.page }),
+        }
     }
 }
 
@@ -90,13 +103,14 @@ impl Find {
         scan.advance(view, self.at).map(|()| true)
     }
 
-    /// Searches a part of the current batch. Returns whether the page is full.
+    /// Searches a part of the current batch. Returns whether the page is full or has failed.
     fn search_batch(&mut self, view: &View) -> Result<bool, ReadError> {
         let Some(scan) = self.walk.current() else { return Ok(false) };
         let is_late = self.page.searched > 0 && self.began.elapsed() >= PAGE_TIME_MAX;
-        let mut read_bytes = 0;
-        while let Some((key, live)) =
-            scan.get(self.position).filter(|_| read_bytes < STEP_BYTES_MAX)
+        let (mut read_bytes, mut searched_bytes) = (0, 0);
+        while read_bytes < STEP_BYTES_MAX
+            && self.pattern.steps(searched_bytes) < SEARCH_STEPS_MAX
+            && let Some((key, live)) = scan.get(self.position)
         {
             let is_full = self.page.matches.len() >= self.limit;
             if is_late || is_full || self.page_bytes >= PAGE_BYTES_MAX {
@@ -112,7 +126,15 @@ impl Find {
                 value = Parts::read(&row).ok_or(Damage::RowMalformed(live.modified))?.value;
                 read_bytes += LOOKUP_BYTES + row.len();
             }
-            if let Some(excerpt) = self.pattern.find(key, value) {
+            searched_bytes += key.len() + value.len();
+            let found = match self.pattern.find(key, value) {
+                Ok(found) => found,
+                Err(error) => {
+                    self.failure = Some(error);
+                    return Ok(true);
+                }
+            };
+            if let Some(excerpt) = found {
                 self.page_bytes += key.len() + excerpt.len();
                 self.page.matches.push(FindMatch {
                     key: Bytes::copy_from_slice(key),

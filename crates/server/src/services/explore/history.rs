@@ -68,8 +68,8 @@ impl Job for History {
         Ok(changes.is_empty())
     }
 
-    fn finish(self, header: ResponseHeader) -> HistoryResponse {
-        HistoryResponse { header: Some(header), ..self.page }
+    fn finish(self, header: ResponseHeader) -> Result<HistoryResponse, Status> {
+        Ok(HistoryResponse { header: Some(header), ..self.page })
     }
 }
 

@@ -62,8 +62,8 @@ impl Job for List {
         Ok(false)
     }
 
-    fn finish(self, header: ResponseHeader) -> ListResponse {
-        ListResponse { header: Some(header), ..self.page }
+    fn finish(self, header: ResponseHeader) -> Result<ListResponse, Status> {
+        Ok(ListResponse { header: Some(header), ..self.page })
     }
 }
 

@@ -65,7 +65,7 @@ pub(super) trait Job: Sized + Send + 'static {
     /// Does a small amount of work, and returns whether the page is complete.
     fn step(&mut self, view: &View) -> Result<bool, ReadError>;
 
-    fn finish(self, header: ResponseHeader) -> Self::Response;
+    fn finish(self, header: ResponseHeader) -> Result<Self::Response, Status>;
 }
 
 /// Serves a request.
@@ -95,7 +95,7 @@ pub(super) async fn serve<J: Job>(
             obstacle = Rejected::AuthOldRevision;
             continue;
         }
-        let response = job.finish(permit.member.header(latest));
+        let response = job.finish(permit.member.header(latest))?;
         let reserved = Arc::into_inner(reserved).unwrap_or_default();
         return Ok(long_read::encode_in_memory(permit, &response, reserved, encoding));
     }

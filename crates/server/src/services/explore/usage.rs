@@ -38,8 +38,8 @@ impl Job for Usage {
         Ok(!batch.all(|(key, space)| self.tally.add(key, size(space))))
     }
 
-    fn finish(self, header: ResponseHeader) -> UsageResponse {
-        UsageResponse { header: Some(header), ..self.tally.finish() }
+    fn finish(self, header: ResponseHeader) -> Result<UsageResponse, Status> {
+        Ok(UsageResponse { header: Some(header), ..self.tally.finish() })
     }
 }
 
