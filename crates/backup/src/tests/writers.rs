@@ -225,6 +225,23 @@ fn members_without_the_key_start_no_child_of_an_encrypted_timeline() {
 }
 
 #[test]
+fn members_without_the_key_start_no_timeline_beside_an_encrypted_one() {
+    for lost in ["nothing", "/keys-", ".age"] {
+        let mut site = Site::new();
+        site.member(1, 1, &[]).run(["a"]);
+        let names = site.archive.bucket.list("").unwrap().into_iter().map(|it| it.name);
+        let names: Vec<_> = names.filter(|name| name.contains(lost)).collect();
+        site.archive.bucket.delete(&names).unwrap();
+        let before = site.archive.timelines();
+        (site.destination.recipients, site.may_fail) = (Vec::new(), true);
+        let mut unrelated = site.member(2, 2, &[]);
+        unrelated.run(["b"]);
+        assert_eq!(unrelated.backup.status().failing, [Activity::Upload], "{lost}");
+        assert_eq!(site.archive.timelines(), before, "{lost}");
+    }
+}
+
+#[test]
 fn bases_that_vanish_while_the_member_is_stopped_are_reported() {
     for (part, warnings) in [("nothing", 0), ("/base/", 1), ("", 1)] {
         let site = Site::new();

@@ -34,6 +34,13 @@ pub(super) fn have_changed(
     destination.is_encrypted() && !names.any(|name| notes.iter().any(|note| note.name == name))
 }
 
+/// Whether the `objects` of a location show an encrypted timeline, even one whose data is lost.
+pub(super) fn are_used(objects: Vec<Object>) -> bool {
+    let is_note = |it: &Object| it.name.starts_with("notes/") && it.name.contains("/keys-");
+    objects.iter().any(is_note)
+        || Timeline::group(objects).iter().filter_map(Timeline::end).any(|end| end.is_encrypted)
+}
+
 /// The names of the notes about bases before the newest.
 pub(super) fn obsolete(timeline: &Timeline, notes: &[Object]) -> Vec<String> {
     let prefix = format!("{}/keys-", timeline.id.notes());

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use super::base::advance;
 use super::destination::Destination;
 use super::duty::{Report, Roster};
+use super::keys;
 use super::log_reader::LogReader;
 use super::state::{Activity, Backup, Origin, Restorable, Streaming};
 use super::stream::{Step, Stream};
@@ -379,18 +380,17 @@ impl Uploader {
         Ok(())
     }
 
-    /// Like [`Self::check_encryption`] for the timeline, or for its parent while it is empty.
+    /// Like [`Self::check_encryption`] for the timeline, or for all timelines while it is empty.
     fn check_stored_encryption(&mut self) -> Result<(), Failure> {
         if self.destination.is_encrypted() {
             return Ok(());
         }
-        let Record { timeline, parent, .. } = self.record()?;
-        for id in timeline.into_iter().chain(parent.map(|parent| parent.timeline)) {
-            if let Some(end) = Timeline::list(&*self.destination.bucket, id)?.end() {
-                return self.check_encryption(end.is_encrypted);
-            }
+        if let Some(id) = self.record()?.timeline
+            && let Some(end) = Timeline::list(&*self.destination.bucket, id)?.end()
+        {
+            return self.check_encryption(end.is_encrypted);
         }
-        Ok(())
+        self.check_encryption(keys::are_used(self.destination.bucket.list("")?))
     }
 
     /// Chooses a new timeline, because another cluster has written to the current one.
