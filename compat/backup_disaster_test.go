@@ -159,6 +159,42 @@ func checkChildTimeline(s *backupSite, child, parent string, objects []harness.O
 	s.holds("after", keyValues{}, "--timeline", parent)
 }
 
+// A rescue names a descendant also if the timeline between them is removed, and takes no raised revision for a write.
+func TestBackupRescueDescendants(t *testing.T) {
+	t.Parallel()
+	s := newBackupSite(t)
+	m, revision := s.launchAndStop()
+	first, _, _ := strings.Cut(s.bucket.List("/base/")[0].Key, "/")
+	restore := func(timeline string) *harness.Member {
+		next := harness.Prepare(t, harness.Ours, s.flags()...)
+		s.run(append([]string{"restore", "--timeline", timeline}, restoreFlags(next)...)...)
+		harness.MustStart(t, next)
+		awaitRestorable(t, revision, next)
+		return next
+	}
+	expect := func(text string, flags ...string) {
+		t.Helper()
+		if out, err := s.rescue(m, flags...).CombinedOutput(); err != nil || !strings.Contains(string(out), text) {
+			t.Errorf("the report must have %q: %v\n%s", text, err, out)
+		}
+	}
+	child := timelineOf(t, restore(first))
+	expect(child + " (restored) descends from this one, but shows no write")
+	grandchild := restore(child)
+	awaitRestorable(t, putRevision(t, backupClient(t, grandchild), "k", "4"), grandchild)
+	expect(timelineOf(t, grandchild)+" (restored) may descend", "--exclude", child)
+	expect("it has no base", "--exclude", timelineOf(t, grandchild)+"/base/")
+
+	const unproven = "no log proves"
+	if out, _ := s.rescue(m).CombinedOutput(); strings.Contains(string(out), unproven) {
+		t.Errorf("the log proves the common history:\n%s", out)
+	}
+	if err := os.RemoveAll(filepath.Join(m.Dir, "member", "wal")); err != nil {
+		t.Fatal(err)
+	}
+	expect(unproven)
+}
+
 // A rescue from an outdated directory takes the later writes from the backup.
 func TestBackupRescue(t *testing.T) {
 	t.Parallel()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use backup::{Descriptor, RestoreError, TimelineId};
+use backup::{Descriptor, Parent, RestoreError, TimelineId};
 use cli::failure::{Outcome, fail};
 
 use super::Source;
@@ -24,10 +24,15 @@ impl Lineage {
         Ok(Self(all))
     }
 
+    /// The parent of timeline `id`, the parent of that, and so on, as far as they are known.
+    pub fn ancestors(&self, id: TimelineId) -> impl Iterator<Item = &Parent> {
+        let parent = |id: TimelineId| self.0.get(&id)?.parent.as_ref();
+        // The limit ends a cycle of parents.
+        std::iter::successors(parent(id), move |it| parent(it.timeline)).take(self.0.len())
+    }
+
     /// Whether `ancestor` is the parent of timeline `id`, or an ancestor of that parent.
     pub fn descends(&self, id: TimelineId, ancestor: TimelineId) -> bool {
-        let parent = |id: &TimelineId| Some(self.0.get(id)?.parent.as_ref()?.timeline);
-        // The limit ends a cycle of parents.
-        std::iter::successors(parent(&id), parent).take(self.0.len()).any(|id| id == ancestor)
+        self.ancestors(id).any(|parent| parent.timeline == ancestor)
     }
 }

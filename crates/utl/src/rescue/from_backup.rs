@@ -68,6 +68,7 @@ impl Candidate {
             joined: Vec::new(),
             highest_revision: timeline.highest_revision().0,
             damage: Vec::new(),
+            is_history_proven: false,
             is_used: false,
             used: None,
             successors: Vec::new(),
@@ -104,6 +105,7 @@ impl Candidate {
         let Some(restored) = restored.filter(|it| it.position.index > at.index) else {
             return Ok(None);
         };
+        self.report.is_history_proven = true;
         self.report.joined.push(report::Joined { after: at.index.0, end: State::of(&restored) });
         let database = choice.base.map(|(_, base)| base.path.as_path());
         let log = choice.log.map(|source| source.dir.wal());
@@ -199,7 +201,7 @@ impl Candidate {
 
     /// The descendants of the timeline that have writes which a history up to `revision` lacks.
     pub(super) fn successors(&self, revision: i64) -> Vec<report::Successor> {
-        successors::find(&self.source, &self.lineage, &self.timeline, revision)
+        successors::find(&self.source.timelines, &self.lineage, &self.timeline, revision)
     }
 
     /// The last entry that any object names, even one that cannot be restored.
@@ -213,7 +215,7 @@ impl Candidate {
     }
 
     /// Refuses a backup of another history. `restored` has the result of [`Self::restore`].
-    pub(super) fn check_history(&self, restored: &[Source], directories: &[Source]) -> Outcome {
+    pub(super) fn check_history(&mut self, restored: &[Source], directories: &[Source]) -> Outcome {
         let members: BTreeSet<_> = restored.iter().flat_map(Source::member_ids).collect();
         let mut agrees = false;
         for source in directories {
@@ -231,6 +233,7 @@ impl Candidate {
                 agrees = true;
             }
         }
+        self.report.is_history_proven = agrees;
         let names = |source: &Source| source.record.timeline == Some(self.timeline.id);
         if agrees || directories.iter().any(names) {
             return Ok(());

@@ -190,7 +190,8 @@ pub(super) fn rescue(call: &Call) -> Outcome<(Report, Outcome)> {
         chosen.doubt(directories.iter().all(is_older), "the directories are older than the backup");
         chosen.doubt(revision < found.highest_revision, "the backup names later revisions");
         found.successors = backup.successors(revision);
-        chosen.doubt(!found.successors.is_empty(), "a descendant timeline has later writes");
+        let has_writes = found.successors.iter().any(|it| it.has_writes);
+        chosen.doubt(has_writes, "a descendant timeline has later writes");
     }
     report.chosen = Some(chosen);
     Ok((report, Ok(())))

@@ -56,6 +56,9 @@ pub(super) struct Backup {
     pub(super) highest_revision: i64,
     /// One line for each damaged or missing object.
     pub(super) damage: Vec<String>,
+    /// Whether the log of a directory proves that it has the history of the timeline.
+    #[serde(rename = "historyProven")]
+    pub(super) is_history_proven: bool,
     /// Whether the new cluster is built on one of these states.
     #[serde(rename = "used")]
     pub(super) is_used: bool,
@@ -94,6 +97,15 @@ pub(super) struct Successor {
     pub(super) revision: i64,
     /// The time of its last change, in RFC 3339.
     pub(super) time: String,
+    /// False if one of its ancestors was removed, so that its origin is unknown.
+    #[serde(rename = "descentProven")]
+    pub(super) is_descent_proven: bool,
+    /// False if a restore may have raised its revision without any write.
+    #[serde(rename = "hasWrites")]
+    pub(super) has_writes: bool,
+    /// Whether it has a base, without which it cannot be restored.
+    #[serde(rename = "hasBase")]
+    pub(super) has_base: bool,
 }
 
 /// An intact database.
@@ -235,6 +247,29 @@ impl Display for State {
     }
 }
 
+impl Display for Successor {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        let Self { timeline, reason, revision, time, .. } = self;
+        let origin = match self.is_descent_proven {
+            true => "descends from this one",
+            false => "may descend from this one through a removed timeline",
+        };
+        write!(out, "NOT INCLUDED: timeline {timeline} ({}) {origin}", reason.escape_debug())?;
+        match self.has_writes {
+            true => write!(out, ", and has writes up to revision {revision}, at {time}")?,
+            false => write!(out, ", but shows no write since its oldest object")?,
+        }
+        match self.has_base {
+            true => write!(
+                out,
+                "; to continue from it instead, run \"quorate backup restore --timeline \
+                 {timeline}\" with the same --backup-from"
+            ),
+            false => write!(out, "; it has no base, so rescue its own directories to get its data"),
+        }
+    }
+}
+
 impl Backup {
     fn is_join_used(&self) -> bool {
         let used = self.used.as_ref().map(|state| state.entry);
@@ -256,20 +291,19 @@ impl Backup {
         for Joined { after, end } in &self.joined {
             writeln!(out, "  its log continues the directories after entry {after}, up to {end}")?;
         }
+        if !self.is_history_proven {
+            writeln!(
+                out,
+                "  no log proves that the directories have this history; if they are of a copy or \
+                 a clone, their own writes are not in this timeline"
+            )?;
+        }
         self.damage.iter().try_for_each(|line| writeln!(out, "  DAMAGE {line}"))
     }
 
     /// Says which part of the chosen history comes from the backup, and what else the backup has.
     fn write_share(&self, chosen: &Chosen, out: &mut Formatter<'_>) -> fmt::Result {
-        for Successor { timeline, reason, revision, time } in &self.successors {
-            writeln!(
-                out,
-                "NOT INCLUDED: timeline {timeline} ({}) descends from this one, and has writes up \
-                 to revision {revision}, at {time}; to continue from those instead, run \"quorate \
-                 backup restore --timeline {timeline}\" with the same --backup-from",
-                reason.escape_debug()
-            )?;
-        }
+        self.successors.iter().try_for_each(|successor| writeln!(out, "{successor}"))?;
         let highest_revision = &self.highest_revision;
         if chosen.revision < *highest_revision {
             let first = chosen.revision + 1;
