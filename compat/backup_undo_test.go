@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -90,6 +91,73 @@ func TestBackupUndoOtherCluster(t *testing.T) {
 	awaitRestorable(t, revision, restored)
 	s.run(undo(restored, "--yes")...)
 	expect(restored, "2")
+}
+
+// timeBetweenWrites returns the present as a value of --at, apart from the writes before and after it.
+func timeBetweenWrites() string {
+	time.Sleep(5 * time.Millisecond)
+	defer time.Sleep(5 * time.Millisecond)
+	return time.Now().UTC().Format(time.RFC3339Nano)
+}
+
+// undo waits for the upload of recent writes, and refuses a time after the end of the backup if that does not come.
+func TestBackupUndoAfterEnd(t *testing.T) {
+	t.Parallel()
+	s := newBackupSite(t)
+	c, client := s.launch(1)
+	m := c.Members[0]
+	undo := []string{"undo", "--prefix", "p/", "--yes", "--endpoints", m.Endpoint()}
+	awaitRestorable(t, putRevision(t, client, "p/a", "1"), m)
+	at := timeBetweenWrites()
+	putRevision(t, client, "p/a", "wrong")
+	s.run(append(undo, "--at", at)...)
+	last := putRevision(t, client, "other", "1")
+	awaitRestorable(t, last, m)
+
+	s.proxy.Inject(func(string) harness.S3Fault { return harness.S3Unavailable })
+	putRevision(t, client, "p/good", "2")
+	direct := s.bucket.Proxy().URL()
+	s.refuses(fmt.Sprint("--revision ", last), append(undo, "--at", timeBetweenWrites(), "--backup-from", direct)...)
+	if got, want := keyValuesOf(t, client, "p/"), (keyValues{"p/a": "1", "p/good": "2"}); got.String() != want.String() {
+		t.Errorf("the cluster has:\n%s", got)
+	}
+}
+
+// The parent timeline is the past of a restored or copied cluster only up to the fork.
+func TestBackupUndoAfterFork(t *testing.T) {
+	t.Parallel()
+	s := newBackupSite(t)
+	c, client := s.launch(1, "--backup-interval=100ms")
+	m, saved := c.Members[0], filepath.Join(t.TempDir(), "saved")
+	fork, parent := putRevision(t, client, "p/common", "1"), timelineOf(t, m)
+	harness.MustStop(t, m)
+	harness.CopyDir(t, m.Dir, saved)
+	harness.MustStart(t, m)
+	last := putRevision(t, client, "p/abandoned", "1")
+	awaitRestorable(t, last, m)
+	harness.MustStop(t, m)
+	if err := os.RemoveAll(m.Dir); err != nil {
+		t.Fatal(err)
+	}
+	harness.CopyDir(t, saved, m.Dir)
+	restored := harness.Prepare(t, harness.Ours, s.flags()...)
+	s.run(append([]string{"restore", "--revision", fmt.Sprint(fork)}, restoreFlags(restored)...)...)
+
+	for _, child := range []*harness.Member{m, restored} {
+		harness.MustStart(t, child)
+		client := backupClient(t, child)
+		putRevision(t, client, "p/own", "1")
+		at := timeBetweenWrites()
+		awaitRestorable(t, putRevision(t, client, "p/own", "2"), child)
+		undo := []string{"undo", "--prefix", "p/", "--yes", "--timeline", parent, "--endpoints", child.Endpoint()}
+		s.refuses(timelineOf(t, child), append(undo, "--at", at)...)
+		s.refuses(timelineOf(t, child), append(undo, "--revision", fmt.Sprint(last))...)
+		s.run(append(undo, "--revision", fmt.Sprint(fork))...)
+		s.run(append(undo, "--revision", fmt.Sprint(last), "--allow-other-cluster")...)
+		if got := keyValuesOf(t, client, "p/"); len(got) != 2 || got["p/abandoned"] != "1" {
+			t.Errorf("the cluster has:\n%s", got)
+		}
+	}
 }
 
 // confirmUndo runs undo on a terminal, calls meanwhile when it asks, and then agrees. It returns the output.

@@ -11,9 +11,11 @@
 //! *Absent.* Atomicity: clients can see a subtree that is partly put back. Old revision numbers and
 //! leases that have ended cannot be brought back.
 
+mod end;
 mod origin;
 mod plan;
 
+use backup::Target;
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, bad_args, fail};
 use cli::flag::{Flag, HIDDEN};
@@ -27,6 +29,7 @@ use crate::moment::{AT, Moment, REVISION};
 use crate::past::Past;
 use crate::subtree;
 use crate::text::printable;
+use origin::Doubt;
 use plan::{Action, Change, Options, Plan};
 
 const LONG: &str = "\
@@ -44,7 +47,10 @@ it would never expire; --without-leases puts it back anyway.
 
 The cluster must be the one that wrote the timeline, or one that was restored from it and backs up
 to the same location. Any other cluster needs --allow-other-cluster, and so does a cluster whose
-revision is behind the backup.
+revision is behind the backup, or that has left the timeline before the requested moment.
+
+A time after the end of the backup is refused if the cluster has later writes. The command first
+waits up to five seconds for their upload.
 
 The connection flags and the ETCDCTL_* variables are those of etcdctl.";
 
@@ -92,7 +98,8 @@ pub(crate) static UNDO: Command = Command {
     ..Command::EMPTY
 };
 
-async fn run(call: &mut Call) -> Outcome {
+/// Checks the command line, and returns the prefix and the moment.
+fn read_flags(call: &mut Call) -> Outcome<(Vec<u8>, Moment)> {
     crate::no_arguments(call)?;
     let prefix = call.values.text("prefix").as_bytes().to_vec();
     if prefix.is_empty() {
@@ -109,12 +116,18 @@ async fn run(call: &mut Call) -> Outcome {
     if call.values.bool("hex") {
         return Err(bad_args("undo does not support --hex; it escapes unprintable bytes in keys"));
     }
-    let moment = Moment::read(&call.values, AT.name, REVISION.name, None)?;
+    Ok((prefix, Moment::read(&call.values, AT.name, REVISION.name, None)?))
+}
+
+async fn run(call: &mut Call) -> Outcome {
+    let (prefix, moment) = read_flags(call)?;
     // The ETCDCTL_* variables set exactly the flags in this list.
     call.inherited = CONNECTION_FLAGS.iter().collect();
     let cluster = Requester::connect(call, plan::RESPONSE_BYTES_MAX).await?;
     let values = &call.values;
-    let source = Source::open(values)?;
+    let mut source = Source::open(values)?;
+    let first_revision = plan::revision(&cluster, &prefix).await?;
+    end::await_upload(&mut source, moment.target, first_revision).await?;
     let timeline = source.choose()?;
     let past = Past::restore(values, &source, timeline, &moment)?;
     if let Some(doubt) = past.restored.doubt {
@@ -126,20 +139,30 @@ async fn run(call: &mut Call) -> Outcome {
     }
     let options =
         Options { keeps_new: values.bool("keep-new"), drops_leases: values.bool("without-leases") };
-    let plan = plan::make(&cluster, &past.view, &prefix, options).await?;
-    let (revision, present) =
-        (past.restored.revision.0, (base::ClusterId(plan.cluster), plan.revision));
-    let doubt = match values.bool(ALLOW_OTHER_CLUSTER.name) {
-        true => None,
-        false => origin::doubt(&source, timeline, revision, present)?,
-    };
-    if let Some(doubt) = doubt {
-        let advice = "check --endpoints and --backup-from, or pass --allow-other-cluster";
-        if !values.bool("dry-run") {
-            return Err(fail(format!("nothing was changed: {doubt}; {advice}")));
+    let plan = plan::make(&cluster, &past.view, &prefix, 0, options).await?;
+    let (revision, is_time) = (past.restored.revision.0, matches!(moment.target, Target::Time(_)));
+    let wanted = origin::Wanted { timeline: timeline.id, revision, is_time };
+    let present = (base::ClusterId(plan.cluster), first_revision..=plan.revision);
+    let doubt = match origin::doubt(&source, wanted, present)? {
+        Some(Doubt::Fork(_))
+            if !is_time && plan::had(&cluster, &past.view, &prefix, revision).await =>
+        {
+            None
         }
-        report(format!("Warning: {doubt}; {advice}"));
+        doubt => doubt,
+    };
+    // The revision of another cluster says nothing about this timeline.
+    let reached = if doubt.is_none() { first_revision } else { 0 };
+    let doubt = doubt.filter(|_| !values.bool(ALLOW_OTHER_CLUSTER.name));
+    if let Some(doubt) = doubt {
+        let (Doubt::Cluster(doubt) | Doubt::Fork(doubt)) = doubt;
+        let advice = "or pass --allow-other-cluster";
+        if !values.bool("dry-run") {
+            return Err(fail(format!("nothing was changed: {doubt}, {advice}")));
+        }
+        report(format!("Warning: {doubt}, {advice}"));
     }
+    end::check(&past.restored, moment.target, reached.max(timeline.highest_revision().0))?;
     preview(&plan, revision)?;
     if plan.changes.is_empty() {
         return print_line("There is nothing to change.");

@@ -1,56 +1,103 @@
-//! Decides whether a running cluster is the one whose history a timeline holds.
+//! Decides whether a moment of a timeline is the past of a running cluster.
 //!
 //! Cluster IDs repeat, so the revision counts too: a backup has only committed writes, and was
-//! listed before the cluster was read, so a cluster is never behind its own timeline.
+//! listed before the cluster was read, so a cluster is never behind its own timeline. Of several
+//! timelines that remain possible, those that have kept up with the cluster are preferred.
 //!
 //! *Absent.* Recognizing an unrelated cluster that has the same ID and is ahead of the timeline.
 
-use backup::{Timeline, TimelineId};
+use std::ops::RangeInclusive;
+
+use backup::TimelineId;
 use base::ClusterId;
 use cli::failure::Outcome;
 use utl::backup_source::{Lineage, Source};
 
-/// The reason to doubt that revision `moment` of `timeline` is the past of the cluster with this ID
-/// and revision, if there is one.
+const CHECK_FLAGS: &str = "check --endpoints and --backup-from";
+
+/// The state that the user has chosen.
+#[derive(Clone, Copy)]
+pub(super) struct Wanted {
+    pub(super) timeline: TimelineId,
+    pub(super) revision: i64,
+    /// Whether it was chosen by a time.
+    pub(super) is_time: bool,
+}
+
+/// A reason to doubt that a state is the cluster's past, followed by the remedy.
+pub(super) enum Doubt {
+    /// The cluster has nothing to do with the timeline.
+    Cluster(String),
+    /// The cluster may have left the timeline before that state.
+    Fork(String),
+}
+
+/// The reason to doubt that `wanted` is the past of a cluster, if there is one. `cluster` has its
+/// ID, and its revisions before the wait for the upload and after the last listing.
 pub(super) fn doubt(
     source: &Source,
-    timeline: &Timeline,
-    moment: i64,
-    cluster: (ClusterId, i64),
-) -> Outcome<Option<String>> {
+    wanted: Wanted,
+    cluster: (ClusterId, RangeInclusive<i64>),
+) -> Outcome<Option<Doubt>> {
     let ends: Vec<_> = source.timelines.iter().map(|it| (it.id, it.highest_revision().0)).collect();
-    Ok(judge(&Lineage::read(source)?, &ends, (timeline.id, moment), cluster))
+    Ok(judge(&Lineage::read(source)?, &ends, wanted, cluster))
 }
 
 /// Like [`doubt`]. `ends` has the highest revision of each timeline.
 fn judge(
     lineage: &Lineage,
     ends: &[(TimelineId, i64)],
-    (id, moment): (TimelineId, i64),
-    (cluster, revision): (ClusterId, i64),
-) -> Option<String> {
-    let own = cluster.to_string();
+    wanted: Wanted,
+    (cluster, revisions): (ClusterId, RangeInclusive<i64>),
+) -> Option<Doubt> {
+    let (id, revision, own) = (wanted.timeline, *revisions.end(), cluster.to_string());
     let cluster_of = |id| lineage.0.get(&id).map(|descriptor| &descriptor.cluster);
     let related = ends.iter().filter(|(other, _)| *other == id || lineage.descends(*other, id));
-    let possible = related.filter(|(other, _)| cluster_of(*other) == Some(&own));
-    let Some((nearest, end)) = possible.min_by_key(|(_, end)| *end) else {
-        return Some(match cluster_of(id) {
+    let mut possible: Vec<_> = related.filter(|it| cluster_of(it.0) == Some(&own)).collect();
+    let Some(&&(nearest, end)) = possible.iter().min_by_key(|(_, end)| *end) else {
+        return Some(Doubt::Cluster(match cluster_of(id) {
             Some(cluster) => format!(
                 "timeline {id} is of cluster {cluster}, but this is cluster {own}, which has no \
-                 timeline here that descends from it"
+                 timeline here that descends from it; {CHECK_FLAGS}"
             ),
-            None => {
-                format!("timeline {id} has no readable timeline.json, so its cluster is unknown")
-            }
-        });
+            None => format!(
+                "timeline {id} has no readable timeline.json, so its cluster is unknown; \
+                 {CHECK_FLAGS}"
+            ),
+        }));
     };
-    let (ahead, reached) = if revision < *end { (*nearest, *end) } else { (id, moment) };
-    (revision < reached).then(|| {
-        format!(
-            "the cluster is only at revision {revision}, but timeline {ahead} has revision \
-             {reached}, so this cluster has another history"
-        )
-    })
+    let behind = |ahead: TimelineId, reached: i64| {
+        (revision < reached).then(|| {
+            Doubt::Cluster(format!(
+                "the cluster is only at revision {revision}, but timeline {ahead} has revision \
+                 {reached}, so this cluster has another history; {CHECK_FLAGS}"
+            ))
+        })
+    };
+    possible.retain(|(_, end)| *end <= revision);
+    if possible.iter().any(|(_, end)| revisions.contains(end)) {
+        possible.retain(|(_, end)| revisions.contains(end));
+    }
+    let mut descendants = possible.iter().filter(|(other, _)| *other != id);
+    behind(nearest, end)
+        .or_else(|| descendants.find_map(|(child, _)| fork(lineage, *child, wanted)))
+        .or_else(|| behind(id, wanted.revision))
+}
+
+/// The doubt about `wanted` if the cluster writes to `child`, a descendant of that timeline.
+fn fork(lineage: &Lineage, child: TimelineId, wanted: Wanted) -> Option<Doubt> {
+    let Wanted { timeline, revision, is_time } = wanted;
+    let (at, limit) = match lineage.ancestors(child).find(|it| it.timeline == timeline)?.revision {
+        // A time is before the fork only if a common write follows it.
+        Some(last) if revision < last || (revision == last && !is_time) => return None,
+        Some(last) => (format!("revision {last}"), format!("up to {last}")),
+        None => ("an unknown revision".to_owned(), "that the cluster has not compacted".to_owned()),
+    };
+    Some(Doubt::Fork(format!(
+        "this cluster seems to write timeline {child}, which left timeline {timeline} after {at}, \
+         so the requested moment may not be its past; pass --timeline {child}, or a common \
+         --revision {limit}"
+    )))
 }
 
 #[cfg(test)]
@@ -64,16 +111,49 @@ mod tests {
     const TIMELINES: [(u64, u64, u64, i64); 5] =
         [(2, 0xb, 1, 20), (3, 0xc, 2, 30), (4, 0xd, 2, 8), (5, 0xe, 6, 1), (6, 0xf, 5, 1)];
 
-    fn accepts(timeline: u64, moment: i64, cluster: u64, revision: i64) -> bool {
-        let lineage = Lineage(From::from(TIMELINES.map(|(id, cluster, parent, _)| {
+    /// Judges a cluster whose revision does not change. All timelines have left their parents after
+    /// revision `fork`.
+    fn verdict(
+        timelines: &[(u64, u64, u64, i64)],
+        fork: Option<i64>,
+        (timeline, moment, is_time): (u64, i64, bool),
+        (cluster, revision): (u64, i64),
+    ) -> Option<Doubt> {
+        let descriptors = timelines.iter().map(|&(id, cluster, parent, _)| {
             let parent =
-                Parent { timeline: TimelineId(parent), revision: None, reason: "restored".into() };
+                Parent { timeline: TimelineId(parent), revision: fork, reason: "restored".into() };
             let cluster = ClusterId(cluster).to_string();
             (TimelineId(id), Descriptor { format: 1, cluster, parent: Some(parent) })
-        })));
-        let ends = TIMELINES.map(|(id, _, _, end)| (TimelineId(id), end));
-        let past = (TimelineId(timeline), moment);
-        judge(&lineage, &ends, past, (ClusterId(cluster), revision)).is_none()
+        });
+        let ends: Vec<_> = timelines.iter().map(|&(id, _, _, end)| (TimelineId(id), end)).collect();
+        let wanted = Wanted { timeline: TimelineId(timeline), revision: moment, is_time };
+        let cluster = (ClusterId(cluster), revision..=revision);
+        judge(&Lineage(descriptors.collect()), &ends, wanted, cluster)
+    }
+
+    fn accepts(timeline: u64, moment: i64, cluster: u64, revision: i64) -> bool {
+        verdict(&TIMELINES, Some(9), (timeline, moment, false), (cluster, revision)).is_none()
+    }
+
+    #[test]
+    fn a_parent_is_the_past_only_up_to_the_fork() {
+        let accepts = |fork, moment, is_time| {
+            verdict(&TIMELINES, fork, (2, moment, is_time), (0xc, 30)).is_none()
+        };
+        assert_eq!([2, 3, 4].map(|at| accepts(Some(3), at, false)), [true, true, false]);
+        // The parent may have stayed at the fork's revision while the child was writing.
+        assert_eq!([2, 3, 4].map(|at| accepts(Some(3), at, true)), [true, false, false]);
+        assert!(!accepts(None, 2, false));
+    }
+
+    #[test]
+    fn the_revision_distinguishes_a_cluster_from_its_copy() {
+        let is_original = |copy, revision| {
+            let timelines = [(2, 0xb, 1, 10), (3, 0xb, 2, copy)];
+            verdict(&timelines, None, (2, 8, true), (0xb, revision)).is_none()
+        };
+        assert!(is_original(4, 10) && is_original(12, 10) && is_original(12, 11));
+        assert!(!is_original(12, 12) && !is_original(10, 10) && !is_original(4, 11));
     }
 
     #[test]

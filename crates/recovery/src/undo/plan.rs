@@ -64,16 +64,33 @@ pub(super) struct Plan {
     pub(super) retained: usize,
 }
 
-/// Compares the keys with `prefix` in `cluster` with those in `past`.
+/// The current revision of `cluster`, for a user who may read `prefix`.
+pub(super) async fn revision(cluster: &Requester, prefix: &[u8]) -> Outcome<i64> {
+    let key = Bytes::copy_from_slice(prefix);
+    let request = RangeRequest { key, count_only: true, ..RangeRequest::default() };
+    let response = cluster.read(&rpc::kv::RANGE, &request).await;
+    Ok(response.map_err(|error| unreadable(&error))?.header.unwrap_or_default().revision)
+}
+
+/// Whether the cluster's own history shows that it had the subtree of `past` at `revision`.
+pub(super) async fn had(cluster: &Requester, past: &View, prefix: &[u8], revision: i64) -> bool {
+    let options = Options { keeps_new: false, drops_leases: false };
+    let plan = make(cluster, past, prefix, revision, options).await;
+    plan.is_ok_and(|plan| plan.changes.is_empty() && plan.expired.is_empty())
+}
+
+/// Compares the keys with `prefix` in `cluster` with those in `past`. The cluster is read at
+/// `revision`, where 0 means the current one.
 pub(super) async fn make(
     cluster: &Requester,
     past: &View,
     prefix: &[u8],
+    revision: i64,
     options: Options,
 ) -> Outcome<Plan> {
     let mut planner = Planner { cluster, options, leases: BTreeMap::new(), plan: Plan::default() };
     let mut past = Subtree::new(past, prefix);
-    let mut request = RangeRequest { limit: PAGE_KEYS_FIRST, ..subtree::request(prefix) };
+    let mut request = RangeRequest { limit: PAGE_KEYS_FIRST, revision, ..subtree::request(prefix) };
     loop {
         let page = match cluster.read(&rpc::kv::RANGE, &request).await {
             Err(error) if error.is_too_large() && request.limit > 1 => {
