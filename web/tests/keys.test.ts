@@ -155,3 +155,18 @@ browserTest("the tree recovers from a lost connection", async ({ open }) => {
   await page.unroute("**/list");
   await page.getByRole("treeitem", { name: /^banner/, selected: true }).waitFor();
 });
+
+browserTest("the history survives a reload, and reports a compaction", async ({ open, start }) => {
+  const cluster = await start();
+  for (let count = 0; count < 30; count++) await cluster.api.put("/a", `value ${count}`);
+  const page = await open(await cluster.startConsole(), "#/keys?key=/a&tab=history");
+  await button(page, "Older").click();
+  await button(page, "Revision 4 changed").click();
+  await page.reload();
+  await page.getByRole("heading", { name: "Revision 4", exact: true }).waitFor();
+  await cluster.api.call("kv/compaction", { revision: 20, physical: true });
+  await page.reload();
+  await waitForText(page, ["Older versions were compacted"]);
+  await button(page, "Newer").click();
+  await page.getByRole("heading", { name: "Revision 31" }).waitFor();
+});

@@ -87,3 +87,12 @@ browserTest("top leads from a busy prefix to its keys", async ({ open }) => {
   await page.getByRole("button", { name: "Pause" }).click();
   await checkAccessibility(page);
 });
+
+browserTest("a narrow window leaves room for the values", async (tools) => {
+  const { cluster, site } = await shared.quorate();
+  const page = await tools.open(site, "#/live?prefix=/t/narrow");
+  await page.setViewportSize({ width: 780, height: 800 });
+  await cluster.api.put("/t/narrow", "a value");
+  const box = await page.getByRole("cell", { name: "a value" }).boundingBox();
+  assert.ok(box && box.width > 150 && box.x + box.width <= 780, JSON.stringify(box));
+});

@@ -25,9 +25,11 @@ export function summarizeBackup(
   // Without an uploader, the member that has waited longest describes the backup.
   const [source] = (uploaders.length ? uploaders : all).toSorted((a, b) => b.lag_ms - a.lag_ms);
   if (!source) return undefined;
-  const problems = all.flatMap(({ name, failing }) =>
-    failing.map((activity) => `${activity} fails on ${name}; see "backup: failed" in its log`),
-  );
+  const problems = [...new Set(all.flatMap(({ failing }) => failing))].map((activity) => {
+    const names = all.filter(({ failing }) => failing.includes(activity)).map(({ name }) => name);
+    const log = names.length > 1 ? "each member's log" : "the member's log";
+    return `${activity} fails on ${names.join(", ")}; ${log} has the error, at "backup: failed"`;
+  });
   if (source.lag_ms > MAX_LAG_MS) {
     problems.push(`the changes of the last ${formatDuration(source.lag_ms)} cannot be restored`);
   }

@@ -127,7 +127,8 @@ function BackupFigure({ backup }: { backup?: BackupSummary }) {
     <>
       <div>
         {uploaders.length ? `By ${uploaders.join(", ")}` : "No member uploads"}
-        {revision > 0 && `, to revision ${format.formatCount(revision)}`}
+        {revision > 0 &&
+          `${uploaders.length ? "," : "; restorable"} to revision ${format.formatCount(revision)}`}
       </div>
       <div>{verifiedAt ? `Verified ${age} ago` : "Never verified"}</div>
     </>

@@ -92,4 +92,7 @@ test("the uploader describes the backup, and any member may report a problem", (
   });
   const broken = backupOf({ lag_ms: 61_000 }, { failing: ["base"], verification_failed_at: 1 });
   assert.match(broken?.problems.join() ?? "", /base fails on m2.*last 1 min 1 s.*found damage/);
+  assert.deepEqual(backupOf({ failing: ["log"] }, {}, { failing: ["log"] })?.problems, [
+    `log fails on m1, m3; each member's log has the error, at "backup: failed"`,
+  ]);
 });

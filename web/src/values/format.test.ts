@@ -67,9 +67,31 @@ field 2:
   assert.equal(render(decoded, "kubernetes"), expected);
 });
 
+test("owner references are shown by name", () => {
+  const flags = Uint8Array.of(0x30, 1, 0x38, 0);
+  const owner = field(13, field(1, "Job"), field(3, "j"), field(4, "u"), field(5, "v1"), flags);
+  const shown = parse(render(decode(builtIn(field(1, owner))), "kubernetes")) as {
+    metadata: unknown;
+  };
+  const names = { apiVersion: "v1", kind: "Job", name: "j", uid: "u" };
+  assert.deepEqual(shown.metadata, {
+    ownerReferences: [{ ...names, controller: true, blockOwnerDeletion: false }],
+  });
+});
+
+test("an envelope with JSON shows its kind and its JSON", () => {
+  const wrap = (json: string) =>
+    decode(concatBytes(builtIn(utf8(json)), field(4, "application/json")));
+  const decoded = wrap('{"a":1}');
+  assert.equal(decoded.object?.kind, "Deployment");
+  assert.deepEqual(JSON.parse(render(decoded, "json")), { a: 1 });
+  assert.ok(wrap('{"a":').isMalformedObject);
+});
+
 test("damaged and deeply nested objects are shown without an exception", () => {
   for (let length = 4; length < DEPLOYMENT.length; length++) {
     assert.deepEqual(decode(DEPLOYMENT.subarray(0, length)).formats, ["hex"]);
+    assert.ok(decode(DEPLOYMENT.subarray(0, length)).isMalformedObject);
     const decoded = decode(DEPLOYMENT.with(length, 0xff));
     assert.notEqual(render(decoded, decoded.formats[0]), "");
   }

@@ -3,7 +3,14 @@
 import { toYaml } from "./document.ts";
 import { formatHex } from "./hex.ts";
 import { indentJson, parseJson } from "./json.ts";
-import { decodeBuiltIn, describeObject, encryption, type KubernetesObject } from "./kubernetes.ts";
+import {
+  decodeBuiltIn,
+  decodeWrappedJson,
+  describeObject,
+  encryption,
+  hasEnvelopePrefix,
+  type KubernetesObject,
+} from "./kubernetes.ts";
 import { readableText } from "./text.ts";
 
 export type Format = "kubernetes" | "json" | "yaml" | "text" | "hex";
@@ -21,6 +28,10 @@ export interface Decoded {
   /** The formats that can show the value, the best first. */
   formats: [Format, ...Format[]];
   text?: string | undefined;
+  /** The JSON inside a Kubernetes envelope. It is not `text`, which is the whole value. */
+  wrappedJson?: string;
+  /** The value begins like a Kubernetes object, but cannot be decoded as one. */
+  isMalformedObject?: boolean;
   object?: KubernetesObject | undefined;
   encryption?: { provider: string; key: string } | undefined;
 }
@@ -36,8 +47,17 @@ function looksLikeYaml(text: string): boolean {
 export function decode(value: Uint8Array): Decoded {
   const encrypted = encryption(value);
   if (encrypted) return { value, formats: ["hex"], encryption: encrypted };
+  const wrapped = decodeWrappedJson(value);
+  if (wrapped)
+    return {
+      value,
+      formats: ["kubernetes", "json", "hex"],
+      object: wrapped.object,
+      wrappedJson: wrapped.text,
+    };
   const builtIn = decodeBuiltIn(value);
   if (builtIn) return { value, formats: ["kubernetes", "hex"], object: builtIn };
+  if (hasEnvelopePrefix(value)) return { value, formats: ["hex"], isMalformedObject: true };
   const text = readableText(value);
   if (text === undefined) return { value, formats: ["hex"] };
   const json = /^\s*[{[]/.test(text) ? parseJson(text) : undefined;
@@ -49,8 +69,9 @@ export function decode(value: Uint8Array): Decoded {
 
 /** The value as text in `format`, which is one of `decoded.formats`. */
 export function render(decoded: Decoded, format: Format): string {
-  const { value, text, object } = decoded;
+  const { value, text, object, wrappedJson } = decoded;
   if (format === "kubernetes" && object) return toYaml(object.document);
+  if (format === "json" && wrappedJson) return indentJson(wrappedJson) ?? wrappedJson;
   if (format === "hex" || text === undefined) return formatHex(value);
   if (format === "json") return indentJson(text) ?? text;
   const json = format === "yaml" && decoded.formats.includes("json") && parseJson(text);

@@ -1,10 +1,13 @@
 // Decodes the values that Kubernetes' API server stores.
 //
 // A built-in object is `k8s\0` and a `runtime.Unknown` message: field 1 has the type and field 2 the
-// object. All kinds share the layout of the metadata. The other fields are shown by number.
+// object, as protobuf or as JSON. All kinds share the layout of the metadata. The other protobuf
+// fields are shown by number.
 
 import { child, entries, type Item } from "./document.ts";
+import { parseJson } from "./json.ts";
 import { byNumber, type Field, guessValue, readFields } from "./protobuf.ts";
+import { readableText } from "./text.ts";
 
 export interface KubernetesObject {
   apiVersion: string;
@@ -40,6 +43,18 @@ const METADATA_LISTS: [number, string][] = [
 ];
 const METADATA = [...METADATA_STRINGS, ...METADATA_TIMES, ...METADATA_MAPS, ...METADATA_LISTS];
 
+const OWNER_STRINGS: [number, string][] = [
+  [5, "apiVersion"],
+  [1, "kind"],
+  [3, "name"],
+  [4, "uid"],
+];
+const OWNER_FLAGS: [number, string][] = [
+  [6, "controller"],
+  [7, "blockOwnerDeletion"],
+];
+const OWNER = [...OWNER_STRINGS, ...OWNER_FLAGS];
+
 function head(value: Uint8Array, length: number): string {
   return String.fromCharCode(...value.subarray(0, length));
 }
@@ -66,6 +81,23 @@ function time(value: Field["value"]): Item {
   return Number.isNaN(date.getTime()) ? guess(value) : date.toISOString().replace(".000", "");
 }
 
+function ownerReference(value: Field["value"]): Item {
+  const fields = message(value);
+  if (fields === undefined) return guess(value);
+  const map: [string, Item][] = [];
+  for (const [number, name] of OWNER_STRINGS) {
+    const item = guess(find(fields, number));
+    if (item !== "") map.push([name, item]);
+  }
+  for (const [number, name] of OWNER_FLAGS) {
+    const flag = find(fields, number);
+    if (flag === undefined) continue;
+    map.push([name, typeof flag === "bigint" ? { literal: String(flag !== 0n) } : guess(flag)]);
+  }
+  const others = fields.filter((field) => !OWNER.some(([number]) => number === field.number));
+  return { map: [...map, ...byNumber(others, 0)] };
+}
+
 function decodeMetadata(fields: Field[]): Item {
   const all = (number: number) => fields.filter((f) => f.number === number).map((f) => f.value);
   const pair = (value: Field["value"]): [string, Item] => {
@@ -83,7 +115,8 @@ function decodeMetadata(fields: Field[]): Item {
     if (all(number).length > 0) map.push([name, { map: all(number).map(pair) }]);
   }
   for (const [number, name] of METADATA_LISTS) {
-    if (all(number).length > 0) map.push([name, { list: all(number).map(guess) }]);
+    const list = all(number).map(name === "ownerReferences" ? ownerReference : guess);
+    if (list.length > 0) map.push([name, { list }]);
   }
   const others = fields.filter((field) => !METADATA.some(([number]) => number === field.number));
   // The API server writes unset strings as empty ones.
@@ -107,9 +140,36 @@ export function describeObject(document: Item | undefined): KubernetesObject | u
   };
 }
 
-/** Undefined unless the value is a well-formed built-in object. */
+export function hasEnvelopePrefix(value: Uint8Array): boolean {
+  return head(value, 4) === "k8s\0";
+}
+
+/** The object in an envelope whose content type is JSON. The JSON need not repeat the type. */
+export function decodeWrappedJson(
+  value: Uint8Array,
+): { object: KubernetesObject; text: string } | undefined {
+  if (!hasEnvelopePrefix(value)) return undefined;
+  const envelope = readFields(value.subarray(4));
+  const raw = find(envelope, 2);
+  const isJson = text(guess(find(envelope, 4))).startsWith("application/json");
+  const json = isJson && raw instanceof Uint8Array ? readableText(raw) : undefined;
+  if (json === undefined || !/^\s*\{/.test(json)) return undefined;
+  const content = parseJson(json);
+  if (content === undefined) return undefined;
+  const type = message(find(envelope, 1));
+  const defaults: [string, Item][] = [
+    ["apiVersion", guess(find(type, 1))],
+    ["kind", guess(find(type, 2))],
+    ["metadata", { map: [] }],
+  ];
+  const missing = defaults.filter(([name]) => child(content, name) === undefined);
+  const object = describeObject({ map: [...missing, ...entries(content)] });
+  return object && { object, text: json };
+}
+
+/** Undefined unless the value is a well-formed built-in object in protobuf. */
 export function decodeBuiltIn(value: Uint8Array): KubernetesObject | undefined {
-  if (head(value, 4) !== "k8s\0") return undefined;
+  if (!hasEnvelopePrefix(value)) return undefined;
   const envelope = readFields(value.subarray(4));
   const type = message(find(envelope, 1));
   const object = message(find(envelope, 2));

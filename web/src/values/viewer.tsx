@@ -144,6 +144,12 @@ export function ValueViewer({ value }: { value: Uint8Array }) {
           <code>{decoded.encryption.key}</code>. Read it with <code>kubectl</code>.
         </Notice>
       )}
+      {decoded.isMalformedObject && (
+        <Notice tone="warning">
+          This value begins like a Kubernetes object, but the rest is cut off, damaged or in an
+          unknown encoding.
+        </Notice>
+      )}
       {format === "kubernetes" && decoded.object && <ObjectSummary object={decoded.object} />}
       {text === undefined ? (
         <HexView value={value} />

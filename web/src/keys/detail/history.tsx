@@ -1,12 +1,12 @@
 // The changes of one key, the diff of the selected change, and the way back to its value.
 
 import type { ComponentChildren } from "preact";
-import { useState } from "preact/hooks";
 import { api, type HistoryResponse, type KeyEvent, toApiError } from "../../api/index.ts";
 import { Diff } from "../../editor/components.tsx";
 import { equalBytes } from "../../lib/bytes.ts";
 import { formatSize } from "../../lib/format.ts";
 import { useLoad } from "../../lib/load.ts";
+import { setParams, useRoute } from "../../lib/router.ts";
 import { Badge, Command, Empty, Loaded } from "../../ui/index.ts";
 import { ValueViewer } from "../../values/viewer.tsx";
 import { usePageLoad } from "../hooks.ts";
@@ -77,8 +77,11 @@ function Revert({ name, entry, hidden, event }: Props & { event: KeyEvent }) {
 
 function Changes(props: Props & { page: HistoryResponse; children: ComponentChildren }) {
   const { events, next, compact_revision: compacted } = props.page;
+  const chosen = Number(useRoute().params.revision);
+  const found = events.findIndex(({ kv }) => kv.mod_revision === chosen);
   // For a deleted key, the interesting change is the last one that has a value.
-  const [index, setIndex] = useState(events[0]?.type === "DELETE" && events[1] ? 1 : 0);
+  const initial = events[0]?.type === "DELETE" && events[1] ? 1 : 0;
+  const index = found < 0 ? initial : found;
   const event = events[index];
   return (
     <div class="key-history">
@@ -86,7 +89,10 @@ function Changes(props: Props & { page: HistoryResponse; children: ComponentChil
         <ul aria-label="Changes">
           {events.map((change, at) => (
             <li key={change.kv.mod_revision}>
-              <button aria-pressed={at === index} onClick={() => setIndex(at)}>
+              <button
+                aria-pressed={at === index}
+                onClick={() => setParams({ revision: change.kv.mod_revision }, { replace: true })}
+              >
                 <span class="grow">Revision {change.kv.mod_revision}</span>
                 <ChangeBadge event={change} />
               </button>
@@ -117,13 +123,28 @@ function Changes(props: Props & { page: HistoryResponse; children: ComponentChil
   );
 }
 
+/** Removes the history's page and selection from a link that leads elsewhere. */
+export const NO_HISTORY_PARAMS = { pages: undefined, revision: undefined };
+
 export function History(props: Props) {
   const key = keyBytes(props.name);
   // The revision at which each page after the first begins.
-  const [starts, setStarts] = useState<number[]>([]);
+  const starts = (useRoute().params.pages ?? "")
+    .split("-")
+    .map(Number)
+    .filter((start) => Number.isSafeInteger(start) && start > 0);
+  const setStarts = (changed: number[]) =>
+    setParams({ pages: changed.join("-"), revision: undefined });
   const revision = starts.at(-1) ?? 0;
   const load = usePageLoad(
-    (signal) => api.history({ key, revision, limit: PAGE_CHANGES }, signal),
+    async (signal) => {
+      const request = { key, revision, limit: PAGE_CHANGES };
+      const page = await api.history(request, signal).catch((thrown: unknown) => {
+        if (toApiError(thrown).kind !== "compacted") throw thrown;
+      });
+      const isCompacted = revision > 0 && page?.events.length === 0 && page.compact_revision > 0;
+      return { page: isCompacted ? undefined : page };
+    },
     [revision],
   );
   const pager = (next: number) => (
@@ -139,11 +160,20 @@ export function History(props: Props) {
   return (
     <>
       <Loaded load={load}>
-        {(page) => (
-          <Changes key={page.events[0]?.kv.mod_revision} {...props} page={page}>
-            {(page.next > 0 || revision > 0) && pager(page.next)}
-          </Changes>
-        )}
+        {({ page }) =>
+          page ? (
+            <Changes key={page.events[0]?.kv.mod_revision} {...props} page={page}>
+              {(page.next > 0 || revision > 0) && pager(page.next)}
+            </Changes>
+          ) : (
+            <div class="stack">
+              <Empty title="Older versions were compacted">
+                The store no longer has the changes of this page.
+              </Empty>
+              {pager(0)}
+            </div>
+          )
+        }
       </Loaded>
       <Command of={{ tool: "quorate", run: "history", args: [key] }} />
     </>

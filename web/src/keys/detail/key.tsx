@@ -11,7 +11,7 @@ import { usePageLoad } from "../hooks.ts";
 import { type Key, keyBytes } from "../key.ts";
 import { HiddenSecret, Path, TaskButton } from "../parts.tsx";
 import type { Entry } from "../store.ts";
-import { History } from "./history.tsx";
+import { History, NO_HISTORY_PARAMS } from "./history.tsx";
 
 function Facts({ entry }: { entry: Entry }) {
   const lease = formatId(entry.lease);
@@ -61,8 +61,8 @@ export function KeyDetail({ name }: { name: Key }) {
   const isHidden = isSecret(keyBytes(name)) && !isRevealed;
   const hidden = isHidden && <HiddenSecret onReveal={() => setRevealed(true)} />;
   const tabs = [
-    { id: "value", label: "Value", href: hrefWith({ tab: undefined }) },
-    { id: "history", label: "History", href: hrefWith({ tab: "history" }) },
+    { id: "value", label: "Value", href: hrefWith({ ...NO_HISTORY_PARAMS, tab: undefined }) },
+    { id: "history", label: "History", href: hrefWith({ ...NO_HISTORY_PARAMS, tab: "history" }) },
   ];
   const value = (entry: Entry | undefined) => (
     <>

@@ -29,7 +29,9 @@ interface Props extends EditRequest {
 }
 
 function syntaxOf(value: Uint8Array): Syntax {
-  return decode(value).formats.find((format) => format === "json" || format === "yaml") ?? "none";
+  const { text, formats } = decode(value);
+  if (text === undefined) return "none";
+  return formats.find((format) => format === "json" || format === "yaml") ?? "none";
 }
 
 function useEdit({ name, base, revert, onSaved }: Props) {

@@ -7,6 +7,7 @@ import { formatCount, formatSize, plural } from "../../lib/format.ts";
 import { hrefWith, setParams, useRoute } from "../../lib/router.ts";
 import type { CommandSpec } from "../../lib/shell.ts";
 import { Bytes, Command, Empty, Failure, Field } from "../../ui/index.ts";
+import { NO_HISTORY_PARAMS } from "../detail/history.tsx";
 import { KeyDetail } from "../detail/key.tsx";
 import { type Key, toKey } from "../key.ts";
 import { usePage } from "../parts.tsx";
@@ -120,7 +121,7 @@ function Match(props: { match: FindMatch; request: FindRequest; selected: Key })
   const isMarked = request.target !== "VALUES" && key.length <= KEY_BYTES_SHOWN;
   return (
     <li>
-      <a href={hrefWith({ key })} aria-current={toKey(key) === selected}>
+      <a href={hrefWith({ ...NO_HISTORY_PARAMS, key })} aria-current={toKey(key) === selected}>
         <span>
           {isMarked ? (
             <Marked value={key} request={request} />
@@ -189,7 +190,7 @@ export function SearchView({ selected }: { selected: Key }) {
   // Submitting the same query again searches again.
   const [submissions, setSubmissions] = useState(0);
   const onSearch = (changed: Query) => {
-    setParams({ ...changed, key: undefined });
+    setParams({ ...changed, ...NO_HISTORY_PARAMS, key: undefined });
     setSubmissions(submissions + 1);
   };
   const request = requestOf(query);
