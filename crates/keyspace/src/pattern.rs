@@ -26,7 +26,10 @@ pub enum PatternError {
     #[error("the regular expression is too large; use smaller repetition counts")]
     TooLarge,
     /// Searching a key or value of this length would take too long.
-    #[error("the pattern is too costly for a text of {0} bytes; use smaller repetition counts")]
+    #[error(
+        "the pattern is too costly for a text of {0} bytes; use smaller repetition counts, and \
+         (?-u:\\b) instead of \\b"
+    )]
     TooCostly(usize),
     /// The regular expression is not text.
     #[error(r"the regular expression is not UTF-8; write other bytes like (?-u:\xFF)")]
