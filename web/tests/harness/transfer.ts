@@ -17,10 +17,11 @@ const NOTE_TIME = `
     requestAnimationFrame(() => performance.mark('usable'));
   }).observe(document, { childList: true, subtree: true });`;
 
-/** Loads the first page into an empty cache. */
-export async function firstVisit(site: Site): Promise<FirstVisit> {
+/** Loads the first page into an empty cache, after the new window has been open for `idleMs`. */
+export async function firstVisit(site: Site, idleMs = 0): Promise<FirstVisit> {
   const { page, close } = await blankTab(site);
   await page.addInitScript(NOTE_TIME);
+  await page.waitForTimeout(idleMs);
   await page.goto(site.base);
   await page.getByText("member-1").first().waitFor();
   await settled(page);
