@@ -324,3 +324,12 @@ func TestTopPermissions(t *testing.T) {
 		t.Errorf("the stream of a deleted user ended with %q", ended)
 	}
 }
+
+// A learner serves serializable reads, so it reports its traffic too.
+func TestTopOnLearner(t *testing.T) {
+	t.Parallel()
+	c := harness.LaunchCluster(t, false, []harness.Kind{harness.Ours}, "--strict-reconfig-check=false")
+	if first := viewTop(t, c.Join(harness.Ours, true), "", "").first; first.Error.Message != "" {
+		t.Errorf("the learner refuses: %s", first.Error.Message)
+	}
+}

@@ -259,7 +259,7 @@ async fn streaming(
     sampled: Option<Box<SampledCall>>,
 ) -> Response<Body> {
     let method = call.method();
-    if let Err(status) = call.check(method == Method::Snapshot) {
+    if let Err(status) = call.check(matches!(method, Method::Snapshot | Method::Top)) {
         call.operation.begin_without_request();
         call.operation.end(&Outcome::failed(&status));
         call.finish(status.number());
