@@ -197,6 +197,7 @@ fn the_manual_for_operators_names_only_existing_flags() {
         "output-dir",
         "dry-run",
         "backup-from",
+        "timeline",
     ];
     let pages = ["operations", "security", "limits", "monitoring", "backup", "troubleshooting"];
     let text = pages.map(|page| read(&format!("docs/{page}.md"))).concat();
