@@ -36,7 +36,7 @@ fn write(member: &mut Member, rows: &mut Rows, success: Vec<RequestOp>) {
     let txn = Some(TxnRequest { success, ..TxnRequest::default() });
     assert!(member.apply(InternalRaftRequest { txn, ..<_>::default() }).result.is_ok());
     let mut record = |row: &Change| rows.entry(row.key.clone()).or_default().push(row.clone());
-    member.view().changes(from, usize::MAX, usize::MAX, &mut record).unwrap();
+    member.view().changes(from, usize::MAX, usize::MAX, &mut record).expect("readable");
 }
 
 /// Compacts at a new revision that changes only a key of its own, so no other key has a row there.
@@ -76,11 +76,11 @@ fn check_sizes(view: &View, rows: &Rows, at: Revision) {
     }
     assert!(collect::<KeySpace>(|scan| scan.advance(view, at)) == spaces, "at {at}");
     let describe = |(key, live): (Bytes, LiveKey)| (key, live.modified, live.bytes);
-    let scanned = collect::<LiveKey>(|scan| scan.advance(view, at).unwrap());
+    let scanned = collect::<LiveKey>(|scan| scan.advance(view, at).expect("readable"));
     assert!(scanned.into_iter().map(describe).eq(live.iter().cloned()), "at {at}");
-    assert_eq!(view.count_keys(ALL, at).unwrap(), live.len());
+    assert_eq!(view.count_keys(ALL, at).expect("readable"), live.len());
     for key in rows.keys().step_by(17) {
-        let first = view.first_key((key, ALL.1), at).unwrap().map(describe);
+        let first = view.first_key((key, ALL.1), at).expect("readable").map(describe);
         assert!(first.as_ref() == live.iter().find(|(other, ..)| other >= key), "at {at}");
     }
 }
@@ -89,7 +89,7 @@ fn check_changes(view: &View, rows: &Rows, at: Revision) {
     for (key, rows) in rows {
         let rows = rows.iter().rev().filter(|row| row.at.main <= at).take(9);
         let expected: Vec<_> = rows.map(|row| (row.at, row.tombstone)).collect();
-        assert_eq!(view.key_changes(key, at, 9).unwrap(), expected);
+        assert_eq!(view.key_changes(key, at, 9).expect("readable"), expected);
     }
 }
 
