@@ -183,7 +183,9 @@ func TestGateway(t *testing.T) {
 	routes := gatewayRoutes(t)
 	logs := both(func(kind harness.Kind) []string {
 		// The low bcrypt cost keeps password hashing within the timeouts of the corpus, even on a busy machine.
-		g := newGateway(harness.Launch(t, kind, cheap...).ClientURL())
+		m := harness.Launch(t, kind, cheap...)
+		caller(t, m).settle()
+		g := newGateway(m.ClientURL())
 		for _, q := range gatewayCorpus(routes) {
 			g.ask(q)
 		}

@@ -211,7 +211,9 @@ func watchForAWhile(
 		}
 		if p.WatchId == -1 && !p.Created {
 			for _, s := range byID {
-				if s.created { // an unconfirmed watcher was requested after the progress request
+				// An unconfirmed watcher was requested after the progress request. A leaving watcher may be gone
+				// already, because etcd's progress response can overtake its confirmation of the cancellation.
+				if s.created && !s.leaving {
 					s.upTo = p.Header.Revision
 				}
 			}
