@@ -73,6 +73,8 @@ func keysUpTo(prefix string, count int) func(int) string {
 
 func p99Millis(sorted []time.Duration) float64 { return sorted[len(sorted)*99/100].Seconds() * 1000 }
 
+func medianOf(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
+
 // memoryAndDisk returns the resident memory of a member and the size of its directory, in MiB.
 func memoryAndDisk(t *testing.T, m *harness.Member) (memory, disk int) {
 	t.Helper()
@@ -153,7 +155,7 @@ func TestBackupOverhead(t *testing.T) {
 		name   string
 		values [2][]float64
 	}{{"CPU time per put in µs", cpu}, {"p99 latency in ms", p99}} {
-		median := func(i int) float64 { return slices.Sorted(slices.Values(measure.values[i]))[rounds/2] }
+		median := func(i int) float64 { return medianOf(measure.values[i]) }
 		t.Logf("%s, by round: %.1f", measure.name, measure.values)
 		t.Logf("evidence: %s, at up to 4,000 puts/s: %.1f with a backup and %.1f without, a ratio of %.2f",
 			measure.name, median(0), median(1), median(0)/median(1))

@@ -65,8 +65,6 @@ func fillTree(t *testing.T, client *clientv3.Client, first, end int) {
 	}
 }
 
-func medianOf(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
-
 // exploreCall is one of the measured calls, with the number of items that it must return.
 type exploreCall struct {
 	name, route, pattern string
