@@ -81,7 +81,7 @@ impl Session<'_> {
         })?;
         let mut client = connection.into_client();
         if let Some(login) = &self.login {
-            // One token is valid on all members, including learners, which refuse a login.
+            // One token is valid on all members, including etcd's learners, which refuse a login.
             if !login.has_token() {
                 self.within(login.refresh(&client)).await?;
             }

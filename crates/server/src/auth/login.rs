@@ -87,7 +87,7 @@ impl Authenticator {
         core: &Core,
         request: &AuthenticateRequest,
     ) -> Result<(), Rejected> {
-        core.read_index().await?;
+        self.learner_logins.limit(core, core.read_index()).await?;
         self.check_password(core, &request.name, request.password.clone()).await.map(drop)
     }
 
@@ -113,7 +113,8 @@ impl Authenticator {
             };
             let entry =
                 InternalRaftRequest { authenticate: Some(login), ..InternalRaftRequest::default() };
-            let response = core.propose(entry).await?;
+            let proposed = async { core.propose(entry).await };
+            let response = self.learner_logins.limit(core, proposed).await?;
             let Response::Auth(AuthAnswer::LoggedIn { user, token, revision }) = response else {
                 return Err(unknown("internal error: unexpected response to a login"));
             };

@@ -16,6 +16,7 @@
 //! *Contract.* `AuthInfoFromCtx` and `Authenticate` of `server/etcdserver` of etcd v3.7.
 
 mod caller;
+mod learner;
 mod login;
 mod passwords;
 mod signed;
@@ -33,6 +34,7 @@ use store::auth::{Identity, Right};
 use telemetry::log;
 
 use crate::core::Core;
+use learner::LearnerLogins;
 use passwords::Passwords;
 use signed::Signed;
 
@@ -55,6 +57,7 @@ pub(crate) struct Authenticator {
     /// Whether the common name in a client's certificate counts as a user name.
     takes_certificates: bool,
     passwords: Passwords,
+    learner_logins: LearnerLogins,
     /// Rate-limits the log lines about rejected requests.
     log_throttle: Throttle,
 }
@@ -96,6 +99,7 @@ impl Authenticator {
             tokens,
             takes_certificates: config.client_tls.client_cert_auth,
             passwords: Passwords::new(config.bcrypt_cost),
+            learner_logins: LearnerLogins::default(),
             log_throttle: Throttle::default(),
         })
     }

@@ -1,5 +1,9 @@
-//! The standard gRPC health service. It knows only the empty service name, which means the whole
-//! server.
+//! The standard gRPC health service.
+//!
+//! The empty service name means the whole server. Load balancers send requests wherever it is
+//! `SERVING`, so on a learner it is `NOT_SERVING`.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use grpc::{EncodedResponse, Status, wire};
@@ -9,32 +13,55 @@ use proto::health::{
     HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
 };
 
+use super::Admitted;
 use super::stream::Stream;
+
+/// The service name for probes that restart a member. It is `SERVING` on a learner too.
+const LIVENESS: &str = "liveness";
+
+/// How often a stream on a learner checks whether the member has been promoted.
+const PROMOTION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+fn status_of(service: &str, is_learner: bool) -> ServingStatus {
+    match service {
+        "" if is_learner => ServingStatus::NotServing,
+        "" | LIVENESS => ServingStatus::Serving,
+        _ => ServingStatus::ServiceUnknown,
+    }
+}
 
 fn state(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse { status: status as i32 }
 }
 
-pub(super) fn check(request: &HealthCheckRequest) -> Result<EncodedResponse, Status> {
-    if request.service.is_empty() {
-        return Ok(EncodedResponse::of(&state(ServingStatus::Serving)));
+pub(super) fn check(
+    (api, request): Admitted<'_, HealthCheckRequest>,
+) -> Result<EncodedResponse, Status> {
+    match status_of(&request.service, api.member.is_learner()) {
+        ServingStatus::ServiceUnknown => Err(Status::new(Code::NotFound, "unknown service")),
+        status => Ok(EncodedResponse::of(&state(status))),
     }
-    Err(Status::new(Code::NotFound, "unknown service"))
 }
 
-pub(super) fn list(_: &HealthListRequest) -> Result<EncodedResponse, Status> {
-    let statuses = [(String::new(), state(ServingStatus::Serving))].into();
-    Ok(EncodedResponse::of(&HealthListResponse { statuses }))
+/// Lists only the empty service name, as etcd does.
+pub(super) fn list((api, _): Admitted<'_, HealthListRequest>) -> EncodedResponse {
+    let statuses = [(String::new(), state(status_of("", api.member.is_learner())))].into();
+    EncodedResponse::of(&HealthListResponse { statuses })
 }
 
 pub(super) async fn watch(stream: &mut Stream, message: Bytes) -> Result<(), Status> {
     let request: HealthCheckRequest = wire::decode_streamed(&message)?;
     stream.call.operation.sibling().subscribe(&request, &message).await?;
-    let status = if request.service.is_empty() {
-        ServingStatus::Serving
-    } else {
-        ServingStatus::ServiceUnknown
-    };
-    stream.message(&state(status)).await?;
-    Err(stream.output.interrupted().await)
+    let mut sent = None;
+    loop {
+        let is_learner = stream.call.pipeline().is_learner();
+        let status = status_of(&request.service, is_learner);
+        if sent.replace(status) != Some(status) {
+            stream.message(&state(status)).await?;
+        }
+        tokio::select! {
+            status = stream.output.interrupted() => return Err(status),
+            () = tokio::time::sleep(PROMOTION_CHECK_INTERVAL), if is_learner => {}
+        }
+    }
 }

@@ -203,8 +203,8 @@ async fn rare(
         Method::Find => explore::serve::<Find>(call.ready(message).await?, encoding).await,
         Method::History => explore::serve::<History>(call.ready(message).await?, encoding).await,
         Method::Overview => overview::overview(call.ready(message).await?).await,
-        Method::HealthCheck => health::check(&call.open(message).await?.1),
-        Method::HealthList => health::list(&call.open(message).await?.1),
+        Method::HealthCheck => health::check(call.open(message).await?),
+        Method::HealthList => Ok(health::list(call.open(message).await?)),
         Method::Lock
         | Method::Unlock
         | Method::Campaign
@@ -259,7 +259,8 @@ async fn streaming(
     sampled: Option<Box<SampledCall>>,
 ) -> Response<Body> {
     let method = call.method();
-    if let Err(status) = call.check(matches!(method, Method::Snapshot | Method::Top)) {
+    let is_for_learners = matches!(method, Method::Snapshot | Method::Top | Method::HealthWatch);
+    if let Err(status) = call.check(is_for_learners) {
         call.operation.begin_without_request();
         call.operation.end(&Outcome::failed(&status));
         call.finish(status.number());

@@ -111,6 +111,10 @@ simple_plans! {
 macro_rules! health {
     ($($request:ident)*) => {
         $(impl Request for $request {
+            fn is_for_learners(&self) -> bool {
+                true
+            }
+
             fn way(&self) -> Way {
                 Way::Here
             }

@@ -20,6 +20,11 @@ fn membership<'a>(user: &'a str, role: &'a str) -> Subject<'a> {
 }
 
 impl Request for AuthenticateRequest {
+    /// Unlike in etcd, because a client logs in at the member whose status it asks for.
+    fn is_for_learners(&self) -> bool {
+        true
+    }
+
     fn way(&self) -> Way {
         Way::Propose
     }
