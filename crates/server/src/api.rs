@@ -15,6 +15,7 @@ use crate::audit::Auditor;
 use crate::auth::Authenticator;
 use crate::backup;
 use crate::core::Core;
+use crate::future_watch::FutureWatches;
 use crate::limits::Limits;
 use crate::memory::Memory;
 use crate::native::Native;
@@ -71,6 +72,7 @@ pub(crate) struct Api {
     pub(crate) top: Top,
     /// The recent state of all members.
     pub(crate) overview: Overview,
+    pub(crate) future_watches: FutureWatches,
 }
 
 impl Deref for Api {
@@ -117,6 +119,7 @@ impl Api {
             executors: executors.to_vec(),
             top: Top::default(),
             overview: Overview::new(tls),
+            future_watches: FutureWatches::default(),
         }
     }
 }

@@ -33,6 +33,7 @@ mod core;
 mod corruption;
 mod damage;
 mod feed;
+mod future_watch;
 mod gateway;
 mod http;
 mod library;

@@ -1,0 +1,63 @@
+//! Warns of watches from a revision that the cluster has not reached. After a restore without a
+//! revision bump, such watchers miss changes, and get no error.
+//!
+//! *Invariants.* The watch is neither changed nor delayed. A member that merely lags logs nothing,
+//! because the revision is compared again after a read index.
+
+use std::sync::Arc;
+
+use proto::etcdserverpb::WatchRequest;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use telemetry::log;
+use tokio::sync::Semaphore;
+
+use crate::api::Api;
+use crate::auth::Throttle;
+
+/// The number of watches that may wait for a read index. Further ones are not checked.
+const CHECKS_MAX: usize = 16;
+
+const WARNING: &str = "a client watches from a revision that the cluster has not reached";
+const CAUSE: &str = "the cluster was probably restored without a revision bump; the client misses \
+                     all changes before its start revision";
+const REMEDY: &str = "restart the clients that were running before the restore, or restore again \
+                      with --bump-revision 1000000000 --mark-compacted";
+
+/// The bounds on the checks and on their warnings.
+pub(crate) struct FutureWatches {
+    checks: Arc<Semaphore>,
+    log_throttle: Throttle,
+}
+
+impl Default for FutureWatches {
+    fn default() -> Self {
+        Self { checks: Arc::new(Semaphore::new(CHECKS_MAX)), log_throttle: Throttle::default() }
+    }
+}
+
+/// Checks the start revision of an admitted watcher, in the background if it is suspicious.
+pub(crate) fn check(api: &Arc<Api>, request: &WatchRequest, client: &net::RemoteAddress) {
+    let Some(RequestUnion::CreateRequest(create)) = &request.request_union else { return };
+    let start = create.start_revision;
+    // A client that has seen every change watches from the next revision.
+    let seen = start.saturating_sub(1);
+    if seen <= api.store.revision().get() {
+        return;
+    }
+    let Ok(slot) = Arc::clone(&api.future_watches.checks).try_acquire_owned() else { return };
+    let (api, client) = (Arc::clone(api), client.to_string());
+    net::contain::spawn(async move {
+        let is_confirmed = api.member.read_index().await.is_ok();
+        drop(slot);
+        let current = api.store.revision().get();
+        if is_confirmed && seen > current && api.future_watches.log_throttle.is_due(WARNING) {
+            log::warn(WARNING)
+                .text("remote-addr", &client)
+                .field("start-revision", &start)
+                .field("current-revision", &current)
+                .field("cause", CAUSE)
+                .field("remedy", REMEDY)
+                .emit();
+        }
+    });
+}
