@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
+use rpc::status::COMPACTED;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -20,9 +21,6 @@ use super::global::Settings;
 
 /// The delay before a broken stream is reopened.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-
-/// etcd's error text for a revision that has been compacted.
-pub(super) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
 /// The reason why a watch stopped delivering events.
 #[derive(Debug)]

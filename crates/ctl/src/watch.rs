@@ -25,12 +25,12 @@ use cli::command::{Arg, Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
+use rpc::status::COMPACTED;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::client::{Client, RequestError};
-use super::events::COMPACTED;
 use super::global::{self, Settings};
 use super::hint;
 use super::print::{Output, Printer, event_type, print};

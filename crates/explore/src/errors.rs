@@ -5,12 +5,10 @@
 
 use std::time::Duration;
 
-use rpc::status::{OUTDATED_TOKEN, USER_EMPTY};
+use rpc::status::{COMPACTED, OUTDATED_TOKEN, USER_EMPTY};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-/// etcd's error for a revision that is no longer stored.
-pub const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 /// The error of a member that is overloaded, or that limits the user's rate. The request had no
 /// effect.
 pub const TOO_MANY_REQUESTS: &str = "etcdserver: too many requests";

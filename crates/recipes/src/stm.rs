@@ -21,6 +21,7 @@ use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 use proto::mvccpb::KeyValue;
+use rpc::status::COMPACTED;
 use tokio::time::sleep;
 
 use crate::client::Client;
@@ -43,8 +44,6 @@ pub enum Isolation {
     /// Reads see committed values and the writes are atomic, but conflicts are not detected.
     ReadCommitted,
 }
-
-const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
 /// The reads and buffered writes of one attempt of a transaction. Clones share them.
 #[derive(Clone)]

@@ -7,6 +7,8 @@ use base::grpc::Code;
 
 /// The prefix of all error messages that etcd itself defines.
 pub const ETCD_PREFIX: &str = "etcdserver: ";
+/// The error for a revision that is no longer stored.
+pub const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 /// The error of a learner for a request that only voting members serve.
 pub const LEARNER: &str = "etcdserver: rpc not supported for learner";
 /// The error for a request without credentials while authentication is enabled.

@@ -8,6 +8,7 @@ use cli::flag::Flag;
 use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
 use proto::quorate::v1::{HistoryRequest, ListRequest};
+use rpc::status::COMPACTED;
 use serde_json::{Value, json};
 
 use super::{CONSISTENCY, Context, JsonList, QUOTED, diff, encoded, failed, text};
@@ -96,7 +97,7 @@ async fn no_history(
     compacted: &str,
 ) -> Failure {
     if (1..compact_revision).contains(&request.revision) {
-        let reason = format!("{}; pass --rev {compact_revision} or later", explore::COMPACTED);
+        let reason = format!("{COMPACTED}; pass --rev {compact_revision} or later");
         return Failure::new(failure::BAD_CONNECTION, reason);
     }
     let key = context.show(&request.key);

@@ -29,6 +29,7 @@ use cli::flag::Flag;
 use cli::output::{Format, print, report, unsupported};
 use explore::Explorer;
 use proto::quorate::v1::ListRequest;
+use rpc::status::COMPACTED;
 use serde_json::Value;
 use tonic::{Code, Status};
 
@@ -159,7 +160,7 @@ fn encoded(bytes: &[u8]) -> String {
 /// The failure for a request that has failed.
 fn failed(status: Status) -> Failure {
     let remedy = match status.message() {
-        explore::COMPACTED => {
+        COMPACTED => {
             "; repeat the command at a later revision or without --rev, and if compactions keep \
              interrupting it, choose a smaller prefix or let the cluster keep more history"
         }

@@ -34,10 +34,11 @@ use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome};
 use cli::flag::{Flag, Kind};
 use proto::etcdserverpb as pb;
+use rpc::status::COMPACTED;
 use tonic::Code;
 
 use super::client::{Client, RequestError};
-use super::events::{COMPACTED, Ended, Events};
+use super::events::{Ended, Events};
 use super::global::{self, Settings, log_line};
 use super::hint;
 use super::print::print;

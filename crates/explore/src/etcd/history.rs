@@ -13,11 +13,12 @@ use proto::etcdserverpb::{RangeRequest, RangeResponse, WatchCreateRequest, Watch
 use proto::mvccpb::event::EventType;
 use proto::mvccpb::{Event, KeyValue};
 use proto::quorate::v1::{HistoryRequest, HistoryResponse};
+use rpc::status::COMPACTED;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use super::watch::Watch;
-use crate::{COMPACTED, Cluster, Explorer};
+use crate::{Cluster, Explorer};
 
 /// The silence after which a watch is asked whether it has caught up.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(150);

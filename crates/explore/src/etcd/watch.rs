@@ -3,13 +3,14 @@
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
 use rpc::Responses;
+use rpc::status::COMPACTED;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
-use crate::{COMPACTED, Cluster};
+use crate::Cluster;
 
 pub(crate) struct Watch {
     requests: mpsc::Sender<RequestUnion>,
