@@ -18,7 +18,7 @@ mod plan;
 use backup::Target;
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, bad_args, fail};
-use cli::flag::{Flag, HIDDEN};
+use cli::flag::{Flag, HIDDEN, Values};
 use cli::output::{Format, print_line, report, unsupported};
 use ctl::Requester;
 use ctl::guarded::{self, Write};
@@ -126,7 +126,7 @@ async fn run(call: &mut Call) -> Outcome {
     let cluster = Requester::connect(call, plan::RESPONSE_BYTES_MAX).await?;
     let values = &call.values;
     let mut source = Source::open(values)?;
-    let first_revision = plan::revision(&cluster, &prefix).await?;
+    let first_revision = plan::header(&cluster, &prefix).await?.revision;
     end::await_upload(&mut source, moment.target, first_revision).await?;
     let timeline = source.choose()?;
     let past = Past::restore(values, &source, timeline, &moment)?;
@@ -137,33 +137,64 @@ async fn run(call: &mut Call) -> Outcome {
             past.restored.revision, doubt.last_revision
         )));
     }
+    let revision = past.restored.revision.0;
+    let is_time = matches!(moment.target, Target::Time(_));
+    let wanted = origin::Wanted { timeline: timeline.id, revision, is_time };
+    let doubt = find_doubt(&cluster, &source, &past.view, &prefix, wanted, first_revision).await?;
+    // The revision of another cluster says nothing about this timeline.
+    let reached = if doubt.is_none() { first_revision } else { 0 };
+    if let Some(doubt) = doubt {
+        refuse_or_warn(doubt, values)?;
+    }
+    end::check(&past.restored, moment.target, reached.max(timeline.highest_revision().0))?;
     let options =
         Options { keeps_new: values.bool("keep-new"), drops_leases: values.bool("without-leases") };
     let plan = plan::make(&cluster, &past.view, &prefix, 0, options).await?;
-    let (revision, is_time) = (past.restored.revision.0, matches!(moment.target, Target::Time(_)));
-    let wanted = origin::Wanted { timeline: timeline.id, revision, is_time };
-    let present = (base::ClusterId(plan.cluster), first_revision..=plan.revision);
-    let doubt = match origin::doubt(&source, wanted, present)? {
-        Some(Doubt::Fork(_))
-            if !is_time && plan::had(&cluster, &past.view, &prefix, revision).await =>
-        {
-            None
-        }
-        doubt => doubt,
-    };
-    // The revision of another cluster says nothing about this timeline.
-    let reached = if doubt.is_none() { first_revision } else { 0 };
-    let doubt = doubt.filter(|_| !values.bool(ALLOW_OTHER_CLUSTER.name));
-    if let Some(doubt) = doubt {
-        let (Doubt::Cluster(doubt) | Doubt::Fork(doubt)) = doubt;
-        let advice = "or pass --allow-other-cluster";
-        if !values.bool("dry-run") {
-            return Err(fail(format!("nothing was changed: {doubt}, {advice}")));
-        }
-        report(format!("Warning: {doubt}, {advice}"));
-    }
-    end::check(&past.restored, moment.target, reached.max(timeline.highest_revision().0))?;
     preview(&plan, revision)?;
+    confirm_and_apply(&cluster, &plan, &past.view, values).await
+}
+
+/// The reason to doubt that `past` is the past of `cluster`, if there is one. `first_revision` is
+/// the cluster's revision before the wait for the upload.
+async fn find_doubt(
+    cluster: &Requester,
+    source: &Source,
+    past: &View,
+    prefix: &[u8],
+    wanted: origin::Wanted,
+    first_revision: i64,
+) -> Outcome<Option<Doubt>> {
+    // Read after the backup was last listed, so that the cluster's own timeline is not ahead of it.
+    let header = plan::header(cluster, prefix).await?;
+    let present = (base::ClusterId(header.cluster_id), first_revision..=header.revision);
+    let doubt = origin::doubt(source, wanted, present)?;
+    let is_refuted = matches!(doubt, Some(Doubt::Fork(_)))
+        && !wanted.is_time
+        && plan::had(cluster, past, prefix, wanted.revision).await;
+    Ok(doubt.filter(|_| !is_refuted))
+}
+
+/// Fails with `doubt`, unless the user has allowed another cluster. A dry run only warns.
+fn refuse_or_warn(doubt: Doubt, values: &Values) -> Outcome {
+    if values.bool(ALLOW_OTHER_CLUSTER.name) {
+        return Ok(());
+    }
+    let (Doubt::Cluster(doubt) | Doubt::Fork(doubt)) = doubt;
+    let advice = "or pass --allow-other-cluster";
+    if !values.bool("dry-run") {
+        return Err(fail(format!("nothing was changed: {doubt}, {advice}")));
+    }
+    report(format!("Warning: {doubt}, {advice}"));
+    Ok(())
+}
+
+/// Makes the previewed changes, if the flags or the user confirm them.
+async fn confirm_and_apply(
+    cluster: &Requester,
+    plan: &Plan,
+    past: &View,
+    values: &Values,
+) -> Outcome {
     if plan.changes.is_empty() {
         return print_line("There is nothing to change.");
     }
@@ -173,7 +204,7 @@ async fn run(call: &mut Call) -> Outcome {
     if !values.bool("yes") {
         guarded::confirm().await?;
     }
-    let applied = guarded::apply(&cluster, &plan.changes, |change| write(&past.view, change));
+    let applied = guarded::apply(cluster, &plan.changes, |change| write(past, change));
     applied.await.conclude(printable)
 }
 

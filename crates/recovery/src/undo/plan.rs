@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use cli::failure::{Failure, Outcome, fail};
 use ctl::{RequestError, Requester};
-use proto::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest};
+use proto::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest, ResponseHeader};
 use proto::mvccpb::KeyValue;
 use store::View;
 
@@ -50,8 +50,6 @@ pub(super) struct Options {
 /// The result of the comparison.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    /// The ID of the running cluster.
-    pub(super) cluster: u64,
     /// The revision at which the cluster was read.
     pub(super) revision: i64,
     /// The changes, sorted by key.
@@ -64,12 +62,12 @@ pub(super) struct Plan {
     pub(super) retained: usize,
 }
 
-/// The current revision of `cluster`, for a user who may read `prefix`.
-pub(super) async fn revision(cluster: &Requester, prefix: &[u8]) -> Outcome<i64> {
+/// The ID and the current revision of `cluster`, for a user who may read `prefix`.
+pub(super) async fn header(cluster: &Requester, prefix: &[u8]) -> Outcome<ResponseHeader> {
     let key = Bytes::copy_from_slice(prefix);
     let request = RangeRequest { key, count_only: true, ..RangeRequest::default() };
     let response = cluster.read(&rpc::kv::RANGE, &request).await;
-    Ok(response.map_err(|error| unreadable(&error))?.header.unwrap_or_default().revision)
+    Ok(response.map_err(|error| unreadable(&error))?.header.unwrap_or_default())
 }
 
 /// Whether the cluster's own history shows that it had the subtree of `past` at `revision`.
@@ -100,9 +98,8 @@ pub(super) async fn make(
             result => result.map_err(|error| unreadable(&error))?,
         };
         if request.revision == 0 {
-            let header = page.header.unwrap_or_default();
-            (planner.plan.cluster, planner.plan.revision) = (header.cluster_id, header.revision);
-            request.revision = header.revision;
+            request.revision = page.header.unwrap_or_default().revision;
+            planner.plan.revision = request.revision;
         }
         for live in &page.kvs {
             let mut same_key = None;
