@@ -37,8 +37,8 @@ func TestLearnerHealth(t *testing.T) {
 	const serving, notServing = healthpb.HealthCheckResponse_SERVING, healthpb.HealthCheckResponse_NOT_SERVING
 	c := harness.LaunchCluster(t, false, []harness.Kind{harness.Ours}, "--max-learners=2", "--strict-reconfig-check=false")
 	theirs, ours := caller(t, c.Join(harness.Real, true)), caller(t, c.Join(harness.Ours, true))
-	whole := &healthpb.HealthCheckRequest{}
-	if _, err := healthpb.NewHealthClient(theirs.Conn).Check(theirs.Ctx, whole); !isLearnerRejection(err) {
+	server := &healthpb.HealthCheckRequest{}
+	if _, err := healthpb.NewHealthClient(theirs.Conn).Check(theirs.Ctx, server); !isLearnerRejection(err) {
 		t.Errorf("etcd's learner: %v", err)
 	}
 
@@ -49,14 +49,14 @@ func TestLearnerHealth(t *testing.T) {
 			t.Errorf("%s: %v, want %v", what, got, want)
 		}
 	}
-	expect("check", resultOf(health.Check(ours.Ctx, whole))(t), notServing)
+	expect("check", resultOf(health.Check(ours.Ctx, server))(t), notServing)
 	expect("liveness", resultOf(health.Check(ours.Ctx, &healthpb.HealthCheckRequest{Service: "liveness"}))(t), serving)
 	expect("list", resultOf(health.List(ours.Ctx, &healthpb.HealthListRequest{}))(t).Statuses[""], notServing)
-	stream := resultOf(health.Watch(ours.Ctx, whole))(t)
+	stream := resultOf(health.Watch(ours.Ctx, server))(t)
 	expect("watch", resultOf(stream.Recv())(t), notServing)
 	c.Promote(ours.M)
 	expect("watch after the promotion", resultOf(stream.Recv())(t), serving)
-	expect("check after the promotion", resultOf(health.Check(ours.Ctx, whole))(t), serving)
+	expect("check after the promotion", resultOf(health.Check(ours.Ctx, server))(t), serving)
 }
 
 // TestLearnerLogin logs in at a learner of either product in a cluster that etcd leads.
