@@ -9,7 +9,8 @@
 //! Requests are numbered in order of arrival. A heartbeat carries the number of the newest request,
 //! and its response confirms that request and all earlier ones, so one round serves any number of
 //! reads. With [`crate::Config::gather`], all requests that arrive during a round share the next
-//! round, whichever member they come from.
+//! round, whichever member they come from. A follower that forms a quorum with the leader needs no
+//! round at all.
 //!
 //! *Invariants.*
 //! 1. A leader answers only after an entry of its own term is committed. Until then it does not
@@ -30,7 +31,7 @@ use proto::raftpb::{Entry, Message, MessageType};
 use crate::config::ReadMode;
 use crate::core::{Raft, Role};
 use crate::message;
-use crate::quorum::Joint;
+use crate::quorum::{Joint, VoteResult};
 use crate::ready::ReadState;
 
 /// The maximum number of reads that wait for a new leader's first commit. Further reads are
@@ -148,7 +149,7 @@ impl Raft {
             if self.reads.waiting.len() < WAITING_MAX {
                 self.reads.waiting.push(request);
             }
-        } else if self.can_read_without_quorum() {
+        } else if self.can_read_without_quorum() || self.is_quorum_with(request.from) {
             self.answer_read(request, committed);
         } else if self.reads.unconfirmed.len() < UNCONFIRMED_MAX {
             self.reads.unconfirmed.push_back((request, committed));
@@ -178,6 +179,16 @@ impl Raft {
             return true;
         }
         self.is_sole_voter() || self.config.read_mode == ReadMode::Lease
+    }
+
+    /// Whether this leader and the member that asks for a read are a quorum, so that no heartbeat
+    /// is needed. The answer carries this leader's term, and the member drops it if its own term is
+    /// later. If it accepts the answer, neither of the two had voted in a later term when the read
+    /// began, so no later leader existed.
+    fn is_quorum_with(&self, from: MemberId) -> bool {
+        let voters = &self.tracker.configuration().voters;
+        let agrees = |id| Some(id == self.config.id || id == from);
+        self.config.gather && voters.vote(agrees) == VoteResult::Won
     }
 
     /// Resumes the reads that waited for the first commit of the term.
