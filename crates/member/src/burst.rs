@@ -1,27 +1,28 @@
-//! Wakes the pump once for a burst of requests from one thread, instead of once per request.
+//! Runs the pump once for a burst of requests or messages from one thread, not once for each.
 //!
-//! Handlers run one after another on their executor's thread. The first handler that queues a
-//! request spawns a task to wake the pump. That task runs after all handlers that are ready now.
+//! Handlers run one after another on their executor's thread. The first handler that queues an
+//! input spawns a task to run the pump. That task runs after all handlers that are ready now.
 //!
-//! *Invariants.* For each queued request, either the pump has been woken or a task on the same
-//! thread is about to wake it.
+//! *Invariants.* For each queued input, either the `pump` thread has been woken or a task on the
+//! same thread is about to run the pump.
 
 use std::cell::Cell;
 use std::sync::Arc;
 
 use super::Links;
+use super::threads::pump;
 
-/// After this many requests the pump is woken immediately, so that it works in parallel with the
+/// After this many inputs the `pump` thread is woken, so that it works in parallel with the
 /// remaining handlers.
 const REQUESTS_MAX: u32 = 32;
 
 thread_local! {
-    /// The member whose pump this thread is about to wake, identified by the address of its `Links`
-    /// (0: none), and the number of requests queued for it so far.
+    /// The member whose pump this thread is about to run, identified by the address of its `Links`
+    /// (0: none), and the number of inputs queued for it so far.
     static PENDING: Cell<(usize, u32)> = const { Cell::new((0, 0)) };
 }
 
-/// Wakes the pump, either now or after the other handlers that are ready on this thread have run.
+/// Has the pump run, either now or after the other handlers that are ready on this thread have run.
 pub(super) fn notify(links: &Arc<Links>) {
     let member = Arc::as_ptr(links).addr();
     match PENDING.get() {
@@ -33,7 +34,7 @@ pub(super) fn notify(links: &Arc<Links>) {
             let links = Arc::clone(links);
             drop(tokio::spawn(async move {
                 PENDING.set((0, 0));
-                links.inbox.notify();
+                pump::run_here(&links);
             }));
         }
         (pending, count) if pending == member && count < REQUESTS_MAX => {
