@@ -13,7 +13,7 @@ import (
 
 // ciSeeds are played unless COMPAT_STRESS_SEEDS names others. They begin with slow disks on all
 // members, and with a long loss of the quorum.
-const ciSeeds = "285,341"
+const ciSeeds = "285,12749"
 
 // TestStress plays schedules of faults on etcd and on Quorate, and compares what the clients experience.
 // COMPAT_STRESS_COUNT extends each seed to that many consecutive ones.
@@ -24,6 +24,10 @@ func TestStress(t *testing.T) {
 		seeds = ciSeeds
 	}
 	episodes := harness.EnvInt(t, "COMPAT_STRESS_EPISODES", 1)
+	var totals stress.Totals
+	if seeds != ciSeeds {
+		t.Cleanup(func() { totals.Report(t) }) // runs after the parallel subtests
+	}
 	for word := range strings.SplitSeq(seeds, ",") {
 		first, err := strconv.ParseInt(word, 10, 64)
 		if err != nil {
@@ -34,7 +38,7 @@ func TestStress(t *testing.T) {
 				if seeds != ciSeeds {
 					t.Parallel()
 				}
-				stress.Compare(t, first+offset, episodes)
+				stress.Compare(t, first+offset, episodes, &totals)
 			})
 		}
 	}

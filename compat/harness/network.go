@@ -43,9 +43,18 @@ type poison struct {
 	left  int // the number of streams that still get the frame
 }
 
+// peerPort is the address at which the proxy listens for a member.
+type peerPort struct {
+	listener net.Listener // closed while refusals is above 0
+	refusals int
+}
+
 // Network is a proxy between the members of a cluster: each member advertises a peer URL on which the proxy listens.
 // The proxy identifies the dialing member by the process that owns the other end of the connection, so each ordered
 // pair of members can have its own faults.
+//
+// The proxy accepts a connection over a cut link or to a stopped member, and then resets it. Only Refuse makes a port
+// behave like that of a process that has exited.
 type Network struct {
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced at each change
@@ -53,7 +62,7 @@ type Network struct {
 	poisons map[[2]*Member]*poison
 	members []*Member
 	pipes   map[*pipe]struct{}
-	doors   []net.Listener
+	ports   map[*Member]*peerPort
 	closed  bool
 	seed    *rand.Rand
 }
@@ -63,7 +72,7 @@ func NewNetwork(seed int64) *Network {
 	return &Network{
 		changed: make(chan struct{}), links: map[[2]*Member]Link{},
 		poisons: map[[2]*Member]*poison{}, pipes: map[*pipe]struct{}{},
-		seed: rand.New(rand.NewSource(seed)),
+		ports: map[*Member]*peerPort{}, seed: rand.New(rand.NewSource(seed)),
 	}
 }
 
@@ -76,10 +85,34 @@ func (n *Network) Attach(m *Member) error {
 	m.Advertise = "http://" + door.Addr().String()
 	n.mu.Lock()
 	n.members = append(n.members, m)
-	n.doors = append(n.doors, door)
+	n.ports[m] = &peerPort{listener: door}
 	n.mu.Unlock()
 	go n.serve(m, door)
 	return nil
+}
+
+// Refuse makes the peer port of a member refuse new connections from all members, until accept is called. Existing
+// connections are not affected. Refusals may overlap.
+func (n *Network) Refuse(m *Member) (accept func() error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	port := n.ports[m]
+	port.refusals++
+	port.listener.Close()
+	return func() error {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if port.refusals--; port.refusals > 0 || n.closed {
+			return nil
+		}
+		listener, err := net.Listen("tcp", port.listener.Addr().String())
+		if err != nil {
+			return err
+		}
+		port.listener = listener
+		go n.serve(m, listener)
+		return nil
+	}
 }
 
 // Set sets the faults of the traffic from one member to another.
@@ -163,8 +196,8 @@ func (n *Network) Heal() { n.change(func() { clear(n.links) }) }
 func (n *Network) Close() {
 	n.change(func() {
 		n.closed = true
-		for _, door := range n.doors {
-			door.Close()
+		for _, port := range n.ports {
+			port.listener.Close()
 		}
 	})
 }

@@ -10,7 +10,7 @@ import (
 
 // Compare plays the schedule of a seed on etcd and on Quorate. A violation on Quorate fails the test
 // for good. A measure in which Quorate is worse fails it through harness.Timing.
-func Compare(t *testing.T, seed int64, episodes int) {
+func Compare(t *testing.T, seed int64, episodes int, totals *Totals) {
 	s := drawSchedule(seed, episodes)
 	t.Log(s)
 	t.Logf("to repeat: %s", s.command())
@@ -33,6 +33,7 @@ func Compare(t *testing.T, seed int64, episodes int) {
 	}
 	for i, r := range all {
 		t.Logf("episode %d: %s%s", i+1, s.episodes[i], r)
+		totals.add(s.episodes[i], r)
 	}
 	if len(worse) > 0 {
 		harness.Timing(t).Errorf("Quorate is worse than etcd with seed %d (%s):\n%s\nto repeat: %s",

@@ -54,20 +54,21 @@ func deploy(t testing.TB, product harness.Kind, s settings, flags ...string) *de
 	t.Helper()
 	tools, err := harness.LoadTools()
 	must(t, err)
-	d := &deployment{
-		Cluster:  harness.NewCluster(t, true, slices.Repeat([]harness.Kind{product}, clusterSize)),
-		settings: s, program: tools.Etcd,
-		disks: map[*harness.Member]*harness.Disk{}, urls: map[*harness.Member]string{},
+	products := slices.Repeat([]harness.Kind{product}, clusterSize)
+	if s.mixed {
+		products[clusterSize-1] = harness.Real
 	}
-	if product == harness.Ours {
-		d.program = tools.Ours
+	programs := map[harness.Kind]string{harness.Real: tools.Etcd, harness.Ours: tools.Ours}
+	d := &deployment{
+		Cluster: harness.NewCluster(t, true, products), settings: s, program: programs[product],
+		disks: map[*harness.Member]*harness.Disk{}, urls: map[*harness.Member]string{},
 	}
 	flags = append(flags, d.commonFlags(t, product)...)
 	for _, m := range d.Members {
 		m.Flags = slices.Clone(flags)
 		m.Env = append(m.Env, "ETCD_VERIFY=") // etcd's internal checks would slow the baseline
 		d.urls[m] = m.ClientURL()
-		d.disks[m], err = harness.AttachDisk(m, d.program)
+		d.disks[m], err = harness.AttachDisk(m, programs[m.Kind])
 		must(t, err)
 	}
 	if s.guards && product == harness.Ours && os.Getenv("COMPAT_REAL_TWICE") == "" {

@@ -86,6 +86,12 @@ func (r *run) end(m *harness.Member, s syscall.Signal) (restart func()) {
 	if !m.Running() {
 		return func() {} // checkProcesses reports it
 	}
+	// The proxy must refuse connections once the process is gone, as its own port does. A member that shuts down still
+	// needs its peers.
+	var accept func() error
+	if s == syscall.SIGKILL {
+		accept = r.Net.Refuse(m)
+	}
 	signal(m, s)
 	select {
 	case <-m.Exited():
@@ -93,7 +99,13 @@ func (r *run) end(m *harness.Member, s syscall.Signal) (restart func()) {
 		r.giveUp(fmt.Errorf("%s did not exit within %s of the signal %q", m.Name, hangTimeout, s))
 	}
 	m.Kill()
-	return func() { r.mustSucceed("restarting "+m.Name, m.Spawn()) }
+	if accept == nil {
+		accept = r.Net.Refuse(m)
+	}
+	return func() {
+		r.mustSucceed("opening the peer port of "+m.Name, accept())
+		r.mustSucceed("restarting "+m.Name, m.Spawn())
+	}
 }
 
 func suspend(remove removal) func(*run, condition) {
@@ -134,12 +146,15 @@ func rollingRestart(r *run, _ condition) {
 	defer r.isRestarting.Store(false)
 	for _, m := range slices.Backward(r.byRole()) {
 		terminate(r, m)()
-		via := r.routeTo(m)
-		r.insist("reading from the restarted "+m.Name, func(ctx context.Context) error {
-			_, err := via.Get(ctx, objectKey(0))
-			return err
-		})
+		r.awaitRestart(m)
 	}
+}
+
+func (r *run) awaitRestart(m *harness.Member) {
+	r.insist("reading from the restarted "+m.Name, func(ctx context.Context) error {
+		_, err := r.routeTo(m).Get(ctx, objectKey(0))
+		return err
+	})
 }
 
 // cpusBusy is held while the CPUs are loaded. All clusters share the machine, so one load serves all.

@@ -46,6 +46,7 @@ type run struct {
 	isRestarting atomic.Bool  // a rolling restart is in progress
 	roles        roles
 	history      history
+	uniqueWrites harness.UniqueWrites
 	violations   violations
 	hang         atomic.Pointer[error] // why service was not restored
 	hasFailed    atomic.Bool           // a process has ended, or a condition could not be applied
@@ -91,7 +92,7 @@ func startRun(t testing.TB, d *deployment) *run {
 // play applies the conditions of an episode, and waits until all clients are served again.
 func (r *run) play(e episode) {
 	r.hang.Store(nil)
-	tally, term := newTally(), r.term()
+	tally, term, transfers := newTally(), r.term(), r.automaticTransfers()
 	r.current.Store(tally)
 	r.tallies = append(r.tallies, tally)
 	inParallel(len(e), func(i int) {
@@ -100,6 +101,7 @@ func (r *run) play(e episode) {
 	})
 	tally.raise(recovery, r.awaitService(fmt.Sprintf("episode %d", len(r.tallies))).Seconds())
 	tally.raise(elections, float64(r.term()-term))
+	tally.raise(otherElections, tally.value(elections)-float64(r.automaticTransfers()-transfers))
 	for gap := range r.lastProgress {
 		r.progress(gap) // closes a gap that is still open
 	}
@@ -149,6 +151,7 @@ func (r *run) finish() {
 		_, err := r.awaitWatchers(ctx)
 		return err
 	})
+	r.checkStreams()
 	r.cancel()
 	r.background.Wait()
 	if !r.isBroken() {

@@ -3,6 +3,7 @@ package stress
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -38,6 +39,16 @@ func (r *run) term() uint64 {
 	r.roles.mu.Lock()
 	defer r.roles.mu.Unlock()
 	return r.roles.term
+}
+
+// automaticTransfers counts how often a leader has begun a transfer because of its disk or its links.
+func (r *run) automaticTransfers() (count int) {
+	for _, m := range r.Members {
+		log := m.Log()
+		count += strings.Count(log, "the disk has stalled for an election timeout; transferring leadership")
+		count += strings.Count(log, "network links are slow; transferring leadership")
+	}
+	return count
 }
 
 // byRole lists the members with the most recent leader first.

@@ -20,6 +20,7 @@ type settings struct {
 	guards      bool   // Quorate only: limits and an audit log; with users, one of them exceeds its rate
 	autoJoin    bool   // members lose their volumes; Quorate runs with --auto-join, and etcd has an operator
 	backup      bool   // Quorate only: a continuous backup, whose store fails in each episode
+	mixed       bool   // one member of Quorate's cluster is etcd
 }
 
 // target selects members by their roles at the start of a condition.
@@ -80,6 +81,9 @@ var kinds = []*kind{
 	{"SIGSTOP", 2, processes, anyTarget, [2]int{2, 12}, "", nil, suspend(freeze)},
 	{"kill -9", 2, processes, anyTarget, [2]int{1, 10}, "", nil, suspend(kill)},
 	{"rolling restart", 2, processes, nil, [2]int{}, "", nil, rollingRestart},
+	{"planned stops of the leader", 2, processes, nil, [2]int{}, "stops", []int{2, 3}, plannedStops},
+	forwardingKill,
+	{"one follower reset and refused by the leader", 2, links, nil, [2]int{2, 8}, "", nil, refuseFollower},
 	{"compactions", 2, 0, nil, [2]int{3, 8}, "", nil, compactions},
 	{"full quota", 2, 0, nil, [2]int{4, 7}, "", nil, fullQuota},
 	{"burst of lists", 2, manyLists, oneMember, [2]int{}, "lists", []int{200, 600, 800}, listBurst},
@@ -89,6 +93,10 @@ var kinds = []*kind{
 	{"changes of users and roles", 2, 0, nil, [2]int{3, 8}, "", nil, changeUsers},
 	{"busy CPUs", 1, 0, nil, [2]int{2, 3}, "", nil, busyCPUs},
 }
+
+// forwardingKill also begins every second episode of a schedule with the setting mixed.
+var forwardingKill = &kind{"kill -9 of the leader during forwarded writes", 2, processes, nil, [2]int{1, 6}, "", nil,
+	killWhileForwarding}
 
 // volumeLoss is not drawn like the other kinds, because it needs the setting autoJoin.
 var volumeLoss = &kind{"lost volume", 0, processes, oneMember, [2]int{1, 6}, "", nil, lostVolume}
@@ -133,12 +141,18 @@ func drawSchedule(seed int64, episodes int) schedule {
 		proxy: random.Intn(3) == 0, shortLog: random.Intn(2) == 0,
 		guards: seed%2 == 1, autoJoin: seed%5 == 2, backup: seed%3 == 1,
 	}}
+	// The settings that only Quorate has need it on all members.
+	s.settings.mixed = seed%4 == 0 && !s.settings.autoJoin && !s.settings.backup
+	s.settings.memoryLimit = s.settings.memoryLimit && !s.settings.mixed
 	// With a source of their own, the faults of the store do not change the other conditions of a seed.
 	storeRandom := rand.New(rand.NewSource(^seed))
 	for i := range episodes {
 		var first *kind
 		if s.settings.autoJoin && i%2 == 0 {
 			first = volumeLoss
+		}
+		if s.settings.mixed && i%2 == 0 {
+			first = forwardingKill
 		}
 		e := drawEpisode(random, first)
 		if s.settings.backup {
@@ -228,6 +242,7 @@ func (s settings) String() string {
 	add(s.guards, "limits and audit log")
 	add(s.autoJoin, "automatic joining")
 	add(s.backup, "continuous backup")
+	add(s.mixed, "one etcd member")
 	return strings.Join(parts, ", ")
 }
 

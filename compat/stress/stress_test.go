@@ -30,7 +30,8 @@ func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 		}
 		all.WriteString(s.String())
 	}
-	expected := []string{"no users", "simple tokens", "jwt tokens", "TLS", "memory limit", "gRPC proxy", "audit log"}
+	expected := []string{"no users", "simple tokens", "jwt tokens", "TLS", "memory limit", "gRPC proxy", "audit log",
+		"one etcd member"}
 	for _, k := range append(slices.Concat(kinds, storeFaults), volumeLoss) {
 		expected = append(expected, k.name)
 	}
@@ -44,8 +45,8 @@ func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 // The seeds in ../stress_test.go were chosen for these episodes.
 func TestSeedsOfCIKeepTheirFaults(t *testing.T) {
 	for seed, expected := range map[int64]string{
-		285: "slow disk (1100 ms per sync) on all members for 18s",
-		341: "quorum lost by kill -9 (2500 ms apart) for 12s",
+		285:   "slow disk (1100 ms per sync) on all members for 18s",
+		12749: "quorum lost by kill -9 (2500 ms apart) for 12s",
 	} {
 		if actual := drawSchedule(seed, 1).episodes[0].String(); actual != expected {
 			t.Errorf("seed %d now draws %q; choose a seed for CI that draws %q", seed, actual, expected)
@@ -71,6 +72,8 @@ func TestVerdict(t *testing.T) {
 		{leasesLost, []float64{0, 0}, []float64{1, 0, 0}, "[] false"},
 		{leasesLost, []float64{0, 0}, []float64{1, 0, 3},
 			"[leases lost: Quorate 1 / 0 / 3, etcd 0 / 0, limit 0] false"},
+		{otherElections, []float64{0, 0}, []float64{1, 1},
+			"[" + string(otherElections) + ": Quorate 1 / 1, etcd 0 / 0, limit 0] false"},
 		{failedWrites, []float64{100, 200}, []float64{210}, "[] false"},
 		{failedWrites, []float64{100, 200}, []float64{280, 280}, "[] true"},
 		{failedWrites, []float64{100, 200}, []float64{280, 280, 280}, "[] false"},

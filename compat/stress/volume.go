@@ -48,7 +48,7 @@ func lostVolume(r *run, c condition) {
 	if r.joinsItself {
 		restart()
 	} else {
-		r.replaceAsOperator(m, former)
+		r.replaceAsOperator(m, former, restart)
 	}
 	r.insist("returning to full strength", func(ctx context.Context) error {
 		return r.checkFullStrength(ctx, m, former)
@@ -57,7 +57,7 @@ func lostVolume(r *run, c condition) {
 
 // replaceAsOperator removes the former member, adds a learner, starts it and promotes it. Each step
 // first looks at the membership, because an attempt may have succeeded without a response.
-func (r *run) replaceAsOperator(m *harness.Member, former uint64) {
+func (r *run) replaceAsOperator(m *harness.Member, former uint64, start func()) {
 	r.insist("adding "+m.Name+" as a learner", func(ctx context.Context) error {
 		entry, err := r.entryOf(ctx, m)
 		if err != nil || entry != nil && entry.ID != former {
@@ -72,6 +72,7 @@ func (r *run) replaceAsOperator(m *harness.Member, former uint64) {
 		return err
 	})
 	m.Existing = true
+	start()
 	r.insist("starting the learner "+m.Name, func(ctx context.Context) error {
 		// etcd exits if it cannot fetch the new membership from a peer.
 		if !m.Running() {

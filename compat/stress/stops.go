@@ -1,0 +1,88 @@
+package stress
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"quorate/compat/harness"
+)
+
+// The regular clients seldom have a write in progress when a member stops, so these conditions add a dense stream.
+const (
+	streamInterval    = time.Millisecond
+	streamWritesAhead = 50 // sent before the signal
+	streamWrites      = 300
+	streamResponseMax = time.Second
+)
+
+// plannedStops restarts whichever member leads, several times in a row. The stream goes to all members.
+func plannedStops(r *run, c condition) {
+	r.isRestarting.Store(true)
+	defer r.isRestarting.Store(false)
+	var stream sync.WaitGroup
+	defer stream.Wait()
+	for range c.amount {
+		leader := r.byRole()[0]
+		r.startStream(&stream, r.routes[clusterSize:])
+		terminate(r, leader)()
+		r.awaitRestart(leader)
+		sleep(r.ctx, 2*statusInterval) // until the new leader has been observed
+	}
+}
+
+// killWhileForwarding kills the leader while the followers forward the stream to it.
+func killWhileForwarding(r *run, c condition) {
+	var stream sync.WaitGroup
+	defer stream.Wait()
+	members := r.byRole()
+	r.startStream(&stream, []route{r.routeTo(members[1]), r.routeTo(members[2])})
+	restart := kill(r, members[0])
+	sleep(r.ctx, c.duration)
+	restart()
+}
+
+// startStream sends a fixed number of writes at a fixed rate, and returns after the first few. On a busy machine
+// it also waits a while for a response, so that the signal finds writes at every stage.
+func (r *run) startStream(stream *sync.WaitGroup, routes []route) {
+	start := time.Now()
+	unanswered, answered := context.WithTimeout(r.ctx, streamResponseMax)
+	defer answered()
+	for i := range streamWrites {
+		stream.Go(func() {
+			sleep(r.ctx, time.Until(start.Add(time.Duration(i)*streamInterval)))
+			ctx, cancel := context.WithTimeout(r.ctx, requestTimeout)
+			defer cancel()
+			err := r.uniqueWrites.Put(ctx, routes[i%len(routes)].Client)
+			answered()
+			// A full quota is a condition of the schedule, and a faster product reaches it sooner.
+			r.tally().count(failedStream, ignore(err, rpctypes.ErrNoSpace))
+		})
+	}
+	sleep(r.ctx, streamWritesAhead*streamInterval)
+	<-unanswered.Done()
+}
+
+// checkStreams requires that no write of a stream was lost or applied twice.
+func (r *run) checkStreams() {
+	r.insist("reading the keys of the streams", func(ctx context.Context) error {
+		violations, err := r.uniqueWrites.Check(ctx, r.admin)
+		for _, text := range violations {
+			r.violations.Errorf("%s", text)
+		}
+		return err
+	})
+}
+
+// refuseFollower shows one follower what it would see if the leader's process had exited. The other follower keeps its
+// connections.
+func refuseFollower(r *run, c condition) {
+	members := r.byRole()
+	accept := r.Net.Refuse(members[0])
+	r.Net.Set(members[1], members[0], harness.Link{Cut: true})
+	sleep(r.ctx, c.duration)
+	r.Net.Heal()
+	r.mustSucceed("opening the peer port of "+members[0].Name, accept())
+}
