@@ -41,9 +41,11 @@ const USAGE: &str = "usage: cargo xtask TASK
   bench snapshot       compare the write latency during a snapshot transfer with etcd
   bench backup         compare the speed and cost of a backup with etcd
   bench kubernetes     compare the rate of node lease renewals with etcd
+  bench go-client ROUNDS  compare CPU and memory with etcd, under the load of etcd's Go client
   fuzz SECONDS [TARGET ...]  coverage-guided fuzzing of the sockets: grpc, gateway, v2, peer
   upstream VERSION     list the differences from an etcd release; needs Go and a release build
-  prove [NAME [SEED]]  run a full-size check and write docs/evidence/NAME.md; --small for a trial";
+  prove [NAME [SEED]]  run a full-size check and write docs/evidence/NAME.md
+    --small for a trial  --built to use the binary in target/dist/ or target/release/ as it is";
 
 /// The root of the workspace.
 fn root() -> PathBuf {

@@ -1,5 +1,5 @@
-//! `cargo xtask prove NAME [SEED] [--small]`: runs a full-size check that is too slow for CI, and
-//! writes a page with its results.
+//! `cargo xtask prove NAME [SEED] [--small] [--built]`: runs a full-size check that is too slow for
+//! CI, and writes a page with its results.
 //!
 //! *Invariants.* `docs/evidence/NAME.md` is written only after a full-size run in which every
 //! command had its expected result. (Some commands must fail, to show that a check can fail.) The
@@ -32,11 +32,10 @@ const PLOTS: &str = "target/plots";
 
 /// Runs the proof of that name and writes its page; without a name, lists the proofs.
 pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
-    let (words, small) = match words {
-        [words @ .., "--small"] => (words, true),
-        words => (words, false),
-    };
-    let (name, seed) = match words {
+    let (small, is_built) = (words.contains(&"--small"), words.contains(&"--built"));
+    let words: Vec<&str> =
+        words.iter().copied().filter(|word| !["--small", "--built"].contains(word)).collect();
+    let (name, seed) = match words.as_slice() {
         [] => {
             for proof in PROOFS {
                 println!("{:16} {}", proof.name, proof.claim);
@@ -45,7 +44,7 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
         }
         [name] => (*name, SEED),
         [name, seed] => (*name, *seed),
-        _ => bail!("usage: cargo xtask prove [NAME [SEED]] [--small]"),
+        _ => bail!("usage: cargo xtask prove [NAME [SEED]] [--small] [--built]"),
     };
     let proof = PROOFS
         .iter()
@@ -62,6 +61,10 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
     let mut counts = Counts::default();
     let mut shown = Vec::new();
     for line in proof.commands {
+        if is_built && line.builds_the_binary() {
+            shown.push(format!("# skipped by --built: {}", line.words.join(" ")));
+            continue;
+        }
         let sized: Vec<&str> = line.words.iter().map(|word| size(word, small)).collect();
         let mut job = match sized.as_slice() {
             ["cargo", words @ ..] => Job::cargo(words),

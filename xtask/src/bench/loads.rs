@@ -209,7 +209,7 @@ pub(super) fn measure(
     let cpu = server.cpu_seconds()? - cpu;
     let written = server.written_bytes()? - written;
     let memory_mib = server.peak_mib()?;
-    server.stop()?;
+    server.discard()?;
     let figure = |name: &str| number_after(output, name);
     let Some(operations_per_second) = figure("Requests/sec:") else {
         bail!("{} on {}: the load generator printed: {output}", load.title, contestant.name);

@@ -12,6 +12,7 @@
 
 mod backup;
 mod floor;
+mod go_client;
 mod kubernetes;
 mod loads;
 mod memory;
@@ -103,6 +104,13 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
         ["memory"] => memory::run,
         ["snapshot"] => snapshot::run,
         ["backup"] => backup::run,
+        ["go-client", rounds] => {
+            let rounds = rounds.parse().context("the number of rounds")?;
+            let bin = build_etcd(root)?;
+            let contestants = etcd_and_ours(root, &bin);
+            print_evidence(&go_client::run(&etcd_tools(&bin), &contestants, rounds)?);
+            return Ok(());
+        }
         ["kubernetes"] => {
             let links = tempfile::tempdir()?;
             let contestants = etcd_and_ours(root, &build_etcd(root)?);
@@ -112,8 +120,7 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
         _ => return run_loads(root, Options::read(words)?),
     };
     let bin = build_etcd(root)?;
-    let tools = Tools { benchmark: bin.join("benchmark"), etcdctl: bin.join("etcdctl") };
-    print_evidence(&beside_etcd(&tools, &etcd_and_ours(root, &bin))?);
+    print_evidence(&beside_etcd(&etcd_tools(&bin), &etcd_and_ours(root, &bin))?);
     Ok(())
 }
 
@@ -181,6 +188,10 @@ fn build_etcd(root: &Path) -> Result<PathBuf> {
         .context("Go is needed to build real etcd")?;
     ensure!(built.success(), "building real etcd failed");
     Ok(bin)
+}
+
+fn etcd_tools(bin: &Path) -> Tools {
+    Tools { benchmark: bin.join("benchmark"), etcdctl: bin.join("etcdctl") }
 }
 
 fn etcd_and_ours(root: &Path, bin: &Path) -> [Contestant; 2] {

@@ -39,7 +39,7 @@ pub(super) struct Spread {
 
 impl Spread {
     /// Returns `None` if there are no values, or if a value is not finite.
-    fn of(values: Vec<f64>) -> Option<Spread> {
+    pub(super) fn of(values: Vec<f64>) -> Option<Spread> {
         let is_known = values.iter().all(|value| value.is_finite());
         let least = values.iter().copied().reduce(f64::min)?;
         let greatest = values.iter().copied().reduce(f64::max)?;

@@ -181,6 +181,12 @@ impl Server {
         Ok(())
     }
 
+    /// Kills the members and deletes their data. An etcd leader that is stopped together with its
+    /// followers would wait seconds for a successor.
+    pub(super) fn discard(mut self) -> Result<()> {
+        (0..self.members.len()).try_for_each(|member| self.kill(member))
+    }
+
     /// Stops the members, and returns their data directory.
     pub(super) fn stop(mut self) -> Result<tempfile::TempDir> {
         for member in &self.members {

@@ -19,6 +19,13 @@ pub(super) struct Line {
     pub(super) fails: bool,
 }
 
+impl Line {
+    /// Whether the command builds the binary under test.
+    pub(super) fn builds_the_binary(&self) -> bool {
+        [BUILD.words, DIST.words].contains(&self.words)
+    }
+}
+
 const fn line(
     folder: &'static str,
     environment: &'static [(&'static str, &'static str)],
@@ -233,6 +240,33 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             DIST,
             line(".", &[], &["cargo", "xtask", "bench", "--members", "3", "--rounds", "3/1"]),
+        ],
+    },
+    Proof {
+        name: "go-client",
+        claim: "Measures CPU and memory under etcd's `benchmark` tool, which uses etcd's Go client, \
+                in five alternating rounds. CPU and memory are summed over the members. For mixed \
+                transactions, the rate and the latencies are those of the writes. Also measures \
+                the memory after 200,000 keys were loaded through the JSON gateway.",
+        commands: &[DIST, line(".", &[], &["cargo", "xtask", "bench", "go-client", "5/1"])],
+    },
+    Proof {
+        name: "restarts",
+        claim: "Sixteen writers and four readers use etcd's Go client with all endpoints of three \
+                members, while the leader is stopped or killed. A planned stop of Quorate fails \
+                no request, and no write is applied twice. The table compares five rounds of seven \
+                stops with etcd, and shows the median of the rounds with their range.",
+        commands: &[
+            DIST,
+            long!(
+                "^TestRestartFigures$",
+                &[
+                    ("QUORATE_BIN", "../target/dist/quorate"),
+                    ("COMPAT_RESTART_ROUNDS", "5/1"),
+                    ("COMPAT_RESTART_STOPS", "7/2"),
+                    ("COMPAT_PLANNED_STOPS", "100/2"),
+                ]
+            ),
         ],
     },
     Proof {
