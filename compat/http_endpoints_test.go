@@ -186,7 +186,7 @@ func TestProfile(t *testing.T) {
 	}
 	file := filepath.Join(t.TempDir(), "cpu.pb.gz")
 	for seconds := 5; ; seconds *= 2 {
-		top, missing := sees(first.body, file, "Type: cpu", "member::threads::pump", "store::", "node::", " apply", " lane-")
+		top, missing := sees(first.body, file, "Type: cpu", "member::threads::pump", "store::", "node::", " pump", " lane-")
 		if len(missing) == 0 {
 			break
 		}

@@ -15,11 +15,10 @@ pub(super) enum Offered {
 struct State<T> {
     items: Vec<T>,
     is_waiting: bool,
-    is_interrupted: bool,
     is_closed: bool,
 }
 
-/// A queue with many senders, and one reader that waits for items.
+/// A queue with many senders and one reader.
 pub(super) struct Inbox<T> {
     state: Mutex<State<T>>,
     arrived: Condvar,
@@ -27,8 +26,7 @@ pub(super) struct Inbox<T> {
 
 impl<T> Default for Inbox<T> {
     fn default() -> Self {
-        let state =
-            State { items: Vec::new(), is_waiting: false, is_interrupted: false, is_closed: false };
+        let state = State { items: Vec::new(), is_waiting: false, is_closed: false };
         Self { state: Mutex::new(state), arrived: Condvar::new() }
     }
 }
@@ -72,11 +70,6 @@ impl<T> Inbox<T> {
         self.offer(item, usize::MAX);
     }
 
-    /// Like [`Self::push`], but does not wake the reader.
-    pub(super) fn push_quietly(&self, item: T) {
-        self.offer_quietly(item, usize::MAX);
-    }
-
     /// The number of queued items.
     pub(super) fn len(&self) -> usize {
         self.state.lock().items.len()
@@ -102,50 +95,10 @@ impl<T> Inbox<T> {
         Some(std::mem::take(&mut state.items))
     }
 
-    /// Takes all items without waiting.
-    pub(super) fn take_now(&self) -> Vec<T> {
-        std::mem::take(&mut self.state.lock().items)
-    }
-
-    /// Waits up to `timeout` for an item or an interrupt. Returns false once the inbox is closed
-    /// and empty.
-    pub(super) fn wait(&self, timeout: Duration) -> bool {
-        let mut state = self.state.lock();
-        if state.items.is_empty() && !state.is_interrupted && !state.is_closed {
-            state.is_waiting = true;
-            self.arrived.wait_for(&mut state, timeout);
-            state.is_waiting = false;
-        }
-        let is_interrupted = std::mem::take(&mut state.is_interrupted);
-        is_interrupted || !state.items.is_empty() || !state.is_closed
-    }
-
-    /// Ends the current call of [`Self::wait`], or the next one if there is none.
-    pub(super) fn interrupt(&self) {
-        self.state.lock().is_interrupted = true;
-        self.arrived.notify_one();
-    }
-
     /// Rejects new items. The reader still receives the items that are already queued.
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         state.is_closed = true;
         self.arrived.notify_all();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_interrupt_before_the_wait_is_not_lost() {
-        let inbox = Inbox::default();
-        inbox.push_quietly(1);
-        inbox.interrupt();
-        assert_eq!(inbox.take_now(), [1]);
-        inbox.close();
-        assert!(inbox.wait(Duration::ZERO), "the reader must learn of the interrupt");
-        assert!(!inbox.wait(Duration::ZERO));
     }
 }

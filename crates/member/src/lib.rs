@@ -9,8 +9,6 @@
 //!      └── Waiters ◄── answers (apply thread: entries; pump: the rest)
 //! ```
 //!
-//! A thread that brings the pump an input usually runs its turn too (`threads::pump`).
-//!
 //! *Invariants.*
 //! 1. A thread takes all items in its inbox at once, so one sync covers all requests that arrived
 //!    during the previous sync.
@@ -59,7 +57,6 @@ use inbox::Inbox;
 pub use network::Network;
 use network::{Mailbox, PeerSender, Received};
 pub use threads::pause::pause;
-use threads::pump::SharedPump;
 use timeline::Timeline;
 pub use timeline::{Spent, Steps};
 use waiters::{Gone, Waiters};
@@ -122,7 +119,6 @@ struct Inner {
 /// The state that the member's threads share with its handles.
 struct Links {
     inbox: Inbox<Input>,
-    pump: SharedPump,
     proposals: Waiters<Result<AppliedRequest, Rejected>>,
     conf_changes: Waiters<Result<Vec<store::Member>, Rejected>>,
     tickets: Waiters<Result<(), Rejected>>,
@@ -168,7 +164,6 @@ impl Links {
     fn new(opened: &bootstrap::Opened) -> Self {
         Self {
             inbox: Inbox::default(),
-            pump: SharedPump::default(),
             proposals: Waiters::default(),
             conf_changes: Waiters::default(),
             progress: Waiters::default(),

@@ -37,7 +37,7 @@ use tokio::sync::mpsc;
 use worker::DataFiles;
 
 use super::inbox::Offered;
-use super::{INBOX_MAX, Links, Observer, SERVER_VERSION, burst};
+use super::{INBOX_MAX, Links, Observer, SERVER_VERSION};
 
 /// The inbox capacity for messages from other members, in addition to the capacity for client
 /// requests. etcd queues 4096 proposals and 4096 other messages.
@@ -132,11 +132,10 @@ impl Received {
 }
 
 impl Mailbox {
-    /// Queues an input without waking the pump, unless the inbox is full. Returns whether it was
-    /// queued.
+    /// Queues an input for the pump unless the inbox is full. Returns whether it was queued.
     fn offer(&self, input: Input) -> bool {
         let max = INBOX_MAX + MESSAGES_MAX;
-        match self.links.inbox.offer_quietly(input, max) {
+        match self.links.inbox.offer(input, max) {
             Offered::Taken => true,
             Offered::Full => {
                 self.drop_one();
@@ -169,12 +168,10 @@ impl Handler for Mailbox {
         if !fits || !self.offer(Input::Message(Box::new(message))) {
             received.bytes.fetch_sub(entry_bytes, Ordering::Relaxed);
         }
-        burst::notify(&self.links);
     }
 
     fn unreachable(&self, member: MemberId) {
         self.offer(Input::Unreachable { member });
-        self.links.inbox.notify();
     }
 
     fn snapshot_sent(&self, member: MemberId, ok: bool) {

@@ -12,7 +12,7 @@ use proto::raftpb::{Entry, Snapshot};
 use store::{Applied, ApplyError, Response, Shared, Swept};
 use worker::{ApplyWorker, ConfChanged, Fatal, Listener};
 
-use super::{Context, pump};
+use super::Context;
 use crate::Steps;
 use crate::network::PeerSender;
 
@@ -92,14 +92,7 @@ impl Responder {
 
 impl Listener for Responder {
     fn input(&mut self, input: Input) {
-        let links = &self.context.links;
-        if matches!(input, Input::Applied(_)) {
-            links.inbox.push_quietly(input);
-            self.wakes.send();
-            pump::run_here(links);
-        } else {
-            links.inbox.push(input);
-        }
+        self.context.links.inbox.push(input);
     }
 
     fn applied(&mut self, applied: &Applied, entry: &Entry) {

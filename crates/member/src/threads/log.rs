@@ -3,7 +3,7 @@
 use node::Input;
 use worker::{Fatal, LogWorker};
 
-use super::{Context, pump};
+use super::Context;
 
 /// Writes the log until the queue is closed and empty, and then closes the log.
 pub(super) fn run(mut worker: LogWorker, context: &Context) -> Result<(), Fatal> {
@@ -24,9 +24,8 @@ pub(super) fn run(mut worker: LogWorker, context: &Context) -> Result<(), Fatal>
             observer.snapshot_saved(saved);
         }
         for receipt in logged.receipts {
-            links.inbox.push_quietly(Input::Logged(receipt));
+            links.inbox.push(Input::Logged(receipt));
         }
-        pump::run_here(links);
     }
     worker.close()?;
     links.stopped.send_replace(true);

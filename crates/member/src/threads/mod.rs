@@ -16,7 +16,6 @@ mod commit;
 mod log;
 pub(super) mod pause;
 mod ports;
-pub(super) mod pump;
 pub(super) mod restore;
 
 use std::io;
@@ -26,7 +25,7 @@ use std::thread::{self, JoinHandle};
 
 use base::{Clock, Moment, RequestIds};
 use net::Wakes;
-use node::{ApplyEffect, CommitEffect, LogEffect, Node, NodeConfig, Started};
+use node::{ApplyEffect, CommitEffect, Input, LogEffect, Node, NodeConfig, Started};
 use worker::bootstrap::{Opened, StartError};
 use worker::pump::Pump;
 use worker::{ApplyOptions, ApplyWorker, CommitWorker, DataFiles, Exchange, Fatal, LogWorker};
@@ -77,7 +76,7 @@ struct Context {
     observer: Arc<dyn Observer>,
 }
 
-/// Starts the threads. They exit after [`node::Input::Stop`] or after a fatal error.
+/// Starts the threads. They exit after [`Input::Stop`] or after a fatal error.
 pub(super) fn spawn(
     parts: Parts,
     ids: Arc<RequestIds>,
@@ -140,7 +139,7 @@ pub(super) fn spawn(
         start("log", Box::new(move |context| log::run(log, context)))?,
         start("apply", Box::new(move |context| apply::run(apply, responder, context)))?,
         start("commit", Box::new(move |context| commit::run(commit, context)))?,
-        start("pump", Box::new(move |context| pump::run(core, ports, context)))?,
+        start("pump", Box::new(move |context| pump(core, ports, context)))?,
     ])
 }
 
@@ -166,4 +165,39 @@ fn start(name: &str, run: Run, context: Context) -> io::Result<JoinHandle<()>> {
         }
     };
     thread::Builder::new().name(name.to_owned()).spawn(body)
+}
+
+/// Feeds all inputs to the node until the node stops. Never inlined, so that profiles show it.
+#[inline(never)]
+fn pump(mut pump: Pump, mut ports: Ports, context: &Context) -> Result<(), Fatal> {
+    let Context { links, queues, clock, .. } = context;
+    let mut arrived = Vec::new();
+    loop {
+        let now = clock.now();
+        links.ticked.store(now.as_nanos(), Ordering::Relaxed);
+        links.timeline.note_taken(now);
+        let inputs = arrived.into_iter().inspect(|input| {
+            if let Input::Message(message) = input {
+                links.received.taken(message);
+            }
+        });
+        pump.turn(now, inputs, &mut ports)?;
+        ports.wakes.send();
+        if pump.is_stopped() {
+            break;
+        }
+        let timeout = pump.deadline() - clock.now();
+        match links.inbox.take(Some(timeout)) {
+            Some(inputs) => arrived = inputs,
+            None => break,
+        }
+    }
+    links.is_alone.store(false, Ordering::Release);
+    queues.close();
+    links.inbox.close();
+    links.proposals.clear();
+    links.conf_changes.clear();
+    links.tickets.clear();
+    links.progress.clear();
+    Ok(())
 }
