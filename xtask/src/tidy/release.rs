@@ -13,8 +13,14 @@ const ORACLE: &str = "compat/go.mod";
 const POD: &str = "deploy/kubernetes/etcd.yaml";
 
 /// The files that may name a release, because they record history or measurements.
-const HISTORY: [&str; 5] =
-    ["CHANGELOG.md", "compat/go.", "docs/evidence/", "docs/performance.md", "Cargo.lock"];
+const HISTORY: [&str; 6] = [
+    "CHANGELOG.md",
+    "bench/rivals/go.",
+    "compat/go.",
+    "docs/evidence/",
+    "docs/performance.md",
+    "Cargo.lock",
+];
 
 pub(super) fn check(files: &[File]) -> Vec<Finding> {
     let Some(home) = files.iter().find(|file| file.path == HOME) else { return Vec::new() };

@@ -3,8 +3,8 @@
 //! The cache is sharded by page number, and each shard evicts with the second-chance (clock)
 //! algorithm. It holds only complete, validated pages that some view can reach. When a shard is
 //! full, a leaf is admitted only on its second recent read. This keeps one long scan from flushing
-//! the cache, and an eviction costs as much as reading a page from the kernel's cache. A leaf that a
-//! commit wrote stays only briefly unless it is read, so writes alone do not fill the cache.
+//! the cache, and an eviction costs as much as reading a page from the kernel's cache. A leaf that
+//! a commit wrote stays only briefly unless it is read, so writes alone do not fill the cache.
 //!
 //! *Invariant.* A page is removed from the cache when its number becomes free for reuse
 //! (`freelist::Reclaim`), so a lookup never returns a stale page. A reader inserts a page only
