@@ -3,14 +3,13 @@
 //! The cache is sharded by page number, and each shard evicts with the second-chance (clock)
 //! algorithm. It holds only complete, validated pages that some view can reach. When a shard is
 //! full, a leaf is admitted only on its second recent read. This keeps one long scan from flushing
-//! the cache, and an eviction costs as much as reading a page from the kernel's cache. A leaf that
-//! a commit wrote stays only briefly unless it is read, so writes alone do not fill the cache.
+//! the cache, and an eviction costs as much as reading a page from the kernel's cache.
 //!
 //! *Invariant.* A page is removed from the cache when its number becomes free for reuse
 //! (`freelist::Reclaim`), so a lookup never returns a stale page. A reader inserts a page only
 //! while its view pins the page, so the insert always comes before the removal.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
 use parking_lot::Mutex;
@@ -20,9 +19,6 @@ use super::page::{Page, PageId};
 const SHARDS: usize = 16;
 /// The memory that a cache entry needs besides its page: map slot, ring slot and allocator header.
 const OVERHEAD_BYTES: usize = 160;
-
-/// The leaves that were written but not read take at most the cache's size divided by this number.
-const WRITTEN_FRACTION: usize = 16;
 
 /// The usual page size. Used to size the doorkeeper to as many pages as its shard can hold.
 const PAGE_BYTES: usize = 4096;
@@ -100,10 +96,6 @@ struct Shard {
     ring: Vec<PageId>,
     hand: usize,
     bytes: usize,
-    /// The most recently written leaves and their costs, oldest first. Some may have been removed.
-    written: VecDeque<(PageId, usize)>,
-    /// The sum of the costs in `written`.
-    written_bytes: usize,
 }
 
 impl Shard {
@@ -121,21 +113,6 @@ impl Shard {
         self.bytes += bytes;
         self.ring.push(id);
         self.entries.insert(id.0, Entry { page, position, used: false });
-    }
-
-    /// Records a written leaf, and removes older written leaves that nobody has read.
-    fn age_written(&mut self, id: PageId, bytes: usize, bytes_max: usize) {
-        self.written.push_back((id, bytes));
-        self.written_bytes += bytes;
-        while self.written_bytes > bytes_max
-            && let Some((oldest, bytes)) = self.written.pop_front()
-        {
-            self.written_bytes -= bytes;
-            if self.entries.get(&oldest.0).is_some_and(|entry| !entry.used && entry.page.is_leaf())
-            {
-                self.remove(oldest);
-            }
-        }
     }
 
     fn remove(&mut self, id: PageId) {
@@ -207,14 +184,9 @@ impl Cache {
         }
     }
 
-    /// Caches a page that a commit wrote, bypassing the admission filter.
+    /// Caches a page, bypassing the admission filter.
     pub(super) fn insert(&self, id: PageId, page: Page) {
-        let (is_leaf, bytes) = (page.is_leaf(), cost(&page));
-        let mut shard = self.shard(id).lock();
-        shard.insert(id, page, self.shard_bytes_max);
-        if is_leaf {
-            shard.age_written(id, bytes, self.shard_bytes_max / WRITTEN_FRACTION);
-        }
+        self.shard(id).lock().insert(id, page, self.shard_bytes_max);
     }
 
     pub(super) fn remove(&self, id: PageId) {
@@ -235,7 +207,7 @@ mod tests {
     #[test]
     fn the_bound_holds_and_hot_pages_stay() {
         let cache = Cache::new(16 * 20 * 4400);
-        let page = |id| Builder::new(PageId(id), Kind::Branch, 0, 1, 4096).finish();
+        let page = |id| Builder::new(PageId(id), Kind::Leaf, 0, 1, 4096).finish();
         for id in 2..5000 {
             cache.insert(PageId(id), page(id));
             assert!(cache.get(PageId(2)).is_some(), "page 2 is asked for all the time");
@@ -247,19 +219,6 @@ mod tests {
         assert!(cache.get(PageId(4999)).is_none());
         cache.insert(PageId(9), Builder::new(PageId(9), Kind::Leaf, 0, 100, 4096).finish());
         assert!(cache.get(PageId(9)).is_none(), "too large to keep");
-    }
-
-    #[test]
-    fn written_leaves_stay_only_if_they_are_recent_or_were_read() {
-        let cache = Cache::new(1600 * (4096 + OVERHEAD_BYTES));
-        let page = |id, kind| Builder::new(PageId(id), kind, 0, 1, 4096).finish();
-        cache.insert(PageId(2), page(2, Kind::Branch));
-        cache.insert(PageId(3), page(3, Kind::Leaf));
-        assert!(cache.get(PageId(3)).is_some());
-        (4..1000).for_each(|id| cache.insert(PageId(id), page(id, Kind::Leaf)));
-        assert!(cache.bytes() <= 102 * (4096 + OVERHEAD_BYTES));
-        let cached = [2, 3, 4, 999].map(|id| cache.get(PageId(id)).is_some());
-        assert_eq!(cached, [true, true, false, true]);
     }
 
     /// Reads leaves through the cache and returns the number of cache misses.
