@@ -96,8 +96,9 @@ func TestDoors(t *testing.T) {
 			if at == 0 {
 				base = fmt.Sprintf("http://127.0.0.1:%d", httpPorts[kind])
 			}
-			for range 500 { // a member may serve before the cluster version is set
-				if strings.Contains(string(ask("GET", base+"/version").body), `"storage":"3`) {
+			for range 1000 { // etcd reports storage version 3.5 until it has recorded its own
+				version := string(ask("GET", base+"/version").body)
+				if strings.Contains(version, `"storage":"3`) && !strings.Contains(version, `"storage":"3.5`) {
 					break
 				}
 				time.Sleep(10 * time.Millisecond)
