@@ -256,6 +256,26 @@ func (g *gateway) stream(path string) *gatewayStream {
 
 func (s *gatewayStream) write(text string) { _, _ = io.WriteString(s.body, text) }
 
+// etcdFirstReadBytes is how much of a request body etcd's JSON decoder asks for in its first read.
+const etcdFirstReadBytes = 512
+
+// sendBody writes the pieces and ends the body. Only Quorate gets them one by one.
+//
+// Before Go's HTTP/1.1 server sends the first response, it discards the unread part of the request body, while etcd's
+// gateway still decodes that body in another goroutine. So etcd reliably sees only what arrives in its first read.
+func (s *gatewayStream) sendBody(kind harness.Kind, pieces ...string) {
+	if kind == harness.Real || realTwice() {
+		pieces = []string{strings.Join(pieces, "")}
+		if len(pieces[0]) > etcdFirstReadBytes {
+			panic("etcd may discard a part of this body: " + pieces[0])
+		}
+	}
+	for _, piece := range pieces {
+		s.write(piece)
+	}
+	s.body.Close()
+}
+
 // read logs count lines of the response, or fewer if the response ends earlier.
 func (s *gatewayStream) read(count int) {
 	for range count {
@@ -279,8 +299,8 @@ func (s *gatewayStream) readSorted(count int) {
 	slices.Sort(s.g.lines[before:])
 }
 
-// TestGatewayStreams compares streams whose request body arrives in pieces. Over HTTP/1.1, etcd responds only after the
-// body has ended. Quorate responds at once; see TestGatewayDuplex.
+// TestGatewayStreams requires that Quorate answers a body in pieces as etcd answers the same body in one piece. Over
+// HTTP/1.1, etcd responds only after the body has ended. Quorate responds at once; see TestGatewayDuplex.
 func TestGatewayStreams(t *testing.T) {
 	t.Parallel()
 	logs := both(func(kind harness.Kind) []string {
@@ -291,11 +311,9 @@ func TestGatewayStreams(t *testing.T) {
 		put("MQ==")
 		put("Mg==")
 		s := g.stream("/v3/watch")
-		s.write(`{"create_request":{"key":"YQ`)
-		s.write(`==","start_revision":1}}`)
-		s.write("\n\t " + `{"create_request":{"key":"YQ==","watch_id":"7","prev_kv":true}}{"cancelRequest":{"watch_id":9}} `)
-		s.write(`{"create_request":{"key":"Yg==","range_end":"YQ=="}}nonsense{"create_request":{}}`)
-		s.body.Close()
+		s.sendBody(kind, `{"create_request":{"key":"YQ`, `==","start_revision":1}}`,
+			"\n\t "+`{"create_request":{"key":"YQ==","watch_id":"7","prev_kv":true}}{"cancelRequest":{"watch_id":9}} `,
+			`{"create_request":{"key":"Yg==","range_end":"YQ=="}}nonsense{"create_request":{}}`)
 		s.readSorted(5)
 		put("Mw==")
 		s.readSorted(2)
@@ -305,10 +323,7 @@ func TestGatewayStreams(t *testing.T) {
 		g.ask(gatewayRequest{method: "POST", path: "/v3/lease/grant", body: `{"ID":7,"TTL":600}`})
 		for _, pieces := range [][]string{{`{"ID":7}`}, {`{"ID":7}{"I`, `D":"8"}`, ` {"ID":7} `}, {`{"ID":7}{"ID"`}, {``}, {`[]`}} {
 			s = g.stream("/v3/lease/keepalive")
-			for _, piece := range pieces {
-				s.write(piece)
-			}
-			s.body.Close()
+			s.sendBody(kind, pieces...)
 			s.read(len(pieces) + 2)
 		}
 		return g.lines
