@@ -1,18 +1,21 @@
-//! Checks that the targeted etcd release is named in only one file, and that the comparison tests
-//! and the example pod use the same release.
+//! Checks that the targeted etcd release is named in only one file, and that the Go modules and
+//! the example pod use the same release.
 
 use super::{File, Finding, web};
 
 /// The file that names the targeted etcd release.
 const HOME: &str = "crates/base/src/etcd.rs";
 
-/// The Go module file that selects the etcd release for the comparison tests.
-const ORACLE: &str = "compat/go.mod";
+/// The Go module files that select an etcd release, each with the module that it must require.
+const GO_MODULES: [(&str, &str); 2] = [
+    ("compat/go.mod", "go.etcd.io/etcd/server/v3"),
+    ("bench/rivals/go.mod", "go.etcd.io/etcd/client/v3"),
+];
 
 /// The static pod whose image tag must be the release, because `kubeadm upgrade` parses it.
 const POD: &str = "deploy/kubernetes/etcd.yaml";
 
-/// The files that may name a release, because they record history or measurements.
+/// The files that may name a release: records of history or measurements, and lists of modules.
 const HISTORY: [&str; 6] = [
     "CHANGELOG.md",
     "bench/rivals/go.",
@@ -31,8 +34,8 @@ pub(super) fn check(files: &[File]) -> Vec<Finding> {
     };
     let mut findings = Vec::new();
     for file in files {
-        if file.path == ORACLE {
-            let wanted = format!("go.etcd.io/etcd/server/v3 v{release}");
+        if let Some((_, module)) = GO_MODULES.iter().find(|(path, _)| file.path == *path) {
+            let wanted = format!("{module} v{release}");
             if !file.text.lines().any(|line| line.trim() == wanted) {
                 findings
                     .push(file.finding(1, format!("require the targeted etcd release, {release}")));
@@ -74,12 +77,14 @@ mod tests {
     fn the_release_stands_in_one_place() {
         let file = |path: &str, text: &str| File { path: path.to_owned(), text: text.to_owned() };
         let home = || file(HOME, "release!(3, 9, 5);\n");
-        let oracle = |patch| file(ORACLE, &format!("\tgo.etcd.io/etcd/server/v3 v3.9.{patch}\n"));
-        assert_eq!(check(&[home(), oracle(5), file("CHANGELOG.md", "3.9.5")]), []);
-        let found = check(&[home(), oracle(4), file("a.md", "x\nof 3.9.5\n")]);
-        let positions: Vec<_> =
-            found.iter().map(|found| (found.file.as_str(), found.line)).collect();
-        assert_eq!(positions, [(ORACLE, 1), ("a.md", 2)]);
+        for (path, module) in GO_MODULES {
+            let requiring = |patch| file(path, &format!("\t{module} v3.9.{patch}\n"));
+            assert_eq!(check(&[home(), requiring(5), file("CHANGELOG.md", "3.9.5")]), []);
+            let found = check(&[home(), requiring(4), file("a.md", "x\nof 3.9.5\n")]);
+            let positions: Vec<_> =
+                found.iter().map(|found| (found.file.as_str(), found.line)).collect();
+            assert_eq!(positions, [(path, 1), ("a.md", 2)]);
+        }
         let pod = |tag| check(&[home(), file(POD, &format!("image: a/etcd:{tag}\n"))]).len();
         assert_eq!(["3.9.5-0", "3.9.4-0", "latest"].map(pod), [0, 1, 1]);
         assert_eq!(check(&[file(HOME, "")]).len(), 1);
