@@ -92,7 +92,7 @@ func startRun(t testing.TB, d *deployment) *run {
 // play applies the conditions of an episode, and waits until all clients are served again.
 func (r *run) play(e episode) {
 	r.hang.Store(nil)
-	tally, term, transfers := newTally(), r.term(), r.automaticTransfers()
+	tally, term, transfersBefore := newTally(), r.term(), r.countTransfers()
 	r.current.Store(tally)
 	r.tallies = append(r.tallies, tally)
 	inParallel(len(e), func(i int) {
@@ -101,7 +101,7 @@ func (r *run) play(e episode) {
 	})
 	tally.raise(recovery, r.awaitService(fmt.Sprintf("episode %d", len(r.tallies))).Seconds())
 	tally.raise(elections, float64(r.term()-term))
-	tally.raise(otherElections, tally.value(elections)-float64(r.automaticTransfers()-transfers))
+	tally.raise(transfers, float64(r.countTransfers()-transfersBefore))
 	for gap := range r.lastProgress {
 		r.progress(gap) // closes a gap that is still open
 	}
@@ -151,7 +151,7 @@ func (r *run) finish() {
 		_, err := r.awaitWatchers(ctx)
 		return err
 	})
-	r.checkStreams()
+	r.checkSeries()
 	r.cancel()
 	r.background.Wait()
 	if !r.isBroken() {

@@ -41,12 +41,11 @@ func (r *run) term() uint64 {
 	return r.roles.term
 }
 
-// automaticTransfers counts how often a leader has begun a transfer because of its disk or its links.
-func (r *run) automaticTransfers() (count int) {
+// countTransfers counts the elections that a leader has asked for. Both products log the raft message that starts
+// them. The number is only reported: no limit depends on it.
+func (r *run) countTransfers() (count int) {
 	for _, m := range r.Members {
-		log := m.Log()
-		count += strings.Count(log, "the disk has stalled for an election timeout; transferring leadership")
-		count += strings.Count(log, "network links are slow; transferring leadership")
+		count += strings.Count(m.Log(), "received MsgTimeoutNow")
 	}
 	return count
 }

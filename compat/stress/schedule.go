@@ -63,11 +63,18 @@ var (
 	outageGaps = []int{0, 500, 2500}
 )
 
+// These kinds slow members down, but leave all of them running and connected.
+var (
+	diskSlowdown = &kind{"slow disk", 4, disks, []target{onLeader, onFollower, onAll, onAll}, [2]int{10, 18},
+		"ms per sync", []int{100, 600, 1100, 1500}, slowDisk}
+	linkSlowdown = &kind{"slow links", 2, links, anyTarget, [2]int{6, 14}, "ms", []int{30, 150, 400}, slowLinks}
+	cpuSlowdown  = &kind{"busy CPUs", 1, 0, nil, [2]int{2, 3}, "", nil, busyCPUs}
+)
+
 var kinds = []*kind{
-	{"slow disk", 4, disks, []target{onLeader, onFollower, onAll, onAll}, [2]int{10, 18},
-		"ms per sync", []int{100, 600, 1100, 1500}, slowDisk},
+	diskSlowdown,
 	{"stalled disk", 2, disks, anyTarget, [2]int{3, 12}, "", nil, stalledDisk},
-	{"slow links", 2, links, anyTarget, [2]int{6, 14}, "ms", []int{30, 150, 400}, slowLinks},
+	linkSlowdown,
 	{"no outgoing traffic", 1, links, oneMember, [2]int{4, 12}, "", nil, holdOutgoing},
 	{"no incoming traffic", 1, links, oneMember, [2]int{4, 12}, "", nil, holdIncoming},
 	{"quorum lost by partition", 1, links | processes, nil, outageSeconds, "ms apart", outageGaps,
@@ -91,7 +98,7 @@ var kinds = []*kind{
 	{"stalled client", 2, 0, anyTarget, [2]int{4, 12}, "lists", []int{5, 40}, stalledClient},
 	{"mass cancellation", 2, manyLists, anyTarget, [2]int{}, "calls", []int{60, 240}, massCancellation},
 	{"changes of users and roles", 2, 0, nil, [2]int{3, 8}, "", nil, changeUsers},
-	{"busy CPUs", 1, 0, nil, [2]int{2, 3}, "", nil, busyCPUs},
+	cpuSlowdown,
 }
 
 // forwardingKill also begins every second episode of a schedule with the setting mixed.
@@ -120,6 +127,16 @@ type condition struct {
 
 // An episode is a set of overlapping conditions. Service must be restored after each episode.
 type episode []condition
+
+// isSlowdown reports whether the episode has slow disks, slow links or busy CPUs, and no other fault of a disk, a link
+// or a process.
+func (e episode) isSlowdown() bool {
+	slows := func(c condition) bool {
+		return c.kind == diskSlowdown || c.kind == linkSlowdown || c.kind == cpuSlowdown
+	}
+	interrupts := func(c condition) bool { return !slows(c) && c.controls&(disks|links|processes) != 0 }
+	return slices.ContainsFunc(e, slows) && !slices.ContainsFunc(e, interrupts)
+}
 
 type schedule struct {
 	seed     int64

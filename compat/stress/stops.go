@@ -10,64 +10,64 @@ import (
 	"quorate/compat/harness"
 )
 
-// The regular clients seldom have a write in progress when a member stops, so these conditions add a dense stream.
+// The regular clients seldom have a write in progress when a member stops, so these conditions add a series of writes.
 const (
-	streamInterval    = time.Millisecond
-	streamWritesAhead = 50 // sent before the signal
-	streamWrites      = 300
-	streamResponseMax = time.Second
+	seriesInterval    = time.Millisecond
+	seriesWritesAhead = 50 // sent before the signal
+	seriesWrites      = 300
+	seriesResponseMax = time.Second
 )
 
-// plannedStops restarts whichever member leads, several times in a row. The stream goes to all members.
+// plannedStops restarts whichever member leads, several times in a row. The series goes to all members.
 func plannedStops(r *run, c condition) {
 	r.isRestarting.Store(true)
 	defer r.isRestarting.Store(false)
-	var stream sync.WaitGroup
-	defer stream.Wait()
+	var series sync.WaitGroup
+	defer series.Wait()
 	for range c.amount {
 		leader := r.byRole()[0]
-		r.startStream(&stream, r.routes[clusterSize:])
+		r.startSeries(&series, r.routes[clusterSize:])
 		terminate(r, leader)()
 		r.awaitRestart(leader)
 		sleep(r.ctx, 2*statusInterval) // until the new leader has been observed
 	}
 }
 
-// killWhileForwarding kills the leader while the followers forward the stream to it.
+// killWhileForwarding kills the leader while the followers forward the series to it.
 func killWhileForwarding(r *run, c condition) {
-	var stream sync.WaitGroup
-	defer stream.Wait()
+	var series sync.WaitGroup
+	defer series.Wait()
 	members := r.byRole()
-	r.startStream(&stream, []route{r.routeTo(members[1]), r.routeTo(members[2])})
+	r.startSeries(&series, []route{r.routeTo(members[1]), r.routeTo(members[2])})
 	restart := kill(r, members[0])
 	sleep(r.ctx, c.duration)
 	restart()
 }
 
-// startStream sends a fixed number of writes at a fixed rate, and returns after the first few. On a busy machine
+// startSeries sends a fixed number of writes at a fixed rate, and returns after the first few. On a busy machine
 // it also waits a while for a response, so that the signal finds writes at every stage.
-func (r *run) startStream(stream *sync.WaitGroup, routes []route) {
+func (r *run) startSeries(series *sync.WaitGroup, routes []route) {
 	start := time.Now()
-	unanswered, answered := context.WithTimeout(r.ctx, streamResponseMax)
+	unanswered, answered := context.WithTimeout(r.ctx, seriesResponseMax)
 	defer answered()
-	for i := range streamWrites {
-		stream.Go(func() {
-			sleep(r.ctx, time.Until(start.Add(time.Duration(i)*streamInterval)))
+	for i := range seriesWrites {
+		series.Go(func() {
+			sleep(r.ctx, time.Until(start.Add(time.Duration(i)*seriesInterval)))
 			ctx, cancel := context.WithTimeout(r.ctx, requestTimeout)
 			defer cancel()
 			err := r.uniqueWrites.Put(ctx, routes[i%len(routes)].Client)
 			answered()
 			// A full quota is a condition of the schedule, and a faster product reaches it sooner.
-			r.tally().count(failedStream, ignore(err, rpctypes.ErrNoSpace))
+			r.tally().count(failedSeries, ignore(err, rpctypes.ErrNoSpace))
 		})
 	}
-	sleep(r.ctx, streamWritesAhead*streamInterval)
+	sleep(r.ctx, seriesWritesAhead*seriesInterval)
 	<-unanswered.Done()
 }
 
-// checkStreams requires that no write of a stream was lost or applied twice.
-func (r *run) checkStreams() {
-	r.insist("reading the keys of the streams", func(ctx context.Context) error {
+// checkSeries requires that no write of a series was lost or applied twice.
+func (r *run) checkSeries() {
+	r.insist("reading the keys of the series", func(ctx context.Context) error {
 		violations, err := r.uniqueWrites.Check(ctx, r.admin)
 		for _, text := range violations {
 			r.violations.Errorf("%s", text)

@@ -54,14 +54,15 @@ func TestSeedsOfCIKeepTheirFaults(t *testing.T) {
 	}
 }
 
-func TestVerdict(t *testing.T) {
-	tallies := func(m measure, values []float64) (all []*tally) {
-		for _, value := range values {
-			all = append(all, newTally())
-			all[len(all)-1].raise(m, value)
-		}
-		return all
+func tallies(m measure, values []float64) (all []*tally) {
+	for _, value := range values {
+		all = append(all, newTally())
+		all[len(all)-1].raise(m, value)
 	}
+	return all
+}
+
+func TestVerdict(t *testing.T) {
 	for _, c := range []struct {
 		measure       measure
 		etcd, quorate []float64
@@ -72,8 +73,9 @@ func TestVerdict(t *testing.T) {
 		{leasesLost, []float64{0, 0}, []float64{1, 0, 0}, "[] false"},
 		{leasesLost, []float64{0, 0}, []float64{1, 0, 3},
 			"[leases lost: Quorate 1 / 0 / 3, etcd 0 / 0, limit 0] false"},
-		{otherElections, []float64{0, 0}, []float64{1, 1},
-			"[" + string(otherElections) + ": Quorate 1 / 1, etcd 0 / 0, limit 0] false"},
+		{elections, []float64{0, 0}, []float64{1, 1}, "[elections: Quorate 1 / 1, etcd 0 / 0, limit 0] false"},
+		{elections, []float64{1, 1}, []float64{2}, "[] false"},
+		{elections, []float64{1, 1}, []float64{3, 3}, "[elections: Quorate 3 / 3, etcd 1 / 1, limit 2] false"},
 		{failedWrites, []float64{100, 200}, []float64{210}, "[] false"},
 		{failedWrites, []float64{100, 200}, []float64{280, 280}, "[] true"},
 		{failedWrites, []float64{100, 200}, []float64{280, 280, 280}, "[] false"},
@@ -85,6 +87,36 @@ func TestVerdict(t *testing.T) {
 		worse, isOpen := results{tallies(c.measure, c.etcd), tallies(c.measure, c.quorate)}.judge()
 		if actual := fmt.Sprint(worse, isOpen); actual != c.expected {
 			t.Errorf("%+v: %s", c, actual)
+		}
+	}
+}
+
+func TestLimitsForAllElections(t *testing.T) {
+	for _, c := range []struct {
+		conditions    string
+		episodes      int
+		etcd, quorate []float64
+		exceeded      int
+	}{
+		{"slow disk", 20, []float64{1, 1}, []float64{1}, 0},
+		{"slow disk", 1, []float64{1, 1}, []float64{2}, 1},
+		{"slow links + compactions", 1, []float64{1, 1}, []float64{2}, 1},
+		{"busy CPUs", 1, []float64{0, 0}, []float64{1, 0, 0}, 0},
+		{"busy CPUs", 4, []float64{0, 0}, []float64{1, 0, 0}, 1},
+		{"slow links + kill -9", 6, []float64{1, 1}, []float64{2}, 0},
+		{"slow links + kill -9", 7, []float64{1, 1}, []float64{2}, 1},
+		{"slow disk", 7, []float64{1, 1}, []float64{2}, 2},
+	} {
+		var e episode
+		for name := range strings.SplitSeq(c.conditions, " + ") {
+			e = append(e, condition{kind: kinds[slices.IndexFunc(kinds, func(k *kind) bool { return k.name == name })]})
+		}
+		var totals Totals
+		for range c.episodes {
+			totals.add(e, results{tallies(elections, c.etcd), tallies(elections, c.quorate)})
+		}
+		if exceeded := totals.excessElections(); len(exceeded) != c.exceeded {
+			t.Errorf("%+v: %q", c, exceeded)
 		}
 	}
 }

@@ -29,13 +29,12 @@ var rules = []rule{
 	{failedReads, 2, 19, 0.1},
 	{failedLists, 2, 5, 0.1},
 	{failedBurst, 0, 0, 0.2},
-	{failedStream, 2, 16, 0.2},
+	{failedSeries, 2, 16, 0.2},
 	{writeGap, 1, 2, 0.1},
 	{lockGap, 2, requestTimeout.Seconds(), 0.1},
 	{campaignGap, 2, requestTimeout.Seconds(), 0.1},
-	{elections, 1, 1, 0},
-	// Where etcd keeps its leader, Quorate may only replace it on purpose.
-	{otherElections, 0, 2, 0},
+	// Where etcd keeps its leader, so must Quorate. Elsewhere a vote may be split; totals.go limits how often.
+	{elections, 0, 1, 0},
 	{leasesLost, 0, 0, 0.2},
 	{sessionsEnded, 0, 2, 0},
 	{watchesCanceled, 0, 1, 0.2},
