@@ -25,7 +25,7 @@ use proofs::{PROOFS, Proof};
 const SEED: &str = "1";
 
 /// Settings that the caller's environment overrides. The page shows the value that was used.
-const ADJUSTABLE: [&str; 1] = ["COMPAT_SOAK_MINUTES"];
+const ADJUSTABLE: [&str; 2] = ["COMPAT_SOAK_MINUTES", "COMPAT_STRESS_EPISODES"];
 
 /// The directory in which the commands of a proof may leave plots for its page.
 const PLOTS: &str = "target/plots";
