@@ -110,7 +110,7 @@ func (h *modelledHistory) write() {
 	}
 }
 
-// 200 moments of a random history equal a model, although the store fails while they are written and read.
+// Moments of a random history equal a model, although the store fails while they are written and read.
 func TestBackupMoments(t *testing.T) {
 	t.Parallel()
 	s, seed := newBackupSite(t), harness.Seed(t)
@@ -139,7 +139,7 @@ func TestBackupMoments(t *testing.T) {
 		}
 		return harness.S3Faults[count%len(harness.S3Faults)]
 	})
-	moments := make(chan pastMoment, 200)
+	moments := make(chan pastMoment, harness.Size(60, 200))
 	for _, all := range [][]pastMoment{h.byRevision, h.byTime} {
 		for i, at := range h.random.Perm(len(all))[:cap(moments)/2] {
 			// The S3 server needs most of the CPU time, so an ordinary run reads most moments from a copy.
@@ -159,7 +159,8 @@ func TestBackupMoments(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	t.Logf("evidence: 200 moments of %d revisions; faults while writing: %v; while reading: %v", h.steps, written, s.proxy.Faults())
+	t.Logf("evidence: %d moments of %d revisions; faults while writing: %v; while reading: %v",
+		cap(moments), h.steps, written, s.proxy.Faults())
 }
 
 func checkPastMoment(s *backupSite, moment pastMoment) {

@@ -95,7 +95,7 @@ func disconnectCases(t *testing.T) []disconnectCase {
 // TestGoneClients checks that a member releases the resources of clients that disconnect, gracefully or not.
 func TestGoneClients(t *testing.T) {
 	t.Parallel()
-	for _, one := range harness.Draw(t, 2, disconnectCases(t)...) {
+	for _, one := range harness.Draw(t, 1, disconnectCases(t)...) {
 		t.Run(one.name, func(t *testing.T) {
 			_, etcdDuring, etcdAfter := connectAndDisconnect(t, one, harness.Real, 0)
 			before, during, after := connectAndDisconnect(t, one, harness.Ours, etcdAfter.memory/2)

@@ -71,7 +71,7 @@ func TestCtlByCertificate(t *testing.T) {
 			})
 			ctl := utl{tool: []string{tools.Ours, "ctl", "--endpoints=" + local("https", secure),
 				"--cacert=" + s.path("ca.pem"), "--cert=" + s.path("cn-ann.pem"), "--key=" + s.path("cn-ann-key.pem")}}
-			for range 30 {
+			for range harness.Size(10, 30) {
 				if stdout, stderr, code := ctl.run("put", "a", "b"); code != 0 {
 					t.Errorf("%s: exit %d %s%s", kind, code, stdout, stderr)
 				}

@@ -142,10 +142,10 @@ func checkSequence(values []int64, last int64) error {
 	return nil
 }
 
-// TestGrpcProxyManyWatches checks that 5,000 watches of the same keys become a single watch at the member.
+// TestGrpcProxyManyWatches checks that many watches of the same keys become a single watch at the member.
 func TestGrpcProxyManyWatches(t *testing.T) {
 	t.Parallel()
-	const streams, each = 50, 100
+	streams, each := harness.Size(10, 50), 100
 	for _, kind := range []harness.Kind{harness.Ours, harness.Real} {
 		m := harness.Launch(t, kind, cheap...)
 		p := startProxy(t, gatewayBins(t)[1], []string{m.Endpoint()})
@@ -191,7 +191,7 @@ func TestGrpcProxyManyWatches(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for told.Load() < 3*streams*each {
+		for told.Load() < int64(3*streams*each) {
 			select {
 			case <-ctx.Done():
 				t.Fatalf("%s: %d events of %d", kind, told.Load(), 3*streams*each)

@@ -179,11 +179,7 @@ func compareSteps(t *testing.T, ways [2]clientPort, steps []frameStep) int {
 func TestFrameSequences(t *testing.T) {
 	t.Parallel()
 	seed := harness.Seed(t)
-	connections := 100
-	if harness.Full() {
-		connections = 5_000
-	}
-	connections = harness.EnvInt(t, "COMPAT_FRAME_CONNECTIONS", connections)
+	connections := harness.EnvInt(t, "COMPAT_FRAME_CONNECTIONS", harness.Size(40, 5_000))
 	var all [2][]clientPort
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
 		m, ways := launchWithClientPorts(t, kind)

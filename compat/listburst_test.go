@@ -30,8 +30,8 @@ const (
 // must be served while those stall, and the member must then release its threads, descriptors and memory.
 func TestListBurst(t *testing.T) {
 	harness.BesideOthers(t)
-	lists := harness.EnvInt(t, "COMPAT_LISTS", 5000)
-	for _, flag := range []string{"--memory-limit=0", fmt.Sprintf("--memory-limit=%dMiB", burstMemoryLimit)} {
+	lists := harness.EnvInt(t, "COMPAT_LISTS", harness.Size(2000, 5000))
+	for _, flag := range harness.Draw(t, 1, "--memory-limit=0", fmt.Sprintf("--memory-limit=%dMiB", burstMemoryLimit)) {
 		for _, connections := range []int{1, 100} {
 			t.Run(fmt.Sprintf("%s,connections=%d", flag, connections), func(t *testing.T) {
 				m := harness.Launch(t, harness.Ours, flag, "--log-level=error")

@@ -318,7 +318,7 @@ func (l *lockstep) learn(g *generator, q, p proto.Message, err error) {
 func TestRandomHistory(t *testing.T) {
 	t.Parallel()
 	seed := harness.Seed(t)
-	ops := harness.EnvInt(t, "COMPAT_OPS", 3000)
+	ops := harness.EnvInt(t, "COMPAT_OPS", harness.Size(1500, 3000))
 	t.Logf("again: COMPAT_SEED=%d COMPAT_OPS=%d go test -run TestRandomHistory .", seed, ops)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()

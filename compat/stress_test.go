@@ -11,8 +11,8 @@ import (
 	"quorate/compat/stress"
 )
 
-// ciSeeds are played unless COMPAT_STRESS_SEEDS names others. They begin with slow disks on all
-// members, and with a long loss of the quorum.
+// One of the ciSeeds is played unless COMPAT_STRESS_SEEDS names others. They begin with slow disks on
+// all members, and with a long loss of the quorum.
 const ciSeeds = "285,12749"
 
 // TestStress plays schedules of faults on etcd and on Quorate, and compares what the clients experience.
@@ -25,10 +25,13 @@ func TestStress(t *testing.T) {
 	}
 	episodes := harness.EnvInt(t, "COMPAT_STRESS_EPISODES", 1)
 	var totals stress.Totals
-	if seeds != ciSeeds {
+	words := strings.Split(seeds, ",")
+	if seeds == ciSeeds {
+		words = harness.Draw(t, 1, words...)
+	} else {
 		t.Cleanup(func() { totals.Report(t) }) // runs after the parallel subtests
 	}
-	for word := range strings.SplitSeq(seeds, ",") {
+	for _, word := range words {
 		first, err := strconv.ParseInt(word, 10, 64)
 		if err != nil {
 			t.Fatalf("COMPAT_STRESS_SEEDS must be numbers separated by commas: %v", err)

@@ -82,7 +82,7 @@ func TestURLs(t *testing.T) {
 	t.Parallel()
 	seed := harness.Seed(t)
 	r := rand.New(rand.NewSource(seed))
-	texts := make([]string, harness.EnvInt(t, "COMPAT_URLS", 50_000))
+	texts := make([]string, harness.EnvInt(t, "COMPAT_URLS", harness.Size(15_000, 50_000)))
 	for i := range texts {
 		texts[i] = randomURL(r)
 	}

@@ -73,7 +73,7 @@ func concurrentWatches(t *testing.T, kind harness.Kind) {
 		writers.Go(func() {
 			g := newGenerator(int64(id))
 			g.revision = 1
-			for range harness.EnvInt(t, "COMPAT_OPS", 3000) / 6 {
+			for range harness.EnvInt(t, "COMPAT_OPS", harness.Size(1000, 3000)) / 6 {
 				var err error
 				switch g.Intn(8) {
 				case 0:

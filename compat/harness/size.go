@@ -15,6 +15,14 @@ import (
 // random sample.
 func Full() bool { return os.Getenv("COMPAT_FULL") != "" }
 
+// Size returns the amount of work for this run: full in full size, and otherwise short.
+func Size(short, full int) int {
+	if Full() {
+		return full
+	}
+	return short
+}
+
 var newSeed = sync.OnceValue(func() int { return int(time.Now().UnixNano() % 1_000_000) })
 
 // BesideOthers marks a test as parallel, except in full size, where the test takes measurements.
