@@ -146,6 +146,8 @@ struct Links {
     timeline: Timeline,
     /// When this member last became the leader.
     elected: Mutex<Option<Instant>>,
+    /// Signals that `status` has another leader.
+    leader_changed: watch::Sender<()>,
     published: watch::Sender<bool>,
     /// Whether this member has been removed from the cluster.
     removed: watch::Sender<bool>,
@@ -181,6 +183,7 @@ impl Links {
                 is_learner: false,
                 is_damaged: opened.damage.is_some(),
                 is_alone: false,
+                is_electing: false,
             }),
             is_learner: AtomicBool::new(false),
             is_alone: AtomicBool::new(false),
@@ -193,6 +196,7 @@ impl Links {
             appends_sent: AtomicU64::default(),
             timeline: Timeline::default(),
             elected: Mutex::default(),
+            leader_changed: watch::Sender::new(()),
             published: watch::Sender::new(false),
             removed: watch::Sender::new(false),
             stopped: watch::Sender::new(false),
@@ -205,7 +209,10 @@ impl Links {
         self.term.store(status.term.get(), Ordering::Relaxed);
         self.is_alone.store(status.is_alone, Ordering::Release);
         self.is_learner.store(status.is_learner, Ordering::Relaxed);
-        *self.status.lock() = status;
+        let before = std::mem::replace(&mut *self.status.lock(), status);
+        if before.leader != status.leader {
+            self.leader_changed.send_replace(());
+        }
     }
 }
 
@@ -530,6 +537,15 @@ impl Member {
     /// Whether this member is the leader.
     pub fn is_leader(&self) -> bool {
         self.status().leader == self.0.id
+    }
+
+    /// Waits until this member knows a leader that is not `known`.
+    pub async fn leader_other_than(&self, known: MemberId) {
+        let mut changes = self.0.links.leader_changed.subscribe();
+        while [known, MemberId::NONE].contains(&self.status().leader) {
+            // This cannot fail, because `self` holds the sender.
+            let _changed = changes.changed().await;
+        }
     }
 
     fn send(&self, input: Input) -> Result<(), Rejected> {

@@ -29,8 +29,10 @@ impl Acceptor {
         };
         tokio::spawn(async move {
             let error = tokio::select! {
+                // Accept the waiting connections first, because closing the port resets them.
+                biased;
                 error = connections.run(&listener, serve) => error,
-                _ = phase.wait_for(|phase| *phase == Phase::Stopping) => return,
+                () = Phase::Stopping.reached(&mut phase) => return,
             };
             // The first failure stops the member, so later failures can be dropped.
             drop(failed.try_send(format!("accept on {}: {error}", listener.address())));

@@ -41,18 +41,19 @@ impl Service {
         port: Port,
     ) {
         let is_tls = identity.is_some();
+        let mut phase = self.pipeline.phase();
         let opened = match port {
             // Without TLS negotiation, these ports serve only HTTP/1.
             Port::Http | Port::Metrics if !is_tls => Ok(Opened::Http1(stream.into())),
-            _ => connection::open(stream).await,
+            _ => tokio::select! {
+                biased;
+                opened = connection::open(stream) => opened,
+                // A client that has sent nothing must not delay a stop.
+                () = Phase::Closing.reached(&mut phase) => return,
+            },
         };
         let (origin, sockets) = (Origin::new(peer, identity.as_ref()), Sockets::default());
-        let mut phase = self.pipeline.phase();
-        let stopping = async move {
-            // An error means that the sender was dropped, which also means that the server is
-            // stopping.
-            drop(phase.wait_for(|phase| *phase == Phase::Stopping).await);
-        };
+        let stopping = Phase::Stopping.reached(&mut phase);
         match opened {
             // The client disconnected or sent nothing before the timeout.
             Err(_) => {}

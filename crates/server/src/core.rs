@@ -100,8 +100,18 @@ impl Options {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     Serving,
-    /// No new connections are accepted. Running requests finish, and streams are closed.
+    /// No new connections are accepted. Running requests finish, and streams wind down.
     Stopping,
+    /// Streams and lock waiters that have not finished by themselves are ended.
+    Closing,
+}
+
+impl Phase {
+    /// Waits until the server is in this phase or a later one.
+    pub(crate) async fn reached(self, current: &mut sync::watch::Receiver<Self>) {
+        // An error means that the sender was dropped, so the server is past all phases.
+        drop(current.wait_for(|phase| *phase >= self).await);
+    }
 }
 
 /// The notifications that open streams wait for.

@@ -462,12 +462,20 @@ impl Running {
     }
 }
 
+/// How long streams and lock waiters may take to finish by themselves when the member stops.
+const WIND_DOWN_MAX: Duration = Duration::from_secs(1);
+
 /// Transfers leadership, closes streams, waits for open requests, and closes the member's files.
 async fn stop(phase: &watch::Sender<Phase>, all_closed: &mut mpsc::Receiver<()>, member: &Member) {
     phase.send_replace(Phase::Stopping);
-    // Nothing is sent on this channel; it closes with the last connection. Open requests get the
-    // same grace period as in etcd.
-    let drained = tokio::time::timeout(member.request_timeout(), all_closed.recv());
+    // Nothing is sent on the channel; it closes with the last connection.
+    let closed = async {
+        let _still_open = tokio::time::timeout(WIND_DOWN_MAX, all_closed.recv()).await;
+        phase.send_replace(Phase::Closing);
+        all_closed.recv().await
+    };
+    // Open requests get the same grace period as in etcd.
+    let drained = tokio::time::timeout(member.request_timeout(), closed);
     // Transfer leadership concurrently, so that the cluster need not wait for this member's
     // clients.
     let (drained, ()) = tokio::join!(drained, member.hand_over());

@@ -2,10 +2,11 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -22,8 +23,13 @@ pub const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// The maximum size of a request's headers, the same as in Go's `net/http`.
 const HEAD_BYTES_MAX: usize = (1 << 20) + 4_096;
 
-/// Serves a connection until it closes. Once `stopping` completes, only the current request is
-/// finished.
+/// How long a connection still accepts a request after a stop has begun. HTTP/1 cannot announce
+/// that an idle connection will close, and a client cannot safely repeat a write that crosses the
+/// close.
+const STOP_LINGER: Duration = Duration::from_millis(100);
+
+/// Serves a connection until it closes. Once `stopping` completes, the next response is the last,
+/// and an idle connection closes after a short time.
 pub async fn serve<F, B>(
     stream: Rewound,
     service: impl Fn(Request<Source>) -> F,
@@ -34,11 +40,17 @@ pub async fn serve<F, B>(
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     let (unflushed, requests) = (&Unflushed::default(), Requests::default());
+    let is_stopping = &AtomicBool::new(false);
     let service = service_fn(|request: Request<Incoming>| {
         let answering = requests.begin(request.method());
         let response = service(request.map(Source::from));
         async move {
-            let response = response.await.map(|body| unflushed.body(body, answering));
+            let mut response = response.await.map(|body| unflushed.body(body, answering));
+            let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+            if is_stopping.load(Ordering::Relaxed) && !is_upgrade {
+                let close = HeaderValue::from_static("close");
+                response.headers_mut().insert(header::CONNECTION, close);
+            }
             Ok::<_, Infallible>(response)
         }
     });
@@ -48,10 +60,16 @@ pub async fn serve<F, B>(
     let stream = TokioIo::new(unflushed.stream(stream.first, stream.stream, requests.end_delay()));
     let connection = builder.serve_connection(stream, service).with_upgrades();
     let mut connection = pin!(connection);
+    let lingering = async {
+        stopping.await;
+        is_stopping.store(true, Ordering::Relaxed);
+        tokio::time::sleep(STOP_LINGER).await;
+    };
     tokio::select! {
+        biased;
+        () = lingering => {}
         // An error affects only this client's connection, so it is ignored.
         _ended = connection.as_mut() => return,
-        () = stopping => {}
     }
     connection.as_mut().graceful_shutdown();
     let _ended = connection.await;
@@ -89,6 +107,19 @@ mod tests {
             };
             assert!(ask(request, service).await.ends_with("hello"), "{request}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_request_that_crosses_a_stop_is_answered_and_is_the_last() {
+        let (near, mut far) = UnixStream::pair().expect("a pair");
+        far.write_all(b"POST / HTTP/1.1\r\nHost: a\r\n\r\n").await.expect("sent");
+        let service = |_| async { Response::new(Full::new(Bytes::from("hello"))) };
+        let served = serve(net::Stream::Unix(near).into(), service, std::future::ready(()));
+        let mut response = String::new();
+        let ((), read) = tokio::join!(served, far.read_to_string(&mut response));
+        read.expect("a response");
+        assert!(response.contains("connection: close\r\n"), "{response}");
+        assert!(response.ends_with("hello"), "{response}");
     }
 
     #[tokio::test]

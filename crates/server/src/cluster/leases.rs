@@ -11,7 +11,10 @@ use proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{RETRY_INTERVAL, client, confirm_leadership, leader_urls, wait_applied, was_paused};
+use super::{
+    RETRY_INTERVAL, RETRY_INTERVAL_MIN, client, confirm_leadership, leader_urls, wait_applied,
+    was_paused,
+};
 use crate::core::Core;
 
 /// The fast path of a renewal: returns the new TTL if this member leads, is up to date, and has
@@ -75,6 +78,24 @@ async fn ask_leader<T, F: Future<Output = Result<T, LeaseError>>>(
 ) -> Result<Option<T>, Rejected> {
     let until = Instant::now() + core.options.request_timeout;
     loop {
+        let leader = core.member.status().leader;
+        tokio::select! {
+            biased;
+            // The former leader may never answer. Lease requests are safe to repeat.
+            () = core.member.leader_other_than(leader), if Instant::now() < until => {}
+            answer = ask_until(core, &ask, until) => return answer,
+        }
+    }
+}
+
+/// Repeats a lease request, with growing pauses, until the leader answers it or `until` has passed.
+async fn ask_until<T, F: Future<Output = Result<T, LeaseError>>>(
+    core: &Core,
+    ask: impl Fn(Url, Duration) -> F,
+    until: Instant,
+) -> Result<Option<T>, Rejected> {
+    let mut pause = RETRY_INTERVAL_MIN;
+    loop {
         for url in leader_urls(core, until).await? {
             match ask(url, until - Instant::now()).await {
                 Ok(response) => return Ok(Some(response)),
@@ -82,11 +103,12 @@ async fn ask_leader<T, F: Future<Output = Result<T, LeaseError>>>(
                 Err(_) => {}
             }
         }
-        let retry = Instant::now() + RETRY_INTERVAL;
+        let retry = Instant::now() + pause;
         tokio::time::sleep_until(retry.min(until)).await;
         if retry >= until {
             return Err(Rejected::Timeout);
         }
+        pause = (pause * 2).min(RETRY_INTERVAL);
     }
 }
 

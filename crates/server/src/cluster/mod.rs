@@ -24,12 +24,16 @@ use net::Url;
 use node::requests::Rejected;
 use store::lease::Checkpoints;
 use telemetry::log;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::core::Core;
 
 /// The pause before a failed request to the leader is retried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The first such pause of a lease request. A new leader serves leases one round trip after its
+/// election, so the pause starts short and doubles up to [`RETRY_INTERVAL`].
+const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(5);
 
 /// How often the leader checks whether it has applied all committed entries.
 const APPLY_POLL: Duration = Duration::from_millis(1);
@@ -85,12 +89,14 @@ pub(crate) async fn confirm_leadership(core: &Core) -> bool {
 /// Returns the leader's peer URLs. Waits for a leader if there is none.
 async fn leader_urls(core: &Core, until: Instant) -> Result<Vec<Url>, Rejected> {
     loop {
-        if let Some(leader) = core.store.member(core.member.status().leader) {
+        let id = core.member.status().leader;
+        if let Some(leader) = core.store.member(id) {
             let urls: Vec<Url> = readable(&leader.peer_urls).collect();
             return if urls.is_empty() { Err(Rejected::NoLeader) } else { Ok(urls) };
         }
-        let next = Instant::now() + core.options.election_timeout;
-        tokio::time::sleep_until(next.min(until)).await;
+        // A known leader may be missing from the members until more entries are applied.
+        let next = Instant::now() + core.options.heartbeat;
+        let _unchanged = timeout_at(next.min(until), core.member.leader_other_than(id)).await;
         if Instant::now() >= until {
             return Err(Rejected::NoLeader);
         }

@@ -323,7 +323,7 @@ async fn run(pipeline: Pipeline, head: RequestHead, upgraded: OnUpgrade) {
     });
     tokio::select! {
         () = transfer.as_mut() => return,
-        _stopping = phase.wait_for(|phase| *phase == Phase::Stopping) => {}
+        () = Phase::Stopping.reached(&mut phase) => {}
     }
     // Streams end by themselves at shutdown, but a call that waits for its client needs a timeout.
     let _cut = timeout(CLOSE_TIMEOUT, transfer).await;

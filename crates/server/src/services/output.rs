@@ -32,7 +32,8 @@ pub(super) struct Output {
     is_in_message: bool,
     leaderless: watch::Receiver<u64>,
     phase: watch::Receiver<Phase>,
-    ends_at_stop: bool,
+    /// The phase of a shutdown that interrupts the stream, if any does.
+    ends_at: Option<Phase>,
 }
 
 impl Output {
@@ -54,14 +55,22 @@ impl Output {
             is_in_message: false,
             leaderless,
             phase,
-            ends_at_stop: true,
+            ends_at: Some(Phase::Stopping),
         };
         (output, receiver)
     }
 
     /// Lets a finite stream continue during shutdown, for as long as a unary request may.
     pub(super) fn continue_during_shutdown(&mut self) {
-        self.ends_at_stop = false;
+        self.ends_at = None;
+    }
+
+    /// Lets the handler end the stream itself when the server stops. The returned future tells it
+    /// to do so. A handler that takes too long is still interrupted.
+    pub(super) fn wind_down_at_stop(&mut self) -> impl Future<Output = ()> + use<> {
+        self.ends_at = Some(Phase::Closing);
+        let mut phase = self.phase.clone();
+        async move { Phase::Stopping.reached(&mut phase).await }
     }
 
     /// Adds an already framed message. The next [`Self::flush`] sends it at the latest.
@@ -181,7 +190,7 @@ impl Output {
 
     async fn send(&mut self, item: Item) -> Result<(), Status> {
         let (items, leaderless, phase) =
-            (&self.items, &mut self.leaderless, self.ends_at_stop.then_some(&mut self.phase));
+            (&self.items, &mut self.leaderless, self.ends_at.zip(Some(&mut self.phase)));
         let wants_leader = self.wants_leader;
         tokio::select! {
             biased;
@@ -195,7 +204,7 @@ impl Output {
     pub(super) async fn interrupted(&mut self) -> Status {
         let wants_leader = self.wants_leader;
         let (items, leaderless, phase) =
-            (&self.items, &mut self.leaderless, self.ends_at_stop.then_some(&mut self.phase));
+            (&self.items, &mut self.leaderless, self.ends_at.zip(Some(&mut self.phase)));
         tokio::select! {
             () = items.closed() => Rejected::Canceled.into(),
             status = interrupted(leaderless, phase, wants_leader) => status,
@@ -251,7 +260,7 @@ impl StreamSender {
 
 async fn interrupted(
     leaderless: &mut watch::Receiver<u64>,
-    phase: Option<&mut watch::Receiver<Phase>>,
+    phase: Option<(Phase, &mut watch::Receiver<Phase>)>,
     wants_leader: bool,
 ) -> Status {
     let leader_lost = async {
@@ -262,12 +271,17 @@ async fn interrupted(
     };
     let stopping = async {
         match phase {
-            Some(phase) => drop(phase.wait_for(|phase| *phase == Phase::Stopping).await),
+            Some((ends_at, current)) => ends_at.reached(current).await,
             None => std::future::pending().await,
         }
     };
     tokio::select! {
         () = leader_lost => Rejected::NoLeader.into(),
-        () = stopping => Status::new(Code::Unavailable, "etcdserver: server stopped"),
+        () = stopping => stopped(),
     }
+}
+
+/// The status of a stream that a shutdown ends. Its code makes clients resume on another member.
+pub(super) fn stopped() -> Status {
+    Status::new(Code::Unavailable, "etcdserver: server stopped")
 }

@@ -10,6 +10,7 @@
 //! 4. Existing watchers keep getting events while a new watcher waits for admission.
 
 mod permissions;
+mod resume;
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -31,12 +32,13 @@ use telemetry::metrics::{Broken, Metrics, WatchLoop};
 use tokio::time::{MissedTickBehavior, interval_at, sleep};
 
 use super::call::Call;
-use super::output::Output;
+use super::output::{Output, stopped};
 use super::stream::Stream;
 use super::watch_response::{self, Header};
 use crate::api::Api;
 use crate::pipeline::Permit;
 use crate::top::access;
+use resume::{ResumePoint, ResumePoints};
 
 /// The number of history slices that one pool job may scan without finding an event. That takes a
 /// few milliseconds, after which other jobs and the stream's own requests get a turn.
@@ -118,6 +120,7 @@ struct Requests {
     checked_at: u64,
     /// When the last watcher was created. `None` once the client is no longer resuming watchers.
     resumed_at: Option<Instant>,
+    resume_points: ResumePoints,
     gauge: Gauge,
 }
 
@@ -211,7 +214,15 @@ impl Requests {
                 // recheck.
                 self.checked_at = self.checked_at.min(permit.checked_at());
                 self.owner = permit;
+                let point = match &request.request_union {
+                    Some(RequestUnion::CreateRequest(create)) => Some(ResumePoint::of(create)),
+                    _ => None,
+                };
+                let watchers_before = session.watchers();
                 session.handle(request);
+                if let Some(point) = point.filter(|_| session.watchers() > watchers_before) {
+                    self.resume_points.created(point);
+                }
                 self.gauge.set(session.watchers());
             }
             // The token was valid for the previous watchers. A rejection would end the remaining
@@ -236,6 +247,8 @@ enum Next {
     Tick,
     /// Permissions may have changed.
     Rights,
+    /// The member is stopping.
+    Stop,
 }
 
 pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), Status> {
@@ -251,10 +264,19 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let gauge = Gauge::new(&api.metrics);
     let (checked_at, resumed_at) = (api.store.auth().changes(), Some(Instant::now()));
-    let mut requests =
-        Requests { messages, is_open: true, admission: None, checked_at, resumed_at, owner, gauge };
+    let mut requests = Requests {
+        messages,
+        is_open: true,
+        admission: None,
+        checked_at,
+        resumed_at,
+        resume_points: ResumePoints::default(),
+        owner,
+        gauge,
+    };
     let sender = stream.output.sender();
     let mut rights = api.rights.clone();
+    let mut stop = pin!(stream.output.wind_down_at_stop());
     loop {
         let is_behind = session.is_behind();
         let responses = poll_fn(|context| match is_behind {
@@ -264,6 +286,7 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
         let mut next = tokio::select! {
             biased;
             status = stream.output.interrupted() => return Err(canceled(status)),
+            () = &mut stop => Next::Stop,
             responses = responses => {
                 Next::Responses(responses.map_err(|error| api.damage.status(error))?)
             }
@@ -279,6 +302,7 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
         }
         match next {
             Next::Slice => {}
+            Next::Stop => return wind_down(stream, &mut requests, &mut session).await,
             Next::Request(request) => requests.handle(&mut stream.call, &mut session, request)?,
             Next::Tick => {
                 let begun = Instant::now();
@@ -289,18 +313,51 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
                 permissions::recheck(stream, &mut requests, &mut session, &mut Vec::new()).await?;
                 requests.gauge.set(session.watchers());
             }
-            Next::Responses(mut responses) => {
-                if api.store.auth().changes() != requests.checked_at {
-                    permissions::recheck(stream, &mut requests, &mut session, &mut responses)
-                        .await?;
-                }
-                send_and_handle_requests(stream, responses, &mut requests, &mut session).await?;
+            Next::Responses(responses) => {
+                send_permitted(stream, responses, &mut requests, &mut session).await?;
                 requests.gauge.set(session.watchers());
                 // Yield, so that a watcher that is catching up does not block the executor.
                 tokio::task::yield_now().await;
             }
         }
     }
+}
+
+/// Ends the stream of a member that stops: sends the queued events, and then progress
+/// notifications, from which the client resumes on another member.
+async fn wind_down(
+    stream: &mut Stream,
+    requests: &mut Requests,
+    session: &mut WatchStream,
+) -> Result<(), Status> {
+    let api = Arc::clone(&requests.owner);
+    // With a lagging watcher, a poll would read history, which the next member can do as well.
+    if !session.is_behind() {
+        session.poll(Waker::noop()).map_err(|error| api.damage.status(error))?;
+    }
+    send_permitted(stream, session.take_responses(), requests, session).await?;
+
+    let compacted = api.store.view().compact_revision();
+    let notified = requests.resume_points.to_notify(compacted, stream.call.is_go_client());
+    session.withhold_events(&notified, &mut Vec::new(), true);
+    // A new check of permissions could report progress past the events that were just withheld.
+    if api.store.auth().changes() == requests.checked_at {
+        send_and_handle_requests(stream, session.take_responses(), requests, session).await?;
+    }
+    Err(stopped())
+}
+
+/// Sends responses, without the events of watchers that have lost their permission.
+async fn send_permitted(
+    stream: &mut Stream,
+    mut responses: Vec<Response>,
+    requests: &mut Requests,
+    session: &mut WatchStream,
+) -> Result<(), Status> {
+    if requests.owner.store.auth().changes() != requests.checked_at {
+        permissions::recheck(stream, requests, session, &mut responses).await?;
+    }
+    send_and_handle_requests(stream, responses, requests, session).await
 }
 
 /// Reads history for lagging watchers until there are responses or the work limit is reached.
@@ -327,6 +384,9 @@ async fn send_and_handle_requests(
     let header = (api.member.cluster_id(), api.member.id(), api.member.status().term);
     let lengths: Vec<usize> = responses.iter().map(|it| it.encoded_len(header)).collect();
     call.sent_many(lengths.len() as u64, lengths.iter().sum());
+    for response in &responses {
+        requests.resume_points.sent(response);
+    }
     if api.top.is_active() {
         let events = responses.iter().flat_map(|response| access::of_events(response, session));
         requests.owner.record_traffic(&events.collect::<Vec<_>>());

@@ -32,7 +32,7 @@ pub(super) fn respond(
         tokio::select! {
             () = forward(&watcher, watched.is_stream, is_permitted, &events) => {}
             () = events.closed() => {}
-            () = async { drop(phase.wait_for(|phase| *phase == Phase::Stopping).await) } => {
+            () = Phase::Stopping.reached(&mut phase) => {
                 // Abort the response: clients then try another member, which they do not after an
                 // empty response.
                 drop(events.send(Item::Cut(Rejected::Canceled.into())).await);
