@@ -1,15 +1,19 @@
 //! An in-memory page cache with a size limit in bytes.
 //!
 //! The cache is sharded by page number, and each shard evicts with the second-chance (clock)
-//! algorithm. It holds only complete, validated pages that some view can reach. When a shard is
-//! full, a leaf is admitted only on its second recent read. This keeps one long scan from flushing
-//! the cache, and an eviction costs as much as reading a page from the kernel's cache.
+//! algorithm. It holds only complete, validated pages that some view can reach.
+//!
+//! Only leaves that are read repeatedly can fill the cache. A leaf that a commit wrote stays only
+//! briefly unless it is read. A leaf is admitted on its first read only into free space, and only
+//! while such leaves take a small part of the shard; otherwise it needs a second recent read. So
+//! one long scan neither fills nor flushes the cache. Admitting every leaf would not pay, because
+//! an eviction costs as much as reading a page from the kernel's cache.
 //!
 //! *Invariant.* A page is removed from the cache when its number becomes free for reuse
 //! (`freelist::Reclaim`), so a lookup never returns a stale page. A reader inserts a page only
 //! while its view pins the page, so the insert always comes before the removal.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 
 use parking_lot::Mutex;
@@ -19,6 +23,11 @@ use super::page::{Page, PageId};
 const SHARDS: usize = 16;
 /// The memory that a cache entry needs besides its page: map slot, ring slot and allocator header.
 const OVERHEAD_BYTES: usize = 160;
+
+/// The leaves that were written but not read take at most the cache's size divided by this number.
+const WRITTEN_FRACTION: usize = 16;
+/// The leaves that were read only once take at most the cache's size divided by this number.
+const READ_ONCE_FRACTION: usize = 4;
 
 /// The usual page size. Used to size the doorkeeper to as many pages as its shard can hold.
 const PAGE_BYTES: usize = 4096;
@@ -56,6 +65,8 @@ struct Entry {
     position: usize,
     /// Whether the page was accessed since the clock hand last passed it.
     used: bool,
+    /// Whether the page is a leaf that was admitted on its first read and not accessed since.
+    is_read_once: bool,
 }
 
 fn hash(id: PageId) -> u64 {
@@ -64,7 +75,7 @@ fn hash(id: PageId) -> u64 {
     hasher.finish()
 }
 
-/// The admission filter: a bitmap of the hashes of pages that were recently not admitted.
+/// The admission filter: a bitmap of the hashes of leaves that were recently read from the file.
 #[derive(Default)]
 struct Doorkeeper {
     bits: Vec<u64>,
@@ -96,11 +107,27 @@ struct Shard {
     ring: Vec<PageId>,
     hand: usize,
     bytes: usize,
+    /// The most recently written leaves and their costs, oldest first. Some may have been removed.
+    written: VecDeque<(PageId, usize)>,
+    /// The sum of the costs in `written`.
+    written_bytes: usize,
+    /// The cost of the entries that were read only once.
+    read_once_bytes: usize,
 }
 
 impl Shard {
+    /// Returns the cached page and records the access.
+    fn touch(&mut self, id: PageId) -> Option<&Page> {
+        let entry = self.entries.get_mut(&id.0)?;
+        entry.used = true;
+        if std::mem::take(&mut entry.is_read_once) {
+            self.read_once_bytes -= cost(&entry.page);
+        }
+        Some(&entry.page)
+    }
+
     /// Adds a page, unless it would evict most of the others.
-    fn insert(&mut self, id: PageId, page: Page, bytes_max: usize) {
+    fn insert(&mut self, id: PageId, page: Page, is_read_once: bool, bytes_max: usize) {
         let bytes = cost(&page);
         if bytes > bytes_max / 2 {
             return;
@@ -111,13 +138,34 @@ impl Shard {
         }
         let position = self.ring.len();
         self.bytes += bytes;
+        if is_read_once {
+            self.read_once_bytes += bytes;
+        }
         self.ring.push(id);
-        self.entries.insert(id.0, Entry { page, position, used: false });
+        self.entries.insert(id.0, Entry { page, position, used: false, is_read_once });
+    }
+
+    /// Records a written leaf, and removes older written leaves that nobody has read.
+    fn age_written(&mut self, id: PageId, bytes: usize, bytes_max: usize) {
+        self.written.push_back((id, bytes));
+        self.written_bytes += bytes;
+        while self.written_bytes > bytes_max
+            && let Some((oldest, bytes)) = self.written.pop_front()
+        {
+            self.written_bytes -= bytes;
+            if self.entries.get(&oldest.0).is_some_and(|entry| !entry.used && entry.page.is_leaf())
+            {
+                self.remove(oldest);
+            }
+        }
     }
 
     fn remove(&mut self, id: PageId) {
         let Some(entry) = self.entries.remove(&id.0) else { return };
         self.bytes -= cost(&entry.page);
+        if entry.is_read_once {
+            self.read_once_bytes -= cost(&entry.page);
+        }
         self.ring.swap_remove(entry.position);
         if let Some(moved) = self.ring.get(entry.position)
             && let Some(moved) = self.entries.get_mut(&moved.0)
@@ -168,25 +216,34 @@ impl Cache {
 
     /// Returns the cached page and marks it as recently used.
     pub(super) fn get(&self, id: PageId) -> Option<Page> {
-        let mut shard = self.shard(id).lock();
-        let entry = shard.entries.get_mut(&id.0)?;
-        entry.used = true;
-        Some(entry.page.clone())
+        self.shard(id).lock().touch(id).cloned()
     }
 
-    /// Caches a page that was just read, if there is room or it is likely to be read again.
+    /// Caches a page that was just read, if it is likely to be read again or there is room for it.
     pub(super) fn offer(&self, id: PageId, page: &Page) {
+        let (bytes, bytes_max) = (cost(page), self.shard_bytes_max);
         let mut shard = self.shard(id).lock();
-        let has_room = shard.bytes + cost(page) <= self.shard_bytes_max;
-        let window = self.shard_bytes_max / PAGE_BYTES;
-        if has_room || !page.is_leaf() || shard.doorkeeper.admits(id, window) {
-            shard.insert(id, page.clone(), self.shard_bytes_max);
+        // A read-ahead also fetches pages that are cached.
+        if shard.touch(id).is_some() {
+            return;
+        }
+        if !page.is_leaf() || shard.doorkeeper.admits(id, bytes_max / PAGE_BYTES) {
+            shard.insert(id, page.clone(), false, bytes_max);
+        } else if shard.bytes + bytes <= bytes_max
+            && shard.read_once_bytes + bytes <= bytes_max / READ_ONCE_FRACTION
+        {
+            shard.insert(id, page.clone(), true, bytes_max);
         }
     }
 
-    /// Caches a page, bypassing the admission filter.
+    /// Caches a page that a commit wrote, bypassing the admission filter.
     pub(super) fn insert(&self, id: PageId, page: Page) {
-        self.shard(id).lock().insert(id, page, self.shard_bytes_max);
+        let (is_leaf, bytes) = (page.is_leaf(), cost(&page));
+        let mut shard = self.shard(id).lock();
+        shard.insert(id, page, false, self.shard_bytes_max);
+        if is_leaf {
+            shard.age_written(id, bytes, self.shard_bytes_max / WRITTEN_FRACTION);
+        }
     }
 
     pub(super) fn remove(&self, id: PageId) {
@@ -207,7 +264,7 @@ mod tests {
     #[test]
     fn the_bound_holds_and_hot_pages_stay() {
         let cache = Cache::new(16 * 20 * 4400);
-        let page = |id| Builder::new(PageId(id), Kind::Leaf, 0, 1, 4096).finish();
+        let page = |id| Builder::new(PageId(id), Kind::Branch, 0, 1, 4096).finish();
         for id in 2..5000 {
             cache.insert(PageId(id), page(id));
             assert!(cache.get(PageId(2)).is_some(), "page 2 is asked for all the time");
@@ -221,6 +278,19 @@ mod tests {
         assert!(cache.get(PageId(9)).is_none(), "too large to keep");
     }
 
+    #[test]
+    fn written_leaves_stay_only_if_they_are_recent_or_were_read() {
+        let cache = Cache::new(1600 * (4096 + OVERHEAD_BYTES));
+        let page = |id, kind| Builder::new(PageId(id), kind, 0, 1, 4096).finish();
+        cache.insert(PageId(2), page(2, Kind::Branch));
+        cache.insert(PageId(3), page(3, Kind::Leaf));
+        assert!(cache.get(PageId(3)).is_some());
+        (4..1000).for_each(|id| cache.insert(PageId(id), page(id, Kind::Leaf)));
+        assert!(cache.bytes() <= 102 * (4096 + OVERHEAD_BYTES));
+        let cached = [2, 3, 4, 999].map(|id| cache.get(PageId(id)).is_some());
+        assert_eq!(cached, [true, true, false, true]);
+    }
+
     /// Reads leaves through the cache and returns the number of cache misses.
     fn misses(cache: &Cache, ids: std::ops::Range<u64>) -> usize {
         let page = |id| Builder::new(id, Kind::Leaf, 0, 1, 4096).finish();
@@ -231,11 +301,32 @@ mod tests {
     #[test]
     fn a_scan_does_not_flush_the_cache_and_repeated_reads_are_admitted() {
         let cache = Cache::new(1600 * (4096 + OVERHEAD_BYTES));
-        assert_eq!(misses(&cache, 0..1400), 1400);
-        assert_eq!(misses(&cache, 0..1400), 0, "there was room");
+        let rounds = [(); 3].map(|()| misses(&cache, 0..1400));
+        assert_eq!(rounds[2], 0, "{rounds:?}");
         misses(&cache, 10_000..15_000);
         assert!(misses(&cache, 0..1400) < 140);
         let rounds = [(); 5].map(|()| misses(&cache, 20_000..21_000));
         assert!(rounds[1] > 900 && rounds[4] < 50, "{rounds:?}");
+    }
+
+    #[test]
+    fn leaves_that_are_read_once_take_a_quarter_of_the_cache() {
+        let cache = Cache::new(1600 * (4096 + OVERHEAD_BYTES));
+        let pages = || cache.bytes() / (4096 + OVERHEAD_BYTES);
+        assert_eq!([(); 2].map(|()| misses(&cache, 0..300)), [300, 0], "a small set fits at once");
+        for ids in [10_000..11_200, 20_000..21_200] {
+            misses(&cache, ids.clone());
+            // The margin is for the leaves that the doorkeeper admits wrongly.
+            assert!((700..800).contains(&pages()), "{} pages", pages());
+            ids.for_each(|id| cache.remove(PageId(id)));
+            assert_eq!(pages(), 300);
+        }
+    }
+
+    #[test]
+    fn a_repeated_scan_of_more_than_the_cache_fills_it() {
+        let cache = Cache::new(1600 * (4096 + OVERHEAD_BYTES));
+        let rounds = [(); 5].map(|()| misses(&cache, 0..5000));
+        assert!(rounds[4] < 3600, "{rounds:?}");
     }
 }

@@ -367,12 +367,17 @@ impl<'a> Writer<'a> {
         id
     }
 
-    /// Loads a page of the base state or of this commit.
+    /// Loads a page of the base state or of this commit. A leaf is not offered to the cache: the
+    /// commit is about to replace it, and the next page with its number would count as read before.
     pub(super) fn load(&self, id: PageId) -> Result<Page, Error> {
-        match self.built.get(&id.0) {
-            Some(page) => Ok(page.clone()),
-            None => self.pager.page(id, self.base),
+        if let Some(page) = self.built.get(&id.0).cloned().or_else(|| self.pager.cache.get(id)) {
+            return Ok(page);
         }
+        let page = self.pager.read_page(id, self.base)?;
+        if !page.is_leaf() {
+            self.pager.cache.offer(id, &page);
+        }
+        Ok(page)
     }
 
     /// Like [`Self::load`], but does not add the page to the cache.

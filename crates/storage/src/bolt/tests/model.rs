@@ -341,3 +341,21 @@ fn readers_beside_the_writer_see_one_state_each() {
     });
     audit(&disk, &database);
 }
+
+#[test]
+fn writing_large_rows_and_reading_them_once_does_not_fill_the_cache() {
+    let disk = Arc::new(SimDisk::new(1)) as Arc<dyn Disk>;
+    let options = Options { cache_bytes: 4 << 20, ..options(4096) };
+    let mut database =
+        Database::open_with_sums(&disk, Path::new(DB), SUMS.into(), options).unwrap();
+    // Each commit reads and replaces the last leaf, whose page number a later leaf then gets.
+    for main in 0..48 {
+        let mut batch = Batch::default();
+        batch.create_bucket(b"key");
+        batch.put(b"key", revision(main).into(), vec![1; 60_000].into());
+        database.commit(batch).unwrap();
+    }
+    let view = database.view();
+    (0..48).for_each(|main| assert!(view.get(b"key", &revision(main)).unwrap().is_some()));
+    assert!(view.cached_bytes() < 3 << 19, "{} bytes", view.cached_bytes());
+}
