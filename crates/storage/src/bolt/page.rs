@@ -500,7 +500,8 @@ pub(super) struct Builder {
     kind: Kind,
     count: usize,
     capacity: usize,
-    data: usize,
+    /// The length of the finished page.
+    len: usize,
 }
 
 impl Builder {
@@ -512,25 +513,23 @@ impl Builder {
         pages: usize,
         page_size: usize,
     ) -> Self {
-        let mut bytes = vec![0; pages * page_size];
+        // Keys and values are appended, so that their space is not zeroed first.
+        let len = pages * page_size;
+        let mut bytes = Vec::with_capacity(len);
+        bytes.resize(HEADER + count * ELEMENT, 0);
         let flags = if kind == Kind::Branch { FLAG_BRANCH } else { FLAG_LEAF };
         let count_field = u16::try_from(count).unwrap_or(u16::MAX);
         assert!(count < usize::from(u16::MAX), "{count} elements are too many for one page");
         let overflow = u32::try_from(pages - 1).unwrap_or(u32::MAX);
         Header { id: id.0, flags, count: count_field, overflow }.write(&mut bytes);
-        Self { bytes, kind, count: 0, capacity: count, data: HEADER + count * ELEMENT }
+        Self { bytes, kind, count: 0, capacity: count, len }
     }
 
     fn element(&mut self) -> (usize, u32) {
         assert!(self.count < self.capacity, "more elements than the page was made for");
         let at = HEADER + self.count * ELEMENT;
         self.count += 1;
-        (at, u32::try_from(self.data - at).unwrap_or(u32::MAX))
-    }
-
-    fn append(&mut self, data: &[u8]) {
-        self.bytes[self.data..self.data + data.len()].copy_from_slice(data);
-        self.data += data.len();
+        (at, u32::try_from(self.bytes.len() - at).unwrap_or(u32::MAX))
     }
 
     /// Adds a row. The lengths were validated with the batch or page that the row comes from.
@@ -542,8 +541,8 @@ impl Builder {
         element[4..8].copy_from_slice(&position.to_le_bytes());
         element[8..12].copy_from_slice(&(key.len() as u32).to_le_bytes());
         element[12..].copy_from_slice(&(value.len() as u32).to_le_bytes());
-        self.append(key);
-        self.append(value);
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(value);
     }
 
     /// Adds a separator key and its child page to a branch.
@@ -554,11 +553,13 @@ impl Builder {
         element[..4].copy_from_slice(&position.to_le_bytes());
         element[4..8].copy_from_slice(&(key.len() as u32).to_le_bytes());
         element[8..].copy_from_slice(&child.0.to_le_bytes());
-        self.append(key);
+        self.bytes.extend_from_slice(key);
     }
 
-    pub(super) fn finish(self) -> Page {
+    pub(super) fn finish(mut self) -> Page {
         assert!(self.count == self.capacity, "fewer elements than the page was made for");
+        assert!(self.bytes.len() <= self.len, "more bytes than the page was made for");
+        self.bytes.resize(self.len, 0);
         Page::built(self.bytes)
     }
 }

@@ -87,8 +87,7 @@ impl<'a> Parts<'a> {
 
     /// Encodes the row canonically. This is the only copy of the value on the write path.
     pub fn to_row(self) -> Bytes {
-        // The extra 24 bytes usually hold the six tags, two lengths and four numbers.
-        let mut out = Vec::with_capacity(self.key.len() + self.value.len() + 24);
+        let mut out = Vec::with_capacity(self.row_bytes());
         self.write(&mut out);
         Bytes::from(out)
     }
