@@ -25,8 +25,9 @@ use proto::raftpb::{Message, Snapshot};
 use crate::effect::{ApplyEffect, CommitEffect, Completion, Effects, LogEffect, SendSnapshot};
 use crate::input::{Pending, Ticket, is_lent};
 
-/// The size of uncommitted changes that forces a database commit.
-const COMMIT_BYTES_MAX: usize = 16 << 20;
+/// The size of uncommitted changes that forces a database commit. Under load a member holds about
+/// four times as much: the active, the frozen and the last committed changes, and the new pages.
+const COMMIT_BYTES_MAX: usize = 4 << 20;
 
 /// The size of uncommitted changes, including those being committed, above which applying pauses
 /// until the commit is done.
