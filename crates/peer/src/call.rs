@@ -50,6 +50,14 @@ pub enum CallError {
     TooLong(u64),
 }
 
+impl CallError {
+    /// Whether the host answered that nothing listens on the port.
+    pub(crate) fn is_refusal(&self) -> bool {
+        let Self::Dial { source, .. } = self else { return false };
+        source.kind() == io::ErrorKind::ConnectionRefused
+    }
+}
+
 /// Formats a hyper error with its chain of causes, which hyper's own message omits.
 fn show(error: &hyper::Error) -> String {
     let mut text = error.to_string();

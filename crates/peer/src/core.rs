@@ -132,12 +132,14 @@ impl Core {
 }
 
 /// Whether members send this type of message to each other; the other types are internal.
-/// `MsgSnapStatus` is internal in etcd, but a Quorate member sends it to ask for a database repair.
+/// Two types are internal only in etcd: a Quorate member sends `MsgSnapStatus` to ask for a
+/// database repair, and `MsgBeat` to forward a proposal that is bound to one term.
 fn is_sent_by_members(message: &Message) -> bool {
     let kind = message.r#type.and_then(|kind| MessageType::try_from(kind).ok());
     kind.is_some_and(|kind| {
         use MessageType as T;
         match kind {
+            T::MsgBeat => !message.entries.is_empty(),
             T::MsgProp
             | T::MsgApp
             | T::MsgAppResp
@@ -154,7 +156,6 @@ fn is_sent_by_members(message: &Message) -> bool {
             | T::MsgPreVoteResp
             | T::MsgSnapStatus => true,
             T::MsgHup
-            | T::MsgBeat
             | T::MsgUnreachable
             | T::MsgCheckQuorum
             | T::MsgStorageAppend
@@ -164,6 +165,11 @@ fn is_sent_by_members(message: &Message) -> bool {
             | T::MsgForgetLeader => false,
         }
     })
+}
+
+/// Whether a message forwards proposals. A second copy of it would apply its writes twice.
+pub fn is_proposal(message: &Message) -> bool {
+    matches!(message.r#type(), MessageType::MsgProp | MessageType::MsgBeat)
 }
 
 /// The name of a message's kind, for the log.

@@ -23,6 +23,10 @@ pub trait Handler: Send + Sync + 'static {
     /// Reports that messages to `member` may have been lost.
     fn unreachable(&self, member: MemberId);
 
+    /// Reports that all streams with `member` are closed, and that all its URLs refuse connections.
+    /// The report is repeated for as long as that holds.
+    fn refused(&self, member: MemberId);
+
     /// Reports whether a snapshot transfer to `member` succeeded.
     fn snapshot_sent(&self, member: MemberId, ok: bool);
 

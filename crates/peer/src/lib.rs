@@ -49,6 +49,7 @@ mod stream_queue;
 mod writer;
 
 pub use client::Client;
+pub use core::is_proposal;
 pub use dial::{BoxFuture, Dial, WriteDeadline};
 pub use event::{Event, Level, Value};
 pub use handler::{Handler, ReceiveError, SnapshotReader};

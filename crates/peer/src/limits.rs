@@ -15,6 +15,13 @@ pub const LINK_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(5_000 / 3);
 /// The minimum time between two attempts to dial a stream (etcd: `DialRetryFrequency`).
 pub const DIAL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How many attempts after the loss of a stream follow each other at [`QUICK_DIAL_INTERVAL`]. The
+/// port of a process that is exiting may accept connections for a moment after its streams end.
+pub const QUICK_DIALS_MAX: u32 = 5;
+
+/// The minimum time between the first attempts to dial a stream again.
+pub const QUICK_DIAL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// The dial timeout is the election timeout plus this duration, as in etcd.
 pub const DIAL_TIMEOUT_EXTRA: Duration = Duration::from_secs(1);
 

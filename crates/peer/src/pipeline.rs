@@ -15,7 +15,7 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use crate::call::{Call, CallError, FullResponse, IdleConnection, OutBody};
-use crate::core::kind_name;
+use crate::core::{is_proposal, kind_name};
 use crate::event::{Event, Level};
 use crate::limits;
 use crate::local::{CLUSTER_ID, CLUSTER_MISMATCH, INCOMPATIBLE_VERSION};
@@ -122,7 +122,7 @@ impl Pipeline {
             };
             let bytes = Bytes::from(message.encode_to_vec());
             let length = bytes.len() as u64;
-            let post = |url| self.post(url, bytes, &mut idle);
+            let post = |url| self.post(url, bytes, !is_proposal(&message), &mut idle);
             match self.link.with_url(PostError::NoAddress, post).await {
                 Ok(()) => {
                     self.link.activate();
@@ -137,23 +137,29 @@ impl Pipeline {
         &self,
         url: Url,
         message: Bytes,
+        may_repeat: bool,
         idle: &mut IdleConnection,
     ) -> Result<(), PostError> {
         let call = || {
             let body = OutBody::of(message.clone());
             self.link.core.local.add_identity(Call::post("/raft", "application/protobuf", body))
         };
-        // The idle connection may be closed, so retry on a new one. Raft tolerates duplicates.
+        let within = limits::POST_TIMEOUT;
         if let Some(mut connection) = idle.take(&url) {
             let exchange = connection.request(call(), limits::ERROR_BODY_BYTES_MAX);
-            if let Ok(Ok(response)) = timeout(limits::POST_TIMEOUT, exchange).await {
-                idle.put(connection, &url);
-                return post_result(&self.link, &response);
+            match timeout(within, exchange).await.unwrap_or(Err(CallError::Timeout(within))) {
+                Ok(response) => {
+                    idle.put(connection, &url);
+                    return post_result(&self.link, &response);
+                }
+                // The message may have arrived although the response did not.
+                Err(error) if !may_repeat => return Err(error.into()),
+                // The member may have closed the idle connection, so retry on a new one.
+                Err(_) => {}
             }
         }
         let mut connection = self.link.core.caller.connect(&url).await?;
         let exchange = connection.request(call(), limits::ERROR_BODY_BYTES_MAX);
-        let within = limits::POST_TIMEOUT;
         let response =
             timeout(within, exchange).await.map_err(|_| CallError::Timeout(within))??;
         idle.put(connection, &url);

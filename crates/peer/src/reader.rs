@@ -76,19 +76,51 @@ impl Reader {
         let event = Event::info("started stream reader with remote peer");
         self.link.event(self.describe(event));
         let _stopped = Stopped(&self);
+        let mut quick_dials = 0;
         loop {
             // The interval counts from this attempt, so a long-lived stream is redialed at once.
-            let next = Instant::now() + limits::DIAL_INTERVAL;
+            let begun = Instant::now();
+            let mut interval = limits::DIAL_INTERVAL;
             match self.link.with_url(DialError::NoAddress, |url| self.dial(url)).await {
-                Ok((connection, body)) => self.read(connection, body).await,
+                Ok((connection, body)) => {
+                    self.read(connection, body).await;
+                    quick_dials = limits::QUICK_DIALS_MAX;
+                }
                 Err(DialError::Unsupported) => {}
                 Err(error) => {
                     self.link.deactivate("dial", self.kind.name(), &error.to_string());
                     self.report(&error);
+                    if self.kind == StreamKind::Message && self.is_gone(&error).await {
+                        self.link.core.handler.refused(self.link.id);
+                    }
+                    if quick_dials > 0 {
+                        (quick_dials, interval) = (quick_dials - 1, limits::QUICK_DIAL_INTERVAL);
+                    }
                 }
             }
-            sleep_until(next).await;
+            sleep_until(begun + interval).await;
         }
+    }
+
+    /// Whether the failed dial shows that the member's process is gone: the member reads no stream,
+    /// and each of its URLs refuses connections.
+    async fn is_gone(&self, error: &DialError) -> bool {
+        let is_refusal = matches!(error, DialError::Call(error) if error.is_refusal());
+        if !is_refusal || self.writers.iter().any(|writer| writer.is_attached()) {
+            return false;
+        }
+        let urls = self.link.picker.all();
+        if urls.len() == 1 {
+            return true;
+        }
+        for url in &urls {
+            // A URL that does not answer must not delay the next attempt at the others.
+            let dialed = timeout(limits::DIAL_INTERVAL, self.link.core.caller.connect(url)).await;
+            if !matches!(dialed, Ok(Err(error)) if error.is_refusal()) {
+                return false;
+            }
+        }
+        true
     }
 
     fn report(&self, error: &DialError) {

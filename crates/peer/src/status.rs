@@ -326,6 +326,11 @@ impl Picker {
         picked.urls.get(picked.at).cloned()
     }
 
+    /// All URLs of the member.
+    pub(crate) fn all(&self) -> Vec<Url> {
+        self.0.lock().urls.clone()
+    }
+
     /// Moves to the next URL, if the failed `url` is still the current one.
     pub(crate) fn unreachable(&self, url: &Url) {
         let mut picked = self.0.lock();

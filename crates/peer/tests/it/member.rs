@@ -34,6 +34,7 @@ const WAIT_MAX: Duration = Duration::from_secs(15);
 pub(crate) struct Seen {
     pub(crate) messages: Vec<Message>,
     pub(crate) unreachable: Vec<MemberId>,
+    pub(crate) refused: Vec<MemberId>,
     pub(crate) snapshots_sent: Vec<(MemberId, bool)>,
     pub(crate) snapshots: Vec<(Message, Result<Vec<u8>, String>)>,
     pub(crate) events: Vec<Event>,
@@ -113,6 +114,10 @@ impl Handler for RecorderHandle {
 
     fn unreachable(&self, member: MemberId) {
         self.0.note(|seen| seen.unreachable.push(member));
+    }
+
+    fn refused(&self, member: MemberId) {
+        self.0.note(|seen| seen.refused.push(member));
     }
 
     fn snapshot_sent(&self, member: MemberId, ok: bool) {

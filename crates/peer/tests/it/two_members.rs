@@ -3,8 +3,11 @@
 use base::{ClusterId, MemberId};
 use bytes::Bytes;
 use proto::raftpb::{Entry, Message, MessageType, Snapshot, SnapshotMetadata};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
 
 use crate::member::{Database, Member, connected, pair};
+use crate::raw::{Canned, response};
 
 fn message(from: &Member, to: &Member, kind: MessageType, index: u64) -> Message {
     Message {
@@ -322,4 +325,39 @@ async fn stopping_ends_all_streams() {
         .await;
     one.transport.set_members(&[one.entry(), two.entry()]);
     assert_eq!(one.transport.figures(), []);
+}
+
+#[tokio::test]
+async fn a_member_is_refusing_only_if_all_its_urls_refuse() {
+    let (one, mut two, mut three) =
+        (Member::start(1).await, Member::start(2).await, Member::start(3).await);
+    two.close_port();
+    three.close_port();
+    let open = Canned::start(response("500 Internal Server Error", "", "")).await;
+    let with_url = |member: &Member, url| (member.id, [member.entry().1, vec![url]].concat());
+    let members = [with_url(&two, open.url()), with_url(&three, two.entry().1[0].clone())];
+    one.transport.set_members(&members);
+    one.recorder.until("repeated reports", |seen| seen.refused.len() >= 4).await;
+    one.recorder.look(|seen| assert!(seen.refused.iter().all(|id| *id == three.id)));
+}
+
+#[tokio::test]
+async fn a_proposal_without_a_response_is_not_posted_again() {
+    let (one, two) = (Member::start(1).await, Member::start(2).await);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    one.transport.add_remote(two.id, &[format!("http://{}", listener.local_addr().unwrap())]);
+    let proposal = |index| vec![message(&one, &two, MessageType::MsgProp, index)];
+    one.transport.send(proposal(1));
+    let (mut stream, _) = listener.accept().await.unwrap();
+    let mut buffer = [0; 4_096];
+    assert!(stream.read(&mut buffer).await.unwrap() > 0);
+    stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+    one.recorder.until("the response", |seen| seen.has_event("peer became active")).await;
+    one.transport.send(proposal(2));
+    assert!(stream.read(&mut buffer).await.unwrap() > 0);
+    drop(stream);
+    tokio::select! {
+        _ = listener.accept() => panic!("the proposal was posted again"),
+        () = one.recorder.until("a report", |seen| seen.unreachable == [two.id]) => {}
+    }
 }
