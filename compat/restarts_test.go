@@ -2,6 +2,7 @@ package compat
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -202,6 +203,18 @@ func TestRestartPlannedStopFailsNoRequest(t *testing.T) {
 	c.checkWrites(t)
 }
 
+// The followers forward their writes to the leader, and must repeat exactly those that died with it.
+func TestRestartKillFailsNoRequestOnSurvivors(t *testing.T) {
+	t.Parallel()
+	c := launchRestartCluster(t, "QQQ", 0)
+	for range 2 {
+		l := c.startLoad(t, c.Others(c.WaitLeader()), restartTimeout)
+		c.restartLeader(t, l, true)
+		l.wait().expectNoFailures(t)
+	}
+	c.checkWrites(t)
+}
+
 // Each product loses its leadership once while the other forwards writes to it. Requests may fail, as they do on etcd.
 func TestRestartMixedClusterAppliesNoWriteTwice(t *testing.T) {
 	t.Parallel()
@@ -216,4 +229,51 @@ func TestRestartMixedClusterAppliesNoWriteTwice(t *testing.T) {
 		}
 		c.checkWrites(t)
 	}, "QQE", "QEE")
+}
+
+// The followers' election timeout is so long that they can act only on reset and refused connections. One follower
+// alone must not depose the leader; when the leader is gone for both, they must elect.
+func TestRestartElectionNeedsAQuorumOfWitnesses(t *testing.T) {
+	t.Parallel()
+	const followersTimeout = 50 * time.Second
+	c := harness.NewCluster(t, true, mix("QQQ").kinds())
+	leader, followers := c.Members[0], c.Members[1:]
+	for _, m := range followers {
+		m.Flags = []string{fmt.Sprint("--election-timeout=", followersTimeout.Milliseconds()),
+			"--initial-election-tick-advance=false"}
+	}
+	c.Start(c.Members...)
+	c.MoveLeader(leader)
+	// Nothing is written from here on, so no vote is denied for an outdated log.
+	c.Settle()
+	termOf := func(m *harness.Member) uint64 {
+		status, err := m.Status()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return status.RaftTerm
+	}
+	term := termOf(leader)
+
+	accept := c.Net.Refuse(leader)
+	c.Net.Set(followers[0], leader, harness.Link{Cut: true})
+	time.Sleep(harness.ElectionTimeout) // the duration of the fault
+	c.Net.Heal()
+	if err := accept(); err != nil {
+		t.Fatal(err)
+	}
+	writeThrough(t, followers[0])
+	c.Settle()
+	if now := termOf(followers[0]); now != term {
+		harness.Timing(t).Fatalf("the term has grown from %d to %d, although a quorum had a leader", term, now)
+	}
+
+	c.Net.Refuse(leader)
+	leader.Kill()
+	for deadline := time.Now().Add(followersTimeout / 2); harness.FindLeader(followers) == nil; {
+		if time.Now().After(deadline) {
+			harness.Timing(t).Fatalf("the followers wait for their election timeout")
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
 }

@@ -100,8 +100,13 @@ func (r *run) play(e episode) {
 		e[i].apply(r, e[i])
 	})
 	tally.raise(recovery, r.awaitService(fmt.Sprintf("episode %d", len(r.tallies))).Seconds())
-	tally.raise(elections, float64(r.term()-term))
-	tally.raise(transfers, float64(r.countTransfers()-transfersBefore))
+	terms, transferred := float64(r.term()-term), float64(r.countTransfers()-transfersBefore)
+	tally.raise(transfers, transferred)
+	if e.slowsLeaderDisk() {
+		// Decision 007 asks for one transfer to a member with a faster disk.
+		terms -= min(transferred, terms, 1)
+	}
+	tally.raise(elections, terms)
 	for gap := range r.lastProgress {
 		r.progress(gap) // closes a gap that is still open
 	}

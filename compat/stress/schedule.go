@@ -138,6 +138,11 @@ func (e episode) isSlowdown() bool {
 	return slices.ContainsFunc(e, slows) && !slices.ContainsFunc(e, interrupts)
 }
 
+// slowsLeaderDisk reports whether the episode slows or stalls the disk of the leader alone.
+func (e episode) slowsLeaderDisk() bool {
+	return slices.ContainsFunc(e, func(c condition) bool { return c.controls&disks != 0 && c.target == onLeader })
+}
+
 type schedule struct {
 	seed     int64
 	settings settings

@@ -56,6 +56,14 @@ mutants! {
     CountOldVotes => "count-old-votes",
     /// A follower forwards a proposal to the leader twice.
     ForwardTwice => "forward-twice",
+    /// A member repeats its proposals as soon as the leader changes, while they can still commit.
+    RepeatUndecided => "repeat-undecided",
+    /// A member repeats a proposal although an installed snapshot may contain it.
+    RepeatAfterSnapshot => "repeat-after-snapshot",
+    /// A member accepts or passes on a proposal that is bound to an earlier term.
+    BoundToAnyTerm => "bound-to-any-term",
+    /// A member starts an election because it alone believes that the leader is gone.
+    ElectOnSuspicion => "elect-on-suspicion",
     /// A removed member still counts towards the quorum.
     RemovedKeepsVote => "removed-keeps-vote",
     /// A membership change takes effect although a snapshot without that change has replaced it.

@@ -174,6 +174,10 @@ impl Handler for Mailbox {
         self.offer(Input::Unreachable { member });
     }
 
+    fn refused(&self, member: MemberId) {
+        self.offer(Input::Refused { member });
+    }
+
     fn snapshot_sent(&self, member: MemberId, ok: bool) {
         // Bypass the inbox limit: the node limits snapshots in flight, so it must see each one end.
         self.links.inbox.push(Input::SnapshotSent { member, ok });

@@ -1,7 +1,7 @@
-//! Queues for proposals that cannot go to raft yet: there is no leader, leadership is being
-//! transferred, or this follower's disk has stalled. A proposal waits until its caller gives up,
-//! and at most for the request timeout. Proposals forwarded by other members also wait for a
-//! leader.
+//! Queues for proposals that cannot go to raft yet: there is no leader, the leader seems to be
+//! gone, leadership is being transferred, or this follower's disk has stalled. A proposal waits
+//! until its caller gives up, and at most for the request timeout. Proposals forwarded by other
+//! members also wait for a leader.
 //!
 //! *Invariants.* `count <= HELD_MAX` and `bytes <= HELD_BYTES_MAX`. A proposal that outlasts the
 //! request timeout fails with the same error as in etcd.
@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use base::mutant::{Mutant, is_on};
 use base::{Moment, RequestId};
 use bytes::Bytes;
-use proto::raftpb::{ConfChange, Message};
+use proto::raftpb::{ConfChange, Entry, Message};
 
 use crate::effect::Completion;
 use crate::requests::Rejected;
@@ -39,6 +39,13 @@ impl Proposal {
         match self {
             Self::Request(data) => data.len(),
             Self::Change(change) => change.context().len(),
+        }
+    }
+
+    pub(crate) fn entry(&self) -> Entry {
+        match self {
+            Self::Request(data) => raft::normal_entry(data.clone()),
+            Self::Change(change) => raft::conf_change_entry(change),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base::{LogIndex, MemberId, Moment, RequestId};
 use bytes::Bytes;
-use proto::raftpb::{ConfChange, Message, Snapshot};
+use proto::raftpb::{ConfChange, Message, MessageType, Snapshot};
 
 use crate::priority::Priority;
 
@@ -16,6 +16,10 @@ pub(crate) const LENT: &[u8] = b"lent";
 pub fn is_lent(message: &Message) -> bool {
     message.context() == LENT
 }
+
+/// The message type of a proposal that only the leader of the message's term may append. The type
+/// is internal in etcd, so a member that does not know this use drops the message.
+pub const BOUND_PROPOSAL: MessageType = MessageType::MsgBeat;
 
 /// The round-trip times that one member has recently measured to the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,7 +79,8 @@ pub enum Input {
         /// The membership change to propose.
         change: ConfChange,
     },
-    /// The caller has given up on a proposal. The proposal is dropped if it is still queued here.
+    /// The caller has given up on a proposal. It is dropped if it is still queued here, and is not
+    /// repeated if it is lost.
     Withdraw {
         /// The ID of the proposal.
         id: RequestId,
@@ -117,6 +122,12 @@ pub enum Input {
     /// A message to another member could not be delivered.
     Unreachable {
         /// The member that was unreachable.
+        member: MemberId,
+    },
+    /// The process of another member seems to be gone: all connections with it are closed, and it
+    /// refuses new ones.
+    Refused {
+        /// The member that refuses connections.
         member: MemberId,
     },
     /// Reports the result of a [`crate::SendSnapshot`], exactly once for each.
@@ -207,8 +218,7 @@ pub enum ApplyReceipt {
         index: LogIndex,
         /// The configuration changes among the entries, to be passed to raft.
         conf_changes: Vec<ConfChange>,
-        /// The IDs of applied lease revocations and of requests that only nodes propose. The node
-        /// picks out those that it proposed itself.
+        /// The IDs of all applied requests. The node picks out those that it proposed.
         finished: Vec<RequestId>,
         /// Whether a snapshot must be written regardless of the snapshot count.
         force_snapshot: bool,

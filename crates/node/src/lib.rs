@@ -22,6 +22,7 @@ mod commits;
 mod effect;
 mod handover;
 mod held;
+mod in_flight;
 mod input;
 pub mod join;
 mod leader;
@@ -37,8 +38,8 @@ mod state;
 pub use commits::CommitPace;
 pub use effect::{ApplyEffect, CommitEffect, Completion, Effects, LogEffect, SendSnapshot};
 pub use input::{
-    ApplyReceipt, Candidacy, CommitReceipt, Finder, Input, LogReceipt, Pending, RoundTrips, Ticket,
-    is_lent,
+    ApplyReceipt, BOUND_PROPOSAL, Candidacy, CommitReceipt, Finder, Input, LogReceipt, Pending,
+    RoundTrips, Ticket, is_lent,
 };
 pub use leader::VERSIONS_INTERVAL;
 pub use node::{Node, NodeConfig, Started};

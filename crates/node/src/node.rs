@@ -17,6 +17,7 @@
 //!
 //! *Contract.* `server/etcdserver/raft.go` and `server.go` of etcd v3.7.
 
+mod forwarding;
 mod proposals;
 mod ready;
 mod receipts;
@@ -30,7 +31,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{LogIndex, MemberId, Moment, RequestIds};
+use base::mutant::{Mutant, is_on};
+use base::{LogIndex, MemberId, Moment, RequestIds, Term};
 use bytes::Bytes;
 use proto::membershippb::Attributes;
 use proto::raftpb::{Message, MessageType};
@@ -40,7 +42,8 @@ use crate::commits::{CommitPace, Commits};
 use crate::effect::{Completion, Effects, LogEffect};
 use crate::handover::Transfers;
 use crate::held::{Forwarded, Held, Proposal};
-use crate::input::{CommitReceipt, Finder, Input, Ticket};
+use crate::in_flight::InFlight;
+use crate::input::{BOUND_PROPOSAL, CommitReceipt, Finder, Input, Ticket};
 use crate::leader::{OwnConfig, OwnProposals};
 use crate::placement::Placement;
 use crate::priority::{NEVER_DELAY_TIMEOUTS, Priorities, Priority};
@@ -63,6 +66,9 @@ const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 
 /// Appends that a follower may leave unacknowledged, as in etcd.
 const INFLIGHT_MESSAGES_MAX: usize = 512;
+
+/// For how many ticks an election that replaces a known leader does not count as the lack of one.
+const ELECTING_TICKS: u32 = 3;
 
 /// The context of the read index request that checks, after the process was paused, that the leader
 /// is still reachable. Like every read context it is eight bytes long.
@@ -162,6 +168,9 @@ pub struct Node {
     /// Proposals of this member's clients that wait for a leader.
     held: Held,
     forwarded: Forwarded,
+    in_flight: InFlight,
+    /// The latest term whose leader has announced that it accepts bound proposals.
+    binding_term: Term,
     /// Membership changes that wait until an earlier change is applied.
     changes: VecDeque<Postponed>,
     /// The last forwarded membership change that was dropped, until the caller takes it.
@@ -173,8 +182,16 @@ pub struct Node {
     /// Repair events to be logged, until the caller takes them.
     repair_steps: VecDeque<RepairStep>,
     leader: MemberId,
+    /// The last term in which this member knew a leader.
+    leader_term: Term,
+    /// Set if an election has ended the term of a known leader; see [`crate::Status::is_electing`].
+    electing_until: Option<Moment>,
     /// When this member last became leader.
     elected: Option<Moment>,
+    /// Whether this member is the last leader that it knows of.
+    led_last: bool,
+    /// When this member last learned that another member leads in its place.
+    succeeded: Option<Moment>,
     /// When this member was removed from the cluster. Cleared once the removal is reported.
     removed: Option<Moment>,
     shutdown: Shutdown,
@@ -250,6 +267,8 @@ impl Node {
             leader_unconfirmed_until: None,
             held: Held::default(),
             forwarded: Forwarded::default(),
+            in_flight: InFlight::default(),
+            binding_term: Term::default(),
             changes: VecDeque::new(),
             dropped_change: None,
             transfers: Transfers::new(election),
@@ -257,7 +276,11 @@ impl Node {
             repaired_at: None,
             repair_steps: VecDeque::new(),
             leader: MemberId::NONE,
+            leader_term: Term::default(),
+            electing_until: None,
             elected: None,
+            led_last: false,
+            succeeded: None,
             removed: None,
             shutdown: Shutdown::None,
             completions: Vec::new(),
@@ -283,10 +306,6 @@ impl Node {
 
     /// The latest time at which the next [`Input::Tick`] must arrive.
     pub fn deadline(&self) -> Moment {
-        let handing_over = match self.shutdown {
-            Shutdown::HandingOver(until) => Some(until),
-            _ => None,
-        };
         let removed = self.removed.map(|since| since + REMOVED_INTERVAL);
         // A stopping or damaged member makes no proposals of its own.
         let is_idle = self.is_stopping() || self.is_damaged();
@@ -294,7 +313,7 @@ impl Node {
         let commits = self.commits.deadline();
         let reads = [self.reads.deadline(), self.rounds.deadline()];
         let (held, transfers) = (self.held.deadline(), self.transfers.deadline());
-        let others = [commits, own_proposals, held, transfers, handing_over, removed];
+        let others = [commits, own_proposals, held, transfers, self.shutdown.deadline(), removed];
         others.into_iter().chain(reads).flatten().fold(self.next_tick, Moment::min)
     }
 
@@ -326,6 +345,7 @@ impl Node {
                 self.priorities.note_unreachable(member);
                 self.raft.report_unreachable(member);
             }
+            Input::Refused { member } => self.suspect(member),
             Input::SnapshotSent { member, ok } => self.snapshot_sent(member, ok),
             Input::SnapshotReceived { message } => self.snapshot_received(*message),
             Input::MemberVersions { versions } => self.own_proposals.note_versions(versions),
@@ -371,6 +391,7 @@ impl Node {
             // while this member was able to receive the leader's messages.
             self.next_tick = self.now + self.config.heartbeat;
             self.tick_raft();
+            self.in_flight.expire(self.now);
         }
         if self.now >= self.next_purge {
             self.next_purge = self.now + PURGE_INTERVAL;
@@ -383,7 +404,7 @@ impl Node {
         if self.removed.take_if(|since| now >= *since + REMOVED_INTERVAL).is_some() {
             self.completions.push(Completion::Removed);
         }
-        if matches!(self.shutdown, Shutdown::HandingOver(until) if until <= now) {
+        if self.shutdown.deadline().is_some_and(|until| until <= now) {
             self.drain();
         }
     }
@@ -404,6 +425,14 @@ impl Node {
             self.priorities.hand_over_if_outranked(&mut self.raft, self.now);
         }
         self.raft.tick();
+    }
+
+    /// Tells raft that the process of `member` seems to be gone.
+    fn suspect(&mut self, member: MemberId) {
+        if !self.ignores_peers() {
+            let may_lead = !self.is_stopping() && !self.is_damaged();
+            self.raft.suspect(member, may_lead);
+        }
     }
 
     /// Shortens the wait for an election, once enough members are connected and there is no leader.
@@ -436,18 +465,9 @@ impl Node {
         if is_ours && message.r#type() == MessageType::MsgSnapStatus {
             self.lend(MemberId(message.from()), LogIndex(message.index()));
         } else if is_ours && !self.ignores_peers() && message.r#type() != MessageType::MsgSnap {
-            if self.drops_change(&message) {
-                return;
-            }
-            if message.r#type() == MessageType::MsgProp && self.is_between_leaders() {
-                self.hold_forwarded(message);
-                return;
-            }
-            if self.must_wait(&message) {
-                self.changes.push_back(Postponed::Forwarded(Box::new(message)));
-                return;
-            }
             match message.r#type() {
+                MessageType::MsgProp | BOUND_PROPOSAL => return self.step_proposals(message),
+                MessageType::MsgApp | MessageType::MsgHeartbeat => self.note_announcement(&message),
                 MessageType::MsgAppResp if !message.reject() => {
                     let (from, index) = (MemberId(message.from()), LogIndex(message.index()));
                     self.placement.acknowledged(from, index, self.now);
@@ -522,15 +542,27 @@ impl Node {
     /// Reacts to a change of leader.
     fn follow_leader(&mut self) {
         let status = self.raft.status();
+        let has_leader = status.leader != MemberId::NONE;
         if status.leader != self.leader {
             self.leader = status.leader;
             if self.leader == self.config.member {
-                self.elected = Some(self.now);
+                (self.elected, self.led_last) = (Some(self.now), true);
+            } else if has_leader && std::mem::take(&mut self.led_last) {
+                self.succeeded = Some(self.now);
+            }
+            let is_electing = !has_leader && status.term > self.leader_term;
+            let until = self.now + self.config.heartbeat * ELECTING_TICKS;
+            self.electing_until = is_electing.then_some(until);
+            if is_on(Mutant::RepeatUndecided) {
+                self.repeat_lost(status.term);
             }
             self.leader_unconfirmed_until = None;
             self.reads.leader_changed();
             self.placement.leader_changed();
             self.priorities.leader_changed();
+        }
+        if has_leader {
+            self.leader_term = status.term;
         }
         self.transfers.answer(self.leader, self.now, &mut self.completions);
         if status.role == Role::Leader {
@@ -538,8 +570,8 @@ impl Node {
         }
         // Only a leader sends snapshots.
         self.abandon_snapshots();
-        if matches!(self.shutdown, Shutdown::HandingOver(_)) {
-            self.drain();
+        if matches!(self.shutdown, Shutdown::HandingOver(_)) && has_leader {
+            self.linger();
         }
     }
 }

@@ -29,6 +29,9 @@ pub struct Status {
     /// Whether this member is the only member, leads, and has applied an entry of its term. Its
     /// published view then has every acknowledged write, so reads need no read index.
     pub is_alone: bool,
+    /// Whether the leader has just been given up for an election that is in progress. Requests that
+    /// require a leader then wait for the result, instead of failing.
+    pub is_electing: bool,
 }
 
 impl Status {

@@ -5,6 +5,7 @@ use base::{LogIndex, MemberId, Rng, Term};
 use proto::raftpb::{Entry, HardState, Message, MessageType, Snapshot};
 
 use crate::config::{Config, ConfigError, Restored};
+use crate::failover::Suspicion;
 use crate::log::{Log, Position, snapshot_position};
 use crate::log_lines::{LogLine, Lost};
 use crate::message;
@@ -76,6 +77,8 @@ pub struct Raft {
     pub(crate) leaderless_elapsed: u32,
     /// The ticks by which this member campaigns later than others; see [`Self::delay_campaigns`].
     pub(crate) campaign_delay: u32,
+    /// Set while this follower believes that its leader's process is gone.
+    pub(crate) suspicion: Option<Suspicion>,
     pub(crate) rng: Rng,
     /// Messages that may be sent at once.
     pub(crate) outbox: Vec<Message>,
@@ -124,6 +127,7 @@ impl Raft {
             election_timeout: 0,
             leaderless_elapsed: 0,
             campaign_delay: 0,
+            suspicion: None,
             outbox: Vec::new(),
             after_append: Vec::new(),
             append_due: false,

@@ -28,6 +28,8 @@ impl Raft {
             }
             self.election_elapsed = 0;
             self.campaign();
+        } else {
+            self.probe_all();
         }
     }
 
@@ -110,6 +112,7 @@ impl Raft {
             self.vote = MemberId::NONE;
         }
         self.leader = MemberId::NONE;
+        self.suspicion = None;
         self.election_elapsed = 0;
         self.heartbeat_elapsed = 0;
         self.draw_election_timeout();
@@ -146,6 +149,7 @@ impl Raft {
         // A pre-vote changes neither the term nor the vote.
         self.tracker.forget_votes();
         self.leader = MemberId::NONE;
+        self.suspicion = None;
         self.role = Role::PreCandidate;
         let term = self.term;
         self.log_info(format_args!("became pre-candidate at term {term}"));
@@ -202,14 +206,18 @@ impl Raft {
                 at.term, at.index, id.0
             ));
             let context = transfer.then(|| message::TRANSFER.into());
-            let request = Message {
-                term: Some(term.0),
-                index: Some(last.index.0),
-                log_term: Some(last.term.0),
-                context,
-                ..message::to(id, kind)
-            };
-            self.send(request);
+            self.send(Message { context, ..self.vote_request(id, kind, term) });
+        }
+    }
+
+    /// A request for a vote or pre-vote in `term`.
+    pub(crate) fn vote_request(&self, to: MemberId, kind: MessageType, term: Term) -> Message {
+        let last = self.log.last();
+        Message {
+            term: Some(term.0),
+            index: Some(last.index.0),
+            log_term: Some(last.term.0),
+            ..message::to(to, kind)
         }
     }
 

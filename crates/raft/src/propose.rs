@@ -40,8 +40,7 @@ impl Raft {
     /// Proposes `data`. A leader returns the position of the new entry. A follower forwards the
     /// proposal to the leader and returns `None`.
     pub fn propose(&mut self, data: Bytes) -> Result<Option<Position>, ProposeError> {
-        let entry = Entry { data: Some(data), ..Entry::default() };
-        self.propose_entries(vec![entry], MemberId::NONE)
+        self.propose_entries(vec![normal_entry(data)], MemberId::NONE)
     }
 
     /// Proposes a configuration change. If an earlier change is not applied yet, the leader appends
@@ -50,8 +49,7 @@ impl Raft {
         &mut self,
         change: &ConfChange,
     ) -> Result<Option<Position>, ProposeError> {
-        let entry = change_entry(EntryType::EntryConfChange, change.encode_to_vec());
-        self.propose_entries(vec![entry], MemberId::NONE)
+        self.propose_entries(vec![conf_change_entry(change)], MemberId::NONE)
     }
 
     /// Proposes a change of any number of members; a change without members leaves the joint
@@ -159,6 +157,16 @@ impl Raft {
         let vote = message::to(self.config.id, MessageType::MsgAppResp);
         self.send(Message { index: Some(last.0), ..vote });
     }
+}
+
+/// The entry that proposes `data`.
+pub fn normal_entry(data: Bytes) -> Entry {
+    Entry { data: Some(data), ..Entry::default() }
+}
+
+/// The entry that proposes a configuration change.
+pub fn conf_change_entry(change: &ConfChange) -> Entry {
+    change_entry(EntryType::EntryConfChange, change.encode_to_vec())
 }
 
 fn change_entry(kind: EntryType, data: Vec<u8>) -> Entry {

@@ -124,6 +124,11 @@ impl Raft {
             | (Role::PreCandidate, MessageType::MsgPreVoteResp) => {
                 self.count_vote(from, !message.reject());
             }
+            (Role::Follower, MessageType::MsgPreVoteResp)
+                if !message.reject() && message.term() == self.term.next().0 =>
+            {
+                self.count_witness(from);
+            }
             (Role::Follower, MessageType::MsgTimeoutNow) if self.can_campaign() => {
                 let term = self.term;
                 self.log_info(format_args!(
@@ -156,6 +161,7 @@ impl Raft {
             let forced = message.context() == message::TRANSFER;
             let has_leader = self.config.check_quorum
                 && self.leader != MemberId::NONE
+                && !self.suspects_leader()
                 && self.election_elapsed < self.config.election_ticks;
             if has_leader && !forced {
                 let left = self.config.election_ticks - self.election_elapsed;
@@ -202,8 +208,9 @@ impl Raft {
         let from = MemberId(message.from());
         let is_pre_vote = kind == MessageType::MsgPreVote;
         let answer = message::vote_response(kind);
-        let is_granted =
-            self.can_vote_for(message, is_pre_vote) && self.is_candidate_up_to_date(message);
+        let is_granted = self.can_vote_for(message, is_pre_vote)
+            && self.is_candidate_up_to_date(message)
+            && !self.wins_tie(message);
         self.log_vote_request(if is_granted { "cast" } else { "rejected" }, message, "");
         if is_granted {
             // Respond with the requested term, because a pre-vote is for a future term.
@@ -214,6 +221,9 @@ impl Raft {
             }
         } else {
             self.send(message::rejection(from, answer, self.term));
+        }
+        if is_pre_vote && message.term() > self.term.0 {
+            self.note_rival(from, is_granted);
         }
     }
 
@@ -261,6 +271,7 @@ impl Raft {
             Role::Follower => {
                 self.election_elapsed = 0;
                 self.leader = from;
+                self.suspicion = None;
             }
             Role::Candidate | Role::PreCandidate => self.become_follower(self.term, from),
         }

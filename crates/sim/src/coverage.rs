@@ -89,6 +89,8 @@ marks! {
     CutOneWay => "members cut off one way",
     /// Some links of a member were cut.
     CutPartly => "members cut off in part",
+    /// A member found that another one refuses connections.
+    ConnectionRefused => "connections refused",
     /// A leader was isolated during a leadership transfer.
     LeaderIsolatedDuringTransfer => "leaders cut off during a transfer",
     /// All cut links were restored.

@@ -31,6 +31,10 @@ pub const EXPECTED: &[(Mutant, u64)] = &[
     (Mutant::HeartbeatCommitsAll, 20),
     (Mutant::CountOldVotes, 20),
     (Mutant::ForwardTwice, 20),
+    (Mutant::RepeatUndecided, 50),
+    (Mutant::RepeatAfterSnapshot, 20),
+    (Mutant::BoundToAnyTerm, 20),
+    (Mutant::ElectOnSuspicion, 20),
     (Mutant::RemovedKeepsVote, 200),
     (Mutant::ChangeAfterSnapshot, 20),
     (Mutant::SkipReadRound, 300),
@@ -86,6 +90,9 @@ pub const EXPECTED: &[(Mutant, u64)] = &[
 
 /// The mutants that random runs find too rarely, each with the scenario that finds it.
 const SCENARIOS: &[(Mutant, &str)] = &[
+    (Mutant::RepeatAfterSnapshot, "a write that arrives in a snapshot is not repeated"),
+    (Mutant::BoundToAnyTerm, "a write that reaches a former leader late is applied once"),
+    (Mutant::ElectOnSuspicion, "a minority that cannot connect to the leader does not depose it"),
     (Mutant::ChangeAfterSnapshot, "a snapshot's members count, not older changes"),
     (Mutant::AloneBeforeApplied, "a member left alone has what the removed one answered"),
     (Mutant::StopAwaitsElection, "a member alone ends at once when it is told to"),

@@ -280,7 +280,7 @@ impl ApplyWorker {
         listener: &mut dyn Listener,
     ) -> Result<ApplyReceipt, Fatal> {
         let mut index = LogIndex::default();
-        let (mut conf_changes, mut finished) = (Vec::new(), Vec::new());
+        let (mut conf_changes, mut finished) = (Vec::new(), Vec::with_capacity(entries.len()));
         let mut force_snapshot = false;
         for entry in entries {
             if !is_put(entry) {
@@ -303,28 +303,16 @@ impl ApplyWorker {
             {
                 listener.input(request);
             }
-            self.answer(applied, &mut finished, listener);
+            finished.extend(applied.request);
+            self.answer(applied, listener);
         }
         self.note_swept();
         let pending = self.pending();
         Ok(ApplyReceipt::Entries { index, conf_changes, finished, force_snapshot, pending })
     }
 
-    fn answer(
-        &mut self,
-        applied: Applied,
-        finished: &mut Vec<RequestId>,
-        listener: &mut dyn Listener,
-    ) {
+    fn answer(&mut self, applied: Applied, listener: &mut dyn Listener) {
         let Some(id) = applied.request else { return };
-        // Report every request that the node may have proposed itself. Such a request has no
-        // response, concerns leases, or has failed.
-        if matches!(
-            applied.result,
-            Ok(Response::Empty | Response::LeaseRevoke(_) | Response::LeaseCheckpoint) | Err(_)
-        ) {
-            finished.push(id);
-        }
         if applied.physical_compaction {
             listener.removing(id);
             let removal = Removal::Sweeping;

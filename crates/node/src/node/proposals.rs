@@ -11,6 +11,7 @@ use super::work::Postponed;
 use super::{Node, request_timeout};
 use crate::effect::Completion;
 use crate::held::Proposal;
+use crate::input::BOUND_PROPOSAL;
 use crate::leader::Leadership;
 use crate::report::DroppedChange;
 use crate::requests::{Rejected, membership};
@@ -44,14 +45,21 @@ impl Node {
         if self.holds_proposals() && self.held.push(id, proposal.clone(), until) {
             return;
         }
+        if self.forward_bound(id, &proposal, until) {
+            return;
+        }
         let bytes = proposal.bytes();
         let proposed = match &proposal {
             Proposal::Request(data) => self.raft.propose(data.clone()),
             Proposal::Change(change) => self.raft.propose_conf_change(change),
         };
         let reason = match proposed {
-            Ok(Some(_)) => {
+            Ok(Some(position)) => {
                 self.proposed_bytes += bytes;
+                // No other leader can replace the entries of a sole voter.
+                if !self.raft.is_sole_voter() {
+                    self.in_flight.insert(id, proposal, position.term, until);
+                }
                 return;
             }
             // The proposal was forwarded, and counts towards the leader's limit.
@@ -71,16 +79,19 @@ impl Node {
     /// Whether proposals from this member's clients must be held even if a leader is known.
     ///
     /// After a pause, a leader may have been replaced and a follower's connections may be closed.
-    /// Proposals would be lost, and their clients would wait for the timeout. A follower with a
-    /// stalled disk could not respond: a lock could be granted without its client finding out.
+    /// Proposals would be lost then, as they would with a leader that refuses connections. A
+    /// follower with a stalled disk could not respond: a lock could be granted without its client
+    /// finding out.
     fn holds_proposals(&self) -> bool {
         self.leader_unconfirmed_until.is_some()
+            || self.raft.suspects_leader()
             || !self.leads() && self.stall.is_waiting(self.logged)
     }
 
-    /// Drops a proposal that has not left this member, so that it has no effect later.
+    /// Drops a proposal that has not left this member, and never repeats one that has.
     pub(super) fn withdraw(&mut self, id: RequestId) {
         self.held.remove(id);
+        self.in_flight.remove(id);
         self.changes.retain(|change| !matches!(change, Postponed::Own(own, _) if *own == id));
     }
 
@@ -103,13 +114,36 @@ impl Node {
     }
 
     /// Whether raft would drop proposals now: there is no leader, or a transfer is in progress.
-    pub(super) fn is_between_leaders(&self) -> bool {
+    fn is_between_leaders(&self) -> bool {
         self.raft.status().leader == MemberId::NONE || self.raft.transferee().is_some()
+    }
+
+    /// Handles proposals that another member has forwarded.
+    pub(super) fn step_proposals(&mut self, message: Message) {
+        if self.drops_change(&message) {
+            return;
+        }
+        if message.r#type() == MessageType::MsgProp && self.is_between_leaders() {
+            self.hold_forwarded(message);
+        } else if self.must_wait(&message) {
+            self.changes.push_back(Postponed::Forwarded(Box::new(message)));
+        } else {
+            self.submit_forwarded(message);
+        }
+    }
+
+    fn submit_forwarded(&mut self, message: Message) {
+        if message.r#type() == BOUND_PROPOSAL {
+            self.append_bound(message);
+        } else {
+            // Without a leader the proposal is dropped, as if the network had lost it.
+            let _dropped = self.raft.step(message);
+        }
     }
 
     /// Holds another member's proposals for as long as a leadership transfer may take. Otherwise
     /// their clients would wait for the request timeout and then fail.
-    pub(super) fn hold_forwarded(&mut self, message: Message) {
+    fn hold_forwarded(&mut self, message: Message) {
         self.forwarded.push(message, self.now + 2 * self.election());
     }
 
@@ -137,20 +171,14 @@ impl Node {
     }
 
     /// Whether `message` carries a membership change that must wait for the previous change.
-    pub(super) fn must_wait(&self, message: &Message) -> bool {
+    fn must_wait(&self, message: &Message) -> bool {
         let is_change = |entry: &Entry| entry.r#type() != EntryType::EntryNormal;
-        message.r#type() == MessageType::MsgProp
-            && message.entries.iter().any(is_change)
-            && !self.raft.takes_changes()
-            && self.may_postpone()
+        message.entries.iter().any(is_change) && !self.raft.takes_changes() && self.may_postpone()
     }
 
     /// Whether `message` forwards a membership change that would crash etcd members. Such a change
     /// is dropped and recorded for the log, and its request times out.
-    pub(super) fn drops_change(&mut self, message: &Message) -> bool {
-        if message.r#type() != MessageType::MsgProp {
-            return false;
-        }
+    fn drops_change(&mut self, message: &Message) -> bool {
         let refused = message.entries.iter().find_map(|entry| check_change(entry).err());
         let asked_by = MemberId(message.from());
         let dropped = refused.map(|reason| DroppedChange { asked_by, reason });
@@ -167,10 +195,7 @@ impl Node {
         {
             match next {
                 Postponed::Own(id, change) => self.propose(id, Proposal::Change(change)),
-                Postponed::Forwarded(message) => {
-                    // Without a leader the change is dropped, as if the network had lost it.
-                    let _dropped = self.raft.step(*message);
-                }
+                Postponed::Forwarded(message) => self.submit_forwarded(*message),
             }
         }
     }

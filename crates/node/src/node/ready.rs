@@ -32,6 +32,7 @@ impl Node {
                 }
                 _ => {
                     self.placement.sent(&message, self.now);
+                    super::forwarding::announce(&mut message);
                     self.effects.send.push(message);
                 }
             }

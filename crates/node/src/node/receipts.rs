@@ -69,9 +69,12 @@ impl Node {
                 }
                 self.raft.applied(index);
                 for id in finished {
-                    if self.own_proposals.finished(id, self.now) {
+                    if !self.in_flight.remove(id) && self.own_proposals.finished(id, self.now) {
                         self.completions.push(Completion::Published);
                     }
+                }
+                if let Some(term) = self.raft.log().term(index) {
+                    self.repeat_lost(term);
                 }
                 if force_snapshot {
                     self.commits.force_snapshot();

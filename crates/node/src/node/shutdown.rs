@@ -1,5 +1,7 @@
 //! Graceful shutdown: the member transfers leadership, drains its work, and stops.
 
+use std::cmp::Reverse;
+
 use base::MemberId;
 
 use super::Node;
@@ -28,8 +30,17 @@ impl Node {
     }
 
     pub(super) fn hand_over_before_stop(&mut self, voters: Vec<MemberId>, ticket: Ticket) {
-        let best = self.priorities.rank(voters).first().copied();
+        let best = self.successors(voters).first().copied();
         self.begin_transfer(best.unwrap_or(MemberId::NONE), ticket);
+    }
+
+    /// Orders the candidates for the leadership of a member that stops. Writes pause until the
+    /// successor has the complete log, so among equal priorities the longest log comes first.
+    fn successors(&self, mut candidates: Vec<MemberId>) -> Vec<MemberId> {
+        let tracker = self.raft.tracker();
+        let fitness = |id| tracker.progress(id).map(|it| (it.recent_active, it.matched));
+        candidates.sort_by_key(|id| Reverse(fitness(*id)));
+        self.priorities.rank(candidates)
     }
 
     fn begin_transfer(&mut self, to: MemberId, ticket: Ticket) {
@@ -46,10 +57,21 @@ impl Node {
         }
         self.held.refuse(&Rejected::Stopped, &mut self.completions);
         self.refuse_changes();
-        if hand_over(&mut self.raft, &self.priorities.rank(connected.to_vec())) {
+        let successors = self.successors(connected.to_vec());
+        if hand_over(&mut self.raft, &successors) {
             self.shutdown = Shutdown::HandingOver(self.now + self.election());
         } else {
-            self.drain();
+            self.linger();
+        }
+    }
+
+    /// Drains, but not before one heartbeat interval has passed since a successor took over. etcd
+    /// members do not repeat the proposals that they have forwarded to this member meanwhile.
+    pub(super) fn linger(&mut self) {
+        let until = self.succeeded.map(|at| at + self.config.heartbeat);
+        match until.filter(|until| *until > self.now) {
+            Some(until) => self.shutdown = Shutdown::Lingering(until),
+            None => self.drain(),
         }
     }
 

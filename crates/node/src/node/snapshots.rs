@@ -11,23 +11,29 @@
 
 use std::time::Duration;
 
+use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId, limits};
 use proto::raftpb::Message;
 use raft::{ProgressState, snapshot_position};
 
 use super::Node;
 use crate::effect::{ApplyEffect, LogEffect};
+use crate::in_flight::InFlight;
 use crate::input::is_lent;
 
 /// The size limit of the applied entries kept for lagging followers, regardless of their number.
 const CATCHUP_BYTES_MAX: usize = 64 << 20;
 
+/// The same limit while the cluster has no other member. The entries could then serve only a member
+/// that joins, which gets the same data in a snapshot.
+const ALONE_BYTES_MAX: usize = 1 << 20;
+
 /// Applied entries between two compactions of the log in memory.
 const COMPACT_EVERY: u64 = 100;
 
-/// The size of applied entries that triggers a compaction before [`COMPACT_EVERY`] is reached,
-/// unless a follower still needs them. A hundred entries can take 150 MB.
-const COMPACT_BYTES: usize = CATCHUP_BYTES_MAX + (4 << 20);
+/// Applied entries that exceed their size limit by this fraction of it trigger a compaction before
+/// [`COMPACT_EVERY`] is reached, unless a follower still needs them. A hundred can take 150 MB.
+const EXCESS_FRACTION: usize = 16;
 
 /// The hard limit on the size of applied entries kept in memory for a follower that is streaming
 /// entries or receiving a snapshot. Above it the log is compacted anyway, and that follower needs a
@@ -122,6 +128,10 @@ impl Node {
             return;
         };
         self.installing = Some(install.index);
+        if !is_on(Mutant::RepeatAfterSnapshot) {
+            // The snapshot does not tell which proposals it contains, so none may be repeated.
+            self.in_flight = InFlight::default();
+        }
         self.effects.apply.push(ApplyEffect::Install(install.snapshot));
     }
 
@@ -129,7 +139,9 @@ impl Node {
     pub(super) fn compact_log(&mut self, applied: LogIndex) {
         let held = self.raft.log().bytes().saturating_sub(self.unapplied.0 + self.proposed_bytes);
         let is_early = applied.0.saturating_sub(self.compacted_at.0) <= COMPACT_EVERY;
-        if is_early && held <= COMPACT_BYTES {
+        let is_alone = self.raft.tracker().members().map(|(id, _)| id).eq([self.config.member]);
+        let bytes_max = if is_alone { ALONE_BYTES_MAX } else { CATCHUP_BYTES_MAX };
+        if is_early && held <= bytes_max + bytes_max / EXCESS_FRACTION {
             return;
         }
         if !self.sending.is_empty() && held <= SENDING_BYTES_MAX {
@@ -137,9 +149,9 @@ impl Node {
             return;
         }
         let mut keep = self.config.catchup_entries;
-        if held > CATCHUP_BYTES_MAX {
+        if held > bytes_max {
             // The entries are large, so keep only the fraction that fits the size limit.
-            let share = CATCHUP_BYTES_MAX as u64 * 100 / held as u64;
+            let share = bytes_max as u64 * 100 / held as u64;
             let count = applied.0.saturating_sub(self.raft.log().base().index.0);
             keep = keep.min(count * share / 100);
         }

@@ -31,6 +31,7 @@ impl Node {
             is_learner: own.is_some_and(|own| own.is_learner),
             is_damaged: self.is_damaged(),
             is_alone: self.is_alone() && self.leads() && self.is_caught_up() && !self.is_stopping(),
+            is_electing: self.electing_until.is_some_and(|until| self.now < until),
         }
     }
 

@@ -65,8 +65,21 @@ pub(super) enum Shutdown {
     None,
     /// The member waits for a new leader, at most until this time.
     HandingOver(Moment),
+    /// The member has just given up leadership. Until this time it passes on the proposals of
+    /// members that do not know the new leader yet.
+    Lingering(Moment),
     /// The member ignores its peers, applies the committed entries, and commits the database.
     Draining,
     /// The member has stopped.
     Stopped,
+}
+
+impl Shutdown {
+    /// When the member starts to drain at the latest, if it is waiting for that.
+    pub(super) const fn deadline(self) -> Option<Moment> {
+        match self {
+            Self::HandingOver(until) | Self::Lingering(until) => Some(until),
+            Self::None | Self::Draining | Self::Stopped => None,
+        }
+    }
 }

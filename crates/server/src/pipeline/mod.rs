@@ -83,7 +83,8 @@ impl Pipeline {
     }
 
     pub(crate) fn has_leader(&self) -> bool {
-        self.0.member.status().leader != MemberId::NONE
+        let status = self.0.member.status();
+        status.leader != MemberId::NONE || status.is_electing
     }
 
     pub(crate) fn is_learner(&self) -> bool {

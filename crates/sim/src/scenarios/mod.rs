@@ -9,6 +9,7 @@
 
 mod compaction;
 mod crashes;
+mod failover;
 mod joining;
 mod leaders;
 mod leases;
@@ -61,6 +62,7 @@ pub const ALL: &[&[Scenario]] = &[
     repair::ALL,
     quota::ALL,
     leaders::ALL,
+    failover::ALL,
     links::ALL,
     priority::ALL,
     joining::ALL,

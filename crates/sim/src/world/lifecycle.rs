@@ -157,6 +157,9 @@ impl World {
             slot.lose_power(&mut self.rng)?;
         }
         self.trace(|| format!("{id} {how}"));
+        if killed {
+            self.refuse_all(id);
+        }
         self.links.reset_all(id);
         self.disconnect_clients(id);
         let down = within(&mut self.rng, DOWN_MAX);
@@ -178,6 +181,7 @@ impl World {
         slot.end_life();
         slot.end_machine_after_failed_sync(&mut self.rng)?;
         slot.errors = slot.disk.errors();
+        self.refuse_all(id);
         self.links.reset_all(id);
         self.disconnect_clients(id);
         let down = within(&mut self.rng, DOWN_MAX);
@@ -203,6 +207,7 @@ impl World {
         self.coverage.add(Mark::StoppedGracefully);
         slot.end_machine_after_failed_sync(&mut self.rng)?;
         self.trace(|| format!("{id} has stopped"));
+        self.refuse_all(id);
         self.links.reset_all(id);
         self.disconnect_clients(id);
         let down = within(&mut self.rng, DOWN_MAX);

@@ -98,6 +98,7 @@ enum Event {
     Snapshot { from: MemberId, to: MemberId, message: Box<proto::raftpb::Message>, file: Vec<u8> },
     SnapshotSent { at: MemberId, member: MemberId, ok: bool },
     Unreachable { at: MemberId, member: MemberId },
+    Refused { at: MemberId, member: MemberId },
     Start { member: MemberId, life: u32 },
     Fault(Fault),
     Housekeeping,
@@ -290,6 +291,7 @@ impl World {
                 self.input(at, Input::SnapshotSent { member, ok })?;
             }
             Event::Unreachable { at, member } => self.input(at, Input::Unreachable { member })?,
+            Event::Refused { at, member } => self.input(at, Input::Refused { member })?,
             Event::Start { member, life } => self.start(member, life)?,
             Event::Fault(fault) => self.inject(fault)?,
             Event::Housekeeping => self.housekeeping()?,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base::MemberId;
 use node::{Candidacy, Input, Priority, RoundTrips};
-use proto::raftpb::{Message, MessageType};
+use proto::raftpb::Message;
 
 use super::{Event, Failure, World, within};
 use crate::coverage::Mark;
@@ -60,7 +60,7 @@ impl World {
     fn send_message(&mut self, from: MemberId, to: MemberId, message: Message, delay: Duration) {
         let now = self.now();
         // Never duplicate a proposal; only its client may retry it.
-        let may_repeat = message.r#type() != MessageType::MsgProp;
+        let may_repeat = !peer::is_proposal(&message);
         let copies = 1 + u64::from(may_repeat && self.chance(self.network.repeat_one_in));
         self.coverage.add_if(copies > 1, Mark::MessageRepeated);
         for _ in 0..copies {
@@ -138,6 +138,11 @@ impl World {
             if matches!(kind, 1 | 3) || (kind == 4 && half) {
                 self.cut_link(other, victim);
             }
+            // A firewall that rejects connections makes a running member look dead.
+            if matches!((kind, half), (1 | 4, true)) {
+                self.refuse(victim, other);
+                self.refuse(other, victim);
+            }
         }
         let mark = match kind {
             1 => Mark::CutBothWays,
@@ -152,6 +157,22 @@ impl World {
     pub fn cut_link(&mut self, from: MemberId, to: MemberId) {
         self.cut.insert((from, to));
         self.links.reset(from, to);
+    }
+
+    /// Lets the member `at` find that `member` refuses connections, which takes a round trip.
+    pub fn refuse(&mut self, member: MemberId, at: MemberId) {
+        self.coverage.add(Mark::ConnectionRefused);
+        let when = self.now() + within(&mut self.rng, 2 * self.network.delay);
+        self.agenda.plan(when, Event::Refused { at, member });
+    }
+
+    /// Lets the members that can reach the machine of `member` find that its process has exited.
+    pub(super) fn refuse_all(&mut self, member: MemberId) {
+        for at in self.ids() {
+            if at != member && self.can_talk(at, member) {
+                self.refuse(member, at);
+            }
+        }
     }
 
     /// Cuts all links of one member.
