@@ -7,8 +7,11 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"quorate/compat/harness"
 )
@@ -229,6 +232,43 @@ func TestRestartMixedClusterAppliesNoWriteTwice(t *testing.T) {
 		}
 		c.checkWrites(t)
 	}, "QQE", "QEE")
+}
+
+// The Go client sends a write again after DeadlineExceeded. A member may therefore use that code only for a write that
+// it has never proposed, and not for one that is in the log of a leader that has lost its quorum.
+func TestRestartTimeoutInvitesNoSecondWrite(t *testing.T) {
+	t.Parallel()
+	for _, m := range []mix{"QQQ", "EEE"} {
+		t.Run(string(m), func(t *testing.T) {
+			t.Parallel()
+			c := launchRestartCluster(t, m, 0)
+			leader := c.WaitLeader()
+			conn, err := leader.Plain()
+			if err != nil {
+				t.Fatal(err)
+			}
+			put := func(key string, code *codes.Code) {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte(key)})
+				*code = status.Code(err)
+			}
+			for _, follower := range c.Others(leader) {
+				follower.Kill()
+			}
+			var proposed, held codes.Code
+			var early sync.WaitGroup
+			early.Go(func() { put("proposed", &proposed) })
+			for harness.FindLeader([]*harness.Member{leader}) != nil {
+				time.Sleep(20 * time.Millisecond)
+			}
+			put("held", &held)
+			early.Wait()
+			if proposed != codes.Unavailable || held != codes.DeadlineExceeded {
+				harness.Timing(t).Fatalf("the proposed write ended with %v, and the one without a leader with %v", proposed, held)
+			}
+		})
+	}
 }
 
 // The followers' election timeout is so long that they can act only on reset and refused connections. One follower

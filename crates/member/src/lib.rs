@@ -59,7 +59,7 @@ use network::{Mailbox, PeerSender, Received};
 pub use threads::pause::pause;
 use timeline::Timeline;
 pub use timeline::{Spent, Steps};
-use waiters::{Gone, Waiters};
+use waiters::{Gone, Waiters, Waiting};
 
 /// The major and minor etcd version that this server announces.
 const SERVER_VERSION: (u64, u64) = base::etcd::LINE;
@@ -67,6 +67,10 @@ const SERVER_VERSION: (u64, u64) = base::etcd::LINE;
 /// How long to wait for a membership change if the client sets no earlier deadline. etcd does not
 /// apply the request timeout to membership changes.
 const CONF_CHANGE_WAIT_MAX: Duration = Duration::from_secs(600);
+
+/// How long after the request timeout a caller still waits for the node to reject a proposal that
+/// has found no leader. The node's timer starts a little later than the caller's.
+const HELD_EXPIRY_WAIT: Duration = Duration::from_millis(200);
 
 /// Withdraws a proposal when its caller gives up. Otherwise the proposal would take effect once the
 /// cluster has a leader again.
@@ -437,19 +441,32 @@ impl Member {
             Ok(Err(Gone)) => return Err(Rejected::Stopped),
             Err(_) => {}
         }
-        // Read the ID back from the waiter, so that the future does not store it twice.
+        // Box this rare path, so that it does not enlarge the future of every proposal.
+        Box::pin(self.end_overdue(waiting, pending)).await
+    }
+
+    /// Ends a proposal that has had no response within the request timeout.
+    ///
+    /// etcd's Go client sends a write again if it fails with [`Rejected::DeadlineExceeded`]. That
+    /// error may therefore come only from the node, which knows that the write was never proposed.
+    async fn end_overdue(
+        &self,
+        mut waiting: Waiting<'_, Result<AppliedRequest, Rejected>>,
+        pending: WithdrawOnDrop<'_>,
+    ) -> Result<AppliedRequest, Rejected> {
+        let now = Instant::now();
+        let begun = now.checked_sub(self.0.request_timeout).unwrap_or(now);
+        if self.status().leader == MemberId::NONE
+            && let Ok(result) = tokio::time::timeout(HELD_EXPIRY_WAIT, &mut waiting).await
+        {
+            return pending.answered(result.unwrap_or(Err(Rejected::Stopped)));
+        }
         let id = RequestId(waiting.number());
         drop((waiting, pending));
         if self.0.links.removing.lock().contains(&id) {
-            // Box this rare path, so that it does not enlarge the future of every proposal.
-            return Box::pin(self.wait_for_compaction(id)).await;
+            return self.wait_for_compaction(id).await;
         }
-        // Without a leader, etcd's proposal blocks until the deadline, so report that error.
-        let has_leader = self.status().leader != MemberId::NONE;
-        // Compute the start time now instead of storing it, to keep the future small.
-        let (now, waited) = (Instant::now(), self.0.request_timeout);
-        let begun = now.checked_sub(waited).unwrap_or(now);
-        Err(if has_leader { self.timeout(begun) } else { Rejected::DeadlineExceeded })
+        Err(self.timeout(begun))
     }
 
     /// Waits until an applied physical compaction has removed its rows. There is no server-side
