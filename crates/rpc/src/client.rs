@@ -36,6 +36,10 @@ type Messages = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
 /// A future that resolves when the headers of the response arrive.
 type Exchange = BoxFuture<http::Response<Body>, StdError>;
 
+/// The extension of a request whose body is one message, which is available at once.
+#[derive(Clone, Copy)]
+pub(crate) struct SingleMessage;
+
 /// A gRPC client. Clones share the underlying connections.
 #[derive(Clone)]
 pub struct Client {
@@ -115,14 +119,14 @@ impl Client {
         let messages: Messages = Box::pin(requests.map(move |request| encode(&request)));
         let (sender, dropped) = oneshot::channel();
         let messages = Box::pin(UntilDropped { messages, dropped });
-        let encoded = self.stream(method.path, Ok(messages)).await?;
+        let encoded = self.stream(method.path, Ok(self.request(messages))).await?;
         Ok(Responses { _requests: Some(sender), ..Responses::new(method, encoded) })
     }
 
     /// Like [`Client::unary`], for a request and a response that are encoded.
     pub fn unary_encoded(&self, request: EncodedRequest) -> BoxFuture<Bytes, Status> {
         let (mut grpc, path) = (self.grpc(), PathAndQuery::from_static(request.path));
-        let request = self.single(request).map(|message| self.request(message));
+        let request = self.single(request);
         Box::pin(async move {
             grpc.client_streaming(request?, path, Plain).await.map(Response::into_inner)
         })
@@ -137,22 +141,23 @@ impl Client {
     }
 
     /// Checks the size of a request, and turns it into a stream of one message.
-    fn single(&self, request: EncodedRequest) -> Result<Messages, Status> {
+    fn single(&self, request: EncodedRequest) -> Result<Request<Messages>, Status> {
         let (size, max) = (request.message.len(), self.request_bytes_max);
         if size > max {
             let reason = format!("trying to send message larger than max ({size} vs. {max})");
             return Err(Status::resource_exhausted(reason));
         }
-        Ok(Box::pin(tokio_stream::once(request.message)))
+        let mut request = self.request(Box::pin(tokio_stream::once(request.message)));
+        request.extensions_mut().insert(SingleMessage);
+        Ok(request)
     }
 
     fn stream(
         &self,
         path: &'static str,
-        messages: Result<Messages, Status>,
+        request: Result<Request<Messages>, Status>,
     ) -> BoxFuture<Streaming<Bytes>, Status> {
         let (mut grpc, path) = (self.grpc(), PathAndQuery::from_static(path));
-        let request = messages.map(|messages| self.request(messages));
         Box::pin(
             async move { grpc.streaming(request?, path, Plain).await.map(Response::into_inner) },
         )

@@ -8,9 +8,9 @@
 //! The proxy stays with one member for as long as that member works, so that revisions do not go
 //! backwards. A member under repair rejects calls as a learner does, and also causes a failover.
 //!
-//! *Invariants.* 1. A call that was not sent, or that a learner rejected, is tried on each member
-//! at most [`ROUNDS_MAX`] times. Other calls are resent only if the caller marks them as safe. 2. A
-//! long-lived stream fails when the proxy moves to another member.
+//! *Invariants.* 1. A call that was not sent, or that a learner or a GOAWAY rejected, is tried on
+//! each member at most [`ROUNDS_MAX`] times. Other calls are resent only if the caller marks them
+//! as safe. 2. A long-lived stream fails when the proxy moves to another member.
 //!
 //! *Absent.* Generated clients. Responses are forwarded unchanged, including status codes and
 //! fields that this proxy does not know.
@@ -25,7 +25,7 @@ use http::{HeaderMap, HeaderValue, header};
 use node::requests::Code;
 use parking_lot::Mutex;
 use prost::Message;
-use rpc::{EndpointError, Unanswered, root_cause};
+use rpc::{EndpointError, root_cause};
 use telemetry::log;
 use tokio::sync::{mpsc, watch};
 
@@ -41,6 +41,10 @@ const ROUNDS_MAX: usize = 2;
 
 /// How many times a read is resent after the connection to its member broke.
 const RESENDS_MAX: usize = 3;
+
+/// How long a watch stream is still read after a failover. A member that stops ends the stream with
+/// progress notifications, without which a quiet watch may resume from a compacted revision.
+const WATCH_GRACE: Duration = Duration::from_millis(500);
 
 /// The error message that ends streams at a failover. Its code, `Unavailable`, makes clients retry.
 const MOVED: &str = "grpc-proxy: the proxy has moved to another member";
@@ -60,14 +64,22 @@ pub(super) struct Current {
 pub(super) struct Moved {
     current: watch::Receiver<Current>,
     moves: u64,
+    /// How long after the failover the signal fires.
+    grace: Duration,
+    /// When the signal fires. `None` until the failover has been noticed.
+    due: Option<Instant>,
 }
 
 impl Moved {
-    /// Waits for the failover, and returns the status with which to end a stream.
+    /// Waits for the failover, and returns the status with which to end a stream. Cancel-safe.
     pub(super) async fn wait(&mut self) -> Status {
         let moves = self.moves;
         // This fails only when the proxy shuts down, which also ends the stream.
         let _is_gone = self.current.wait_for(|current| current.moves != moves).await.is_err();
+        if !self.grace.is_zero() {
+            let due = *self.due.get_or_insert(Instant::now() + self.grace);
+            tokio::time::sleep_until(due.into()).await;
+        }
         Status::new(Code::Unavailable, MOVED)
     }
 }
@@ -153,7 +165,8 @@ impl Upstream {
 
     /// Returns a signal that fires when the proxy fails over from the member `from`.
     pub(super) fn moved(&self, from: &Current) -> Moved {
-        Moved { current: self.current.subscribe(), moves: from.moves }
+        let current = self.current.subscribe();
+        Moved { current, moves: from.moves, grace: Duration::ZERO, due: None }
     }
 
     /// The number of configured members.
@@ -248,15 +261,20 @@ impl Upstream {
                 status = moved.wait() => return Err((status, copy)),
             },
         };
-        let response = response.map_err(|Unanswered { error, unsent }| {
-            let reason = root_cause(&error).to_string();
-            match unsent {
-                Some(unsent) => {
-                    (ConnectError::Unreachable(reason).into(), Some(unsent.into_body()))
-                }
-                None => (lost(&reason), None),
+        let response = match response {
+            Ok(response) => response,
+            Err(failed) => {
+                let reason = root_cause(&failed.error).to_string();
+                let copy = copy.filter(|_| failed.is_turned_away());
+                return Err(match failed.unsent.map(|unsent| unsent.into_body()).or(copy) {
+                    Some(body) => (ConnectError::Unreachable(reason).into(), Some(body)),
+                    None => (lost(&reason), None),
+                });
             }
-        })?;
+        };
+        if let Some(moved) = moved.as_mut().filter(|_| method == Method::Watch) {
+            moved.grace = WATCH_GRACE;
+        }
         Responses::of(response, self.received_bytes_max, moved).map_err(|status| {
             if !is_learner(&status) {
                 return (status, None);

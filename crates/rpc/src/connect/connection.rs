@@ -91,6 +91,15 @@ pub struct Unanswered<B> {
     pub unsent: Option<Box<Request<B>>>,
 }
 
+impl<B> Unanswered<B> {
+    /// Whether the server's GOAWAY has excluded the request. It then had no effect, so a copy of it
+    /// can be sent on another connection.
+    pub fn is_turned_away(&self) -> bool {
+        let cause = self.error.source().and_then(|cause| cause.downcast_ref::<h2::Error>());
+        cause.is_some_and(|cause| cause.is_go_away() && cause.is_remote())
+    }
+}
+
 impl<B: Body<Data = Bytes, Error: Into<StdError>> + Send + Unpin + 'static> Connection<B> {
     /// Connects to `target` and waits for the server's HTTP/2 settings. The returned task finishes
     /// when the connection stops accepting requests.
@@ -150,7 +159,11 @@ impl<B: Body<Data = Bytes, Error: Into<StdError>> + Send + Unpin + 'static> Conn
             Ok(response) => Ok(response.map(|body| ResponseBody { body, _connection: self })),
             Err(mut error) => {
                 let unsent = error.take_message().map(Box::new);
-                Err(Unanswered { error: error.into_error(), unsent })
+                let failed = Unanswered { error: error.into_error(), unsent };
+                if failed.is_turned_away() {
+                    self.retire();
+                }
+                Err(failed)
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Keeps a connection to every endpoint, and sends requests round robin over the ready ones.
 //!
-//! *Invariants.* A request moves to another connection only if it was certainly not sent. While no
-//! connection is ready, requests wait; the caller sets the timeout.
+//! *Invariants.* A request moves to another connection only if the server has certainly not
+//! accepted it. While no connection is ready, requests wait; the caller sets the timeout.
 //!
 //! *Contract.* grpc-go's `round_robin` policy with `WaitForReady`, which `client/v3` of etcd v3.7
 //! uses. The backoff between connection attempts is shorter here.
@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Frame;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -18,7 +20,8 @@ use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 
 use super::connection::for_tonic;
-use crate::{Client, ConnectError, Connection, Http2, Target, Unanswered};
+use crate::client::SingleMessage;
+use crate::{Client, ConnectError, Connection, Http2, ResponseBody, Target, Unanswered};
 
 /// The timeout for opening a connection, including the TLS and HTTP/2 handshakes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -122,7 +125,27 @@ impl Shared {
         open.find(|connection| connection.takes_calls()).cloned()
     }
 
-    async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+    async fn send(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
+        if request.extensions().get::<SingleMessage>().is_none() {
+            return for_tonic(self.send_once(request).await.map_err(|failed| failed.error));
+        }
+        let (head, body) = request.into_parts();
+        let message = body.collect().await?.to_bytes();
+        loop {
+            let frames = tokio_stream::once(Ok::<_, Status>(Frame::data(message.clone())));
+            let copy = Request::from_parts(head.clone(), Body::new(StreamBody::new(frames)));
+            match self.send_once(copy).await {
+                Err(failed) if failed.is_turned_away() => {}
+                response => return for_tonic(response.map_err(|failed| failed.error)),
+            }
+        }
+    }
+
+    /// Sends a request on the first connection that takes it.
+    async fn send_once(
+        &self,
+        mut request: Request<Body>,
+    ) -> Result<Response<ResponseBody<Body>>, Unanswered<Body>> {
         let mut states = self.states.subscribe();
         loop {
             let Some(connection) = self.pick(&states.borrow_and_update()) else {
@@ -132,7 +155,7 @@ impl Shared {
             };
             match connection.send(request).await {
                 Err(Unanswered { unsent: Some(unsent), .. }) => request = *unsent,
-                response => return for_tonic(response.map_err(|failed| failed.error)),
+                response => return response,
             }
         }
     }
@@ -144,7 +167,7 @@ mod tests {
 
     use http_body_util::Empty;
     use hyper_util::rt::{TokioExecutor, TokioIo};
-    use tokio::io::AsyncWriteExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
     use tokio::sync::Notify;
     use tokio::time::timeout;
@@ -206,6 +229,34 @@ mod tests {
             send(&pool).await.unwrap();
         }
         assert!(counts.iter().all(|count| count.load(Ordering::SeqCst) > 100), "{counts:?}");
+    }
+
+    #[tokio::test]
+    async fn a_request_that_a_goaway_excludes_is_sent_again() {
+        const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+        const GOAWAY_BEFORE_ANY_STREAM: [u8; 17] =
+            [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+        const MESSAGE: &str = "the message";
+        let (listener, target) = listener().await;
+        let served = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&served);
+        let server = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            stream.write_all(&SETTINGS).await.unwrap();
+            let mut received = Vec::new();
+            while !String::from_utf8_lossy(&received).contains(MESSAGE) {
+                assert!(stream.read_buf(&mut received).await.unwrap() > 0);
+            }
+            stream.write_all(&GOAWAY_BEFORE_ANY_STREAM).await.unwrap();
+            serve(listener, counter, usize::MAX);
+            stream
+        });
+        let request = Request::builder().uri("/a/b").extension(SingleMessage);
+        let request = request.body(Body::new(MESSAGE.to_owned())).unwrap();
+        let pool = pool(vec![target]);
+        timeout(Duration::from_secs(20), pool.shared.send(request)).await.unwrap().unwrap();
+        assert_eq!(served.load(Ordering::SeqCst), 1);
+        server.await.unwrap();
     }
 
     /// Waits until `count` endpoints have failed, and returns their errors.
