@@ -60,6 +60,11 @@ impl Transfers {
         Some(Completion::TicketRefused(ticket, refused))
     }
 
+    /// Lets the requests that wait for `former` wait for `next` instead.
+    pub(crate) fn redirect(&mut self, former: MemberId, next: MemberId) {
+        self.waiting.iter_mut().filter(|wait| wait.to == former).for_each(|wait| wait.to = next);
+    }
+
     /// Completes the requests whose target is now the leader, and fails those that have timed out.
     pub(crate) fn answer(
         &mut self,

@@ -192,6 +192,8 @@ pub struct Node {
     led_last: bool,
     /// When this member last learned that another member leads in its place.
     succeeded: Option<Moment>,
+    /// The candidates for the leadership of this member, best first, once it is about to stop.
+    successors: Vec<MemberId>,
     /// When this member was removed from the cluster. Cleared once the removal is reported.
     removed: Option<Moment>,
     shutdown: Shutdown,
@@ -281,6 +283,7 @@ impl Node {
             elected: None,
             led_last: false,
             succeeded: None,
+            successors: Vec::new(),
             removed: None,
             shutdown: Shutdown::None,
             completions: Vec::new(),
@@ -345,7 +348,10 @@ impl Node {
                 self.priorities.note_unreachable(member);
                 self.raft.report_unreachable(member);
             }
-            Input::Refused { member } => self.suspect(member),
+            Input::Refused { member } => {
+                self.suspect(member);
+                self.replace_successor(member);
+            }
             Input::SnapshotSent { member, ok } => self.snapshot_sent(member, ok),
             Input::SnapshotReceived { message } => self.snapshot_received(*message),
             Input::MemberVersions { versions } => self.own_proposals.note_versions(versions),

@@ -64,7 +64,7 @@ impl Raft {
         self.suspicion.as_ref().is_some_and(|it| it.is_contender) && self.can_campaign()
     }
 
-    /// Starts a new round of probes. Earlier grants expire: their senders may hear the leader again.
+    /// Starts a new round of probes. Earlier grants expire, as the leader may be back.
     pub(crate) fn probe_all(&mut self) {
         if !self.is_contender() {
             return;

@@ -30,17 +30,29 @@ impl Node {
     }
 
     pub(super) fn hand_over_before_stop(&mut self, voters: Vec<MemberId>, ticket: Ticket) {
-        let best = self.successors(voters).first().copied();
+        self.rank_successors(voters);
+        let best = self.successors.first().copied();
         self.begin_transfer(best.unwrap_or(MemberId::NONE), ticket);
     }
 
     /// Orders the candidates for the leadership of a member that stops. Writes pause until the
     /// successor has the complete log, so among equal priorities the longest log comes first.
-    fn successors(&self, mut candidates: Vec<MemberId>) -> Vec<MemberId> {
+    fn rank_successors(&mut self, mut candidates: Vec<MemberId>) {
         let tracker = self.raft.tracker();
         let fitness = |id| tracker.progress(id).map(|it| (it.recent_active, it.matched));
         candidates.sort_by_key(|id| Reverse(fitness(*id)));
-        self.priorities.rank(candidates)
+        self.successors = self.priorities.rank(candidates);
+    }
+
+    /// Turns to the next successor if the chosen one is gone, as when both were told to stop.
+    pub(super) fn replace_successor(&mut self, gone: MemberId) {
+        self.successors.retain(|id| *id != gone);
+        if self.raft.transferee() == Some(gone)
+            && hand_over(&mut self.raft, &self.successors)
+            && let Some(next) = self.raft.transferee()
+        {
+            self.transfers.redirect(gone, next);
+        }
     }
 
     fn begin_transfer(&mut self, to: MemberId, ticket: Ticket) {
@@ -57,8 +69,8 @@ impl Node {
         }
         self.held.refuse(&Rejected::Stopped, &mut self.completions);
         self.refuse_changes();
-        let successors = self.successors(connected.to_vec());
-        if hand_over(&mut self.raft, &successors) {
+        self.rank_successors(connected.to_vec());
+        if hand_over(&mut self.raft, &self.successors) {
             self.shutdown = Shutdown::HandingOver(self.now + self.election());
         } else {
             self.linger();

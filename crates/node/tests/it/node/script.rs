@@ -557,6 +557,7 @@ impl Runner {
                 let ok = args.text("ok") != Some("false");
                 self.node()?.handle(Input::SnapshotSent { member, ok });
             }
+            "refused" => self.node()?.handle(Input::Refused { member }),
             "unreachable" => self.node()?.handle(Input::Unreachable { member }),
             "damaged" => {
                 let by = match args.text("by") {
