@@ -3,6 +3,8 @@ package compat
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -10,9 +12,19 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+	"go.uber.org/zap"
 
 	"quorate/compat/harness"
 )
+
+// slowTestKinds returns the products for a test in which etcd waits for a timeout. Only a full run includes etcd.
+func slowTestKinds() []harness.Kind {
+	if harness.Full() {
+		return []harness.Kind{harness.Ours, harness.Real}
+	}
+	return []harness.Kind{harness.Ours}
+}
 
 // untilEvent reads a watcher up to its first event or error, and counts the progress notifications before that.
 func untilEvent(t *testing.T, watcher clientv3.WatchChan) (notifications int, err error) {
@@ -31,11 +43,7 @@ func untilEvent(t *testing.T, watcher clientv3.WatchChan) (notifications int, er
 // watchers. etcd cancels both. Quorate resumes both, and sends nothing unrequested to the other watchers.
 func TestPlannedStopResumesQuietWatchers(t *testing.T) {
 	t.Parallel()
-	kinds := []harness.Kind{harness.Ours}
-	if harness.Full() {
-		kinds = append(kinds, harness.Real) // etcd takes 7 s to stop while a watch is open
-	}
-	for _, kind := range kinds {
+	for _, kind := range slowTestKinds() {
 		t.Run(kind.String(), func(t *testing.T) {
 			t.Parallel()
 			c := harness.LaunchCluster(t, false, []harness.Kind{kind})
@@ -71,6 +79,92 @@ func TestPlannedStopResumesQuietWatchers(t *testing.T) {
 			expect("quiet, asking for progress", quietAsking, notifications, err)
 			expect("recent", recent, 0, nil)
 			expect("future", future, 0, nil)
+		})
+	}
+}
+
+// TestPlannedStopBehindTheProxy restarts each member under a load of writes, so that the gRPC proxy must leave its member.
+// No write fails, and quiet watchers survive although their last responses are compacted.
+func TestPlannedStopBehindTheProxy(t *testing.T) {
+	t.Parallel()
+	c := launchRestartCluster(t, "QQQ", 0)
+	p := startProxy(t, gatewayBins(t)[1], harness.Endpoints(c.Members))
+	client := resultOf(clientv3.New(clientv3.Config{Endpoints: []string{p.address}, Logger: zap.NewNop()}))(t)
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	// Watchers of different ranges are not merged. Their notifications take longer than the proxy's failover.
+	quiet := make([]clientv3.WatchChan, 500)
+	for i := range quiet {
+		quiet[i] = client.Watch(ctx, "key", clientv3.WithRange(fmt.Sprint("key", i)))
+	}
+
+	var (
+		workers  sync.WaitGroup
+		revision atomic.Int64
+		isEnding atomic.Bool
+	)
+	defer workers.Wait()
+	defer isEnding.Store(true)
+	for range restartWriters {
+		workers.Go(func() {
+			for ; !isEnding.Load(); time.Sleep(restartPace) {
+				response, err := client.Put(ctx, "other", "")
+				if err != nil {
+					harness.Timing(t).Errorf("a write failed: %v", err)
+					return
+				}
+				revision.Store(response.Header.Revision)
+			}
+		})
+	}
+	for _, m := range c.Members {
+		goal := revision.Load() + restartWrites
+		eventually(t, "writes succeed", func() bool { return revision.Load() >= goal })
+		// Only a watcher that has resumed on the proxy's current member is safe from the compaction.
+		eventually(t, "the watchers have resumed", func() bool {
+			return slices.ContainsFunc(c.Members, func(m *harness.Member) bool { return watchersOf(t, m) > len(quiet) })
+		})
+		resultOf(client.Compact(ctx, goal))(t)
+		harness.MustStop(t, m)
+		c.Start(m)
+	}
+	resultOf(client.Put(ctx, "key", ""))(t)
+	for _, watcher := range quiet {
+		if notifications, err := untilEvent(t, watcher); notifications != 0 || err != nil {
+			harness.Timing(t).Fatalf("a quiet watcher got %d notifications and the error %v", notifications, err)
+		}
+	}
+}
+
+// TestPlannedStopLetsALockWaiterFinish gives a waiting Lock call its turn some seconds after the signal.
+func TestPlannedStopLetsALockWaiterFinish(t *testing.T) {
+	t.Parallel()
+	for _, kind := range slowTestKinds() {
+		t.Run(kind.String(), func(t *testing.T) {
+			t.Parallel()
+			c := harness.LaunchCluster(t, false, []harness.Kind{kind})
+			client := c.Client()
+			lock := func(ttl int64) error {
+				lease, err := client.Grant(t.Context(), ttl)
+				if err == nil {
+					request := &v3lockpb.LockRequest{Name: []byte("lock"), Lease: int64(lease.ID)}
+					_, err = v3lockpb.NewLockClient(client.ActiveConnection()).Lock(t.Context(), request)
+				}
+				return err
+			}
+			if err := lock(3); err != nil {
+				t.Fatal(err)
+			}
+			granted := make(chan error, 1)
+			go func() { granted <- lock(60) }()
+			eventually(t, "the second call waits", func() bool {
+				return len(granted) > 0 || resultOf(client.Get(t.Context(), "lock", clientv3.WithPrefix()))(t).Count == 2
+			})
+			harness.MustStop(t, c.Members[0])
+			if err := <-granted; err != nil {
+				harness.Timing(t).Errorf("the waiter did not get the lock: %v", err)
+			}
 		})
 	}
 }

@@ -238,10 +238,10 @@ func TestRestartMixedClusterAppliesNoWriteTwice(t *testing.T) {
 // it has never proposed, and not for one that is in the log of a leader that has lost its quorum.
 func TestRestartTimeoutInvitesNoSecondWrite(t *testing.T) {
 	t.Parallel()
-	for _, m := range []mix{"QQQ", "EEE"} {
-		t.Run(string(m), func(t *testing.T) {
+	for _, kind := range slowTestKinds() {
+		t.Run(kind.String(), func(t *testing.T) {
 			t.Parallel()
-			c := launchRestartCluster(t, m, 0)
+			c := harness.LaunchCluster(t, false, []harness.Kind{kind, kind, kind})
 			leader := c.WaitLeader()
 			conn, err := leader.Plain()
 			if err != nil {

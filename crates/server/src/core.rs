@@ -102,8 +102,10 @@ pub(crate) enum Phase {
     Serving,
     /// No new connections are accepted. Running requests finish, and streams wind down.
     Stopping,
-    /// Streams and lock waiters that have not finished by themselves are ended.
+    /// Streams that have not finished by themselves are ended.
     Closing,
+    /// The grace period is almost over. Lock waiters leave their queues.
+    Aborting,
 }
 
 impl Phase {

@@ -462,16 +462,23 @@ impl Running {
     }
 }
 
-/// How long streams and lock waiters may take to finish by themselves when the member stops.
+/// How long streams may take to finish by themselves when the member stops.
 const WIND_DOWN_MAX: Duration = Duration::from_secs(1);
+
+/// The last part of the grace period of a stop, in which lock waiters get their error.
+const ABORT_TIME: Duration = Duration::from_millis(250);
 
 /// Transfers leadership, closes streams, waits for open requests, and closes the member's files.
 async fn stop(phase: &watch::Sender<Phase>, all_closed: &mut mpsc::Receiver<()>, member: &Member) {
     phase.send_replace(Phase::Stopping);
     // Nothing is sent on the channel; it closes with the last connection.
     let closed = async {
-        let _still_open = tokio::time::timeout(WIND_DOWN_MAX, all_closed.recv()).await;
-        phase.send_replace(Phase::Closing);
+        let begun = tokio::time::Instant::now();
+        let waiters_max = member.request_timeout().saturating_sub(ABORT_TIME);
+        for (after, next) in [(WIND_DOWN_MAX, Phase::Closing), (waiters_max, Phase::Aborting)] {
+            let _still_open = tokio::time::timeout_at(begun + after, all_closed.recv()).await;
+            phase.send_replace(next);
+        }
         all_closed.recv().await
     };
     // Open requests get the same grace period as in etcd.

@@ -175,7 +175,8 @@ pub(crate) async fn time_to_live(
     if core.member.is_leader() && confirm_leadership(core).await {
         wait_applied(core).await?;
         match time_to_live_here(core, request).await {
-            Err(Rejected::LeaderChanged) if !core.member.is_leader() => {}
+            // The leadership has just ended, or has not reached the lessor yet.
+            Err(Rejected::LeaderChanged) => {}
             answer => return answer,
         }
     }

@@ -240,7 +240,7 @@ impl OwnKey {
         let keys = WatchedKeys { key: &self.queue.prefix, range_end: &self.queue.end };
         tokio::select! {
             gone = permit.while_permitted(&keys, all_gone) => gone?,
-            () = Phase::Closing.reached(&mut phase) => {
+            () = Phase::Aborting.reached(&mut phase) => {
                 return Err(Rejected::Stopped.into());
             }
         }
