@@ -119,6 +119,12 @@ async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome 
     let (settings, prefix) = (Rc::new(settings), &[name, b"/"].concat());
     let client = Client::connect_unbounded(&settings).await?;
     let lost = |_| fail("elect: observer lost");
+    // After a compaction, the search finds the same leader again.
+    let mut shown = 0;
+    let mut show_once = |header, leader: KeyValue| {
+        let is_new = std::mem::replace(&mut shown, leader.mod_revision) != leader.mod_revision;
+        if is_new { show(printer, header, leader) } else { Ok(()) }
+    };
     loop {
         let response = client.send_repeatable(&rpc::kv::RANGE, &first_created(prefix)).await;
         let response = response.map_err(lost)?;
@@ -135,7 +141,7 @@ async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome 
             },
         };
         let (key, start) = (leader.key.clone(), header.revision + 1);
-        show(printer, header, leader)?;
+        show_once(header, leader)?;
         let mut follower = Follower::new(Rc::clone(&settings), (key, Bytes::new()), start);
         'reign: loop {
             let response = match follower.next().await {
@@ -148,7 +154,7 @@ async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome 
                 if is_deletion(&event) {
                     break 'reign;
                 }
-                show(printer, header, event.kv.unwrap_or_default())?;
+                show_once(header, event.kv.unwrap_or_default())?;
             }
         }
     }
