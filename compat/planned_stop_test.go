@@ -169,6 +169,32 @@ func TestPlannedStopLetsALockWaiterFinish(t *testing.T) {
 	}
 }
 
+// TestPlannedStopRemovesTheKeysOfWaiters stops a member on which many Lock calls wait. Their keys would block the lock.
+func TestPlannedStopRemovesTheKeysOfWaiters(t *testing.T) {
+	t.Parallel()
+	const calls = 300
+	c := launchRestartCluster(t, "QQQ", 0)
+	leader := c.WaitLeader()
+	others := c.ClientOf(c.Others(leader)...)
+	locks := v3lockpb.NewLockClient(resultOf(leader.Plain())(t))
+	keys := func() int64 { return resultOf(others.Get(t.Context(), "lock", clientv3.WithPrefix()))(t).Count }
+	var callers sync.WaitGroup
+	for range calls {
+		callers.Go(func() {
+			if lease, err := others.Grant(t.Context(), 600); err == nil {
+				// One call gets the lock, and the others fail.
+				_, _ = locks.Lock(t.Context(), &v3lockpb.LockRequest{Name: []byte("lock"), Lease: int64(lease.ID)})
+			}
+		})
+	}
+	eventually(t, "all calls have a key", func() bool { return keys() == calls })
+	harness.MustStop(t, leader)
+	callers.Wait()
+	if left := keys(); left != 1 {
+		harness.Timing(t).Errorf("%d keys are left, want only the holder's", left)
+	}
+}
+
 // TestPlannedStopFailsNoLeaseRequest stops the leader while single renewals and TTL queries go to all members.
 func TestPlannedStopFailsNoLeaseRequest(t *testing.T) {
 	t.Parallel()

@@ -60,6 +60,8 @@ pub(crate) struct Api {
     pub(crate) backup: Option<Arc<backup::Service>>,
     /// Limits the number of calls that wait for a lock or an election.
     pub(crate) lock_waiters: Semaphore,
+    /// Has a receiver for each key of such a call that may still have to be deleted.
+    pub(crate) guarded_keys: tokio::sync::watch::Sender<()>,
     /// Limits the number of snapshots that are sent to clients at the same time.
     pub(crate) snapshots: Semaphore,
     /// The number of snapshot requests that wait for a permit or for memory.
@@ -113,6 +115,7 @@ impl Api {
             memory,
             backup,
             lock_waiters: Semaphore::new(LOCK_WAITERS_MAX),
+            guarded_keys: tokio::sync::watch::Sender::new(()),
             snapshots: Semaphore::new(SNAPSHOTS_SERVED_MAX),
             waiting_snapshots: Gauge::default(),
             native: Arc::default(),

@@ -432,7 +432,7 @@ impl Running {
             all_closed.close();
         }
         tokio::select! {
-            () = stop(&phase, &mut all_closed, &member) => {
+            () = stop(&phase, &mut all_closed, &api) => {
                 if let Some(auditor) = &api.auditor {
                     auditor.flush();
                 }
@@ -468,8 +468,12 @@ const WIND_DOWN_MAX: Duration = Duration::from_secs(1);
 /// The last part of the grace period of a stop, in which lock waiters get their error.
 const ABORT_TIME: Duration = Duration::from_millis(250);
 
+/// How long a stop then waits for the keys of these waiters to be deleted. They block the lock.
+const KEY_REMOVAL_MAX: Duration = Duration::from_secs(3);
+
 /// Transfers leadership, closes streams, waits for open requests, and closes the member's files.
-async fn stop(phase: &watch::Sender<Phase>, all_closed: &mut mpsc::Receiver<()>, member: &Member) {
+async fn stop(phase: &watch::Sender<Phase>, all_closed: &mut mpsc::Receiver<()>, api: &Api) {
+    let member = &api.member;
     phase.send_replace(Phase::Stopping);
     // Nothing is sent on the channel; it closes with the last connection.
     let closed = async {
@@ -488,6 +492,9 @@ async fn stop(phase: &watch::Sender<Phase>, all_closed: &mut mpsc::Receiver<()>,
     let (drained, ()) = tokio::join!(drained, member.hand_over());
     if drained.is_err() {
         log::warn("closing client connections whose requests did not finish in time").emit();
+    }
+    if tokio::time::timeout(KEY_REMOVAL_MAX, api.guarded_keys.closed()).await.is_err() {
+        log::warn("the keys of some lock waiters remain until their leases expire").emit();
     }
     member.stop().await;
 }

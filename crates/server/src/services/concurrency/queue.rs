@@ -265,6 +265,8 @@ pub(super) struct KeyGuard {
     permit: Permit,
     own_key: OwnKey,
     is_armed: bool,
+    /// Delays a stop of the member until the key is kept or deleted.
+    unsettled: tokio::sync::watch::Receiver<()>,
 }
 
 impl KeyGuard {
@@ -272,7 +274,8 @@ impl KeyGuard {
     /// owner may already hold the lock that it is requesting again.
     pub(super) fn new(permit: &Permit, enqueued: &Enqueued) -> Self {
         let is_armed = enqueued.before.is_none();
-        Self { permit: permit.clone(), own_key: enqueued.own_key.clone(), is_armed }
+        let unsettled = permit.guarded_keys.subscribe();
+        Self { permit: permit.clone(), own_key: enqueued.own_key.clone(), is_armed, unsettled }
     }
 
     /// Keeps the key, because its owner is about to receive a response.
@@ -293,7 +296,12 @@ impl Drop for KeyGuard {
         }
         // Without a runtime the process is exiting. The key is then deleted when its lease expires.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(leave(self.permit.clone(), self.own_key.clone()));
+            let leaving = leave(self.permit.clone(), self.own_key.clone());
+            let unsettled = self.unsettled.clone();
+            runtime.spawn(async move {
+                leaving.await;
+                drop(unsettled);
+            });
         }
     }
 }
