@@ -169,7 +169,8 @@ func TestPlannedStopLetsALockWaiterFinish(t *testing.T) {
 	}
 }
 
-// TestPlannedStopRemovesTheKeysOfWaiters stops a member on which many Lock calls wait. Their keys would block the lock.
+// TestPlannedStopRemovesTheKeysOfWaiters stops a member just as many waiting Lock calls lose their connection. Their keys
+// would block the lock.
 func TestPlannedStopRemovesTheKeysOfWaiters(t *testing.T) {
 	t.Parallel()
 	const calls = 300
