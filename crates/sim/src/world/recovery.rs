@@ -107,8 +107,10 @@ impl World {
                 .get(&id)
                 .is_none_or(|slot| slot.absence != Absence::Down && slot.member.is_none())
         };
+        // A member under repair is not healed: the only copy that it can get may be left out.
+        let is_damaged = |id| self.member_ref(id).is_some_and(|it| it.status().is_damaged);
         let mut left_out: BTreeSet<MemberId> =
-            voters.iter().copied().filter(|id| lost(self, *id)).collect();
+            voters.iter().copied().filter(|id| lost(self, *id) || is_damaged(*id)).collect();
         while left_out.len() < spare {
             left_out.insert(*self.rng.pick(&voters));
         }
