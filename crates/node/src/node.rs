@@ -67,7 +67,7 @@ const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// Appends that a follower may leave unacknowledged, as in etcd.
 const INFLIGHT_MESSAGES_MAX: usize = 512;
 
-/// For how many ticks an election that replaces a known leader does not count as the lack of one.
+/// For how many ticks after the start of an election [`crate::Status::is_electing`] stays set.
 const ELECTING_TICKS: u32 = 3;
 
 /// The context of the read index request that checks, after the process was paused, that the leader
@@ -182,6 +182,8 @@ pub struct Node {
     /// Repair events to be logged, until the caller takes them.
     repair_steps: VecDeque<RepairStep>,
     leader: MemberId,
+    /// The last leader whose process seemed to be gone, until the caller takes it.
+    suspected_leader: Option<MemberId>,
     /// The last term in which this member knew a leader.
     leader_term: Term,
     /// Set if an election has ended the term of a known leader; see [`crate::Status::is_electing`].
@@ -192,7 +194,7 @@ pub struct Node {
     led_last: bool,
     /// When this member last learned that another member leads in its place.
     succeeded: Option<Moment>,
-    /// The candidates for the leadership of this member, best first, once it is about to stop.
+    /// The members that may take over as leader, best first. Empty until this member stops.
     successors: Vec<MemberId>,
     /// When this member was removed from the cluster. Cleared once the removal is reported.
     removed: Option<Moment>,
@@ -278,6 +280,7 @@ impl Node {
             repaired_at: None,
             repair_steps: VecDeque::new(),
             leader: MemberId::NONE,
+            suspected_leader: None,
             leader_term: Term::default(),
             electing_until: None,
             elected: None,
@@ -435,9 +438,9 @@ impl Node {
 
     /// Tells raft that the process of `member` seems to be gone.
     fn suspect(&mut self, member: MemberId) {
-        if !self.ignores_peers() {
-            let may_lead = !self.is_stopping() && !self.is_damaged();
-            self.raft.suspect(member, may_lead);
+        let may_lead = !self.is_stopping() && !self.is_damaged();
+        if !self.ignores_peers() && self.raft.suspect(member, may_lead) {
+            self.suspected_leader = Some(member);
         }
     }
 

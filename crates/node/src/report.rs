@@ -29,8 +29,8 @@ pub struct Status {
     /// Whether this member is the only member, leads, and has applied an entry of its term. Its
     /// published view then has every acknowledged write, so reads need no read index.
     pub is_alone: bool,
-    /// Whether the leader has just been given up for an election that is in progress. Requests that
-    /// require a leader then wait for the result, instead of failing.
+    /// Whether an election to replace a known leader has just begun. Requests that require a leader
+    /// then wait for its result, instead of failing.
     pub is_electing: bool,
 }
 

@@ -2,8 +2,8 @@
 //! is gone.
 //!
 //! ```text
-//!  suspect_leader ─► probe (a pre-vote) on every tick ─► a quorum grants it ─► election
-//!         └─ any message from the leader ends the suspicion
+//!  suspect ─► probe (a pre-vote) on every tick ─► a quorum grants it ─► election
+//!     └─ any message from the leader ends the suspicion
 //! ```
 //!
 //! *Invariants.*
@@ -12,8 +12,8 @@
 //! 2. The election timer keeps running. If the probes fail, the election is held when it would have
 //!    been held without them.
 //! 3. All members suspect a dead leader at the same moment, so they would split the vote. A member
-//!    therefore rejects the probe of a rival with a lower rank, and stops probing once it has
-//!    granted a pre-vote.
+//!    therefore rejects the probe of a rival with the same log and a higher ID, and stops probing
+//!    once it has granted a pre-vote.
 //!
 //! *Contract.* None; see decision 075.
 
@@ -41,18 +41,15 @@ pub(crate) struct Suspicion {
 impl Raft {
     /// Reports that the process of `member` seems to be gone. If that member is the leader, this
     /// member becomes free to vote, and with `may_lead` it asks whether the others agree.
-    pub fn suspect(&mut self, member: MemberId, may_lead: bool) {
+    /// Returns whether a suspicion has begun.
+    pub fn suspect(&mut self, member: MemberId, may_lead: bool) -> bool {
         if self.role != Role::Follower || self.leader != member || self.suspects_leader() {
-            return;
+            return false;
         }
-        let term = self.term;
-        self.log_info(format_args!(
-            "[term: {term}] leader {:x} refuses connections; an election starts if a quorum agrees",
-            member.0
-        ));
         let is_contender = may_lead && self.campaign_delay == 0;
         self.suspicion = Some(Suspicion { is_contender, witnesses: BTreeSet::new() });
         self.probe_all();
+        true
     }
 
     /// Whether this follower believes that its leader's process is gone.

@@ -98,6 +98,11 @@ impl Observer for Reporter {
                     .field("term", &term.get())
                     .emit();
             }
+            Report::LeaderSuspected(leader) => {
+                log::info("the leader refuses connections; an election starts if a quorum agrees")
+                    .text("leader", &leader)
+                    .emit();
+            }
             Report::DiskStalled => {
                 self.metrics.disk_stalls.increment();
                 log::warn("the disk has stalled for an election timeout; transferring leadership")

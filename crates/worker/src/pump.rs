@@ -63,6 +63,8 @@ pub trait Outputs {
 pub enum Report {
     /// The leader has changed. [`MemberId::NONE`] means that there is no leader.
     LeaderChanged(MemberId, Term),
+    /// This leader refuses connections, so an early election may follow.
+    LeaderSuspected(MemberId),
     /// This member began to transfer leadership because its disk stalled.
     DiskStalled,
     /// This member began to transfer leadership to a member with a lower latency to a quorum.
@@ -182,6 +184,9 @@ impl Pump {
     }
 
     fn report(&mut self, outputs: &mut impl Outputs) -> Result<(), Fatal> {
+        if let Some(leader) = self.node.take_suspected_leader() {
+            outputs.report(Report::LeaderSuspected(leader));
+        }
         if let Some(Status { leader, term, .. }) = self.published
             && leader != self.leader
         {

@@ -35,8 +35,8 @@ impl Node {
         self.begin_transfer(best.unwrap_or(MemberId::NONE), ticket);
     }
 
-    /// Orders the candidates for the leadership of a member that stops. Writes pause until the
-    /// successor has the complete log, so among equal priorities the longest log comes first.
+    /// Orders the members that may take over as leader. Writes pause until the successor has the
+    /// complete log, so among equal priorities the longest log comes first.
     fn rank_successors(&mut self, mut candidates: Vec<MemberId>) {
         let tracker = self.raft.tracker();
         let fitness = |id| tracker.progress(id).map(|it| (it.recent_active, it.matched));

@@ -85,6 +85,11 @@ impl Node {
         self.dropped_change.take()
     }
 
+    /// Takes the report about a leader whose process seems to be gone.
+    pub fn take_suspected_leader(&mut self) -> Option<MemberId> {
+        self.suspected_leader.take()
+    }
+
     /// Takes the log lines of raft.
     pub fn take_log_lines(&mut self) -> Vec<raft::LogLine> {
         self.raft.take_log_lines()
