@@ -26,6 +26,24 @@ func slowTestKinds() []harness.Kind {
 	return []harness.Kind{harness.Ours}
 }
 
+// repeatInParallel calls a function in a loop in each of several goroutines, until it returns false or stop is called.
+func repeatInParallel(goroutines int, call func() bool) (stop func()) {
+	var (
+		workers  sync.WaitGroup
+		isEnding atomic.Bool
+	)
+	for range goroutines {
+		workers.Go(func() {
+			for !isEnding.Load() && call() {
+			}
+		})
+	}
+	return func() {
+		isEnding.Store(true)
+		workers.Wait()
+	}
+}
+
 // untilEvent reads a watcher up to its first event or error, and counts the progress notifications before that.
 func untilEvent(t *testing.T, watcher clientv3.WatchChan) (notifications int, err error) {
 	t.Helper()
@@ -99,25 +117,18 @@ func TestPlannedStopBehindTheProxy(t *testing.T) {
 		quiet[i] = client.Watch(ctx, "key", clientv3.WithRange(fmt.Sprint("key", i)))
 	}
 
-	var (
-		workers  sync.WaitGroup
-		revision atomic.Int64
-		isEnding atomic.Bool
-	)
-	defer workers.Wait()
-	defer isEnding.Store(true)
-	for range restartWriters {
-		workers.Go(func() {
-			for ; !isEnding.Load(); time.Sleep(restartPace) {
-				response, err := client.Put(ctx, "other", "")
-				if err != nil {
-					harness.Timing(t).Errorf("a write failed: %v", err)
-					return
-				}
-				revision.Store(response.Header.Revision)
-			}
-		})
-	}
+	var revision atomic.Int64
+	stop := repeatInParallel(restartWriters, func() bool {
+		response, err := client.Put(ctx, "other", "")
+		if err != nil {
+			harness.Timing(t).Errorf("a write failed: %v", err)
+			return false
+		}
+		revision.Store(response.Header.Revision)
+		time.Sleep(restartPace)
+		return true
+	})
+	defer stop()
 	for _, m := range c.Members {
 		goal := revision.Load() + restartWrites
 		eventually(t, "writes succeed", func() bool { return revision.Load() >= goal })
@@ -159,7 +170,7 @@ func TestPlannedStopLetsALockWaiterFinish(t *testing.T) {
 			granted := make(chan error, 1)
 			go func() { granted <- lock(60) }()
 			eventually(t, "the second call waits", func() bool {
-				return len(granted) > 0 || resultOf(client.Get(t.Context(), "lock", clientv3.WithPrefix()))(t).Count == 2
+				return len(granted) > 0 || count(client, "lock") == 2
 			})
 			harness.MustStop(t, c.Members[0])
 			if err := <-granted; err != nil {
@@ -169,8 +180,8 @@ func TestPlannedStopLetsALockWaiterFinish(t *testing.T) {
 	}
 }
 
-// TestPlannedStopRemovesTheKeysOfWaiters stops a member just as many waiting Lock calls lose their connection. Their keys
-// would block the lock.
+// TestPlannedStopRemovesTheKeysOfWaiters closes a connection with many waiting Lock calls, and stops its member at
+// once. The member must delete their keys before it exits, or they would block the lock.
 func TestPlannedStopRemovesTheKeysOfWaiters(t *testing.T) {
 	t.Parallel()
 	const calls = 300
@@ -178,7 +189,6 @@ func TestPlannedStopRemovesTheKeysOfWaiters(t *testing.T) {
 	leader := c.WaitLeader()
 	others := c.ClientOf(c.Others(leader)...)
 	locks := v3lockpb.NewLockClient(resultOf(leader.Plain())(t))
-	keys := func() int64 { return resultOf(others.Get(t.Context(), "lock", clientv3.WithPrefix()))(t).Count }
 	var callers sync.WaitGroup
 	for range calls {
 		callers.Go(func() {
@@ -188,10 +198,10 @@ func TestPlannedStopRemovesTheKeysOfWaiters(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, "all calls have a key", func() bool { return keys() == calls })
+	eventually(t, "all calls have a key", func() bool { return count(others, "lock") == calls })
 	harness.MustStop(t, leader)
 	callers.Wait()
-	if left := keys(); left != 1 {
+	if left := count(others, "lock"); left != 1 {
 		harness.Timing(t).Errorf("%d keys are left, want only the holder's", left)
 	}
 }
@@ -216,22 +226,15 @@ func TestPlannedStopFailsNoLeaseRequest(t *testing.T) {
 		return err
 	}
 
-	var (
-		workers  sync.WaitGroup
-		rounds   atomic.Int64
-		isEnding atomic.Bool
-	)
-	defer workers.Wait()
-	defer isEnding.Store(true)
-	for range 16 {
-		workers.Go(func() {
-			for ; !isEnding.Load(); rounds.Add(1) {
-				if err := renewAndQuery(); err != nil {
-					harness.Timing(t).Errorf("a lease request failed: %v", err)
-				}
-			}
-		})
-	}
+	var rounds atomic.Int64
+	stop := repeatInParallel(16, func() bool {
+		if err := renewAndQuery(); err != nil {
+			harness.Timing(t).Errorf("a lease request failed: %v", err)
+		}
+		rounds.Add(1)
+		return true
+	})
+	defer stop()
 	awaitRounds := func() {
 		goal := rounds.Load() + 100
 		eventually(t, "leases are renewed", func() bool { return rounds.Load() >= goal })

@@ -243,10 +243,7 @@ func TestRestartTimeoutInvitesNoSecondWrite(t *testing.T) {
 			t.Parallel()
 			c := harness.LaunchCluster(t, false, []harness.Kind{kind, kind, kind})
 			leader := c.WaitLeader()
-			conn, err := leader.Plain()
-			if err != nil {
-				t.Fatal(err)
-			}
+			conn := resultOf(leader.Plain())(t)
 			put := func(key string, code *codes.Code) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
@@ -259,9 +256,7 @@ func TestRestartTimeoutInvitesNoSecondWrite(t *testing.T) {
 			var proposed, held codes.Code
 			var early sync.WaitGroup
 			early.Go(func() { put("proposed", &proposed) })
-			for harness.FindLeader([]*harness.Member{leader}) != nil {
-				time.Sleep(20 * time.Millisecond)
-			}
+			eventually(t, "the leader steps down", func() bool { return harness.FindLeader([]*harness.Member{leader}) == nil })
 			put("held", &held)
 			early.Wait()
 			if proposed != codes.Unavailable || held != codes.DeadlineExceeded {
@@ -286,13 +281,7 @@ func TestRestartElectionNeedsAQuorumOfWitnesses(t *testing.T) {
 	c.MoveLeader(leader)
 	// Nothing is written from here on, so no vote is denied for an outdated log.
 	c.Settle()
-	termOf := func(m *harness.Member) uint64 {
-		status, err := m.Status()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return status.RaftTerm
-	}
+	termOf := func(m *harness.Member) uint64 { return resultOf(m.Status())(t).RaftTerm }
 	term := termOf(leader)
 
 	accept := c.Net.Refuse(leader)
