@@ -60,7 +60,7 @@ pub(crate) struct Api {
     pub(crate) backup: Option<Arc<backup::Service>>,
     /// Limits the number of calls that wait for a lock or an election.
     pub(crate) lock_waiters: Semaphore,
-    /// Has a receiver for each key of such a call that may still have to be deleted.
+    /// Each waiter holds a receiver until its key is kept or deleted. A stop waits for them.
     pub(crate) guarded_keys: tokio::sync::watch::Sender<()>,
     /// Limits the number of snapshots that are sent to clients at the same time.
     pub(crate) snapshots: Semaphore,

@@ -265,7 +265,7 @@ impl Upstream {
             Ok(response) => response,
             Err(failed) => {
                 let reason = root_cause(&failed.error).to_string();
-                let copy = copy.filter(|_| failed.is_turned_away());
+                let copy = copy.filter(|_| failed.is_excluded_by_goaway());
                 return Err(match failed.unsent.map(|unsent| unsent.into_body()).or(copy) {
                     Some(body) => (ConnectError::Unreachable(reason).into(), Some(body)),
                     None => (lost(&reason), None),

@@ -94,7 +94,7 @@ pub struct Unanswered<B> {
 impl<B> Unanswered<B> {
     /// Whether the server's GOAWAY has excluded the request. It then had no effect, so a copy of it
     /// can be sent on another connection.
-    pub fn is_turned_away(&self) -> bool {
+    pub fn is_excluded_by_goaway(&self) -> bool {
         let cause = self.error.source().and_then(|cause| cause.downcast_ref::<h2::Error>());
         cause.is_some_and(|cause| cause.is_go_away() && cause.is_remote())
     }
@@ -160,7 +160,7 @@ impl<B: Body<Data = Bytes, Error: Into<StdError>> + Send + Unpin + 'static> Conn
             Err(mut error) => {
                 let unsent = error.take_message().map(Box::new);
                 let failed = Unanswered { error: error.into_error(), unsent };
-                if failed.is_turned_away() {
+                if failed.is_excluded_by_goaway() {
                     self.retire();
                 }
                 Err(failed)

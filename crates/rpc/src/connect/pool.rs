@@ -135,7 +135,7 @@ impl Shared {
             let frames = tokio_stream::once(Ok::<_, Status>(Frame::data(message.clone())));
             let copy = Request::from_parts(head.clone(), Body::new(StreamBody::new(frames)));
             match self.send_once(copy).await {
-                Err(failed) if failed.is_turned_away() => {}
+                Err(failed) if failed.is_excluded_by_goaway() => {}
                 response => return for_tonic(response.map_err(|failed| failed.error)),
             }
         }

@@ -107,7 +107,7 @@ impl World {
                 .get(&id)
                 .is_none_or(|slot| slot.absence != Absence::Down && slot.member.is_none())
         };
-        // A member under repair is not healed: the only copy that it can get may be left out.
+        // A member under repair is left out too, because its repair may need an isolated member.
         let is_damaged = |id| self.member_ref(id).is_some_and(|it| it.status().is_damaged);
         let mut left_out: BTreeSet<MemberId> =
             voters.iter().copied().filter(|id| lost(self, *id) || is_damaged(*id)).collect();

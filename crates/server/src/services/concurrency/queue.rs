@@ -266,7 +266,7 @@ pub(super) struct KeyGuard {
     own_key: OwnKey,
     is_armed: bool,
     /// Delays a stop of the member until the key is kept or deleted.
-    unsettled: tokio::sync::watch::Receiver<()>,
+    delays_stop: tokio::sync::watch::Receiver<()>,
 }
 
 impl KeyGuard {
@@ -274,8 +274,8 @@ impl KeyGuard {
     /// owner may already hold the lock that it is requesting again.
     pub(super) fn new(permit: &Permit, enqueued: &Enqueued) -> Self {
         let is_armed = enqueued.before.is_none();
-        let unsettled = permit.guarded_keys.subscribe();
-        Self { permit: permit.clone(), own_key: enqueued.own_key.clone(), is_armed, unsettled }
+        let delays_stop = permit.guarded_keys.subscribe();
+        Self { permit: permit.clone(), own_key: enqueued.own_key.clone(), is_armed, delays_stop }
     }
 
     /// Keeps the key, because its owner is about to receive a response.
@@ -297,10 +297,10 @@ impl Drop for KeyGuard {
         // Without a runtime the process is exiting. The key is then deleted when its lease expires.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let leaving = leave(self.permit.clone(), self.own_key.clone());
-            let unsettled = self.unsettled.clone();
+            let delays_stop = self.delays_stop.clone();
             runtime.spawn(async move {
                 leaving.await;
-                drop(unsettled);
+                drop(delays_stop);
             });
         }
     }
