@@ -50,8 +50,10 @@ use crate::{Capacities, backup, cluster, corruption, memory, startup, tasks};
 /// How long a member may take to close its files after a failed start.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 
-/// How often, and for how long, a starting member checks whether the cluster version is decided.
-const VERSION_POLL: Duration = Duration::from_millis(1);
+/// How often a starting member checks whether it is ready for clients.
+const READY_POLL: Duration = Duration::from_millis(1);
+
+/// How long a starting member waits for the cluster version to be decided.
 const VERSION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// etcd's error for a member that has been removed from its cluster.
@@ -503,9 +505,14 @@ async fn stop(phase: &watch::Sender<Phase>, all_closed: &mut mpsc::Receiver<()>,
 /// version, so that the first client sees the same version as later clients.
 async fn wait_published(member: &Member) {
     member.published().await;
+    // A repair publishes the member when the new database is installed, slightly before the node
+    // ends the repair. Until then the member would refuse requests.
+    while member.status().is_damaged {
+        tokio::time::sleep(READY_POLL).await;
+    }
     let version = async {
         while member.store().cluster_version().is_none() {
-            tokio::time::sleep(VERSION_POLL).await;
+            tokio::time::sleep(READY_POLL).await;
         }
     };
     // Like etcd, serve clients even if the version is still undecided.
