@@ -28,6 +28,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The bounds of the exponential backoff between attempts to connect to one endpoint.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// How often a request is sent again because a GOAWAY excluded it. A rolling restart needs at most
+/// one resend for each member.
+const GOAWAY_RESENDS_MAX: usize = 16;
 
 /// Connections to a set of endpoints. Each reconnects in the background until the pool is dropped.
 pub struct Pool {
@@ -131,11 +134,14 @@ impl Shared {
         }
         let (head, body) = request.into_parts();
         let message = body.collect().await?.to_bytes();
+        let mut resends = 0;
         loop {
             let frames = tokio_stream::once(Ok::<_, Status>(Frame::data(message.clone())));
             let copy = Request::from_parts(head.clone(), Body::new(StreamBody::new(frames)));
             match self.send_once(copy).await {
-                Err(failed) if failed.is_excluded_by_goaway() => {}
+                Err(failed) if failed.is_excluded_by_goaway() && resends < GOAWAY_RESENDS_MAX => {
+                    resends += 1;
+                }
                 response => return for_tonic(response.map_err(|failed| failed.error)),
             }
         }
@@ -231,8 +237,9 @@ mod tests {
         assert!(counts.iter().all(|count| count.load(Ordering::SeqCst) > 100), "{counts:?}");
     }
 
-    #[tokio::test]
-    async fn a_request_that_a_goaway_excludes_is_sent_again() {
+    /// Sends one request to a server that excludes it by a GOAWAY on the first `goaways`
+    /// connections. Returns whether the request succeeded, and how often the server handled it.
+    async fn send_across_goaways(goaways: usize) -> (bool, usize) {
         const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
         const GOAWAY_BEFORE_ANY_STREAM: [u8; 17] =
             [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -241,22 +248,36 @@ mod tests {
         let served = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&served);
         let server = tokio::spawn(async move {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            stream.write_all(&SETTINGS).await.unwrap();
-            let mut received = Vec::new();
-            while !String::from_utf8_lossy(&received).contains(MESSAGE) {
-                assert!(stream.read_buf(&mut received).await.unwrap() > 0);
+            let mut streams = Vec::new();
+            for _ in 0..goaways {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                stream.write_all(&SETTINGS).await.unwrap();
+                let mut received = Vec::new();
+                while !String::from_utf8_lossy(&received).contains(MESSAGE) {
+                    assert!(stream.read_buf(&mut received).await.unwrap() > 0);
+                }
+                stream.write_all(&GOAWAY_BEFORE_ANY_STREAM).await.unwrap();
+                streams.push(stream);
             }
-            stream.write_all(&GOAWAY_BEFORE_ANY_STREAM).await.unwrap();
             serve(listener, counter, usize::MAX);
-            stream
+            streams
         });
         let request = Request::builder().uri("/a/b").extension(SingleMessage);
         let request = request.body(Body::new(MESSAGE.to_owned())).unwrap();
         let pool = pool(vec![target]);
-        timeout(Duration::from_secs(20), pool.shared.send(request)).await.unwrap().unwrap();
-        assert_eq!(served.load(Ordering::SeqCst), 1);
+        let response = timeout(Duration::from_secs(60), pool.shared.send(request)).await.unwrap();
         server.await.unwrap();
+        (response.is_ok(), served.load(Ordering::SeqCst))
+    }
+
+    #[tokio::test]
+    async fn a_request_that_a_goaway_excludes_is_sent_again() {
+        assert_eq!(send_across_goaways(1).await, (true, 1));
+    }
+
+    #[tokio::test]
+    async fn a_request_fails_if_every_resend_meets_a_goaway() {
+        assert_eq!(send_across_goaways(GOAWAY_RESENDS_MAX + 1).await, (false, 0));
     }
 
     /// Waits until `count` endpoints have failed, and returns their errors.
