@@ -433,7 +433,12 @@ impl Node {
         if self.leads() && self.shutdown == Shutdown::None {
             self.priorities.hand_over_if_outranked(&mut self.raft, self.now);
         }
-        self.raft.tick();
+        // Vote requests and votes are sent only after a log write. As in etcd, that time does not
+        // count towards the election timeout. Otherwise slow disks would make each election time
+        // out before its votes arrive.
+        if self.raft.status().leader != MemberId::NONE || self.logging.is_empty() {
+            self.raft.tick();
+        }
     }
 
     /// Tells raft that the process of `member` seems to be gone.

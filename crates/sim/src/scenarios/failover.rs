@@ -46,7 +46,7 @@ pub(super) const ALL: &[Scenario] = &[
     },
 ];
 
-fn term(world: &World, id: MemberId) -> Option<Term> {
+pub(super) fn term(world: &World, id: MemberId) -> Option<Term> {
     world.running().find(|member| member.id == id).map(|member| member.node().status().term)
 }
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use base::MemberId;
+use base::{MemberId, Term};
 
+use super::failover::term;
 use super::{Scenario, each, ensure, few_or, once};
 use crate::clients::steps::put;
 use crate::coverage::Mark;
@@ -38,6 +39,13 @@ pub(super) const ALL: &[Scenario] = &[
         about: "A member with a slow disk gave leadership back right after `move-leader`.",
         issue: None,
         run: chosen_leader_is_slow,
+    },
+    Scenario {
+        name: "an election does not time out while the candidate waits for its own disk",
+        about: "With slow disks every candidate gave up before the votes arrived, so the cluster \
+                had no leader until the disks recovered.",
+        issue: None,
+        run: candidate_is_slow,
     },
     Scenario {
         name: "a member that hands leadership over or drains does not spin",
@@ -153,6 +161,23 @@ fn chosen_leader_is_slow(seed: u64) -> Report {
         another_serves(world, former)?;
         world.settle()?;
         write_slowly(world, chosen, &[chosen], Duration::from_millis(1_500))
+    })
+}
+
+fn candidate_is_slow(seed: u64) -> Report {
+    once(seed, 3, |world| {
+        let former = world.wait_for_leader()?;
+        world.settle()?;
+        let (candidate, before) = (world.follower()?, term(world, former));
+        // This is longer than any election timeout.
+        world.stall(candidate, Duration::from_secs(3));
+        world.transfer(candidate)?;
+        another_serves(world, former)?;
+        let (leader, after) = (world.leader(), term(world, candidate));
+        ensure(leader == Some(candidate) && after == before.map(Term::next), || {
+            format!("term {before:?}, then {leader:?} leads in term {after:?}")
+        })?;
+        world.finish()
     })
 }
 
