@@ -2,7 +2,6 @@ package stress
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,6 +10,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"quorate/compat/harness"
 )
@@ -78,12 +79,7 @@ func (r *run) replaceAsOperator(m *harness.Member, former uint64, start func()) 
 		if !m.Running() {
 			r.mustSucceed("restarting "+m.Name, m.Spawn())
 		}
-		// The learner itself cannot be asked, because etcd's learners refuse logins.
-		entry, err := r.entryOf(ctx, m)
-		if err == nil && (entry == nil || len(entry.ClientURLs) == 0) {
-			return errors.New("the learner has not published its client URLs")
-		}
-		return err
+		return checkAnswers(ctx, m)
 	})
 	sleep(r.ctx, probation)
 	r.insist("promoting "+m.Name, func(ctx context.Context) error {
@@ -93,6 +89,18 @@ func (r *run) replaceAsOperator(m *harness.Member, former uint64, start func()) 
 		}
 		return err
 	})
+}
+
+// checkAnswers requires that a learner answers clients, if only with its rejection. The member list
+// cannot show this: etcd's learner may be listed as started 7 s earlier, when the entry that
+// published it arrives inside a snapshot and it waits for that request to time out.
+func checkAnswers(ctx context.Context, m *harness.Member) error {
+	conn, err := m.Plain()
+	if err != nil {
+		return err
+	}
+	_, err = healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
+	return ignore(err, rpctypes.ErrGRPCNotSupportedForLearner)
 }
 
 // entryOf returns the entry with the peer URL of m, or nil if the cluster has none.
