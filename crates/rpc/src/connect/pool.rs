@@ -28,8 +28,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The bounds of the exponential backoff between attempts to connect to one endpoint.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// How often a request is sent again because a GOAWAY excluded it. A rolling restart needs at most
-/// one resend for each member.
+/// The maximum number of times that a request is resent because a GOAWAY excluded it. A rolling
+/// restart needs at most one resend for each member.
 const GOAWAY_RESENDS_MAX: usize = 16;
 
 /// Connections to a set of endpoints. Each reconnects in the background until the pool is dropped.
@@ -265,7 +265,7 @@ mod tests {
         let request = Request::builder().uri("/a/b").extension(SingleMessage);
         let request = request.body(Body::new(MESSAGE.to_owned())).unwrap();
         let pool = pool(vec![target]);
-        let response = timeout(Duration::from_secs(60), pool.shared.send(request)).await.unwrap();
+        let response = timeout(Duration::from_secs(20), pool.shared.send(request)).await.unwrap();
         server.await.unwrap();
         (response.is_ok(), served.load(Ordering::SeqCst))
     }
