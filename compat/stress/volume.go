@@ -91,9 +91,9 @@ func (r *run) replaceAsOperator(m *harness.Member, former uint64, start func()) 
 	})
 }
 
-// checkAnswers requires that a learner answers clients, if only with its rejection. The member list
-// cannot show this: etcd's learner may be listed as started 7 s earlier, when the entry that
-// published it arrives inside a snapshot and it waits for that request to time out.
+// checkAnswers requires that a learner responds on its client port. A rejection counts as a response.
+// The member list cannot show this, because it may list etcd's learner as started about 7 s before
+// the learner serves clients.
 func checkAnswers(ctx context.Context, m *harness.Member) error {
 	conn, err := m.Plain()
 	if err != nil {

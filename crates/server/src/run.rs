@@ -505,8 +505,8 @@ async fn stop(phase: &watch::Sender<Phase>, all_closed: &mut mpsc::Receiver<()>,
 /// version, so that the first client sees the same version as later clients.
 async fn wait_published(member: &Member) {
     member.published().await;
-    // A repair publishes the member when the new database is installed, slightly before the node
-    // ends the repair. Until then the member would refuse requests.
+    // During a repair, `published` returns as soon as the new database is installed. The member
+    // still rejects requests until the node has ended the repair, a moment later.
     while member.status().is_damaged {
         tokio::time::sleep(READY_POLL).await;
     }
