@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -139,7 +140,8 @@ func api2Corpus(t testing.TB, commands []command, names []string, shells []api2S
 			return shells[i].see(t.Context(), c)
 		})
 		if testing.Verbose() {
-			t.Logf("%d: %s\n%s", c.line, c.text, out)
+			// The CI report omits messages with this prefix, so that a failure stands out.
+			t.Logf("transcript of line %d: %s\n%s", c.line, c.text, out)
 		}
 	}
 }
@@ -160,6 +162,12 @@ func compareAPI2(t *testing.T, kind harness.Kind) {
 	t.Helper()
 	tools := ownTools(t)
 	shells := []api2Shell{newAPI2Shell(t, kind, api2Tool(t)), newAPI2Shell(t, kind, tools.Ours, "ctl")}
+	// etcdctl sometimes prefers a fast response to a timeout that has expired, so timeouts need a silent server.
+	silent := resultOf(net.Listen("tcp", "127.0.0.1:0"))(t)
+	defer silent.Close()
+	for _, s := range shells {
+		s.names["$SILENT"] = silent.Addr().String()
+	}
 	commands := parseCorpus(t, filepath.Join("testdata", "api2.txt"))
 	api2Corpus(t, commands, []string{"etcdctl 3.4", "quorate ctl"}, shells)
 	if !t.Failed() {
