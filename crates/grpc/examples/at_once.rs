@@ -42,7 +42,7 @@ async fn respond(mut request: Request) -> Response<Body> {
 }
 
 async fn serve(stream: std::net::TcpStream) {
-    let stopping = std::future::pending();
+    let stopping = std::future::pending::<()>();
     let Ok(stream) = TcpStream::from_std(stream) else { return };
     match open(Stream::Tcp(stream)).await {
         Ok(Opened::Http2(stream, first)) => {

@@ -8,12 +8,13 @@ use tokio::sync::mpsc;
 
 use crate::connection::Service;
 use crate::core::Phase;
+use crate::stop::ConnectionGuards;
 
 /// The state that the accept loops of all client ports share.
 pub(crate) struct Acceptor {
     pub(crate) service: Arc<Service>,
     pub(crate) connections: process::Acceptor,
-    pub(crate) open: mpsc::Sender<()>,
+    pub(crate) guards: ConnectionGuards,
     pub(crate) failed: mpsc::Sender<String>,
 }
 
@@ -21,10 +22,11 @@ impl Acceptor {
     /// Accepts connections on this port until the member stops.
     pub(crate) fn accept(&self, listener: Listener, port: Port) {
         let (service, connections) = (Arc::clone(&self.service), self.connections.clone());
-        let (open, failed) = (self.open.clone(), self.failed.clone());
+        let (guards, failed) = (self.guards.clone(), self.failed.clone());
         let mut phase = service.pipeline.phase();
         let serve = move |stream, peer, identity| async move {
-            service.serve(stream, (peer, identity), port).await;
+            let ConnectionGuards { busy, open } = guards;
+            service.serve(stream, (peer, identity), port, busy).await;
             drop(open);
         };
         tokio::spawn(async move {

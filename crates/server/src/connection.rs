@@ -2,6 +2,7 @@
 //! requests.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use config::Config;
 use grpc::connection::{self, Dialect, Limits, Opened, http1, http2};
@@ -10,6 +11,7 @@ use http::{Response, header};
 use net::{RemoteAddress, RemoteIdentity, Stream};
 use process::Access;
 use process::ports::{self, Port};
+use tokio::sync::mpsc;
 
 use crate::api::Api;
 use crate::auth::Origin;
@@ -17,6 +19,9 @@ use crate::core::Phase;
 use crate::gateway::Sockets;
 use crate::http::{self as plain, Offer, Probes, Site};
 use crate::pipeline::Pipeline;
+
+/// How long a stop waits for the first bytes of a connection that was just accepted.
+const FIRST_BYTES_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The handlers and limits that all client connections share.
 pub(crate) struct Service {
@@ -33,12 +38,14 @@ impl Service {
         Self { pipeline, site, limits }
     }
 
-    /// Serves a connection until it closes.
+    /// Serves a connection until it closes. During a stop, `busy` is dropped as soon as only watch
+    /// and keepalive streams are left.
     pub(crate) async fn serve(
         &self,
         stream: Stream,
         (peer, identity): (RemoteAddress, Option<RemoteIdentity>),
         port: Port,
+        busy: mpsc::Sender<()>,
     ) {
         let is_tls = identity.is_some();
         let mut phase = self.pipeline.phase();
@@ -48,12 +55,17 @@ impl Service {
             _ => tokio::select! {
                 biased;
                 opened = connection::open(stream) => opened,
-                // A client that has sent nothing must not delay a stop.
-                () = Phase::Closing.reached(&mut phase) => return,
+                () = async {
+                    Phase::Stopping.reached(&mut phase).await;
+                    tokio::time::sleep(FIRST_BYTES_WAIT_MAX).await;
+                } => return,
             },
         };
         let (origin, sockets) = (Origin::new(peer, identity.as_ref()), Sockets::default());
-        let stopping = Phase::Stopping.reached(&mut phase);
+        let stopping = async move {
+            Phase::Stopping.reached(&mut phase).await;
+            busy
+        };
         match opened {
             // The client disconnected or sent nothing before the timeout.
             Err(_) => {}

@@ -100,11 +100,12 @@ impl Options {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     Serving,
-    /// No new connections are accepted. Running requests finish, and streams wind down.
+    /// No new connections are accepted. Running requests finish.
     Stopping,
-    /// Streams that have not finished by themselves are ended.
-    Closing,
-    /// The grace period is almost over. Lock waiters leave their queues.
+    /// The member is about to exit. Watch and keepalive streams finish their work and end.
+    WindingDown,
+    /// The grace period is almost over. Streams are interrupted, and lock waiters leave their
+    /// queues.
     Aborting,
 }
 

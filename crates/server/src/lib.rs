@@ -48,6 +48,7 @@ mod reload;
 mod run;
 mod services;
 mod startup;
+mod stop;
 mod tasks;
 mod top;
 mod v2;

@@ -3,7 +3,7 @@
 //! ```text
 //!  config ─► data directory ─► listeners bound ─► members found (bootstrap) ─► Member::start
 //!         ─► peer port served ─► published ─► client ports served ─► ready ─► … ─► stop requested
-//!         ─► leadership transferred, streams ended ─► connections closed ─► Member::stop
+//!         ─► leadership transferred, requests finished ─► streams ended ─► Member::stop
 //! ```
 //!
 //! *Invariants.* A client connection is accepted only when the member can serve it.
@@ -45,7 +45,7 @@ use crate::damage::DamageReporter;
 use crate::library::StartError;
 use crate::peer_port::{self, PeerPort};
 use crate::reload::{self, Live};
-use crate::{Capacities, backup, cluster, corruption, memory, startup, tasks};
+use crate::{Capacities, backup, cluster, corruption, memory, startup, stop, tasks};
 
 /// How long a member may take to close its files after a failed start.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
@@ -306,10 +306,10 @@ impl Prepared {
             let failed = self.failed.clone();
             tokio::spawn(tasks::peers::detect_foreign_cluster(member, config.clone(), failed));
         }
-        let (open, all_closed) = mpsc::channel(1);
+        let (guards, client_connections) = stop::track_connections();
         let (gate, executors) = (self.gate, Arc::new(executors));
         let connections = process::Acceptor { gate, executors, endpoint: Endpoint::Client };
-        let acceptor = Acceptor { service, connections, open, failed: self.failed };
+        let acceptor = Acceptor { service, connections, guards, failed: self.failed };
         self.peer_port.open(Arc::clone(&api));
         peer_port::log_serving(&self.peer_addresses);
         Ok(Some(Running {
@@ -318,7 +318,7 @@ impl Prepared {
             clients: self.clients,
             failures: self.failures,
             phase,
-            all_closed,
+            client_connections,
             damages,
             peer_addresses: self.peer_addresses,
             peer_executors: self.peer_executors,
@@ -374,7 +374,7 @@ struct Running {
     failures: mpsc::Receiver<String>,
     phase: watch::Sender<Phase>,
     /// This channel closes when the last client connection has closed.
-    all_closed: mpsc::Receiver<()>,
+    client_connections: stop::Connections,
     /// Reports of database corruption that requests have found.
     damages: mpsc::Receiver<String>,
     peer_addresses: Vec<String>,
@@ -418,7 +418,7 @@ impl Running {
                 _ = &mut control.stop => break Ended::Stopped,
             }
         };
-        let Self { api, acceptor, phase, mut all_closed, .. } = self;
+        let Self { api, acceptor, phase, mut client_connections, .. } = self;
         // Keep the executors alive, because requests in progress still run on them.
         let _executors = Arc::clone(&acceptor.connections.executors);
         drop(acceptor);
@@ -431,10 +431,10 @@ impl Running {
         }
         startup::log_closing(config, "closing etcd server");
         if control.is_abrupt.load(Ordering::Acquire) {
-            all_closed.close();
+            client_connections.abandon();
         }
         tokio::select! {
-            () = stop(&phase, &mut all_closed, &api) => {
+            () = stop::run(&phase, client_connections, &api) => {
                 if let Some(auditor) = &api.auditor {
                     auditor.flush();
                 }
@@ -462,43 +462,6 @@ impl Running {
         }
         tokio::spawn(tasks::compaction::run(Arc::clone(&self.api.core)));
     }
-}
-
-/// How long streams may take to finish by themselves when the member stops.
-const WIND_DOWN_MAX: Duration = Duration::from_secs(1);
-
-/// The last part of the grace period of a stop, in which lock waiters get their error.
-const ABORT_TIME: Duration = Duration::from_millis(250);
-
-/// How long a stop then waits for the keys of these waiters to be deleted. They block the lock.
-const KEY_REMOVAL_MAX: Duration = Duration::from_secs(3);
-
-/// Transfers leadership, closes streams, waits for open requests, and closes the member's files.
-async fn stop(phase: &watch::Sender<Phase>, all_closed: &mut mpsc::Receiver<()>, api: &Api) {
-    let member = &api.member;
-    phase.send_replace(Phase::Stopping);
-    // Nothing is sent on the channel; it closes with the last connection.
-    let closed = async {
-        let begun = tokio::time::Instant::now();
-        let waiters_max = member.request_timeout().saturating_sub(ABORT_TIME);
-        for (after, next) in [(WIND_DOWN_MAX, Phase::Closing), (waiters_max, Phase::Aborting)] {
-            let _still_open = tokio::time::timeout_at(begun + after, all_closed.recv()).await;
-            phase.send_replace(next);
-        }
-        all_closed.recv().await
-    };
-    // Open requests get the same grace period as in etcd.
-    let drained = tokio::time::timeout(member.request_timeout(), closed);
-    // Transfer leadership concurrently, so that the cluster need not wait for this member's
-    // clients.
-    let (drained, ()) = tokio::join!(drained, member.hand_over());
-    if drained.is_err() {
-        log::warn("closing client connections whose requests did not finish in time").emit();
-    }
-    if tokio::time::timeout(KEY_REMOVAL_MAX, api.guarded_keys.closed()).await.is_err() {
-        log::warn("the keys of some lock waiters remain until their leases expire").emit();
-    }
-    member.stop().await;
 }
 
 /// Waits until the cluster knows this member's name and URLs. Also waits briefly for the cluster

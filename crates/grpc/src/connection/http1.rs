@@ -1,6 +1,7 @@
 //! Serves HTTP/1 on one connection with hyper.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,9 +13,9 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 
-use super::Rewound;
 use super::half_close::Requests;
 use super::tracked::Unflushed;
+use super::{OpenEnded, Rewound};
 use crate::source::Source;
 
 /// The timeout for receiving the headers of a request.
@@ -30,22 +31,28 @@ const STOP_LINGER: Duration = Duration::from_millis(100);
 
 /// Serves a connection until it closes. Once `stopping` completes, the next response is the last,
 /// and an idle connection closes after a short time.
+///
+/// The output of `stopping` is a guard. It is dropped when the connection has closed, or its last
+/// response is [`OpenEnded`].
 pub async fn serve<F, B>(
     stream: Rewound,
     service: impl Fn(Request<Source>) -> F,
-    stopping: impl Future<Output = ()>,
+    stopping: impl Future,
 ) where
     F: Future<Output = Response<B>>,
     B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     let (unflushed, requests) = (&Unflushed::default(), Requests::default());
-    let is_stopping = &AtomicBool::new(false);
+    let (is_stopping, is_open_ended) = (&AtomicBool::new(false), &AtomicBool::new(false));
     let service = service_fn(|request: Request<Incoming>| {
         let answering = requests.begin(request.method());
+        is_open_ended.store(false, Ordering::Relaxed);
         let response = service(request.map(Source::from));
         async move {
             let mut response = response.await.map(|body| unflushed.body(body, answering));
+            let is_marked = response.extensions().get::<OpenEnded>().is_some();
+            is_open_ended.store(is_marked, Ordering::Relaxed);
             let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
             if is_stopping.load(Ordering::Relaxed) && !is_upgrade {
                 let close = HeaderValue::from_static("close");
@@ -61,18 +68,24 @@ pub async fn serve<F, B>(
     let connection = builder.serve_connection(stream, service).with_upgrades();
     let mut connection = pin!(connection);
     let lingering = async {
-        stopping.await;
+        let guard = stopping.await;
         is_stopping.store(true, Ordering::Relaxed);
         tokio::time::sleep(STOP_LINGER).await;
+        guard
     };
-    tokio::select! {
+    let mut guard = tokio::select! {
         biased;
-        () = lingering => {}
+        guard = lingering => Some(guard),
         // An error affects only this client's connection, so it is ignored.
         _ended = connection.as_mut() => return,
-    }
+    };
     connection.as_mut().graceful_shutdown();
-    let _ended = connection.await;
+    let _ended = poll_fn(|context| {
+        let polled = connection.as_mut().poll(context);
+        guard.take_if(|_| is_open_ended.load(Ordering::Relaxed));
+        polled
+    })
+    .await;
 }
 
 #[cfg(test)]
@@ -92,7 +105,7 @@ mod tests {
         far.write_all(request.as_bytes()).await.expect("sent");
         far.shutdown().await.expect("closed");
         let mut response = String::new();
-        let served = serve(net::Stream::Unix(near).into(), service, std::future::pending());
+        let served = serve(net::Stream::Unix(near).into(), service, std::future::pending::<()>());
         let ((), read) = tokio::join!(served, far.read_to_string(&mut response));
         read.expect("a response");
         response

@@ -23,6 +23,11 @@ pub use http1::HEAD_TIMEOUT;
 pub use http2::Limits;
 pub use opening::{Opened, Rewound, open};
 
+/// A response extension that marks a stream without a natural end, such as a watch. A connection
+/// that has only such responses left counts as drained when the server stops.
+#[derive(Debug, Clone, Copy)]
+pub struct OpenEnded;
+
 /// Serves plain HTTP/1 or HTTP/2 on a connection until it closes. Once `stopping` completes, only
 /// the requests that have already arrived are finished.
 pub async fn serve_plain<F, B>(

@@ -298,8 +298,12 @@ impl Connection {
 
     /// Whether the connection is finished, apart from writing the remaining output.
     pub fn is_over(&self) -> bool {
-        let is_served = matches!(self.shutdown, Shutdown::After(_)) && self.streams.is_empty();
-        self.has_failed || is_served
+        self.has_failed || self.has_seen_last_request() && self.streams.is_empty()
+    }
+
+    /// Whether the client has acknowledged the shutdown, so that no further request is accepted.
+    pub fn has_seen_last_request(&self) -> bool {
+        matches!(self.shutdown, Shutdown::After(_))
     }
 
     /// Whether a stream may start to send data of this length. If not, [`Event::AllWritable`]

@@ -51,7 +51,7 @@ impl Service {
         match connection::open(stream).await {
             // The client disconnected, or sent nothing before the timeout.
             Err(_) => {}
-            Ok(Opened::Http1(stream)) => http1::serve(stream, plain, pending()).await,
+            Ok(Opened::Http1(stream)) => http1::serve(stream, plain, pending::<()>()).await,
             Ok(Opened::Http2(stream, first)) => {
                 let mut limits = self.limits.clone();
                 if !is_plain {
@@ -69,7 +69,7 @@ impl Service {
                         }
                     }
                 };
-                http2::serve(stream, &first, &limits, service, pending()).await;
+                http2::serve(stream, &first, &limits, service, pending::<()>()).await;
             }
         }
     }

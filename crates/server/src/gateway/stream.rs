@@ -118,7 +118,13 @@ pub(super) async fn serve(
     });
     let body = Body::Stream(body);
     match first_head.await {
-        Ok(Head::Message) => response::success(body),
+        Ok(Head::Message) => {
+            let mut response = response::success(body);
+            if let Some(method) = grpc::method::Method::find(method.path) {
+                crate::services::mark_if_open_ended(&mut response, method);
+            }
+            response
+        }
         Ok(Head::Failed(failure)) => {
             let mut response = Response::new(body);
             *response.status_mut() = failure.http_status();

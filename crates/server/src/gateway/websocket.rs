@@ -51,7 +51,7 @@ const KEY_BYTES: usize = 16;
 /// The number of bytes that are read from the socket at a time.
 const READ_BYTES: usize = 4096;
 
-/// How long a websocket may take to close after the server starts to stop or the client closes.
+/// How long a websocket may take to close after the server ends its streams or the client closes.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const BEARER: &str = "Bearer";
@@ -323,7 +323,7 @@ async fn run(pipeline: Pipeline, head: RequestHead, upgraded: OnUpgrade) {
     });
     tokio::select! {
         () = transfer.as_mut() => return,
-        () = Phase::Stopping.reached(&mut phase) => {}
+        () = Phase::WindingDown.reached(&mut phase) => {}
     }
     // Streams end by themselves at shutdown, but a call that waits for its client needs a timeout.
     let _cut = timeout(CLOSE_TIMEOUT, transfer).await;

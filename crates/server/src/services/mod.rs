@@ -37,6 +37,7 @@ use std::cell::Cell;
 use std::pin::pin;
 
 use bytes::Bytes;
+use grpc::connection::OpenEnded;
 use grpc::method::{self, Kind, Method};
 use grpc::wire::{self, Encoding, Messages};
 use grpc::{
@@ -316,7 +317,17 @@ async fn streaming(
         stream.call.operation.end(&Outcome::of(&ended));
         stream.end(ended).await;
     });
-    success(Body::Stream(items), encoding)
+    let mut response = success(Body::Stream(items), encoding);
+    mark_if_open_ended(&mut response, method);
+    response
+}
+
+/// Marks the response of a stream that is served until the last phase of a stop. Without the mark,
+/// the stop would wait for the stream to finish first.
+pub(crate) fn mark_if_open_ended(response: &mut Response<Body>, method: Method) {
+    if matches!(method, Method::Watch | Method::LeaseKeepAlive) {
+        response.extensions_mut().insert(OpenEnded);
+    }
 }
 
 #[cfg(test)]

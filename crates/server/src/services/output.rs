@@ -68,9 +68,9 @@ impl Output {
     /// Lets the handler end the stream itself when the server stops. The returned future tells it
     /// to do so. A handler that takes too long is still interrupted.
     pub(super) fn wind_down_at_stop(&mut self) -> impl Future<Output = ()> + use<> {
-        self.ends_at = Some(Phase::Closing);
+        self.ends_at = Some(Phase::Aborting);
         let mut phase = self.phase.clone();
-        async move { Phase::Stopping.reached(&mut phase).await }
+        async move { Phase::WindingDown.reached(&mut phase).await }
     }
 
     /// Adds an already framed message. The next [`Self::flush`] sends it at the latest.

@@ -14,6 +14,7 @@ use super::blocked::Place;
 use super::inbox::{Feed, inbox};
 use super::plain;
 use super::woken::Slot;
+use crate::connection::OpenEnded;
 use crate::source::Source;
 
 /// The state of an exchange after it was polled.
@@ -50,6 +51,7 @@ struct Sending<B> {
     data: Bytes,
     /// Whether `data` is the end of the response.
     is_last: bool,
+    is_open_ended: bool,
 }
 
 impl<F, B> Exchange<F, B>
@@ -115,6 +117,11 @@ where
         self.response.as_ref().map_or(0, |response| response.data.len())
     }
 
+    /// Whether the exchange has a request that will finish by itself.
+    pub(super) fn has_finite_request(&self) -> bool {
+        self.stream != 0 && !self.response.as_ref().is_some_and(|response| response.is_open_ended)
+    }
+
     pub(super) fn release(&mut self) {
         self.stream = 0;
         self.feed = None;
@@ -142,7 +149,8 @@ where
             if is_last {
                 return Progress::Done;
             }
-            self.response = Some(Sending { body, data: Bytes::new(), is_last: false });
+            let is_open_ended = head.extensions.get::<OpenEnded>().is_some();
+            self.response = Some(Sending { body, data: Bytes::new(), is_last, is_open_ended });
         }
         match &mut self.response {
             Some(response) => response.advance(self.stream, connection, &mut context),

@@ -96,12 +96,15 @@ pub struct Limits {
 
 /// Serves a connection until it closes. `first` holds the bytes that were already read from the
 /// stream. Once `stopping` completes, only the requests that have already arrived are finished.
+///
+/// The output of `stopping` is a guard. It is dropped when the connection has closed, or has only
+/// [`OpenEnded`](super::OpenEnded) responses left.
 pub async fn serve<I, F, B>(
     stream: I,
     first: &[u8],
     limits: &Limits,
     service: impl Fn(Request) -> F,
-    stopping: impl Future<Output = ()>,
+    stopping: impl Future,
 ) where
     I: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = Response<B>>,
@@ -124,7 +127,7 @@ async fn drive<I, F, B>(
     mut connection: Connection,
     keepalive: (Duration, Duration),
     service: impl Fn(Request) -> F,
-    stopping: impl Future<Output = ()>,
+    stopping: impl Future,
 ) where
     I: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = Response<B>>,
@@ -151,9 +154,15 @@ async fn drive<I, F, B>(
         needs_flush: false,
     };
     let mut stopping = std::pin::pin!(stopping);
-    let ended = poll_fn(|context| server.poll(context, stopping.as_mut(), &slots)).await;
+    let mut guard = None;
+    let ended = poll_fn(|context| {
+        let polled = server.poll(context, stopping.as_mut(), &mut guard, &slots);
+        guard.take_if(|_| server.is_drained());
+        polled
+    })
+    .await;
     let Server { mut stream, exchanges, .. } = server;
-    drop(exchanges);
+    drop((exchanges, guard));
     if ended.is_ok() {
         // Closing with unread bytes would reset the connection before GOAWAY arrives.
         let drain = async {
@@ -196,11 +205,12 @@ where
     B: http_body::Body<Data = bytes::Bytes> + Unpin,
 {
     /// Drives the connection. Returns `Ready` when the connection ends, with an error if the client
-    /// disconnected.
-    fn poll(
+    /// disconnected. The output of `stopping` is stored in `guard`.
+    fn poll<G>(
         &mut self,
         context: &mut Context<'_>,
-        mut stopping: Pin<&mut impl Future<Output = ()>>,
+        mut stopping: Pin<&mut impl Future<Output = G>>,
+        guard: &mut Option<G>,
         slots: &[Arc<Slot>; 2],
     ) -> Poll<io::Result<()>> {
         self.woken.register(context.waker());
@@ -226,7 +236,9 @@ where
                     STOPPING => {
                         slots[0].reset();
                         let waker = Waker::from(Arc::clone(&slots[0]));
-                        if stopping.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
+                        let polled = stopping.as_mut().poll(&mut Context::from_waker(&waker));
+                        if let Poll::Ready(output) = polled {
+                            *guard = Some(output);
                             self.is_stopping = true;
                             self.connection.shut_down();
                         }
@@ -260,6 +272,15 @@ where
         }
         context.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    /// Whether no request can arrive any more, and all finite responses have been written.
+    fn is_drained(&self) -> bool {
+        self.connection.has_seen_last_request()
+            && !self.connection.has_events()
+            && self.connection.output().is_empty()
+            && !self.needs_flush
+            && !self.exchanges.iter().any(Exchange::has_finite_request)
     }
 
     /// Whether reading must pause until the client reads from its socket. Data that waits for a

@@ -128,7 +128,8 @@ impl Model {
             let plan = planned.borrow_mut().remove(&stream).expect("one request for each plan");
             handle(request, plan, counted.upgrade().expect("a model"))
         };
-        let (keepalive, stopping) = ((Duration::ZERO, Duration::ZERO), std::future::pending());
+        let keepalive = (Duration::ZERO, Duration::ZERO);
+        let stopping = std::future::pending::<()>();
         let server = drive(socket.clone(), PREFACE, connection, keepalive, service, stopping);
         let mut model = Self {
             server: Box::pin(server),

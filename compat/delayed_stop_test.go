@@ -1,0 +1,168 @@
+package compat
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+	"google.golang.org/grpc"
+
+	"quorate/compat/harness"
+)
+
+// A stopDelay starts something that a stop must wait for, and returns the function that ends it. The connection is
+// the one that has the streams under test.
+type stopDelay func(t *testing.T, m *harness.Member, shared *grpc.ClientConn) (end func())
+
+// TestPlannedStopServesStreamsWhileItIsDelayed checks that watch and keepalive streams work for as long as another
+// request delays the exit. Their clients cannot reconnect in that time. The streams themselves must not delay the exit.
+func TestPlannedStopServesStreamsWhileItIsDelayed(t *testing.T) {
+	t.Parallel()
+	for name, delay := range map[string]stopDelay{
+		"incomplete HTTP request": incompleteRequest,
+		"lock waiter":             lockWaiter,
+		"stalled watcher":         stalledWatcher,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			// The request timeout is then 105 s, so it does not end the stop during the test.
+			m := harness.Launch(t, harness.Ours, "--election-timeout=50000")
+			conn := resultOf(m.Dial())(t)
+			defer conn.Close()
+			useStreams := openLastingStreams(t, m, conn)
+			end := delay(t, m, conn)
+
+			if err := syscall.Kill(m.Pid(), syscall.SIGTERM); err != nil {
+				t.Fatal(err)
+			}
+			eventually(t, "the port closes", func() bool {
+				probe, err := net.Dial("tcp", m.Endpoint())
+				if err == nil {
+					probe.Close()
+				}
+				return err != nil
+			})
+			time.Sleep(2 * time.Second) // longer than a member takes to end its streams
+			if err := useStreams(); err != nil {
+				t.Errorf("while the stop is delayed: %v", err)
+			}
+
+			end()
+			select {
+			case <-m.Exited():
+			case <-time.After(harness.StopTimeout):
+				t.Fatalf("the streams delay the exit\n%s", m.LogTail(20))
+			}
+		})
+	}
+}
+
+// openLastingStreams opens a keepalive stream, a gRPC watch and a JSON watch, and returns a function that checks all three.
+func openLastingStreams(t *testing.T, m *harness.Member, conn *grpc.ClientConn) func() error {
+	t.Helper()
+	leases := pb.NewLeaseClient(conn)
+	lease := resultOf(leases.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 600}))(t).ID
+	renewals := resultOf(leases.LeaseKeepAlive(t.Context()))(t)
+	watchers := resultOf(pb.NewWatchClient(conn).Watch(t.Context()))(t)
+
+	body := strings.NewReader(`{"create_request": {"key": "YQ=="}}`)
+	response := resultOf(http.Post(m.ClientURL()+"/v3/watch", "application/json", body))(t)
+	t.Cleanup(func() { response.Body.Close() })
+	jsonEnded := make(chan []byte, 1)
+	go func() {
+		lines, _ := io.ReadAll(response.Body) // any end is reported
+		jsonEnded <- lines
+	}()
+
+	use := func() error {
+		// Recv reports why a Send failed.
+		_ = renewals.Send(&pb.LeaseKeepAliveRequest{ID: lease})
+		if renewed, err := renewals.Recv(); err != nil || renewed.TTL <= 0 {
+			return fmt.Errorf("renewal: %v, %v", renewed, err)
+		}
+		_ = watchers.Send(createWatchOf("a"))
+		if created, err := watchers.Recv(); err != nil || !created.Created {
+			return fmt.Errorf("new watcher: %v, %v", created, err)
+		}
+		if len(jsonEnded) > 0 {
+			return fmt.Errorf("the JSON watch has ended: %s", <-jsonEnded)
+		}
+		return nil
+	}
+	if err := use(); err != nil {
+		t.Fatal(err)
+	}
+	return use
+}
+
+func createWatchOf(key string) *pb.WatchRequest {
+	create := &pb.WatchCreateRequest{Key: []byte(key)}
+	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}
+}
+
+// incompleteRequest sends the headers of an HTTP request, but not its body.
+func incompleteRequest(t *testing.T, m *harness.Member, _ *grpc.ClientConn) func() {
+	conn := resultOf(net.Dial("tcp", m.Endpoint()))(t)
+	const head = "POST /v3/kv/range HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n"
+	resultOf(io.WriteString(conn, head))(t)
+	resultOf(http.ReadResponse(bufio.NewReader(conn), nil))(t).Body.Close()
+	return func() { conn.Close() }
+}
+
+// lockWaiter lets a Lock call wait on the connection of the streams.
+func lockWaiter(t *testing.T, m *harness.Member, shared *grpc.ClientConn) func() {
+	client := m.Client()
+	defer client.Close()
+	request := func() *v3lockpb.LockRequest {
+		return &v3lockpb.LockRequest{Name: []byte("lock"), Lease: int64(resultOf(client.Grant(t.Context(), 600))(t).ID)}
+	}
+	locks := v3lockpb.NewLockClient(shared)
+	resultOf(locks.Lock(t.Context(), request()))(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	second := request()
+	go func() { _, _ = locks.Lock(ctx, second) }() // it is cancelled
+	eventually(t, "the second call waits", func() bool { return count(client, "lock") == 2 })
+	return cancel
+}
+
+// A pausedConn delivers nothing while its gate is locked.
+type pausedConn struct {
+	net.Conn
+	gate *sync.RWMutex
+}
+
+func (c pausedConn) Read(buffer []byte) (int, error) {
+	n, err := c.Conn.Read(buffer)
+	c.gate.RLock()
+	defer c.gate.RUnlock()
+	return n, err
+}
+
+// stalledWatcher opens a watch on a connection of its own, and stops reading from that connection.
+func stalledWatcher(t *testing.T, m *harness.Member, _ *grpc.ClientConn) func() {
+	var gate sync.RWMutex
+	conn := resultOf(m.Dial(grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", m.Endpoint())
+		return pausedConn{conn, &gate}, err
+	})))(t)
+	t.Cleanup(func() { conn.Close() })
+	watchers := resultOf(pb.NewWatchClient(conn).Watch(t.Context()))(t)
+	if err := watchers.Send(createWatchOf("a")); err != nil {
+		t.Fatal(err)
+	}
+	resultOf(watchers.Recv())(t)
+	gate.Lock()
+	resume := sync.OnceFunc(gate.Unlock)
+	t.Cleanup(resume)
+	return resume
+}

@@ -1,0 +1,81 @@
+//! The order in which a member stops.
+//!
+//! Watch and keepalive streams end last. A client with a single endpoint cannot reconnect before
+//! the member has restarted, so its leases would expire while another client delays the exit.
+
+use std::time::Duration;
+
+use telemetry::log;
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+
+use crate::api::Api;
+use crate::core::Phase;
+
+/// How long streams may take to finish by themselves.
+const WIND_DOWN_MAX: Duration = Duration::from_secs(1);
+
+/// How long streams may take to finish if other requests have used up the grace period.
+const LATE_WIND_DOWN_MAX: Duration = Duration::from_millis(250);
+
+/// The last part of the grace period of a stop, in which lock waiters get their error.
+const ABORT_TIME: Duration = Duration::from_millis(250);
+
+/// How long a stop then waits for the keys of these waiters to be deleted. They block the lock.
+const KEY_REMOVAL_MAX: Duration = Duration::from_secs(3);
+
+/// What each client connection holds, so that a stop can wait for it. Nothing is sent on these
+/// channels; each closes when its last sender is dropped.
+#[derive(Clone)]
+pub(crate) struct ConnectionGuards {
+    /// Held until the connection has only watch and keepalive streams left.
+    pub(crate) busy: mpsc::Sender<()>,
+    /// Held until the connection has closed.
+    pub(crate) open: mpsc::Sender<()>,
+}
+
+/// The receiving side of [`ConnectionGuards`].
+pub(crate) struct Connections {
+    all_drained: mpsc::Receiver<()>,
+    all_closed: mpsc::Receiver<()>,
+}
+
+pub(crate) fn track_connections() -> (ConnectionGuards, Connections) {
+    let (busy, all_drained) = mpsc::channel(1);
+    let (open, all_closed) = mpsc::channel(1);
+    (ConnectionGuards { busy, open }, Connections { all_drained, all_closed })
+}
+
+impl Connections {
+    /// Makes the stop skip all waits for clients.
+    pub(crate) fn abandon(&mut self) {
+        self.all_drained.close();
+        self.all_closed.close();
+    }
+}
+
+/// Transfers leadership, waits for open requests, ends streams, and closes the member's files.
+pub(crate) async fn run(phase: &watch::Sender<Phase>, connections: Connections, api: &Api) {
+    let Connections { mut all_drained, mut all_closed } = connections;
+    let member = &api.member;
+
+    phase.send_replace(Phase::Stopping);
+    // Open requests get the same grace period as in etcd, which includes the later phases.
+    let drain_max = member.request_timeout().saturating_sub(LATE_WIND_DOWN_MAX + ABORT_TIME);
+    // Transfer leadership concurrently, so that the cluster need not wait for this member's
+    // clients.
+    let (drained, ()) = tokio::join!(timeout(drain_max, all_drained.recv()), member.hand_over());
+
+    phase.send_replace(Phase::WindingDown);
+    let wind_down_max = if drained.is_ok() { WIND_DOWN_MAX } else { LATE_WIND_DOWN_MAX };
+    let _still_open = timeout(wind_down_max, all_closed.recv()).await;
+
+    phase.send_replace(Phase::Aborting);
+    if timeout(ABORT_TIME, all_closed.recv()).await.is_err() {
+        log::warn("closing client connections whose requests did not finish in time").emit();
+    }
+    if timeout(KEY_REMOVAL_MAX, api.guarded_keys.closed()).await.is_err() {
+        log::warn("the keys of some lock waiters remain until their leases expire").emit();
+    }
+    member.stop().await;
+}
