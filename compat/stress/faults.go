@@ -21,10 +21,21 @@ func slowDisk(r *run, c condition) { r.delaySyncs(c, c.milliseconds()) }
 
 func stalledDisk(r *run, c condition) { r.delaySyncs(c, harness.Stalled) }
 
+// slowRestartMax limits how much longer a disk stays slow for a restart. It exceeds etcd's time to exit plus the TTL of
+// a lease, and keeps a restart well below hangTimeout.
+const slowRestartMax = 20 * time.Second
+
+// delaySyncs keeps a disk slow until the end of a planned restart that is in progress. etcd exits 7 s after the signal,
+// so otherwise only Quorate would restart on the slow disk. A stalled disk would never let the restart end.
 func (r *run) delaySyncs(c condition, delay time.Duration) {
 	r.onEach(c.target, func(m *harness.Member) {
 		r.mustSucceed("slowing a disk", r.disks[m].SetSyncTime(delay))
 		sleep(r.ctx, c.duration)
+		if delay != harness.Stalled {
+			end := r.now() + slowRestartMax
+			for r.inPlannedRestart.Load() == m && r.now() < end && sleep(r.ctx, retryInterval) {
+			}
+		}
 		r.mustSucceed("restoring a disk", r.disks[m].SetSyncTime(0))
 	})
 }
@@ -145,12 +156,15 @@ func rollingRestart(r *run, _ condition) {
 	r.isRestarting.Store(true)
 	defer r.isRestarting.Store(false)
 	for _, m := range slices.Backward(r.byRole()) {
-		terminate(r, m)()
-		r.awaitRestart(m)
+		r.restartGracefully(m)
 	}
 }
 
-func (r *run) awaitRestart(m *harness.Member) {
+// restartGracefully stops a member with SIGTERM, starts it, and waits until it serves a read.
+func (r *run) restartGracefully(m *harness.Member) {
+	r.inPlannedRestart.Store(m)
+	defer r.inPlannedRestart.Store(nil)
+	terminate(r, m)()
 	r.insist("reading from the restarted "+m.Name, func(ctx context.Context) error {
 		_, err := r.routeTo(m).Get(ctx, objectKey(0))
 		return err

@@ -31,6 +31,8 @@ type run struct {
 	admin  *clientv3.Client // root, connected to all members
 	// neverRestarted keeps its process, so that a soak can see its leaks.
 	neverRestarted *harness.Member
+	// inPlannedRestart is the member that has received SIGTERM and does not serve again yet.
+	inPlannedRestart atomic.Pointer[harness.Member]
 
 	ctx, sending        context.Context // ctx ends the whole run; sending ends only the fixed-rate loops
 	cancel, stopSending context.CancelFunc

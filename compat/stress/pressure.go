@@ -161,7 +161,11 @@ func stalledClient(r *run, c condition) {
 		})
 		client, err := r.connect(ctx, appUser, r.urlsOf(m), dialer)
 		if err != nil {
-			return // another condition has taken the member away
+			// Another condition has taken the member away, or has made it a learner that rejects the login.
+			for range c.amount {
+				r.tally().count(failedBurst, err)
+			}
+			return
 		}
 		key := "stalled/" + m.Name
 		events := client.Watch(ctx, key, clientv3.WithCreatedNotify())

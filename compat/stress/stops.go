@@ -27,8 +27,7 @@ func plannedStops(r *run, c condition) {
 	for range c.amount {
 		leader := r.byRole()[0]
 		r.startSeries(&series, r.routes[clusterSize:])
-		terminate(r, leader)()
-		r.awaitRestart(leader)
+		r.restartGracefully(leader)
 		sleep(r.ctx, 2*statusInterval) // until the new leader has been observed
 	}
 }
