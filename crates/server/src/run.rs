@@ -373,7 +373,7 @@ struct Running {
     clients: Vec<(Listener, Port)>,
     failures: mpsc::Receiver<String>,
     phase: watch::Sender<Phase>,
-    /// This channel closes when the last client connection has closed.
+    /// What a stop uses to wait for the clients.
     client_connections: stop::Connections,
     /// Reports of database corruption that requests have found.
     damages: mpsc::Receiver<String>,

@@ -116,7 +116,7 @@ fn serve_socket(capacity: usize, size: usize, limits: Limits) -> (Socket, JoinHa
     let body = Bytes::from(vec![1; size]);
     let service = move |_| std::future::ready(Response::new(Full::new(body.clone())));
     let server = tokio::spawn(async move {
-        serve(stream, PREFACE, &limits, service, std::future::pending()).await;
+        serve(stream, PREFACE, &limits, service, std::future::pending::<()>()).await;
     });
     socket.send(|out| {
         frame::write_settings(out, &[(setting::INITIAL_WINDOW_SIZE, 1 << 30)]);
@@ -194,7 +194,7 @@ async fn reading_resumes_after_a_flood() {
 #[tokio::test]
 async fn plain_responses_have_a_date_and_a_length_and_head_has_no_body() {
     let service = |_| async { Response::new(Full::new(Bytes::from("hello"))) };
-    let (mut client, _server) = connect(service, std::future::pending()).await;
+    let (mut client, _server) = connect(service, std::future::pending::<()>()).await;
     for (method, expected) in [(http::Method::GET, "hello"), (http::Method::HEAD, "")] {
         let request = http::Request::builder().method(method).uri("/").body(Full::default());
         let response = client.send_request(request.expect("a request")).await.expect("a response");
@@ -242,7 +242,7 @@ async fn a_request_ends_with_its_client() {
             std::future::pending().await
         }
     };
-    let (client, server) = connect(service, std::future::pending()).await;
+    let (client, server) = connect(service, std::future::pending::<()>()).await;
     let wait_for = async |count| {
         while OPEN.load(Ordering::SeqCst) != count {
             changed.notified().await;
