@@ -42,16 +42,7 @@ func TestPlannedStopServesStreamsWhileItIsDelayed(t *testing.T) {
 			useStreams := openLastingStreams(t, m, conn)
 			end := delay(t, m, conn)
 
-			if err := syscall.Kill(m.Pid(), syscall.SIGTERM); err != nil {
-				t.Fatal(err)
-			}
-			eventually(t, "the port closes", func() bool {
-				probe, err := net.Dial("tcp", m.Endpoint())
-				if err == nil {
-					probe.Close()
-				}
-				return err != nil
-			})
+			beginStop(t, m)
 			time.Sleep(2 * time.Second) // longer than a member takes to end its streams
 			if err := useStreams(); err != nil {
 				t.Errorf("while the stop is delayed: %v", err)
@@ -65,6 +56,67 @@ func TestPlannedStopServesStreamsWhileItIsDelayed(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestPlannedStopIgnoresFurtherSignals sends more signals while a request delays the stop, and then completes the request.
+func TestPlannedStopIgnoresFurtherSignals(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
+		t.Run(kind.String(), func(t *testing.T) {
+			t.Parallel()
+			m := harness.Launch(t, kind, "--election-timeout=5000") // a request timeout of 15 s
+			end := incompleteRequest(t, m, nil)
+			beginStop(t, m)
+			for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {
+				if err := syscall.Kill(m.Pid(), signal); err != nil {
+					t.Fatal(err)
+				}
+				select {
+				case <-m.Exited():
+					t.Fatalf("%v ended the stop\n%s", signal, m.LogTail(10))
+				case <-time.After(500 * time.Millisecond):
+				}
+			}
+			end()
+			eventually(t, "the member exits", func() bool { return !m.Running() })
+			if !strings.Contains(m.Log(), "closed etcd server") {
+				t.Errorf("the stop was not completed\n%s", m.LogTail(10))
+			}
+		})
+	}
+}
+
+// TestPlannedStopClosesSilentConnections checks that a connection without a request does not use up the grace period.
+func TestPlannedStopClosesSilentConnections(t *testing.T) {
+	t.Parallel()
+	m, tlsPort := harness.Prepare(t, harness.Ours, "--auto-tls"), harness.FreePort()
+	m.Flags = append(m.Flags, "--listen-client-urls="+m.ClientURL()+","+local("https", tlsPort))
+	harness.MustStart(t, m)
+	for _, address := range []string{m.Endpoint(), fmt.Sprintf("127.0.0.1:%d", tlsPort)} {
+		conn := resultOf(net.Dial("tcp", address))(t)
+		defer conn.Close()
+	}
+	if err := m.Stop(); err != nil {
+		t.Fatal(err)
+	}
+	if strings.Contains(m.Log(), "did not finish in time") {
+		t.Errorf("the stop waited for a silent connection\n%s", m.LogTail(10))
+	}
+}
+
+// beginStop sends SIGTERM and waits until the member has closed its client port.
+func beginStop(t *testing.T, m *harness.Member) {
+	t.Helper()
+	if err := syscall.Kill(m.Pid(), syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the port closes", func() bool {
+		probe, err := net.Dial("tcp", m.Endpoint())
+		if err == nil {
+			probe.Close()
+		}
+		return err != nil
+	})
 }
 
 // openLastingStreams opens a keepalive stream, a gRPC watch and a JSON watch, and returns a function that checks all three.

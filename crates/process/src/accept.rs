@@ -26,15 +26,36 @@ impl Acceptor {
         S: FnOnce(Stream, RemoteAddress, Option<RemoteIdentity>) -> F + Clone + Send + 'static,
         F: Future<Output = ()> + Send,
     {
+        self.run_with_deadline(listener, serve, std::future::pending).await
+    }
+
+    /// Like [`Self::run`], but closes a connection if the future from `deadline` completes before
+    /// the TLS handshake.
+    pub async fn run_with_deadline<S, F, D>(
+        &self,
+        listener: &Listener,
+        serve: S,
+        deadline: impl Fn() -> D,
+    ) -> io::Error
+    where
+        S: FnOnce(Stream, RemoteAddress, Option<RemoteIdentity>) -> F + Clone + Send + 'static,
+        F: Future<Output = ()> + Send,
+        D: Future<Output = ()> + Send + 'static,
+    {
         loop {
             let permit = self.gate.enter().await;
             let (accepted, peer) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => return error,
             };
-            let (serve, endpoint) = (serve.clone(), self.endpoint);
+            let (serve, endpoint, deadline) = (serve.clone(), self.endpoint, deadline());
             self.executors.next().spawn(async move {
-                match accepted.open().await {
+                let opened = tokio::select! {
+                    biased;
+                    opened = accepted.open() => opened,
+                    () = deadline => return,
+                };
+                match opened {
                     Ok((stream, identity)) => serve(stream, peer, identity).await,
                     Err(refused) => log_refused(endpoint, peer, &refused),
                 }

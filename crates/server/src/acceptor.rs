@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 
 use crate::connection::Service;
 use crate::core::Phase;
-use crate::stop::ConnectionGuards;
+use crate::stop::{self, ConnectionGuards};
 
 /// The state that the accept loops of all client ports share.
 pub(crate) struct Acceptor {
@@ -24,6 +24,8 @@ impl Acceptor {
         let (service, connections) = (Arc::clone(&self.service), self.connections.clone());
         let (guards, failed) = (self.guards.clone(), self.failed.clone());
         let mut phase = service.pipeline.phase();
+        let handshake_phase = phase.clone();
+        let deadline = move || stop::opening_deadline(handshake_phase.clone());
         let serve = move |stream, peer, identity| async move {
             let ConnectionGuards { busy, open } = guards;
             service.serve(stream, (peer, identity), port, busy).await;
@@ -33,7 +35,7 @@ impl Acceptor {
             let error = tokio::select! {
                 // Accept the waiting connections first, because closing the port resets them.
                 biased;
-                error = connections.run(&listener, serve) => error,
+                error = connections.run_with_deadline(&listener, serve, deadline) => error,
                 () = Phase::Stopping.reached(&mut phase) => return,
             };
             // The first failure stops the member, so later failures can be dropped.

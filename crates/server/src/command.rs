@@ -13,6 +13,7 @@ use std::io::{IsTerminal, stderr, stdout};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use config::{Config, Notice, Outcome, Refusal, shown_words};
 use net::tls::{Algorithms, Version};
@@ -252,8 +253,8 @@ fn end_by_signal(number: i32) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Runs the member and handles signals. The first SIGTERM or SIGINT stops the member gracefully; a
-/// second one exits immediately.
+/// Runs the member and handles signals. The first SIGTERM or SIGINT stops the member gracefully.
+/// As in etcd, further signals are ignored, unless the member is still starting.
 async fn serve(config: &mut Config) -> Result<End, StartError> {
     let mut signals = Signals::new().map_err(classify(StartError::System))?;
     if startup::is_for_proxy(config)? {
@@ -261,9 +262,13 @@ async fn serve(config: &mut Config) -> Result<End, StartError> {
     }
     let mut hangups = Hangups::listen().map_err(classify(StartError::System))?;
     let tracing = config.tracing.clone();
+    let is_ready = AtomicBool::new(false);
     let mut report = |stage| match stage {
         Stage::Bootstrapped => trace::start(&tracing),
-        Stage::Ready => notify::ready(),
+        Stage::Ready => {
+            is_ready.store(true, Ordering::Relaxed);
+            notify::ready();
+        }
         Stage::Started(_) => {}
     };
     let (stop, stop_requested) = oneshot::channel();
@@ -289,6 +294,10 @@ async fn serve(config: &mut Config) -> Result<End, StartError> {
             (number, name) = signals.next() => match stop.take() {
                 // Dropping the sender is the request to stop.
                 Some(_stop) => first_signal = Some(signalled(number, name)),
+                // A process group and a wrapper script may both deliver the same signal.
+                None if is_ready.load(Ordering::Relaxed) => {
+                    log::info("already shutting down").field("signal", name).emit();
+                }
                 None => return Ok(End::Signal(number)),
             },
         }

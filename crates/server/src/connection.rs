@@ -2,7 +2,6 @@
 //! requests.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use config::Config;
 use grpc::connection::{self, Dialect, Limits, Opened, http1, http2};
@@ -19,9 +18,7 @@ use crate::core::Phase;
 use crate::gateway::Sockets;
 use crate::http::{self as plain, Offer, Probes, Site};
 use crate::pipeline::Pipeline;
-
-/// How long a stop waits for the first bytes of a connection that was just accepted.
-const FIRST_BYTES_WAIT_MAX: Duration = Duration::from_secs(1);
+use crate::stop;
 
 /// The handlers and limits that all client connections share.
 pub(crate) struct Service {
@@ -55,10 +52,7 @@ impl Service {
             _ => tokio::select! {
                 biased;
                 opened = connection::open(stream) => opened,
-                () = async {
-                    Phase::Stopping.reached(&mut phase).await;
-                    tokio::time::sleep(FIRST_BYTES_WAIT_MAX).await;
-                } => return,
+                () = stop::opening_deadline(phase.clone()) => return,
             },
         };
         let (origin, sockets) = (Origin::new(peer, identity.as_ref()), Sockets::default());

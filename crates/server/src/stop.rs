@@ -12,6 +12,9 @@ use tokio::time::timeout;
 use crate::api::Api;
 use crate::core::Phase;
 
+/// How long a stop waits for the TLS handshake of a new connection, and then for its first bytes.
+const OPENING_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// How long streams may take to finish by themselves.
 const WIND_DOWN_MAX: Duration = Duration::from_secs(1);
 
@@ -52,6 +55,12 @@ impl Connections {
         self.all_drained.close();
         self.all_closed.close();
     }
+}
+
+/// Completes when a stop no longer waits for a connection that has not begun a request.
+pub(crate) async fn opening_deadline(mut phase: watch::Receiver<Phase>) {
+    Phase::Stopping.reached(&mut phase).await;
+    tokio::time::sleep(OPENING_WAIT_MAX).await;
 }
 
 /// Transfers leadership, waits for open requests, ends streams, and closes the member's files.
