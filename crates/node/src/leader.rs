@@ -84,7 +84,7 @@ struct Inflight {
 pub(crate) struct Leadership {
     /// Whether a leader is known.
     pub(crate) has_leader: bool,
-    /// Whether this member leads and has applied an entry of its own term.
+    /// Whether this member leads, has applied an entry of its own term, and hears a quorum.
     pub(crate) leads: bool,
 }
 
@@ -234,7 +234,8 @@ impl OwnProposals {
         }
     }
 
-    fn follow_leadership(&mut self, now: Moment, leads: bool, state: &dyn State) {
+    /// Starts or stops the expiry and renewal of leases.
+    pub(crate) fn follow_leadership(&mut self, now: Moment, leads: bool, state: &dyn State) {
         if leads == self.is_primary {
             return;
         }

@@ -19,6 +19,7 @@
 //! *Absent.* Clocks, threads, files and sockets. The time and all receipts arrive as inputs.
 
 mod commits;
+mod doubt;
 mod effect;
 mod handover;
 mod held;

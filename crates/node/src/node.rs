@@ -39,6 +39,7 @@ use proto::raftpb::{Message, MessageType};
 use raft::{Raft, Role};
 
 use crate::commits::{CommitPace, Commits};
+use crate::doubt::Doubt;
 use crate::effect::{Completion, Effects, LogEffect};
 use crate::handover::Transfers;
 use crate::held::{Forwarded, Held, Proposal};
@@ -165,6 +166,7 @@ pub struct Node {
     /// are held until a read index confirms the leader, a new leader is known, or this deadline
     /// passes.
     leader_unconfirmed_until: Option<Moment>,
+    doubt: Doubt,
     /// Proposals of this member's clients that wait for a leader.
     held: Held,
     forwarded: Forwarded,
@@ -269,6 +271,7 @@ impl Node {
             compacted_at: snapshot,
             sending: BTreeMap::new(),
             leader_unconfirmed_until: None,
+            doubt: Doubt::default(),
             held: Held::default(),
             forwarded: Forwarded::default(),
             in_flight: InFlight::default(),
@@ -436,7 +439,10 @@ impl Node {
         // Vote requests and votes are sent only after a log write. As in etcd, that time does not
         // count towards the election timeout. Otherwise slow disks would make each election time
         // out before its votes arrive.
-        if self.raft.status().leader != MemberId::NONE || self.logging.is_empty() {
+        let is_voting = self.raft.status().leader == MemberId::NONE && !self.logging.is_empty();
+        if is_voting || self.stall.is_waiting(self.logged) {
+            self.raft.tick_while_writing();
+        } else {
             self.raft.tick();
         }
     }

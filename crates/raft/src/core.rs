@@ -75,6 +75,11 @@ pub struct Raft {
     /// Ticks since this member last led or heard from a leader. Unlike `election_elapsed`, the
     /// count continues through the failed elections of other members.
     pub(crate) leaderless_elapsed: u32,
+    /// The leader's ticks since its last successful quorum check, not counting those of
+    /// [`Self::tick_while_writing`].
+    pub(crate) check_elapsed: u32,
+    /// See [`Self::is_quorum_in_doubt`].
+    pub(crate) is_quorum_in_doubt: bool,
     /// The ticks by which this member campaigns later than others; see [`Self::delay_campaigns`].
     pub(crate) campaign_delay: u32,
     /// Set while this follower believes that its leader's process is gone.
@@ -126,6 +131,8 @@ impl Raft {
             heartbeat_elapsed: 0,
             election_timeout: 0,
             leaderless_elapsed: 0,
+            check_elapsed: 0,
+            is_quorum_in_doubt: false,
             campaign_delay: 0,
             suspicion: None,
             outbox: Vec::new(),

@@ -19,6 +19,7 @@ impl Raft {
         self.leaderless_elapsed = self.leaderless_elapsed.saturating_add(1);
         if self.role == Role::Leader {
             self.leaderless_elapsed = 0;
+            self.check_elapsed = self.check_elapsed.saturating_add(1);
             self.tick_leader();
         } else if self.is_promotable() && self.election_elapsed >= self.election_timeout {
             if self.is_campaign_delayed() {
@@ -31,6 +32,24 @@ impl Raft {
         } else {
             self.probe_all();
         }
+    }
+
+    /// Replaces [`Self::tick`] if a log write was outstanding during the entire tick. etcd skips
+    /// such a tick, so it brings neither an election nor a leader's step-down closer. A leader
+    /// still sends heartbeats, and still notices that it does not hear a quorum.
+    pub fn tick_while_writing(&mut self) {
+        if self.role == Role::Leader {
+            self.election_elapsed += 1;
+            self.tick_leader();
+        } else {
+            self.probe_all();
+        }
+    }
+
+    /// Whether this leader has failed its quorum check, and has not stepped down only because its
+    /// disk is slow. Another member may already have replaced it.
+    pub fn is_quorum_in_doubt(&self) -> bool {
+        self.is_quorum_in_doubt
     }
 
     /// Makes this member wait `ticks` longer than its election timeout, so that it campaigns only
@@ -47,7 +66,7 @@ impl Raft {
 
     fn tick_leader(&mut self) {
         self.heartbeat_elapsed += 1;
-        if self.election_elapsed >= self.config.election_ticks {
+        if self.election_elapsed >= self.config.election_ticks || self.is_quorum_in_doubt {
             self.election_elapsed = 0;
             if self.config.check_quorum && !self.check_quorum() {
                 return;
@@ -61,17 +80,23 @@ impl Raft {
         }
     }
 
-    /// Steps down and returns false if no quorum was active since the last check.
+    /// Steps down and returns false if no quorum was active since the last successful check, and
+    /// an election timeout has passed outside of slow log writes.
     fn check_quorum(&mut self) -> bool {
         let id = self.config.id;
         if let Some(own) = self.tracker.progress_mut(id) {
             own.recent_active = true;
         }
-        if !self.tracker.quorum_active() {
+        self.is_quorum_in_doubt = !self.tracker.quorum_active();
+        if self.is_quorum_in_doubt {
+            if self.check_elapsed < self.config.election_ticks {
+                return true;
+            }
             self.warn(format_args!("stepped down to follower since quorum is not active"));
             self.become_follower(self.term, MemberId::NONE);
             return false;
         }
+        self.check_elapsed = 0;
         for (other, progress) in self.tracker.members_mut() {
             progress.recent_active = other == id;
         }
@@ -115,6 +140,7 @@ impl Raft {
         self.suspicion = None;
         self.election_elapsed = 0;
         self.heartbeat_elapsed = 0;
+        (self.check_elapsed, self.is_quorum_in_doubt) = (0, false);
         self.draw_election_timeout();
         self.transferee = None;
         self.conf_change_until = LogIndex(0);

@@ -210,12 +210,17 @@ impl Node {
     }
 
     pub(super) fn propose_own(&mut self) {
+        if self.raft.is_quorum_in_doubt() {
+            // This also applies to a leader that is stopping, which proposes nothing.
+            self.own_proposals.follow_leadership(self.now, false, &*self.state);
+        }
         if self.is_stopping() || self.is_damaged() {
             return;
         }
+        let leads = self.leads();
         let leadership = Leadership {
             has_leader: self.raft.status().leader != MemberId::NONE,
-            leads: self.leads(),
+            leads: self.doubt.may_manage_leases(&self.raft, leads),
         };
         let tracker = self.raft.tracker();
         let members = || tracker.members().map(|(id, _)| id).collect();

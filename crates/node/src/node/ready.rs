@@ -3,7 +3,7 @@
 
 use base::LogIndex;
 use base::mutant::{Mutant, is_on};
-use proto::raftpb::MessageType;
+use proto::raftpb::{Message, MessageType};
 use raft::Role;
 
 use super::Node;
@@ -18,12 +18,8 @@ const APPLY_BYTES_MAX: usize = 1 << 20;
 const APPLYING_MAX: usize = 3;
 
 impl Node {
-    pub(super) fn take_ready(&mut self) {
-        if !self.raft.has_ready() {
-            return;
-        }
-        let ready = self.raft.ready();
-        for mut message in ready.messages {
+    fn send_messages(&mut self, messages: Vec<Message>) {
+        for mut message in messages {
             match message.r#type() {
                 MessageType::MsgSnap => self.want_snapshot(message),
                 MessageType::MsgTimeoutNow => {
@@ -37,6 +33,22 @@ impl Node {
                 }
             }
         }
+    }
+
+    pub(super) fn take_ready(&mut self) {
+        let is_silent = self.raft.is_quorum_in_doubt() && self.stall.is_waiting(self.logged);
+        if !is_silent {
+            let withheld = self.doubt.release();
+            self.send_messages(withheld);
+        }
+        if !self.raft.has_ready() {
+            return;
+        }
+        let mut ready = self.raft.ready();
+        if is_silent {
+            self.doubt.withhold(&mut ready.messages);
+        }
+        self.send_messages(ready.messages);
         for read in ready.reads {
             if read.context == super::PAUSE_CONTEXT {
                 self.leader_unconfirmed_until = None;

@@ -48,6 +48,20 @@ pub(super) const ALL: &[Scenario] = &[
         run: candidate_is_slow,
     },
     Scenario {
+        name: "a short partition causes no election while all disks stall",
+        about: "The election timers ran during the stall, so there was an election that etcd does \
+                not hold.",
+        issue: None,
+        run: partition_during_stall,
+    },
+    Scenario {
+        name: "a leader that neither writes nor receives is replaced",
+        about: "Such a leader does not step down, so its messages could prevent an election \
+                forever.",
+        issue: None,
+        run: stalled_leader_receives_nothing,
+    },
+    Scenario {
         name: "a member that hands leadership over or drains does not spin",
         about: "A member that was asked to stop while its disk was slow used a full core until it \
                 exited, because an overdue timer was never cleared.",
@@ -177,6 +191,44 @@ fn candidate_is_slow(seed: u64) -> Report {
         ensure(leader == Some(candidate) && after == before.map(Term::next), || {
             format!("term {before:?}, then {leader:?} leads in term {after:?}")
         })?;
+        world.finish()
+    })
+}
+
+fn partition_during_stall(seed: u64) -> Report {
+    once(seed, 3, |world| {
+        let leader = world.wait_for_leader()?;
+        world.settle()?;
+        let before = term(world, leader);
+        world.ids().into_iter().for_each(|id| world.stall(id, Duration::from_secs(6)));
+        world.send_call(leader, put("stalled", ""));
+        world.run_for(Duration::from_millis(200))?;
+        world.isolate(leader);
+        world.run_for(Duration::from_secs(4))?;
+        world.restore_links();
+        world.run_for(Duration::from_secs(6))?;
+        world.put("after", "")?;
+        let after = term(world, leader);
+        ensure(after == before, || format!("term {before:?}, then {after:?}"))?;
+        world.finish()
+    })
+}
+
+fn stalled_leader_receives_nothing(seed: u64) -> Report {
+    once(seed, 3, |world| {
+        let leader = world.wait_for_leader()?;
+        world.settle()?;
+        world.stall(leader, Duration::from_secs(60));
+        for other in world.ids().into_iter().filter(|id| *id != leader) {
+            world.cut_link(other, leader);
+        }
+        // Each write makes the leader send entries.
+        for _ in 0..40 {
+            world.send_call(leader, put("stalled", ""));
+            world.run_for(Duration::from_millis(200))?;
+        }
+        let is_replaced = world.running().any(|member| member.id != leader && member.serves());
+        ensure(is_replaced, || "no other member leads after 8 s".to_owned())?;
         world.finish()
     })
 }
