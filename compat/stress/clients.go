@@ -122,7 +122,8 @@ func (r *run) write(ctx context.Context, via route, known []atomic.Value) error 
 	}
 	// On slow disks etcd has many timeouts too, whose spread would hide writes that are refused. A
 	// full quota is a condition of the schedule, and a faster product reaches it sooner.
-	if ignore(err, rpctypes.ErrNoSpace) != nil && ctx.Err() == nil && r.now()-o.Call < requestTimeout/2 {
+	isEarly := ctx.Err() == nil && r.now()-o.Call < requestTimeout/2
+	if isEarly && ignore(err, rpctypes.ErrNoSpace) != nil && !r.isRefusedByReplacement(err) {
 		r.tally().count(refusedWrites, err)
 	}
 	r.history.addOperation(o)

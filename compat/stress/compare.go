@@ -74,6 +74,7 @@ func playRound(t *testing.T, s schedule, all []results) {
 	}
 	step(func(r *run) { r.awaitService("the start") })
 	for _, e := range s.episodes[:len(all)] {
+		inParallel(len(runs), func(i int) { runs[i].approachQuota(e) })
 		step(func(r *run) { r.play(e) })
 	}
 	inParallel(len(runs), func(i int) { runs[i].finish() })

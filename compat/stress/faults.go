@@ -136,18 +136,24 @@ const returnGap = 3500 * time.Millisecond
 // member returns before the second. If it has missed an election, the member that stayed up must win the next one.
 func loseQuorum(remove removal) func(*run, condition) {
 	return func(r *run, c condition) {
-		first := r.byRole()[0]
+		r.roles.fixing.Lock()
+		first := r.byLastLeadership()[0]
 		// The pause counts from the signal, however long the first member takes to exit.
 		removed := make(chan func(), 1)
 		go func() { removed <- remove(r, first) }()
 		sleep(r.ctx, c.milliseconds())
-		others := slices.DeleteFunc(r.byRole(), func(m *harness.Member) bool { return m == first })
+		others := slices.DeleteFunc(r.byLastLeadership(), func(m *harness.Member) bool { return m == first })
+		r.roles.fixed = []*harness.Member{first, others[1], others[0]}
+		r.roles.fixing.Unlock()
 		restoreSecond := remove(r, others[0])
 		restoreFirst := <-removed
 		sleep(r.ctx, c.duration)
 		restoreFirst()
 		sleep(r.ctx, returnGap)
 		restoreSecond()
+		r.roles.fixing.Lock()
+		r.roles.fixed = nil
+		r.roles.fixing.Unlock()
 	}
 }
 

@@ -46,6 +46,7 @@ type run struct {
 	writes       atomic.Int64 // a counter that makes each written value unique
 	compacted    atomic.Int64 // the highest revision at which a compaction was requested
 	isRestarting atomic.Bool  // a rolling restart is in progress
+	isReplacing  atomic.Bool  // a member that lost its volume is being replaced
 	roles        roles
 	history      history
 	uniqueWrites harness.UniqueWrites

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -24,6 +25,7 @@ const (
 	compactionInterval = 1500 * time.Millisecond
 	fillTimeout        = 45 * time.Second
 	fillerBytes        = 512 << 10
+	quotaMarginBytes   = 3 << 20
 	stalledEvents      = 16
 	stalledEventBytes  = 16 << 10
 	cancellationWaves  = 3
@@ -50,6 +52,29 @@ func compactions(r *run, c condition) {
 		ctx, cancel := context.WithTimeout(r.ctx, max(end-r.now(), compactionInterval))
 		_ = r.compact(ctx) // may fail because of another condition
 		cancel()
+	}
+}
+
+// approachQuota fills most of the quota before an episode that will exceed it. Otherwise the alarm would begin seconds
+// later on the slower product, and would overlap differently with the other conditions.
+func (r *run) approachQuota(e episode) {
+	if !slices.ContainsFunc(e, func(c condition) bool { return c.kind == quotaExhaustion }) {
+		return
+	}
+	var used int64
+	r.insist("reading the size of the database", func(context.Context) error {
+		status, err := r.byRole()[0].Status()
+		used = status.GetDbSizeInUse()
+		return err
+	})
+	filler := strings.Repeat("f", fillerBytes)
+	for ; used+fillerBytes < quotaBytes-quotaMarginBytes && sleep(r.ctx, pollInterval); used += fillerBytes {
+		ctx, cancel := context.WithTimeout(r.ctx, requestTimeout)
+		_, err := r.admin.Put(ctx, "filler", filler)
+		cancel()
+		if err != nil {
+			return // the condition writes the rest
+		}
 	}
 }
 

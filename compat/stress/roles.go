@@ -18,6 +18,11 @@ type roles struct {
 	mu    sync.Mutex
 	term  uint64
 	ledIn map[*harness.Member]uint64 // the last term in which each member was the leader
+
+	// During a loss of the quorum, the roles are fixed. Otherwise a further fault would hit another of the three members
+	// on a product that has held an election between the two losses.
+	fixed  []*harness.Member
+	fixing sync.RWMutex // locked until the second member of the loss is known
 }
 
 func (r *run) observeRole(m *harness.Member) {
@@ -50,8 +55,18 @@ func (r *run) countTransfers() (count int) {
 	return count
 }
 
-// byRole lists the members with the most recent leader first.
+// byRole lists the members for a condition, with the leader first.
 func (r *run) byRole() []*harness.Member {
+	r.roles.fixing.RLock()
+	defer r.roles.fixing.RUnlock()
+	if r.roles.fixed != nil {
+		return slices.Clone(r.roles.fixed)
+	}
+	return r.byLastLeadership()
+}
+
+// byLastLeadership lists the members with the most recent leader first.
+func (r *run) byLastLeadership() []*harness.Member {
 	r.roles.mu.Lock()
 	defer r.roles.mu.Unlock()
 	return slices.SortedStableFunc(slices.Values(r.Members), func(a, b *harness.Member) int {

@@ -92,7 +92,7 @@ var kinds = []*kind{
 	forwardingKill,
 	{"one follower reset and refused by the leader", 2, links, nil, [2]int{2, 8}, "", nil, refuseFollower},
 	{"compactions", 2, 0, nil, [2]int{3, 8}, "", nil, compactions},
-	{"full quota", 2, 0, nil, [2]int{4, 7}, "", nil, fullQuota},
+	quotaExhaustion,
 	{"burst of lists", 2, manyLists, oneMember, [2]int{}, "lists", []int{200, 600, 800}, listBurst},
 	{"burst of writes", 1, 0, anyTarget, [2]int{}, "writes", []int{300, 1500}, writeBurst},
 	{"stalled client", 2, 0, anyTarget, [2]int{4, 12}, "lists", []int{5, 40}, stalledClient},
@@ -100,6 +100,8 @@ var kinds = []*kind{
 	{"changes of users and roles", 2, 0, nil, [2]int{3, 8}, "", nil, changeUsers},
 	cpuSlowdown,
 }
+
+var quotaExhaustion = &kind{"full quota", 2, 0, nil, [2]int{4, 7}, "", nil, fullQuota}
 
 // forwardingKill also begins every second episode of a schedule with the setting mixed.
 var forwardingKill = &kind{"kill -9 of the leader during forwarded writes", 2, processes, nil, [2]int{1, 6}, "", nil,
