@@ -1,4 +1,4 @@
-//! Restricts a leader that does not hear a quorum, and keeps its role only because its disk is slow.
+//! Restricts a leader that hears no quorum, and keeps its role only because its disk is slow.
 //!
 //! *Invariants.*
 //! 1. Such a leader neither renews nor expires leases, because it may have been replaced.
