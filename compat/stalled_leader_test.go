@@ -9,16 +9,17 @@ import (
 )
 
 // TestIsolatedLeaderWithStalledDiskRenewsNoLease isolates a leader that cannot write, and therefore does not step down.
-// When the other members have let a lease expire, the former leader must not confirm a renewal of it.
+// It must not confirm a renewal once its log write has taken a few heartbeats, because the others may elect a leader.
 func TestIsolatedLeaderWithStalledDiskRenewsNoLease(t *testing.T) {
 	t.Parallel()
-	c := harness.NewCluster(t, true, mix("QQQ").kinds())
+	// The leader checks its quorum only every 5 s.
+	c := harness.NewCluster(t, true, mix("QQQ").kinds(), "--election-timeout=5000")
 	leader := c.Members[0]
 	disk := resultOf(harness.AttachDisk(leader, ownTools(t).Ours))(t)
 	c.Start(c.Members...)
 	c.MoveLeader(leader)
 	isolated, majority := c.ClientOf(leader), c.ClientOf(c.Members[1])
-	lease := resultOf(isolated.Grant(t.Context(), 5))(t).ID
+	lease := resultOf(isolated.Grant(t.Context(), 8))(t).ID
 	renew := func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
@@ -31,6 +32,10 @@ func TestIsolatedLeaderWithStalledDiskRenewsNoLease(t *testing.T) {
 	}
 	c.Net.Isolate(leader, harness.Link{Hold: true})
 	go func() { _, _ = isolated.Put(t.Context(), "stalled", "") }() // it is never applied
+	time.Sleep(3 * time.Second)
+	if renew() == nil {
+		t.Error("the leader has confirmed a renewal without a disk and without a quorum")
+	}
 	eventually(t, "the lease expires for the majority", func() bool {
 		_ = renew() // keeps the lease alive on the former leader
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -188,6 +188,7 @@ impl Links {
                 is_damaged: opened.damage.is_some(),
                 is_alone: false,
                 is_electing: false,
+                is_unconfirmed: false,
             }),
             is_learner: AtomicBool::new(false),
             is_alone: AtomicBool::new(false),

@@ -4,23 +4,55 @@
 //! 1. Such a leader neither renews nor expires leases, because it may have been replaced.
 //! 2. It sends no entries or heartbeats while it waits for its disk. They would keep the other
 //!    members from replacing it.
+//! 3. Before that, after [`UNCONFIRMED_TICKS`] without a log write and without a quorum, renewals
+//!    need a read index.
 //!
 //! *Contract.* An etcd leader is just as silent during a log write; see decision 007.
 
-use base::LogIndex;
-use proto::raftpb::{Message, MessageType};
-use raft::Raft;
+use std::collections::BTreeMap;
 
-/// What a leader holds back while [`Raft::is_quorum_in_doubt`].
+use base::{LogIndex, MemberId};
+use proto::raftpb::{Message, MessageType};
+use raft::{Raft, Role};
+
+use crate::stall::is_quorum;
+
+/// The ticks of a log write after which etcd confirms its leadership before it renews a lease.
+const UNCONFIRMED_TICKS: u32 = 3;
+
+/// The state of these restrictions; see also [`Raft::is_quorum_in_doubt`].
 #[derive(Default)]
 pub(crate) struct Doubt {
     /// The end of the log when the doubt began, until that entry is applied.
     last_index: Option<LogIndex>,
     /// Unsent entries. Raft's limit on messages in flight bounds them.
     appends: Vec<Message>,
+    /// The members that have recently answered a heartbeat, with the ticks since then.
+    heard: BTreeMap<MemberId, u32>,
+    /// Whether lease requests must confirm the leadership first.
+    pub(crate) is_unconfirmed: bool,
 }
 
 impl Doubt {
+    /// Notes a response to a heartbeat.
+    pub(crate) fn hear(&mut self, member: MemberId) {
+        self.heard.insert(member, 0);
+    }
+
+    /// Counts a tick. `stalled_ticks` is the age of the outstanding log write.
+    pub(crate) fn tick(&mut self, raft: &Raft, stalled_ticks: u32) {
+        self.heard.retain(|_, ticks| {
+            *ticks += 1;
+            *ticks <= UNCONFIRMED_TICKS
+        });
+        let hears_quorum = || {
+            let members: Vec<_> = self.heard.keys().copied().chain([raft.id()]).collect();
+            is_quorum(raft, &members)
+        };
+        let is_stalled = raft.status().role == Role::Leader && stalled_ticks >= UNCONFIRMED_TICKS;
+        self.is_unconfirmed = is_stalled && !hears_quorum();
+    }
+
     /// Whether this member may renew and expire leases. After a doubt it first applies its earlier
     /// entries, as a new leader does, because they may revoke a lease.
     pub(crate) fn may_manage_leases(&mut self, raft: &Raft, leads: bool) -> bool {

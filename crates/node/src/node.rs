@@ -426,6 +426,7 @@ impl Node {
             return;
         }
         self.stall.tick(self.logged, !self.logging.is_empty());
+        self.doubt.tick(&self.raft, self.stall.ticks());
         if self.raft.status().role == Role::Leader {
             self.priorities.check_health(&self.raft, self.now);
         }
@@ -499,6 +500,7 @@ impl Node {
                     self.priorities.note_transfer(&self.raft, &message, self.now);
                 }
                 MessageType::MsgHeartbeatResp => {
+                    self.doubt.hear(MemberId(message.from()));
                     self.priorities.note_message(MemberId(message.from()), self.now);
                 }
                 _ => {}

@@ -68,6 +68,11 @@ impl Stall {
         self.ticks > 0 && reports == self.reports
     }
 
+    /// The ticks for which the current log write has been outstanding.
+    pub(crate) fn ticks(&self) -> u32 {
+        self.ticks
+    }
+
     /// Counts a tick. `reports` is the number of receipts so far, and `is_due` says whether another
     /// receipt is outstanding.
     pub(crate) fn tick(&mut self, reports: u64, is_due: bool) {
@@ -99,7 +104,8 @@ impl Stall {
     }
 }
 
-fn is_quorum(raft: &Raft, members: &[MemberId]) -> bool {
+/// Whether `members` are a majority of the voters.
+pub(crate) fn is_quorum(raft: &Raft, members: &[MemberId]) -> bool {
     let is_majority = |voters: &Majority| {
         let present = voters.0.iter().filter(|id| members.contains(id)).count();
         voters.0.is_empty() || present > voters.0.len() / 2

@@ -12,8 +12,8 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{
-    RETRY_INTERVAL, RETRY_INTERVAL_MIN, client, confirm_leadership, leader_urls, wait_applied,
-    was_paused,
+    RETRY_INTERVAL, RETRY_INTERVAL_MIN, client, confirm_leadership, leader_urls, may_be_replaced,
+    wait_applied,
 };
 use crate::core::Core;
 
@@ -22,7 +22,7 @@ use crate::core::Core;
 /// then been started.
 pub(crate) fn renew_at_once(core: &Core, id: LeaseId) -> Option<i64> {
     let status = core.member.status();
-    if status.leader != core.member.id() || was_paused(core) {
+    if status.leader != core.member.id() || may_be_replaced(core) {
         return None;
     }
     let is_current = status.applied >= status.committed || core.options.fast_lease_keep_alive;

@@ -67,14 +67,16 @@ pub(crate) async fn wait_applied(core: &Core) -> Result<(), Rejected> {
     Ok(())
 }
 
-/// Whether this member's threads were paused for so long that it may have missed an election.
-fn was_paused(core: &Core) -> bool {
+/// Whether this leader may have missed an election: its threads were paused, or it is waiting for
+/// its disk and hears no quorum.
+fn may_be_replaced(core: &Core) -> bool {
     core.member.since_tick(core.now()) >= core.options.heartbeat * PAUSED_TICKS
+        || core.member.status().is_unconfirmed
 }
 
 /// Confirms that this member, which believes it is the leader, has not been replaced.
 pub(crate) async fn confirm_leadership(core: &Core) -> bool {
-    if !was_paused(core) {
+    if !may_be_replaced(core) {
         return true;
     }
     match core.read_index().await {

@@ -180,8 +180,10 @@ impl World {
             self.forward(renewal);
             return Ok(());
         }
+        let may_be_replaced =
+            member.since_pump() >= HEARTBEAT * SILENT_TICKS || member.status().is_unconfirmed;
         match renewal.step {
-            Step::Asked if !is_forwarded && member.since_pump() >= HEARTBEAT * SILENT_TICKS => {
+            Step::Asked if !is_forwarded && may_be_replaced => {
                 let ticket: Ticket = member.ticket();
                 member.inbox.push_back(Input::ReadIndex { ticket });
                 self.clients.waiting.insert((at, Waits::Ticket(ticket)), Waiter::Renewal(renewal));
