@@ -32,8 +32,8 @@ pub struct Status {
     /// Whether an election to replace a known leader has just begun. Requests that require a leader
     /// then wait for its result, instead of failing.
     pub is_electing: bool,
-    /// Whether this leader is waiting for its disk and has just heard no quorum. It may have been
-    /// replaced, so lease requests need a read index.
+    /// Whether the process has just been paused, or a leader waits for its disk and hears no
+    /// quorum. A leader may then have been replaced, so lease requests need a read index.
     pub is_unconfirmed: bool,
 }
 
