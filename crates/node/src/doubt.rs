@@ -28,29 +28,29 @@ pub(crate) struct Doubt {
     /// Unsent entries. Raft's limit on messages in flight bounds them.
     appends: Vec<Message>,
     /// The members that have recently answered a heartbeat, with the ticks since then.
-    heard: BTreeMap<MemberId, u32>,
+    responses: BTreeMap<MemberId, u32>,
     /// Whether lease requests must confirm the leadership first.
     pub(crate) is_unconfirmed: bool,
 }
 
 impl Doubt {
     /// Notes a response to a heartbeat.
-    pub(crate) fn hear(&mut self, member: MemberId) {
-        self.heard.insert(member, 0);
+    pub(crate) fn note_response(&mut self, member: MemberId) {
+        self.responses.insert(member, 0);
     }
 
     /// Counts a tick. `stalled_ticks` is the age of the outstanding log write.
     pub(crate) fn tick(&mut self, raft: &Raft, stalled_ticks: u32) {
-        self.heard.retain(|_, ticks| {
+        self.responses.retain(|_, ticks| {
             *ticks += 1;
             *ticks <= UNCONFIRMED_TICKS
         });
-        let hears_quorum = || {
-            let members: Vec<_> = self.heard.keys().copied().chain([raft.id()]).collect();
+        let has_quorum = || {
+            let members: Vec<_> = self.responses.keys().copied().chain([raft.id()]).collect();
             is_quorum(raft, &members)
         };
         let is_stalled = raft.status().role == Role::Leader && stalled_ticks >= UNCONFIRMED_TICKS;
-        self.is_unconfirmed = is_stalled && !hears_quorum();
+        self.is_unconfirmed = is_stalled && !has_quorum();
     }
 
     /// Whether this member may renew and expire leases. After a doubt it first applies its earlier

@@ -500,7 +500,7 @@ impl Node {
                     self.priorities.note_transfer(&self.raft, &message, self.now);
                 }
                 MessageType::MsgHeartbeatResp => {
-                    self.doubt.hear(MemberId(message.from()));
+                    self.doubt.note_response(MemberId(message.from()));
                     self.priorities.note_message(MemberId(message.from()), self.now);
                 }
                 _ => {}
