@@ -4,14 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -146,25 +143,6 @@ func (m *Member) verify() string {
 		return "all"
 	}
 	return "storage_wal"
-}
-
-var nextPort atomic.Int32
-
-func init() { nextPort.Store(int32(12000 + rand.Intn(15000))) }
-
-// FreePort returns a loopback port below the ephemeral range. Each port is returned only once per process, so that a
-// stopped member can listen on its port again.
-func FreePort() int {
-	for range 10000 {
-		port := int(nextPort.Add(1))
-		listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
-		if err != nil {
-			continue
-		}
-		listener.Close()
-		return port
-	}
-	panic("no free port")
 }
 
 // Endpoint is host:port for clients.

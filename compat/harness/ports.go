@@ -1,0 +1,34 @@
+package harness
+
+import (
+	"math/rand"
+	"sync/atomic"
+	"syscall"
+)
+
+var nextPort atomic.Int32
+
+func init() { nextPort.Store(int32(12000 + rand.Intn(15000))) }
+
+// FreePort returns a loopback port below the ephemeral range. Each port is returned only once per process, so that a
+// stopped member can listen on its port again.
+func FreePort() int {
+	for range 10000 {
+		if port := int(nextPort.Add(1)); canBind(port) {
+			return port
+		}
+	}
+	panic("no free port")
+}
+
+// canBind reports whether a server could listen on a loopback port. It does not listen itself: a child process that
+// another test starts meanwhile holds a copy of the socket until its exec, and a listening copy would block the port.
+func canBind(port int) bool {
+	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	defer syscall.Close(socket)
+	return syscall.SetsockoptInt(socket, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1) == nil &&
+		syscall.Bind(socket, &syscall.SockaddrInet4{Port: port, Addr: [4]byte{127, 0, 0, 1}}) == nil
+}
