@@ -33,6 +33,14 @@ var api2Moment = regexp.MustCompile(`"expiration":"[^"]*"`)
 // api2Malformed matches the bytes of a non-HTTP response, which only etcdctl prints.
 var api2Malformed = regexp.MustCompile(`(malformed HTTP response) "[^"]*"`)
 
+// api2LocalAddress matches the client's address in a read error, which only etcdctl prints.
+var api2LocalAddress = regexp.MustCompile(`(read tcp )[0-9.:]+->`)
+
+// api2Reset is the error of a connection that a member has reset. When etcd 3.4 gets a TLS handshake on a port without
+// TLS, it reads up to the first newline byte and closes. If the client's random bytes contain one, data remains unread,
+// and the client sees a reset instead of EOF.
+const api2Reset = "read tcp ENDPOINT: read: connection reset by peer"
+
 // api2Shell runs v2 commands against its own server.
 type api2Shell struct{ *shell }
 
@@ -129,7 +137,8 @@ func (s api2Shell) see(ctx context.Context, c command) string {
 
 func (s api2Shell) mask(text string) string {
 	text = api2Malformed.ReplaceAllString(api2Advice.ReplaceAllString(text, ""), "$1")
-	return api2Moment.ReplaceAllString(s.shell.mask(text), `"expiration":"MOMENT"`)
+	text = s.shell.mask(api2LocalAddress.ReplaceAllString(text, "$1"))
+	return api2Moment.ReplaceAllString(strings.ReplaceAll(text, api2Reset, "EOF"), `"expiration":"MOMENT"`)
 }
 
 // api2Corpus runs every command in each shell and compares the outputs.
@@ -165,14 +174,33 @@ func compareAPI2(t *testing.T, kind harness.Kind) {
 	// etcdctl sometimes prefers a fast response to a timeout that has expired, so timeouts need a silent server.
 	silent := resultOf(net.Listen("tcp", "127.0.0.1:0"))(t)
 	defer silent.Close()
+	resetting := resettingServer(t)
 	for _, s := range shells {
-		s.names["$SILENT"] = silent.Addr().String()
+		s.names["$SILENT"], s.names["$RESETTING"] = silent.Addr().String(), resetting
 	}
 	commands := parseCorpus(t, filepath.Join("testdata", "api2.txt"))
 	api2Corpus(t, commands, []string{"etcdctl 3.4", "quorate ctl"}, shells)
 	if !t.Failed() {
 		t.Logf("evidence: %d commands of API 2 print the same by etcdctl 3.4 and by quorate ctl, on %s", len(commands), kind)
 	}
+}
+
+// resettingServer returns the address of a server that resets each connection after its first byte.
+func resettingServer(t *testing.T) string {
+	t.Helper()
+	listener := resultOf(net.Listen("tcp", "127.0.0.1:0"))(t)
+	t.Cleanup(func() { listener.Close() })
+	go func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			_, _ = conn.Read(make([]byte, 1)) // closing with unread data sends a reset
+			conn.Close()
+		}
+	}()
+	return listener.Addr().String()
 }
 
 // api2Tool returns the path of etcdctl 3.4, which has the v2 commands.

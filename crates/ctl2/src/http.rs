@@ -274,7 +274,11 @@ async fn dial_error(url: &Url, error: &io::Error) -> Error {
     }
     if error.raw_os_error().is_some() {
         let reason = go::error_text(error);
-        return Error::Connection(format!("dial tcp {address}: connect: {reason}"));
+        return Error::Connection(match error.kind() {
+            // The server accepted the connection, and reset it during the TLS handshake.
+            io::ErrorKind::ConnectionReset => format!("read tcp {address}: read: {reason}"),
+            _ => format!("dial tcp {address}: connect: {reason}"),
+        });
     }
     match error.kind() {
         io::ErrorKind::TimedOut => Error::Connection(format!("dial tcp {address}: i/o timeout")),
