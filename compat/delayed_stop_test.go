@@ -14,6 +14,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc"
 
@@ -24,7 +25,7 @@ import (
 // the one that has the streams under test.
 type stopDelay func(t *testing.T, m *harness.Member, shared *grpc.ClientConn) (end func())
 
-// TestPlannedStopServesStreamsWhileItIsDelayed checks that watch and keepalive streams work for as long as another
+// TestPlannedStopServesStreamsWhileItIsDelayed checks that open-ended streams work for as long as another
 // request delays the exit. Their clients cannot reconnect in that time. The streams themselves must not delay the exit.
 func TestPlannedStopServesStreamsWhileItIsDelayed(t *testing.T) {
 	t.Parallel()
@@ -36,7 +37,7 @@ func TestPlannedStopServesStreamsWhileItIsDelayed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			// The request timeout is then 105 s, so it does not end the stop during the test.
-			m := harness.Launch(t, harness.Ours, "--election-timeout=50000")
+			m := harness.Launch(t, harness.Ours, "--election-timeout=50000", "--enable-v2")
 			conn := resultOf(m.Dial())(t)
 			defer conn.Close()
 			useStreams := openLastingStreams(t, m, conn)
@@ -56,6 +57,54 @@ func TestPlannedStopServesStreamsWhileItIsDelayed(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestPlannedStopAcceptsCallsWhileHTTPDelaysIt checks that a client with a single endpoint can start calls for as long
+// as an HTTP/1 request delays the exit. KeepAliveOnce is such a call.
+func TestPlannedStopAcceptsCallsWhileHTTPDelaysIt(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
+		t.Run(kind.String(), func(t *testing.T) {
+			t.Parallel()
+			m := harness.Launch(t, kind, "--election-timeout=5000") // a request timeout of 15 s
+			client := m.Client()
+			defer client.Close()
+			lease := resultOf(client.Grant(t.Context(), 600))(t).ID
+			defer incompleteRequest(t, m, nil)()
+
+			beginStop(t, m)
+			time.Sleep(time.Second) // long enough for a GOAWAY to arrive
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			defer cancel()
+			resultOf(client.KeepAliveOnce(ctx, lease))(t)
+			resultOf(client.Put(ctx, "a", "b"))(t)
+		})
+	}
+}
+
+// TestPlannedStopMovesClientsDespiteAStalledRequest checks that gRPC clients still get to another member without an
+// error when an HTTP/1 request uses up the grace period.
+func TestPlannedStopMovesClientsDespiteAStalledRequest(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCluster(t, false, mix("QQQ").kinds())
+	c.Start(c.Members...)
+	m, client := c.Members[0], c.ClientOf(c.Members...)
+	defer incompleteRequest(t, m, nil)()
+	var writers sync.WaitGroup
+	for range 8 {
+		resultOf(client.Put(t.Context(), "a", "b"))(t)
+		writers.Go(func() {
+			for m.Running() {
+				if _, err := client.Put(t.Context(), "a", "b"); err != nil {
+					t.Errorf("a put during the stop: %v", err)
+					return
+				}
+				time.Sleep(time.Millisecond)
+			}
+		})
+	}
+	beginStop(t, m)
+	writers.Wait()
 }
 
 // TestPlannedStopIgnoresFurtherSignals sends more signals while a request delays the stop, and then completes the request.
@@ -119,7 +168,8 @@ func beginStop(t *testing.T, m *harness.Member) {
 	})
 }
 
-// openLastingStreams opens a keepalive stream, a gRPC watch and a JSON watch, and returns a function that checks all three.
+// openLastingStreams opens a keepalive stream, watches over gRPC, JSON and the v2 API, and an Observe call. It returns a
+// function that checks them all.
 func openLastingStreams(t *testing.T, m *harness.Member, conn *grpc.ClientConn) func() error {
 	t.Helper()
 	leases := pb.NewLeaseClient(conn)
@@ -128,12 +178,23 @@ func openLastingStreams(t *testing.T, m *harness.Member, conn *grpc.ClientConn) 
 	watchers := resultOf(pb.NewWatchClient(conn).Watch(t.Context()))(t)
 
 	body := strings.NewReader(`{"create_request": {"key": "YQ=="}}`)
-	response := resultOf(http.Post(m.ClientURL()+"/v3/watch", "application/json", body))(t)
-	t.Cleanup(func() { response.Body.Close() })
-	jsonEnded := make(chan []byte, 1)
+	responses := map[string]*http.Response{
+		"JSON watch": resultOf(http.Post(m.ClientURL()+"/v3/watch", "application/json", body))(t),
+		"v2 wait":    resultOf(http.Get(m.ClientURL() + "/v2/keys/a?wait=true"))(t),
+	}
+	ended := make(chan error, len(responses)+1)
+	for name, response := range responses {
+		t.Cleanup(func() { response.Body.Close() })
+		go func() {
+			lines, err := io.ReadAll(response.Body)
+			ended <- fmt.Errorf("the %s has ended: %s, %v", name, lines, err)
+		}()
+	}
+	request := &v3electionpb.LeaderRequest{Name: []byte("election")}
+	observer := resultOf(v3electionpb.NewElectionClient(conn).Observe(t.Context(), request))(t)
 	go func() {
-		lines, _ := io.ReadAll(response.Body) // any end is reported
-		jsonEnded <- lines
+		_, err := observer.Recv() // nobody campaigns
+		ended <- fmt.Errorf("the Observe call has ended: %v", err)
 	}()
 
 	use := func() error {
@@ -146,8 +207,8 @@ func openLastingStreams(t *testing.T, m *harness.Member, conn *grpc.ClientConn) 
 		if created, err := watchers.Recv(); err != nil || !created.Created {
 			return fmt.Errorf("new watcher: %v, %v", created, err)
 		}
-		if len(jsonEnded) > 0 {
-			return fmt.Errorf("the JSON watch has ended: %s", <-jsonEnded)
+		if len(ended) > 0 {
+			return <-ended
 		}
 		return nil
 	}

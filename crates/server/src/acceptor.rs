@@ -27,9 +27,7 @@ impl Acceptor {
         let handshake_phase = phase.clone();
         let deadline = move || stop::opening_deadline(handshake_phase.clone());
         let serve = move |stream, peer, identity| async move {
-            let ConnectionGuards { busy, open } = guards;
-            service.serve(stream, (peer, identity), port, busy).await;
-            drop(open);
+            service.serve(stream, (peer, identity), port, guards).await;
         };
         tokio::spawn(async move {
             let error = tokio::select! {

@@ -10,7 +10,6 @@ use http::{Response, header};
 use net::{RemoteAddress, RemoteIdentity, Stream};
 use process::Access;
 use process::ports::{self, Port};
-use tokio::sync::mpsc;
 
 use crate::api::Api;
 use crate::auth::Origin;
@@ -18,7 +17,7 @@ use crate::core::Phase;
 use crate::gateway::Sockets;
 use crate::http::{self as plain, Offer, Probes, Site};
 use crate::pipeline::Pipeline;
-use crate::stop;
+use crate::stop::{self, ConnectionGuards};
 
 /// The handlers and limits that all client connections share.
 pub(crate) struct Service {
@@ -35,16 +34,18 @@ impl Service {
         Self { pipeline, site, limits }
     }
 
-    /// Serves a connection until it closes. During a stop, `busy` is dropped as soon as only watch
-    /// and keepalive streams are left.
+    /// Serves a connection until it closes.
     pub(crate) async fn serve(
         &self,
         stream: Stream,
         (peer, identity): (RemoteAddress, Option<RemoteIdentity>),
         port: Port,
-        busy: mpsc::Sender<()>,
+        guards: ConnectionGuards,
     ) {
+        let ConnectionGuards { busy, http1, open: _open } = guards;
         let is_tls = identity.is_some();
+        let is_shared_without_tls = port == Port::Client && !is_tls;
+        let http1_guard = is_shared_without_tls.then_some(http1);
         let mut phase = self.pipeline.phase();
         let opened = match port {
             // Without TLS negotiation, these ports serve only HTTP/1.
@@ -56,9 +57,16 @@ impl Service {
             },
         };
         let (origin, sockets) = (Origin::new(peer, identity.as_ref()), Sockets::default());
+        let (http1_guard, closes_at) = match opened {
+            Ok(Opened::Http2(..)) if is_shared_without_tls => {
+                drop(http1_guard);
+                (None, Phase::Draining)
+            }
+            _ => (http1_guard, Phase::Stopping),
+        };
         let stopping = async move {
-            Phase::Stopping.reached(&mut phase).await;
-            busy
+            closes_at.reached(&mut phase).await;
+            (busy, http1_guard)
         };
         match opened {
             // The client disconnected or sent nothing before the timeout.
@@ -74,7 +82,7 @@ impl Service {
             }
             Ok(Opened::Http2(stream, first)) => {
                 let mut limits = self.limits.clone();
-                if port == Port::Grpc || port == Port::Client && !is_tls {
+                if port == Port::Grpc || is_shared_without_tls {
                     // Every HTTP/2 request on this connection is gRPC.
                     let service = |request| {
                         crate::services::serve(self.pipeline.clone(), origin.clone(), request)

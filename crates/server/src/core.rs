@@ -102,7 +102,9 @@ pub(crate) enum Phase {
     Serving,
     /// No new connections are accepted. Running requests finish.
     Stopping,
-    /// The member is about to exit. Watch and keepalive streams finish their work and end.
+    /// HTTP/1 requests have finished, so gRPC connections without TLS get their GOAWAY too.
+    Draining,
+    /// The member is about to exit. Open-ended streams finish their work and end.
     WindingDown,
     /// The grace period is almost over. Streams are interrupted, and lock waiters leave their
     /// queues.

@@ -1,7 +1,9 @@
 //! The order in which a member stops.
 //!
-//! Watch and keepalive streams end last. A client with a single endpoint cannot reconnect before
-//! the member has restarted, so its leases would expire while another client delays the exit.
+//! Open-ended streams, such as watches and keepalives, end last. A client with a single endpoint
+//! cannot reconnect before the member has restarted, so its leases would expire while another
+//! client delays the exit. For the same reason, and as in etcd, gRPC connections without TLS accept
+//! new calls until the HTTP/1 requests have finished.
 
 use std::time::Duration;
 
@@ -14,6 +16,9 @@ use crate::core::Phase;
 
 /// How long a stop waits for the TLS handshake of a new connection, and then for its first bytes.
 const OPENING_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The part of the grace period that gRPC clients keep for moving when an HTTP/1 client stalls.
+const MOVE_TIME: Duration = Duration::from_millis(500);
 
 /// How long streams may take to finish by themselves.
 const WIND_DOWN_MAX: Duration = Duration::from_secs(1);
@@ -31,14 +36,17 @@ const KEY_REMOVAL_MAX: Duration = Duration::from_secs(3);
 /// channels; each closes when its last sender is dropped.
 #[derive(Clone)]
 pub(crate) struct ConnectionGuards {
-    /// Held until the connection has only watch and keepalive streams left.
+    /// Held until the connection has only open-ended streams left.
     pub(crate) busy: mpsc::Sender<()>,
+    /// Held like `busy`, but only while the connection may be HTTP/1 without TLS.
+    pub(crate) http1: mpsc::Sender<()>,
     /// Held until the connection has closed.
     pub(crate) open: mpsc::Sender<()>,
 }
 
 /// The receiving side of [`ConnectionGuards`].
 pub(crate) struct Connections {
+    http1_drained: mpsc::Receiver<()>,
     all_drained: mpsc::Receiver<()>,
     all_closed: mpsc::Receiver<()>,
 }
@@ -46,12 +54,14 @@ pub(crate) struct Connections {
 pub(crate) fn track_connections() -> (ConnectionGuards, Connections) {
     let (busy, all_drained) = mpsc::channel(1);
     let (open, all_closed) = mpsc::channel(1);
-    (ConnectionGuards { busy, open }, Connections { all_drained, all_closed })
+    let (http1, http1_drained) = mpsc::channel(1);
+    (ConnectionGuards { busy, http1, open }, Connections { http1_drained, all_drained, all_closed })
 }
 
 impl Connections {
     /// Makes the stop skip all waits for clients.
     pub(crate) fn abandon(&mut self) {
+        self.http1_drained.close();
         self.all_drained.close();
         self.all_closed.close();
     }
@@ -65,15 +75,20 @@ pub(crate) async fn opening_deadline(mut phase: watch::Receiver<Phase>) {
 
 /// Transfers leadership, waits for open requests, ends streams, and closes the member's files.
 pub(crate) async fn run(phase: &watch::Sender<Phase>, connections: Connections, api: &Api) {
-    let Connections { mut all_drained, mut all_closed } = connections;
+    let Connections { mut http1_drained, mut all_drained, mut all_closed } = connections;
     let member = &api.member;
 
     phase.send_replace(Phase::Stopping);
     // Open requests get the same grace period as in etcd, which includes the later phases.
     let drain_max = member.request_timeout().saturating_sub(LATE_WIND_DOWN_MAX + ABORT_TIME);
+    let drain = async {
+        let _stalled = timeout(drain_max.saturating_sub(MOVE_TIME), http1_drained.recv()).await;
+        phase.send_replace(Phase::Draining);
+        all_drained.recv().await
+    };
     // Transfer leadership concurrently, so that the cluster need not wait for this member's
     // clients.
-    let (drained, ()) = tokio::join!(timeout(drain_max, all_drained.recv()), member.hand_over());
+    let (drained, ()) = tokio::join!(timeout(drain_max, drain), member.hand_over());
 
     phase.send_replace(Phase::WindingDown);
     let wind_down_max = if drained.is_ok() { WIND_DOWN_MAX } else { LATE_WIND_DOWN_MAX };

@@ -325,7 +325,8 @@ async fn streaming(
 /// Marks the response of a stream that is served until the last phase of a stop. Without the mark,
 /// the stop would wait for the stream to finish first.
 pub(crate) fn mark_if_open_ended(response: &mut Response<Body>, method: Method) {
-    if matches!(method, Method::Watch | Method::LeaseKeepAlive) {
+    use Method::{HealthWatch, LeaseKeepAlive, Observe, Top, Watch};
+    if matches!(method, Watch | LeaseKeepAlive | Observe | Top | HealthWatch) {
         response.extensions_mut().insert(OpenEnded);
     }
 }

@@ -55,7 +55,7 @@ impl Output {
             is_in_message: false,
             leaderless,
             phase,
-            ends_at: Some(Phase::Stopping),
+            ends_at: Some(Phase::WindingDown),
         };
         (output, receiver)
     }

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 
+use grpc::connection::OpenEnded;
 use grpc::{Body, Item};
 use http::Response;
 use node::requests::Rejected;
@@ -26,13 +27,14 @@ pub(super) fn respond(
 ) -> Result<Response<Body>, Failure> {
     let watcher = api.store.v2().watch(path, watched)?;
     let (events, body) = mpsc::channel(EVENTS_AHEAD);
-    let response = indexed(api, Body::Stream(body), watcher.index);
+    let mut response = indexed(api, Body::Stream(body), watcher.index);
+    response.extensions_mut().insert(OpenEnded);
     let mut phase = api.phase.clone();
     net::contain::spawn(async move {
         tokio::select! {
             () = forward(&watcher, watched.is_stream, is_permitted, &events) => {}
             () = events.closed() => {}
-            () = Phase::Stopping.reached(&mut phase) => {
+            () = Phase::WindingDown.reached(&mut phase) => {
                 // Abort the response: clients then try another member, which they do not after an
                 // empty response.
                 drop(events.send(Item::Cut(Rejected::Canceled.into())).await);
