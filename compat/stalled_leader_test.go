@@ -2,8 +2,16 @@ package compat
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"syscall"
 	"testing"
 	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"quorate/compat/harness"
 )
@@ -46,4 +54,110 @@ func TestIsolatedLeaderWithStalledDiskRenewsNoLease(t *testing.T) {
 	if renew() == nil {
 		t.Error("the former leader has confirmed the renewal of an expired lease")
 	}
+}
+
+// TestFrozenLeaderWithStalledDiskRenewsNoLease freezes an isolated leader during a log write, and resumes it when the
+// others have revoked a lease. It has counted no ticks in that time, so their last responses still appear recent.
+func TestFrozenLeaderWithStalledDiskRenewsNoLease(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCluster(t, true, mix("QQQ").kinds(), "--heartbeat-interval=500", "--election-timeout=2500")
+	leader := c.Members[0]
+	disk := resultOf(harness.AttachDisk(leader, ownTools(t).Ours))(t)
+	c.Start(c.Members...)
+	c.MoveLeader(leader)
+	isolated, majority := c.ClientOf(leader), c.ClientOf(c.Members[1])
+	lease := resultOf(isolated.Grant(t.Context(), 600))(t).ID
+
+	if err := disk.SetSyncTime(harness.Stalled); err != nil {
+		t.Fatal(err)
+	}
+	c.Net.Isolate(leader, harness.Link{Hold: true})
+	go func() { _, _ = isolated.Put(t.Context(), "stalled", "") }() // it is never applied
+	time.Sleep(100 * time.Millisecond)
+	signal := func(signal syscall.Signal) {
+		if err := syscall.Kill(leader.Pid(), signal); err != nil {
+			t.Fatal(err)
+		}
+	}
+	signal(syscall.SIGSTOP)
+	eventually(t, "the majority revokes the lease", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := majority.Revoke(ctx, lease)
+		return err == nil || errors.Is(err, rpctypes.ErrLeaseNotFound)
+	})
+	signal(syscall.SIGCONT)
+	for range 10 {
+		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		_, err := isolated.KeepAliveOnce(ctx, lease)
+		cancel()
+		if err == nil {
+			t.Fatal("the former leader has confirmed the renewal of a revoked lease")
+		}
+	}
+}
+
+// TestStalledLeaderServesForwardedLeaseRequests lets the followers commit entries that the leader cannot sync. Their
+// clients must keep their leases, as they do with etcd. Requests for a lease that such an entry grants or revokes must
+// wait for the next leader.
+func TestStalledLeaderServesForwardedLeaseRequests(t *testing.T) {
+	t.Parallel()
+	for _, members := range []mix{"QQQ", "QEE"} {
+		t.Run(string(members), func(t *testing.T) {
+			t.Parallel()
+			// The leader keeps its role for at least 5 s, and requests time out after 15 s.
+			c := harness.NewCluster(t, false, members.kinds(), "--election-timeout=5000")
+			leader, follower := c.Members[0], c.Members[1]
+			leader.Flags = append(slices.Clone(leader.Flags), "--auto-move-leader=false")
+			disk := resultOf(harness.AttachDisk(leader, ownTools(t).Ours))(t)
+			c.Start(c.Members...)
+			c.MoveLeader(leader)
+			client := c.ClientOf(follower)
+			grant := func() clientv3.LeaseID { return resultOf(client.Grant(t.Context(), 600))(t).ID }
+			alive, revoked := grant(), grant()
+			resultOf(c.ClientOf(leader).Get(t.Context(), "applied"))(t)
+
+			if err := disk.SetSyncTime(harness.Stalled); err != nil {
+				t.Fatal(err)
+			}
+			late := grant()
+			resultOf(client.Revoke(t.Context(), revoked))(t)
+			if err := <-renewOnce(t, follower, alive, 600); err != nil {
+				t.Fatal(err)
+			}
+			if left := resultOf(client.TimeToLive(t.Context(), alive))(t); left.GrantedTTL != 600 {
+				t.Errorf("the TTL of the lease: %v", left)
+			}
+
+			waiting := []<-chan error{
+				renewOnce(t, follower, revoked, 0), renewOnce(t, follower, late, 600),
+				renewOnce(t, leader, revoked, 0), renewOnce(t, leader, late, 600),
+			}
+			time.Sleep(time.Second) // lets the requests reach the leader
+			resultOf(c.ClientOf(leader).MoveLeader(t.Context(), c.MustID(c.Members[2])))(t)
+			for i, done := range waiting {
+				if err := <-done; err != nil {
+					t.Errorf("renewal %d: %v", i, err)
+				}
+			}
+		})
+	}
+}
+
+// renewOnce sends one renewal to a member, without the client library's retries, and checks the TTL in the response.
+func renewOnce(t *testing.T, m *harness.Member, lease clientv3.LeaseID, want int64) <-chan error {
+	t.Helper()
+	conn := resultOf(m.Dial())(t)
+	t.Cleanup(func() { conn.Close() })
+	stream := resultOf(pb.NewLeaseClient(conn).LeaseKeepAlive(t.Context()))(t)
+	done := make(chan error, 1)
+	go func() {
+		_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(lease)}) // Recv reports why it failed
+		response, err := stream.Recv()
+		if err == nil && response.TTL != want {
+			err = fmt.Errorf("the TTL is %d instead of %d", response.TTL, want)
+		}
+		done <- err
+	}()
+	return done
 }

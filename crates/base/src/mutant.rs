@@ -102,6 +102,8 @@ mutants! {
     PromoteWithoutTime => "promote-without-time",
     /// Renewing a lease does not extend its expiry time.
     RenewWithoutTime => "renew-without-time",
+    /// A leader renews a lease whose committed revocation it has not synced yet.
+    RenewBeforeSync => "renew-before-sync",
     /// Granting a lease replaces an existing lease with the same ID.
     GrantOverLease => "grant-over-lease",
     /// Leases are revoked a second before they expire.

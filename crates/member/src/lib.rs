@@ -182,6 +182,7 @@ impl Links {
                 role: raft::Role::Follower,
                 transferee: MemberId::NONE,
                 committed: opened.restored.applied(),
+                applicable: opened.restored.applied(),
                 applied: opened.restored.applied(),
                 database: opened.store.applied().0,
                 is_learner: false,
@@ -542,7 +543,7 @@ impl Member {
 
     /// The time since the pump's last turn. A long time means that the process was paused.
     pub fn since_tick(&self, now: Moment) -> Duration {
-        now.since(Moment::from_nanos(self.0.links.ticked.load(Ordering::Relaxed)))
+        now.since(Moment::from_nanos(self.0.links.ticked.load(Ordering::Acquire)))
     }
 
     /// How long the disk has been unresponsive: the duration so far of the current log write or

@@ -33,6 +33,7 @@ mod priority;
 mod reads;
 mod report;
 pub mod requests;
+mod revocations;
 mod stall;
 mod state;
 

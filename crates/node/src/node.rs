@@ -39,7 +39,7 @@ use proto::raftpb::{Message, MessageType};
 use raft::{Raft, Role};
 
 use crate::commits::{CommitPace, Commits};
-use crate::doubt::Doubt;
+use crate::doubt::{Doubt, UNCONFIRMED_TICKS};
 use crate::effect::{Completion, Effects, LogEffect};
 use crate::handover::Transfers;
 use crate::held::{Forwarded, Held, Proposal};
@@ -51,6 +51,7 @@ use crate::priority::{NEVER_DELAY_TIMEOUTS, Priorities, Priority};
 use crate::reads::{Reads, Rounds};
 use crate::report::{DroppedChange, RepairStep};
 use crate::requests::Rejected;
+use crate::revocations::Revocations;
 use crate::stall::Stall;
 use crate::state::State;
 use work::{Applying, Install, Logging, Postponed, Repair, Shutdown};
@@ -167,6 +168,7 @@ pub struct Node {
     /// passes.
     leader_unconfirmed_until: Option<Moment>,
     doubt: Doubt,
+    revocations: Revocations,
     /// Proposals of this member's clients that wait for a leader.
     held: Held,
     forwarded: Forwarded,
@@ -272,6 +274,7 @@ impl Node {
             sending: BTreeMap::new(),
             leader_unconfirmed_until: None,
             doubt: Doubt::default(),
+            revocations: Revocations::default(),
             held: Held::default(),
             forwarded: Forwarded::default(),
             in_flight: InFlight::default(),
@@ -397,6 +400,12 @@ impl Node {
             // confirmed only by newer responses.
             self.raft.read_index(Bytes::from_static(PAUSE_CONTEXT));
         }
+        let has_paused =
+            self.now >= self.next_tick + self.config.heartbeat * (UNCONFIRMED_TICKS - 1);
+        if has_paused && self.raft.status().role == Role::Leader && !self.raft.is_sole_voter() {
+            let until = self.now + self.election();
+            self.doubt.note_pause(&mut self.raft, until);
+        }
         self.leader_unconfirmed_until.take_if(|until| *until <= self.now);
         if self.now >= self.next_tick {
             // Skip the ticks that a paused process missed. Time counts towards an election only
@@ -426,7 +435,7 @@ impl Node {
             return;
         }
         self.stall.tick(self.logged, !self.logging.is_empty());
-        self.doubt.tick(&self.raft, self.stall.ticks());
+        self.doubt.tick(&self.raft, self.stall.ticks(), self.now);
         if self.raft.status().role == Role::Leader {
             self.priorities.check_health(&self.raft, self.now);
         }
@@ -532,6 +541,7 @@ impl Node {
         self.advance_repair();
         self.advance_install();
         self.hand_out_entries();
+        self.revocations.advance(&self.raft, &*self.state);
         self.advance_commits();
         self.reads.release(self.raft.log().applied(), &mut self.completions);
         self.finish_stopping();

@@ -18,6 +18,8 @@ pub struct Status {
     pub transferee: MemberId,
     /// The raft commit index.
     pub committed: LogIndex,
+    /// The last committed entry that this member has synced, and can therefore apply.
+    pub applicable: LogIndex,
     /// The index of the last applied entry.
     pub applied: LogIndex,
     /// The index of the last entry in the database.

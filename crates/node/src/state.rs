@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{LeaseId, Moment};
+use base::{LeaseId, LogIndex, Moment};
 use store::lease::Expired;
 
 /// The state from which a leader derives its own proposals. The methods read applied state, and
@@ -25,6 +25,10 @@ pub trait State: Send {
     fn promote(&self, now: Moment, extend: Duration);
     /// Stops tracking lease expiry, because this member is no longer the leader.
     fn demote(&self);
+    /// Notes that the committed entry at `index` revokes a lease, and cannot be applied yet.
+    fn begin_revocation(&self, lease: LeaseId, index: LogIndex);
+    /// Notes that this entry has been applied.
+    fn end_revocation(&self, lease: LeaseId, index: LogIndex);
 }
 
 impl State for Arc<store::Shared> {
@@ -59,5 +63,13 @@ impl State for Arc<store::Shared> {
 
     fn demote(&self) {
         self.lessor().demote();
+    }
+
+    fn begin_revocation(&self, lease: LeaseId, index: LogIndex) {
+        self.lessor().begin_revocation(lease, index);
+    }
+
+    fn end_revocation(&self, lease: LeaseId, index: LogIndex) {
+        self.lessor().end_revocation(lease, index);
     }
 }

@@ -51,6 +51,7 @@ pub const EXPECTED: &[(Mutant, u64)] = &[
     (Mutant::StopAwaitsElection, 20),
     (Mutant::PromoteWithoutTime, 20),
     (Mutant::RenewWithoutTime, 20),
+    (Mutant::RenewBeforeSync, 20),
     (Mutant::GrantOverLease, 20),
     (Mutant::ExpireEarly, 20),
     (Mutant::RenewalKeepsCheckpoint, 20),
@@ -93,6 +94,10 @@ const SCENARIOS: &[(Mutant, &str)] = &[
     (Mutant::RepeatAfterSnapshot, "a write that arrives in a snapshot is not repeated"),
     (Mutant::BoundToAnyTerm, "a write that reaches a former leader late is applied once"),
     (Mutant::ElectOnSuspicion, "a minority that cannot connect to the leader does not depose it"),
+    (
+        Mutant::RenewBeforeSync,
+        "a leader with a stalled disk renews every lease that is not revoked",
+    ),
     (Mutant::ChangeAfterSnapshot, "a snapshot's members count, not older changes"),
     (Mutant::AloneBeforeApplied, "a member left alone has what the removed one answered"),
     (Mutant::StopAwaitsElection, "a member alone ends at once when it is told to"),

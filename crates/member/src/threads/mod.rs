@@ -174,7 +174,6 @@ fn pump(mut pump: Pump, mut ports: Ports, context: &Context) -> Result<(), Fatal
     let mut arrived = Vec::new();
     loop {
         let now = clock.now();
-        links.ticked.store(now.as_nanos(), Ordering::Relaxed);
         links.timeline.note_taken(now);
         let inputs = arrived.into_iter().inspect(|input| {
             if let Input::Message(message) = input {
@@ -182,6 +181,8 @@ fn pump(mut pump: Pump, mut ports: Ports, context: &Context) -> Result<(), Fatal
             }
         });
         pump.turn(now, inputs, &mut ports)?;
+        // After a pause, the turn must first publish that the leadership needs a confirmation.
+        links.ticked.store(now.as_nanos(), Ordering::Release);
         ports.wakes.send();
         if pump.is_stopped() {
             break;

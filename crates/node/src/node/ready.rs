@@ -53,6 +53,7 @@ impl Node {
             if read.context == super::PAUSE_CONTEXT {
                 self.leader_unconfirmed_until = None;
             }
+            self.doubt.note_read(&read.context);
             self.reads.found(&read.context, read.index);
         }
         let Some(append) = ready.append else { return };

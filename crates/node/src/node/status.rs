@@ -26,13 +26,14 @@ impl Node {
             role: raft.role,
             transferee: raft.transferee.unwrap_or(MemberId::NONE),
             committed: raft.committed,
+            applicable: raft.committed.min(self.raft.log().stable()),
             applied: raft.applied,
             database: self.commits.database(),
             is_learner: own.is_some_and(|own| own.is_learner),
             is_damaged: self.is_damaged(),
             is_alone: self.is_alone() && self.leads() && self.is_caught_up() && !self.is_stopping(),
             is_electing: self.electing_until.is_some_and(|until| self.now < until),
-            is_unconfirmed: self.doubt.is_unconfirmed || self.leader_unconfirmed_until.is_some(),
+            is_unconfirmed: self.doubt.is_unconfirmed(),
         }
     }
 

@@ -15,6 +15,7 @@ use proto::etcdserverpb::{
 use store::lease::{Lessor, REMAINING_FOREVER, RenewError};
 
 use super::error::Rejected;
+use crate::Status;
 
 /// The outcome of a keepalive.
 #[derive(Debug, Clone, PartialEq)]
@@ -32,6 +33,14 @@ pub enum KeepAlive {
     },
     /// This member is not the leader, so the request must be forwarded.
     NotPrimary,
+}
+
+/// Whether a leader has applied all entries that decide whether a lease exists, among those that
+/// were committed when a request `arrived`. Entries that its own disk has not synced matter only
+/// if they may grant the lease, or revoke it.
+pub fn is_decided(lessor: &Lessor, id: LeaseId, arrived: &Status, current: &Status) -> bool {
+    current.applied >= arrived.committed
+        || current.applied >= arrived.applicable && lessor.is_live(id)
 }
 
 /// Assigns a new lease ID to a grant request that specifies none.

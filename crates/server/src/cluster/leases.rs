@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use base::LeaseId;
 use net::Url;
+use node::Status;
 use node::requests::Rejected;
 use node::requests::lease::{self, KeepAlive};
 use peer::client::LeaseError;
@@ -17,6 +18,24 @@ use super::{
 };
 use crate::core::Core;
 
+/// Waits until the entries that are committed now and may concern a lease have been applied. With
+/// `needs_keys` that is every entry. Returns false if this member stops leading first, so that the
+/// request can go to the new leader.
+pub(crate) async fn catch_up(core: &Core, id: LeaseId, needs_keys: bool) -> Result<bool, Rejected> {
+    let arrived = core.member.status();
+    let outcome = |current: &Status| {
+        if current.applied >= arrived.committed {
+            Some(true)
+        } else if current.leader != core.member.id() {
+            Some(false)
+        } else {
+            let is_decided = lease::is_decided(core.store.lessor(), id, &arrived, current);
+            (is_decided && !needs_keys).then_some(true)
+        }
+    };
+    wait_applied(core, outcome).await
+}
+
 /// The fast path of a renewal: returns the new TTL if this member leads, is up to date, and has
 /// nothing to wait for. Otherwise returns `None`; a renewal that must go through the raft log has
 /// then been started.
@@ -25,7 +44,7 @@ pub(crate) fn renew_at_once(core: &Core, id: LeaseId) -> Option<i64> {
     if status.leader != core.member.id() || may_be_replaced(core) {
         return None;
     }
-    let is_current = status.applied >= status.committed || core.options.fast_lease_keep_alive;
+    let is_current = status.applied >= status.committed || may_skip_entries(core, id);
     match keep_alive(core, id) {
         KeepAlive::Response(response) if response.ttl > 0 && is_current => {
             core.metrics.leases_renewed.increment();
@@ -33,6 +52,11 @@ pub(crate) fn renew_at_once(core: &Core, id: LeaseId) -> Option<i64> {
         }
         _ => None,
     }
+}
+
+/// Whether the leader may renew a lease for its own client before it has applied committed entries.
+fn may_skip_entries(core: &Core, id: LeaseId) -> bool {
+    core.options.fast_lease_keep_alive && core.store.lessor().is_live(id)
 }
 
 /// Restarts the TTL of a lease whose renewal must wait for its response, so that the lease does not
@@ -57,10 +81,9 @@ pub(crate) async fn renew(core: &Core, id: LeaseId) -> Result<i64, Rejected> {
             return Err(Rejected::NotPrimaryLessor);
         }
         // The grant of the lease may be committed but not yet applied.
-        if !core.options.fast_lease_keep_alive || !core.store.lessor().exists(id) {
-            wait_applied(core).await?;
-        }
-        if let Some(seconds) = renew_here(core, id).await? {
+        if (may_skip_entries(core, id) || catch_up(core, id, false).await?)
+            && let Some(seconds) = renew_here(core, id).await?
+        {
             return Ok(seconds);
         }
     }
@@ -172,15 +195,16 @@ pub(crate) async fn time_to_live(
     core: &Core,
     request: &LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Rejected> {
-    if core.member.is_leader() && confirm_leadership(core).await {
-        wait_applied(core).await?;
+    let (id, keys) = (LeaseId(request.id), request.keys);
+    if core.member.is_leader() && confirm_leadership(core).await && catch_up(core, id, keys).await?
+    {
         match time_to_live_here(core, request).await {
             // The leadership has just ended, or has not reached the lessor yet.
             Err(Rejected::LeaderChanged) => {}
             answer => return answer,
         }
     }
-    let (client, id, keys) = (&client(core)?, LeaseId(request.id), request.keys);
+    let client = &client(core)?;
     let ttl =
         ask_leader(
             core,

@@ -131,7 +131,8 @@ pub(crate) fn peer_error_text(error: &Rejected) -> Cow<'static, str> {
 
 /// Checks that this member is the leader and that the learner is ready for promotion.
 pub(crate) async fn check_promotion(core: &Core, id: MemberId) -> Result<(), Rejected> {
-    wait_applied(core).await?;
+    let committed = core.member.status().committed;
+    wait_applied(core, |status| (status.applied >= committed).then_some(())).await?;
     let progress = core.member.progress().await?.ok_or(Rejected::NotLeader)?;
     let leader = progress.of(progress.leader).unwrap_or_default();
     let ready = membership::is_learner_ready(leader, progress.of(id));

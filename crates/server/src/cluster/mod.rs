@@ -21,6 +21,7 @@ use std::time::Duration;
 use config::Config;
 use discovery::peers::readable;
 use net::Url;
+use node::Status;
 use node::requests::Rejected;
 use store::lease::Checkpoints;
 use telemetry::log;
@@ -35,7 +36,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// election, so the pause starts short and doubles up to [`RETRY_INTERVAL`].
 const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(5);
 
-/// How often the leader checks whether it has applied all committed entries.
+/// How often the leader checks whether it has applied the entries that a request waits for.
 const APPLY_POLL: Duration = Duration::from_millis(1);
 
 /// A leader that has not ticked for this many heartbeat intervals must confirm its leadership.
@@ -52,19 +53,24 @@ pub(crate) fn start(core: &Core, config: &Config) {
     }
 }
 
-/// Waits until all entries that are committed now have been applied. etcd gives up after a second,
-/// but etcd applies entries before its own disk has synced them. Here the wait includes that sync,
-/// so the timeout is longer.
-pub(crate) async fn wait_applied(core: &Core) -> Result<(), Rejected> {
-    let target = core.member.status().committed;
+/// Waits for committed entries to be applied, until `outcome` returns a result for the status.
+///
+/// etcd gives up after a second, but etcd applies entries before its own disk has synced them. Here
+/// the wait includes that sync, so the timeout is longer.
+async fn wait_applied<T>(
+    core: &Core,
+    outcome: impl Fn(&Status) -> Option<T>,
+) -> Result<T, Rejected> {
     let until = Instant::now() + core.options.request_timeout;
-    while core.member.status().applied < target {
+    loop {
+        if let Some(outcome) = outcome(&core.member.status()) {
+            return Ok(outcome);
+        }
         if Instant::now() >= until {
             return Err(Rejected::TimeoutWaitAppliedIndex);
         }
         tokio::time::sleep(APPLY_POLL).await;
     }
-    Ok(())
 }
 
 /// Whether this leader may have missed an election: its threads were paused, or it is waiting for

@@ -22,10 +22,9 @@ use store::{ApplyError, Shared};
 use telemetry::log;
 
 use super::peer::{CLUSTER_ID, PROTOBUF, member_list, refused_promotion, with_cluster_id};
-use crate::api::Api;
 use crate::audit::{self, Name, Outcome};
 use crate::auth::{Caller, Origin};
-use crate::cluster::{leases, members, wait_applied};
+use crate::cluster::{leases, members};
 use crate::pipeline::{Operation, Permit, Pipeline};
 
 /// The maximum body size of a request from another member.
@@ -152,10 +151,13 @@ fn unreadable() -> PlainResponse {
     response::error(StatusCode::BAD_REQUEST, "error unmarshalling request")
 }
 
-/// Waits until all committed entries are applied. On a timeout, returns the error response.
-async fn catch_up(api: &Api) -> Result<(), PlainResponse> {
+fn apply_timeout() -> PlainResponse {
     let text = "waiting for node to catch up its applied index has timed out";
-    wait_applied(api).await.map_err(|_| response::error(StatusCode::REQUEST_TIMEOUT, text))
+    response::error(StatusCode::REQUEST_TIMEOUT, text)
+}
+
+fn not_leader(code: StatusCode) -> PlainResponse {
+    response::error(code, &Rejected::NotPrimaryLessor.to_string())
 }
 
 fn protobuf(message: &impl prost::Message) -> PlainResponse {
@@ -168,22 +170,24 @@ fn no_lease() -> PlainResponse {
 
 async fn renew(api: Permit, id: LeaseId) -> PlainResponse {
     leases::extend_while_waiting(&api, id);
-    if let Err(late) = catch_up(&api).await {
-        return late;
+    match leases::catch_up(&api, id, false).await {
+        Ok(true) => {}
+        Ok(false) => return not_leader(StatusCode::BAD_REQUEST),
+        Err(_) => return apply_timeout(),
     }
     match leases::renew_here(&api, id).await {
         Ok(Some(0)) => no_lease(),
         Ok(Some(seconds)) => protobuf(&lease::renewed(id, seconds)),
-        Ok(None) => {
-            response::error(StatusCode::BAD_REQUEST, &Rejected::NotPrimaryLessor.to_string())
-        }
+        Ok(None) => not_leader(StatusCode::BAD_REQUEST),
         Err(error) => response::error(StatusCode::BAD_REQUEST, &error.to_string()),
     }
 }
 
 async fn time_to_live(api: Permit, body: LeaseTimeToLiveRequest) -> PlainResponse {
-    if let Err(late) = catch_up(&api).await {
-        return late;
+    match leases::catch_up(&api, LeaseId(body.id), body.keys).await {
+        Ok(true) => {}
+        Ok(false) => return not_leader(StatusCode::INTERNAL_SERVER_ERROR),
+        Err(_) => return apply_timeout(),
     }
     match leases::time_to_live_here(&api, &body).await {
         Ok(remaining) if remaining.ttl == lease::NO_LEASE_TTL && remaining.granted_ttl == 0 => {
@@ -193,10 +197,7 @@ async fn time_to_live(api: Permit, body: LeaseTimeToLiveRequest) -> PlainRespons
             remaining.header = Some(ResponseHeader::default());
             protobuf(&LeaseInternalResponse { lease_time_to_live_response: Some(remaining) })
         }
-        Err(_) => response::error(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            &Rejected::NotPrimaryLessor.to_string(),
-        ),
+        Err(_) => not_leader(StatusCode::INTERNAL_SERVER_ERROR),
     }
 }
 

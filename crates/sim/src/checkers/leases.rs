@@ -13,10 +13,10 @@
 //!    together in the log of one term ([`LAG_ENTRIES_MAX`]).
 //! 2. *No renewal after revocation.* A leader has applied every entry of earlier terms, and commits
 //!    those of its own term before any member applies them. On the normal path it waits until it
-//!    has applied all committed entries. So it never renews a lease whose revocation was applied
-//!    anywhere, or acknowledged, before the request was sent. On the fast path it does not wait if
-//!    it knows the lease, so only its own applied entries count. The response to a renewal has the
-//!    granted TTL.
+//!    has applied the committed entries that concern the lease. So it never renews a lease whose
+//!    revocation was applied anywhere, or acknowledged, before the request was sent. On the fast
+//!    path it does not wait if it knows the lease, so only its own applied entries count. The
+//!    response to a renewal has the granted TTL.
 //! 3. *No false "not found".* A member that does not know a lease waits as in rule 2 before it says
 //!    so. A lease must be found if its grant was acknowledged before the request, and no member had
 //!    applied its revocation before the response.

@@ -1,7 +1,7 @@
 //! Simulated clients that keep a lease alive for a while, and then let it expire or revoke it.
 //!
 //! *Contract.* Renewals mirror `server::cluster::leases`. A leader answers from its own lessor
-//! after it has applied all committed entries; other members forward to the leader.
+//! after it has applied the entries that concern the lease; other members forward to the leader.
 
 use std::time::Duration;
 
@@ -50,8 +50,10 @@ enum Step {
     Asked,
     /// The member's leadership is confirmed, or needs no confirmation.
     Confirmed,
-    /// The renewal waits until this entry is applied.
-    Applying(base::LogIndex),
+    /// The renewal waits for entries that were committed when the member had this status.
+    Applying(node::Status),
+    /// The renewal needs no further entries.
+    Applied,
 }
 
 /// A lease renewal in progress.
@@ -191,17 +193,22 @@ impl World {
             }
             Step::Asked | Step::Confirmed => {
                 let skips =
-                    is_fast && !is_forwarded && member.shared().lessor().exists(renewal.lease);
-                let target = if skips { base::LogIndex(0) } else { member.status().committed };
-                renewal.step = Step::Applying(target);
+                    is_fast && !is_forwarded && member.shared().lessor().is_live(renewal.lease);
+                renewal.step = if skips { Step::Applied } else { Step::Applying(member.status()) };
                 self.plan_renewal(renewal, Duration::ZERO);
                 return Ok(());
             }
-            Step::Applying(target) if member.status().applied < target => {
-                self.plan_renewal(renewal, APPLY_POLL);
-                return Ok(());
+            Step::Applying(arrived) => {
+                let (store, current) = (member.shared(), member.status());
+                if current.applied < arrived.committed && current.leader != at {
+                    self.look_for_leader(renewal);
+                    return Ok(());
+                } else if !lease::is_decided(store.lessor(), renewal.lease, &arrived, &current) {
+                    self.plan_renewal(renewal, APPLY_POLL);
+                    return Ok(());
+                }
             }
-            Step::Applying(_) => {}
+            Step::Applied => {}
         }
         let now = member.now();
         let answer = lease::keep_alive(member.shared().lessor(), renewal.lease, now);

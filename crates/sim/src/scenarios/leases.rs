@@ -27,6 +27,13 @@ pub(super) const ALL: &[Scenario] = &[
         run: renewed_while_revoked,
     },
     Scenario {
+        name: "a leader with a stalled disk renews every lease that is not revoked",
+        about: "Forwarded renewals waited for entries that the others had committed without the \
+                leader's disk, so the clients of healthy members lost their leases.",
+        issue: None,
+        run: stalled_leader_renews,
+    },
+    Scenario {
         name: "with checkpoints, leases keep their time when the leader changes",
         about: "Each new leader restarted all leases, so the keys of dead clients never expired \
                 if the leader changed often.",
@@ -151,6 +158,40 @@ fn renewed_while_revoked(seed: u64) -> Report {
                 world.history.keep_alives.iter().find(|one| one.invoked > revoked && one.ttl > 0);
             ensure(late.is_none(), || format!("{late:?} after the revocation"))?;
             ensure(world.get(leader, "kept")?.is_none(), || "the key still exists".to_owned())?;
+            world.finish()
+        },
+    )
+}
+
+/// Lets the followers commit a put, a grant and a revocation while the leader's disk is stalled,
+/// before the leader transfers its leadership.
+fn stalled_leader_renews(seed: u64) -> Report {
+    each(
+        seed,
+        [7, 8],
+        |_| Plan::quiet(seed, 3),
+        |world, undecided| {
+            grant(world, 7, TTL)?;
+            let (leader, follower) = (world.wait_for_leader()?, world.follower()?);
+            world.stall(leader, STUCK);
+            let commit = |world: &mut World, call| {
+                let operation = world.send_call(follower, call);
+                World::revision_of(&world.outcome_of(operation)?)
+            };
+            commit(world, Call::Put(PutRequest { key: "other".into(), ..PutRequest::default() }))?;
+            world.keep_alive(follower, 7)?;
+            let answer = world.history.keep_alives.last();
+            let is_renewed = answer.is_some_and(|one| (one.answered_by, one.ttl) == (leader, TTL));
+            ensure(is_renewed, || format!("the stalled leader did not renew: {answer:?}"))?;
+
+            // The leader cannot apply these, so its successor must answer.
+            let (call, expected) = match *undecided {
+                7 => (Call::LeaseRevoke(LeaseRevokeRequest { id: 7 }), 0),
+                id => (Call::LeaseGrant(LeaseGrantRequest { ttl: TTL, id }), TTL),
+            };
+            commit(world, call)?;
+            let ttl = world.keep_alive(follower, *undecided)?;
+            ensure(ttl == Some(expected), || format!("lease {undecided} has the TTL {ttl:?}"))?;
             world.finish()
         },
     )

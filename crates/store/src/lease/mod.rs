@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use base::limits::LEASE_TTL_MAX_SECONDS;
 use base::mutant::{Mutant, is_on};
-use base::{LeaseId, Moment};
+use base::{LeaseId, LogIndex, Moment};
 use bytes::Bytes;
 use proto::leasepb;
 use thiserror::Error;
@@ -165,6 +165,26 @@ impl Lessor {
     /// Whether the lease exists.
     pub fn exists(&self, id: LeaseId) -> bool {
         self.state.lock().leases.contains_key(&id)
+    }
+
+    /// Whether the lease exists, and no revocation of it has begun.
+    pub fn is_live(&self, id: LeaseId) -> bool {
+        let state = self.state.lock();
+        let is_revoked = state.revocations.contains_key(&id) && !is_on(Mutant::RenewBeforeSync);
+        state.leases.contains_key(&id) && !is_revoked
+    }
+
+    /// Notes that the committed entry at `index` revokes the lease, and cannot be applied yet.
+    pub fn begin_revocation(&self, id: LeaseId, index: LogIndex) {
+        self.state.lock().revocations.insert(id, index);
+    }
+
+    /// Notes that this entry has been applied. The lease still exists if the entry was rejected.
+    pub fn end_revocation(&self, id: LeaseId, index: LogIndex) {
+        let revocations = &mut self.state.lock().revocations;
+        if revocations.get(&id) == Some(&index) {
+            revocations.remove(&id);
+        }
     }
 
     /// Removes a lease, detaches its keys, and wakes the callers that wait for its removal.

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::mutant::{Mutant, is_on};
-use base::{LeaseId, Moment};
+use base::{LeaseId, LogIndex, Moment};
 use bytes::Bytes;
 use proto::leasepb;
 
@@ -89,6 +89,8 @@ pub(super) struct State {
     pub(super) waiting: BTreeMap<LeaseId, Vec<Waiter>>,
     /// Leases whose renewal waits for the log to clear their checkpoint.
     pub(super) to_clear: BTreeSet<LeaseId>,
+    /// Leases that a committed but unapplied entry revokes, with the last such entry.
+    pub(super) revocations: BTreeMap<LeaseId, LogIndex>,
 }
 
 impl State {

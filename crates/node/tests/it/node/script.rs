@@ -90,6 +90,17 @@ impl State for ScriptedState {
     fn demote(&self) {
         self.0.lock().events.push("lessor demoted".into());
     }
+
+    fn begin_revocation(&self, lease: LeaseId, index: LogIndex) {
+        self.0
+            .lock()
+            .events
+            .push(format!("lease {} is revoked by unsynced entry {index}", lease.0));
+    }
+
+    fn end_revocation(&self, lease: LeaseId, index: LogIndex) {
+        self.0.lock().events.push(format!("revocation of lease {} applied at {index}", lease.0));
+    }
 }
 
 /// A node, and the effects in the queues of its workers.
