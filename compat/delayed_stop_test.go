@@ -153,6 +153,22 @@ func TestPlannedStopClosesSilentConnections(t *testing.T) {
 	}
 }
 
+// TestPlannedStopDoesNotWaitForTheMetricsPort stops a member during an incomplete request to its metrics port.
+func TestPlannedStopDoesNotWaitForTheMetricsPort(t *testing.T) {
+	t.Parallel()
+	port := harness.FreePort()
+	m := harness.Launch(t, harness.Ours, "--listen-metrics-urls="+local("http", port))
+	conn := resultOf(net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", port)))(t)
+	defer conn.Close()
+	resultOf(io.WriteString(conn, "GET /metrics HTTP/1.1\r\nHo"))(t)
+	if err := m.Stop(); err != nil {
+		t.Fatal(err)
+	}
+	if strings.Contains(m.Log(), "did not finish in time") {
+		t.Errorf("the stop waited for the request\n%s", m.LogTail(10))
+	}
+}
+
 // beginStop sends SIGTERM and waits until the member has closed its client port.
 func beginStop(t *testing.T, m *harness.Member) {
 	t.Helper()

@@ -42,7 +42,9 @@ impl Service {
         port: Port,
         guards: ConnectionGuards,
     ) {
-        let ConnectionGuards { busy, http1, open: _open } = guards;
+        let ConnectionGuards { busy, http1, open } = guards;
+        // As in etcd, a stop does not wait for the clients of a metrics port.
+        let (busy, _open) = (port != Port::Metrics).then_some((busy, open)).unzip();
         let is_tls = identity.is_some();
         let is_shared_without_tls = port == Port::Client && !is_tls;
         let http1_guard = is_shared_without_tls.then_some(http1);
