@@ -33,9 +33,9 @@ mod priority;
 mod reads;
 mod report;
 pub mod requests;
-mod revocations;
 mod stall;
 mod state;
+mod unsynced_leases;
 
 pub use commits::CommitPace;
 pub use effect::{ApplyEffect, CommitEffect, Completion, Effects, LogEffect, SendSnapshot};

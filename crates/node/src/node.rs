@@ -51,9 +51,9 @@ use crate::priority::{NEVER_DELAY_TIMEOUTS, Priorities, Priority};
 use crate::reads::{Reads, Rounds};
 use crate::report::{DroppedChange, RepairStep};
 use crate::requests::Rejected;
-use crate::revocations::Revocations;
 use crate::stall::Stall;
 use crate::state::State;
+use crate::unsynced_leases::UnsyncedLeases;
 use work::{Applying, Install, Logging, Postponed, Repair, Shutdown};
 
 /// How long a removed member keeps running, so that the others receive the removal (`stopWithDelay`
@@ -168,7 +168,7 @@ pub struct Node {
     /// passes.
     leader_unconfirmed_until: Option<Moment>,
     doubt: Doubt,
-    revocations: Revocations,
+    unsynced_leases: UnsyncedLeases,
     /// Proposals of this member's clients that wait for a leader.
     held: Held,
     forwarded: Forwarded,
@@ -274,7 +274,7 @@ impl Node {
             sending: BTreeMap::new(),
             leader_unconfirmed_until: None,
             doubt: Doubt::default(),
-            revocations: Revocations::default(),
+            unsynced_leases: UnsyncedLeases::default(),
             held: Held::default(),
             forwarded: Forwarded::default(),
             in_flight: InFlight::default(),
@@ -441,7 +441,14 @@ impl Node {
         }
         if self.config.hands_over {
             let (placement, priorities) = (&self.placement, &self.priorities);
-            self.stall.hand_over_if_stalled(&mut self.raft, placement, priorities, self.now);
+            let is_urgent = self.unsynced_leases.blocks_renewals(&self.raft);
+            self.stall.hand_over_if_stalled(
+                &mut self.raft,
+                placement,
+                priorities,
+                is_urgent,
+                self.now,
+            );
         }
         if self.leads() && self.shutdown == Shutdown::None {
             self.priorities.hand_over_if_outranked(&mut self.raft, self.now);
@@ -541,7 +548,7 @@ impl Node {
         self.advance_repair();
         self.advance_install();
         self.hand_out_entries();
-        self.revocations.advance(&self.raft, &*self.state);
+        self.unsynced_leases.advance(&self.raft, &*self.state);
         self.advance_commits();
         self.reads.release(self.raft.log().applied(), &mut self.completions);
         self.finish_stopping();

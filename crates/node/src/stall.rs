@@ -7,7 +7,8 @@
 //! *Invariants.*
 //! 1. A transfer needs evidence that it helps: a quorum of other members has stored entries that
 //!    this member has not, and at least [`TIMES_FASTER`] times faster.
-//! 2. Each recent transfer from or to this member doubles the stall that it tolerates.
+//! 2. Each recent transfer from or to this member doubles the stall that it tolerates. While lease
+//!    renewals wait for the disk, it tolerates no more than an etcd cluster does.
 //!
 //! *Contract.* None; see decision 007.
 
@@ -27,6 +28,9 @@ const TIMES_FASTER: u32 = 3;
 
 /// The tolerated stall starts at one election timeout, and doubles at most this many times.
 const DOUBLINGS_MAX: u32 = 3;
+
+/// The limit while renewals wait. etcd replaces a stalled leader within two election timeouts.
+const URGENT_DOUBLINGS_MAX: u32 = 1;
 
 /// The time after the last transfer at which the tolerated stall returns to one election timeout.
 const BACKOFF_RESET: Duration = Duration::from_secs(300);
@@ -81,15 +85,18 @@ impl Stall {
         self.reports = reports;
     }
 
-    /// Transfers leadership if the stall is long enough and others are faster.
+    /// Transfers leadership if the stall is long enough and others are faster. `is_urgent` says
+    /// that lease renewals wait for the disk.
     pub(crate) fn hand_over_if_stalled(
         &mut self,
         raft: &mut Raft,
         placement: &Placement,
         priorities: &Priorities,
+        is_urgent: bool,
         now: Moment,
     ) {
-        if self.ticks < self.election_ticks << self.doublings_at(now) {
+        let doublings_max = if is_urgent { URGENT_DOUBLINGS_MAX } else { DOUBLINGS_MAX };
+        if self.ticks < self.election_ticks << self.doublings_at(now).min(doublings_max) {
             return;
         }
         let ack_time_max = self.heartbeat * self.ticks / TIMES_FASTER;

@@ -164,15 +164,24 @@ fn renewed_while_revoked(seed: u64) -> Report {
 }
 
 /// Lets the followers commit a put, a grant and a revocation while the leader's disk is stalled,
-/// before the leader transfers its leadership.
+/// before the leader transfers its leadership. Earlier transfers must not postpone that for long.
 fn stalled_leader_renews(seed: u64) -> Report {
+    /// How long `etcdctl lock` waits for the first renewal of its lease.
+    const FIRST_RENEWAL_MAX: Duration = Duration::from_secs(3);
     each(
         seed,
-        [7, 8],
+        [(7, 0), (8, 0), (7, 9), (8, 9)],
         |_| Plan::quiet(seed, 3),
-        |world, undecided| {
+        |world, (undecided, transfers)| {
+            for _ in 0..*transfers {
+                world.wait_for_leader()?;
+                let follower = world.follower()?;
+                world.transfer(follower)?;
+                world.settle()?;
+            }
             grant(world, 7, TTL)?;
             let (leader, follower) = (world.wait_for_leader()?, world.follower()?);
+            let stalled_at = world.now();
             world.stall(leader, STUCK);
             let commit = |world: &mut World, call| {
                 let operation = world.send_call(follower, call);
@@ -192,6 +201,8 @@ fn stalled_leader_renews(seed: u64) -> Report {
             commit(world, call)?;
             let ttl = world.keep_alive(follower, *undecided)?;
             ensure(ttl == Some(expected), || format!("lease {undecided} has the TTL {ttl:?}"))?;
+            let waited = world.now().since(stalled_at);
+            ensure(waited < FIRST_RENEWAL_MAX, || format!("the renewal waited for {waited:?}"))?;
             world.finish()
         },
     )
