@@ -5,7 +5,7 @@
 //! 2. It sends no entries or heartbeats while it waits for its disk. They would keep the other
 //!    members from replacing it.
 //! 3. Before that, after [`UNCONFIRMED_TICKS`] without a log write and without a quorum, renewals
-//!    need a read index. So they do after a pause of that length, in which no ticks were counted.
+//!    need a read index. They also need one after the process was paused for that long.
 //!
 //! *Contract.* An etcd leader is just as silent during a log write; see decision 007.
 
