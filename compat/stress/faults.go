@@ -101,6 +101,7 @@ func (r *run) end(m *harness.Member, s syscall.Signal) (restart func()) {
 	// needs its peers.
 	var accept func() error
 	if s == syscall.SIGKILL {
+		r.noteKill(m)
 		accept = r.Net.Refuse(m)
 	}
 	signal(m, s)

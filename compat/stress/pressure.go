@@ -184,17 +184,23 @@ func stalledClient(r *run, c condition) {
 			conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 			return stallingConn{conn, &gate}, err
 		})
-		client, err := r.connect(ctx, appUser, r.urlsOf(m), dialer)
-		if err != nil {
-			// Another condition has taken the member away, or has made it a learner that rejects the login.
+		failLists := func(err error) {
 			for range c.amount {
 				r.tally().count(failedBurst, err)
 			}
+		}
+		client, err := r.connect(ctx, appUser, r.urlsOf(m), dialer)
+		if err != nil {
+			// Another condition has taken the member away, or has made it a learner of etcd, which rejects the login.
+			failLists(err)
 			return
 		}
 		key := "stalled/" + m.Name
 		events := client.Watch(ctx, key, clientv3.WithCreatedNotify())
-		<-events
+		if created := <-events; r.isRefusedByReplacement(created.Err()) {
+			failLists(created.Err()) // Quorate's learner accepts the login
+			return
+		}
 		gate.Lock()
 		time.AfterFunc(c.duration, gate.Unlock)
 		var lists sync.WaitGroup

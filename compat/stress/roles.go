@@ -10,7 +10,11 @@ import (
 	"quorate/compat/harness"
 )
 
-const statusInterval = 400 * time.Millisecond
+const (
+	statusInterval = 400 * time.Millisecond
+	// failoverTime is how long etcd may take to replace a killed leader, and the test to observe that.
+	failoverTime = 3 * time.Second
+)
 
 // roles has the newest term and leader that the members have reported. Asking at the start of a
 // condition would delay it whenever a member does not answer.
@@ -18,6 +22,11 @@ type roles struct {
 	mu    sync.Mutex
 	term  uint64
 	ledIn map[*harness.Member]uint64 // the last term in which each member was the leader
+
+	// A killed leader keeps its role for failoverTime. Otherwise a further fault would hit a second member only on the
+	// product that elects sooner.
+	atKill   []*harness.Member
+	killedAt time.Time
 
 	// During a loss of the quorum, the roles are fixed. Otherwise a further fault would hit another of the three members
 	// on a product that has held an election between the two losses.
@@ -62,7 +71,22 @@ func (r *run) byRole() []*harness.Member {
 	if r.roles.fixed != nil {
 		return slices.Clone(r.roles.fixed)
 	}
-	return r.byLastLeadership()
+	members := r.byLastLeadership()
+	r.roles.mu.Lock()
+	defer r.roles.mu.Unlock()
+	if time.Since(r.roles.killedAt) < failoverTime {
+		return slices.Clone(r.roles.atKill)
+	}
+	return members
+}
+
+// noteKill remembers the roles if the leader is about to be killed.
+func (r *run) noteKill(m *harness.Member) {
+	if members := r.byLastLeadership(); members[0] == m {
+		r.roles.mu.Lock()
+		defer r.roles.mu.Unlock()
+		r.roles.atKill, r.roles.killedAt = members, time.Now()
+	}
 }
 
 // byLastLeadership lists the members with the most recent leader first.

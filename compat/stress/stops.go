@@ -18,13 +18,19 @@ const (
 	seriesResponseMax = time.Second
 )
 
+// stopInterval is the time that etcd needs for a stop and a restart. Without it, more of Quorate's stops would overlap
+// with the other conditions.
+const stopInterval = 9 * time.Second
+
 // plannedStops restarts whichever member leads, several times in a row. The series goes to all members.
 func plannedStops(r *run, c condition) {
 	r.isRestarting.Store(true)
 	defer r.isRestarting.Store(false)
 	var series sync.WaitGroup
 	defer series.Wait()
-	for range c.amount {
+	start := r.now()
+	for i := range c.amount {
+		sleep(r.ctx, start+time.Duration(i)*stopInterval-r.now())
 		leader := r.byRole()[0]
 		r.startSeries(&series, r.routes[clusterSize:])
 		r.restartGracefully(leader)
