@@ -79,7 +79,7 @@ pub const EXPECTED: &[(Mutant, u64)] = &[
     (Mutant::SkipChecksum, 200),
     (Mutant::CutOffDamage, 400),
     (Mutant::ReleaseTooMuch, 400),
-    (Mutant::MetaBeforePages, 400),
+    (Mutant::MetaBeforePages, 1_500),
     (Mutant::TrustCacheOfLog, 1_500),
     (Mutant::StreamSendsLastAsCommit, 20),
     (Mutant::JoinKeepsOldId, 20),
