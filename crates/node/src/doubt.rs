@@ -4,8 +4,9 @@
 //! 1. Such a leader neither renews nor expires leases, because it may have been replaced.
 //! 2. It sends no entries or heartbeats while it waits for its disk. They would keep the other
 //!    members from replacing it.
-//! 3. Before that, after [`UNCONFIRMED_TICKS`] without a log write and without a quorum, renewals
-//!    need a read index. They also need one after the process was paused for that long.
+//! 3. Lease requests need a read index once a log write has been outstanding for
+//!    [`UNCONFIRMED_TICKS`] and no quorum has responded in that time. They also need one after the
+//!    leader's process was paused for that long.
 //!
 //! *Contract.* An etcd leader is just as silent during a log write; see decision 007.
 
@@ -37,7 +38,7 @@ pub(crate) struct Doubt {
     is_stalled_alone: bool,
     /// The number of pauses of this leader's process.
     pauses: u64,
-    /// Set from the last pause until a quorum has confirmed the leadership, or this deadline.
+    /// Set after a pause. It is cleared when a quorum confirms the leadership, or at this deadline.
     paused_until: Option<Moment>,
 }
 

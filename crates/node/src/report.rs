@@ -34,8 +34,8 @@ pub struct Status {
     /// Whether an election to replace a known leader has just begun. Requests that require a leader
     /// then wait for its result, instead of failing.
     pub is_electing: bool,
-    /// Whether the process has just been paused, or a leader waits for its disk and hears no
-    /// quorum. A leader may then have been replaced, so lease requests need a read index.
+    /// Whether this leader has just been paused, or waits for its disk and hears no quorum. It may
+    /// then have been replaced, so lease requests need a read index.
     pub is_unconfirmed: bool,
 }
 

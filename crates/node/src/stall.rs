@@ -8,7 +8,7 @@
 //! 1. A transfer needs evidence that it helps: a quorum of other members has stored entries that
 //!    this member has not, and at least [`TIMES_FASTER`] times faster.
 //! 2. Each recent transfer from or to this member doubles the stall that it tolerates. While lease
-//!    renewals wait for the disk, it tolerates no more than an etcd cluster does.
+//!    renewals wait for the disk, it tolerates at most two election timeouts.
 //!
 //! *Contract.* None; see decision 007.
 

@@ -30,7 +30,7 @@ struct LeaseChange {
 pub(crate) struct UnsyncedLeases {
     /// The last entry that has been examined.
     examined: LogIndex,
-    /// The last entry among those that grants or revokes a lease.
+    /// The last examined entry that grants or revokes a lease.
     last_change: LogIndex,
     /// The revocations that are not applied yet. The limit on unapplied entries bounds them.
     pending: VecDeque<(LogIndex, LeaseId)>,

@@ -17,7 +17,8 @@ use crate::core::Phase;
 /// How long a stop waits for the TLS handshake of a new connection, and then for its first bytes.
 const OPENING_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The part of the grace period that gRPC clients keep for moving when an HTTP/1 client stalls.
+/// How long gRPC clients get to move to another member when a stalled HTTP/1 request has delayed
+/// their GOAWAY. This time is taken from the end of the grace period.
 const MOVE_TIME: Duration = Duration::from_millis(500);
 
 /// How long streams may take to finish by themselves.

@@ -80,7 +80,7 @@ pub(crate) async fn renew(core: &Core, id: LeaseId) -> Result<i64, Rejected> {
         if !confirm_leadership(core).await {
             return Err(Rejected::NotPrimaryLessor);
         }
-        // The grant of the lease may be committed but not yet applied.
+        // A grant or a revocation of the lease may be committed but not yet applied.
         if (may_skip_entries(core, id) || catch_up(core, id, false).await?)
             && let Some(seconds) = renew_here(core, id).await?
         {

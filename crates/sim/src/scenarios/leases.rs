@@ -163,8 +163,9 @@ fn renewed_while_revoked(seed: u64) -> Report {
     )
 }
 
-/// Lets the followers commit a put, a grant and a revocation while the leader's disk is stalled,
-/// before the leader transfers its leadership. Earlier transfers must not postpone that for long.
+/// Stalls the leader's disk, and lets the followers commit a put and then either a revocation of
+/// lease 7 or a grant of lease 8. The renewal of that lease waits for a new leader, which must come
+/// soon even after many earlier transfers.
 fn stalled_leader_renews(seed: u64) -> Report {
     /// How long `etcdctl lock` waits for the first renewal of its lease.
     const FIRST_RENEWAL_MAX: Duration = Duration::from_secs(3);
