@@ -144,7 +144,8 @@ func loseQuorum(remove removal) func(*run, condition) {
 		go func() { removed <- remove(r, first) }()
 		sleep(r.ctx, c.milliseconds())
 		others := slices.DeleteFunc(r.byLastLeadership(), func(m *harness.Member) bool { return m == first })
-		r.roles.fixed = []*harness.Member{first, others[1], others[0]}
+		release := r.roles.fix([]*harness.Member{first, others[1], others[0]}, true)
+		defer release()
 		r.roles.fixing.Unlock()
 		restoreSecond := remove(r, others[0])
 		restoreFirst := <-removed
@@ -152,9 +153,6 @@ func loseQuorum(remove removal) func(*run, condition) {
 		restoreFirst()
 		sleep(r.ctx, returnGap)
 		restoreSecond()
-		r.roles.fixing.Lock()
-		r.roles.fixed = nil
-		r.roles.fixing.Unlock()
 	}
 }
 

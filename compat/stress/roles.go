@@ -23,15 +23,26 @@ type roles struct {
 	term  uint64
 	ledIn map[*harness.Member]uint64 // the last term in which each member was the leader
 
-	// A killed leader keeps its role for failoverTime. Otherwise a further fault would hit a second member only on the
-	// product that elects sooner.
-	atKill   []*harness.Member
-	killedAt time.Time
-
-	// During a loss of the quorum, the roles are fixed. Otherwise a further fault would hit another of the three members
-	// on a product that has held an election between the two losses.
+	// The roles are fixed while a killed leader is replaced, and during a loss of the quorum. Otherwise a further fault
+	// would hit a different member on the product that elects sooner.
 	fixed  []*harness.Member
-	fixing sync.RWMutex // locked until the second member of the loss is known
+	fixes  int          // the number of faults that keep the roles fixed
+	fixing sync.RWMutex // locked until the second member of a loss of the quorum is known
+}
+
+// fix makes byRole return members until release is called. If the roles are already fixed, they stay as they are, unless
+// override is set.
+func (roles *roles) fix(members []*harness.Member, override bool) (release func()) {
+	roles.mu.Lock()
+	defer roles.mu.Unlock()
+	if roles.fixes++; roles.fixes == 1 || override {
+		roles.fixed = members
+	}
+	return func() {
+		roles.mu.Lock()
+		defer roles.mu.Unlock()
+		roles.fixes--
+	}
 }
 
 func (r *run) observeRole(m *harness.Member) {
@@ -68,24 +79,19 @@ func (r *run) countTransfers() (count int) {
 func (r *run) byRole() []*harness.Member {
 	r.roles.fixing.RLock()
 	defer r.roles.fixing.RUnlock()
-	if r.roles.fixed != nil {
-		return slices.Clone(r.roles.fixed)
-	}
 	members := r.byLastLeadership()
 	r.roles.mu.Lock()
 	defer r.roles.mu.Unlock()
-	if time.Since(r.roles.killedAt) < failoverTime {
-		return slices.Clone(r.roles.atKill)
+	if r.roles.fixes > 0 {
+		return slices.Clone(r.roles.fixed)
 	}
 	return members
 }
 
-// noteKill remembers the roles if the leader is about to be killed.
+// noteKill fixes the roles for failoverTime if the leader is about to be killed.
 func (r *run) noteKill(m *harness.Member) {
 	if members := r.byLastLeadership(); members[0] == m {
-		r.roles.mu.Lock()
-		defer r.roles.mu.Unlock()
-		r.roles.atKill, r.roles.killedAt = members, time.Now()
+		time.AfterFunc(failoverTime, r.roles.fix(members, false))
 	}
 }
 
