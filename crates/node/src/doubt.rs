@@ -5,25 +5,21 @@
 //! 2. It sends no entries or heartbeats while it waits for its disk. They would keep the other
 //!    members from replacing it.
 //! 3. Lease requests need a read index once a log write has been outstanding for
-//!    [`UNCONFIRMED_TICKS`] and no quorum has responded in that time. They also need one after the
-//!    leader's process was paused for that long.
+//!    [`UNCONFIRMED_TICKS`] and no quorum has responded in that time.
 //!
 //! *Contract.* An etcd leader is just as silent during a log write; see decision 007.
 
 use std::collections::BTreeMap;
 
-use base::{LogIndex, MemberId, Moment};
-use bytes::Bytes;
+use base::{LogIndex, MemberId};
 use proto::raftpb::{Message, MessageType};
 use raft::{Raft, Role};
 
 use crate::stall::is_quorum;
 
-/// The ticks of a log write after which etcd confirms its leadership before it renews a lease.
+/// The ticks of a log write or a pause after which a leader confirms its leadership before it
+/// renews a lease, as in etcd.
 pub(crate) const UNCONFIRMED_TICKS: u32 = 3;
-
-/// The read contexts that confirm the leadership after a pause are counted from this number.
-const FIRST_PAUSE_CONTEXT: u64 = u64::from_be_bytes(*b"lead\0\0\0\0");
 
 /// The state of these restrictions; see also [`Raft::is_quorum_in_doubt`].
 #[derive(Default)]
@@ -36,34 +32,12 @@ pub(crate) struct Doubt {
     responses: BTreeMap<MemberId, u32>,
     /// Whether the leader waits for its disk and has not heard a quorum recently.
     is_stalled_alone: bool,
-    /// The number of pauses of this leader's process.
-    pauses: u64,
-    /// Set after a pause. It is cleared when a quorum confirms the leadership, or at this deadline.
-    paused_until: Option<Moment>,
 }
 
 impl Doubt {
     /// Whether lease requests must confirm the leadership first.
     pub(crate) fn is_unconfirmed(&self) -> bool {
-        self.is_stalled_alone || self.paused_until.is_some()
-    }
-
-    /// Notes that the leader's process was paused, and asks the quorum for a confirmation.
-    /// Responses that wait in the sockets predate the pause, but a read index needs new ones.
-    pub(crate) fn note_pause(&mut self, raft: &mut Raft, until: Moment) {
-        (self.pauses, self.paused_until) = (self.pauses + 1, Some(until));
-        raft.read_index(Bytes::copy_from_slice(&self.pause_context()));
-    }
-
-    /// Notes that a quorum has confirmed the read index with this context.
-    pub(crate) fn note_read(&mut self, context: &[u8]) {
-        if context == self.pause_context() {
-            self.paused_until = None;
-        }
-    }
-
-    fn pause_context(&self) -> [u8; 8] {
-        (FIRST_PAUSE_CONTEXT + self.pauses).to_be_bytes()
+        self.is_stalled_alone
     }
 
     /// Notes a response to a heartbeat.
@@ -72,8 +46,7 @@ impl Doubt {
     }
 
     /// Counts a tick. `stalled_ticks` is the age of the outstanding log write.
-    pub(crate) fn tick(&mut self, raft: &Raft, stalled_ticks: u32, now: Moment) {
-        self.paused_until.take_if(|until| *until <= now);
+    pub(crate) fn tick(&mut self, raft: &Raft, stalled_ticks: u32) {
         self.responses.retain(|_, ticks| {
             *ticks += 1;
             *ticks <= UNCONFIRMED_TICKS

@@ -28,6 +28,7 @@ mod input;
 pub mod join;
 mod leader;
 pub mod node;
+mod pause;
 mod placement;
 mod priority;
 mod reads;

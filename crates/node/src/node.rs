@@ -33,19 +33,19 @@ use std::time::Duration;
 
 use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId, Moment, RequestIds, Term};
-use bytes::Bytes;
 use proto::membershippb::Attributes;
 use proto::raftpb::{Message, MessageType};
 use raft::{Raft, Role};
 
 use crate::commits::{CommitPace, Commits};
-use crate::doubt::{Doubt, UNCONFIRMED_TICKS};
+use crate::doubt::Doubt;
 use crate::effect::{Completion, Effects, LogEffect};
 use crate::handover::Transfers;
 use crate::held::{Forwarded, Held, Proposal};
 use crate::in_flight::InFlight;
 use crate::input::{BOUND_PROPOSAL, CommitReceipt, Finder, Input, Ticket};
 use crate::leader::{OwnConfig, OwnProposals};
+use crate::pause::Pause;
 use crate::placement::Placement;
 use crate::priority::{NEVER_DELAY_TIMEOUTS, Priorities, Priority};
 use crate::reads::{Reads, Rounds};
@@ -71,10 +71,6 @@ const INFLIGHT_MESSAGES_MAX: usize = 512;
 
 /// For how many ticks after the start of an election [`crate::Status::is_electing`] stays set.
 const ELECTING_TICKS: u32 = 3;
-
-/// The context of the read index request that checks, after the process was paused, that the leader
-/// is still reachable. Like every read context it is eight bytes long.
-const PAUSE_CONTEXT: &[u8] = b"on pause";
 
 /// The parameters of a node.
 #[derive(Debug, Clone)]
@@ -163,10 +159,7 @@ pub struct Node {
     /// The recipients of snapshots: `None` while the transfer runs, and after a successful transfer
     /// the time until which the log is retained for that member.
     sending: BTreeMap<MemberId, Option<Moment>>,
-    /// Set after the process was paused, because the leader may have changed meanwhile. Proposals
-    /// are held until a read index confirms the leader, a new leader is known, or this deadline
-    /// passes.
-    leader_unconfirmed_until: Option<Moment>,
+    pause: Pause,
     doubt: Doubt,
     unsynced_leases: UnsyncedLeases,
     /// Proposals of this member's clients that wait for a leader.
@@ -258,6 +251,7 @@ impl Node {
             next_purge: now + PURGE_INTERVAL,
             logging: VecDeque::new(),
             logged: 0,
+            pause: Pause::new(config.heartbeat, config.election_ticks),
             stall: Stall::new(config.heartbeat, config.election_ticks),
             placement: Placement::new(election, now),
             priorities: Priorities::new(election),
@@ -272,7 +266,6 @@ impl Node {
             changed_at: snapshot,
             compacted_at: snapshot,
             sending: BTreeMap::new(),
-            leader_unconfirmed_until: None,
             doubt: Doubt::default(),
             unsynced_leases: UnsyncedLeases::default(),
             held: Held::default(),
@@ -394,19 +387,7 @@ impl Node {
 
     fn tick(&mut self, now: Moment) {
         self.now = self.now.max(now);
-        if self.now >= self.next_tick + self.election() && !self.raft.is_sole_voter() {
-            self.leader_unconfirmed_until = Some(self.now + self.election());
-            // Responses waiting in the sockets predate the pause and prove nothing. A read index is
-            // confirmed only by newer responses.
-            self.raft.read_index(Bytes::from_static(PAUSE_CONTEXT));
-        }
-        let has_paused =
-            self.now >= self.next_tick + self.config.heartbeat * (UNCONFIRMED_TICKS - 1);
-        if has_paused && self.raft.status().role == Role::Leader && !self.raft.is_sole_voter() {
-            let until = self.now + self.election();
-            self.doubt.note_pause(&mut self.raft, until);
-        }
-        self.leader_unconfirmed_until.take_if(|until| *until <= self.now);
+        self.pause.tick(&mut self.raft, self.next_tick, self.now);
         if self.now >= self.next_tick {
             // Skip the ticks that a paused process missed. Time counts towards an election only
             // while this member was able to receive the leader's messages.
@@ -435,7 +416,7 @@ impl Node {
             return;
         }
         self.stall.tick(self.logged, !self.logging.is_empty());
-        self.doubt.tick(&self.raft, self.stall.ticks(), self.now);
+        self.doubt.tick(&self.raft, self.stall.ticks());
         if self.raft.status().role == Role::Leader {
             self.priorities.check_health(&self.raft, self.now);
         }
@@ -539,9 +520,9 @@ impl Node {
         self.propose_own();
         self.ask_reads();
         self.rounds.advance(&mut self.raft, self.now);
-        let was_unconfirmed = self.leader_unconfirmed_until.is_some();
+        let was_unconfirmed = self.pause.holds_proposals();
         self.take_ready();
-        if was_unconfirmed && self.leader_unconfirmed_until.is_none() {
+        if was_unconfirmed && !self.pause.holds_proposals() {
             self.release_held();
             self.take_ready();
         }
@@ -595,7 +576,7 @@ impl Node {
             if is_on(Mutant::RepeatUndecided) {
                 self.repeat_lost(status.term);
             }
-            self.leader_unconfirmed_until = None;
+            self.pause.leader_changed();
             self.reads.leader_changed();
             self.placement.leader_changed();
             self.priorities.leader_changed();

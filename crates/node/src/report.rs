@@ -1,7 +1,11 @@
 //! The types in which a node reports its status and its events to the rest of the member.
 
+use std::time::Duration;
+
 use base::{LogIndex, MemberId, Term, limits};
 use raft::{ProgressState, Role};
+
+use crate::doubt::UNCONFIRMED_TICKS;
 
 /// The status of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +48,12 @@ impl Status {
     pub fn can_lead(&self) -> bool {
         let backlog = self.committed.0.saturating_sub(self.applied.0);
         !self.is_damaged && backlog <= limits::APPLY_BACKLOG_MAX
+    }
+
+    /// Whether this leader may have missed an election. `since_tick` is the time since the node
+    /// last ran, which reveals a pause that the node has not noticed yet.
+    pub fn may_be_replaced(&self, since_tick: Duration, heartbeat: Duration) -> bool {
+        self.is_unconfirmed || since_tick >= heartbeat * UNCONFIRMED_TICKS
     }
 }
 

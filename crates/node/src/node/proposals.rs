@@ -83,7 +83,7 @@ impl Node {
     /// follower with a stalled disk could not respond: a lock could be granted without its client
     /// finding out.
     fn holds_proposals(&self) -> bool {
-        self.leader_unconfirmed_until.is_some()
+        self.pause.holds_proposals()
             || self.raft.suspects_leader()
             || !self.leads() && self.stall.is_waiting(self.logged)
     }

@@ -50,10 +50,7 @@ impl Node {
         }
         self.send_messages(ready.messages);
         for read in ready.reads {
-            if read.context == super::PAUSE_CONTEXT {
-                self.leader_unconfirmed_until = None;
-            }
-            self.doubt.note_read(&read.context);
+            self.pause.note_read(&read.context);
             self.reads.found(&read.context, read.index);
         }
         let Some(append) = ready.append else { return };

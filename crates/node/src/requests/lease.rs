@@ -12,6 +12,7 @@ use proto::etcdserverpb::{
     LeaseCheckpoint, LeaseCheckpointRequest, LeaseGrantRequest, LeaseKeepAliveResponse,
     LeaseLeasesResponse, LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
+use raft::Role;
 use store::lease::{Lessor, REMAINING_FOREVER, RenewError};
 
 use super::error::Rejected;
@@ -35,12 +36,36 @@ pub enum KeepAlive {
     NotPrimary,
 }
 
-/// Whether a leader has applied all entries that decide whether a lease exists, among those that
-/// were committed when a request `arrived`. Entries that its own disk has not synced matter only
-/// if they may grant the lease, or revoke it.
-pub fn is_decided(lessor: &Lessor, id: LeaseId, arrived: &Status, current: &Status) -> bool {
-    current.applied >= arrived.committed
-        || current.applied >= arrived.applicable && lessor.is_live(id)
+/// The next step of a lease request that has reached the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NextStep {
+    /// Answer from this member's lessor.
+    Answer,
+    /// Wait until more entries are applied.
+    Wait,
+    /// Send the request to the new leader.
+    Forward,
+}
+
+/// Decides whether a request must wait for the entries that were committed when it `arrived`.
+/// Entries that the leader's own disk has not synced matter only if they may grant or revoke the
+/// lease, or if the request `needs_keys`.
+pub fn next_step(
+    lessor: &Lessor,
+    id: LeaseId,
+    needs_keys: bool,
+    arrived: &Status,
+    current: &Status,
+) -> NextStep {
+    if current.applied >= arrived.committed {
+        NextStep::Answer
+    } else if current.role != Role::Leader {
+        NextStep::Forward
+    } else if !needs_keys && current.applied >= arrived.applicable && lessor.is_live(id) {
+        NextStep::Answer
+    } else {
+        NextStep::Wait
+    }
 }
 
 /// Assigns a new lease ID to a grant request that specifies none.

@@ -6,7 +6,7 @@ use base::LeaseId;
 use net::Url;
 use node::Status;
 use node::requests::Rejected;
-use node::requests::lease::{self, KeepAlive};
+use node::requests::lease::{self, KeepAlive, NextStep};
 use peer::client::LeaseError;
 use proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use tokio::sync::oneshot;
@@ -23,15 +23,11 @@ use crate::core::Core;
 /// request can go to the new leader.
 pub(crate) async fn catch_up(core: &Core, id: LeaseId, needs_keys: bool) -> Result<bool, Rejected> {
     let arrived = core.member.status();
-    let outcome = |current: &Status| {
-        if current.applied >= arrived.committed {
-            Some(true)
-        } else if current.leader != core.member.id() {
-            Some(false)
-        } else {
-            let is_decided = lease::is_decided(core.store.lessor(), id, &arrived, current);
-            (is_decided && !needs_keys).then_some(true)
-        }
+    let lessor = core.store.lessor();
+    let outcome = |now: &Status| match lease::next_step(lessor, id, needs_keys, &arrived, now) {
+        NextStep::Answer => Some(true),
+        NextStep::Forward => Some(false),
+        NextStep::Wait => None,
     };
     wait_applied(core, outcome).await
 }

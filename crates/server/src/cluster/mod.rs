@@ -39,9 +39,6 @@ const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// How often the leader checks whether it has applied the entries that a request waits for.
 const APPLY_POLL: Duration = Duration::from_millis(1);
 
-/// A leader that has not ticked for this many heartbeat intervals must confirm its leadership.
-const PAUSED_TICKS: u32 = 3;
-
 /// Enables lease checkpoints if their feature gate is on.
 pub(crate) fn start(core: &Core, config: &Config) {
     if config.gate(config::Gate::LeaseCheckpoint) {
@@ -76,8 +73,9 @@ async fn wait_applied<T>(
 /// Whether this leader may have missed an election: its threads were paused, or it is waiting for
 /// its disk and hears no quorum.
 fn may_be_replaced(core: &Core) -> bool {
-    core.member.since_tick(core.now()) >= core.options.heartbeat * PAUSED_TICKS
-        || core.member.status().is_unconfirmed
+    // Read the time first: once the node has run again, its status reports the pause.
+    let since_tick = core.member.since_tick(core.now());
+    core.member.status().may_be_replaced(since_tick, core.options.heartbeat)
 }
 
 /// Confirms that this member, which believes it is the leader, has not been replaced.

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use base::{LeaseId, MemberId, Moment};
-use node::requests::lease::{self, KeepAlive};
+use node::requests::lease::{self, KeepAlive, NextStep};
 use node::{Input, Ticket};
 use proto::etcdserverpb::{LeaseRevokeRequest, PutRequest};
 use store::Response;
@@ -16,9 +16,6 @@ use crate::coverage::Mark;
 use crate::history::{self, Call, ClientId, Outcome};
 use crate::plan::HEARTBEAT;
 use crate::world::{Failure, World, within};
-
-/// If the pump has not run for this many ticks, a leader must confirm its leadership first.
-const SILENT_TICKS: u32 = 3;
 
 /// The pause before a renewal is retried after no leader could answer it.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -182,8 +179,7 @@ impl World {
             self.forward(renewal);
             return Ok(());
         }
-        let may_be_replaced =
-            member.since_pump() >= HEARTBEAT * SILENT_TICKS || member.status().is_unconfirmed;
+        let may_be_replaced = member.status().may_be_replaced(member.since_pump(), HEARTBEAT);
         match renewal.step {
             Step::Asked if !is_forwarded && may_be_replaced => {
                 let ticket: Ticket = member.ticket();
@@ -200,12 +196,16 @@ impl World {
             }
             Step::Applying(arrived) => {
                 let (store, current) = (member.shared(), member.status());
-                if current.applied < arrived.committed && current.leader != at {
-                    self.look_for_leader(renewal);
-                    return Ok(());
-                } else if !lease::is_decided(store.lessor(), renewal.lease, &arrived, &current) {
-                    self.plan_renewal(renewal, APPLY_POLL);
-                    return Ok(());
+                match lease::next_step(store.lessor(), renewal.lease, false, &arrived, &current) {
+                    NextStep::Answer => {}
+                    NextStep::Forward => {
+                        self.look_for_leader(renewal);
+                        return Ok(());
+                    }
+                    NextStep::Wait => {
+                        self.plan_renewal(renewal, APPLY_POLL);
+                        return Ok(());
+                    }
                 }
             }
             Step::Applied => {}
