@@ -45,6 +45,7 @@ mod pipeline;
 mod pool;
 mod probing;
 mod reader;
+mod silence;
 mod stream_queue;
 mod writer;
 

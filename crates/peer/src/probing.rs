@@ -16,6 +16,9 @@ use crate::event::Event;
 use crate::limits;
 use crate::status::Link;
 
+/// The path at which a member answers probes.
+pub(crate) const PATH: &str = "/raft/probing";
+
 /// The kind of connection that is probed. etcd probes message and snapshot connections separately.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Route {
@@ -102,9 +105,8 @@ impl Prober {
                 Some(connection) => connection,
                 None => self.link.core.caller.connect(&url).await?,
             };
-            let response = connection
-                .request(Call::get("/raft/probing"), limits::ERROR_BODY_BYTES_MAX)
-                .await?;
+            let response =
+                connection.request(Call::get(PATH), limits::ERROR_BODY_BYTES_MAX).await?;
             idle.put(connection, &url);
             Ok::<_, CallError>(response)
         };

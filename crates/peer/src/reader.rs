@@ -16,14 +16,10 @@ use crate::codec::{AppDecoder, DecodeError, MessageDecoder, is_link_heartbeat};
 use crate::event::{Event, Level};
 use crate::limits;
 use crate::local::{CLUSTER_ID, CLUSTER_MISMATCH, INCOMPATIBLE_VERSION, RAFT_TO, SERVER_VERSION};
+use crate::silence::unless_dead;
 use crate::status::{Link, count};
 use crate::version::Version;
 use crate::writer::{StreamKind, Writer};
-
-/// The read timeout is split into this many intervals, so that a pause of this process counts as
-/// only one. After all members were paused their streams are intact, and closing would lose
-/// messages.
-const TIMEOUT_SLICES: u32 = 5;
 
 /// Reads one stream from one member, and redials whenever the connection is lost.
 pub(crate) struct Reader {
@@ -216,19 +212,13 @@ impl Reader {
             StreamKind::Message => Decoder::Message(MessageDecoder::new()),
             StreamKind::App => Decoder::App(AppDecoder::new(self.link.core.local.id, self.link.id)),
         };
-        let (slice, mut silent_slices) = (self.link.core.timeouts.read() / TIMEOUT_SLICES, 0);
         loop {
-            let frame = match timeout(slice, body.frame()).await {
-                Err(_) if silent_slices + 1 == TIMEOUT_SLICES => return ReadError::Timeout,
-                Err(_) => {
-                    silent_slices += 1;
-                    continue;
-                }
-                Ok(None) => return ReadError::End,
-                Ok(Some(Err(error))) => return ReadError::Network(body_error(&error)),
-                Ok(Some(Ok(frame))) => frame,
+            let frame = match unless_dead(&self.link, self.kind, body.frame()).await {
+                None => return ReadError::Timeout,
+                Some(None) => return ReadError::End,
+                Some(Some(Err(error))) => return ReadError::Network(body_error(&error)),
+                Some(Some(Ok(frame))) => frame,
             };
-            silent_slices = 0;
             let Ok(data) = frame.into_data() else { continue };
             count(&self.link.counters.received_bytes, data.len() as u64);
             let mut input = &data[..];

@@ -84,7 +84,7 @@ impl Transport {
     /// be wrapped in a [`crate::WriteDeadline`].
     pub async fn serve(&self, request: Request<Incoming>) -> Response<Body> {
         let (allowed, headers): (_, &[HeaderName]) = match request.uri().path() {
-            "/raft/probing" => {
+            probing::PATH => {
                 return respond(StatusCode::OK, PLAIN, probing::response(SystemTime::now()));
             }
             "/raft" | "/raft/snapshot" => (Method::POST, &[CLUSTER_ID]),

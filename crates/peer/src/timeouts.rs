@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::limits;
 
-/// How long another member may stop sending, or stop reading, before its connection is closed.
+/// How long another member may stop sending, or stop reading, before it counts as unreachable.
 ///
 /// Neither timeout is below [`limits::CONNECTION_TIMEOUT`], because members time their link
 /// heartbeats for that value.

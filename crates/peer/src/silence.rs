@@ -1,0 +1,70 @@
+//! Decides whether a stream that delivers nothing is dead, or only delayed.
+//!
+//! During a partition, TCP keeps a stream's messages and delivers them afterwards. Closing the
+//! stream would lose them, including forwarded writes, and a new stream would be just as silent.
+//!
+//! *Invariants.* A silent stream counts as dead only after its member has responded on a new
+//! connection.
+//!
+//! *Contract.* None; etcd never closes a silent stream. See decision 076.
+
+use std::pin::pin;
+
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::call::Call;
+use crate::limits;
+use crate::status::Link;
+use crate::writer::StreamKind;
+
+/// The read timeout is split into this many intervals, so that a pause of this process counts as
+/// only one.
+const TIMEOUT_SLICES: u32 = 5;
+
+/// Waits for `read`, the next read from a stream. Returns `None` if the stream is dead. After the
+/// read timeout, the member is marked as unreachable until the read completes.
+pub(crate) async fn unless_dead<T>(
+    link: &Link,
+    kind: StreamKind,
+    read: impl Future<Output = T>,
+) -> Option<T> {
+    let mut read = pin!(read);
+    for _ in 0..TIMEOUT_SLICES {
+        if let Ok(result) = timeout(link.core.timeouts.read() / TIMEOUT_SLICES, &mut read).await {
+            return Some(result);
+        }
+    }
+    link.deactivate("read", kind.name(), "i/o timeout");
+    tokio::select! {
+        biased;
+        result = read => {
+            link.activate();
+            Some(result)
+        }
+        // Box this rare path, so that it does not enlarge the future of every read.
+        () = Box::pin(wait_until_overdue(link)) => None,
+    }
+}
+
+/// Waits until the member is reachable, and a working stream would have delivered data.
+async fn wait_until_overdue(link: &Link) {
+    sleep(limits::SILENT_STREAM_PROBE_DELAY).await;
+    loop {
+        let begun = Instant::now();
+        if responds(link).await {
+            return sleep(limits::SILENT_STREAM_GRACE).await;
+        }
+        sleep_until(begun + limits::DIAL_INTERVAL).await;
+    }
+}
+
+/// Whether the member responds on a new connection. Dialing a stream would show that too, but the
+/// member would move its messages to that stream even if its response never arrives.
+async fn responds(link: &Link) -> bool {
+    let probe = |url| async move {
+        let mut connection = link.core.caller.connect(&url).await.map_err(drop)?;
+        let response = connection.send(Call::get(crate::probing::PATH));
+        timeout(link.core.timeouts.read(), response).await.map_err(drop)?.map_err(drop)
+    };
+    link.with_url((), probe).await.is_ok()
+}
