@@ -527,7 +527,8 @@ impl Member {
 
     /// Transfers leadership to `to`, and waits until that member leads. Works only on the leader.
     pub async fn transfer_leader(&self, to: MemberId) -> Result<(), Rejected> {
-        match self.ask(|ticket| Input::TransferLeader { to, ticket }).await {
+        let transfer = self.ask(|ticket| Input::TransferLeader { to, ticket });
+        match self.with_request_timeout(transfer).await {
             Err(Rejected::Timeout) => Err(Rejected::LeaderTransferTimeout),
             result => result,
         }
@@ -583,14 +584,22 @@ impl Member {
         let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
         let waiting = self.0.links.tickets.wait(ticket);
         self.send(input(Ticket(ticket)))?;
-        match tokio::time::timeout(self.0.request_timeout, waiting).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(Gone)) => Err(Rejected::Stopped),
-            Err(_) => Err(Rejected::Timeout),
-        }
+        waiting.await.unwrap_or(Err(Rejected::Stopped))
+    }
+
+    /// Limits a request to the request timeout, for callers that have no deadline of their own.
+    pub async fn with_request_timeout<T>(
+        &self,
+        request: impl Future<Output = Result<T, Rejected>>,
+    ) -> Result<T, Rejected> {
+        let result = tokio::time::timeout(self.0.request_timeout, request).await;
+        result.unwrap_or(Err(Rejected::Timeout))
     }
 
     /// Waits until the published view includes every write that was committed before this call.
+    ///
+    /// As in etcd, this fails after one to two request timeouts without a leader or a working disk,
+    /// and has no timeout while the member is catching up.
     pub async fn read_index(&self) -> Result<(), Rejected> {
         // A write is answered only after its view is published. If no other member can have
         // answered a write, the view is therefore already up to date.
@@ -600,7 +609,8 @@ impl Member {
         self.ask(|ticket| Input::ReadIndex { ticket }).await
     }
 
-    /// Commits all applied changes to the database, and returns a view of the database.
+    /// Commits all applied changes to the database, and returns a view of the database. As in etcd,
+    /// this waits for as long as the disk takes.
     pub async fn commit_now(&self) -> Result<bolt::View, Rejected> {
         self.ask(|ticket| Input::CommitDatabase { ticket }).await?;
         Ok(self.0.links.committed.lock().clone())

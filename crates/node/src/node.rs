@@ -402,6 +402,9 @@ impl Node {
         let now = self.now;
         self.held.expire(now, &mut self.completions);
         self.reads.expire(now, &mut self.completions);
+        if self.is_damaged() || self.stall.duration() >= request_timeout(self.election()) {
+            self.reads.expire_confirmed(now, &mut self.completions);
+        }
         self.sending.retain(|_, until| until.is_none_or(|until| until > now));
         if self.removed.take_if(|since| now >= *since + REMOVED_INTERVAL).is_some() {
             self.completions.push(Completion::Removed);

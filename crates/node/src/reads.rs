@@ -9,6 +9,9 @@
 //! batch is requested again with a new context. An answer to any of its contexts confirms the
 //! batch.
 //!
+//! A batch fails if it is not confirmed within the request timeout. A confirmed batch waits for as
+//! long as the member is catching up, and times out only if the member cannot apply entries.
+//!
 //! *Invariants.* A read never joins a batch that was already requested, so its read index is a
 //! commit index that the leader had after the read arrived.
 //!
@@ -78,13 +81,21 @@ struct Asked {
     until: Moment,
 }
 
+/// A batch whose read index is known, but not applied yet.
+struct Found {
+    index: LogIndex,
+    tickets: Vec<Ticket>,
+    /// When the batch times out if the member cannot apply entries.
+    until: Moment,
+}
+
 /// The linearizable reads in progress: waiting, requested from the leader, or confirmed.
 pub(crate) struct Reads {
     ids: Arc<RequestIds>,
     timeout: Duration,
     waiting: Vec<Ticket>,
     asked: Option<Asked>,
-    found: VecDeque<(LogIndex, Vec<Ticket>)>,
+    found: VecDeque<Found>,
     /// The number of reads in `asked` and `found` together.
     requested_count: usize,
 }
@@ -161,14 +172,14 @@ impl Reads {
     pub(crate) fn found(&mut self, context: &[u8], index: LogIndex) {
         let Ok(context) = context.try_into().map(u64::from_be_bytes) else { return };
         if let Some(asked) = self.asked.take_if(|asked| asked.contexts.contains(&context)) {
-            self.found.push_back((index, asked.tickets));
+            self.found.push_back(Found { index, tickets: asked.tickets, until: asked.until });
         }
     }
 
     /// Completes the reads whose read index is applied.
     pub(crate) fn release(&mut self, applied: LogIndex, completions: &mut Vec<Completion>) {
-        let is_due = |found: &mut (LogIndex, Vec<Ticket>)| is_readable(found.0, applied);
-        while let Some((_, tickets)) = self.found.pop_front_if(is_due) {
+        let is_due = |found: &mut Found| is_readable(found.index, applied);
+        while let Some(Found { tickets, .. }) = self.found.pop_front_if(is_due) {
             self.requested_count -= tickets.len();
             completions.extend(tickets.into_iter().map(Completion::ReadReady));
         }
@@ -177,10 +188,32 @@ impl Reads {
     /// Fails the requested batch if it was not confirmed in time.
     pub(crate) fn expire(&mut self, now: Moment, completions: &mut Vec<Completion>) {
         if let Some(asked) = self.asked.take_if(|asked| asked.until <= now) {
-            self.requested_count -= asked.tickets.len();
-            let refused = |ticket| Completion::TicketRefused(ticket, Rejected::Timeout);
-            completions.extend(asked.tickets.into_iter().map(refused));
+            self.time_out(asked.tickets, completions);
         }
+    }
+
+    /// Fails the confirmed batches that are overdue, so that their clients can try another member.
+    /// Call this while the member cannot apply entries.
+    ///
+    /// etcd gets no read index while its disk stalls, and times one batch after the other. To give
+    /// each read as much time as etcd does, the timeout of the remaining batches starts again.
+    pub(crate) fn expire_confirmed(&mut self, now: Moment, completions: &mut Vec<Completion>) {
+        let Some(due) = self.found.front().map(|found| found.until).filter(|due| *due <= now)
+        else {
+            return;
+        };
+        while let Some(found) = self.found.pop_front_if(|found| found.until <= due) {
+            self.time_out(found.tickets, completions);
+        }
+        for found in &mut self.found {
+            found.until = now + self.timeout;
+        }
+    }
+
+    fn time_out(&mut self, tickets: Vec<Ticket>, completions: &mut Vec<Completion>) {
+        self.requested_count -= tickets.len();
+        let refused = |ticket| Completion::TicketRefused(ticket, Rejected::Timeout);
+        completions.extend(tickets.into_iter().map(refused));
     }
 
     /// Whether no read is in progress.
@@ -191,7 +224,7 @@ impl Reads {
     /// Rejects all reads in progress.
     pub(crate) fn refuse(&mut self, reason: &Rejected, completions: &mut Vec<Completion>) {
         let asked = self.asked.take().into_iter().flat_map(|asked| asked.tickets);
-        let found = self.found.drain(..).flat_map(|(_, tickets)| tickets);
+        let found = self.found.drain(..).flat_map(|found| found.tickets);
         let all = self.waiting.drain(..).chain(asked).chain(found);
         completions.extend(all.map(|ticket| Completion::TicketRefused(ticket, reason.clone())));
         self.requested_count = 0;

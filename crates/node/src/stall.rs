@@ -77,6 +77,11 @@ impl Stall {
         self.ticks
     }
 
+    /// The same as [`Self::ticks`], as a duration.
+    pub(crate) fn duration(&self) -> Duration {
+        self.heartbeat * self.ticks
+    }
+
     /// Counts a tick. `reports` is the number of receipts so far, and `is_due` says whether another
     /// receipt is outstanding.
     pub(crate) fn tick(&mut self, reports: u64, is_due: bool) {
@@ -99,7 +104,7 @@ impl Stall {
         if self.ticks < self.election_ticks << self.doublings_at(now).min(doublings_max) {
             return;
         }
-        let ack_time_max = self.heartbeat * self.ticks / TIMES_FASTER;
+        let ack_time_max = self.duration() / TIMES_FASTER;
         let Some(own) = raft.tracker().progress(raft.id()) else { return };
         let faster = active_by_log_length(raft, |id, other| {
             other.matched > own.matched && placement.ack_time(id, now) <= ack_time_max

@@ -239,8 +239,21 @@ impl Core {
     /// Waits for a read index. Afterwards the published view includes every write that was
     /// committed before this call.
     pub(crate) async fn read_index(&self) -> Result<(), Rejected> {
+        self.measure_read(self.member.read_index()).await
+    }
+
+    /// Like [`Self::read_index`], but waits at most for the request timeout.
+    pub(crate) async fn bounded_read_index(&self) -> Result<(), Rejected> {
+        self.measure_read(self.member.with_request_timeout(self.member.read_index())).await
+    }
+
+    /// Awaits a read index, and records its duration and its outcome.
+    async fn measure_read(
+        &self,
+        read_index: impl Future<Output = Result<(), Rejected>>,
+    ) -> Result<(), Rejected> {
         let began = Instant::now();
-        let confirmed = self.member.read_index().await;
+        let confirmed = read_index.await;
         timing::note_confirmed(began);
         match &confirmed {
             Ok(()) | Err(Rejected::Stopped) => {}

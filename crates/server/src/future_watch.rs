@@ -47,7 +47,7 @@ pub(crate) fn check(api: &Arc<Api>, request: &WatchRequest, client: &net::Remote
     let Ok(slot) = Arc::clone(&api.future_watches.checks).try_acquire_owned() else { return };
     let (api, client) = (Arc::clone(api), client.to_string());
     net::contain::spawn(async move {
-        let is_confirmed = api.member.read_index().await.is_ok();
+        let is_confirmed = api.member.with_request_timeout(api.member.read_index()).await.is_ok();
         drop(slot);
         let current = api.store.revision().get();
         if is_confirmed && seen > current && api.future_watches.log_throttle.is_due(WARNING) {

@@ -152,7 +152,7 @@ async fn confirm(member: Member, backup: Arc<Backup>, clock: Arc<dyn Clock>) {
     let mut ticker = Ticker::every(CONFIRM_INTERVAL);
     loop {
         let begun_ms = clock.unix_ms();
-        if member.read_index().await.is_ok() {
+        if member.with_request_timeout(member.read_index()).await.is_ok() {
             backup.was_current(begun_ms, member.status().committed);
             backup.confirmed();
         }

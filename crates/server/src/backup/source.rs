@@ -48,7 +48,7 @@ impl Source for MemberSource {
     fn committed(&self) -> Option<LogIndex> {
         let (member, (sender, receiver)) = (self.member.lock().clone()?, mpsc::sync_channel(1));
         self.runtime.spawn(async move {
-            let confirmed = member.read_index().await.ok();
+            let confirmed = member.with_request_timeout(member.read_index()).await.ok();
             // Sending fails only if the worker has stopped waiting.
             let _late = sender.send(confirmed.map(|()| member.status().committed));
         });

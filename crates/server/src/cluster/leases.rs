@@ -178,7 +178,7 @@ pub(crate) async fn time_to_live_here(
     let response = lease::time_to_live(core.store.lessor(), request, core.now())?;
     let is_over = response.ttl <= 0 && response.granted_ttl > 0;
     if is_over {
-        let _current = core.read_index().await;
+        let _current = core.bounded_read_index().await;
         if !core.member.is_leader() {
             return Err(Rejected::LeaderChanged);
         }

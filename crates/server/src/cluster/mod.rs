@@ -83,7 +83,7 @@ pub(crate) async fn confirm_leadership(core: &Core) -> bool {
     if !may_be_replaced(core) {
         return true;
     }
-    match core.read_index().await {
+    match core.bounded_read_index().await {
         Ok(()) => core.member.is_leader(),
         Err(error) => {
             log::warn("Failed to check current member's leadership").text("error", &error).emit();

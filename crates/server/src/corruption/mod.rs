@@ -167,7 +167,7 @@ async fn check_now(core: &Arc<Core>) -> Result<(), Rejected> {
     let (before, _) = hash(core, Revision(0)).await?;
     let peers = ask_peers(core, before.hash_revision).await;
     // After the read index, the leader's state is at least as new as the followers' responses.
-    core.read_index().await?;
+    core.bounded_read_index().await?;
     let (after, revision) = hash(core, Revision(0)).await?;
     let (alarm, found) = corrupt::periodic(core.member.id(), before, &peers, after, revision);
     findings::log_all(core.member.id(), before, &found);

@@ -65,7 +65,9 @@ impl Check {
             Self::NonLearner if api.member.status().is_learner => {
                 Err("not supported for learner".to_owned())
             }
-            Self::LinearizableRead => api.read_index().await.map_err(|error| error.to_string()),
+            Self::LinearizableRead => {
+                api.bounded_read_index().await.map_err(|error| error.to_string())
+            }
             Self::SerializableRead => read(api).await,
             Self::Disk => disk(api).map_err(|took| {
                 format!("a disk write has been in progress for {} s", took.as_secs())
@@ -216,7 +218,7 @@ async fn probe(api: &Arc<Api>, query: &Query, is_serializable: bool) -> Result<(
         return Err("RAFT NO LEADER".to_owned());
     }
     disk(api).map_err(|_| "DISK STALLED".to_owned())?;
-    api.read_index().await.map_err(|error| range_error(error.to_string()))?;
+    api.bounded_read_index().await.map_err(|error| range_error(error.to_string()))?;
     read(api).await.map_err(range_error)
 }
 

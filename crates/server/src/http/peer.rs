@@ -96,7 +96,7 @@ fn version(api: &Api) -> Response<Body> {
 }
 
 async fn downgrade_enabled(api: &Api) -> Response<Body> {
-    match api.read_index().await {
+    match api.bounded_read_index().await {
         Ok(()) => response::with_type(PLAIN, api.store.downgrade().enabled.to_string()),
         Err(error) => {
             let text = format!("failed linearized read: {error}");

@@ -53,7 +53,7 @@ pub(super) async fn authorize(
         }
         // The permission may have been granted in an entry that is not applied here yet. If the
         // read index fails, this member's current state decides.
-        let _newest = api.read_index().await;
+        let _newest = api.bounded_read_index().await;
         has_caught_up = true;
     }
 }

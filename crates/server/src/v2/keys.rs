@@ -60,7 +60,7 @@ async fn respond(call: &mut Call<'_>) -> Result<Response<Body>, Failure> {
         return Ok(changed(api, &event, parsed.is_short));
     }
     if parsed.is_quorum {
-        api.read_index().await?;
+        api.bounded_read_index().await?;
     } else if parsed.is_wait {
         let (permit, user, is_recursive) = (api.clone(), call.user(), parsed.watched.is_recursive);
         let is_permitted = move || {
@@ -118,7 +118,7 @@ pub(super) async fn change(api: &Permit, change: Change) -> Result<Arc<Event>, F
 
 /// Rejects a first write that is certain to fail, so that it does not mark the data directories.
 async fn check_first_write(api: &Api, change: &Change) -> Result<(), Failure> {
-    api.read_index().await?;
+    api.bounded_read_index().await?;
     if change.encoded_len() + ENTRY_OVERHEAD_BYTES > api.options.request_bytes_max {
         return Err(Rejected::RequestTooLarge.into());
     }
