@@ -94,7 +94,7 @@ async fn read(proxy: &Proxy, upstream: &Upstream) -> Result<(), String> {
 }
 
 /// Whether a member rejected a request because of authentication or a rate limit.
-fn rejects_caller(status: &Status) -> bool {
+pub(super) fn rejects_caller(status: &Status) -> bool {
     status.code == Code::PermissionDenied
         || *status == Rejected::UserEmpty.into()
         || *status == Rejected::TooManyRequests.into()

@@ -27,6 +27,7 @@ mod route;
 mod sender;
 mod serve;
 mod settings;
+mod stall;
 mod tls;
 mod upstream;
 mod watch;
@@ -120,6 +121,7 @@ async fn start(settings: &Settings, secured: Option<Secured>) -> Result<String, 
     log::info("listening for gRPC proxy client requests").field("address", address).emit();
     let proxy = Arc::new(connect(settings, secured.as_ref()).await?);
     tokio::spawn(leader::follow(Arc::clone(&proxy)));
+    tokio::spawn(stall::leave_stalled_members(Arc::clone(&proxy)));
     tokio::spawn(leader::end_stranded_calls(Arc::clone(&proxy)));
     cluster::start(&proxy, settings);
     let service = Arc::new(Service::new(proxy, settings));

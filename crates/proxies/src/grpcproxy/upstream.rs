@@ -15,6 +15,7 @@
 //! *Absent.* Generated clients. Responses are forwarded unchanged, including status codes and
 //! fields that this proxy does not know.
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -27,7 +28,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use rpc::{EndpointError, root_cause};
 use telemetry::log;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use super::member::{ConnectError, Connection, Dialer, Member, Priority, request};
 use super::responses::{Responses, decode, lost};
@@ -45,6 +46,9 @@ const RESENDS_MAX: usize = 3;
 /// How long a watch stream is still read after a failover. A member that stops ends the stream with
 /// progress notifications, without which a quiet watch may resume from a compacted revision.
 const WATCH_GRACE: Duration = Duration::from_millis(500);
+
+/// The time without a response after which a call counts as slow.
+const SLOW_CALL: Duration = Duration::from_millis(250);
 
 /// The error message that ends streams at a failover. Its code, `Unavailable`, makes clients retry.
 const MOVED: &str = "grpc-proxy: the proxy has moved to another member";
@@ -114,6 +118,7 @@ pub(super) struct Upstream {
     /// This lock is also held while `current` is changed.
     members: Mutex<Members>,
     current: watch::Sender<Current>,
+    slow_calls: Notify,
     dialer: Dialer,
     sent_bytes_max: usize,
     received_bytes_max: usize,
@@ -129,6 +134,7 @@ impl Upstream {
         Ok(Self {
             members: Mutex::new(Members { listed, former: Vec::new(), last_logged: None }),
             current: watch::Sender::new(Current { member, moves: 0 }),
+            slow_calls: Notify::new(),
             dialer,
             sent_bytes_max: settings.sent_bytes_max(),
             received_bytes_max: settings.received_bytes_max(),
@@ -163,6 +169,27 @@ impl Upstream {
         self.current.borrow().clone()
     }
 
+    /// The current member, and all other configured members.
+    pub(super) fn current_and_others(&self) -> (Current, Vec<Arc<Member>>) {
+        let (current, mut others) = (self.current(), self.members.lock().listed.clone());
+        others.retain(|member| !Arc::ptr_eq(member, &current.member));
+        (current, others)
+    }
+
+    /// Waits until a call has been slow since the last such wait.
+    pub(super) async fn slow_call(&self) {
+        self.slow_calls.notified().await;
+    }
+
+    /// Awaits a member's response, and reports the call if it is slow.
+    async fn report_if_slow<T>(&self, mut response: Pin<&mut impl Future<Output = T>>) -> T {
+        if let Ok(response) = tokio::time::timeout(SLOW_CALL, &mut response).await {
+            return response;
+        }
+        self.slow_calls.notify_one();
+        response.await
+    }
+
     /// Returns a signal that fires when the proxy fails over from the member `from`.
     pub(super) fn moved(&self, from: &Current) -> Moved {
         let current = self.current.subscribe();
@@ -180,6 +207,16 @@ impl Upstream {
         let count = members.listed.len();
         if count > 1 && self.current().moves == from.moves {
             let next = position(&members.listed, &from.member).map_or(0, |at| (at + 1) % count);
+            self.move_to(&mut members, next, reason);
+        }
+    }
+
+    /// Fails over to `to`, unless it has been removed or a failover already happened.
+    pub(super) fn switch(&self, from: &Current, to: &Arc<Member>, reason: &str) {
+        let mut members = self.members.lock();
+        if let Some(next) = position(&members.listed, to)
+            && self.current().moves == from.moves
+        {
             self.move_to(&mut members, next, reason);
         }
     }
@@ -252,10 +289,10 @@ impl Upstream {
             Source::Unary(message) => Some(Source::Unary(message.clone())),
             _ => None,
         };
-        let sent = connection.send(request(method, headers, body));
+        let sent = pin!(connection.send(request(method, headers, body)));
         let mut moved = is_long_lived(method).then(|| self.moved(current));
         let response = match &mut moved {
-            None => sent.await,
+            None => self.report_if_slow(sent).await,
             Some(moved) => tokio::select! {
                 response = sent => response,
                 status = moved.wait() => return Err((status, copy)),

@@ -1,0 +1,77 @@
+package compat
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"quorate/compat/harness"
+)
+
+// TestGrpcProxyLeavesStalledMember stalls all disks, and then only that of the proxy's member. The proxy must stay while no
+// member is better, and must then move its calls and watches, although its member still knows a leader.
+func TestGrpcProxyLeavesStalledMember(t *testing.T) {
+	t.Parallel()
+	for _, members := range []mix{"QQQ", "EEE"} {
+		for _, hasUsers := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s/users=%t", members, hasUsers), func(t *testing.T) {
+				t.Parallel()
+				leaveStalledMember(t, members, hasUsers)
+			})
+		}
+	}
+}
+
+func leaveStalledMember(t *testing.T, members mix, hasUsers bool) {
+	c := harness.NewCluster(t, false, members.kinds(), "--election-timeout=5000", "--bcrypt-cost=4")
+	disks := map[*harness.Member]*harness.Disk{}
+	var endpoints []string
+	for _, m := range c.Members {
+		disks[m] = attachDisk(t, m)
+		endpoints = append(endpoints, m.Endpoint())
+	}
+	c.Start(c.Members...)
+	ctx, conn, must := proxyContext(t), startProxy(t, gatewayBins(t)[1], endpoints).dial(), succeeds(t)
+	first := memberBehind(t, ctx, c, conn)
+	firstID := c.MustID(first)
+	c.MoveLeader(c.Others(first)[0])
+	if hasUsers {
+		admin := c.ClientOf(first)
+		must(admin.UserAdd(ctx, "root", "secret"))
+		must(admin.UserGrantRole(ctx, "root", "root"))
+		must(admin.AuthEnable(ctx))
+		ctx = withToken(ctx, resultOf(admin.Authenticate(ctx, "root", "secret"))(t).Token)
+	}
+	watch := openProxyWatch(t, ctx, conn).create("watched")
+	put := func(key string, timeout time.Duration) (*pb.PutResponse, error) {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: b(key)})
+	}
+	setSyncTime := func(delay time.Duration, members ...*harness.Member) {
+		for _, m := range members {
+			must(nil, disks[m].SetSyncTime(delay))
+		}
+	}
+
+	setSyncTime(harness.Stalled, c.Members...)
+	if _, err := put("key", 3*time.Second); err == nil {
+		t.Fatal("a write has succeeded without a disk")
+	}
+	setSyncTime(0, c.Members...)
+	if resultOf(put("key", time.Minute))(t).Header.MemberId != firstID {
+		harness.Timing(t).Fatalf("the proxy has switched members although all were stalled")
+	}
+
+	setSyncTime(harness.Stalled, first)
+	defer setSyncTime(0, first)
+	eventually(t, "another member serves a write", func() bool {
+		response, err := put("key", time.Second)
+		return err == nil && response.Header.MemberId != firstID
+	})
+	must(put("watched", time.Minute))
+	watch.expect("watched")
+}
