@@ -646,9 +646,11 @@ impl Runner {
         match command.name.as_str() {
             "new" => drop(self.create(&args)?),
             "tick" => {
-                self.now += Duration::from_millis(args.first(100)?);
-                let now = Moment::default() + self.now;
-                self.node()?.handle(Input::Tick { now });
+                for _ in 0..args.number("times", 1)? {
+                    self.now += Duration::from_millis(args.first(100)?);
+                    let now = Moment::default() + self.now;
+                    self.node()?.handle(Input::Tick { now });
+                }
             }
             "propose" => {
                 let (count, bytes) = (args.number("times", 1)?, args.number("bytes", 0)?);
