@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"quorate/compat/harness"
 )
 
@@ -34,6 +36,24 @@ func deadConnections(t *testing.T, m mix) {
 				victim.Name+" "+victim.Kind.String(), leader.Name, short(others), short(time.Since(begun)))
 			c.Agree(3)
 		}
+	}
+}
+
+// TestHeldWriteAvoidsDeadStream makes the connections of an etcd follower half-open, so that it loses its leader and holds a
+// write. The leader must replace the stream from the follower before the follower hears it and sends that write.
+func TestHeldWriteAvoidsDeadStream(t *testing.T) {
+	t.Parallel()
+	c := harness.LaunchCluster(t, true, mix("QEQ").kinds())
+	follower := c.Members[1]
+	c.MoveLeader(c.Members[0])
+	c.Settle()
+	c.Net.Deaden(follower)
+	time.Sleep(4 * time.Second)
+	// etcd's client could repeat the write.
+	conn := resultOf(follower.Dial())(t)
+	defer conn.Close()
+	if _, err := pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: b("held")}); err != nil {
+		harness.Timing(t).Errorf("the write failed: %v", err)
 	}
 }
 

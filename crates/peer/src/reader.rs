@@ -72,14 +72,18 @@ impl Reader {
         let event = Event::info("started stream reader with remote peer");
         self.link.event(self.describe(event));
         let _stopped = Stopped(&self);
-        let mut quick_dials = 0;
+        let (mut quick_dials, mut was_dead) = (0, false);
         loop {
             // The interval counts from this attempt, so a long-lived stream is redialed at once.
             let begun = Instant::now();
             let mut interval = limits::DIAL_INTERVAL;
-            match self.link.with_url(DialError::NoAddress, |url| self.dial(url)).await {
+            let dialed = self.link.with_url(DialError::NoAddress, |url| self.dial(url)).await;
+            if std::mem::take(&mut was_dead) && self.kind == StreamKind::Message {
+                self.close_old_writers(begun);
+            }
+            match dialed {
                 Ok((connection, body)) => {
-                    self.read(connection, body).await;
+                    was_dead = matches!(self.read(connection, body).await, ReadError::Timeout);
                     quick_dials = limits::QUICK_DIALS_MAX;
                 }
                 Err(DialError::Unsupported) => {}
@@ -96,6 +100,16 @@ impl Reader {
             }
             sleep_until(begun + interval).await;
         }
+    }
+
+    /// Closes the streams to the member that were open while this stream was silent. They are
+    /// probably dead too, which an etcd member would not notice.
+    ///
+    /// Call this only after dialing the message stream again. As soon as the member hears a leader,
+    /// it sends the writes that it has held, and they must not go into the dead stream.
+    fn close_old_writers(&self, closed_at: Instant) {
+        let silent_since = closed_at - self.link.core.timeouts.read();
+        self.writers.iter().for_each(|writer| writer.close_if_older(silent_since));
     }
 
     /// Whether the failed dial shows that the member's process is gone: the member reads no stream,
@@ -186,7 +200,8 @@ impl Reader {
         }
     }
 
-    async fn read(&self, connection: Connection, body: Incoming) {
+    /// Reads a stream until it ends, and returns the reason.
+    async fn read(&self, connection: Connection, body: Incoming) -> ReadError {
         self.link.activate();
         let event = Event::info("established TCP streaming connection with remote peer");
         self.link.event(self.describe(event));
@@ -194,17 +209,11 @@ impl Reader {
         drop(connection);
         let event = Event::warn("lost TCP streaming connection with remote peer");
         self.link.event(self.describe(event).text("error", &error));
-        if matches!(error, ReadError::Timeout) {
-            // If the network lost this connection, equally old streams to the member are dead too,
-            // so close them. A Quorate member would notice and redial, but etcd would not: it sets
-            // its read timeout on a dialer that it does not use.
-            let silent_since = Instant::now() - self.link.core.timeouts.read();
-            self.writers.iter().for_each(|writer| writer.close_if_older(silent_since));
-        }
         // EOF is a normal close by the other member, so the member stays active.
         if !matches!(error, ReadError::End) {
             self.link.deactivate("read", self.kind.name(), &error.to_string());
         }
+        error
     }
 
     async fn read_all(&self, mut body: Incoming) -> ReadError {
