@@ -34,3 +34,21 @@ func TestClusterPaused(t *testing.T) {
 		}
 	}
 }
+
+// TestPausedLeaderForwardsRenewal resumes a frozen leader that has been replaced, and lets a renewal reach it before any
+// message of its successor does. The renewal must be forwarded to the successor.
+func TestPausedLeaderForwardsRenewal(t *testing.T) {
+	t.Parallel()
+	c := harness.LaunchCluster(t, true, mix("QQQ").kinds())
+	leader, must := c.Members[0], succeeds(t)
+	c.MoveLeader(leader)
+	client := c.ClientOf(leader)
+	lease := resultOf(client.Grant(t.Context(), 600))(t).ID
+
+	must(nil, syscall.Kill(leader.Pid(), syscall.SIGSTOP))
+	c.Net.Isolate(leader, harness.Link{Hold: true})
+	writeThrough(t, c.Members[1])
+	must(nil, syscall.Kill(leader.Pid(), syscall.SIGCONT))
+	defer time.AfterFunc(500*time.Millisecond, c.Net.Heal).Stop()
+	must(client.KeepAliveOnce(t.Context(), lease))
+}

@@ -50,6 +50,11 @@ impl Status {
         !self.is_damaged && backlog <= limits::APPLY_BACKLOG_MAX
     }
 
+    /// Whether this member knows that another member leads.
+    pub fn follows_leader(&self) -> bool {
+        self.role != Role::Leader && self.leader != MemberId::NONE
+    }
+
     /// Whether this leader may have missed an election. `since_tick` is the time since the node
     /// last ran, which reveals a pause that the node has not noticed yet.
     pub fn may_be_replaced(&self, since_tick: Duration, heartbeat: Duration) -> bool {

@@ -73,14 +73,15 @@ fn keep_alive(core: &Core, id: LeaseId) -> KeepAlive {
 /// Renews a lease locally or through the leader. Returns the TTL, or 0 if the lease does not exist.
 pub(crate) async fn renew(core: &Core, id: LeaseId) -> Result<i64, Rejected> {
     if core.member.is_leader() {
-        if !confirm_leadership(core).await {
+        if confirm_leadership(core).await {
+            // A grant or a revocation of the lease may be committed but not yet applied.
+            if (may_skip_entries(core, id) || catch_up(core, id, false).await?)
+                && let Some(seconds) = renew_here(core, id).await?
+            {
+                return Ok(seconds);
+            }
+        } else if !core.member.status().follows_leader() {
             return Err(Rejected::NotPrimaryLessor);
-        }
-        // A grant or a revocation of the lease may be committed but not yet applied.
-        if (may_skip_entries(core, id) || catch_up(core, id, false).await?)
-            && let Some(seconds) = renew_here(core, id).await?
-        {
-            return Ok(seconds);
         }
     }
     let client = &client(core)?;

@@ -255,11 +255,13 @@ impl World {
     }
 
     pub(super) fn confirmed(&mut self, mut renewal: Box<Renewal>, is_confirmed: bool) {
-        let leads = self.member(renewal.at).is_some_and(|member| member.leads());
-        // If leadership is not confirmed, the renewal fails and nothing is recorded.
-        if is_confirmed && leads {
+        let Some(member) = self.member(renewal.at) else { return };
+        // Without a confirmation or a new leader, the renewal fails and nothing is recorded.
+        if is_confirmed && member.leads() {
             renewal.step = Step::Confirmed;
             self.plan_renewal(renewal, Duration::ZERO);
+        } else if member.status().follows_leader() {
+            self.forward(renewal);
         }
     }
 
