@@ -75,3 +75,20 @@ func leaveStalledMember(t *testing.T, members mix, hasUsers bool) {
 	must(put("watched", time.Minute))
 	watch.expect("watched")
 }
+
+// TestGrpcProxyWriteOutlastsPartition cuts off the proxy's member for less than the request timeout. The proxy moves on, but
+// a write that it has already sent must succeed, as it does through etcd's proxy.
+func TestGrpcProxyWriteOutlastsPartition(t *testing.T) {
+	t.Parallel()
+	c := harness.LaunchCluster(t, true, mix("QQQ").kinds())
+	endpoints := []string{c.Members[0].Endpoint(), c.Members[1].Endpoint(), c.Members[2].Endpoint()}
+	ctx, conn := proxyContext(t), startProxy(t, gatewayBins(t)[1], endpoints).dial()
+	first := memberBehind(t, ctx, c, conn)
+	c.MoveLeader(c.Others(first)[0])
+	c.Settle()
+	c.Net.Isolate(first, harness.Link{Hold: true})
+	defer time.AfterFunc(4500*time.Millisecond, c.Net.Heal).Stop()
+	if _, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: b("key")}); err != nil {
+		harness.Timing(t).Errorf("the write failed: %v", err)
+	}
+}

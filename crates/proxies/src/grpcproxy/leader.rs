@@ -49,6 +49,10 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often former members are checked, and how long they have to learn of a new leader.
 const FORMER_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long calls stay on a former member in any case. A member that is cut off answers reads and
+/// writes within two request timeouts, and they succeed if it reconnects in time.
+const STRANDED_AFTER: Duration = Duration::from_secs(15);
+
 /// The logged reason for a failover from a member that does not respond.
 const UNRESPONSIVE: &str = "the member does not answer";
 
@@ -90,7 +94,7 @@ pub(super) async fn follow(proxy: Arc<Proxy>) {
 pub(super) async fn end_stranded_calls(proxy: Arc<Proxy>) {
     loop {
         sleep(FORMER_INTERVAL).await;
-        let former = proxy.upstream.former_members();
+        let former = proxy.upstream.former_members(STRANDED_AFTER);
         let current = proxy.upstream.current();
         if former.is_empty() || open(&proxy, &current.member).await.is_err() {
             continue;

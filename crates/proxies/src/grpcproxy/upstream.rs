@@ -108,7 +108,8 @@ struct Members {
     /// The configured members. Never empty, and always includes the current member.
     listed: Vec<Arc<Member>>,
     /// Members that the proxy used before a failover, and that may still have calls in progress.
-    former: Vec<Arc<Member>>,
+    /// Each has the time at which the proxy left it.
+    former: Vec<(Arc<Member>, Instant)>,
     /// When a failover was last logged.
     last_logged: Option<Instant>,
 }
@@ -232,17 +233,19 @@ impl Upstream {
                 .field("reason", reason)
                 .emit();
         }
-        members.former.retain(|member| !Arc::ptr_eq(member, &to));
-        members.former.push(from.member);
+        members.former.retain(|(member, _)| !Arc::ptr_eq(member, &to));
+        members.former.push((from.member, Instant::now()));
         self.current.send_replace(Current { member: to, moves: from.moves + 1 });
     }
 
-    /// Returns the former members that still have calls in progress, and forgets the others.
-    pub(super) fn former_members(&self) -> Vec<Arc<Member>> {
+    /// Returns the members that the proxy left at least `age` ago, and that still have calls in
+    /// progress. Forgets the former members without calls.
+    pub(super) fn former_members(&self, age: Duration) -> Vec<Arc<Member>> {
         let mut members = self.members.lock();
-        members.former.iter().for_each(|member| member.close_idle());
-        members.former.retain(|member| member.has_calls());
-        members.former.clone()
+        members.former.iter().for_each(|(member, _)| member.close_idle());
+        members.former.retain(|(member, _)| member.has_calls());
+        let old = members.former.iter().filter(|(_, left_at)| left_at.elapsed() >= age);
+        old.map(|(member, _)| Arc::clone(member)).collect()
     }
 
     /// Sends a call to the current member, failing over while it is safe to resend the call.
@@ -292,6 +295,8 @@ impl Upstream {
         let sent = pin!(connection.send(request(method, headers, body)));
         let mut moved = is_long_lived(method).then(|| self.moved(current));
         let response = match &mut moved {
+            // These calls wait for other clients, so their duration says nothing about the member.
+            None if matches!(method, Method::Lock | Method::Campaign) => sent.await,
             None => self.report_if_slow(sent).await,
             Some(moved) => tokio::select! {
                 response = sent => response,
