@@ -39,21 +39,36 @@ func deadConnections(t *testing.T, m mix) {
 	}
 }
 
-// TestHeldWriteAvoidsDeadStream makes the connections of an etcd follower half-open, so that it loses its leader and holds a
-// write. The leader must replace the stream from the follower before the follower hears it and sends that write.
-func TestHeldWriteAvoidsDeadStream(t *testing.T) {
+// TestHeldWritesAvoidDeadStream makes the connections of a follower half-open, so that it loses its leader and holds a burst
+// of writes. It sends them when it hears the leader again, and all must arrive.
+func TestHeldWritesAvoidDeadStream(t *testing.T) {
 	t.Parallel()
-	c := harness.LaunchCluster(t, true, mix("QEQ").kinds())
-	follower := c.Members[1]
-	c.MoveLeader(c.Members[0])
-	c.Settle()
-	c.Net.Deaden(follower)
-	time.Sleep(4 * time.Second)
-	// etcd's client could repeat the write.
-	conn := resultOf(follower.Dial())(t)
-	defer conn.Close()
-	if _, err := pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: b("held")}); err != nil {
-		harness.Timing(t).Errorf("the write failed: %v", err)
+	for _, members := range []mix{"QEQ", "EQE", "QQQ"} {
+		t.Run(string(members), func(t *testing.T) {
+			t.Parallel()
+			c := harness.LaunchCluster(t, true, members.kinds())
+			leader, follower := c.Members[0], c.Members[1]
+			c.MoveLeader(leader)
+			c.Settle()
+			// etcd's client could repeat a write.
+			conn := resultOf(follower.Dial())(t)
+			defer conn.Close()
+			c.Net.Deaden(follower)
+			writeThrough(t, leader)
+			time.Sleep(4500 * time.Millisecond)
+			results := make(chan error, 200)
+			for range cap(results) {
+				go func() {
+					_, err := pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: b("held")})
+					results <- err
+				}()
+			}
+			for range cap(results) {
+				if err := <-results; err != nil {
+					harness.Timing(t).Fatalf("a write failed: %v", err)
+				}
+			}
+		})
 	}
 }
 

@@ -62,7 +62,7 @@ pub(crate) const BATCH_MESSAGES_MAX: usize = 256;
 /// The size at which a batch of messages for one chunk of a stream is complete.
 pub(crate) const BATCH_BYTES: usize = 128 * 1024;
 
-/// The maximum number of messages queued for `POST /raft` (etcd: `pipelineBufSize`).
+/// The number of messages that stay queued when a `POST /raft` fails (etcd: `pipelineBufSize`).
 pub const PIPELINE_MESSAGES_MAX: usize = 64;
 
 /// The maximum number of concurrent `POST /raft` requests to one member (etcd: `connPerPipeline`).

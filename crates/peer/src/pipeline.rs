@@ -1,5 +1,9 @@
 //! The pipeline: sends each message as its own `POST /raft` while no stream is connected.
 //!
+//! The queue is as large as a stream's, because a member that reconnects sends all its waiting
+//! writes at once. Each failed post shortens it to etcd's size, so that old messages do not pile up
+//! for a member that is unreachable.
+//!
 //! *Contract.* `pipeline.go` in `server/etcdserver/api/rafthttp` of etcd v3.7.
 
 use std::collections::VecDeque;
@@ -20,6 +24,7 @@ use crate::event::{Event, Level};
 use crate::limits;
 use crate::local::{CLUSTER_ID, CLUSTER_MISMATCH, INCOMPATIBLE_VERSION};
 use crate::status::{Link, count};
+use crate::stream_queue::memory_size;
 
 /// The queue of messages to be posted to one member, and the tasks that post them.
 pub(crate) struct Pipeline {
@@ -29,8 +34,10 @@ pub(crate) struct Pipeline {
 
 #[derive(Default)]
 struct State {
-    /// The waiting messages, at most `PIPELINE_MESSAGES_MAX`.
+    /// The waiting messages, at most `STREAM_MESSAGES_MAX`.
     queue: VecDeque<Message>,
+    /// The size of these messages. It exceeds `STREAM_BYTES_MAX` by at most one message.
+    bytes: usize,
     /// The number of worker tasks, which post until the queue is empty. It is at most
     /// `PIPELINE_POSTS_MAX`, and above 0 while messages wait.
     active: usize,
@@ -42,6 +49,27 @@ struct State {
 }
 
 impl State {
+    /// Queues a message. Returns false if the queue is full.
+    fn push(&mut self, message: Message) -> bool {
+        let fits =
+            self.queue.len() < limits::STREAM_MESSAGES_MAX && self.bytes < limits::STREAM_BYTES_MAX;
+        if fits {
+            self.bytes += memory_size(&message);
+            self.queue.push_back(message);
+        }
+        fits
+    }
+
+    fn pop(&mut self) -> Option<Message> {
+        self.queue.pop_front().inspect(|message| self.bytes -= memory_size(message))
+    }
+
+    /// Removes and returns the oldest messages beyond `PIPELINE_MESSAGES_MAX`.
+    fn take_excess(&mut self) -> Vec<Message> {
+        let excess = self.queue.len().saturating_sub(limits::PIPELINE_MESSAGES_MAX);
+        (0..excess).filter_map(|_| self.pop()).collect()
+    }
+
     /// Records that a worker has found the queue empty and exits, and keeps its connection.
     fn end_worker(&mut self, idle: IdleConnection) {
         self.active -= 1;
@@ -96,12 +124,12 @@ impl Pipeline {
         if state.is_stopped {
             return;
         }
-        if state.queue.len() >= limits::PIPELINE_MESSAGES_MAX {
+        let kind = kind_name(&message);
+        if !state.push(message) {
             drop(state);
-            self.link.dropped(kind_name(&message), "pipeline");
+            self.link.dropped(kind, "pipeline");
             return;
         }
-        state.queue.push_back(message);
         state.workers.retain(|worker| !worker.is_finished());
         if state.active < limits::PIPELINE_POSTS_MAX {
             state.active += 1;
@@ -115,7 +143,7 @@ impl Pipeline {
         loop {
             let message = {
                 let mut state = self.state.lock();
-                match state.queue.pop_front() {
+                match state.pop() {
                     Some(message) => message,
                     None => return state.end_worker(idle),
                 }
@@ -128,7 +156,13 @@ impl Pipeline {
                     self.link.activate();
                     count(&self.link.counters.sent_bytes, length);
                 }
-                Err(error) => post_failed(&self.link, "write", "pipeline", &error),
+                Err(error) => {
+                    post_failed(&self.link, "write", "pipeline", &error);
+                    let excess = self.state.lock().take_excess();
+                    for message in &excess {
+                        self.link.dropped(kind_name(message), "pipeline");
+                    }
+                }
             }
         }
     }
@@ -221,6 +255,18 @@ pub(crate) fn post_result(link: &Link, response: &FullResponse) -> Result<(), Po
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_queue_is_bounded_and_keeps_the_newest_messages_after_a_failure() {
+        let mut state = State::default();
+        let message = |index: usize| Message { index: Some(index as u64), ..Message::default() };
+        assert!((0..limits::STREAM_MESSAGES_MAX).all(|index| state.push(message(index))));
+        assert!(!state.push(message(0)));
+        let excess = limits::STREAM_MESSAGES_MAX - limits::PIPELINE_MESSAGES_MAX;
+        assert_eq!(state.take_excess().len(), excess);
+        assert_eq!(state.pop(), Some(message(excess)));
+        assert_eq!(state.bytes, state.queue.iter().map(memory_size).sum::<usize>());
+    }
 
     #[test]
     fn a_running_worker_can_end_after_the_stop() {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base::MemberId;
 use http_body_util::BodyExt as _;
@@ -80,6 +81,7 @@ impl Reader {
             let dialed = self.link.with_url(DialError::NoAddress, |url| self.dial(url)).await;
             if std::mem::take(&mut was_dead) && self.kind == StreamKind::Message {
                 self.close_old_writers(begun);
+                self.link.is_silent.store(false, Ordering::Release);
             }
             match dialed {
                 Ok((connection, body)) => {

@@ -3,12 +3,15 @@
 //! During a partition, TCP keeps a stream's messages and delivers them afterwards. Closing the
 //! stream would lose them, including forwarded writes, and a new stream would be just as silent.
 //!
-//! *Invariants.* A silent stream counts as dead only after its member has responded on a new
-//! connection.
+//! *Invariants.*
+//! 1. A silent stream counts as dead only after its member has responded on a new connection.
+//! 2. The append stream is replaced after the other streams. An append makes this member send its
+//!    waiting writes, which must not go into a dead stream.
 //!
 //! *Contract.* None; etcd never closes a silent stream. See decision 076.
 
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -35,26 +38,37 @@ pub(crate) async fn unless_dead<T>(
         }
     }
     link.deactivate("read", kind.name(), "i/o timeout");
+    let set_silent = |is_silent| {
+        if kind == StreamKind::Message {
+            link.is_silent.store(is_silent, Ordering::Release);
+        }
+    };
+    set_silent(true);
     tokio::select! {
         biased;
         result = read => {
+            set_silent(false);
             link.activate();
             Some(result)
         }
         // Box this rare path, so that it does not enlarge the future of every read.
-        () = Box::pin(wait_until_overdue(link)) => None,
+        () = Box::pin(wait_until_overdue(link, kind)) => None,
     }
 }
 
 /// Waits until the member is reachable, and a working stream would have delivered data.
-async fn wait_until_overdue(link: &Link) {
+async fn wait_until_overdue(link: &Link, kind: StreamKind) {
     sleep(limits::SILENT_STREAM_PROBE_DELAY).await;
     loop {
         let begun = Instant::now();
         if responds(link).await {
-            return sleep(limits::SILENT_STREAM_GRACE).await;
+            break;
         }
         sleep_until(begun + limits::DIAL_INTERVAL).await;
+    }
+    sleep(limits::SILENT_STREAM_GRACE).await;
+    while kind == StreamKind::App && link.is_silent.load(Ordering::Acquire) {
+        sleep(limits::QUICK_DIAL_INTERVAL).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tracks whether each member is reachable, its metrics, and which of its URLs to use.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use base::MemberId;
@@ -18,6 +18,9 @@ pub(crate) struct Link {
     pub(crate) picker: Picker,
     /// Since when the member responds over any of its connections.
     since: Mutex<Option<Instant>>,
+    /// Whether the message stream from the member has timed out, and has neither recovered nor been
+    /// replaced.
+    pub(crate) is_silent: AtomicBool,
     pub(crate) counters: Counters,
 }
 
@@ -192,8 +195,15 @@ pub struct PeerFigures {
 
 impl Link {
     pub(crate) fn new(core: &Arc<Core>, id: MemberId, urls: Vec<Url>) -> Arc<Self> {
-        let (since, counters) = Default::default();
-        Arc::new(Self { id, core: Arc::clone(core), picker: Picker::new(urls), since, counters })
+        let (since, is_silent, counters) = Default::default();
+        Arc::new(Self {
+            id,
+            core: Arc::clone(core),
+            picker: Picker::new(urls),
+            since,
+            is_silent,
+            counters,
+        })
     }
 
     pub(crate) fn event(&self, event: Event) {

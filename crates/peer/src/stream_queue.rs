@@ -114,7 +114,7 @@ impl StreamQueue {
 }
 
 /// About how much memory a message takes.
-fn memory_size(message: &Message) -> usize {
+pub(crate) fn memory_size(message: &Message) -> usize {
     let bytes = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
     let entries =
         message.entries.iter().map(|entry| size_of_val(entry) + bytes(&entry.data)).sum::<usize>();

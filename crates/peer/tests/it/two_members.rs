@@ -142,11 +142,11 @@ async fn a_member_that_is_gone_is_reported() {
     one.transport.send(vec![message(&one, &two, MessageType::MsgVote, 1)]);
     one.recorder.until("a report", |seen| seen.unreachable == [two.id]).await;
     assert_eq!(one.transport.active_since(two.id), None);
-    // Sending does not wait for the member: messages that do not fit the queue are dropped.
+    // Sending does not wait for the member: the first failure drops most of the queued messages.
     let many = (0..1_000).map(|index| message(&one, &two, MessageType::MsgVote, index)).collect();
     one.transport.send(many);
+    one.recorder.until("a report for each", |seen| seen.unreachable.len() > 1_000).await;
     one.recorder.look(|seen| {
-        assert!(seen.unreachable.len() > 900, "{}", seen.unreachable.len());
         let line = seen.event("dropped internal Raft message since sending buffer is full");
         assert!(line.contains("message-type=\"MsgVote\""), "{line}");
         assert!(line.contains("remote-peer-name=\"pipeline\""), "{line}");
