@@ -87,7 +87,7 @@ func TestFrozenLeaderWithStalledDiskRenewsNoLease(t *testing.T) {
 		return err == nil || errors.Is(err, rpctypes.ErrLeaseNotFound)
 	})
 	signal(syscall.SIGCONT)
-	for range 10 {
+	for range 20 { // longer than an election timeout
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		_, err := isolated.KeepAliveOnce(ctx, lease)
 		cancel()

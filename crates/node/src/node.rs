@@ -579,7 +579,7 @@ impl Node {
             if is_on(Mutant::RepeatUndecided) {
                 self.repeat_lost(status.term);
             }
-            self.pause.leader_changed();
+            self.pause.end();
             self.reads.leader_changed();
             self.placement.leader_changed();
             self.priorities.leader_changed();

@@ -3,11 +3,11 @@
 //! Responses that wait in the sockets predate the pause and prove nothing. A read index needs new
 //! responses, so the member requests one.
 //!
-//! *Invariants.* These restrictions last until that read index arrives, and at most for an election
-//! timeout:
-//! 1. After a pause of [`UNCONFIRMED_TICKS`], a leader needs a read index for lease requests.
-//! 2. After a pause of an election timeout, any member holds its clients' proposals, unless the
-//!    leader changes.
+//! *Invariants.* These restrictions end when that read index arrives:
+//! 1. After a pause of [`UNCONFIRMED_TICKS`], a leader needs a read index for lease requests, for
+//!    as long as it leads.
+//! 2. After a pause of an election timeout, any member holds its clients' proposals, until the
+//!    leader changes or another election timeout has passed.
 
 use std::time::Duration;
 
@@ -20,14 +20,14 @@ use crate::doubt::UNCONFIRMED_TICKS;
 /// The read contexts of pauses are counted from this number.
 const FIRST_CONTEXT: u64 = u64::from_be_bytes(*b"lead\0\0\0\0");
 
-/// The restrictions after a pause, each with its deadline.
+/// The restrictions after a pause.
 #[derive(Default)]
 pub(crate) struct Pause {
     heartbeat: Duration,
     election: Duration,
     /// The number of pauses so far. Only the read index of the last one is a confirmation.
     count: u64,
-    leases_until: Option<Moment>,
+    restricts_leases: bool,
     proposals_until: Option<Moment>,
 }
 
@@ -38,7 +38,7 @@ impl Pause {
 
     /// Whether lease requests must confirm the leadership first.
     pub(crate) fn restricts_leases(&self) -> bool {
-        self.leases_until.is_some()
+        self.restricts_leases
     }
 
     /// Whether proposals must wait.
@@ -48,7 +48,6 @@ impl Pause {
 
     /// Detects a pause from the delay of the tick that was `due`, and ends expired restrictions.
     pub(crate) fn tick(&mut self, raft: &mut Raft, due: Moment, now: Moment) {
-        self.leases_until.take_if(|until| *until <= now);
         self.proposals_until.take_if(|until| *until <= now);
         let affects_proposals = now >= due + self.election;
         let affects_leases = now >= due + self.heartbeat * (UNCONFIRMED_TICKS - 1)
@@ -59,9 +58,7 @@ impl Pause {
         if affects_proposals {
             self.proposals_until = Some(now + self.election);
         }
-        if affects_leases {
-            self.leases_until = Some(now + self.election);
-        }
+        self.restricts_leases |= affects_leases;
         self.count += 1;
         raft.read_index(Bytes::copy_from_slice(&self.context()));
     }
@@ -69,13 +66,13 @@ impl Pause {
     /// Notes that a quorum has confirmed the read index with this context.
     pub(crate) fn note_read(&mut self, context: &[u8]) {
         if context == self.context() {
-            (self.leases_until, self.proposals_until) = (None, None);
+            self.end();
         }
     }
 
-    /// Stops holding proposals, which would no longer go to the leader from before the pause.
-    pub(crate) fn leader_changed(&mut self) {
-        self.proposals_until = None;
+    /// Ends the restrictions, because the leader is confirmed or has changed.
+    pub(crate) fn end(&mut self) {
+        (self.restricts_leases, self.proposals_until) = (false, None);
     }
 
     fn context(&self) -> [u8; 8] {
