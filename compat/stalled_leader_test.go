@@ -59,6 +59,13 @@ func TestIsolatedLeaderWithStalledDiskRenewsNoLease(t *testing.T) {
 // TestFrozenLeaderWithStalledDiskRenewsNoLease freezes an isolated leader during a log write, and resumes it when the
 // others have revoked a lease. It has counted no ticks in that time, so their last responses still appear recent.
 func TestFrozenLeaderWithStalledDiskRenewsNoLease(t *testing.T) {
+	frozenLeaderRenewsNoLease(t, harness.Stalled)
+}
+
+// TestFrozenLeaderRenewsNoLease does the same with a working disk. The leader steps down at its second quorum check.
+func TestFrozenLeaderRenewsNoLease(t *testing.T) { frozenLeaderRenewsNoLease(t, 0) }
+
+func frozenLeaderRenewsNoLease(t *testing.T, syncTime time.Duration) {
 	t.Parallel()
 	c := harness.NewCluster(t, true, mix("QQQ").kinds(), "--heartbeat-interval=500", "--election-timeout=2500")
 	leader := c.Members[0]
@@ -68,7 +75,7 @@ func TestFrozenLeaderWithStalledDiskRenewsNoLease(t *testing.T) {
 	isolated, majority := c.ClientOf(leader), c.ClientOf(c.Members[1])
 	lease := resultOf(isolated.Grant(t.Context(), 600))(t).ID
 
-	if err := disk.SetSyncTime(harness.Stalled); err != nil {
+	if err := disk.SetSyncTime(syncTime); err != nil {
 		t.Fatal(err)
 	}
 	c.Net.Isolate(leader, harness.Link{Hold: true})
