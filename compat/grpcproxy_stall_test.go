@@ -3,6 +3,7 @@ package compat
 import (
 	"context"
 	"fmt"
+	"syscall"
 	"testing"
 	"time"
 
@@ -28,12 +29,11 @@ func TestGrpcProxyLeavesStalledMember(t *testing.T) {
 func leaveStalledMember(t *testing.T, members mix, hasUsers bool) {
 	c := harness.NewCluster(t, false, members.kinds(), "--election-timeout=5000", "--bcrypt-cost=4")
 	disks := map[*harness.Member]*harness.Disk{}
-	var endpoints []string
 	for _, m := range c.Members {
 		disks[m] = attachDisk(t, m)
-		endpoints = append(endpoints, m.Endpoint())
 	}
 	c.Start(c.Members...)
+	endpoints := harness.Endpoints(c.Members)
 	ctx, conn, must := proxyContext(t), startProxy(t, gatewayBins(t)[1], endpoints).dial(), succeeds(t)
 	first := memberBehind(t, ctx, c, conn)
 	firstID := c.MustID(first)
@@ -81,7 +81,7 @@ func leaveStalledMember(t *testing.T, members mix, hasUsers bool) {
 func TestGrpcProxyWriteOutlastsPartition(t *testing.T) {
 	t.Parallel()
 	c := harness.LaunchCluster(t, true, mix("QQQ").kinds())
-	endpoints := []string{c.Members[0].Endpoint(), c.Members[1].Endpoint(), c.Members[2].Endpoint()}
+	endpoints := harness.Endpoints(c.Members)
 	ctx, conn := proxyContext(t), startProxy(t, gatewayBins(t)[1], endpoints).dial()
 	first := memberBehind(t, ctx, c, conn)
 	c.MoveLeader(c.Others(first)[0])
@@ -91,4 +91,23 @@ func TestGrpcProxyWriteOutlastsPartition(t *testing.T) {
 	if _, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: b("key")}); err != nil {
 		harness.Timing(t).Errorf("the write failed: %v", err)
 	}
+}
+
+// TestIdleGrpcProxyLeavesFrozenMember freezes the member of a proxy that has only a watch. No call is slow, so the periodic
+// probe must cause the failover.
+func TestIdleGrpcProxyLeavesFrozenMember(t *testing.T) {
+	t.Parallel()
+	c := harness.LaunchCluster(t, false, mix("QQQ").kinds())
+	p := startProxy(t, gatewayBins(t)[1], harness.Endpoints(c.Members))
+	ctx, conn, must := proxyContext(t), p.dial(), succeeds(t)
+	first := memberBehind(t, ctx, c, conn)
+	other := c.Others(first)[0]
+	c.MoveLeader(other)
+	c.Settle()
+	watch := openProxyWatch(t, ctx, conn).create("key")
+	must(nil, syscall.Kill(first.Pid(), syscall.SIGSTOP))
+	defer first.Kill()
+	must(c.ClientOf(other).Put(ctx, "key", ""))
+	watch.expect("key")
+	p.until("the member does not answer")
 }

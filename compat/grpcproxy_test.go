@@ -584,7 +584,7 @@ func TestGrpcProxySilentMember(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	p.until("the member does not answer")
+	p.until("switching to another member")
 }
 
 // TestProxiesBySRV checks that the gRPC proxy and the gateway find members through DNS SRV records.
