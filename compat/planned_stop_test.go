@@ -198,7 +198,10 @@ func TestPlannedStopRemovesTheKeysOfWaiters(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, "all calls have a key", func() bool { return count(others, "lock") == calls })
+	// The other members may show a key before its call knows of it. As in etcd, a call that is cancelled then leaves its key.
+	eventually(t, "all calls but one wait", func() bool {
+		return scrape(leader)["etcd_debugging_mvcc_watcher_total"] == calls-1
+	})
 	harness.MustStop(t, leader)
 	callers.Wait()
 	if left := count(others, "lock"); left != 1 {
