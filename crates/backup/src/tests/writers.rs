@@ -11,10 +11,17 @@ struct Guarded {
     refused: Mutex<Option<&'static str>>,
     has_refused: AtomicBool,
     partial_listings: AtomicU64,
+    /// Whether complete listings of a timeline fail.
+    refuses_listings: AtomicBool,
+    refused_listings: AtomicU64,
 }
 
 impl Bucket for Guarded {
     fn list(&self, directory: &str) -> Result<Vec<Object>, BucketError> {
+        if self.refuses_listings.load(Ordering::Relaxed) && directory != name::WRITERS {
+            self.refused_listings.fetch_add(1, Ordering::Relaxed);
+            return Err(BucketError { cause: Cause::Refused, message: "refused".to_owned() });
+        }
         self.objects.list(directory)
     }
 
@@ -48,8 +55,16 @@ impl Site {
     /// Gives the next members a store of which the test controls the writes.
     fn guard(&mut self) -> Arc<Guarded> {
         let (refused, has_refused, partial_listings) = Default::default();
+        let (refuses_listings, refused_listings) = Default::default();
         let objects = Arc::clone(&self.archive.bucket);
-        let guarded = Arc::new(Guarded { objects, refused, has_refused, partial_listings });
+        let guarded = Arc::new(Guarded {
+            objects,
+            refused,
+            has_refused,
+            partial_listings,
+            refuses_listings,
+            refused_listings,
+        });
         (self.destination.bucket, self.may_fail) = (guarded.clone(), true);
         guarded
     }
@@ -290,4 +305,34 @@ fn only_a_change_of_the_keys_leads_to_a_new_base() {
     site.archive.identities = vec![new];
     assert_eq!(site.value(id, Target::Latest).unwrap(), "d");
     assert_eq!(site.archive.bucket.list(&id.notes()).unwrap().len(), 1);
+}
+
+#[test]
+fn a_hash_that_an_outage_has_lost_is_recorded_as_soon_as_the_store_is_back() {
+    let mut site = Site { base_interval: Duration::MAX, ..Site::new() };
+    let (store, mut member) = (site.guard(), site.member(1, 1, &[]));
+    let mut due = Moment::default();
+    // Unlike `Member::work`, this honors the pauses that the worker asks for.
+    let mut work = |member: &mut Member| {
+        site.wait(1);
+        member.workers.0.turn();
+        if site.time.now() >= due {
+            due = site.time.now() + member.workers.1.turn();
+        }
+    };
+    *store.refused.lock() = Some("/hash/");
+    member.put("a");
+    work(&mut member);
+    store.refuses_listings.store(true, Ordering::Relaxed);
+    (0..70).for_each(|_| work(&mut member));
+    assert!(store.refused_listings.load(Ordering::Relaxed) < 15, "the worker must back off");
+    *store.refused.lock() = Some("");
+    member.put("b");
+    work(&mut member);
+    assert!(matches!(site.verify(member.timeline()), Err(RestoreError::NoHash(_))));
+
+    *store.refused.lock() = None;
+    store.refuses_listings.store(false, Ordering::Relaxed);
+    (0..3).for_each(|_| work(&mut member));
+    assert_eq!(site.verify(member.timeline()).unwrap().revision, Revision(3));
 }

@@ -56,6 +56,8 @@ pub struct Upkeep {
     /// Whether the store has refused the last deletion. Merging would then only add objects.
     refuses_deletions: bool,
     retry_pause: Duration,
+    /// The number of the stream during which the last failure occurred, and the end of its pause.
+    paused: Option<(u64, Moment)>,
 }
 
 impl Upkeep {
@@ -72,6 +74,7 @@ impl Upkeep {
             are_writers_pruned: false,
             refuses_deletions: false,
             retry_pause: RETRY_PAUSE_MIN,
+            paused: None,
         }
     }
 
@@ -88,6 +91,10 @@ impl Upkeep {
         let interval = settings.interval.min(settings.review_interval());
         let interval = interval.clamp(TURN_INTERVAL_MIN, TURN_INTERVAL_MAX);
         let Some(stream) = self.backup.state.lock().streaming else { return interval };
+        if self.is_paused(stream) {
+            return interval;
+        }
+        self.paused = None;
         let result = self.work(stream);
         self.backup.state.lock().image = None;
         match result {
@@ -102,9 +109,19 @@ impl Upkeep {
                 (self.reviewed, self.wanted_base) = (None, None);
                 let pause = self.retry_pause;
                 self.retry_pause = RETRY_PAUSE_MAX.min(2 * pause);
-                pause
+                self.paused = Some((stream.number, self.backup.clock.now() + pause));
+                interval.min(pause)
             }
         }
+    }
+
+    /// Whether the pause after a failure continues. A new stream whose uploads succeed ends it
+    /// early, because the store is back and a base or a hash may be missing.
+    fn is_paused(&self, stream: Streaming) -> bool {
+        self.paused.is_some_and(|(number, until)| {
+            let is_back = number != stream.number && !self.backup.is_failing(Activity::Upload);
+            self.backup.clock.now() < until && !is_back
+        })
     }
 
     fn work(&mut self, stream: Streaming) -> Result<(), Failure> {
