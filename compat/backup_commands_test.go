@@ -94,6 +94,35 @@ func TestBackupLostEnd(t *testing.T) {
 	}
 }
 
+// The verification waits for a hash that arrives after its base, and fails if none arrives.
+func TestBackupLateHash(t *testing.T) {
+	t.Parallel()
+	s := newBackupSite(t)
+	s.launchAndStop()
+	hashes := s.bucket.List("/hash/")
+	for _, hash := range hashes {
+		s.bucket.Delete(hash.Key)
+	}
+	if report := s.verify(); !strings.Contains(fmt.Sprint(report.Problems), "no recorded hash") {
+		t.Errorf("without a hash: %+v", report)
+	}
+
+	listings := 0
+	s.proxy.Inject(func(kind string) harness.S3Fault {
+		if kind == "LIST" {
+			if listings++; listings == 3 {
+				for _, hash := range hashes {
+					s.bucket.Put(hash.Key, nil)
+				}
+			}
+		}
+		return harness.S3Pass
+	})
+	if report := s.verify(); !report.OK {
+		t.Errorf("the hash has arrived late: %+v", report)
+	}
+}
+
 // With --all, the note covers the older bases, and a gap is told apart from damage to the latest state.
 func TestBackupVerifyAll(t *testing.T) {
 	t.Parallel()

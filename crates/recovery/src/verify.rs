@@ -7,6 +7,7 @@
 //! 3. With `-w json`, a verification that cannot be carried out also prints a report.
 
 use std::fmt::{self, Display, Formatter};
+use std::time::{Duration, Instant};
 
 use backup::{Archive, Base, Gap, Range, RestoreError, Scratch, Timeline, TimelineId, Verified};
 use cli::command::{Call, Command};
@@ -18,6 +19,10 @@ use storage::disk::Real;
 use utl::backup_source::{OnProgress, SCRATCH_DIR, ScratchDir, Source, format_time, with_progress};
 
 use crate::text::printable;
+
+/// How long the command waits for the hash of a new base, and how often it looks for it.
+const HASH_WAIT_MAX: Duration = Duration::from_secs(10);
+const HASH_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) static VERIFY: Command = Command {
     name: "verify",
@@ -97,12 +102,26 @@ fn run(call: &Call) -> Outcome {
     }
 }
 
+/// Lists a timeline again while its newest base has no hash, which a member uploads after the base.
+fn wait_for_hash(archive: &Archive, mut timeline: Timeline) -> Result<Timeline, RestoreError> {
+    let lacks_hash = |Timeline { bases, hashes, .. }: &Timeline| {
+        hashes.last().map(|hash| hash.parts.revision) < bases.last().map(|base| base.parts.revision)
+    };
+    let start = Instant::now();
+    while lacks_hash(&timeline) && start.elapsed() < HASH_WAIT_MAX {
+        std::thread::sleep(HASH_POLL_INTERVAL);
+        timeline = archive.timeline(timeline.id)?;
+    }
+    Ok(timeline)
+}
+
 /// Fills in `report`, and returns the timeline. Fails if the verification cannot be carried out.
 fn verify(values: &Values, report: &mut Report) -> Outcome<TimelineId> {
     let directory = ScratchDir::create(values)?;
     let source = Source::open(values)?;
     let (archive, listed) = (&source.archive, source.named_or_only()?);
     report.timeline = Some(listed.id);
+    let listed = &wait_for_hash(archive, listed.clone()).map_err(fail)?;
     // A member uploads a hash after the log that it covers, but a listing is not atomic. Only a
     // second listing is certain to have that log.
     let timeline = match listed.check_end(listed) {
