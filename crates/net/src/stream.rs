@@ -28,6 +28,21 @@ impl Stream {
         matches!(self, Self::Tls(stream) if stream.get_ref().1.alpn_protocol() == Some(b"h2"))
     }
 
+    /// Closes the connection with a TCP reset, which discards the data that is not delivered yet.
+    /// After a normal close, the kernel would continue to retransmit that data.
+    pub fn reset(self) {
+        self.disable_linger();
+    }
+
+    fn disable_linger(&self) {
+        match self {
+            // This fails only if the connection has already ended.
+            Self::Tcp(stream) => drop(stream.set_zero_linger()),
+            Self::Unix(_) => {}
+            Self::Tls(stream) => stream.get_ref().0.disable_linger(),
+        }
+    }
+
     /// Waits for the next byte without consuming it. Returns `None` at the end of the stream.
     pub(crate) async fn first_byte(&self) -> io::Result<Option<u8>> {
         let mut first = [0];
@@ -130,5 +145,19 @@ impl AsyncWrite for Stream {
             Self::Unix(stream) => Pin::new(stream).poll_shutdown(context),
             Self::Tls(stream) => Pin::new(&mut **stream).poll_shutdown(context),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_reset_is_not_a_normal_end_of_the_stream() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        Stream::Tcp(listener.accept().await.unwrap().0).reset();
+        let error = client.peek(&mut [0]).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
     }
 }

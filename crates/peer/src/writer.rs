@@ -13,6 +13,7 @@ use http_body::Frame;
 use net::{TaskWaker, Wakes};
 use parking_lot::{Mutex, MutexGuard};
 use proto::raftpb::Message;
+use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::codec::{AppEncoder, MessageEncoder, link_heartbeat};
@@ -79,6 +80,8 @@ struct State {
     attached: Option<Instant>,
     /// The waker of the response body, while it waits for a message.
     waker: Option<TaskWaker>,
+    /// Tells the owner of the newest connection that the stream has been given up as dead.
+    abandoned: Option<Arc<Notify>>,
 }
 
 impl Writer {
@@ -116,7 +119,7 @@ impl Writer {
     pub(crate) fn attach(self: &Arc<Self>) -> StreamBody {
         let mut state = self.state.lock();
         let (generation, lost) = state.stream_queue.attach();
-        state.attached = Some(Instant::now());
+        (state.attached, state.abandoned) = (Some(Instant::now()), None);
         let waker = state.waker.take();
         drop(state);
         let event = Event::info("set message encoder")
@@ -140,8 +143,11 @@ impl Writer {
     /// Closes the current connection if it was attached before `before`. Messages then use the
     /// pipeline until the member dials again.
     pub(crate) fn close_if_older(&self, before: Instant) {
-        let state = self.state.lock();
+        let mut state = self.state.lock();
         if state.attached.is_some_and(|attached| attached < before) {
+            if let Some(abandoned) = state.abandoned.take() {
+                abandoned.notify_one();
+            }
             self.close(state);
         }
     }
@@ -224,6 +230,15 @@ impl StreamBody {
         let heartbeat = Box::pin(sleep_until(Instant::now() + limits::LINK_HEARTBEAT_INTERVAL));
         let (batch, buffer) = (Vec::new(), BytesMut::new());
         Self { writer, generation, encoder, heartbeat, batch, buffer }
+    }
+
+    /// Notifies `abandoned` when this member gives the stream up as dead. The caller must then
+    /// reset the connection, or a write that is still in it could arrive after newer ones.
+    pub fn notify_when_abandoned(&self, abandoned: Arc<Notify>) {
+        let mut state = self.writer.state.lock();
+        if state.stream_queue.is_current(self.generation) {
+            state.abandoned = Some(abandoned);
+        }
     }
 }
 

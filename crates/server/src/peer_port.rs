@@ -35,7 +35,7 @@ use peer::client::JOIN_STATUS_PATH;
 use peer::{ConnectionTimeouts, Transport, WriteDeadline};
 use process::Acceptor;
 use telemetry::log;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use crate::api::Api;
 use crate::auth::Origin;
@@ -119,22 +119,34 @@ impl PeerPort {
         });
     }
 
-    async fn serve(self: Arc<Self>, stream: Stream, peer: RemoteAddress) {
+    async fn serve(self: Arc<Self>, mut stream: Stream, peer: RemoteAddress) {
         // The first non-raft request acquires this permit, and the connection holds it until it
         // closes.
         let permit = Arc::new(OnceLock::new());
+        let abandoned = Arc::new(Notify::new());
         let service = service_fn(|request| {
             let (port, permit) = (Arc::clone(&self), Arc::clone(&permit));
-            async move { Ok::<_, Infallible>(port.respond(request, peer, &permit).await) }
+            let abandoned = Arc::clone(&abandoned);
+            async move {
+                let response = port.respond(request, peer, &permit).await;
+                if let Either::Left(Either::Right(raft_stream)) = response.body() {
+                    raft_stream.notify_when_abandoned(abandoned);
+                }
+                Ok::<_, Infallible>(response)
+            }
         });
-        let io = TokioIo::new(WriteDeadline::with_limit(stream, self.timeouts.write()));
+        let io = TokioIo::new(WriteDeadline::with_limit(&mut stream, self.timeouts.write()));
         let mut builder = http1::Builder::new();
         builder
             .timer(TokioTimer::new())
             .header_read_timeout(self.timeouts.read())
             .max_buf_size(HEAD_BYTES_MAX);
-        // An error closes only this connection, and the other member reconnects.
-        drop(builder.serve_connection(io, service).await);
+        tokio::select! {
+            biased;
+            () = abandoned.notified() => stream.reset(),
+            // An error closes only this connection, and the other member reconnects.
+            _closed = builder.serve_connection(io, service) => {}
+        }
     }
 
     async fn respond(
