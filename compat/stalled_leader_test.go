@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -101,6 +102,42 @@ func frozenLeaderRenewsNoLease(t *testing.T, syncTime time.Duration) {
 		if err == nil {
 			t.Fatal("the former leader has confirmed the renewal of a revoked lease")
 		}
+	}
+}
+
+// TestReplacedLeaderForwardsWaitingRenewal sends a renewal to an isolated leader that cannot write. When that member
+// learns of its successor, it must forward the renewal, although it cannot catch up.
+func TestReplacedLeaderForwardsWaitingRenewal(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCluster(t, true, mix("QQQ").kinds(), "--heartbeat-interval=500", "--election-timeout=2500")
+	leader := c.Members[0]
+	disk := resultOf(harness.AttachDisk(leader, ownTools(t).Ours))(t)
+	c.Start(c.Members...)
+	c.MoveLeader(leader)
+	majority := c.ClientOf(c.Members[1])
+	lease := resultOf(c.ClientOf(leader).Grant(t.Context(), 600))(t).ID
+
+	c.Net.Isolate(leader, harness.Link{Hold: true})
+	if err := errors.Join(disk.SetSyncTime(harness.Stalled), syscall.Kill(leader.Pid(), syscall.SIGSTOP)); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the majority elects a leader", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := majority.Put(ctx, "missed", "")
+		return err == nil
+	})
+	if err := syscall.Kill(leader.Pid(), syscall.SIGCONT); err != nil {
+		t.Fatal(err)
+	}
+	renewed := renewOnce(t, leader, lease, 600)
+	time.Sleep(500 * time.Millisecond) // lets the request reach the member
+	c.Net.Heal()
+	if err := <-renewed; err != nil {
+		t.Error(err)
+	}
+	if strings.Contains(leader.Log(), "Failed to check current member's leadership") {
+		t.Error("the renewal has waited until the leadership check timed out")
 	}
 }
 

@@ -83,7 +83,12 @@ pub(crate) async fn confirm_leadership(core: &Core) -> bool {
     if !may_be_replaced(core) {
         return true;
     }
-    match core.bounded_read_index().await {
+    let confirmation = tokio::select! {
+        // The read would also wait until this member has caught up with the new leader.
+        () = core.member.leader_other_than(core.member.id()) => return false,
+        confirmation = core.bounded_read_index() => confirmation,
+    };
+    match confirmation {
         Ok(()) => core.member.is_leader(),
         Err(error) => {
             log::warn("Failed to check current member's leadership").text("error", &error).emit();
