@@ -156,11 +156,15 @@ func loseQuorum(remove removal) func(*run, condition) {
 	}
 }
 
-// rollingRestart restarts the followers and then the leader, each when the one before serves again.
+// rollingRestart restarts the followers and then the leader, each when the one before serves again and stopInterval has
+// passed.
 func rollingRestart(r *run, _ condition) {
 	r.isRestarting.Store(true)
 	defer r.isRestarting.Store(false)
+	next := r.now()
 	for _, m := range slices.Backward(r.byRole()) {
+		sleep(r.ctx, next-r.now())
+		next = r.now() + stopInterval
 		r.restartGracefully(m)
 	}
 }
