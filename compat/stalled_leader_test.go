@@ -17,6 +17,22 @@ import (
 	"quorate/compat/harness"
 )
 
+// startWithLeaderDisk starts a cluster with the given leader, and returns that member's disk, which the test can stall.
+func startWithLeaderDisk(t *testing.T, c *harness.Cluster, leader *harness.Member) *harness.Disk {
+	t.Helper()
+	disk := resultOf(harness.AttachDisk(leader, ownTools(t).Ours))(t)
+	c.Start(c.Members...)
+	c.MoveLeader(leader)
+	return disk
+}
+
+func signalMember(t *testing.T, m *harness.Member, signal syscall.Signal) {
+	t.Helper()
+	if err := syscall.Kill(m.Pid(), signal); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // TestIsolatedLeaderWithStalledDiskRenewsNoLease isolates a leader that cannot write, and therefore does not step down.
 // It must not confirm a renewal once its log write has taken a few heartbeats, because the others may elect a leader.
 func TestIsolatedLeaderWithStalledDiskRenewsNoLease(t *testing.T) {
@@ -24,9 +40,7 @@ func TestIsolatedLeaderWithStalledDiskRenewsNoLease(t *testing.T) {
 	// The leader checks its quorum only every 5 s.
 	c := harness.NewCluster(t, true, mix("QQQ").kinds(), "--election-timeout=5000")
 	leader := c.Members[0]
-	disk := resultOf(harness.AttachDisk(leader, ownTools(t).Ours))(t)
-	c.Start(c.Members...)
-	c.MoveLeader(leader)
+	disk := startWithLeaderDisk(t, c, leader)
 	isolated, majority := c.ClientOf(leader), c.ClientOf(c.Members[1])
 	lease := resultOf(isolated.Grant(t.Context(), 8))(t).ID
 	renew := func() error {
@@ -70,9 +84,7 @@ func frozenLeaderRenewsNoLease(t *testing.T, syncTime time.Duration) {
 	t.Parallel()
 	c := harness.NewCluster(t, true, mix("QQQ").kinds(), "--heartbeat-interval=500", "--election-timeout=2500")
 	leader := c.Members[0]
-	disk := resultOf(harness.AttachDisk(leader, ownTools(t).Ours))(t)
-	c.Start(c.Members...)
-	c.MoveLeader(leader)
+	disk := startWithLeaderDisk(t, c, leader)
 	isolated, majority := c.ClientOf(leader), c.ClientOf(c.Members[1])
 	lease := resultOf(isolated.Grant(t.Context(), 600))(t).ID
 
@@ -82,19 +94,14 @@ func frozenLeaderRenewsNoLease(t *testing.T, syncTime time.Duration) {
 	c.Net.Isolate(leader, harness.Link{Hold: true})
 	go func() { _, _ = isolated.Put(t.Context(), "stalled", "") }() // it is never applied
 	time.Sleep(100 * time.Millisecond)
-	signal := func(signal syscall.Signal) {
-		if err := syscall.Kill(leader.Pid(), signal); err != nil {
-			t.Fatal(err)
-		}
-	}
-	signal(syscall.SIGSTOP)
+	signalMember(t, leader, syscall.SIGSTOP)
 	eventually(t, "the majority revokes the lease", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := majority.Revoke(ctx, lease)
 		return err == nil || errors.Is(err, rpctypes.ErrLeaseNotFound)
 	})
-	signal(syscall.SIGCONT)
+	signalMember(t, leader, syscall.SIGCONT)
 	for range 20 { // longer than an election timeout
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		_, err := isolated.KeepAliveOnce(ctx, lease)
@@ -111,25 +118,22 @@ func TestReplacedLeaderForwardsWaitingRenewal(t *testing.T) {
 	t.Parallel()
 	c := harness.NewCluster(t, true, mix("QQQ").kinds(), "--heartbeat-interval=500", "--election-timeout=2500")
 	leader := c.Members[0]
-	disk := resultOf(harness.AttachDisk(leader, ownTools(t).Ours))(t)
-	c.Start(c.Members...)
-	c.MoveLeader(leader)
+	disk := startWithLeaderDisk(t, c, leader)
 	majority := c.ClientOf(c.Members[1])
 	lease := resultOf(c.ClientOf(leader).Grant(t.Context(), 600))(t).ID
 
 	c.Net.Isolate(leader, harness.Link{Hold: true})
-	if err := errors.Join(disk.SetSyncTime(harness.Stalled), syscall.Kill(leader.Pid(), syscall.SIGSTOP)); err != nil {
+	if err := disk.SetSyncTime(harness.Stalled); err != nil {
 		t.Fatal(err)
 	}
+	signalMember(t, leader, syscall.SIGSTOP)
 	eventually(t, "the majority elects a leader", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := majority.Put(ctx, "missed", "")
 		return err == nil
 	})
-	if err := syscall.Kill(leader.Pid(), syscall.SIGCONT); err != nil {
-		t.Fatal(err)
-	}
+	signalMember(t, leader, syscall.SIGCONT)
 	renewed := renewOnce(t, leader, lease, 600)
 	time.Sleep(500 * time.Millisecond) // lets the request reach the member
 	c.Net.Heal()
@@ -153,9 +157,7 @@ func TestStalledLeaderServesForwardedLeaseRequests(t *testing.T) {
 			c := harness.NewCluster(t, false, members.kinds(), "--election-timeout=5000")
 			leader, follower := c.Members[0], c.Members[1]
 			leader.Flags = append(slices.Clone(leader.Flags), "--auto-move-leader=false")
-			disk := resultOf(harness.AttachDisk(leader, ownTools(t).Ours))(t)
-			c.Start(c.Members...)
-			c.MoveLeader(leader)
+			disk := startWithLeaderDisk(t, c, leader)
 			client := c.ClientOf(follower)
 			grant := func() clientv3.LeaseID { return resultOf(client.Grant(t.Context(), 600))(t).ID }
 			alive, revoked := grant(), grant()

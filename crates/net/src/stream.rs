@@ -31,15 +31,15 @@ impl Stream {
     /// Closes the connection with a TCP reset, which discards the data that is not delivered yet.
     /// After a normal close, the kernel would continue to retransmit that data.
     pub fn reset(self) {
-        self.disable_linger();
+        self.set_zero_linger();
     }
 
-    fn disable_linger(&self) {
+    fn set_zero_linger(&self) {
         match self {
             // This fails only if the connection has already ended.
             Self::Tcp(stream) => drop(stream.set_zero_linger()),
             Self::Unix(_) => {}
-            Self::Tls(stream) => stream.get_ref().0.disable_linger(),
+            Self::Tls(stream) => stream.get_ref().0.set_zero_linger(),
         }
     }
 
