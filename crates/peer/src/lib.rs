@@ -44,6 +44,7 @@ mod peer;
 mod pipeline;
 mod pool;
 mod probing;
+mod read_timer;
 mod reader;
 mod silence;
 mod stream_queue;

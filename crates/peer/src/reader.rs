@@ -17,6 +17,7 @@ use crate::codec::{AppDecoder, DecodeError, MessageDecoder, is_link_heartbeat};
 use crate::event::{Event, Level};
 use crate::limits;
 use crate::local::{CLUSTER_ID, CLUSTER_MISMATCH, INCOMPATIBLE_VERSION, RAFT_TO, SERVER_VERSION};
+use crate::read_timer::ReadTimer;
 use crate::silence::unless_dead;
 use crate::status::{Link, count};
 use crate::version::Version;
@@ -223,8 +224,9 @@ impl Reader {
             StreamKind::Message => Decoder::Message(MessageDecoder::new()),
             StreamKind::App => Decoder::App(AppDecoder::new(self.link.core.local.id, self.link.id)),
         };
+        let mut timer = ReadTimer::start(self.link.core.timeouts.read(), Instant::now());
         loop {
-            let frame = match unless_dead(&self.link, self.kind, body.frame()).await {
+            let frame = match unless_dead(&self.link, self.kind, &mut timer, body.frame()).await {
                 None => return ReadError::Timeout,
                 Some(None) => return ReadError::End,
                 Some(Some(Err(error))) => return ReadError::Network(body_error(&error)),

@@ -13,28 +13,28 @@
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::call::Call;
 use crate::limits;
+use crate::read_timer::ReadTimer;
 use crate::status::Link;
 use crate::writer::StreamKind;
-
-/// The read timeout is split into this many intervals, so that a pause of this process counts as
-/// only one.
-const TIMEOUT_SLICES: u32 = 5;
 
 /// Waits for `read`, the next read from a stream. Returns `None` if the stream is dead. After the
 /// read timeout, the member is marked as unreachable until the read completes.
 pub(crate) async fn unless_dead<T>(
     link: &Link,
     kind: StreamKind,
+    timer: &mut ReadTimer,
     read: impl Future<Output = T>,
 ) -> Option<T> {
     let mut read = pin!(read);
-    for _ in 0..TIMEOUT_SLICES {
-        if let Ok(result) = timeout(link.core.timeouts.read() / TIMEOUT_SLICES, &mut read).await {
-            return Some(result);
+    while let Some(end) = timer.next_wait_end() {
+        let result = timeout_at(end, &mut read).await.ok();
+        timer.wait_ended(result.is_some(), Instant::now());
+        if result.is_some() {
+            return result;
         }
     }
     link.deactivate("read", kind.name(), "i/o timeout");
@@ -47,6 +47,7 @@ pub(crate) async fn unless_dead<T>(
     tokio::select! {
         biased;
         result = read => {
+            *timer = ReadTimer::start(link.core.timeouts.read(), Instant::now());
             set_silent(false);
             link.activate();
             Some(result)
