@@ -75,6 +75,10 @@ impl Forwarded {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
     /// Empties the queue, and returns the messages that have not expired.
     pub(crate) fn take(&mut self, now: Moment) -> impl Iterator<Item = Message> + use<> {
         let waiting = std::mem::take(self).waiting.into_iter();

@@ -164,7 +164,10 @@ pub struct Node {
     unsynced_leases: UnsyncedLeases,
     /// Proposals of this member's clients that wait for a leader.
     held: Held,
+    /// Proposals of other members that wait for a leader.
     forwarded: Forwarded,
+    /// Proposals of other members that wait until the leader is confirmed; see [`Pause`].
+    forwarded_unconfirmed: Forwarded,
     in_flight: InFlight,
     /// The latest term whose leader has announced that it accepts bound proposals.
     binding_term: Term,
@@ -244,14 +247,14 @@ impl Node {
             proposed_bytes: 0,
             raft,
             state,
-            reads: Reads::new(ids, request_timeout(election)),
+            reads: Reads::new(Arc::clone(&ids), request_timeout(election)),
             rounds: Rounds::default(),
             now,
             next_tick: now + config.heartbeat,
             next_purge: now + PURGE_INTERVAL,
             logging: VecDeque::new(),
             logged: 0,
-            pause: Pause::new(config.heartbeat, config.election_ticks),
+            pause: Pause::new(ids, config.heartbeat, election),
             stall: Stall::new(config.heartbeat, config.election_ticks),
             placement: Placement::new(election, now),
             priorities: Priorities::new(election),
@@ -270,6 +273,7 @@ impl Node {
             unsynced_leases: UnsyncedLeases::default(),
             held: Held::default(),
             forwarded: Forwarded::default(),
+            forwarded_unconfirmed: Forwarded::default(),
             in_flight: InFlight::default(),
             binding_term: Term::default(),
             changes: VecDeque::new(),
@@ -579,7 +583,7 @@ impl Node {
             if is_on(Mutant::RepeatUndecided) {
                 self.repeat_lost(status.term);
             }
-            self.pause.end();
+            self.pause.leader_changed(&mut self.raft, self.now);
             self.reads.leader_changed();
             self.placement.leader_changed();
             self.priorities.leader_changed();

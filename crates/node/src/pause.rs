@@ -1,39 +1,55 @@
-//! Confirms the leader after this member's process was paused, because it may have changed.
+//! Confirms the leader after this member was out of touch: its process was paused, or it had no
+//! leader for an election timeout.
 //!
-//! Responses that wait in the sockets predate the pause and prove nothing. A read index needs new
-//! responses, so the member requests one.
+//! Messages that wait in the sockets predate a pause and prove nothing. After a partition, messages
+//! from the leader do not prove that the opposite direction has recovered. A read index needs a new
+//! round trip, so the member requests one.
 //!
-//! *Invariants.* These restrictions end when that read index arrives:
-//! 1. After a pause of [`UNCONFIRMED_TICKS`], a leader needs a read index for lease requests, for
-//!    as long as it leads.
-//! 2. After a pause of an election timeout, any member holds its clients' proposals, until the
-//!    leader changes or another election timeout has passed.
+//! *Invariants.* These restrictions end when that read index arrives or the leader changes:
+//! 1. After a pause of [`UNCONFIRMED_TICKS`], a leader needs a read index for lease requests.
+//! 2. After a pause of an election timeout, any member holds proposals, for at most another
+//!    election timeout.
+//! 3. A follower that finds a leader after an election timeout without one holds proposals, for at
+//!    most [`RECONNECT_WAIT_MAX`].
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use base::Moment;
+use base::{MemberId, Moment, RequestIds};
 use bytes::Bytes;
 use raft::{Raft, Role};
 
 use crate::doubt::UNCONFIRMED_TICKS;
 
-/// The read contexts of pauses are counted from this number.
-const FIRST_CONTEXT: u64 = u64::from_be_bytes(*b"lead\0\0\0\0");
+/// How long proposals wait for a working connection to a leader that was found again. A dead stream
+/// is replaced within about two seconds of the end of a partition (decision 076).
+const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// The restrictions after a pause.
-#[derive(Default)]
+/// The restrictions that apply until the leader is confirmed.
 pub(crate) struct Pause {
+    ids: Arc<RequestIds>,
     heartbeat: Duration,
     election: Duration,
-    /// The number of pauses so far. Only the read index of the last one is a confirmation.
-    count: u64,
+    /// The contexts of the read requests that count as a confirmation: at most one for each tick
+    /// in which proposals were held.
+    contexts: Vec<[u8; 8]>,
     restricts_leases: bool,
     proposals_until: Option<Moment>,
+    /// When this member lost its leader, if it has none now.
+    leaderless_since: Option<Moment>,
 }
 
 impl Pause {
-    pub(crate) fn new(heartbeat: Duration, election_ticks: u32) -> Self {
-        Self { heartbeat, election: heartbeat * election_ticks, ..Self::default() }
+    pub(crate) fn new(ids: Arc<RequestIds>, heartbeat: Duration, election: Duration) -> Self {
+        Self {
+            ids,
+            heartbeat,
+            election,
+            contexts: Vec::new(),
+            restricts_leases: false,
+            proposals_until: None,
+            leaderless_since: None,
+        }
     }
 
     /// Whether lease requests must confirm the leadership first.
@@ -49,33 +65,55 @@ impl Pause {
     /// Detects a pause from the delay of the tick that was `due`, and ends expired restrictions.
     pub(crate) fn tick(&mut self, raft: &mut Raft, due: Moment, now: Moment) {
         self.proposals_until.take_if(|until| *until <= now);
-        let affects_proposals = now >= due + self.election;
-        let affects_leases = now >= due + self.heartbeat * (UNCONFIRMED_TICKS - 1)
-            && raft.status().role == Role::Leader;
-        if !(affects_proposals || affects_leases) || raft.is_sole_voter() {
+        if now < due || raft.is_sole_voter() {
             return;
         }
+        let leads = raft.status().role == Role::Leader;
+        let affects_proposals = now >= due + self.election;
+        let affects_leases = leads && now >= due + self.heartbeat * (UNCONFIRMED_TICKS - 1);
         if affects_proposals {
             self.proposals_until = Some(now + self.election);
         }
         self.restricts_leases |= affects_leases;
-        self.count += 1;
-        raft.read_index(Bytes::copy_from_slice(&self.context()));
+        if affects_proposals || affects_leases {
+            self.contexts.clear();
+            self.request_read(raft);
+        } else if self.holds_proposals() && !leads {
+            // The earlier requests may have gone into a dead stream.
+            self.request_read(raft);
+        }
     }
 
     /// Notes that a quorum has confirmed the read index with this context.
     pub(crate) fn note_read(&mut self, context: &[u8]) {
-        if context == self.context() {
+        if self.contexts.iter().any(|own| own == context) {
             self.end();
         }
     }
 
-    /// Ends the restrictions, because the leader is confirmed or has changed.
-    pub(crate) fn end(&mut self) {
-        (self.restricts_leases, self.proposals_until) = (false, None);
+    /// Ends the restrictions, unless this follower has long been without a leader.
+    pub(crate) fn leader_changed(&mut self, raft: &mut Raft, now: Moment) {
+        self.end();
+        let status = raft.status();
+        if status.leader == MemberId::NONE {
+            self.leaderless_since = Some(now);
+        } else if self.leaderless_since.take().is_some_and(|since| now >= since + self.election)
+            && status.role != Role::Leader
+        {
+            self.proposals_until = Some(now + RECONNECT_WAIT_MAX);
+            self.request_read(raft);
+        }
     }
 
-    fn context(&self) -> [u8; 8] {
-        (FIRST_CONTEXT + self.count).to_be_bytes()
+    fn end(&mut self) {
+        (self.restricts_leases, self.proposals_until) = (false, None);
+        self.contexts.clear();
+    }
+
+    /// Each request has a new context, because etcd's leader tells reads apart by their contexts.
+    fn request_read(&mut self, raft: &mut Raft) {
+        let context = self.ids.next().0.to_be_bytes();
+        self.contexts.push(context);
+        raft.read_index(Bytes::copy_from_slice(&context));
     }
 }

@@ -123,7 +123,11 @@ impl Node {
         if self.drops_change(&message) {
             return;
         }
-        if message.r#type() == MessageType::MsgProp && self.is_between_leaders() {
+        // The sender of a bound proposal repeats it if it is lost.
+        let is_unbound = message.r#type() == MessageType::MsgProp;
+        if is_unbound && (self.pause.holds_proposals() || !self.forwarded_unconfirmed.is_empty()) {
+            self.forwarded_unconfirmed.push(message, self.now + 2 * self.election());
+        } else if is_unbound && self.is_between_leaders() {
             self.hold_forwarded(message);
         } else if self.must_wait(&message) {
             self.changes.push_back(Postponed::Forwarded(Box::new(message)));
@@ -149,6 +153,9 @@ impl Node {
 
     /// Submits the proposals that were waiting for a leader.
     pub(super) fn release_held(&mut self) {
+        if !self.pause.holds_proposals() {
+            self.forwarded_unconfirmed.take(self.now).for_each(|message| self.step(message));
+        }
         if self.is_between_leaders() {
             return;
         }
