@@ -16,6 +16,34 @@ func TestClusterKills(t *testing.T) {
 	eachMix(t, func(t *testing.T, m mix) { leaderKills(t, m, rounds) }, "QQQ")
 }
 
+// TestLeaseExtensionAfterLeaderKill checks that an early election does not make leases expire sooner than with etcd,
+// which waits an election timeout for the leader and then extends each lease by another one.
+func TestLeaseExtensionAfterLeaderKill(t *testing.T) {
+	t.Parallel()
+	for _, members := range []mix{"QQQ", "EEE"} {
+		t.Run(string(members), func(t *testing.T) {
+			t.Parallel()
+			const ttl, electionSeconds = 600, 4
+			c := harness.LaunchCluster(t, false, members.kinds(), "--election-timeout=4000")
+			leader := c.WaitLeader()
+			others := c.Others(leader)
+			lease := resultOf(c.ClientOf(leader).Grant(t.Context(), ttl))(t).ID
+			c.Settle()
+			killed := time.Now()
+			leader.Kill()
+			newLeader(t, c, others, killed)
+			client := c.ClientOf(others[0])
+			resultOf(client.Put(t.Context(), "key", "in the new term"))(t)
+			left := resultOf(client.TimeToLive(t.Context(), lease))(t).TTL
+			extension := time.Since(killed).Seconds() + float64(left-ttl)
+			// The TTL is rounded down, and the election timeout counts from the last heartbeat.
+			if want := 2*electionSeconds - 2.0; extension < want {
+				t.Errorf("the lease expires its TTL plus %.1f s after the kill, want at least %.0f s", extension, want)
+			}
+		})
+	}
+}
+
 func leaderKills(t *testing.T, m mix, rounds int) {
 	seed := harness.Seed(t)
 	c := harness.LaunchCluster(t, false, m.kinds(), "--snapshot-count=1000")

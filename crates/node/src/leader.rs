@@ -107,6 +107,8 @@ pub(crate) struct OwnProposals {
     /// The ID of the lease checkpoint request in flight.
     checkpointing: Option<RequestId>,
     is_primary: bool,
+    /// If this member becomes leader before this time, the TTLs of leases restart only then.
+    earliest_ttl_restart: Moment,
     /// The member's own applied requests and their durations, until the caller takes them.
     done: Vec<(Operation, Duration)>,
 }
@@ -130,6 +132,7 @@ impl OwnProposals {
             revoked: Moment::default(),
             checkpointing: None,
             is_primary: false,
+            earliest_ttl_restart: Moment::default(),
             done: Vec::new(),
         }
     }
@@ -234,6 +237,11 @@ impl OwnProposals {
         }
     }
 
+    /// Makes the TTLs of leases restart no earlier than `until`, should this member become leader.
+    pub(crate) fn delay_ttl_restart(&mut self, until: Moment) {
+        self.earliest_ttl_restart = until;
+    }
+
     /// Starts or stops the expiry and renewal of leases.
     pub(crate) fn follow_leadership(&mut self, now: Moment, leads: bool, state: &dyn State) {
         if leads == self.is_primary {
@@ -245,7 +253,7 @@ impl OwnProposals {
         (self.version, self.checkpointing) = (None, None);
         if leads {
             // Any member versions stored so far were requested before this member became leader.
-            state.promote(now, self.own.extend);
+            state.promote(now, self.own.extend + self.earliest_ttl_restart.since(now));
             (self.next_version, self.next_expiry) = (now, now + EXPIRY_INTERVAL);
         } else {
             self.member_versions = None;

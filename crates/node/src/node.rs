@@ -457,6 +457,9 @@ impl Node {
         let may_lead = !self.is_stopping() && !self.is_damaged();
         if !self.ignores_peers() && self.raft.suspect(member, may_lead) {
             self.suspected_leader = Some(member);
+            // An ordinary election starts within two election timeouts. An earlier one must not
+            // shorten the time that the dead leader's clients have to renew their leases.
+            self.own_proposals.delay_ttl_restart(self.now + 2 * self.election());
         }
     }
 
