@@ -3,6 +3,7 @@
 //! *Contract.* `peer.go` and `remote.go` in `server/etcdserver/api/rafthttp` of etcd v3.7.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base::MemberId;
 use net::{Url, Wakes};
@@ -10,7 +11,7 @@ use proto::raftpb::{Message, MessageType};
 use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::core::Core;
+use crate::core::{Core, is_proposal};
 use crate::event::Event;
 use crate::handler::SnapshotReader;
 use crate::limits;
@@ -60,6 +61,10 @@ impl Peer {
 
     /// Sends a message over the first available route: append stream, message stream, or pipeline.
     pub(crate) fn send(&self, message: Message, wakes: &mut Wakes) {
+        // Raft repeats other messages if the reset of a stream loses them.
+        if self.link.is_replacing.load(Ordering::Acquire) && is_proposal(&message) {
+            return self.pipeline.push(message);
+        }
         let is_append = message.r#type == Some(MessageType::MsgApp.into());
         let message = if is_append { self.app.push(message, wakes) } else { Some(message) };
         let Some(message) = message else { return };

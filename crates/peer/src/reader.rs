@@ -79,9 +79,14 @@ impl Reader {
             // The interval counts from this attempt, so a long-lived stream is redialed at once.
             let begun = Instant::now();
             let mut interval = limits::DIAL_INTERVAL;
+            let is_replacing = std::mem::take(&mut was_dead) && self.kind == StreamKind::Message;
+            if is_replacing {
+                self.link.is_replacing.store(true, Ordering::Release);
+            }
             let dialed = self.link.with_url(DialError::NoAddress, |url| self.dial(url)).await;
-            if std::mem::take(&mut was_dead) && self.kind == StreamKind::Message {
+            if is_replacing {
                 self.close_old_writers(begun);
+                self.link.is_replacing.store(false, Ordering::Release);
                 self.link.is_silent.store(false, Ordering::Release);
             }
             match dialed {

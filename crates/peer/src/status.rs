@@ -21,6 +21,9 @@ pub(crate) struct Link {
     /// Whether the message stream from the member has timed out, and has neither recovered nor been
     /// replaced.
     pub(crate) is_silent: AtomicBool,
+    /// Whether that stream is being replaced, so that the streams to the member are about to be
+    /// reset.
+    pub(crate) is_replacing: AtomicBool,
     pub(crate) counters: Counters,
 }
 
@@ -195,13 +198,14 @@ pub struct PeerFigures {
 
 impl Link {
     pub(crate) fn new(core: &Arc<Core>, id: MemberId, urls: Vec<Url>) -> Arc<Self> {
-        let (since, is_silent, counters) = Default::default();
+        let (since, is_silent, is_replacing, counters) = Default::default();
         Arc::new(Self {
             id,
             core: Arc::clone(core),
             picker: Picker::new(urls),
             since,
             is_silent,
+            is_replacing,
             counters,
         })
     }

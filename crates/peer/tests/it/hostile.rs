@@ -9,7 +9,7 @@ use peer::limits;
 use prost::Message as _;
 use proto::raftpb::{Entry, Message, MessageType, Snapshot, SnapshotMetadata};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use crate::member::{Database, Member, poll};
@@ -290,6 +290,40 @@ async fn a_stream_to_a_silent_member_is_closed() {
     lost(&one, "i/o timeout").await;
     let closed = "closed TCP streaming connection with remote peer";
     one.recorder.until("the end of the other", |seen| seen.has_event(closed)).await;
+}
+
+/// A proposal must not go into a stream that is about to be reset.
+#[tokio::test]
+async fn proposals_are_posted_while_a_silent_stream_is_replaced() {
+    let one = Member::start(1).await;
+    let two = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let url = format!("http://{}", two.local_addr().expect("bound"));
+    one.transport.set_members(&[(TWO, vec![url])]);
+    let bytes =
+        request("GET /raft/stream/message/2", &format!("{IDENTITY_HEADERS}X-Raft-To: 1\r\n"), &[]);
+    let mut open = vec![TcpStream::connect(one.address).await.expect("a listener")];
+    open[0].write_all(&bytes).await.expect("written");
+    let proposal = Message { from: Some(1), to: Some(2), ..message(MessageType::MsgProp) };
+    let until_posted = async {
+        let mut dials = 0;
+        loop {
+            let (mut connection, _) = two.accept().await.expect("a connection");
+            let mut head = Vec::with_capacity(4_096);
+            connection.read_buf(&mut head).await.expect("readable");
+            if head.starts_with(b"POST /raft ") {
+                return;
+            }
+            let is_dial = head.starts_with(b"GET /raft/stream/message/");
+            dials += u32::from(is_dial);
+            if is_dial && dials == 2 {
+                one.transport.send(vec![proposal.clone()]);
+            } else {
+                connection.write_all(&raw::stream("3.7.1", &[0])).await.expect("written");
+            }
+            open.push(connection);
+        }
+    };
+    timeout(Duration::from_secs(30), until_posted).await.expect("the proposal is posted");
 }
 
 /// Starts a member whose only peer is a server that always sends `response`.
