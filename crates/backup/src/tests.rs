@@ -130,7 +130,7 @@ impl Site {
             interval: SECOND,
             base_interval: self.base_interval,
             retention: Some(20 * SECOND),
-            verify_interval: None,
+            verify_interval: Some(SECOND),
             learners_max: 1,
         };
         let (clock, seed) = (self.time.clone(), seed << 32);

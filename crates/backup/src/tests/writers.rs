@@ -336,3 +336,32 @@ fn a_hash_that_an_outage_has_lost_is_recorded_as_soon_as_the_store_is_back() {
     (0..3).for_each(|_| work(&mut member));
     assert_eq!(site.verify(member.timeline()).unwrap().revision, Revision(3));
 }
+
+#[test]
+fn scheduled_verification_reports_a_missing_hash_only_at_the_second_attempt() {
+    let mut site = Site::new();
+    let (store, mut member) = (site.guard(), site.member(1, 1, &["a"]));
+    let (backup, source) = (member.backup.clone(), member.source.clone());
+    let archive = Archive {
+        bucket: site.archive.bucket.clone(),
+        identities: site.archive.identities.clone(),
+        ..Site::new().archive
+    };
+    let mut verifier = Verifier::new(backup, source.clone(), archive);
+    let mut attempt = || {
+        source.events.lock().clear();
+        site.wait(1);
+        verifier.turn();
+        std::mem::take(&mut *source.events.lock())
+    };
+    (0..3).for_each(|_| member.work());
+    assert!(matches!(attempt()[..], [Event::Verified(_)]));
+
+    *store.refused.lock() = Some("/hash/");
+    member.put("b");
+    site.wait(20);
+    (0..3).for_each(|_| member.work());
+    assert!(matches!(site.verify(member.timeline()), Err(RestoreError::NoHash(_))));
+    assert!(attempt().is_empty());
+    assert!(matches!(attempt()[..], [Event::Failed(Activity::Verify, _)]));
+}

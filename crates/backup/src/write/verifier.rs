@@ -21,24 +21,33 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// The space that must stay free for the member, besides twice the size of its database.
 const SPARE_BYTES: u64 = 256 << 20;
 
+/// How a verification has ended, if it has not failed.
+#[derive(PartialEq)]
+enum Attempt {
+    Verified,
+    Postponed,
+}
+
 /// Verifies the backup while that is this member's duty.
 pub struct Verifier {
     backup: Arc<Backup>,
     source: Arc<dyn Source>,
     archive: Archive,
     not_before: Moment,
+    /// Whether the last attempt found no hash to compare with.
+    lacked_hash: bool,
 }
 
 impl Verifier {
     /// Creates the worker.
     pub fn new(backup: Arc<Backup>, source: Arc<dyn Source>, archive: Archive) -> Self {
-        Self { backup, source, archive, not_before: Moment::default() }
+        Self { backup, source, archive, not_before: Moment::default(), lacked_hash: false }
     }
 
     /// Verifies the backup if that is due, and returns the time until the next turn.
     pub fn turn(&mut self) -> Duration {
         let Some(interval) = self.backup.settings.verify_interval else { return TURN_INTERVAL };
-        let (status, clock) = (self.backup.status(), &self.backup.clock);
+        let (status, clock) = (self.backup.status(), self.backup.clock.clone());
         let last_ms = status.verified_ms.max(status.verification_failed_ms);
         let is_due = clock.unix_ms().abs_diff(last_ms) >= millis(interval)
             && clock.now() >= self.not_before
@@ -48,7 +57,9 @@ impl Verifier {
         } else if let Some(timeline) = status.timeline.filter(|_| is_due) {
             let result = self.verify(timeline).map_err(|Failure(message)| message);
             self.not_before = clock.now() + interval.min(RETRY_PAUSE_MAX);
-            self.backup.note(&*self.source, Activity::Verify, result);
+            if result != Ok(Attempt::Postponed) {
+                self.backup.note(&*self.source, Activity::Verify, result.map(drop));
+            }
         }
         TURN_INTERVAL.min(interval)
     }
@@ -58,7 +69,7 @@ impl Verifier {
         self.backup.dir.snap().join("db.tmp.verify")
     }
 
-    fn verify(&self, id: TimelineId) -> Result<(), Failure> {
+    fn verify(&mut self, id: TimelineId) -> Result<Attempt, Failure> {
         let size = self.source.view().map_or(0, |keys| keys.database().size_bytes());
         let needed = 2 * size + SPARE_BYTES;
         if let Some(free) = self.source.free_bytes().filter(|free| *free < needed) {
@@ -75,18 +86,18 @@ impl Verifier {
         let result = self.archive.timeline(id).and_then(|timeline| {
             self.archive.verify(&timeline, Scratch { disk, path: &path }, &mut progress)
         });
+        let lacks_hash = matches!(result, Err(RestoreError::NoHash(_)));
+        let lacked_hash = std::mem::replace(&mut self.lacked_hash, lacks_hash);
         let (now_ms, mut state) = (self.backup.clock.unix_ms(), self.backup.state.lock());
         match result {
             Ok(verified) => {
                 state.status.verified_ms = now_ms;
                 drop(state);
                 self.source.event(Event::Verified(verified));
-                Ok(())
+                Ok(Attempt::Verified)
             }
-            // The log up to the first hash is uploaded within moments.
-            Err(RestoreError::NoHash(_)) if state.status.verified_ms == 0 && self.is_first() => {
-                Ok(())
-            }
+            // The hash of a new base is uploaded shortly after the base.
+            Err(_) if lacks_hash && !lacked_hash => Ok(Attempt::Postponed),
             Err(error) => {
                 if error.is_damage() {
                     state.status.verification_failed_ms = now_ms;
@@ -94,9 +105,5 @@ impl Verifier {
                 Err(error.into())
             }
         }
-    }
-
-    fn is_first(&self) -> bool {
-        self.not_before == Moment::default()
     }
 }
