@@ -295,3 +295,40 @@ func stalledWatcher(t *testing.T, m *harness.Member, _ *grpc.ClientConn) func() 
 	t.Cleanup(resume)
 	return resume
 }
+
+// An etcd leader must accept the heartbeat responses in which a member announces its stop.
+func TestPlannedStopKeepsTheQuorumOfAnEtcdLeader(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCluster(t, false, []harness.Kind{harness.Real, harness.Ours})
+	c.Start(c.Members...)
+	leader, follower := c.Members[0], c.Members[1]
+	c.MoveLeader(leader)
+	client := c.ClientOf(leader)
+	defer incompleteRequest(t, follower, nil)()
+	beginStop(t, follower)
+	for range 20 {
+		resultOf(client.Get(t.Context(), "a"))(t) // a linearizable read needs a heartbeat response
+	}
+}
+
+func TestPlannedStopAvoidsAStoppingSuccessor(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCluster(t, false, mix("QQQ").kinds())
+	leader, preferred, remaining := c.Members[0], c.Members[1], c.Members[2]
+	preferred.Flags = append(preferred.Flags, "--leader-priority=1")
+	c.Start(c.Members...)
+	c.MoveLeader(remaining)
+	c.MoveLeader(leader)
+	client := c.ClientOf(leader)
+	defer incompleteRequest(t, preferred, nil)()
+	beginStop(t, preferred)
+	for range 200 {
+		resultOf(client.Get(t.Context(), "a"))(t) // each read asks for heartbeat responses
+	}
+	term := resultOf(remaining.Status())(t).RaftTerm
+	beginStop(t, leader)
+	<-leader.Exited()
+	if status := resultOf(remaining.Status())(t); status.Leader != status.Header.MemberId || status.RaftTerm != term+1 {
+		t.Errorf("the remaining member must lead in term %d, but its status is %v", term+1, status)
+	}
+}

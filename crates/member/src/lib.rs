@@ -640,12 +640,9 @@ impl Member {
         }
     }
 
-    /// If this member is the leader, transfers leadership to the voter with the highest priority
-    /// that has been connected the longest. Waits for at most one election timeout.
+    /// Announces that this member is about to stop. If it is the leader, transfers leadership to
+    /// the most suitable voter. Waits for at most one election timeout.
     pub async fn hand_over(&self) {
-        if !self.is_leader() {
-            return;
-        }
         let is_voter =
             |id: MemberId| self.0.store.member(id).is_some_and(|member| !member.is_learner);
         let connected = self.connected().into_iter().map(|(id, _)| id);

@@ -103,8 +103,8 @@ pub enum Input {
         /// Identifies the request in its completion.
         ticket: Ticket,
     },
-    /// Requests a leadership transfer to the most suitable member, before a shutdown; answered by
-    /// [`crate::Completion::Transferred`].
+    /// Announces a shutdown, and requests a leadership transfer to the most suitable member;
+    /// answered by [`crate::Completion::Transferred`].
     HandOver {
         /// The connected voters, longest connected first.
         voters: Vec<MemberId>,

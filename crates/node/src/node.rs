@@ -27,7 +27,7 @@ mod snapshots;
 mod status;
 mod work;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -196,6 +196,8 @@ pub struct Node {
     succeeded: Option<Moment>,
     /// The members that may take over as leader, best first. Empty until this member stops.
     successors: Vec<MemberId>,
+    /// The members that are known to wait for their clients before they stop, including this one.
+    about_to_stop: BTreeSet<MemberId>,
     /// When this member was removed from the cluster. Cleared once the removal is reported.
     removed: Option<Moment>,
     shutdown: Shutdown,
@@ -290,6 +292,7 @@ impl Node {
             led_last: false,
             succeeded: None,
             successors: Vec::new(),
+            about_to_stop: BTreeSet::new(),
             removed: None,
             shutdown: Shutdown::None,
             completions: Vec::new(),
@@ -507,6 +510,7 @@ impl Node {
                     self.priorities.note_transfer(&self.raft, &message, self.now);
                 }
                 MessageType::MsgHeartbeatResp => {
+                    self.note_stop_announcement(&message);
                     self.doubt.note_response(MemberId(message.from()));
                     self.priorities.note_message(MemberId(message.from()), self.now);
                 }

@@ -26,6 +26,10 @@ impl Node {
                     self.priorities.label(&mut message);
                     self.effects.send.push(message);
                 }
+                MessageType::MsgHeartbeatResp => {
+                    self.announce_stop(&mut message);
+                    self.effects.send.push(message);
+                }
                 _ => {
                     self.placement.sent(&message, self.now);
                     super::forwarding::announce(&mut message);

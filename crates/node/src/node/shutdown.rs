@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use base::MemberId;
+use proto::raftpb::Message;
 
 use super::Node;
 use super::work::Shutdown;
@@ -29,19 +30,46 @@ impl Node {
         }
     }
 
+    /// Tells the leader in a heartbeat response that this member is about to stop. etcd neither
+    /// sets nor reads the field `reject` in these messages.
+    pub(super) fn announce_stop(&self, response: &mut Message) {
+        if self.about_to_stop.contains(&self.config.member) {
+            response.reject = Some(true);
+        }
+    }
+
+    /// Notes whether a heartbeat response announces a stop; see [`Self::announce_stop`].
+    pub(super) fn note_stop_announcement(&mut self, response: &Message) {
+        let (from, tracker) = (MemberId(response.from()), self.raft.tracker());
+        if response.reject() {
+            self.about_to_stop.insert(from);
+            self.about_to_stop.retain(|id| tracker.progress(*id).is_some());
+        } else {
+            self.about_to_stop.remove(&from);
+        }
+    }
+
+    /// Transfers leadership while this member still serves its clients. That does not help if the
+    /// best successor is about to stop too.
     pub(super) fn hand_over_before_stop(&mut self, voters: Vec<MemberId>, ticket: Ticket) {
+        self.about_to_stop.insert(self.config.member);
         self.rank_successors(voters);
-        let best = self.successors.first().copied();
-        self.begin_transfer(best.unwrap_or(MemberId::NONE), ticket);
+        let best = self.successors.first().filter(|id| !self.about_to_stop.contains(id));
+        self.begin_transfer(best.copied().unwrap_or(MemberId::NONE), ticket);
     }
 
     /// Orders the members that may take over as leader. Writes pause until the successor has the
-    /// complete log, so among equal priorities the longest log comes first.
+    /// complete log, so among equal priorities the longest log comes first. A member that is about
+    /// to stop would have to pass leadership on, so it comes after all other active members.
     fn rank_successors(&mut self, mut candidates: Vec<MemberId>) {
         let tracker = self.raft.tracker();
         let fitness = |id| tracker.progress(id).map(|it| (it.recent_active, it.matched));
         candidates.sort_by_key(|id| Reverse(fitness(*id)));
         self.successors = self.priorities.rank(candidates);
+        if self.successors.iter().any(|id| self.about_to_stop.contains(id)) {
+            let is_silent = |id| tracker.progress(id).is_none_or(|it| !it.recent_active);
+            self.successors.sort_by_key(|id| (is_silent(*id), self.about_to_stop.contains(id)));
+        }
     }
 
     /// Turns to the next successor if the chosen one is gone, as when both were told to stop.

@@ -354,7 +354,9 @@ impl Runner {
             let _ = writeln!(out, "commit: up to {upto}{snapshot}{views}");
         }
         for message in &effects.send {
-            let _ = writeln!(out, "send: {:?} to {}", message.r#type(), message.to());
+            let stops = message.r#type() == MessageType::MsgHeartbeatResp && message.reject();
+            let remark = if stops { ", about to stop" } else { "" };
+            let _ = writeln!(out, "send: {:?} to {}{remark}", message.r#type(), message.to());
         }
         for SendSnapshot { message } in &effects.snapshots {
             let snapshot = message.snapshot.as_ref().map(at).unwrap_or_default();
@@ -600,6 +602,11 @@ impl Runner {
             "remove" => {
                 let change = removal(args.first(0)?);
                 self.node()?.handle(Input::ProposeConfChange { id: RequestId(9), change });
+            }
+            "hand-over" => {
+                let voters = args.plain().map(|id| id.parse().map(MemberId));
+                let voters = voters.collect::<Result<_, _>>()?;
+                self.node()?.handle(Input::HandOver { voters, ticket: Ticket(1) });
             }
             "stop" => {
                 let connected = args.plain().map(|id| id.parse().map(MemberId));
