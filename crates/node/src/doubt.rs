@@ -24,7 +24,7 @@ pub(crate) const UNCONFIRMED_TICKS: u32 = 3;
 /// The state of these restrictions; see also [`Raft::is_quorum_in_doubt`].
 #[derive(Default)]
 pub(crate) struct Doubt {
-    /// The end of the log when the doubt began, until that entry is applied.
+    /// The end of the log when a doubt or a long pause began, until that entry is applied.
     last_index: Option<LogIndex>,
     /// Unsent entries. Raft's limit on messages in flight bounds them.
     appends: Vec<Message>,
@@ -63,11 +63,16 @@ impl Doubt {
     /// entries, as a new leader does, because they may revoke a lease.
     pub(crate) fn may_manage_leases(&mut self, raft: &Raft, leads: bool) -> bool {
         if raft.is_quorum_in_doubt() {
-            self.last_index.get_or_insert(raft.log().last().index);
+            self.await_earlier_entries(raft);
             return false;
         }
         self.last_index.take_if(|index| !leads || *index <= raft.log().applied());
         leads && self.last_index.is_none()
+    }
+
+    /// Suspends the renewal and expiry of leases until the entries now in the log are applied.
+    pub(crate) fn await_earlier_entries(&mut self, raft: &Raft) {
+        self.last_index.get_or_insert(raft.log().last().index);
     }
 
     /// Drops the heartbeats among `messages`, and holds back the entries.

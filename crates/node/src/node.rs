@@ -395,6 +395,10 @@ impl Node {
     fn tick(&mut self, now: Moment) {
         self.now = self.now.max(now);
         self.pause.tick(&mut self.raft, self.next_tick, self.now);
+        if self.pause.restarts_ttls(&self.raft, self.next_tick, self.now) {
+            self.own_proposals.follow_leadership(self.now, false, &*self.state);
+            self.doubt.await_earlier_entries(&self.raft);
+        }
         if self.now >= self.next_tick {
             // Skip the ticks that a paused process missed. Time counts towards an election only
             // while this member was able to receive the leader's messages.

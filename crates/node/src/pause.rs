@@ -84,6 +84,14 @@ impl Pause {
         }
     }
 
+    /// Whether this leader has missed the tick that was `due` by so long that it would have been
+    /// replaced, had the others been running. It then restarts all TTLs, as a new leader would.
+    pub(crate) fn restarts_ttls(&self, raft: &Raft, due: Moment, now: Moment) -> bool {
+        now >= due + 2 * self.election
+            && raft.status().role == Role::Leader
+            && !raft.is_sole_voter()
+    }
+
     /// Notes that a quorum has confirmed the read index with this context.
     pub(crate) fn note_read(&mut self, context: &[u8]) {
         if self.contexts.iter().any(|own| own == context) {
