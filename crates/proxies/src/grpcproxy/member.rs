@@ -44,6 +44,9 @@ const CONNECTION_WINDOW: u32 = i32::MAX as u32;
 /// The maximum number of bytes of one request that are buffered for sending.
 const SEND_BUFFER: usize = 512 * 1024;
 
+/// How the error of a call begins if no member has received the call.
+pub(super) const UNREACHABLE: &str = "last connection error";
+
 /// A connection to a member.
 pub(super) type Connection = rpc::Connection<Source>;
 /// The body of a member's response.
@@ -79,7 +82,7 @@ impl From<ConnectError> for Status {
     fn from(error: ConnectError) -> Self {
         match error {
             ConnectError::Unreachable(reason) => {
-                let text = format!("last connection error: connection error: desc = \"{reason}\"");
+                let text = format!("{UNREACHABLE}: connection error: desc = \"{reason}\"");
                 Self::new(Code::Unavailable, text)
             }
             ConnectError::Full => {

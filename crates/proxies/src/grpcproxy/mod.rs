@@ -22,6 +22,7 @@ mod lease;
 mod member;
 mod metrics;
 mod namespace;
+mod outage;
 mod responses;
 mod route;
 mod sender;

@@ -9,8 +9,8 @@
 //! backwards. A member under repair rejects calls as a learner does, and also causes a failover.
 //!
 //! *Invariants.* 1. A call that was not sent, or that a learner or a GOAWAY rejected, is tried on
-//! each member at most [`ROUNDS_MAX`] times. Other calls are resent only if the caller marks them
-//! as safe. 2. A long-lived stream fails when the proxy moves to another member.
+//! each member at most [`ROUNDS_MAX`] times without a pause. Other calls are resent only if the
+//! caller marks them as safe. 2. A long-lived stream fails when the proxy moves to another member.
 //!
 //! *Absent.* Generated clients. Responses are forwarded unchanged, including status codes and
 //! fields that this proxy does not know.
@@ -358,8 +358,20 @@ impl Upstream {
         Responses::of(response, self.received_bytes_max, None)
     }
 
-    /// Sends one framed message. If `is_read` is set, it is resent when the connection breaks.
+    /// Sends a client's framed message like [`Self::send_framed`], but may wait for a member.
     pub(super) async fn ask_framed(
+        &self,
+        method: Method,
+        headers: &HeaderMap,
+        framed: Bytes,
+        is_read: bool,
+    ) -> Result<Responses, Status> {
+        let send = || self.send_framed(method, headers, framed.clone(), is_read);
+        super::outage::wait_for_member(method, send).await
+    }
+
+    /// Sends one framed message. If `is_read` is set, it is resent when the connection breaks.
+    async fn send_framed(
         &self,
         method: Method,
         headers: &HeaderMap,
@@ -388,7 +400,7 @@ impl Upstream {
         request: &impl Message,
         is_read: bool,
     ) -> Result<A, Status> {
-        let responses = self.ask_framed(method, headers, wire::frame(request), is_read).await?;
+        let responses = self.send_framed(method, headers, wire::frame(request), is_read).await?;
         decode(&responses.only().await?)
     }
 
