@@ -14,17 +14,10 @@ import (
 func TestClusterPaused(t *testing.T) {
 	t.Parallel()
 	c := harness.LaunchCluster(t, false, mix("QQQ").kinds())
-	signalAll := func(signal syscall.Signal) {
-		for _, m := range c.Members {
-			if err := syscall.Kill(m.Pid(), signal); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
 	c.Settle()
-	signalAll(syscall.SIGSTOP)
+	signalAll(t, c, syscall.SIGSTOP)
 	time.Sleep(6 * time.Second)
-	signalAll(syscall.SIGCONT)
+	signalAll(t, c, syscall.SIGCONT)
 	putThroughAll(t, c)
 	for _, m := range c.Members {
 		for line := range strings.Lines(m.Log()) {
@@ -60,17 +53,20 @@ func TestPauseOfAllMembersRestartsLeases(t *testing.T) {
 	c := harness.LaunchCluster(t, false, mix("QQQ").kinds(), "--election-timeout=1000")
 	client := c.ClientOf(c.WaitLeader())
 	lease := resultOf(client.Grant(t.Context(), ttl))(t).ID
-	for _, m := range c.Members {
-		signalMember(t, m, syscall.SIGSTOP)
-	}
+	signalAll(t, c, syscall.SIGSTOP)
 	time.Sleep(pauseSeconds * time.Second)
 	resumed := time.Now()
-	for _, m := range c.Members {
-		signalMember(t, m, syscall.SIGCONT)
-	}
+	signalAll(t, c, syscall.SIGCONT)
 	resultOf(client.Put(t.Context(), "key", "after the pause"))(t)
 	left := resultOf(client.TimeToLive(t.Context(), lease))(t).TTL
 	if atResume := float64(left) + time.Since(resumed).Seconds(); atResume < ttl-1 || left > 2*ttl {
 		t.Errorf("the lease had %.1f s left after the pause, want its TTL of %d s", atResume, ttl)
+	}
+}
+
+func signalAll(t *testing.T, c *harness.Cluster, signal syscall.Signal) {
+	t.Helper()
+	for _, m := range c.Members {
+		signalMember(t, m, signal)
 	}
 }

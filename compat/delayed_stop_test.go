@@ -299,8 +299,7 @@ func stalledWatcher(t *testing.T, m *harness.Member, _ *grpc.ClientConn) func() 
 // An etcd leader must accept the heartbeat responses in which a member announces its stop.
 func TestPlannedStopKeepsTheQuorumOfAnEtcdLeader(t *testing.T) {
 	t.Parallel()
-	c := harness.NewCluster(t, false, []harness.Kind{harness.Real, harness.Ours})
-	c.Start(c.Members...)
+	c := harness.LaunchCluster(t, false, mix("EQ").kinds())
 	leader, follower := c.Members[0], c.Members[1]
 	c.MoveLeader(leader)
 	client := c.ClientOf(leader)

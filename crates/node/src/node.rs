@@ -196,7 +196,7 @@ pub struct Node {
     succeeded: Option<Moment>,
     /// The members that may take over as leader, best first. Empty until this member stops.
     successors: Vec<MemberId>,
-    /// The members that are known to wait for their clients before they stop, including this one.
+    /// The members that have announced a stop. This member adds itself when its own stop begins.
     about_to_stop: BTreeSet<MemberId>,
     /// When this member was removed from the cluster. Cleared once the removal is reported.
     removed: Option<Moment>,
@@ -396,6 +396,7 @@ impl Node {
         self.now = self.now.max(now);
         self.pause.tick(&mut self.raft, self.next_tick, self.now);
         if self.pause.restarts_ttls(&self.raft, self.next_tick, self.now) {
+            // Demote the lessor. `propose_own` promotes it again, which restarts the TTLs.
             self.own_proposals.follow_leadership(self.now, false, &*self.state);
             self.doubt.await_earlier_entries(&self.raft);
         }

@@ -84,8 +84,8 @@ impl Pause {
         }
     }
 
-    /// Whether this leader has missed the tick that was `due` by so long that it would have been
-    /// replaced, had the others been running. It then restarts all TTLs, as a new leader would.
+    /// Whether this leader must restart all TTLs, because the tick that was `due` is two election
+    /// timeouts late. Running followers would have elected a new leader by then (decision 044).
     pub(crate) fn restarts_ttls(&self, raft: &Raft, due: Moment, now: Moment) -> bool {
         now >= due + 2 * self.election
             && raft.status().role == Role::Leader

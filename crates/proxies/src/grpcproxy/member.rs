@@ -44,7 +44,7 @@ const CONNECTION_WINDOW: u32 = i32::MAX as u32;
 /// The maximum number of bytes of one request that are buffered for sending.
 const SEND_BUFFER: usize = 512 * 1024;
 
-/// How the error of a call begins if no member has received the call.
+/// The prefix of the error message for a call that no member has received.
 pub(super) const UNREACHABLE: &str = "last connection error";
 
 /// A connection to a member.
