@@ -37,6 +37,12 @@ const PEER_CONNECTIONS_MAX: usize = 2_048;
 /// Further descriptors for files and outgoing connections under a high limit.
 const HEADROOM: usize = 512;
 
+/// The number of connections to one member for requests outside raft, under a low descriptor limit.
+const CONNECTIONS_PER_PEER_MIN: usize = 24;
+
+/// The same number under a high descriptor limit.
+const CONNECTIONS_PER_PEER_MAX: usize = 256;
+
 /// Connections to the peer ports that are reserved for raft: eight for each of eight other members.
 const RAFT_CONNECTIONS: usize = 64;
 
@@ -51,6 +57,12 @@ pub fn executors() -> usize {
 /// How many descriptors remain for a process that has yet to start its executors.
 pub fn available() -> usize {
     limit().saturating_sub(overhead())
+}
+
+/// How many connections may be open to one member for requests outside raft. Each carries one
+/// forwarded lease renewal per round trip.
+pub fn connections_per_peer() -> usize {
+    if limit() < HIGH_LIMIT { CONNECTIONS_PER_PEER_MIN } else { CONNECTIONS_PER_PEER_MAX }
 }
 
 fn executors_within(limit: usize, cores: usize) -> usize {

@@ -167,7 +167,7 @@ impl Call {
     }
 
     /// A copy for a retry, if the body is in memory.
-    fn retry(&self) -> Option<Self> {
+    pub(crate) fn retry(&self) -> Option<Self> {
         let OutBody::Full(body) = &self.body else { return None };
         let (method, path, headers) =
             (self.method.clone(), self.path.clone(), self.headers.clone());
@@ -313,26 +313,8 @@ impl Caller {
         max: u64,
         within: Duration,
     ) -> Result<FullResponse, CallError> {
-        let exchange = async {
-            let address = self.pool.address(url);
-            // The semaphore is never closed.
-            let _permit = address.permits.acquire().await;
-            if let (Some(mut connection), Some(retry)) = (address.take(), call.retry()) {
-                match timeout(self.dial_timeout, connection.request(retry, max)).await {
-                    Ok(Ok(response)) => {
-                        address.put(connection);
-                        return Ok(response);
-                    }
-                    // The pooled connection was closed or is dead, so retry on a new connection.
-                    Ok(Err(CallError::Http(_))) | Err(_) => {}
-                    Ok(Err(error)) => return Err(error),
-                }
-            }
-            let mut connection = self.connect(url).await?;
-            let response = connection.request(call, max).await?;
-            address.put(connection);
-            Ok(response)
-        };
+        let address = self.pool.address(url);
+        let exchange = address.request(self, call, max);
         // Box the future, so that it does not enlarge the futures of all callers.
         timeout(within, Box::pin(exchange)).await.unwrap_or(Err(CallError::Timeout(within)))
     }

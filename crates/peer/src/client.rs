@@ -52,6 +52,9 @@ pub const BACKUP_STATUS_PATH: &str = "/members/backup";
 /// The path at which a member reports its status and counters. etcd answers 404.
 pub const STATE_PATH: &str = "/members/state";
 
+/// The path at which the leader renews a lease for a follower's client.
+pub const RENEWAL_PATH: &str = "/leases";
+
 /// A request to another member failed.
 #[derive(Debug, Error)]
 pub enum ClientError {
@@ -361,7 +364,7 @@ impl Client {
         within: Duration,
     ) -> Result<i64, LeaseError> {
         let request = LeaseKeepAliveRequest { id: id.get() }.encode_to_vec();
-        let body = self.lease(url, "/leases", request, within).await?;
+        let body = self.lease(url, RENEWAL_PATH, request, within).await?;
         read_renewal(body, id)
     }
 

@@ -74,9 +74,9 @@ pub const POST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an idle connection stays reusable. etcd closes it after [`CONNECTION_TIMEOUT`].
 pub(crate) const IDLE_MAX: Duration = Duration::from_millis(4_500);
 
-/// The maximum number of concurrent requests to one address. Each needs its own connection, and the
-/// peer ports of etcd and Quorate accept only a limited number.
-pub const REQUESTS_PER_ADDRESS_MAX: usize = 24;
+/// The maximum number of pooled connections to one address that are being dialed. A burst of
+/// requests must not delay the other member's heartbeats with hundreds of TLS handshakes.
+pub const DIALS_PER_ADDRESS_MAX: usize = 32;
 
 /// The maximum number of addresses in the connection pool.
 pub(crate) const ADDRESSES_MAX: usize = 1_024;

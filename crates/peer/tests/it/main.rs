@@ -6,5 +6,6 @@ mod dial;
 mod fuzz;
 mod hostile;
 mod member;
+mod pool;
 mod raw;
 mod two_members;
