@@ -2,11 +2,16 @@ package compat
 
 import (
 	"context"
+	"io"
+	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"quorate/compat/harness"
@@ -59,4 +64,23 @@ func TestRenewals(t *testing.T) {
 		}
 		c.Agree(3)
 	}, "QQQ", "QEE", "EQE")
+}
+
+// A forwarded renewal takes effect even if the follower has closed the connection before the leader reads it.
+func TestAbandonedRenewalTakesEffect(t *testing.T) {
+	t.Parallel()
+	eachMix(t, func(t *testing.T, m mix) {
+		c := harness.LaunchCluster(t, false, m.kinds())
+		leader := c.WaitLeader()
+		leases := clientv3.RetryLeaseClient(c.ClientOf(leader))
+		resultOf(leases.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 7, TTL: 600}))(t)
+		signalMember(t, leader, syscall.SIGSTOP)
+		conn := resultOf(net.Dial("tcp", strings.TrimPrefix(leader.PeerURL(), "http://")))(t)
+		resultOf(io.WriteString(conn, "POST /leases HTTP/1.1\r\nHost: leader\r\nContent-Length: 2\r\n\r\n\x08\x07"))(t)
+		conn.Close()
+		signalMember(t, leader, syscall.SIGCONT)
+		eventually(t, "the lease is renewed", func() bool {
+			return metricOf(t, leader.ClientURL()+"/metrics", "etcd_debugging_lease_renewed_total") == 1
+		})
+	}, "Q", "E")
 }

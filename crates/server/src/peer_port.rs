@@ -31,11 +31,11 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use net::{Gate, Listener, RemoteAddress, Stream};
 use node::join::Status;
 use parking_lot::Mutex;
-use peer::client::JOIN_STATUS_PATH;
-use peer::{ConnectionTimeouts, Transport, WriteDeadline};
+use peer::client::{JOIN_STATUS_PATH, RENEWAL_PATH};
+use peer::{BoxFuture, ConnectionTimeouts, Transport, WriteDeadline};
 use process::Acceptor;
 use telemetry::log;
-use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
 use crate::api::Api;
 use crate::auth::Origin;
@@ -125,10 +125,10 @@ impl PeerPort {
         let permit = Arc::new(OnceLock::new());
         let abandoned = Arc::new(Notify::new());
         let service = service_fn(|request| {
-            let (port, permit) = (Arc::clone(&self), Arc::clone(&permit));
+            let response = self.start_response(request, peer, Arc::clone(&permit));
             let abandoned = Arc::clone(&abandoned);
             async move {
-                let response = port.respond(request, peer, &permit).await;
+                let response = response.await;
                 if let Either::Left(Either::Right(raft_stream)) = response.body() {
                     raft_stream.notify_when_abandoned(abandoned);
                 }
@@ -147,6 +147,24 @@ impl PeerPort {
             // An error closes only this connection, and the other member reconnects.
             _closed = builder.serve_connection(io, service) => {}
         }
+    }
+
+    /// Runs a lease renewal in its own task, so that it takes effect even if the follower has
+    /// already closed the connection. Other requests are cancelled with their connection.
+    fn start_response(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        peer: RemoteAddress,
+        permit: Arc<OnceLock<OwnedSemaphorePermit>>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        let (port, is_renewal) = (Arc::clone(self), request.uri().path() == RENEWAL_PATH);
+        let response = Box::pin(async move { port.respond(request, peer, &permit).await });
+        if !is_renewal {
+            return response;
+        }
+        let (sender, receiver) = oneshot::channel();
+        net::contain::spawn(async { drop(sender.send(response.await)) });
+        Box::pin(async { receiver.await.unwrap_or_else(|_| busy()) })
     }
 
     async fn respond(
