@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"quorate/compat/harness"
@@ -28,6 +29,10 @@ type roles struct {
 	fixed  []*harness.Member
 	fixes  int          // the number of faults that keep the roles fixed
 	fixing sync.RWMutex // locked until the second member of a loss of the quorum is known
+
+	// stopped is the leader that received the latest planned stop. It does not count as "a follower": etcd still leads
+	// for seconds after the signal, so only on Quorate would a follower's fault hit a member that is starting.
+	stopped atomic.Pointer[harness.Member]
 }
 
 // fix makes byRole return members until release is called. If the roles are already fixed, they stay as they are, unless
@@ -84,6 +89,9 @@ func (r *run) byRole() []*harness.Member {
 	defer r.roles.mu.Unlock()
 	if r.roles.fixes > 0 {
 		return slices.Clone(r.roles.fixed)
+	}
+	if members[1] == r.roles.stopped.Load() {
+		members[1], members[2] = members[2], members[1]
 	}
 	return members
 }

@@ -26,12 +26,14 @@ const stopInterval = 9 * time.Second
 func plannedStops(r *run, c condition) {
 	r.isRestarting.Store(true)
 	defer r.isRestarting.Store(false)
+	defer r.roles.stopped.Store(nil)
 	var series sync.WaitGroup
 	defer series.Wait()
 	start := r.now()
 	for i := range c.amount {
 		sleep(r.ctx, start+time.Duration(i)*stopInterval-r.now())
 		leader := r.byRole()[0]
+		r.roles.stopped.Store(leader)
 		r.startSeries(&series, r.routes[clusterSize:])
 		r.restartGracefully(leader)
 		sleep(r.ctx, 2*statusInterval) // until the new leader has been observed
