@@ -15,7 +15,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{MemberId, Moment, RequestIds};
+use base::{MemberId, Moment, RequestIds, Term};
 use bytes::Bytes;
 use raft::{Raft, Role};
 
@@ -37,6 +37,8 @@ pub(crate) struct Pause {
     proposals_until: Option<Moment>,
     /// When this member lost its leader, if it has none now.
     leaderless_since: Option<Moment>,
+    /// The last term in which a pause has restarted the TTLs.
+    ttls_restarted_in: Option<Term>,
 }
 
 impl Pause {
@@ -49,6 +51,7 @@ impl Pause {
             restricts_leases: false,
             proposals_until: None,
             leaderless_since: None,
+            ttls_restarted_in: None,
         }
     }
 
@@ -86,10 +89,14 @@ impl Pause {
 
     /// Whether this leader must restart all TTLs, because the tick that was `due` is two election
     /// timeouts late. Running followers would have elected a new leader by then (decision 044).
-    pub(crate) fn restarts_ttls(&self, raft: &Raft, due: Moment, now: Moment) -> bool {
-        now >= due + 2 * self.election
-            && raft.status().role == Role::Leader
-            && !raft.is_sole_voter()
+    /// It does so once per term, or repeated pauses would keep abandoned leases alive for ever.
+    pub(crate) fn restarts_ttls(&mut self, raft: &Raft, due: Moment, now: Moment) -> bool {
+        if now < due + 2 * self.election || raft.is_sole_voter() {
+            return false;
+        }
+        let status = raft.status();
+        status.role == Role::Leader
+            && self.ttls_restarted_in.replace(status.term) != Some(status.term)
     }
 
     /// Notes that a quorum has confirmed the read index with this context.
