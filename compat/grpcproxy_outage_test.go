@@ -25,11 +25,14 @@ func TestGrpcProxyWaitsForAMember(t *testing.T) {
 			kv, leases, key := pb.NewKVClient(conn), pb.NewLeaseClient(conn), b("key")
 			revision := resultOf(kv.Put(ctx, &pb.PutRequest{Key: key}))(t).Header.Revision
 			lease := resultOf(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600}))(t).ID
+			renewed := resultOf(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600}))(t).ID
+			renewals := resultOf(leases.LeaseKeepAlive(ctx))(t)
 			m.Kill()
 			// This call does not wait. Once it has failed, the proxy knows that its connection is gone.
 			if _, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}); status.Code(err) != codes.Unavailable {
 				t.Fatalf("Status without a member: %v", err)
 			}
+			succeeds(t)(nil, renewals.Send(&pb.LeaseKeepAliveRequest{ID: renewed}))
 			var calls sync.WaitGroup
 			for method, call := range map[string]func() (any, error){
 				"Put":             func() (any, error) { return kv.Put(ctx, &pb.PutRequest{Key: key}) },
@@ -40,6 +43,7 @@ func TestGrpcProxyWaitsForAMember(t *testing.T) {
 				"LeaseGrant":      func() (any, error) { return leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600}) },
 				"LeaseRevoke":     func() (any, error) { return leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}) },
 				"LeaseTimeToLive": func() (any, error) { return leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 1}) },
+				"LeaseKeepAlive":  func() (any, error) { return renewals.Recv() },
 				"LeaseLeases":     func() (any, error) { return leases.LeaseLeases(ctx, &pb.LeaseLeasesRequest{}) },
 			} {
 				calls.Go(func() {

@@ -9,7 +9,7 @@
 //!
 //! *Invariants.* 1. The proxy renews a lease only when a client asks for it. 2. An unanswered
 //! renewal is resent up to [`RESENDS_MAX`] times after errors, and up to [`MOVES_MAX`] times after
-//! failovers.
+//! failovers. While no member is reachable, it waits up to [`outage::WAIT_MAX`].
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -31,7 +31,7 @@ use super::body::Body;
 use super::caller::Caller;
 use super::responses::{Responses, decode};
 use super::sender::{self, MessageSender, Refused};
-use super::{Proxy, forward, leader, upstream};
+use super::{Proxy, forward, leader, outage, upstream};
 
 /// The maximum number of renewals that are queued for one keeper task.
 const RENEWALS_MAX: usize = 1_024;
@@ -130,6 +130,7 @@ fn keeper(proxy: &Arc<Proxy>, caller: &Caller) -> mpsc::Sender<Renewal> {
         open: None,
         resends: 0,
         moves: 0,
+        waited: Duration::ZERO,
     };
     tokio::spawn(keeper.run());
     sender
@@ -151,6 +152,8 @@ struct Keeper {
     resends: u32,
     /// The number of failovers since the member last responded.
     moves: u32,
+    /// The sum of the pauses without a reachable member since a member last responded.
+    waited: Duration,
 }
 
 impl Keeper {
@@ -204,7 +207,7 @@ impl Keeper {
 
     /// Forwards a member's response to all clients that wait for that lease.
     fn answered(&mut self, framed: &Bytes) {
-        (self.resends, self.moves) = (0, 0);
+        (self.resends, self.moves, self.waited) = (0, 0, Duration::ZERO);
         let Ok(response) = decode::<LeaseKeepAliveResponse>(framed) else { return };
         for Waiter { sender, .. } in self.pending.remove(&response.id).unwrap_or_default() {
             match sender.try_reserve(&framed.clone().into()) {
@@ -222,6 +225,15 @@ impl Keeper {
     /// Handles a broken stream: retries after a pause, or ends the streams of all waiting clients.
     async fn failed(&mut self, status: Status) {
         self.open = None;
+        if outage::is_unsent(&status) && self.waited < outage::WAIT_MAX {
+            sleep(RESEND_PAUSE).await;
+            self.waited += RESEND_PAUSE;
+            self.pending.retain(|_, waiting| {
+                waiting.retain(|waiter| !waiter.sender.is_closed());
+                !waiting.is_empty()
+            });
+            return;
+        }
         if upstream::is_moved(&status) {
             self.moves += 1;
         } else {
@@ -232,7 +244,7 @@ impl Keeper {
             sleep(RESEND_PAUSE).await;
             return;
         }
-        (self.resends, self.moves) = (0, 0);
+        (self.resends, self.moves, self.waited) = (0, 0, Duration::ZERO);
         for waiter in self.pending.drain().flat_map(|(_, waiting)| waiting) {
             waiter.sender.end(Err(status.clone()));
         }

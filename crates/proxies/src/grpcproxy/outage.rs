@@ -18,7 +18,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The limit for the sum of a call's pauses.
-const WAIT_MAX: Duration = Duration::from_secs(3600);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// Repeats `send` until it reaches a member, if calls of `method` wait for one.
 pub(super) async fn wait_for_member<T, F: Future<Output = Result<T, Status>>>(
@@ -43,6 +43,7 @@ const fn waits(method: Method) -> bool {
         || matches!(method, M::LeaseGrant | M::LeaseRevoke | M::LeaseTimeToLive | M::LeaseLeases)
 }
 
-fn is_unsent(status: &Status) -> bool {
+/// Whether a call has failed before it reached a member.
+pub(super) fn is_unsent(status: &Status) -> bool {
     status.code == Code::Unavailable && status.message.starts_with(UNREACHABLE)
 }

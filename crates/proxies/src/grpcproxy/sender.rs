@@ -142,6 +142,11 @@ impl MessageSender {
         let _gone = self.items.send(Item::End(ended));
     }
 
+    /// Whether the client has disconnected.
+    pub(super) fn is_closed(&self) -> bool {
+        self.items.is_closed()
+    }
+
     /// Waits until the client has disconnected.
     pub(super) async fn closed(&self) {
         self.items.closed().await;
