@@ -21,21 +21,9 @@ import (
 func TestDescriptors(t *testing.T) {
 	t.Parallel()
 	const soft, hard, clients = 200, 2000, 400
-	tools, err := harness.LoadTools()
-	if err != nil {
-		t.Fatal(err)
-	}
 	out := both(func(kind harness.Kind) string {
-		bin := tools.Etcd
-		if kind == harness.Ours {
-			bin = tools.Ours
-		}
-		script := fmt.Sprintf("#!/bin/sh\nulimit -Sn %d && ulimit -Hn %d && exec %s \"$@\"\n", soft, hard, bin)
 		m := harness.Prepare(t, kind)
-		m.Bin = filepath.Join(t.TempDir(), "limited")
-		if err := os.WriteFile(m.Bin, []byte(script), 0o755); err != nil {
-			return err.Error()
-		}
+		runAfter(t, m, fmt.Sprintf("ulimit -Sn %d; ulimit -Hn %d", soft, hard))
 		harness.MustStart(t, m)
 		var group sync.WaitGroup
 		var mu sync.Mutex
@@ -78,18 +66,24 @@ func TestDescriptors(t *testing.T) {
 	}
 }
 
-// launchAfter starts Quorate from a shell that runs these commands first.
-func launchAfter(t *testing.T, commands string, flags ...string) *harness.Member {
-	tools, err := harness.LoadTools()
-	if err != nil {
-		t.Fatal(err)
+// runAfter makes a member start from a shell that runs these commands first.
+func runAfter(t *testing.T, m *harness.Member, commands string) {
+	tools := resultOf(harness.LoadTools())(t)
+	bin := tools.Etcd
+	if m.Kind == harness.Ours {
+		bin = tools.Ours
 	}
-	m := harness.Prepare(t, harness.Ours, flags...)
 	m.Bin = filepath.Join(t.TempDir(), "wrapped")
-	script := fmt.Sprintf("#!/usr/bin/env bash\nset -e\n%s\nexec %s \"$@\"\n", commands, tools.Ours)
+	script := fmt.Sprintf("#!/usr/bin/env bash\nset -e\n%s\nexec %s \"$@\"\n", commands, bin)
 	if err := os.WriteFile(m.Bin, []byte(script), 0o755); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// launchAfter starts Quorate from a shell that runs these commands first.
+func launchAfter(t *testing.T, commands string, flags ...string) *harness.Member {
+	m := harness.Prepare(t, harness.Ours, flags...)
+	runAfter(t, m, commands)
 	harness.MustStart(t, m)
 	return m
 }

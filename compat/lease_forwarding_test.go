@@ -1,9 +1,11 @@
 package compat
 
 import (
+	"bufio"
 	"context"
 	"io"
 	"net"
+	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,7 +19,10 @@ import (
 	"quorate/compat/harness"
 )
 
-// renewalsAtOnce exceeds the number of connections that a peer port serves at once.
+// renewLease7 is the request with which a follower forwards a renewal of lease 7.
+const renewLease7 = "POST /leases HTTP/1.1\r\nHost: leader\r\nContent-Length: 2\r\n\r\n\x08\x07"
+
+// renewalsAtOnce exceeds the number of renewals that a Quorate follower forwards at once.
 const renewalsAtOnce = 1200
 
 // TestRenewals renews many leases at once through a follower, which forwards them to the leader over TLS.
@@ -76,11 +81,40 @@ func TestAbandonedRenewalTakesEffect(t *testing.T) {
 		resultOf(leases.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 7, TTL: 600}))(t)
 		signalMember(t, leader, syscall.SIGSTOP)
 		conn := resultOf(net.Dial("tcp", strings.TrimPrefix(leader.PeerURL(), "http://")))(t)
-		resultOf(io.WriteString(conn, "POST /leases HTTP/1.1\r\nHost: leader\r\nContent-Length: 2\r\n\r\n\x08\x07"))(t)
+		resultOf(io.WriteString(conn, renewLease7))(t)
 		conn.Close()
 		signalMember(t, leader, syscall.SIGCONT)
 		eventually(t, "the lease is renewed", func() bool {
 			return metricOf(t, leader.ClientURL()+"/metrics", "etcd_debugging_lease_renewed_total") == 1
 		})
 	}, "Q", "E")
+}
+
+// Under a low open-file limit, followers may use the descriptors that clients leave unused. When those run out, the
+// leader still serves renewals and clients.
+func TestRenewalsUnderALowFileLimit(t *testing.T) {
+	t.Parallel()
+	leader := launchAfter(t, "ulimit -n 1024", "--raft-read-timeout=10m")
+	client := leader.Client()
+	defer client.Close()
+	resultOf(clientv3.RetryLeaseClient(client).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 7, TTL: 600}))(t)
+	open, servedAndClosed := 0, 0
+	for range renewalsAtOnce {
+		conn := resultOf(net.Dial("tcp", strings.TrimPrefix(leader.PeerURL(), "http://")))(t)
+		defer conn.Close()
+		_ = conn.SetDeadline(time.Now().Add(time.Minute))
+		resultOf(io.WriteString(conn, renewLease7))(t)
+		response := resultOf(http.ReadResponse(bufio.NewReader(conn), nil))(t)
+		if response.StatusCode == http.StatusOK && response.Close {
+			servedAndClosed++
+		} else if response.StatusCode == http.StatusOK {
+			open++
+		}
+	}
+	if open < 700 || servedAndClosed == 0 {
+		t.Errorf("%d connections were served and kept open, and %d were served and closed", open, servedAndClosed)
+	}
+	if renewed := metricOf(t, leader.ClientURL()+"/metrics", "etcd_debugging_lease_renewed_total"); int(renewed) < open+servedAndClosed {
+		t.Errorf("%d renewals succeeded, but the leader counted %v", open+servedAndClosed, renewed)
+	}
 }

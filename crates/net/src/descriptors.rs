@@ -5,6 +5,9 @@
 //!  limit = already open + executors + files and outgoing connections + peers + clients
 //! ```
 //!
+//! Connections between members may also borrow descriptors that clients do not use, because each
+//! forwarded lease renewal occupies a connection for a round trip.
+//!
 //! *Contract.* `reservedInternalFDNum` in `server/embed/etcd.go` of etcd v3.7. The Go runtime needs
 //! the same few descriptors on any machine; here each executor has its own.
 
@@ -12,7 +15,7 @@ use rustix::process::{Resource, getrlimit};
 use thiserror::Error;
 
 use crate::executors::cores;
-use crate::listener::Gate;
+use crate::gate::{Gate, Lender};
 
 /// The file descriptors of one runtime: its poller and a duplicate, a waker, and the signal pipe.
 const PER_EXECUTOR: usize = 4;
@@ -30,14 +33,13 @@ const PEER_CONNECTIONS_MIN: usize = 100;
 /// At or above this descriptor limit, peers and the member itself get more than the reserve.
 const HIGH_LIMIT: usize = 16_384;
 
-/// The maximum number of peer connections under a high descriptor limit. An etcd member opens one
-/// connection for each lease renewal that it forwards concurrently.
+/// The reserved descriptors for peer connections under a high descriptor limit.
 const PEER_CONNECTIONS_MAX: usize = 2_048;
 
 /// Further descriptors for files and outgoing connections under a high limit.
 const HEADROOM: usize = 512;
 
-/// The number of connections to one member for requests outside raft, under a low descriptor limit.
+/// The reserved connections to one member for requests outside raft, under a low descriptor limit.
 const CONNECTIONS_PER_PEER_MIN: usize = 24;
 
 /// The same number under a high descriptor limit.
@@ -45,6 +47,12 @@ const CONNECTIONS_PER_PEER_MAX: usize = 256;
 
 /// Connections to the peer ports that are reserved for raft: eight for each of eight other members.
 const RAFT_CONNECTIONS: usize = 64;
+
+/// The maximum number of descriptors that connections between members borrow from clients.
+const BORROWED_MAX: usize = 4_096;
+
+/// One in this many client descriptors is never lent, so that peers cannot lock out clients.
+const UNLENT_DIVISOR: usize = 8;
 
 /// The number of client connections that remain allowed however large the overhead is.
 const CLIENTS_MIN: usize = 16;
@@ -59,8 +67,7 @@ pub fn available() -> usize {
     limit().saturating_sub(overhead())
 }
 
-/// How many connections may be open to one member for requests outside raft. Each carries one
-/// forwarded lease renewal per round trip.
+/// How many connections may be open to one member for requests outside raft, without borrowing.
 pub fn connections_per_peer() -> usize {
     if limit() < HIGH_LIMIT { CONNECTIONS_PER_PEER_MIN } else { CONNECTIONS_PER_PEER_MAX }
 }
@@ -96,11 +103,18 @@ pub struct Gates {
     pub clients: Gate,
     /// The limit on connections from other members.
     pub peers: Gate,
-    /// The limit on peer connections with non-raft requests, so that they cannot starve raft.
+    /// The peer connections that may carry non-raft requests even if the peer port is nearly full.
     pub questions: Gate,
+    /// Lends the unused client descriptors to connections between members.
+    pub lender: Lender,
 }
 
 impl Gates {
+    /// Whether the remaining connections of the peer port must be kept for raft.
+    pub fn is_peer_port_nearly_full(&self) -> bool {
+        self.peers.places() < RAFT_CONNECTIONS
+    }
+
     /// Divides the descriptor limit. Must be called before the executors are started.
     pub fn from_descriptor_limit() -> Result<Self, TooFewDescriptors> {
         Self::of_limit(limit(), overhead())
@@ -118,7 +132,11 @@ impl Gates {
         // etcd starts under any limit above the reserve, so a few clients are always admitted.
         let clients = clients.saturating_sub(overhead).max(clients.min(CLIENTS_MIN));
         let questions = Gate::of(peers - RAFT_CONNECTIONS);
-        Ok(Self { clients: Gate::of(clients), peers: Gate::of(peers), questions })
+        let lent = BORROWED_MAX.min(clients - clients.div_ceil(UNLENT_DIVISOR));
+        let clients = Gate::of(clients);
+        let lender = clients.lend(lent);
+        let peers = Gate::borrowing(peers, Some(lender.clone()));
+        Ok(Self { clients, peers, questions, lender })
     }
 }
 
@@ -127,21 +145,21 @@ mod tests {
     use super::*;
 
     fn places(limit: usize, overhead: usize) -> Option<[usize; 3]> {
-        let Gates { clients, peers, questions } = Gates::of_limit(limit, overhead).ok()?;
+        let Gates { clients, peers, questions, .. } = Gates::of_limit(limit, overhead).ok()?;
         Some([clients.places(), peers.places(), questions.places()])
     }
 
     #[test]
     fn members_get_more_connections_under_a_high_limit() {
         assert_eq!(places(150, 0), None);
-        assert_eq!(places(1_024, 0), Some([874, 100, 36]));
-        assert_eq!(places(65_536, 0), Some([62_826, 2_048, 1_984]));
+        assert_eq!(places(1_024, 0), Some([874, 100 + 764, 36]));
+        assert_eq!(places(65_536, 0), Some([62_826, 2_048 + BORROWED_MAX, 1_984]));
     }
 
     #[test]
     fn clients_do_not_get_descriptors_that_are_in_use() {
-        assert_eq!(places(1_024, 300), Some([574, 100, 36]));
-        assert_eq!(places(170, 30), Some([CLIENTS_MIN, 100, 36]));
+        assert_eq!(places(1_024, 300), Some([574, 100 + 502, 36]));
+        assert_eq!(places(170, 30), Some([CLIENTS_MIN, 100 + 14, 36]));
         assert_eq!(places(151, 30), Some([1, 100, 36]));
     }
 

@@ -1,4 +1,4 @@
-//! Binds addresses and accepts connections, up to a limit.
+//! Binds addresses and accepts connections.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -10,7 +10,6 @@ use rustix::io::Errno;
 use rustix::net::sockopt::{set_ipv6_v6only, set_tcp_keepidle, set_tcp_keepintvl};
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket, UnixListener};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::stream::{RemoteAddress, Stream, timed_out};
 use crate::tls::{self, Refused, RemoteIdentity};
@@ -261,35 +260,6 @@ fn is_temporary(error: &io::Error) -> bool {
         || routing.contains(&errno)
         || protocol.contains(&errno)
         || platform::is_network_absent(error)
-}
-
-/// Limits the number of open connections of a listener.
-#[derive(Debug, Clone)]
-pub struct Gate(Arc<Semaphore>);
-
-impl Gate {
-    /// Creates a gate that admits `places` connections at a time.
-    pub fn of(places: usize) -> Self {
-        Self(Arc::new(Semaphore::new(places.min(Semaphore::MAX_PERMITS))))
-    }
-
-    /// Takes a permit if one is free.
-    pub fn try_enter(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.0).try_acquire_owned().ok()
-    }
-
-    /// How many permits are free.
-    pub fn places(&self) -> usize {
-        self.0.available_permits()
-    }
-
-    /// Waits for a permit, which is released when it is dropped.
-    pub async fn enter(&self) -> OwnedSemaphorePermit {
-        let Ok(permit) = Arc::clone(&self.0).acquire_owned().await else {
-            unreachable!("the semaphore is never closed");
-        };
-        permit
-    }
 }
 
 #[cfg(test)]

@@ -313,7 +313,7 @@ impl Caller {
         max: u64,
         within: Duration,
     ) -> Result<FullResponse, CallError> {
-        let address = self.pool.address(url);
+        let address = self.pool.address(url, &*self.dial);
         let exchange = address.request(self, call, max);
         // Box the future, so that it does not enlarge the futures of all callers.
         timeout(within, Box::pin(exchange)).await.unwrap_or(Err(CallError::Timeout(within)))

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use net::{Dialer, Dialled, Url};
+use net::{Dialer, Dialled, Lender, Url};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
@@ -18,12 +18,21 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub trait Dial: Send + Sync + 'static {
     /// Connects to `url`, with `reach` as the timeout for establishing the connection.
     fn dial<'a>(&'a self, url: &'a Url, reach: Duration) -> BoxFuture<'a, io::Result<Dialled>>;
+
+    /// The source of file descriptors for pooled connections beyond the reserved ones.
+    fn lender(&self) -> Option<Lender> {
+        None
+    }
 }
 
 /// The dialer's TLS client must be configured not to negotiate HTTP/2.
 impl Dial for Dialer {
     fn dial<'a>(&'a self, url: &'a Url, reach: Duration) -> BoxFuture<'a, io::Result<Dialled>> {
         Box::pin(Dialer::dial(self, url, reach))
+    }
+
+    fn lender(&self) -> Option<Lender> {
+        Dialer::lender(self)
     }
 }
 

@@ -74,9 +74,15 @@ pub const POST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an idle connection stays reusable. etcd closes it after [`CONNECTION_TIMEOUT`].
 pub(crate) const IDLE_MAX: Duration = Duration::from_millis(4_500);
 
-/// The maximum number of pooled connections to one address that are being dialed. A burst of
-/// requests must not delay the other member's heartbeats with hundreds of TLS handshakes.
+/// The maximum number of requests in progress over the pooled connections to one address.
+pub(crate) const REQUESTS_PER_ADDRESS_MAX: usize = 1_024;
+
+/// The maximum number of unfinished dials to one address that are younger than [`DIAL_PACING`]. A
+/// burst of requests must not delay the other member's heartbeats with hundreds of TLS handshakes.
 pub const DIALS_PER_ADDRESS_MAX: usize = 32;
+
+/// How long a dial may delay the next one, so that a pool also grows quickly on a slow link.
+pub const DIAL_PACING: Duration = Duration::from_millis(100);
 
 /// The maximum number of addresses in the connection pool.
 pub(crate) const ADDRESSES_MAX: usize = 1_024;

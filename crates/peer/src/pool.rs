@@ -6,16 +6,19 @@
 //!    Otherwise no request would be sent while dialing takes longer than clients wait.
 //! 3. A request is repeated on a new connection if a pooled connection fails or is slow. The first
 //!    response counts, because a slow connection may still be alive.
+//! 4. Idle connections are closed even without further requests, which returns the file descriptors
+//!    that they have borrowed from clients.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use net::Url;
+use net::{Gate, GatePermit, Lender, Url};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
-use tokio::time::{Instant, timeout};
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::call::{Call, CallError, Caller, Connection, FullResponse};
+use crate::dial::Dial;
 use crate::limits;
 
 /// The pooled connections to all other members.
@@ -25,43 +28,44 @@ pub(crate) struct ConnectionPool(Mutex<BTreeMap<String, Arc<AddressPool>>>);
 /// The pooled connections to one address.
 pub(crate) struct AddressPool {
     url: Url,
-    /// Queues the requests, so that new ones do not take the connections that older ones wait for.
-    requests: Semaphore,
+    requests: Gate,
     /// One slot for each connection that is being dialed, in use or idle.
-    slots: Arc<Semaphore>,
-    dials: Arc<Semaphore>,
+    slots: Gate,
+    dials: Gate,
     idle: Mutex<Vec<(PooledConnection, Instant)>>,
-    returned: Notify,
+    /// One permit for each connection added to `idle`. It serves waiting requests in order.
+    returned: Semaphore,
 }
 
 struct PooledConnection {
     connection: Connection,
-    slot: OwnedSemaphorePermit,
+    slot: GatePermit,
 }
 
 impl ConnectionPool {
-    pub(crate) fn address(&self, url: &Url) -> Arc<AddressPool> {
+    pub(crate) fn address(&self, url: &Url, dial: &dyn Dial) -> Arc<AddressPool> {
         let mut addresses = self.0.lock();
         if addresses.len() >= limits::ADDRESSES_MAX {
             // Most entries are for former members. Running requests keep their own reference.
             addresses.clear();
         }
-        let address = || Arc::new(AddressPool::new(url));
+        let address = || AddressPool::start(url, dial.lender());
         Arc::clone(addresses.entry(url.to_string()).or_insert_with(address))
     }
 }
 
 impl AddressPool {
-    fn new(url: &Url) -> Self {
-        let connections_max = net::descriptors::connections_per_peer();
-        Self {
+    fn start(url: &Url, lender: Option<Lender>) -> Arc<Self> {
+        let pool = Arc::new(Self {
             url: url.clone(),
-            requests: Semaphore::new(connections_max),
-            slots: Arc::new(Semaphore::new(connections_max)),
-            dials: Arc::new(Semaphore::new(limits::DIALS_PER_ADDRESS_MAX)),
+            requests: Gate::of(limits::REQUESTS_PER_ADDRESS_MAX),
+            slots: Gate::borrowing(net::descriptors::connections_per_peer(), lender),
+            dials: Gate::of(limits::DIALS_PER_ADDRESS_MAX),
             idle: Mutex::default(),
-            returned: Notify::new(),
-        }
+            returned: Semaphore::new(0),
+        });
+        tokio::spawn(close_expired_periodically(Arc::downgrade(&pool)));
+        pool
     }
 
     /// Sends a request over the first available connection, and reads a response of at most `max`
@@ -72,9 +76,8 @@ impl AddressPool {
         call: Call,
         max: u64,
     ) -> Result<FullResponse, CallError> {
-        // The semaphore is never closed.
-        let _turn = self.requests.acquire().await;
-        let dial = async { self.dial(caller, acquire(&self.slots).await).await };
+        let _turn = self.requests.enter().await;
+        let dial = async { self.dial(caller, self.slots.enter().await).await };
         let pooled = tokio::select! {
             biased;
             pooled = self.wait_for_idle() => pooled,
@@ -98,7 +101,7 @@ impl AddressPool {
         let outcome = timeout(caller.dial_timeout, &mut first).await;
         // Without a free slot, the new connection replaces the slow one.
         if outcome.is_err()
-            && let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned()
+            && let Some(slot) = self.slots.try_enter()
         {
             let response = tokio::select! {
                 biased;
@@ -131,18 +134,23 @@ impl AddressPool {
     async fn dial(
         self: &Arc<Self>,
         caller: &Caller,
-        slot: OwnedSemaphorePermit,
+        slot: GatePermit,
     ) -> Result<PooledConnection, CallError> {
-        let permit = acquire(&self.dials).await;
+        let permit = self.dials.enter().await;
         let (sender, receiver) = oneshot::channel();
         let (pool, caller) = (Arc::clone(self), caller.clone());
         tokio::spawn(async move {
-            let dialed = caller.connect(&pool.url).await;
+            let mut connect = std::pin::pin!(caller.connect(&pool.url));
+            let finished = timeout(limits::DIAL_PACING, &mut connect).await;
+            drop(permit);
+            let dialed = match finished {
+                Ok(dialed) => dialed,
+                Err(_) => connect.await,
+            };
             let dialed = dialed.map(|connection| PooledConnection { connection, slot });
             if let Err(Ok(unused)) = sender.send(dialed) {
                 pool.put(unused);
             }
-            drop(permit);
         });
         receiver.await.map_err(|_| CallError::Dial {
             url: self.url.to_string(),
@@ -150,34 +158,40 @@ impl AddressPool {
         })?
     }
 
+    /// Waits for an idle connection, and takes the most recently used one.
     async fn wait_for_idle(&self) -> PooledConnection {
         loop {
-            // Register first, so that no connection is returned unnoticed.
-            let mut returned = std::pin::pin!(self.returned.notified());
-            returned.as_mut().enable();
-            match self.take() {
-                Some(pooled) => return pooled,
-                None => returned.await,
+            self.returned.acquire().await.expect("the semaphore is never closed").forget();
+            let idle = self.idle.lock().pop();
+            if let Some((pooled, _)) = idle.filter(is_usable) {
+                return pooled;
             }
         }
-    }
-
-    /// Takes the most recently used connection, after discarding closed and expired connections.
-    fn take(&self) -> Option<PooledConnection> {
-        let (mut idle, now) = (self.idle.lock(), Instant::now());
-        idle.retain(|(pooled, since)| {
-            pooled.connection.is_open() && now - *since < limits::IDLE_MAX
-        });
-        idle.pop().map(|(pooled, _)| pooled)
     }
 
     /// Adds a connection that has no request in progress.
     fn put(&self, pooled: PooledConnection) {
         self.idle.lock().push((pooled, Instant::now()));
-        self.returned.notify_one();
+        self.returned.add_permits(1);
+    }
+
+    fn close_expired(&self) {
+        let mut idle = self.idle.lock();
+        let before = idle.len();
+        idle.retain(is_usable);
+        self.returned.forget_permits(before - idle.len());
     }
 }
 
-async fn acquire(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
-    Arc::clone(semaphore).acquire_owned().await.expect("the pool never closes its semaphores")
+fn is_usable((pooled, idle_since): &(PooledConnection, Instant)) -> bool {
+    pooled.connection.is_open() && idle_since.elapsed() < limits::IDLE_MAX
+}
+
+/// Runs until the pool is dropped.
+async fn close_expired_periodically(pool: Weak<AddressPool>) {
+    loop {
+        sleep(limits::IDLE_MAX / 2).await;
+        let Some(pool) = pool.upgrade() else { return };
+        pool.close_expired();
+    }
 }

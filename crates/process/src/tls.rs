@@ -7,13 +7,14 @@
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use config::Config;
 use net::tls::{
     Algorithms, Client, HANDSHAKES_MAX, Note, Refused, Report, SelfMade, Server, Settings,
     TlsError, Version, check_ciphers,
 };
-use net::{Dialer, Gate, Gates, Listener, Proxies, RemoteAddress, Url};
+use net::{Dialer, Gate, Gates, Lender, Listener, Proxies, RemoteAddress, Url};
 use peer::Dial;
 use telemetry::log::{self, Level};
 
@@ -21,6 +22,10 @@ use crate::ports::{Port, PortError};
 
 /// The ALPN protocols offered to clients.
 const CLIENT_PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
+
+/// How long a handshake on the peer port may continue after it has exceeded the limit. Followers
+/// retry immediately, so on a slow link their handshakes would otherwise cancel each other.
+const PEER_HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 /// The TLS state of a member's ports and outgoing connections. A port's server is `None` if the
 /// port has no certificate or does not use TLS.
@@ -34,6 +39,7 @@ pub struct Tls {
     client: Settings,
     algorithms: Algorithms,
     report: Report,
+    lender: Lender,
 }
 
 /// The kind of port that a connection arrived at.
@@ -65,19 +71,21 @@ impl Tls {
             (is_asked && !settings.is_empty())
                 .then(|| Server::new(settings, &algorithms, protocols, handshakes, &report))
                 .transpose()
-                .map(|server| server.map(Arc::new))
                 .map_err(text)
         };
         // Members always speak HTTP/1.1, so the peer port offers no ALPN protocols.
         let asked = is_asked(&[&config.listen_peer_urls]);
-        let peers = server(&peer, &[], handshakes(&gates.peers), asked)?;
+        let peers = server(&peer, &[], handshakes(&gates.peers), asked)?
+            .map(|server| Arc::new(server.with_grace_period(PEER_HANDSHAKE_GRACE_PERIOD)));
         let urls = [&config.listen_client_urls, &config.listen_client_http_urls];
         let serving = Settings { checks_client_address: false, ..client.clone() };
         let clients =
             server(&serving, &CLIENT_PROTOCOLS, handshakes(&gates.clients), is_asked(&urls))?;
         let asked = is_asked(&[&config.listen_metrics_urls]);
         let metrics = server(&client, &CLIENT_PROTOCOLS, handshakes(&gates.clients), asked)?;
-        Ok(Self { peers, clients, metrics, peer, client, algorithms, report })
+        let (clients, metrics) = (clients.map(Arc::new), metrics.map(Arc::new));
+        let lender = gates.lender.clone();
+        Ok(Self { peers, clients, metrics, peer, client, algorithms, report, lender })
     }
 
     /// The dialer for the members' client ports, offering these ALPN protocols. Like etcd, it uses
@@ -97,7 +105,8 @@ impl Tls {
         // Members always speak HTTP/1.1, so no ALPN protocol is offered.
         let client = Client::new(&settings, &self.algorithms, &[], &self.report)
             .map_err(|error| error.to_string())?;
-        let dialer = Dialer::new(Arc::new(client), local_address(config));
+        let dialer =
+            Dialer::new(Arc::new(client), local_address(config)).with_lender(self.lender.clone());
         Ok(Arc::new(dialer.with_proxies(Proxies::of_environment())))
     }
 

@@ -12,13 +12,15 @@
 //!    requests.
 //! 2. A connection is closed if the peer stops reading, or if it is idle for `--raft-read-timeout`.
 //!    etcd does the same, because its members keep unused connections open.
-//! 3. Connections without raft traffic cannot use up the slots that raft connections need.
+//! 3. Connections without raft traffic cannot use up the slots that raft connections need. When
+//!    the port is nearly full, only a reserved number of them stay open.
 //!
 //! *Contract.* `server/embed/etcd.go` and `server/etcdserver/api/etcdhttp/peer.go` of etcd v3.7.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use grpc::plain::response::{self, JSON};
 use http::{HeaderValue, Response, StatusCode, header};
@@ -28,14 +30,14 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use net::{Gate, Listener, RemoteAddress, Stream};
+use net::{GatePermit, Gates, Listener, RemoteAddress, Stream};
 use node::join::Status;
 use parking_lot::Mutex;
 use peer::client::{JOIN_STATUS_PATH, RENEWAL_PATH};
 use peer::{BoxFuture, ConnectionTimeouts, Transport, WriteDeadline};
 use process::Acceptor;
 use telemetry::log;
-use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
+use tokio::sync::{Notify, oneshot};
 
 use crate::api::Api;
 use crate::auth::Origin;
@@ -44,6 +46,9 @@ use crate::pipeline::Pipeline;
 
 /// The maximum size of a request's headers.
 const HEAD_BYTES_MAX: usize = 64 << 10;
+
+/// How long a lease request may occupy a connection slot that is reserved for raft.
+const RESERVED_SLOT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The state that all peer connections share.
 pub(crate) struct PeerPort {
@@ -54,8 +59,7 @@ pub(crate) struct PeerPort {
     join_status: Mutex<Option<String>>,
     /// Whether a raft request has arrived before the member has started.
     has_raft_traffic: AtomicBool,
-    /// Limits the number of connections that carry requests other than raft traffic.
-    other_requests: Gate,
+    gates: Gates,
     timeouts: ConnectionTimeouts,
 }
 
@@ -67,13 +71,13 @@ struct Opened {
 }
 
 impl PeerPort {
-    pub(crate) fn new(other_requests: Gate, timeouts: ConnectionTimeouts) -> Self {
+    pub(crate) fn new(gates: Gates, timeouts: ConnectionTimeouts) -> Self {
         Self {
             member: OnceLock::new(),
             reports_version: AtomicBool::new(false),
             join_status: Mutex::new(None),
             has_raft_traffic: AtomicBool::new(false),
-            other_requests,
+            gates,
             timeouts,
         }
     }
@@ -120,8 +124,7 @@ impl PeerPort {
     }
 
     async fn serve(self: Arc<Self>, mut stream: Stream, peer: RemoteAddress) {
-        // The first non-raft request acquires this permit, and the connection holds it until it
-        // closes.
+        // A non-raft request may acquire this permit, which the connection holds until it closes.
         let permit = Arc::new(OnceLock::new());
         let abandoned = Arc::new(Notify::new());
         let service = service_fn(|request| {
@@ -155,7 +158,7 @@ impl PeerPort {
         self: &Arc<Self>,
         request: Request<Incoming>,
         peer: RemoteAddress,
-        permit: Arc<OnceLock<OwnedSemaphorePermit>>,
+        permit: Arc<OnceLock<GatePermit>>,
     ) -> BoxFuture<'static, Response<Body>> {
         let (port, is_renewal) = (Arc::clone(self), request.uri().path() == RENEWAL_PATH);
         let response = Box::pin(async move { port.respond(request, peer, &permit).await });
@@ -171,7 +174,7 @@ impl PeerPort {
         &self,
         request: Request<Incoming>,
         peer: RemoteAddress,
-        permit: &OnceLock<OwnedSemaphorePermit>,
+        permit: &OnceLock<GatePermit>,
     ) -> Response<Body> {
         if request.uri().path() == JOIN_STATUS_PATH
             && let Some(json) = self.join_status.lock().clone()
@@ -191,27 +194,38 @@ impl PeerPort {
                 transport.serve(request).await.map(Either::Left)
             }
             _ => {
-                if permit.get().is_none() {
-                    let Some(taken) = self.other_requests.try_enter() else { return busy() };
-                    // Requests on one connection are sequential, so the cell is still empty.
-                    drop(permit.set(taken));
-                }
+                let is_lease_request = request.uri().path().starts_with(RENEWAL_PATH);
                 // A peer's certificate must not authenticate a user.
-                let origin = Origin::new(peer, None);
-                plain::serve_peer(pipeline, probes, origin, request.map(grpc::Source::from))
-                    .await
-                    .map(Either::Right)
+                let (origin, request) = (Origin::new(peer, None), request.map(grpc::Source::from));
+                let response = plain::serve_peer(pipeline, probes, origin, request);
+                if self.may_stay_open(permit) {
+                    return response.await.map(Either::Right);
+                }
+                // Serving a lease request costs no more than refusing it, and it is safe to repeat.
+                if is_lease_request
+                    && let Ok(response) =
+                        tokio::time::timeout(RESERVED_SLOT_TIMEOUT, response).await
+                {
+                    return closing(response);
+                }
+                busy()
             }
         }
+    }
+
+    /// Whether a connection with a non-raft request leaves enough slots for raft.
+    fn may_stay_open(&self, permit: &OnceLock<GatePermit>) -> bool {
+        permit.get().is_some()
+            || self.gates.questions.try_enter().is_some_and(|taken| permit.set(taken).is_ok())
+            || !self.gates.is_peer_port_nearly_full()
     }
 }
 
 /// A 503 response that closes the connection, so that the peer retries on a new connection.
 fn busy() -> Response<Body> {
-    let mut refusal = Response::new(Either::Right(grpc::Body::Empty));
+    let mut refusal = Response::new(grpc::Body::Empty);
     *refusal.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
-    refusal.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-    refusal
+    closing(refusal)
 }
 
 /// The `/version` response of a member that has not opened its data directory yet.
@@ -222,9 +236,13 @@ fn early_version() -> Response<Body> {
 
 /// A JSON response that closes the connection, which holds no permit for non-raft traffic.
 fn closing_json(json: String) -> Response<Body> {
-    let mut response = response::with_type(JSON, json).map(Either::Right);
+    closing(response::with_type(JSON, json))
+}
+
+/// Makes a response close its connection.
+fn closing(mut response: Response<grpc::Body>) -> Response<Body> {
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-    response
+    response.map(Either::Right)
 }
 
 /// The body of a response to another member, from the raft transport or from a plain HTTP handler.

@@ -177,7 +177,7 @@ impl Prepared {
         let (failed, failures) = mpsc::channel(1);
         let peer_executors =
             Arc::new(Executors::start_named("peer", 1).map_err(classify(StartError::System))?);
-        let peer_port = Arc::new(PeerPort::new(gates.questions, startup::peer_timeouts(config)));
+        let peer_port = Arc::new(PeerPort::new(gates.clone(), startup::peer_timeouts(config)));
         let peer_addresses = peers.iter().map(|peer| peer.address().to_owned()).collect();
         let executors = Arc::clone(&peer_executors);
         let acceptor = process::Acceptor { gate: gates.peers, executors, endpoint: Endpoint::Peer };

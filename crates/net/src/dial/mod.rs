@@ -25,6 +25,7 @@ use tokio::net::UnixStream;
 pub use proxy::{Forwarder, Proxies};
 use proxy::{Kind, Proxy};
 
+use crate::gate::Lender;
 use crate::stream::Stream;
 use crate::tls::Client;
 use crate::url::Url;
@@ -42,6 +43,7 @@ pub struct Dialer {
     client: Arc<Client>,
     local: Option<IpAddr>,
     proxies: Arc<Proxies>,
+    lender: Option<Lender>,
 }
 
 /// An open outgoing connection.
@@ -56,7 +58,17 @@ pub struct Dialled {
 impl Dialer {
     /// Creates a dialer that uses the certificates of `client` and binds to `local`, if given.
     pub fn new(client: Arc<Client>, local: Option<IpAddr>) -> Self {
-        Self { client, local, proxies: Arc::default() }
+        Self { client, local, proxies: Arc::default(), lender: None }
+    }
+
+    /// Lets connection pools that use this dialer borrow file descriptors from `lender`.
+    pub fn with_lender(self, lender: Lender) -> Self {
+        Self { lender: Some(lender), ..self }
+    }
+
+    /// The lender that [`Self::with_lender`] has set.
+    pub fn lender(&self) -> Option<Lender> {
+        self.lender.clone()
     }
 
     /// Makes the dialer connect through `proxies`.

@@ -16,7 +16,7 @@
 //!    While the CA file is invalid, the previous CAs remain trusted.
 //! 3. A handshake times out after [`HANDSHAKE_TIMEOUT`], and at most [`HANDSHAKES_MAX`] run at once
 //!    on one kind of port. One more cancels the oldest, so that clients which only open connections
-//!    cannot delay others.
+//!    cannot delay others. [`Server::with_grace_period`] delays that cancellation.
 //!
 //! *Absent.* Logging: callers log [`Note`] and [`Refused`]. Session resumption. Cipher suites
 //! without forward secrecy or authenticated encryption, which rustls does not have.

@@ -35,6 +35,7 @@ pub struct Server {
     protocols: Vec<Vec<u8>>,
     config: Derived<ServerConfig>,
     handshakes: Handshakes,
+    grace_period: Option<Duration>,
     pub(super) handshake_timeout: Duration,
 }
 
@@ -78,6 +79,7 @@ impl Server {
             protocols: protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect(),
             config: Derived::new(),
             handshakes: Handshakes::new(handshakes_max),
+            grace_period: None,
             handshake_timeout: HANDSHAKE_TIMEOUT,
         };
         server.config()?;
@@ -109,6 +111,11 @@ impl Server {
         Ok(config)
     }
 
+    /// Lets a handshake that exceeds the limit continue for this long before it is cancelled.
+    pub fn with_grace_period(self, grace_period: Duration) -> Self {
+        Self { grace_period: Some(grace_period), ..self }
+    }
+
     /// Performs the handshake, with a timeout, and checks the client's identity.
     pub async fn accept(
         &self,
@@ -116,11 +123,17 @@ impl Server {
         peer: RemoteAddress,
     ) -> Result<(Stream, RemoteIdentity), Refused> {
         let mut slot = self.handshakes.enter();
+        let cancelled = async {
+            slot.lost().await;
+            if let Some(grace_period) = self.grace_period {
+                tokio::time::sleep(grace_period).await;
+            }
+        };
         let handshake = timeout(self.handshake_timeout, self.handshake(stream));
         let (stream, server_name) = tokio::select! {
             // Poll the slot first, so that a cancelled handshake computes no more signatures.
             biased;
-            () = slot.lost() => return Err(Refused::new("too many TLS handshakes are in progress")),
+            () = cancelled => return Err(Refused::new("too many TLS handshakes are in progress")),
             result = handshake => result.unwrap_or_else(|_| Err(Refused::new("i/o timeout")))?,
         };
         // Release the slot: the remaining checks may be slow, and the handshake is complete.

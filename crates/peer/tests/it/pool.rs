@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use net::{Dialled, Stream, Url};
+use net::{Dialled, Gate, Lender, Stream, Url};
 use peer::client::{Client, ClientError};
 use peer::{BoxFuture, Dial, limits};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -21,7 +21,7 @@ type PendingDial = oneshot::Sender<UnixStream>;
 type Request = JoinHandle<Result<bool, ClientError>>;
 
 /// A dialer whose attempts complete when the test accepts them.
-struct ManualDial(mpsc::Sender<PendingDial>);
+struct ManualDial(mpsc::Sender<PendingDial>, Option<Lender>);
 
 impl Dial for ManualDial {
     fn dial<'a>(&'a self, _: &'a Url, _: Duration) -> BoxFuture<'a, io::Result<Dialled>> {
@@ -32,6 +32,10 @@ impl Dial for ManualDial {
             Ok(Dialled { stream, forwarder: None })
         })
     }
+
+    fn lender(&self) -> Option<Lender> {
+        self.1.clone()
+    }
 }
 
 struct Fixture {
@@ -41,8 +45,12 @@ struct Fixture {
 
 impl Fixture {
     fn new(dial_timeout: Duration) -> Self {
+        Self::with_lender(dial_timeout, None)
+    }
+
+    fn with_lender(dial_timeout: Duration, lender: Option<Lender>) -> Self {
         let (sender, dials) = mpsc::channel(1_024);
-        Self { client: Client::new(Arc::new(ManualDial(sender)), dial_timeout), dials }
+        Self { client: Client::new(Arc::new(ManualDial(sender, lender)), dial_timeout), dials }
     }
 
     fn request(&self) -> Request {
@@ -145,18 +153,23 @@ async fn a_request_is_repeated_if_its_pooled_connection_closes() {
 }
 
 #[tokio::test]
-async fn dials_and_connections_are_bounded() {
-    let connections_max = net::descriptors::connections_per_peer();
-    let mut fixture = Fixture::new(LONG);
+async fn slow_dials_do_not_block_others_and_connections_are_bounded() {
+    let connections_max = net::descriptors::connections_per_peer() + 50;
+    let mut fixture = Fixture::with_lender(LONG, Some(Gate::of(100).lend(50)));
     let _requests: Vec<Request> = (0..2 * connections_max).map(|_| fixture.request()).collect();
-    let mut servers = Vec::new();
-    while servers.len() < connections_max {
-        let mut dials = Vec::new();
-        for _ in 0..limits::DIALS_PER_ADDRESS_MAX.min(connections_max - servers.len()) {
-            dials.push(fixture.next_dial().await);
-        }
-        assert!(timeout(SHORT, fixture.dials.recv()).await.is_err(), "too many dials");
-        servers.extend(dials.into_iter().map(accept));
+    let mut dials = vec![fixture.next_dial().await];
+    assert!(fixture.dials.len() < limits::DIALS_PER_ADDRESS_MAX, "too many dials at once");
+    while dials.len() < connections_max {
+        dials.push(fixture.next_dial().await);
     }
-    assert!(timeout(SHORT, fixture.dials.recv()).await.is_err(), "too many connections");
+    let extra = timeout(2 * limits::DIAL_PACING, fixture.dials.recv()).await;
+    assert!(extra.is_err(), "too many connections");
+}
+
+#[tokio::test]
+async fn idle_connections_return_their_borrowed_descriptors() {
+    let clients = Gate::of(1);
+    let mut fixture = Fixture::with_lender(LONG, Some(clients.lend(1)));
+    let _servers = fixture.fill(net::descriptors::connections_per_peer() + 1).await;
+    timeout(LONG, clients.enter()).await.expect("the descriptor is returned");
 }

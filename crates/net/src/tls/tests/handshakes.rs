@@ -243,3 +243,15 @@ async fn a_displaced_handshake_does_not_continue() {
         assert_eq!(refused.text, "too many TLS handshakes are in progress");
     }
 }
+
+#[tokio::test]
+async fn a_displaced_handshake_may_finish_within_the_grace_period() {
+    let pki = Pki::new();
+    let settings = pki.settings("good");
+    let server = Server::new(&settings, &any(), &[], 1, &pki.report()).expect("settings");
+    let server = server.with_grace_period(Duration::from_secs(60));
+    let client = pki.client(&settings);
+    let connect = || handshake(&server, &client, "127.0.0.1");
+    let (first, second, third) = tokio::join!(connect(), connect(), connect());
+    assert!(first.is_served() && second.is_served() && third.is_served());
+}

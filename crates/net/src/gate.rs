@@ -1,0 +1,127 @@
+//! Limits the number of open connections.
+//!
+//! A gate has its own permits. When they are all taken, it may borrow the unused permits of another
+//! gate. A borrowed permit goes back to the lender when its connection closes.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Limits the number of open connections of one kind. Clones share their permits.
+#[derive(Debug, Clone)]
+pub struct Gate {
+    own: Arc<Semaphore>,
+    lender: Option<Lender>,
+}
+
+/// Lends the unused permits of a [`Gate`] to other gates. Clones share their limit.
+#[derive(Debug, Clone)]
+pub struct Lender {
+    permits: Arc<Semaphore>,
+    /// Limits the number of permits that are lent at once.
+    loans: Arc<Semaphore>,
+}
+
+/// The permission for one connection, which is released when it is dropped.
+#[derive(Debug)]
+pub struct GatePermit {
+    _permit: OwnedSemaphorePermit,
+    _loan: Option<OwnedSemaphorePermit>,
+}
+
+impl Gate {
+    /// Creates a gate that admits `places` connections at a time.
+    pub fn of(places: usize) -> Self {
+        Self::borrowing(places, None)
+    }
+
+    /// Creates a gate with `places` permits of its own, which borrows further ones from `lender`.
+    pub fn borrowing(places: usize, lender: Option<Lender>) -> Self {
+        Self { own: semaphore(places), lender }
+    }
+
+    /// Offers up to `max` of this gate's own permits to other gates.
+    pub fn lend(&self, max: usize) -> Lender {
+        Lender { permits: Arc::clone(&self.own), loans: semaphore(max) }
+    }
+
+    /// Takes a permit if one is free.
+    pub fn try_enter(&self) -> Option<GatePermit> {
+        if let Some(permit) = try_acquire(&self.own) {
+            return Some(GatePermit { _permit: permit, _loan: None });
+        }
+        let lender = self.lender.as_ref()?;
+        let loan = try_acquire(&lender.loans)?;
+        Some(GatePermit { _permit: try_acquire(&lender.permits)?, _loan: Some(loan) })
+    }
+
+    /// How many permits are free, including those that can be borrowed.
+    pub fn places(&self) -> usize {
+        let borrowable = self.lender.as_ref().map_or(0, |lender| {
+            lender.loans.available_permits().min(lender.permits.available_permits())
+        });
+        self.own.available_permits() + borrowable
+    }
+
+    /// Waits for a permit.
+    pub async fn enter(&self) -> GatePermit {
+        let borrow = async {
+            let lender = self.lender.as_ref()?;
+            let loan = acquire(&lender.loans).await;
+            Some(GatePermit { _permit: acquire(&lender.permits).await, _loan: Some(loan) })
+        };
+        tokio::select! {
+            biased;
+            permit = acquire(&self.own) => GatePermit { _permit: permit, _loan: None },
+            Some(borrowed) = borrow => borrowed,
+        }
+    }
+}
+
+fn semaphore(permits: usize) -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)))
+}
+
+fn try_acquire(semaphore: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+    Arc::clone(semaphore).try_acquire_owned().ok()
+}
+
+async fn acquire(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+    Arc::clone(semaphore).acquire_owned().await.expect("a gate never closes its semaphores")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fill(gate: &Gate) -> Vec<GatePermit> {
+        std::iter::from_fn(|| gate.try_enter()).collect()
+    }
+
+    #[tokio::test]
+    async fn a_gate_borrows_only_what_it_needs_up_to_the_limit() {
+        let clients = Gate::of(10);
+        let peers = Gate::borrowing(1, Some(clients.lend(7)));
+        let _own = peers.enter().await;
+        assert_eq!((clients.places(), peers.places()), (10, 7));
+        let borrowed = fill(&peers);
+        assert_eq!((borrowed.len(), clients.places(), peers.places()), (7, 3, 0));
+        drop(borrowed);
+        assert_eq!((clients.places(), peers.places()), (10, 7));
+    }
+
+    #[tokio::test]
+    async fn a_waiting_connection_gets_the_first_permit_of_either_gate() {
+        for released in 0..2 {
+            let clients = Gate::of(1);
+            let peers = Gate::borrowing(1, Some(clients.lend(1)));
+            let mut held = [fill(&clients), fill(&peers)];
+            let waiting = tokio::spawn(async move { peers.enter().await });
+            tokio::task::yield_now().await;
+            assert!(!waiting.is_finished());
+            held[released].clear();
+            let _permit = waiting.await.unwrap();
+            assert_eq!(clients.places(), 0);
+        }
+    }
+}
