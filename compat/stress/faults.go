@@ -25,19 +25,25 @@ func stalledDisk(r *run, c condition) { r.delaySyncs(c, harness.Stalled) }
 // a lease, and keeps a restart well below hangTimeout.
 const slowRestartMax = 20 * time.Second
 
-// delaySyncs keeps a disk slow until the end of a planned restart that is in progress. etcd exits 7 s after the signal,
-// so otherwise only Quorate would restart on the slow disk. A stalled disk would never let the restart end.
+// delaySyncs keeps a disk slow until the end of a planned restart that is in progress or overdue. etcd exits 7 s after
+// the signal, so otherwise only Quorate would restart on the slow disk. A stalled disk would never let the restart end.
 func (r *run) delaySyncs(c condition, delay time.Duration) {
 	r.onEach(c.target, func(m *harness.Member) {
 		r.mustSucceed("slowing a disk", r.disks[m].SetSyncTime(delay))
 		sleep(r.ctx, c.duration)
 		if delay != harness.Stalled {
-			end := r.now() + slowRestartMax
-			for r.inPlannedRestart.Load() == m && r.now() < end && sleep(r.ctx, retryInterval) {
+			ended := r.now()
+			for r.isRestartPending(m, ended) && r.now() < ended+slowRestartMax && sleep(r.ctx, retryInterval) {
 			}
 		}
 		r.mustSucceed("restoring a disk", r.disks[m].SetSyncTime(0))
 	})
+}
+
+// isRestartPending reports whether a planned restart of m is in progress, or was scheduled before the given time.
+func (r *run) isRestartPending(m *harness.Member, before time.Duration) bool {
+	due, isScheduled := r.restartsDue.Load(m)
+	return r.inPlannedRestart.Load() == m || isScheduled && due.(time.Duration) < before
 }
 
 func slowLinks(r *run, c condition) {
@@ -138,7 +144,7 @@ const returnGap = 3500 * time.Millisecond
 func loseQuorum(remove removal) func(*run, condition) {
 	return func(r *run, c condition) {
 		r.roles.fixing.Lock()
-		first := r.byLastLeadership()[0]
+		first, transfersBefore := r.byLastLeadership()[0], r.countTransfers()
 		// The pause counts from the signal, however long the first member takes to exit.
 		removed := make(chan func(), 1)
 		go func() { removed <- remove(r, first) }()
@@ -147,6 +153,7 @@ func loseQuorum(remove removal) func(*run, condition) {
 		release := r.roles.fix([]*harness.Member{first, others[1], others[0]}, true)
 		defer release()
 		r.roles.fixing.Unlock()
+		r.stoppedSuccessor.Store(c.amount > 0 && r.countTransfers() > transfersBefore)
 		restoreSecond := remove(r, others[0])
 		restoreFirst := <-removed
 		sleep(r.ctx, c.duration)
@@ -161,11 +168,16 @@ func loseQuorum(remove removal) func(*run, condition) {
 func rollingRestart(r *run, _ condition) {
 	r.isRestarting.Store(true)
 	defer r.isRestarting.Store(false)
-	next := r.now()
-	for _, m := range slices.Backward(r.byRole()) {
+	next, members := r.now(), r.byRole()
+	slices.Reverse(members)
+	for i, m := range members {
+		r.restartsDue.Store(m, next+time.Duration(i)*stopInterval)
+	}
+	for _, m := range members {
 		sleep(r.ctx, next-r.now())
 		next = r.now() + stopInterval
 		r.restartGracefully(m)
+		r.restartsDue.Delete(m)
 	}
 }
 

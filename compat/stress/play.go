@@ -33,6 +33,10 @@ type run struct {
 	neverRestarted *harness.Member
 	// inPlannedRestart is the member that has received SIGTERM and does not serve again yet.
 	inPlannedRestart atomic.Pointer[harness.Member]
+	// restartsDue maps each member that a rolling restart has yet to finish to the time at which its turn is scheduled.
+	restartsDue sync.Map
+	// stoppedSuccessor is set if a loss of the quorum has stopped the member to which the first had transferred leadership.
+	stoppedSuccessor atomic.Bool
 
 	ctx, sending        context.Context // ctx ends the whole run; sending ends only the fixed-rate loops
 	cancel, stopSending context.CancelFunc
@@ -108,6 +112,10 @@ func (r *run) play(e episode) {
 	if e.slowsLeaderDisk() {
 		// Decision 007 asks for one transfer to a member with a faster disk.
 		terms -= min(transferred, terms, 1)
+	}
+	if r.stoppedSuccessor.Swap(false) && transferred >= 2 {
+		// etcd transfers seconds later, so its second signal reaches a follower, which has no leadership to pass on.
+		terms = max(terms-1, 0)
 	}
 	tally.raise(elections, terms)
 	for gap := range r.lastProgress {
