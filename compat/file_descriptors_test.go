@@ -121,6 +121,7 @@ func TestDescriptorsInUse(t *testing.T) {
 			t.Fatalf("the member accepts no more connections with %d open descriptors", open())
 		}
 	}
+	waitLogged(t, m, "connection limit reached")
 	// Each raft snapshot needs a descriptor.
 	for range 100 {
 		put()

@@ -5,13 +5,15 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// Limits the number of open connections of one kind. Clones share their permits.
 #[derive(Debug, Clone)]
 pub struct Gate {
     own: Arc<Semaphore>,
     lender: Option<Lender>,
+    /// Has one receiver for each task in [`Self::enter`].
+    waiters: watch::Sender<()>,
 }
 
 /// Lends the unused permits of a [`Gate`] to other gates. Clones share their limit.
@@ -20,13 +22,22 @@ pub struct Lender {
     permits: Arc<Semaphore>,
     /// Limits the number of permits that are lent at once.
     loans: Arc<Semaphore>,
+    /// The waiters of the lending gate.
+    waiters: watch::Sender<()>,
 }
 
 /// The permission for one connection, which is released when it is dropped.
 #[derive(Debug)]
 pub struct GatePermit {
     _permit: OwnedSemaphorePermit,
-    _loan: Option<OwnedSemaphorePermit>,
+    loan: Option<OwnedSemaphorePermit>,
+}
+
+impl GatePermit {
+    /// Whether the permit belongs to the gate's lender.
+    pub fn is_borrowed(&self) -> bool {
+        self.loan.is_some()
+    }
 }
 
 impl Gate {
@@ -37,22 +48,33 @@ impl Gate {
 
     /// Creates a gate with `places` permits of its own, which borrows further ones from `lender`.
     pub fn borrowing(places: usize, lender: Option<Lender>) -> Self {
-        Self { own: semaphore(places), lender }
+        Self { own: semaphore(places), lender, waiters: watch::Sender::new(()) }
     }
 
     /// Offers up to `max` of this gate's own permits to other gates.
     pub fn lend(&self, max: usize) -> Lender {
-        Lender { permits: Arc::clone(&self.own), loans: semaphore(max) }
+        Lender {
+            permits: Arc::clone(&self.own),
+            loans: semaphore(max),
+            waiters: self.waiters.clone(),
+        }
+    }
+
+    /// Whether the lending gate has run out of permits, and a task is waiting for one there.
+    pub fn is_lender_waiting(&self) -> bool {
+        self.lender.as_ref().is_some_and(|lender| {
+            lender.permits.available_permits() == 0 && lender.waiters.receiver_count() > 0
+        })
     }
 
     /// Takes a permit if one is free.
     pub fn try_enter(&self) -> Option<GatePermit> {
         if let Some(permit) = try_acquire(&self.own) {
-            return Some(GatePermit { _permit: permit, _loan: None });
+            return Some(GatePermit { _permit: permit, loan: None });
         }
         let lender = self.lender.as_ref()?;
         let loan = try_acquire(&lender.loans)?;
-        Some(GatePermit { _permit: try_acquire(&lender.permits)?, _loan: Some(loan) })
+        Some(GatePermit { _permit: try_acquire(&lender.permits)?, loan: Some(loan) })
     }
 
     /// How many permits are free, including those that can be borrowed.
@@ -65,14 +87,15 @@ impl Gate {
 
     /// Waits for a permit.
     pub async fn enter(&self) -> GatePermit {
+        let _waiting = self.waiters.subscribe();
         let borrow = async {
             let lender = self.lender.as_ref()?;
             let loan = acquire(&lender.loans).await;
-            Some(GatePermit { _permit: acquire(&lender.permits).await, _loan: Some(loan) })
+            Some(GatePermit { _permit: acquire(&lender.permits).await, loan: Some(loan) })
         };
         tokio::select! {
             biased;
-            permit = acquire(&self.own) => GatePermit { _permit: permit, _loan: None },
+            permit = acquire(&self.own) => GatePermit { _permit: permit, loan: None },
             Some(borrowed) = borrow => borrowed,
         }
     }
@@ -123,5 +146,19 @@ mod tests {
             let _permit = waiting.await.unwrap();
             assert_eq!(clients.places(), 0);
         }
+    }
+
+    #[tokio::test]
+    async fn a_borrower_sees_when_the_lender_needs_its_permits() {
+        let clients = Gate::of(1);
+        let peers = Gate::borrowing(0, Some(clients.lend(1)));
+        let permit = peers.enter().await;
+        assert!(permit.is_borrowed() && !peers.is_lender_waiting());
+        let client = tokio::spawn(async move { clients.enter().await });
+        tokio::task::yield_now().await;
+        assert!(peers.is_lender_waiting());
+        drop(permit);
+        let permit = client.await.unwrap();
+        assert!(!permit.is_borrowed() && !peers.is_lender_waiting());
     }
 }

@@ -74,6 +74,9 @@ pub const POST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an idle connection stays reusable. etcd closes it after [`CONNECTION_TIMEOUT`].
 pub(crate) const IDLE_MAX: Duration = Duration::from_millis(4_500);
 
+/// How long a connection with a borrowed descriptor may be idle while clients wait for descriptors.
+pub(crate) const BORROWED_IDLE_MAX: Duration = Duration::from_millis(250);
+
 /// The maximum number of requests in progress over the pooled connections to one address.
 pub(crate) const REQUESTS_PER_ADDRESS_MAX: usize = 1_024;
 

@@ -7,7 +7,7 @@
 //! 3. A request is repeated on a new connection if a pooled connection fails or is slow. The first
 //!    response counts, because a slow connection may still be alive.
 //! 4. Idle connections are closed even without further requests, which returns the file descriptors
-//!    that they have borrowed from clients.
+//!    that they have borrowed from clients. They are closed early while clients wait.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -179,6 +179,11 @@ impl AddressPool {
         let mut idle = self.idle.lock();
         let before = idle.len();
         idle.retain(is_usable);
+        if self.slots.is_lender_waiting() {
+            idle.retain(|(pooled, since)| {
+                !pooled.slot.is_borrowed() || since.elapsed() < limits::BORROWED_IDLE_MAX
+            });
+        }
         self.returned.forget_permits(before - idle.len());
     }
 }
@@ -190,7 +195,7 @@ fn is_usable((pooled, idle_since): &(PooledConnection, Instant)) -> bool {
 /// Runs until the pool is dropped.
 async fn close_expired_periodically(pool: Weak<AddressPool>) {
     loop {
-        sleep(limits::IDLE_MAX / 2).await;
+        sleep(limits::BORROWED_IDLE_MAX).await;
         let Some(pool) = pool.upgrade() else { return };
         pool.close_expired();
     }

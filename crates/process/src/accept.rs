@@ -2,10 +2,15 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use net::{Executors, Gate, Listener, RemoteAddress, RemoteIdentity, Stream};
+use telemetry::log;
 
 use crate::tls::{Endpoint, log_refused};
+
+/// The minimum time between two warnings that a listener has reached its connection limit.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Limits the number of connections, and distributes them over executors.
 #[derive(Clone)]
@@ -42,7 +47,15 @@ impl Acceptor {
         F: Future<Output = ()> + Send,
         D: Future<Output = ()> + Send + 'static,
     {
+        let mut next_warning = Instant::now();
         loop {
+            if self.gate.places() == 0 && Instant::now() >= next_warning {
+                next_warning = Instant::now() + WARNING_INTERVAL;
+                log::warn("connection limit reached; new connections must wait")
+                    .field("address", listener.address())
+                    .field("remedy", "open fewer connections, or raise the hard open-file limit")
+                    .emit();
+            }
             let permit = self.gate.enter().await;
             let (accepted, peer) = match listener.accept().await {
                 Ok(accepted) => accepted,

@@ -167,9 +167,17 @@ async fn slow_dials_do_not_block_others_and_connections_are_bounded() {
 }
 
 #[tokio::test]
-async fn idle_connections_return_their_borrowed_descriptors() {
+async fn a_waiting_client_gets_the_borrowed_descriptor_of_an_idle_connection() {
     let clients = Gate::of(1);
     let mut fixture = Fixture::with_lender(LONG, Some(clients.lend(1)));
     let _servers = fixture.fill(net::descriptors::connections_per_peer() + 1).await;
     timeout(LONG, clients.enter()).await.expect("the descriptor is returned");
+}
+
+#[tokio::test]
+async fn an_idle_connection_is_closed_without_further_requests() {
+    let mut fixture = Fixture::new(LONG);
+    let mut servers = fixture.fill(1).await;
+    let read = timeout(LONG, servers[0].read(&mut [0])).await.expect("the connection is closed");
+    assert_eq!(read.expect("no error"), 0);
 }
