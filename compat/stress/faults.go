@@ -40,7 +40,7 @@ func (r *run) delaySyncs(c condition, delay time.Duration) {
 	})
 }
 
-// isRestartPending reports whether a planned restart of m is in progress, or was scheduled before the given time.
+// isRestartPending reports whether a planned restart of m is in progress, or was due to begin before the given time.
 func (r *run) isRestartPending(m *harness.Member, before time.Duration) bool {
 	due, isScheduled := r.restartsDue.Load(m)
 	return r.inPlannedRestart.Load() == m || isScheduled && due.(time.Duration) < before

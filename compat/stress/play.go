@@ -33,9 +33,9 @@ type run struct {
 	neverRestarted *harness.Member
 	// inPlannedRestart is the member that has received SIGTERM and does not serve again yet.
 	inPlannedRestart atomic.Pointer[harness.Member]
-	// restartsDue maps each member that a rolling restart has yet to finish to the time at which its turn is scheduled.
+	// restartsDue has the scheduled stop time of each member that the current rolling restart has not restarted yet.
 	restartsDue sync.Map
-	// stoppedSuccessor is set if a loss of the quorum has stopped the member to which the first had transferred leadership.
+	// stoppedSuccessor is set if leadership was transferred between the two stops of loseQuorum.
 	stoppedSuccessor atomic.Bool
 
 	ctx, sending        context.Context // ctx ends the whole run; sending ends only the fixed-rate loops

@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 pub struct Gate {
     own: Arc<Semaphore>,
     lender: Option<Lender>,
-    /// Has one receiver for each task in [`Self::enter`].
+    /// Counts the tasks in [`Self::enter`], each of which holds a receiver. No value is ever sent.
     waiters: watch::Sender<()>,
 }
 

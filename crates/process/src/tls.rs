@@ -23,8 +23,9 @@ use crate::ports::{Port, PortError};
 /// The ALPN protocols offered to clients.
 const CLIENT_PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
 
-/// How long a handshake on the peer port may continue after it has exceeded the limit. Followers
-/// retry immediately, so on a slow link their handshakes would otherwise cancel each other.
+/// How long a handshake on the peer port may continue after a new handshake has taken its slot.
+/// Followers retry immediately, so on a slow link their handshakes would otherwise keep cancelling
+/// each other.
 const PEER_HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 /// The TLS state of a member's ports and outgoing connections. A port's server is `None` if the

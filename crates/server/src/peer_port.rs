@@ -13,7 +13,7 @@
 //! 2. A connection is closed if the peer stops reading, or if it is idle for `--raft-read-timeout`.
 //!    etcd does the same, because its members keep unused connections open.
 //! 3. Connections without raft traffic cannot use up the slots that raft connections need. When
-//!    the port is nearly full, only a reserved number of them stay open.
+//!    the port is nearly full, only a reserved number of non-raft connections stay open.
 //!
 //! *Contract.* `server/embed/etcd.go` and `server/etcdserver/api/etcdhttp/peer.go` of etcd v3.7.
 
@@ -194,6 +194,7 @@ impl PeerPort {
                 transport.serve(request).await.map(Either::Left)
             }
             _ => {
+                // The prefix also matches `/leases/internal`, which queries a TTL.
                 let is_lease_request = request.uri().path().starts_with(RENEWAL_PATH);
                 // A peer's certificate must not authenticate a user.
                 let (origin, request) = (Origin::new(peer, None), request.map(grpc::Source::from));

@@ -111,7 +111,7 @@ impl Server {
         Ok(config)
     }
 
-    /// Lets a handshake that exceeds the limit continue for this long before it is cancelled.
+    /// Lets the oldest handshake continue for this long after a new handshake has taken its slot.
     pub fn with_grace_period(self, grace_period: Duration) -> Self {
         Self { grace_period: Some(grace_period), ..self }
     }
