@@ -2,15 +2,13 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use net::{Executors, Gate, Listener, RemoteAddress, RemoteIdentity, Stream};
-use telemetry::log;
+use telemetry::log::{self, Throttle};
 
 use crate::tls::{Endpoint, log_refused};
 
-/// The minimum time between two warnings that a listener has reached its connection limit.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const LIMIT_WARNING: &str = "connection limit reached; new connections must wait";
 
 /// Limits the number of connections, and distributes them over executors.
 #[derive(Clone)]
@@ -47,11 +45,10 @@ impl Acceptor {
         F: Future<Output = ()> + Send,
         D: Future<Output = ()> + Send + 'static,
     {
-        let mut next_warning = Instant::now();
+        let throttle = Throttle::default();
         loop {
-            if self.gate.places() == 0 && Instant::now() >= next_warning {
-                next_warning = Instant::now() + WARNING_INTERVAL;
-                log::warn("connection limit reached; new connections must wait")
+            if self.gate.places() == 0 && throttle.is_due(LIMIT_WARNING) {
+                log::warn(LIMIT_WARNING)
                     .field("address", listener.address())
                     .field("remedy", "open fewer connections, or raise the hard open-file limit")
                     .emit();

@@ -8,11 +8,10 @@ use std::sync::Arc;
 
 use proto::etcdserverpb::WatchRequest;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use telemetry::log;
+use telemetry::log::{self, Throttle};
 use tokio::sync::Semaphore;
 
 use crate::api::Api;
-use crate::auth::Throttle;
 
 /// The number of watches that may wait for a read index. Further ones are not checked.
 const CHECKS_MAX: usize = 16;

@@ -28,9 +28,8 @@ use bytes::Bytes;
 use config::Config;
 use grpc::method::Method;
 use node::requests::{Code, Rejected};
-use telemetry::log::{self, Entry, Level, Output, Overflow, Sink};
+use telemetry::log::{self, Entry, Level, Output, Overflow, Sink, Throttle};
 
-use crate::auth::Throttle;
 use policy::{Detail, Policy};
 
 pub(crate) use record::{Name, Outcome, Record, Source};

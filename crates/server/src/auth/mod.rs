@@ -20,7 +20,6 @@ mod learner;
 mod login;
 mod passwords;
 mod signed;
-mod throttle;
 
 pub use signed::check_auth_token;
 
@@ -31,7 +30,7 @@ use config::Config;
 use net::RemoteAddress;
 use node::requests::{Code, Rejected};
 use store::auth::{Identity, Right};
-use telemetry::log;
+use telemetry::log::{self, Throttle};
 
 use crate::core::Core;
 use learner::LearnerLogins;
@@ -40,7 +39,6 @@ use signed::Signed;
 
 pub(crate) use caller::{Caller, Origin};
 pub(crate) use passwords::random;
-pub(crate) use throttle::Throttle;
 
 /// The token type that `--auth-token` selects.
 enum Tokens {

@@ -31,10 +31,9 @@ use node::requests::plan::{RateClass, Request};
 use node::requests::{Code, Rejected};
 use parking_lot::RwLock;
 use store::auth::Need;
-use telemetry::log;
+use telemetry::log::{self, Throttle};
 use telemetry::metrics::Counter;
 
-use crate::auth::Throttle;
 use crate::core::Core;
 use crate::tasks;
 use rate::{Account, Cost};

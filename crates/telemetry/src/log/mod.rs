@@ -30,6 +30,7 @@ mod setup;
 mod sink;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod zone;
 
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -39,6 +40,7 @@ pub use output::{Entry, Output, Overflow, flush, start};
 pub use rotation::kind;
 pub use setup::{Settings, check, configure, rotated};
 pub use sink::Sink;
+pub use throttle::Throttle;
 pub use zone::{local_time, read_zone};
 
 /// The severity of a log line.

@@ -12,11 +12,11 @@ const TEXTS_MAX: usize = 1_024;
 
 /// The time at which each text was last allowed.
 #[derive(Debug, Default)]
-pub(crate) struct Throttle(Mutex<BTreeMap<String, Instant>>);
+pub struct Throttle(Mutex<BTreeMap<String, Instant>>);
 
 impl Throttle {
     /// Whether this text may be logged now.
-    pub(crate) fn is_due(&self, text: &str) -> bool {
+    pub fn is_due(&self, text: &str) -> bool {
         self.is_due_at(text, Instant::now())
     }
 
