@@ -184,7 +184,8 @@ for (const product of ["quorate", "etcd"] as const) {
   browserTest(`a rename that fills ${product} says what it did`, async ({ open, start }) => {
     const cluster = await start({ product, flags: ["--quota-backend-bytes=1500000"] });
     const { api } = cluster;
-    for (let n = 0; n < 10; n++) await api.put(`/a/${n}`, "x".repeat(100_000));
+    // Use one transaction: after separate puts, etcd's file size depends on when it committed them.
+    await api.putAll(Array.from({ length: 10 }, (_, n) => [`/a/${n}`, "x".repeat(100_000)]));
     const page = await open(await cluster.startConsole(), "#/keys?prefix=/a/");
     await press(page, "Rename prefix");
     await page.getByLabel("New prefix").fill("/b/");
