@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// A timeout that only a failing test reaches.
 const LONG: Duration = Duration::from_secs(60);
@@ -156,11 +156,15 @@ async fn a_request_is_repeated_if_its_pooled_connection_closes() {
 async fn slow_dials_do_not_block_others_and_connections_are_bounded() {
     let connections_max = net::descriptors::connections_per_peer() + 50;
     let mut fixture = Fixture::with_lender(LONG, Some(Gate::of(100).lend(50)));
+    let start = Instant::now();
     let _requests: Vec<Request> = (0..2 * connections_max).map(|_| fixture.request()).collect();
-    let mut dials = vec![fixture.next_dial().await];
-    assert!(fixture.dials.len() < limits::DIALS_PER_ADDRESS_MAX, "too many dials at once");
+    let mut dials = Vec::new();
     while dials.len() < connections_max {
         dials.push(fixture.next_dial().await);
+        // A slow machine only raises the allowance, so it cannot fail this check.
+        let batches = 1 + start.elapsed().as_millis() / limits::DIAL_PACING.as_millis();
+        let allowed = usize::try_from(batches).expect("small") * limits::DIALS_PER_ADDRESS_MAX;
+        assert!(dials.len() <= allowed, "too many dials at once");
     }
     let extra = timeout(2 * limits::DIAL_PACING, fixture.dials.recv()).await;
     assert!(extra.is_err(), "too many connections");
@@ -172,6 +176,9 @@ async fn a_waiting_client_gets_the_borrowed_descriptor_of_an_idle_connection() {
     let mut fixture = Fixture::with_lender(LONG, Some(clients.lend(1)));
     let _servers = fixture.fill(net::descriptors::connections_per_peer() + 1).await;
     timeout(LONG, clients.enter()).await.expect("the descriptor is returned");
+    let _request = fixture.request();
+    let dial = timeout(SHORT, fixture.dials.recv()).await;
+    assert!(dial.is_err(), "the client waited until all idle connections had expired");
 }
 
 #[tokio::test]
