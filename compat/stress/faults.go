@@ -141,26 +141,34 @@ const returnGap = 3500 * time.Millisecond
 
 // loseQuorum takes down the leader, and after a pause the new leader, or any other member if there is none. The first
 // member returns before the second. If it has missed an election, the member that stayed up must win the next one.
-func loseQuorum(remove removal) func(*run, condition) {
+func loseQuorum(removeFirst, removeSecond removal) func(*run, condition) {
 	return func(r *run, c condition) {
 		r.roles.fixing.Lock()
-		first, transfersBefore := r.byLastLeadership()[0], r.countTransfers()
+		first := r.byLastLeadership()[0]
 		// The pause counts from the signal, however long the first member takes to exit.
 		removed := make(chan func(), 1)
-		go func() { removed <- remove(r, first) }()
+		go func() { removed <- removeFirst(r, first) }()
 		sleep(r.ctx, c.milliseconds())
 		others := slices.DeleteFunc(r.byLastLeadership(), func(m *harness.Member) bool { return m == first })
 		release := r.roles.fix([]*harness.Member{first, others[1], others[0]}, true)
 		defer release()
 		r.roles.fixing.Unlock()
-		r.stoppedSuccessor.Store(c.amount > 0 && r.countTransfers() > transfersBefore)
-		restoreSecond := remove(r, others[0])
+		restoreSecond := removeSecond(r, others[0])
 		restoreFirst := <-removed
 		sleep(r.ctx, c.duration)
 		restoreFirst()
 		sleep(r.ctx, returnGap)
 		restoreSecond()
 	}
+}
+
+// terminateQuorum loses the quorum by SIGTERM, and records whether leadership was transferred between the two signals.
+func terminateQuorum(r *run, c condition) {
+	transfersBefore := r.countTransfers()
+	loseQuorum(terminate, func(r *run, m *harness.Member) func() {
+		r.stoppedSuccessor.Store(c.amount > 0 && r.countTransfers() > transfersBefore)
+		return terminate(r, m)
+	})(r, c)
 }
 
 // rollingRestart restarts the followers and then the leader, each when the one before serves again and stopInterval has

@@ -35,7 +35,7 @@ type run struct {
 	inPlannedRestart atomic.Pointer[harness.Member]
 	// restartsDue has the scheduled stop time of each member that the current rolling restart has not restarted yet.
 	restartsDue sync.Map
-	// stoppedSuccessor is set if leadership was transferred between the two stops of loseQuorum.
+	// stoppedSuccessor is set if leadership was transferred between the two stops of terminateQuorum.
 	stoppedSuccessor atomic.Bool
 
 	ctx, sending        context.Context // ctx ends the whole run; sending ends only the fixed-rate loops
