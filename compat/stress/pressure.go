@@ -30,6 +30,10 @@ const (
 	stalledEventBytes  = 16 << 10
 	cancellationWaves  = 3
 	cancellationDelay  = 100 * time.Millisecond
+	// smallFillerBytes limits the free pages that etcd leaves behind when it copies a page with large values.
+	smallFillerBytes = 128 << 10
+	// commitWait is twice etcd's commit interval. The reported database size includes only committed writes.
+	commitWait = 200 * time.Millisecond
 )
 
 // compact removes all history that a watcher has recorded.
@@ -61,21 +65,36 @@ func (r *run) approachQuota(e episode) {
 	if !slices.ContainsFunc(e, func(c condition) bool { return c.kind == quotaExhaustion }) {
 		return
 	}
-	var used int64
-	r.insist("reading the size of the database", func(context.Context) error {
-		status, err := r.byRole()[0].Status()
-		used = status.GetDbSizeInUse()
-		return err
-	})
-	filler := strings.Repeat("f", fillerBytes)
-	for ; used+fillerBytes < quotaBytes-quotaMarginBytes && sleep(r.ctx, pollInterval); used += fillerBytes {
-		ctx, cancel := context.WithTimeout(r.ctx, requestTimeout)
-		_, err := r.admin.Put(ctx, "filler", filler)
-		cancel()
-		if err != nil {
-			return // the condition writes the rest
+	ctx, cancel := context.WithTimeout(r.ctx, fillTimeout)
+	defer cancel()
+	filler := strings.Repeat("f", smallFillerBytes)
+	// etcd's file grows by more than the size of the values, so each step fills only half of the remaining space.
+	for sleep(ctx, commitWait) {
+		remaining := quotaBytes - quotaMarginBytes - r.quotaUsage()
+		if remaining < fillerBytes {
+			return
+		}
+		for range remaining / 2 / smallFillerBytes {
+			if _, err := r.admin.Put(ctx, "filler", filler); err != nil {
+				return // the condition writes the rest
+			}
 		}
 	}
+}
+
+// quotaUsage returns the most bytes that any member counts against its quota. etcd also counts its free pages.
+func (r *run) quotaUsage() (usage int64) {
+	for _, m := range r.Members {
+		r.insist("reading the database size of "+m.Name, func(context.Context) error {
+			status, err := m.Status()
+			usage = max(usage, status.GetDbSizeInUse())
+			if m.Kind != harness.Ours {
+				usage = max(usage, status.GetDbSize())
+			}
+			return err
+		})
+	}
+	return usage
 }
 
 // fullQuota overwrites one key until the quota is exceeded. After the duration it follows etcd's
