@@ -75,7 +75,7 @@ pub struct Raft {
     /// Ticks since this member last led or heard from a leader. Unlike `election_elapsed`, the
     /// count continues through the failed elections of other members.
     pub(crate) leaderless_elapsed: u32,
-    /// The leader's ticks since its last successful quorum check, not counting those of
+    /// The leader's ticks since it last decided whether to step down, not counting those of
     /// [`Self::tick_while_writing`].
     pub(crate) check_elapsed: u32,
     /// See [`Self::is_quorum_in_doubt`].

@@ -46,8 +46,8 @@ impl Raft {
         }
     }
 
-    /// Whether this leader has failed its quorum check, and has not stepped down only because its
-    /// disk is slow. Another member may already have replaced it.
+    /// Whether this leader has failed its quorum check, and has not stepped down only because slow
+    /// log writes have delayed that decision. Another member may already have replaced it.
     pub fn is_quorum_in_doubt(&self) -> bool {
         self.is_quorum_in_doubt
     }
@@ -65,11 +65,14 @@ impl Raft {
     }
 
     fn tick_leader(&mut self) {
+        if self.config.check_quorum && self.step_down_without_quorum() {
+            return;
+        }
         self.heartbeat_elapsed += 1;
         if self.election_elapsed >= self.config.election_ticks || self.is_quorum_in_doubt {
             self.election_elapsed = 0;
-            if self.config.check_quorum && !self.check_quorum() {
-                return;
+            if self.config.check_quorum {
+                self.check_quorum();
             }
             // Abort a leadership transfer that has not finished within an election timeout.
             self.transferee = None;
@@ -80,27 +83,35 @@ impl Raft {
         }
     }
 
-    /// Steps down and returns false if no quorum was active since the last successful check, and
-    /// an election timeout has passed outside of slow log writes.
-    fn check_quorum(&mut self) -> bool {
-        let id = self.config.id;
-        if let Some(own) = self.tracker.progress_mut(id) {
-            own.recent_active = true;
+    /// Steps down and returns true if no quorum has responded during an entire period. As in etcd,
+    /// a period lasts one election timeout, not counting the ticks during slow log writes.
+    fn step_down_without_quorum(&mut self) -> bool {
+        if let Some(own) = self.tracker.progress_mut(self.config.id) {
+            own.mark_active();
         }
-        self.is_quorum_in_doubt = !self.tracker.quorum_active();
-        if self.is_quorum_in_doubt {
-            if self.check_elapsed < self.config.election_ticks {
-                return true;
-            }
-            self.warn(format_args!("stepped down to follower since quorum is not active"));
-            self.become_follower(self.term, MemberId::NONE);
+        if self.check_elapsed < self.config.election_ticks {
             return false;
         }
-        self.check_elapsed = 0;
-        for (other, progress) in self.tracker.members_mut() {
-            progress.recent_active = other == id;
+        if !self.tracker.quorum_active(|progress| progress.has_responded) {
+            self.warn(format_args!("stepped down to follower since quorum is not active"));
+            self.become_follower(self.term, MemberId::NONE);
+            return true;
         }
-        true
+        self.check_elapsed = 0;
+        for (_, progress) in self.tracker.members_mut() {
+            progress.has_responded = false;
+        }
+        false
+    }
+
+    /// Puts the quorum in doubt if none was active since the last successful check.
+    fn check_quorum(&mut self) {
+        self.is_quorum_in_doubt = !self.tracker.quorum_active(|progress| progress.recent_active);
+        if !self.is_quorum_in_doubt {
+            for (id, progress) in self.tracker.members_mut() {
+                progress.recent_active = id == self.config.id;
+            }
+        }
     }
 
     /// Starts an election now, if [`Self::can_campaign`] allows it.
@@ -199,7 +210,7 @@ impl Raft {
         self.log_info(format_args!("became leader at term {term}"));
         if let Some(progress) = self.tracker.progress_mut(own) {
             progress.replicate();
-            progress.recent_active = true;
+            progress.mark_active();
         }
         // The uncommitted entries may include a configuration change, so allow no new change until
         // they are applied.

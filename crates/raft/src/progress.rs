@@ -40,6 +40,9 @@ pub struct Progress {
     pub state: ProgressState,
     /// Whether the member has responded since the last quorum check.
     pub recent_active: bool,
+    /// Whether the member has responded since the leader last decided whether to step down. On a
+    /// slow disk, that happens less often than the quorum check.
+    pub(crate) has_responded: bool,
     /// Whether the member is a learner.
     pub is_learner: bool,
     /// The highest commit index sent to the member. It is lowered when messages are known to be
@@ -63,6 +66,7 @@ impl Progress {
             next,
             state: ProgressState::Probe,
             recent_active: false,
+            has_responded: false,
             is_learner,
             sent_commit: LogIndex(0),
             is_held: false,
@@ -88,6 +92,11 @@ impl Progress {
         self.state != ProgressState::Replicate || !self.inflights.is_full()
     }
 
+    /// Counts the member as active.
+    pub(crate) fn mark_active(&mut self) {
+        (self.recent_active, self.has_responded) = (true, true);
+    }
+
     /// Resets everything except `is_learner` for a new term. Probing starts at `next`.
     pub(crate) fn reset(&mut self, next: LogIndex) {
         self.enter(ProgressState::Probe);
@@ -95,6 +104,7 @@ impl Progress {
         self.next = next;
         self.sent_commit = LogIndex(0);
         self.recent_active = false;
+        self.has_responded = false;
         self.loss_reports = 0;
     }
 

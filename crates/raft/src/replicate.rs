@@ -168,7 +168,7 @@ impl Raft {
         let last = self.log.last().index;
         let index = LogIndex(message.index());
         let Some(progress) = self.tracker.progress_mut(from) else { return };
-        progress.recent_active = true;
+        progress.mark_active();
         if message.reject() {
             self.step_rejection(message, from);
             return;
@@ -230,7 +230,7 @@ impl Raft {
     pub(crate) fn step_heartbeat_response(&mut self, message: &Message, from: MemberId) {
         let last = self.log.last().index;
         let Some(progress) = self.tracker.progress_mut(from) else { return };
-        progress.recent_active = true;
+        progress.mark_active();
         progress.is_held = false;
         progress.has_answered_heartbeat = true;
         if progress.matched < last || progress.state == ProgressState::Probe {

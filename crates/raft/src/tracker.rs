@@ -131,7 +131,7 @@ impl Tracker {
         let mut progress =
             Progress::new(next, is_learner, Inflights::new(self.inflight_messages_max));
         // Otherwise a quorum check could fail before the new member had a chance to respond.
-        progress.recent_active = true;
+        progress.mark_active();
         progress
     }
 
@@ -182,9 +182,9 @@ impl Tracker {
         self.configuration.voters.committed(|id| self.progress.get(&id).map(|p| p.matched))
     }
 
-    /// Whether a quorum was active since the last check.
-    pub(crate) fn quorum_active(&self) -> bool {
-        let active = |id: MemberId| self.progress.get(&id).map(|p| p.recent_active);
+    /// Whether the members that satisfy `is_active` form a quorum.
+    pub(crate) fn quorum_active(&self, is_active: fn(&Progress) -> bool) -> bool {
+        let active = |id: MemberId| self.progress.get(&id).map(is_active);
         self.configuration.voters.vote(active) == VoteResult::Won
     }
 

@@ -43,7 +43,7 @@ impl Raft {
         if to == self.config.id {
             return;
         }
-        self.election_elapsed = 0;
+        (self.election_elapsed, self.check_elapsed) = (0, 0);
         self.transferee = Some(to);
         if !self.try_hand_over(to) {
             self.maybe_send_append(to, true);
