@@ -3,9 +3,8 @@
 //! checkpoints leases.
 //!
 //! *Invariants.*
-//! 1. At most one attribute proposal, one version proposal and [`REVOKES_MAX`] revocations are in
-//!    flight. Each may be proposed again after the request timeout, because a duplicate is
-//!    harmless.
+//! 1. At most one version proposal and [`REVOKES_MAX`] revocations are in flight. Each may be
+//!    proposed again after the request timeout, because a duplicate is harmless.
 //! 2. At most one entry with lease checkpoints is in flight, because the next one may contradict
 //!    it. It never times out while this member leads, since it is in the leader's own log.
 //!
@@ -29,6 +28,7 @@ use proto::membershippb::{
 use store::auth::ROOT;
 use store::{Operation, Version};
 
+use crate::publication::Publication;
 use crate::requests::{lease, versions};
 use crate::state::State;
 
@@ -91,8 +91,7 @@ pub(crate) struct Leadership {
 /// The member's own proposals in flight, and the timers for the next ones.
 pub(crate) struct OwnProposals {
     own: OwnConfig,
-    published: bool,
-    publishing: Option<Inflight>,
+    publishing: Publication,
     version: Option<Inflight>,
     /// The members' versions, kept until the next decision on the cluster version.
     member_versions: Option<BTreeMap<MemberId, Option<Version>>>,
@@ -120,8 +119,7 @@ impl OwnProposals {
     pub(crate) fn new(own: OwnConfig) -> Self {
         Self {
             own,
-            published: false,
-            publishing: None,
+            publishing: Publication::default(),
             version: None,
             member_versions: None,
             next_version: Moment::default(),
@@ -182,12 +180,14 @@ impl OwnProposals {
         if let Some(version) = self.version.take_if(|asked| asked.id == id) {
             self.note(version.operation, version.until, now);
         }
-        let Some(published) = self.publishing.take_if(|asked| asked.id == id) else {
-            return false;
-        };
-        self.note(published.operation, published.until, now);
-        self.published = true;
+        let Some(until) = self.publishing.finish(id) else { return false };
+        self.note(Operation::ClusterMemberAttrSet, until, now);
         true
+    }
+
+    /// Records that a message to the leader has failed.
+    pub(crate) fn note_leader_unreachable(&mut self) {
+        self.publishing.retry_soon();
     }
 
     /// Records that a proposal was dropped before it reached the log.
@@ -207,11 +207,9 @@ impl OwnProposals {
         proposals: &mut Vec<(RequestId, Bytes)>,
     ) {
         self.follow_leadership(now, leadership.leads, state);
-        if leadership.has_leader && !self.published && can_propose(self.publishing, now) {
+        if leadership.has_leader && self.publishing.is_due(now) {
             let (id, data) = self.publication();
-            let until = now + self.own.timeout;
-            self.publishing =
-                Some(Inflight { operation: Operation::ClusterMemberAttrSet, id, until });
+            self.publishing.note_proposal(id, now, now + self.own.timeout);
             proposals.push((id, data));
         }
         if !self.is_primary {

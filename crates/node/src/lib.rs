@@ -31,6 +31,7 @@ pub mod node;
 mod pause;
 mod placement;
 mod priority;
+mod publication;
 mod reads;
 mod report;
 pub mod requests;

@@ -356,6 +356,9 @@ impl Node {
             Input::Unreachable { member } => {
                 self.priorities.note_unreachable(member);
                 self.raft.report_unreachable(member);
+                if member == self.raft.status().leader {
+                    self.own_proposals.note_leader_unreachable();
+                }
             }
             Input::Refused { member } => {
                 self.suspect(member);
