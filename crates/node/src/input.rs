@@ -174,6 +174,8 @@ pub enum Input {
     Connected,
     /// A receipt from the log worker.
     Logged(LogReceipt),
+    /// The log worker has finished one of the several syncs of a snapshot, so its disk responds.
+    LogProgress,
     /// A receipt from the apply worker.
     Applied(ApplyReceipt),
     /// A receipt from the commit worker.

@@ -126,7 +126,7 @@ pub struct Node {
     next_tick: Moment,
     next_purge: Moment,
     logging: VecDeque<Logging>,
-    /// The number of receipts from the log worker so far.
+    /// The number of receipts and progress reports from the log worker so far.
     logged: u64,
     stall: Stall,
     placement: Placement,
@@ -379,6 +379,7 @@ impl Node {
             }
             Input::Connected => self.speed_up_election(),
             Input::Logged(receipt) => self.logged(receipt),
+            Input::LogProgress => self.logged += 1,
             Input::Applied(receipt) => self.applied(receipt),
             Input::Committed(CommitReceipt { upto, snapshot }) => {
                 if self.commits.committed(upto, snapshot, &mut self.effects) {

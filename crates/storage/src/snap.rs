@@ -100,14 +100,18 @@ impl Snapshots {
 
     /// Writes a snapshot file and makes it durable. Panics if the snapshot's index is 0.
     pub fn save(&self, snapshot: &raftpb::Snapshot) -> Result<PathBuf, Error> {
-        self.save_marshalled(&marshal(snapshot))
+        self.save_marshalled(&marshal(snapshot), &|| {})
     }
 
-    /// Like [`Self::save`], for a snapshot that is already encoded.
-    pub fn save_marshalled(&self, marshalled: &Marshalled) -> Result<PathBuf, Error> {
+    /// Like [`Self::save`], for an encoded snapshot. Calls `on_sync` after each sync.
+    pub fn save_marshalled(
+        &self,
+        marshalled: &Marshalled,
+        on_sync: &dyn Fn(),
+    ) -> Result<PathBuf, Error> {
         let Marshalled { term, index, file } = marshalled;
         let path = self.path(*term, *index);
-        if let Err(source) = self.write(&path, file) {
+        if let Err(source) = self.write(&path, file, on_sync) {
             // Remove the partial file, which is useless. Report the write error, not a removal
             // error.
             self.disk.remove(&path).unwrap_or_default();
@@ -116,11 +120,14 @@ impl Snapshots {
         Ok(path)
     }
 
-    fn write(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    fn write(&self, path: &Path, bytes: &[u8], on_sync: &dyn Fn()) -> io::Result<()> {
         let file = self.disk.open(path, Open::Truncate)?;
         file.write_all_at(bytes, 0)?;
         file.sync_data()?;
-        self.disk.sync_dir(&self.dir)
+        on_sync();
+        self.disk.sync_dir(&self.dir)?;
+        on_sync();
+        Ok(())
     }
 
     /// The newest snapshot that is valid and has a record in the log (see

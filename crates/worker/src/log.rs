@@ -68,8 +68,13 @@ impl LogWorker {
         Self { wal, snapshots, disk, wal_dir, segments_max, snapshots_max, clock }
     }
 
-    /// Executes the effects in order, with a single sync for all appends.
-    pub fn run(&mut self, effects: Vec<LogEffect>) -> Result<Logged, Fatal> {
+    /// Executes the effects in order, with a single sync for all appends. A snapshot needs further
+    /// syncs, and calls `on_progress` after each, so that a slow disk does not appear stalled.
+    pub fn run(
+        &mut self,
+        effects: Vec<LogEffect>,
+        on_progress: &dyn Fn(),
+    ) -> Result<Logged, Fatal> {
         let mut logged = Logged::default();
         // An append is reported as synced once a later sync covers it: that of a snapshot, or the
         // final sync of the batch.
@@ -79,7 +84,12 @@ impl LogWorker {
             match effect {
                 LogEffect::Append { snapshot, entries, hard_state, must_sync: must } => {
                     if let Some(snapshot) = snapshot {
-                        self.save_snapshot(&snapshot, hard_state.as_ref(), &mut logged)?;
+                        self.save_snapshot(
+                            &snapshot,
+                            hard_state.as_ref(),
+                            &mut logged,
+                            on_progress,
+                        )?;
                         mark_synced(&mut logged.receipts[since_sync..]);
                         since_sync = logged.receipts.len();
                         must_sync = false;
@@ -93,7 +103,7 @@ impl LogWorker {
                     logged.receipts.push(LogReceipt::Synced);
                 }
                 LogEffect::Snapshot(snapshot) => {
-                    self.save_snapshot(&snapshot, None, &mut logged)?;
+                    self.save_snapshot(&snapshot, None, &mut logged, on_progress)?;
                     mark_synced(&mut logged.receipts[since_sync..]);
                     must_sync = false;
                     logged.receipts.push(LogReceipt::Snapshotted);
@@ -139,11 +149,12 @@ impl LogWorker {
         snapshot: &raftpb::Snapshot,
         hard_state: Option<&raftpb::HardState>,
         logged: &mut Logged,
+        on_progress: &dyn Fn(),
     ) -> Result<(), Fatal> {
         let begun = self.clock.now();
         let bytes = storage::snap::marshal(snapshot);
         let marshalled = self.clock.now() - begun;
-        self.snapshots.save_marshalled(&bytes)?;
+        self.snapshots.save_marshalled(&bytes, on_progress)?;
         let took = self.clock.now() - begun;
         let metadata = snapshot.metadata.clone().unwrap_or_default();
         self.wal.save_snapshot(&walpb::Snapshot {
@@ -156,6 +167,7 @@ impl LogWorker {
             self.wal.append(&[], Some(&raftpb::HardState { commit, ..*state }))?;
         }
         self.sync(logged)?;
+        on_progress();
         let index = LogIndex(metadata.index());
         logged.snapshots.push(Saved { index, marshalled, took });
         Ok(())

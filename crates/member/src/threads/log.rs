@@ -14,7 +14,7 @@ pub(super) fn run(mut worker: LogWorker, context: &Context) -> Result<(), Fatal>
         }
         let begun = clock.now();
         links.logging.begin(begun);
-        let logged = worker.run(effects)?;
+        let logged = worker.run(effects, &|| links.inbox.push(Input::LogProgress))?;
         links.logging.end();
         links.timeline.note_logged(begun, clock.now());
         for took in logged.syncs {

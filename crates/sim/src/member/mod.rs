@@ -384,7 +384,8 @@ impl Member {
         let count = if rng.one_in(4) { 1 + rng.below(all) } else { all };
         let batch: Vec<LogEffect> =
             self.outside.log.drain(..usize::try_from(count).unwrap_or(1)).collect();
-        let logged = self.log.run(batch.clone())?;
+        // A simulated batch completes at one instant, so it has no progress to report.
+        let logged = self.log.run(batch.clone(), &|| {})?;
         let mut receipts = logged.receipts.iter();
         for effect in batch {
             let synced = match effect {

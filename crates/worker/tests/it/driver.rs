@@ -484,7 +484,12 @@ impl Member {
             has(|effect| matches!(effect, LogEffect::Purge)),
         );
         let before = self.disk.operations();
-        let logged = self.log.run(batch);
+        let reports = std::cell::Cell::new(0);
+        let logged = self.log.run(batch, &|| reports.set(reports.get() + 1));
+        if let Ok(logged) = &logged {
+            // A snapshot syncs its file, its directory and its log record.
+            assert_eq!(reports.get(), 3 * logged.snapshots.len());
+        }
         self.doing = match self.disk.operations() - before {
             _ if snapshot => Doing::Snapshot,
             _ if purge => Doing::Purge,

@@ -582,6 +582,7 @@ impl Runner {
                 };
                 self.node()?.handle(Input::Damaged { by, what: "page 7".into() });
             }
+            "log-progress" => self.node()?.handle(Input::LogProgress),
             "connected" => self.node()?.handle(Input::Connected),
             "transfer" => {
                 let ticket = Ticket(args.first(0)?);
