@@ -174,7 +174,7 @@ pub enum Input {
     Connected,
     /// A receipt from the log worker.
     Logged(LogReceipt),
-    /// The log worker has finished one of the several syncs of a snapshot, so its disk responds.
+    /// The log worker has finished one of several syncs in a batch, so its disk responds.
     LogProgress,
     /// A receipt from the apply worker.
     Applied(ApplyReceipt),

@@ -30,6 +30,16 @@ pub struct Logged {
     pub purged: Vec<PathBuf>,
 }
 
+impl Logged {
+    /// Records removed files. If there are any, their directory has just been synced.
+    fn note_removed(&mut self, paths: Vec<PathBuf>, on_progress: &dyn Fn()) {
+        if !paths.is_empty() {
+            on_progress();
+        }
+        self.purged.extend(paths);
+    }
+}
+
 /// A snapshot file that was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Saved {
@@ -68,8 +78,9 @@ impl LogWorker {
         Self { wal, snapshots, disk, wal_dir, segments_max, snapshots_max, clock }
     }
 
-    /// Executes the effects in order, with a single sync for all appends. A snapshot needs further
-    /// syncs, and calls `on_progress` after each, so that a slow disk does not appear stalled.
+    /// Executes the effects in order, with a single sync for all appends. Saving a snapshot and
+    /// removing files need further syncs. `on_progress` is called after each of those, so that a
+    /// slow disk does not appear stalled.
     pub fn run(
         &mut self,
         effects: Vec<LogEffect>,
@@ -111,12 +122,12 @@ impl LogWorker {
                 }
                 LogEffect::Release(index) => {
                     self.wal.release_to(index)?;
-                    logged.purged.extend(self.snapshots.release_received(index)?);
+                    logged.note_removed(self.snapshots.release_received(index)?, on_progress);
                 }
                 LogEffect::Discard(index) => {
-                    logged.purged.extend(self.snapshots.discard_received(index)?);
+                    logged.note_removed(self.snapshots.discard_received(index)?, on_progress);
                 }
-                LogEffect::Purge => self.purge(&mut logged)?,
+                LogEffect::Purge => self.purge(&mut logged, on_progress)?,
             }
         }
         if must_sync {
@@ -173,9 +184,10 @@ impl LogWorker {
         Ok(())
     }
 
-    fn purge(&mut self, logged: &mut Logged) -> Result<(), Fatal> {
-        logged.purged.extend(wal::purge(&*self.disk, &self.wal_dir, self.segments_max)?);
-        logged.purged.extend(self.snapshots.purge(self.snapshots_max)?);
+    fn purge(&mut self, logged: &mut Logged, on_progress: &dyn Fn()) -> Result<(), Fatal> {
+        logged
+            .note_removed(wal::purge(&*self.disk, &self.wal_dir, self.segments_max)?, on_progress);
+        logged.note_removed(self.snapshots.purge(self.snapshots_max)?, on_progress);
         Ok(())
     }
 }

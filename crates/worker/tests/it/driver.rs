@@ -488,7 +488,8 @@ impl Member {
         let logged = self.log.run(batch, &|| reports.set(reports.get() + 1));
         if let Ok(logged) = &logged {
             // A snapshot syncs its file, its directory and its log record.
-            assert_eq!(reports.get(), 3 * logged.snapshots.len());
+            let removals = reports.get() - 3 * logged.snapshots.len();
+            assert_eq!(removals == 0, logged.purged.is_empty());
         }
         self.doing = match self.disk.operations() - before {
             _ if snapshot => Doing::Snapshot,
