@@ -71,6 +71,42 @@ func TestIsolatedLeaderWithStalledDiskRenewsNoLease(t *testing.T) {
 	}
 }
 
+// TestIdleMemberWithStalledDiskLosesItsLeader stalls the disk of a member between its last write and the database commit
+// that follows, and isolates it. The member must cancel a watch that requires a leader, so that the client can move.
+func TestIdleMemberWithStalledDiskLosesItsLeader(t *testing.T) {
+	t.Parallel()
+	for _, members := range []mix{"EEE", "QQQ"} {
+		for position, role := range []string{"leader", "follower"} {
+			t.Run(string(members)+"/"+role, func(t *testing.T) {
+				t.Parallel()
+				c := harness.NewCluster(t, true, members.kinds(), "--backend-batch-interval=500ms")
+				member := c.Members[position]
+				program := ownTools(t).Ours
+				if member.Kind == harness.Real {
+					program = ownTools(t).Etcd
+				}
+				disk := resultOf(harness.AttachDisk(member, program))(t)
+				c.Start(c.Members...)
+				c.MoveLeader(c.Members[0])
+				client := c.ClientOf(member)
+				ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(t.Context()), time.Minute)
+				defer cancel()
+				watch := client.Watch(ctx, "quiet", clientv3.WithCreatedNotify())
+				<-watch
+
+				resultOf(client.Put(ctx, "last", ""))(t)
+				if err := disk.SetSyncTime(harness.Stalled); err != nil {
+					t.Fatal(err)
+				}
+				c.Net.Isolate(member, harness.Link{Hold: true})
+				if response := <-watch; !errors.Is(response.Err(), rpctypes.ErrNoLeader) {
+					t.Errorf("the watch was not cancelled for lack of a leader: %v", response.Err())
+				}
+			})
+		}
+	}
+}
+
 // TestFrozenLeaderWithStalledDiskRenewsNoLease freezes an isolated leader during a log write, and resumes it when the
 // others have revoked a lease. It has counted no ticks in that time, so their last responses still appear recent.
 func TestFrozenLeaderWithStalledDiskRenewsNoLease(t *testing.T) {

@@ -457,7 +457,9 @@ impl Node {
         // count towards the election timeout. Otherwise slow disks would make each election time
         // out before its votes arrive.
         let is_voting = self.raft.status().leader == MemberId::NONE && !self.logging.is_empty();
-        if is_voting || self.stall.is_waiting(self.logged) {
+        let is_blocked =
+            self.stall.is_waiting(self.logged) && self.logging.iter().any(Logging::blocks_raft);
+        if is_voting || is_blocked {
             self.raft.tick_while_writing();
         } else {
             self.raft.tick();

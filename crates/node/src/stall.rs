@@ -40,8 +40,11 @@ const BACKOFF_RESET: Duration = Duration::from_secs(300);
 pub(crate) struct Stall {
     heartbeat: Duration,
     election_ticks: u32,
-    /// Consecutive ticks during which a receipt from the log worker was outstanding and none came.
+    /// Consecutive whole ticks during which a receipt from the log worker was outstanding and none
+    /// came. The tick during which a write begins does not count.
     ticks: u32,
+    /// Whether a receipt was outstanding at the last tick.
+    was_due: bool,
     /// The number of receipts from the log worker as of the last tick.
     reports: u64,
     /// The number of recent transfers. It counts as 0 from `reset_at` on.
@@ -72,7 +75,7 @@ impl Stall {
         self.ticks > 0 && reports == self.reports
     }
 
-    /// The ticks for which the current log write has been outstanding.
+    /// The whole ticks for which the current log write has been outstanding.
     pub(crate) fn ticks(&self) -> u32 {
         self.ticks
     }
@@ -85,9 +88,9 @@ impl Stall {
     /// Counts a tick. `reports` is the number of receipts so far, and `is_due` says whether another
     /// receipt is outstanding.
     pub(crate) fn tick(&mut self, reports: u64, is_due: bool) {
-        let is_stalled = is_due && reports == self.reports;
+        let is_stalled = self.was_due && reports == self.reports;
         self.ticks = if is_stalled { self.ticks.saturating_add(1) } else { 0 };
-        self.reports = reports;
+        (self.reports, self.was_due) = (reports, is_due);
     }
 
     /// Transfers leadership if the stall is long enough and others are faster. `is_urgent` says

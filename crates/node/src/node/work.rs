@@ -18,6 +18,18 @@ pub(super) enum Logging {
     Snapshot(Option<LogIndex>),
 }
 
+impl Logging {
+    /// Whether etcd's raft loop would wait for the disk here. etcd writes a new commit index
+    /// without a sync, and does not sync its log before a database commit.
+    pub(super) const fn blocks_raft(&self) -> bool {
+        match self {
+            Self::Append { must_sync, .. } => *must_sync,
+            Self::Sync => false,
+            Self::Snapshot(_) => true,
+        }
+    }
+}
+
 /// A batch that the apply worker has not reported yet: its last index, and the size of its data.
 pub(super) struct Applying {
     pub(super) upto: LogIndex,

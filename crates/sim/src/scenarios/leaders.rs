@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use base::{MemberId, Term};
+use raft::Role;
 
 use super::failover::term;
 use super::{Scenario, each, ensure, few_or, once};
@@ -33,6 +34,20 @@ pub(super) const ALL: &[Scenario] = &[
                 request was served.",
         issue: None,
         run: all_disks_slow,
+    },
+    Scenario {
+        name: "a leader stays when its writes take less than an election timeout",
+        about: "The tick during which a write began was counted in full, so a write of 950 ms \
+                caused a transfer where etcd holds no election.",
+        issue: None,
+        run: leader_is_almost_too_slow,
+    },
+    Scenario {
+        name: "an idle member that is cut off gives up its leader although its disk stalls",
+        about: "The sync before a database commit stopped the member's clock, so watches that \
+                require a leader stayed open. etcd makes no such sync.",
+        issue: None,
+        run: idle_member_stalls,
     },
     Scenario {
         name: "a leader that an operator chose stays although its disk is slow",
@@ -162,6 +177,46 @@ fn all_disks_slow(seed: u64) -> Report {
             let (leader, all) = (world.wait_for_leader()?, world.ids());
             world.settle()?;
             write_slowly(world, leader, &all, Duration::from_millis(*millis))
+        },
+    )
+}
+
+fn leader_is_almost_too_slow(seed: u64) -> Report {
+    once(seed, 3, |world| {
+        let leader = world.wait_for_leader()?;
+        for round in 0..10 {
+            world.settle()?;
+            // Begin each write at another point between two ticks.
+            world.run_for(Duration::from_millis(500 + 17 * round))?;
+            world.stall(leader, Duration::from_millis(970));
+            let put = world.send_call(leader, put("slow", ""));
+            World::revision_of(&world.outcome_of(put)?)?;
+        }
+        let given = world.coverage.count(Mark::HandedOver);
+        ensure(given == 0, || format!("the leader handed over {given} times"))?;
+        world.finish()
+    })
+}
+
+fn idle_member_stalls(seed: u64) -> Report {
+    each(
+        seed,
+        [Role::Leader, Role::Follower],
+        |_| Plan::quiet(seed, 3),
+        |world, role| {
+            let leader = world.wait_for_leader()?;
+            // The leader has no write of its own to make once the cluster version is set.
+            world.run_for(Duration::from_secs(10))?;
+            let id = if *role == Role::Leader { leader } else { world.follower()? };
+            let put = world.send_call(id, put("last", ""));
+            World::revision_of(&world.outcome_of(put)?)?;
+            world.stall(id, Duration::from_secs(6));
+            world.isolate(id);
+            world.run_for(Duration::from_secs(4))?;
+            let known = world.member(id).map(|member| member.status().leader);
+            ensure(known == Some(MemberId::NONE), || format!("its leader is still {known:?}"))?;
+            world.restore_links();
+            world.finish()
         },
     )
 }
