@@ -191,8 +191,10 @@ pub trait Observer: Send + Sync {
     /// A batch of entries or a snapshot was applied. `position` has the index and the term of its
     /// last entry, and the revision after it.
     fn batch_applied(&self, _position: (LogIndex, Term, Revision), _begun_unix_ms: u64) {}
-    /// A raft snapshot was saved to disk.
+    /// The file of a raft snapshot was saved to disk.
     fn snapshot_saved(&self, saved: Saved);
+    /// The snapshot at `index` was recorded in the log, so that a restart can begin there.
+    fn snapshot_recorded(&self, _index: LogIndex) {}
     /// A database received from another member was saved to disk.
     fn database_received(&self, _took: Duration) {}
     /// A compaction finished one batch of rows.

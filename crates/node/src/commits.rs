@@ -5,13 +5,14 @@
 //!   here                                        │ wait: log synced upto and a commit >= upto
 //!   commit worker                              └─► CommitEffect ─► CommitReceipt(upto, snapshot)
 //!   apply worker                                                      ├─► Publish
-//!   log worker                                                        ├─► Snapshot, Release
+//!   log worker                                                        ├─► RecordSnapshot, Release
 //!   other members                                                     └─► SendSnapshot
 //! ```
 //!
 //! *Invariants.*
 //! 1. Only one commit runs at a time, and `database <= synced commit index`.
-//! 2. A snapshot is made right after a database commit, and has the index of that commit.
+//! 2. A snapshot is made right after a database commit, and has the index of that commit. The
+//!    commit worker saves its file, so that appends to the log do not wait for those syncs.
 //! 3. Log segments are released only after the snapshot's record, through the same queue.
 //! 4. A snapshot for another member comes from a commit that was frozen after the request. Its
 //!    index, term, configuration, members and pages all describe the same state.
@@ -48,7 +49,7 @@ enum Stage {
     Freezing,
     /// The frozen changes wait until the log has synced a commit index that covers them.
     Frozen(LogIndex),
-    /// The database is being written. With `to_disk`, a snapshot is written afterwards.
+    /// The database is being written. With `to_disk`, a snapshot file is saved afterwards.
     Committing { upto: LogIndex, to_disk: bool },
 }
 
@@ -73,7 +74,7 @@ pub(crate) struct Commits {
     is_held: bool,
     /// Whether a newly installed database has yet to be passed to the commit worker.
     is_replaced: bool,
-    /// The index of the last snapshot that was written or is being written.
+    /// The index of the last snapshot that was installed, or passed to the log worker.
     snapshot: LogIndex,
     snapshot_count: u64,
     /// The size of the changes committed since the last snapshot.
@@ -192,6 +193,11 @@ impl Commits {
         matches!(self.stage, Stage::Idle)
     }
 
+    /// Whether the commit in progress ends by saving a snapshot file.
+    pub(crate) fn is_saving_snapshot(&self) -> bool {
+        matches!(self.stage, Stage::Committing { to_disk: true, .. })
+    }
+
     /// Whether the database has all entries up to `applied`. Rows that a compaction has yet to
     /// remove do not count, because the next start resumes that work.
     pub(crate) fn is_drained(&self, applied: LogIndex) -> bool {
@@ -208,6 +214,11 @@ impl Commits {
         self.database
     }
 
+    /// The index of a snapshot whose record is in the log, or in the log worker's queue.
+    pub(crate) fn snapshot(&self) -> LogIndex {
+        self.snapshot
+    }
+
     fn snapshot_due(&self, at: LogIndex) -> bool {
         self.snapshot_forced
             || self.snapshot_bytes > SNAPSHOT_BYTES_MAX
@@ -222,7 +233,7 @@ impl Commits {
         self.since = None;
     }
 
-    /// Handles a finished commit. Returns true if a snapshot is now being written to disk.
+    /// Handles a finished commit. Returns true if a snapshot is now being recorded in the log.
     pub(crate) fn committed(
         &mut self,
         upto: LogIndex,
@@ -256,7 +267,7 @@ impl Commits {
             self.snapshot = upto;
             self.snapshot_bytes = 0;
             self.snapshot_forced = false;
-            effects.log.push(LogEffect::Snapshot(snapshot));
+            effects.log.push(LogEffect::RecordSnapshot(snapshot));
             effects.log.push(LogEffect::Release(upto));
         }
         effects
@@ -290,8 +301,7 @@ impl Commits {
                 let to_disk = upto > self.snapshot && self.snapshot_due(upto);
                 self.stage = Stage::Committing { upto, to_disk };
                 let views = self.committing_snapshots.len();
-                let snapshot = to_disk || views > 0;
-                effects.commit.push(CommitEffect { upto, snapshot, views });
+                effects.commit.push(CommitEffect { upto, saves_snapshot: to_disk, views });
                 false
             }
             _ => false,

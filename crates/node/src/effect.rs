@@ -7,7 +7,8 @@ use crate::input::Ticket;
 use crate::report::Progress;
 use crate::requests::Rejected;
 
-/// An effect for the log worker, which executes its effects in order.
+/// An effect for the log worker. It executes writes in order, and deletes files only when all
+/// earlier effects are done and all earlier snapshot records are durable.
 #[derive(Debug, Clone, PartialEq)]
 pub enum LogEffect {
     /// Append to the log; the receipt is [`crate::LogReceipt::Appended`].
@@ -23,15 +24,19 @@ pub enum LogEffect {
     },
     /// Make all earlier writes durable; the receipt is [`crate::LogReceipt::Synced`].
     Sync,
-    /// Write the snapshot file, then its record in the log, and make both durable; the receipt is
-    /// [`crate::LogReceipt::Snapshotted`].
+    /// Write the file of a snapshot that was received for a repair, then its record in the log, and
+    /// make both durable; the receipt is [`crate::LogReceipt::Snapshotted`].
     Snapshot(Box<Snapshot>),
+    /// Write and sync the record of a snapshot whose file the commit worker has saved; the receipt
+    /// is [`crate::LogReceipt::Snapshotted`].
+    RecordSnapshot(Box<Snapshot>),
     /// Release the log segments that have no entry after this index. Follows the snapshot.
     Release(LogIndex),
     /// Delete the received database with this index, which will not be installed.
     Discard(LogIndex),
-    /// Delete the oldest log and snapshot files that are no longer needed.
-    Purge,
+    /// Delete the oldest log and snapshot files that are no longer needed. The snapshot at this
+    /// index is recorded. Newer snapshot files may not be, so they do not count as retained.
+    Purge(LogIndex),
 }
 
 /// An effect for the apply worker, which executes its effects in order.
@@ -56,10 +61,17 @@ pub enum ApplyEffect {
 pub struct CommitEffect {
     /// The last entry in the commit. The log has synced it, and a hard state that commits it.
     pub upto: LogIndex,
-    /// Whether the receipt must include a snapshot, with the members as of `upto`.
-    pub snapshot: bool,
+    /// Whether to save a snapshot file after the commit.
+    pub saves_snapshot: bool,
     /// The number of views of the committed state to keep, one for each [`SendSnapshot`].
     pub views: usize,
+}
+
+impl CommitEffect {
+    /// Whether the receipt must include a snapshot, with the members as of `upto`.
+    pub const fn needs_snapshot(&self) -> bool {
+        self.saves_snapshot || self.views > 0
+    }
 }
 
 /// A snapshot to send to another member, together with the database pages of the view that the

@@ -198,7 +198,7 @@ pub enum LogReceipt {
     },
     /// [`crate::LogEffect::Sync`] is done.
     Synced,
-    /// [`crate::LogEffect::Snapshot`] is durable and recorded.
+    /// [`crate::LogEffect::Snapshot`] or [`crate::LogEffect::RecordSnapshot`] is durable.
     Snapshotted,
 }
 

@@ -413,7 +413,7 @@ impl Node {
         }
         if self.now >= self.next_purge {
             self.next_purge = self.now + PURGE_INTERVAL;
-            self.effects.log.push(LogEffect::Purge);
+            self.effects.log.push(LogEffect::Purge(self.commits.snapshot()));
         }
         let now = self.now;
         self.held.expire(now, &mut self.completions);

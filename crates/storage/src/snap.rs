@@ -197,21 +197,23 @@ impl Snapshots {
     }
 
     /// Removes all but the newest `keep` snapshots and the newest `keep` received databases, and
-    /// returns the removed paths.
-    pub fn purge(&self, keep: usize) -> Result<Vec<PathBuf>, Error> {
+    /// returns the removed paths. Snapshots beyond `recorded` are ignored, because a restart may not
+    /// find their WAL records. The directory is not synced: a file that reappears after a crash is
+    /// removed again.
+    pub fn purge(&self, keep: usize, recorded: LogIndex) -> Result<Vec<PathBuf>, Error> {
+        let mut snapshots = self.names(".snap", 2)?;
+        snapshots.retain(|name| index_of(name, ".snap").is_some_and(|index| index <= recorded));
         let mut removed = Vec::new();
-        for (suffix, numbers) in [(".snap", 2), (".snap.db", 1)] {
-            let names = self.names(suffix, numbers)?;
+        for names in [snapshots, self.names(".snap.db", 1)?] {
             for name in &names[..names.len().saturating_sub(keep)] {
                 removed.push(self.remove(name)?);
             }
         }
-        self.sync_names(&removed)?;
         Ok(removed)
     }
 
     /// Removes snapshots beyond `newest`, whose WAL records were lost in a crash. They are never
-    /// read, and they would make `purge` remove a snapshot that is still needed.
+    /// read, and they would make etcd's purge remove a snapshot that is still needed.
     pub fn remove_unrecorded(&self, newest: LogIndex) -> Result<Vec<PathBuf>, Error> {
         self.remove_by_index(".snap", 2, |index| index > newest)
     }
@@ -227,7 +229,7 @@ impl Snapshots {
         self.remove_by_index(".snap.db", 1, |received| received == index)
     }
 
-    /// Removes the files of one kind whose log index, the last number in their name, matches.
+    /// Removes the files of one kind whose log index matches.
     fn remove_by_index(
         &self,
         suffix: &str,
@@ -236,13 +238,14 @@ impl Snapshots {
     ) -> Result<Vec<PathBuf>, Error> {
         let mut removed = Vec::new();
         for name in self.names(suffix, numbers)? {
-            let stem = name.to_str().and_then(|name| name.strip_suffix(suffix));
-            let index = stem.and_then(|stem| hex(stem.rsplit('-').next()?));
-            if index.map(LogIndex).is_some_and(&matches) {
+            if index_of(&name, suffix).is_some_and(&matches) {
                 removed.push(self.remove(&name)?);
             }
         }
-        self.sync_names(&removed)?;
+        if !removed.is_empty() {
+            let failed = |source| Error { path: self.dir.clone(), action: "sync", source };
+            self.disk.sync_dir(&self.dir).map_err(failed)?;
+        }
         Ok(removed)
     }
 
@@ -270,17 +273,12 @@ impl Snapshots {
             Err(source) => Err(Error { path, action: "remove", source }),
         }
     }
+}
 
-    fn sync_names(&self, removed: &[PathBuf]) -> Result<(), Error> {
-        if removed.is_empty() {
-            return Ok(());
-        }
-        self.disk.sync_dir(&self.dir).map_err(|source| Error {
-            path: self.dir.clone(),
-            action: "sync",
-            source,
-        })
-    }
+/// The log index of a file, which is the last number in its name.
+fn index_of(name: &Path, suffix: &str) -> Option<LogIndex> {
+    let stem = name.to_str()?.strip_suffix(suffix)?;
+    hex(stem.rsplit('-').next()?).map(LogIndex)
 }
 
 /// Decodes a snapshot file and verifies its checksum.
@@ -466,7 +464,7 @@ mod tests {
         let other = disk.open(Path::new("/snap/db"), Open::Create).unwrap();
         drop(other);
         assert_eq!(files.release_received(LogIndex(3)).unwrap().len(), 2);
-        let removed = files.purge(4).unwrap();
+        let removed = files.purge(4, LogIndex(7)).unwrap();
         let names: Vec<_> = removed.iter().map(|path| path.display().to_string()).collect();
         assert_eq!(
             names,
@@ -478,6 +476,16 @@ mod tests {
             ]
         );
         assert_eq!(disk.list(Path::new("/snap")).unwrap().len(), 9);
+    }
+
+    #[test]
+    fn an_unrecorded_snapshot_does_not_displace_the_recorded_one() {
+        let (_, files) = snapshots();
+        for index in [10, 20, 30] {
+            files.save(&snapshot(1, index)).unwrap();
+        }
+        assert_eq!(files.purge(1, LogIndex(20)).unwrap(), [files.path(Term(1), LogIndex(10))]);
+        assert_eq!(files.purge(1, LogIndex(30)).unwrap(), [files.path(Term(1), LogIndex(20))]);
     }
 
     #[test]

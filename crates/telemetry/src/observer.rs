@@ -73,7 +73,10 @@ impl Observer for Reporter {
 
     fn snapshot_saved(&self, saved: Saved) {
         self.metrics.snapshot_saved(saved.marshalled, saved.took);
-        log::info("saved snapshot to disk").field("snapshot-index", &saved.index.get()).emit();
+    }
+
+    fn snapshot_recorded(&self, index: LogIndex) {
+        log::info("saved snapshot to disk").field("snapshot-index", &index.get()).emit();
     }
 
     fn database_received(&self, took: Duration) {

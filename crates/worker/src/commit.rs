@@ -1,4 +1,4 @@
-//! The commit worker, which owns the database file.
+//! The commit worker, which owns the database file and saves the member's own snapshot files.
 //!
 //! *Invariants.* A commit is durable when its receipt is given, and its view waits in the exchange
 //! until the apply worker publishes it. Each commit is followed by one step of shrinking the file,
@@ -8,20 +8,34 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::limits;
+use base::{Clock, limits};
 use node::{CommitEffect, CommitReceipt, Finder, Input};
 use proto::raftpb::{Snapshot, SnapshotMetadata};
 use storage::bolt::Database;
-use storage::snap;
+use storage::snap::{self, Snapshots};
 use store::Frozen;
 
 use crate::Fatal;
 use crate::exchange::{Exchange, FrozenState};
+use crate::snapshot_file::{self, Saved};
+
+/// The result of a commit effect.
+#[derive(Debug)]
+pub struct Committed {
+    /// The input for the node: the receipt, or a report that the database is damaged.
+    pub input: Input,
+    /// How long the database commit took.
+    pub took: Duration,
+    /// The snapshot file that was written after the commit, if any.
+    pub saved: Option<Saved>,
+}
 
 /// Executes the commit effects.
 pub struct CommitWorker {
     database: Database,
+    snapshots: Snapshots,
     exchange: Arc<Exchange>,
+    clock: Arc<dyn Clock>,
     /// The changes of the last commit. They are kept here so that this worker, not the apply
     /// worker, spends the time to free them.
     committed: Option<Frozen>,
@@ -29,21 +43,42 @@ pub struct CommitWorker {
 
 impl CommitWorker {
     /// A worker for an open database.
-    pub fn new(database: Database, exchange: Arc<Exchange>) -> Self {
-        Self { database, exchange, committed: None }
+    pub fn new(
+        database: Database,
+        snapshots: Snapshots,
+        exchange: Arc<Exchange>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self { database, snapshots, exchange, clock, committed: None }
     }
 
-    /// Commits the frozen changes, if any. Returns the input for the node: the receipt, or a report
-    /// that the database is damaged.
-    pub fn run(&mut self, effect: CommitEffect) -> Result<Input, Fatal> {
-        match self.commit(effect) {
-            Ok(receipt) => Ok(Input::Committed(receipt)),
-            Err(error) => error.into_input(Finder::Commit),
+    /// Commits the frozen changes, if any, and then saves a snapshot file if the effect asks for
+    /// one. `on_progress` is called before that and after each of its syncs, so that a slow disk
+    /// does not appear stalled.
+    pub fn run(
+        &mut self,
+        effect: CommitEffect,
+        on_progress: &dyn Fn(),
+    ) -> Result<Committed, Fatal> {
+        let begun = self.clock.now();
+        let input = match self.commit(effect) {
+            Ok(receipt) => Input::Committed(receipt),
+            Err(error) => error.into_input(Finder::Commit)?,
+        };
+        let took = self.clock.now() - begun;
+        let mut saved = None;
+        if effect.saves_snapshot
+            && let Input::Committed(CommitReceipt { snapshot: Some(snapshot), .. }) = &input
+        {
+            on_progress();
+            saved =
+                Some(snapshot_file::save(&self.snapshots, snapshot, &*self.clock, on_progress)?);
         }
+        Ok(Committed { input, took, saved })
     }
 
     fn commit(&mut self, effect: CommitEffect) -> Result<CommitReceipt, Fatal> {
-        let CommitEffect { upto, snapshot, views } = effect;
+        let CommitEffect { upto, views, .. } = effect;
         self.free_committed();
         self.follow_installation();
         let handed = self.exchange.take_frozen();
@@ -64,7 +99,7 @@ impl CommitWorker {
         for _ in 0..views {
             self.exchange.put_snapshot_view(upto, self.database.view());
         }
-        let snapshot = snapshot.then(|| {
+        let snapshot = effect.needs_snapshot().then(|| {
             assert!(document.index == upto, "the membership document has an unexpected index");
             Box::new(Snapshot {
                 data: Some(snap::document(&document)),

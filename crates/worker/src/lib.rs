@@ -2,7 +2,7 @@
 //! that fills their queues. Each worker is a plain synchronous object.
 //!
 //! ```text
-//!            ┌─ log ────► LogWorker     Wal, snapshot files
+//!            ┌─ log ────► LogWorker     Wal
 //!  pump::Pump┼─ apply ──► ApplyWorker   Store            ─┐ Exchange: frozen changes,
 //!   (Node)   └─ commit ─► CommitWorker  bolt::Database   ─┘          committed views,
 //!                                                                    views for snapshots,
@@ -31,6 +31,7 @@ pub mod join_record;
 mod log;
 mod old_members;
 pub mod pump;
+mod snapshot_file;
 mod sweep;
 mod v2_migration;
 
@@ -38,11 +39,12 @@ use node::{Finder, Input};
 use thiserror::Error;
 
 pub use apply::{ApplyOptions, ApplyWorker, ConfChanged, Listener};
-pub use commit::CommitWorker;
+pub use commit::{CommitWorker, Committed};
 pub use exchange::Exchange;
 pub use install::{DataFiles, ReceivedError, verify_received};
-pub use log::{LogWorker, Logged, Saved};
+pub use log::{LogWorker, Logged};
 pub use old_members::check_snapshot;
+pub use snapshot_file::Saved;
 
 /// A disk failure or corrupt data: the process must log the error and exit. Each message is a
 /// single line.

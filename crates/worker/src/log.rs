@@ -1,7 +1,7 @@
-//! The log worker, which owns the write-ahead log and the snapshot files.
+//! The log worker, which owns the write-ahead log, saves received snapshots and deletes old files.
 //!
-//! *Invariants.* A batch of effects costs at most one sync, except for snapshots. Those need two
-//! syncs in order: first the snapshot file, then its record in the log.
+//! *Invariants.* The writes of a batch cost at most one sync, except for a received snapshot, whose
+//! file is synced before its record in the log. Files are deleted after the writes of the batch.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use storage::snap::Snapshots;
 use storage::wal::{self, Wal};
 
 use crate::Fatal;
+use crate::snapshot_file::{self, Saved};
 
 /// The result of a batch of effects.
 #[derive(Debug, Default)]
@@ -25,30 +26,11 @@ pub struct Logged {
     /// How long each sync took.
     pub syncs: Vec<Duration>,
     /// Snapshot files that were written.
-    pub snapshots: Vec<Saved>,
+    pub saved: Vec<Saved>,
+    /// The indexes of the snapshots that were recorded in the log.
+    pub recorded: Vec<LogIndex>,
     /// Files that were removed.
     pub purged: Vec<PathBuf>,
-}
-
-impl Logged {
-    /// Records removed files. If there are any, their directory has just been synced.
-    fn note_removed(&mut self, paths: Vec<PathBuf>, on_progress: &dyn Fn()) {
-        if !paths.is_empty() {
-            on_progress();
-        }
-        self.purged.extend(paths);
-    }
-}
-
-/// A snapshot file that was written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Saved {
-    /// The index of the last entry that the snapshot covers.
-    pub index: LogIndex,
-    /// The time spent encoding the snapshot.
-    pub marshalled: Duration,
-    /// The total time spent encoding, writing and syncing the file.
-    pub took: Duration,
 }
 
 /// Executes the log effects.
@@ -78,9 +60,9 @@ impl LogWorker {
         Self { wal, snapshots, disk, wal_dir, segments_max, snapshots_max, clock }
     }
 
-    /// Executes the effects in order, with a single sync for all appends. Saving a snapshot and
-    /// removing files need further syncs. `on_progress` is called after each of those, so that a
-    /// slow disk does not appear stalled.
+    /// Executes the effects with a single sync for all appends and snapshot records. Saving a
+    /// received snapshot and removing files need further syncs. `on_progress` is called between
+    /// the syncs, so that a slow disk does not appear stalled.
     pub fn run(
         &mut self,
         effects: Vec<LogEffect>,
@@ -91,6 +73,7 @@ impl LogWorker {
         // final sync of the batch.
         let mut must_sync = false;
         let mut since_sync = 0;
+        let mut removals = Vec::new();
         for effect in effects {
             match effect {
                 LogEffect::Append { snapshot, entries, hard_state, must_sync: must } => {
@@ -120,19 +103,25 @@ impl LogWorker {
                     logged.receipts.push(LogReceipt::Snapshotted);
                     since_sync = logged.receipts.len();
                 }
-                LogEffect::Release(index) => {
-                    self.wal.release_to(index)?;
-                    logged.note_removed(self.snapshots.release_received(index)?, on_progress);
+                LogEffect::RecordSnapshot(snapshot) => {
+                    self.record_snapshot(&snapshot, &mut logged)?;
+                    must_sync = true;
+                    logged.receipts.push(LogReceipt::Snapshotted);
                 }
-                LogEffect::Discard(index) => {
-                    logged.note_removed(self.snapshots.discard_received(index)?, on_progress);
-                }
-                LogEffect::Purge => self.purge(&mut logged, on_progress)?,
+                LogEffect::Release(index) => removals.push(Removal::Release(index)),
+                LogEffect::Discard(index) => removals.push(Removal::Discard(index)),
+                LogEffect::Purge(recorded) => removals.push(Removal::Purge(recorded)),
             }
         }
         if must_sync {
             self.sync(&mut logged)?;
             mark_synced(&mut logged.receipts[since_sync..]);
+            if !removals.is_empty() {
+                on_progress();
+            }
+        }
+        for removal in removals {
+            self.remove(removal, &mut logged, on_progress)?;
         }
         Ok(logged)
     }
@@ -162,34 +151,67 @@ impl LogWorker {
         logged: &mut Logged,
         on_progress: &dyn Fn(),
     ) -> Result<(), Fatal> {
-        let begun = self.clock.now();
-        let bytes = storage::snap::marshal(snapshot);
-        let marshalled = self.clock.now() - begun;
-        self.snapshots.save_marshalled(&bytes, on_progress)?;
-        let took = self.clock.now() - begun;
-        let metadata = snapshot.metadata.clone().unwrap_or_default();
-        self.wal.save_snapshot(&walpb::Snapshot {
-            index: metadata.index,
-            term: metadata.term,
-            conf_state: metadata.conf_state.clone(),
-        })?;
+        let saved = snapshot_file::save(&self.snapshots, snapshot, &*self.clock, on_progress)?;
+        logged.saved.push(saved);
+        let index = self.record_snapshot(snapshot, logged)?;
         if let Some(state) = hard_state {
-            let commit = Some(state.commit().min(metadata.index()));
+            let commit = Some(state.commit().min(index.get()));
             self.wal.append(&[], Some(&raftpb::HardState { commit, ..*state }))?;
         }
         self.sync(logged)?;
         on_progress();
-        let index = LogIndex(metadata.index());
-        logged.snapshots.push(Saved { index, marshalled, took });
         Ok(())
     }
 
-    fn purge(&mut self, logged: &mut Logged, on_progress: &dyn Fn()) -> Result<(), Fatal> {
-        logged
-            .note_removed(wal::purge(&*self.disk, &self.wal_dir, self.segments_max)?, on_progress);
-        logged.note_removed(self.snapshots.purge(self.snapshots_max)?, on_progress);
+    /// Appends the record of a snapshot whose file is durable, and returns the snapshot's index.
+    fn record_snapshot(
+        &mut self,
+        snapshot: &raftpb::Snapshot,
+        logged: &mut Logged,
+    ) -> Result<LogIndex, Fatal> {
+        let metadata = snapshot.metadata.clone().unwrap_or_default();
+        let index = LogIndex(metadata.index());
+        self.wal.save_snapshot(&walpb::Snapshot {
+            index: metadata.index,
+            term: metadata.term,
+            conf_state: metadata.conf_state,
+        })?;
+        logged.recorded.push(index);
+        Ok(index)
+    }
+
+    fn remove(
+        &mut self,
+        removal: Removal,
+        logged: &mut Logged,
+        on_progress: &dyn Fn(),
+    ) -> Result<(), Fatal> {
+        // If `removed` has any paths, their directory has just been synced.
+        let removed = match removal {
+            Removal::Release(index) => {
+                self.wal.release_to(index)?;
+                self.snapshots.release_received(index)?
+            }
+            Removal::Discard(index) => self.snapshots.discard_received(index)?,
+            Removal::Purge(recorded) => {
+                logged.purged.extend(self.snapshots.purge(self.snapshots_max, recorded)?);
+                wal::purge(&*self.disk, &self.wal_dir, self.segments_max)?
+            }
+        };
+        if !removed.is_empty() {
+            on_progress();
+        }
+        logged.purged.extend(removed);
         Ok(())
     }
+}
+
+/// An effect that deletes files, and therefore waits for the sync of its batch.
+#[derive(Clone, Copy)]
+enum Removal {
+    Release(LogIndex),
+    Discard(LogIndex),
+    Purge(LogIndex),
 }
 
 fn mark_synced(receipts: &mut [LogReceipt]) {

@@ -1,11 +1,11 @@
-//! The thread that commits the database and scans it for corruption.
+//! The thread that commits the database, saves snapshot files and scans the database for corruption.
 //!
 //! The thread runs at normal priority, because writes have to wait when it falls behind.
 
 use std::time::Duration;
 
 use base::limits;
-use worker::{CommitWorker, Fatal};
+use worker::{CommitWorker, Committed, Fatal};
 
 use super::{Context, pause};
 
@@ -26,13 +26,16 @@ pub(super) fn run(mut worker: CommitWorker, context: &Context) -> Result<(), Fat
         }
         for effect in effects {
             pause::renew_budget();
-            let begun = clock.now();
-            links.committing.begin(begun);
-            let receipt = worker.run(effect)?;
+            let begin_write = || links.committing.begin(clock.now());
+            begin_write();
+            let Committed { input, took, saved } = worker.run(effect, &begin_write)?;
             links.committing.end();
             *links.committed.lock() = worker.view();
-            observer.database_committed(clock.now() - begun);
-            links.inbox.push(receipt);
+            observer.database_committed(took);
+            if let Some(saved) = saved {
+                observer.snapshot_saved(saved);
+            }
+            links.inbox.push(input);
         }
         if clock.now() >= next_scrub {
             let (pause, damage) = worker.scrub()?;

@@ -20,8 +20,11 @@ pub(super) fn run(mut worker: LogWorker, context: &Context) -> Result<(), Fatal>
         for took in logged.syncs {
             observer.wal_synced(took);
         }
-        for saved in logged.snapshots {
+        for saved in logged.saved {
             observer.snapshot_saved(saved);
+        }
+        for index in logged.recorded {
+            observer.snapshot_recorded(index);
         }
         for receipt in logged.receipts {
             links.inbox.push(Input::Logged(receipt));

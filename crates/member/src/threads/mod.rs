@@ -95,7 +95,7 @@ pub(super) fn spawn(
     };
     let log = LogWorker::new(
         opened.wal,
-        opened.snapshots,
+        opened.snapshots.clone(),
         Arc::clone(&files.disk),
         config.dir.wal().into(),
         config.retained,
@@ -115,7 +115,12 @@ pub(super) fn spawn(
         node.member,
         node.attributes.clone(),
     );
-    let commit = CommitWorker::new(opened.database, Arc::clone(&exchange));
+    let commit = CommitWorker::new(
+        opened.database,
+        opened.snapshots,
+        Arc::clone(&exchange),
+        Arc::clone(clock),
+    );
     let ports = Ports {
         context: context.clone(),
         member: node.member,

@@ -152,10 +152,11 @@ impl Node {
     }
 
     /// Records the received database as a snapshot in the log, so that it gets installed. Gives the
-    /// snapshot back if the log does not have all of its entries yet.
+    /// snapshot back if the log does not have all of its entries yet, or while the commit worker
+    /// saves a snapshot file, which may have the same name.
     fn record_lent(&mut self, snapshot: Snapshot) -> Option<Snapshot> {
         let (log, index) = (self.raft.log(), snapshot_position(&snapshot).index);
-        if index > log.committed() || index > log.stable() {
+        if index > log.committed() || index > log.stable() || self.commits.is_saving_snapshot() {
             return Some(snapshot);
         }
         if index > self.synced_commit {

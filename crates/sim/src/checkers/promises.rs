@@ -68,11 +68,14 @@ impl Promises {
                 self.append(&entries);
                 self.vote(hard_state);
             }
-            LogEffect::Snapshot(snapshot) => {
+            LogEffect::Snapshot(snapshot) | LogEffect::RecordSnapshot(snapshot) => {
                 let index = index_of(&snapshot);
                 self.entries = self.entries.split_off(&(index + 1));
             }
-            LogEffect::Sync | LogEffect::Release(_) | LogEffect::Discard(_) | LogEffect::Purge => {}
+            LogEffect::Sync
+            | LogEffect::Release(_)
+            | LogEffect::Discard(_)
+            | LogEffect::Purge(_) => {}
         }
     }
 

@@ -263,17 +263,24 @@ impl Member {
             compaction_pause: None,
         };
         let (disk, wal_dir) = (Arc::clone(&files.disk), files.dir.wal().to_owned());
-        let log_clock = Arc::clone(&clock) as Arc<dyn Clock>;
+        let worker_clock = || Arc::clone(&clock) as Arc<dyn Clock>;
         let retained = setup.settings.retained;
         let status = Status { is_alone: false, ..node.status() };
         Ok(Self {
             id,
             pump: Pump::new(node, id, Arc::clone(&exchange)),
             ids,
-            clock,
-            log: LogWorker::new(opened.wal, opened.snapshots, disk, wal_dir, retained, log_clock),
+            log: LogWorker::new(
+                opened.wal,
+                opened.snapshots.clone(),
+                disk,
+                wal_dir,
+                retained,
+                worker_clock(),
+            ),
             apply: ApplyWorker::new(opened.store, Arc::clone(&exchange), files.clone(), options),
-            commit: CommitWorker::new(opened.database, exchange),
+            commit: CommitWorker::new(opened.database, opened.snapshots, exchange, worker_clock()),
+            clock,
             files,
             backups: None,
             inbox: VecDeque::new(),
@@ -393,8 +400,10 @@ impl Member {
                     let receipt = receipts.next();
                     matches!(receipt, Some(node::LogReceipt::Appended { synced: true }))
                 }
-                LogEffect::Sync | LogEffect::Snapshot(_) => receipts.next().is_some(),
-                LogEffect::Release(_) | LogEffect::Discard(_) | LogEffect::Purge => continue,
+                LogEffect::Sync | LogEffect::Snapshot(_) | LogEffect::RecordSnapshot(_) => {
+                    receipts.next().is_some()
+                }
+                LogEffect::Release(_) | LogEffect::Discard(_) | LogEffect::Purge(_) => continue,
             };
             self.outside.shown.push(Shown::Logged(effect, synced));
         }
@@ -430,7 +439,7 @@ impl Member {
 
     fn run_commit(&mut self) -> Result<(), Fatal> {
         let Some(effect) = self.outside.commit.pop_front() else { return Ok(()) };
-        self.inbox.push_back(self.commit.run(effect)?);
+        self.inbox.push_back(self.commit.run(effect, &|| {})?.input);
         self.commits += 1;
         if self.commits.is_multiple_of(SCRUB_EVERY) {
             let (_, damage) = self.commit.scrub()?;

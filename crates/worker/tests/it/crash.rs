@@ -107,6 +107,7 @@ fn nothing_acknowledged_is_lost_whatever_the_power_interrupts() {
             Doing::Open,
             Doing::Append,
             Doing::Cut,
+            Doing::SnapshotFile,
             Doing::Snapshot,
             Doing::Commit,
             Doing::CommitWhileCompacting,

@@ -205,6 +205,7 @@ pub(crate) enum Doing {
     Open,
     Append,
     Cut,
+    SnapshotFile,
     Snapshot,
     Purge,
     Commit,
@@ -371,14 +372,14 @@ impl Member {
             ids,
             log: LogWorker::new(
                 opened.wal,
-                opened.snapshots,
+                opened.snapshots.clone(),
                 disk,
                 wal_dir,
                 settings.retained,
-                clock,
+                Arc::clone(&clock),
             ),
             apply: ApplyWorker::new(opened.store, Arc::clone(&exchange), files, options),
-            commit: CommitWorker::new(opened.database, exchange),
+            commit: CommitWorker::new(opened.database, opened.snapshots, exchange, clock),
             queues: Queues::default(),
             inbox: VecDeque::new(),
             tickets: BTreeMap::new(),
@@ -480,16 +481,19 @@ impl Member {
         let batch: Vec<LogEffect> = self.queues.log.drain(..count).collect();
         let has = |kind: fn(&LogEffect) -> bool| batch.iter().any(kind);
         let (snapshot, purge) = (
-            has(|effect| matches!(effect, LogEffect::Snapshot(_))),
-            has(|effect| matches!(effect, LogEffect::Purge)),
+            has(|effect| matches!(effect, LogEffect::RecordSnapshot(_))),
+            has(|effect| matches!(effect, LogEffect::Purge(_))),
         );
         let before = self.disk.operations();
         let reports = std::cell::Cell::new(0);
         let logged = self.log.run(batch, &|| reports.set(reports.get() + 1));
         if let Ok(logged) = &logged {
-            // A snapshot syncs its file, its directory and its log record.
-            let removals = reports.get() - 3 * logged.snapshots.len();
-            assert_eq!(removals == 0, logged.purged.is_empty());
+            // The member's own snapshots cost appends no additional sync.
+            assert!(logged.saved.is_empty() && logged.syncs.len() <= 1, "{logged:?}");
+            let has_purged_log =
+                logged.purged.iter().any(|path| path.extension() == Some("wal".as_ref()));
+            let syncs = logged.syncs.len() + usize::from(has_purged_log);
+            assert!(reports.get() + 1 >= syncs, "no progress between two syncs: {logged:?}");
         }
         self.doing = match self.disk.operations() - before {
             _ if snapshot => Doing::Snapshot,
@@ -517,7 +521,12 @@ impl Member {
         let Some(effect) = self.queues.commit.pop_front() else { return Ok(()) };
         let compacting = self.apply.is_sweeping();
         self.doing = if compacting { Doing::CommitWhileCompacting } else { Doing::Commit };
-        self.inbox.push_back(self.commit.run(effect)?);
+        let is_saving = std::cell::Cell::new(false);
+        let committed = self.commit.run(effect, &|| is_saving.set(true));
+        if is_saving.get() {
+            self.doing = Doing::SnapshotFile;
+        }
+        self.inbox.push_back(committed?.input);
         Ok(())
     }
 

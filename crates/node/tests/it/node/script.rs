@@ -293,7 +293,7 @@ impl Runner {
         }
         Self::show(&effects, &mut out);
         let has_receipt = |effect: &LogEffect| {
-            !matches!(effect, LogEffect::Release(_) | LogEffect::Discard(_) | LogEffect::Purge)
+            !matches!(effect, LogEffect::Release(_) | LogEffect::Discard(_) | LogEffect::Purge(_))
         };
         self.log.extend(effects.log.into_iter().filter(has_receipt));
         self.apply.extend(effects.apply);
@@ -334,6 +334,10 @@ impl Runner {
                     let metadata = snapshot.metadata.clone().unwrap_or_default();
                     writeln!(out, "log: snapshot at {}", metadata.index())
                 }
+                LogEffect::RecordSnapshot(snapshot) => {
+                    let metadata = snapshot.metadata.clone().unwrap_or_default();
+                    writeln!(out, "log: record snapshot at {}", metadata.index())
+                }
                 other => writeln!(out, "log: {other:?}"),
             };
         }
@@ -348,8 +352,8 @@ impl Runner {
                 other => writeln!(out, "apply: {other:?}"),
             };
         }
-        for CommitEffect { upto, snapshot, views } in &effects.commit {
-            let snapshot = if *snapshot { ", for a snapshot" } else { "" };
+        for CommitEffect { upto, saves_snapshot, views } in &effects.commit {
+            let snapshot = if *saves_snapshot { ", and save a snapshot" } else { "" };
             let views = if *views > 0 { format!(", {views} views") } else { String::new() };
             let _ = writeln!(out, "commit: up to {upto}{snapshot}{views}");
         }
@@ -375,7 +379,7 @@ impl Runner {
                 LogEffect::Append { must_sync, .. } => {
                     LogReceipt::Appended { synced: synced || must_sync }
                 }
-                LogEffect::Snapshot(_) => LogReceipt::Snapshotted,
+                LogEffect::Snapshot(_) | LogEffect::RecordSnapshot(_) => LogReceipt::Snapshotted,
                 _ => LogReceipt::Synced,
             };
             self.node()?.handle(Input::Logged(receipt));
@@ -426,9 +430,9 @@ impl Runner {
 
     /// `committed`: the commit worker reports its next effect.
     fn committed(&mut self) -> Result<(), Box<dyn Error>> {
-        let CommitEffect { upto, snapshot, .. } =
-            self.commit.pop_front().ok_or("the commit queue is empty")?;
-        let snapshot = snapshot.then(|| Box::new(snapshot_at(upto.0, 0, 3)));
+        let effect = self.commit.pop_front().ok_or("the commit queue is empty")?;
+        let upto = effect.upto;
+        let snapshot = effect.needs_snapshot().then(|| Box::new(snapshot_at(upto.0, 0, 3)));
         self.node()?.handle(Input::Committed(CommitReceipt { upto, snapshot }));
         Ok(())
     }
