@@ -197,9 +197,9 @@ impl Snapshots {
     }
 
     /// Removes all but the newest `keep` snapshots and the newest `keep` received databases, and
-    /// returns the removed paths. Snapshots beyond `recorded` are ignored, because a restart may not
-    /// find their WAL records. The directory is not synced: a file that reappears after a crash is
-    /// removed again.
+    /// returns the removed paths. Snapshots beyond `recorded` are ignored, because a restart may
+    /// not find their WAL records. The directory is not synced: a file that reappears after a crash
+    /// is removed again.
     pub fn purge(&self, keep: usize, recorded: LogIndex) -> Result<Vec<PathBuf>, Error> {
         let mut snapshots = self.names(".snap", 2)?;
         snapshots.retain(|name| index_of(name, ".snap").is_some_and(|index| index <= recorded));

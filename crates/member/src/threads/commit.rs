@@ -1,4 +1,4 @@
-//! The thread that commits the database, saves snapshot files and scans the database for corruption.
+//! The thread that commits the database, scans it for corruption, and saves snapshot files.
 //!
 //! The thread runs at normal priority, because writes have to wait when it falls behind.
 
