@@ -254,6 +254,6 @@ pub enum ApplyReceipt {
 pub struct CommitReceipt {
     /// The index of the last entry in the database.
     pub upto: LogIndex,
-    /// The snapshot, if [`crate::CommitEffect::snapshot`] asked for one.
+    /// The snapshot, if [`crate::CommitEffect::needs_snapshot`] is true.
     pub snapshot: Option<Box<Snapshot>>,
 }
