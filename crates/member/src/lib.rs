@@ -641,7 +641,8 @@ impl Member {
     }
 
     /// Announces that this member is about to stop. If it is the leader, transfers leadership to
-    /// the most suitable voter. Waits for at most one election timeout.
+    /// the most suitable voter. Waits until raft abandons the transfer, but at most for the request
+    /// timeout.
     pub async fn hand_over(&self) {
         let is_voter =
             |id: MemberId| self.0.store.member(id).is_some_and(|member| !member.is_learner);
@@ -652,7 +653,7 @@ impl Member {
         }
         // If the transfer fails, the other members elect a leader themselves.
         let transfer = self.ask(|ticket| Input::HandOver { voters, ticket });
-        drop(tokio::time::timeout(self.0.election, transfer).await);
+        drop(tokio::time::timeout(self.0.request_timeout, transfer).await);
     }
 
     /// Stops the member: transfers leadership if possible, rejects new requests, commits the

@@ -1,6 +1,7 @@
 //! Leadership transfers: on request, when the member stops, or when its database is damaged.
 //!
 //! *Invariants.* Only one transfer runs at a time, and raft aborts it after an election timeout.
+//! The transfer before a stop gets longer if all possible successors acknowledge entries slowly.
 //!
 //! *Contract.* `MoveLeader`, `TryTransferLeadershipOnShutdown` of `server/etcdserver/server.go` of
 //! etcd v3.7.
@@ -17,6 +18,13 @@ use crate::requests::Rejected;
 
 /// The maximum number of callers that wait for a leadership transfer.
 const TRANSFERS_MAX: usize = 64;
+
+/// How many acknowledgements' time a transfer needs: two until the successor has the complete log,
+/// one for its own vote, and one for the other votes.
+const TRANSFER_ACKS: u32 = 4;
+
+/// The maximum number of election timeouts by which a transfer is extended. Writes wait meanwhile.
+const EXTENSIONS_MAX: u32 = 4;
 
 struct Transfer {
     ticket: Ticket,
@@ -58,6 +66,19 @@ impl Transfers {
             return None;
         };
         Some(Completion::TicketRefused(ticket, refused))
+    }
+
+    /// Gives the transfer in progress enough time for members that take `ack_time` to acknowledge
+    /// an append.
+    pub(crate) fn extend(&mut self, raft: &mut Raft, ack_time: Duration, now: Moment) {
+        let Some(to) = raft.transferee() else { return };
+        let needed = ack_time * TRANSFER_ACKS;
+        let is_enough = |extensions: &u32| self.election * (extensions + 1) >= needed;
+        let extensions = (0..EXTENSIONS_MAX).find(is_enough).unwrap_or(EXTENSIONS_MAX);
+        raft.extend_transfer(extensions);
+        for wait in self.waiting.iter_mut().filter(|wait| wait.to == to) {
+            wait.until = now + self.election * (extensions + 1);
+        }
     }
 
     /// Lets the requests that wait for `former` wait for `next` instead.

@@ -74,8 +74,7 @@ impl Raft {
             if self.config.check_quorum {
                 self.check_quorum();
             }
-            // Abort a leadership transfer that has not finished within an election timeout.
-            self.transferee = None;
+            self.expire_transfer();
         }
         if self.heartbeat_elapsed >= self.config.heartbeat_ticks {
             self.heartbeat_elapsed = 0;

@@ -25,6 +25,19 @@ impl Raft {
         self.transferee
     }
 
+    /// Lets the transfer in progress continue for `timeouts` further election timeouts.
+    pub fn extend_transfer(&mut self, timeouts: u32) {
+        self.transfer_extensions = timeouts;
+    }
+
+    /// Aborts the transfer in progress after an election timeout, unless it was extended.
+    pub(crate) fn expire_transfer(&mut self) {
+        match self.transfer_extensions.checked_sub(1) {
+            Some(left) => self.transfer_extensions = left,
+            None => self.transferee = None,
+        }
+    }
+
     /// Forwards a transfer request to the leader. The message's `from` field names the transferee.
     fn forward_transfer(&mut self, to: MemberId) {
         if self.leader != MemberId::NONE {
@@ -44,7 +57,7 @@ impl Raft {
             return;
         }
         (self.election_elapsed, self.check_elapsed) = (0, 0);
-        self.transferee = Some(to);
+        (self.transferee, self.transfer_extensions) = (Some(to), 0);
         if !self.try_hand_over(to) {
             self.maybe_send_append(to, true);
         }
