@@ -22,6 +22,13 @@ pub(super) const ALL: &[Scenario] = &[
         run: stopped_leader,
     },
     Scenario {
+        name: "a leader that is about to stop waits for a successor with a slow disk",
+        about: "The transfer was abandoned before any follower had the complete log, so the \
+                leader exited without a successor.",
+        issue: None,
+        run: stop_with_slow_followers,
+    },
+    Scenario {
         name: "a leader whose disk stalls leaves another one",
         about: "A leader with a stalled disk still sends heartbeats, so no other member takes \
                 over and all writes block.",
@@ -128,6 +135,28 @@ fn stopped_leader(seed: u64) -> Report {
             world.finish()
         },
     )
+}
+
+fn stop_with_slow_followers(seed: u64) -> Report {
+    once(seed, 3, |world| {
+        let leader = world.wait_for_leader()?;
+        world.settle()?;
+        let before = term(world, leader);
+        for id in world.ids().into_iter().filter(|id| *id != leader) {
+            world.stall(id, Duration::from_millis(2_500));
+        }
+        let waiting = world.send_call(leader, put("slow", ""));
+        world.run_for(Duration::from_secs(1))?;
+        world.announce_stop(leader)?;
+        world.run_for(Duration::from_secs(2))?;
+        let (successor, after) = (world.leader(), term(world, leader));
+        let has_moved = successor.is_some_and(|id| id != leader) && after == before.map(Term::next);
+        ensure(has_moved, || format!("term {before:?}, then {successor:?} leads in {after:?}"))?;
+        World::revision_of(&world.outcome_of(waiting)?)?;
+        world.stop(leader)?;
+        world.until_idle()?;
+        world.finish()
+    })
 }
 
 fn stalled_leader(seed: u64) -> Report {

@@ -263,6 +263,13 @@ impl World {
         Ok(())
     }
 
+    /// Begins a stop as the server does: the member hands over while it still serves clients.
+    pub fn announce_stop(&mut self, id: MemberId) -> Result<(), Failure> {
+        let voters = self.reachable(id);
+        let Some(ticket) = self.member(id).map(|member| member.ticket()) else { return Ok(()) };
+        self.input(id, Input::HandOver { voters, ticket })
+    }
+
     /// Asks a member to stop gracefully.
     pub fn stop(&mut self, id: MemberId) -> Result<(), Failure> {
         let connected = self.reachable(id);
