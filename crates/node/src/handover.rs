@@ -1,7 +1,7 @@
 //! Leadership transfers: on request, when the member stops, or when its database is damaged.
 //!
 //! *Invariants.* Only one transfer runs at a time, and raft aborts it after an election timeout.
-//! The transfer before a stop gets longer if all possible successors acknowledge entries slowly.
+//! The transfer before a stop gets more time if all possible successors acknowledge entries slowly.
 //!
 //! *Contract.* `MoveLeader`, `TryTransferLeadershipOnShutdown` of `server/etcdserver/server.go` of
 //! etcd v3.7.
@@ -19,8 +19,8 @@ use crate::requests::Rejected;
 /// The maximum number of callers that wait for a leadership transfer.
 const TRANSFERS_MAX: usize = 64;
 
-/// How many acknowledgements' time a transfer needs: two until the successor has the complete log,
-/// one for its own vote, and one for the other votes.
+/// The duration of a transfer, as a multiple of the time to acknowledge an append: two until the
+/// successor has the complete log, one for its own vote, and one for the other votes.
 const TRANSFER_ACKS: u32 = 4;
 
 /// The maximum number of election timeouts by which a transfer is extended. Writes wait meanwhile.

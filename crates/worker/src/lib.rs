@@ -2,7 +2,7 @@
 //! that fills their queues. Each worker is a plain synchronous object.
 //!
 //! ```text
-//!            ┌─ log ────► LogWorker     Wal
+//!            ┌─ log ────► LogWorker     Wal, received snapshots
 //!  pump::Pump┼─ apply ──► ApplyWorker   Store            ─┐ Exchange: frozen changes,
 //!   (Node)   └─ commit ─► CommitWorker  bolt::Database   ─┘          committed views,
 //!                                                                    views for snapshots,

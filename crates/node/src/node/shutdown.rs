@@ -56,7 +56,7 @@ impl Node {
         self.rank_successors(voters);
         let best = self.successors.first().filter(|id| !self.about_to_stop.contains(id));
         self.begin_transfer(best.copied().unwrap_or(MemberId::NONE), ticket);
-        // Go by the fastest member: if only the chosen one is slow, waiting longer does not help.
+        // Use the fastest member's time, so that one slow member does not extend the transfer.
         let ack_times = self.successors.iter().map(|id| self.placement.ack_time(*id, self.now));
         self.transfers.extend(&mut self.raft, ack_times.min().unwrap_or_default(), self.now);
     }

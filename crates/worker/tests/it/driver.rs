@@ -488,7 +488,7 @@ impl Member {
         let reports = std::cell::Cell::new(0);
         let logged = self.log.run(batch, &|| reports.set(reports.get() + 1));
         if let Ok(logged) = &logged {
-            // The member's own snapshots cost appends no additional sync.
+            // The log worker saves none of the member's own snapshot files, and syncs at most once.
             assert!(logged.saved.is_empty() && logged.syncs.len() <= 1, "{logged:?}");
             let has_purged_log =
                 logged.purged.iter().any(|path| path.extension() == Some("wal".as_ref()));
