@@ -98,7 +98,7 @@ func (n *Network) Refuse(m *Member) (accept func() error) {
 	defer n.mu.Unlock()
 	port := n.ports[m]
 	port.refusals++
-	port.listener.Close()
+	stopListening(port.listener)
 	return func() error {
 		n.mu.Lock()
 		defer n.mu.Unlock()

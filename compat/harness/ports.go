@@ -2,6 +2,7 @@ package harness
 
 import (
 	"math/rand"
+	"net"
 	"sync/atomic"
 	"syscall"
 )
@@ -31,4 +32,14 @@ func canBind(port int) bool {
 	defer syscall.Close(socket)
 	return syscall.SetsockoptInt(socket, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1) == nil &&
 		syscall.Bind(socket, &syscall.SockaddrInet4{Port: port, Addr: [4]byte{127, 0, 0, 1}}) == nil
+}
+
+// stopListening closes a TCP listener and frees its port at once. Closing is not enough while a new child process still
+// holds a copy of the socket, so the socket is shut down first.
+func stopListening(listener net.Listener) {
+	// These calls fail only if the listener is already closed.
+	if socket, err := listener.(*net.TCPListener).SyscallConn(); err == nil {
+		_ = socket.Control(func(fd uintptr) { _ = syscall.Shutdown(int(fd), syscall.SHUT_RDWR) })
+	}
+	listener.Close()
 }
