@@ -120,6 +120,9 @@ func (r *run) write(ctx context.Context, via route, known []atomic.Value) error 
 		known[register].Store(o.Value)
 		r.progress(writeGap)
 	}
+	if errors.Is(err, rpctypes.ErrNoSpace) {
+		r.writesOverQuota.Add(1)
+	}
 	// On slow disks etcd has many timeouts too, whose spread would hide writes that are refused. A
 	// full quota is a condition of the schedule, and a faster product reaches it sooner.
 	isEarly := ctx.Err() == nil && r.now()-o.Call < requestTimeout/2

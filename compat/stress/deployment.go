@@ -29,6 +29,8 @@ const (
 	rootUser    = "root"
 	password    = "stress"
 	proxyName   = "the proxy"
+	// requestBytesMax admits the put that exceeds the quota.
+	requestBytesMax = fillerBytes + 1<<20
 )
 
 // A deployment is one cluster with everything that the settings ask for. With TLS each member also
@@ -47,6 +49,11 @@ type deployment struct {
 	store     *harness.S3Proxy // the store of the backup, if there is one
 
 	joinsItself bool // the members run with --auto-join
+}
+
+// isQuorate is false for both kinds if etcd runs in Quorate's place.
+func isQuorate(product harness.Kind) bool {
+	return product == harness.Ours && os.Getenv("COMPAT_REAL_TWICE") == ""
 }
 
 // deploy starts the members and does not wait for them.
@@ -71,13 +78,13 @@ func deploy(t testing.TB, product harness.Kind, s settings, flags ...string) *de
 		d.disks[m], err = harness.AttachDisk(m, programs[m.Kind])
 		must(t, err)
 	}
-	if s.guards && product == harness.Ours && os.Getenv("COMPAT_REAL_TWICE") == "" {
+	if s.guards && isQuorate(product) {
 		d.enableGuards(t)
 	}
-	if s.autoJoin && product == harness.Ours && os.Getenv("COMPAT_REAL_TWICE") == "" {
+	if s.autoJoin && isQuorate(product) {
 		d.enableAutoJoin(t)
 	}
-	if s.backup && product == harness.Ours && os.Getenv("COMPAT_REAL_TWICE") == "" {
+	if s.backup && isQuorate(product) {
 		d.enableBackup(t)
 	}
 	if s.tls {
@@ -119,7 +126,8 @@ func mustEventually(t testing.TB, step func(context.Context) error) {
 }
 
 func (d *deployment) commonFlags(t testing.TB, product harness.Kind) []string {
-	flags := []string{fmt.Sprint("--quota-backend-bytes=", quotaBytes), "--bcrypt-cost=4"}
+	flags := []string{fmt.Sprint("--quota-backend-bytes=", quotaBytes),
+		fmt.Sprint("--max-request-bytes=", requestBytesMax), "--bcrypt-cost=4"}
 	if d.settings.tokens == "jwt" {
 		secret := filepath.Join(t.TempDir(), "secret")
 		must(t, os.WriteFile(secret, []byte(strings.Repeat(password, 8)), 0o600))
@@ -128,7 +136,7 @@ func (d *deployment) commonFlags(t testing.TB, product harness.Kind) []string {
 	if d.settings.shortLog {
 		flags = append(flags, "--snapshot-count=100", "--snapshot-catchup-entries=50")
 	}
-	if d.settings.memoryLimit && product == harness.Ours && os.Getenv("COMPAT_REAL_TWICE") == "" {
+	if d.settings.memoryLimit && isQuorate(product) {
 		flags = append(flags, "--memory-limit="+memoryLimit)
 	}
 	return flags
@@ -217,7 +225,7 @@ func (d *deployment) connect(ctx context.Context, user string, urls []string,
 	})
 	config := clientv3.Config{
 		Context: ctx, Endpoints: urls, DialTimeout: hangTimeout, Logger: zap.NewNop(),
-		DialOptions: append(options, reconnect),
+		DialOptions: append(options, reconnect), MaxCallSendMsgSize: requestBytesMax,
 	}
 	if strings.HasPrefix(urls[0], "https:") {
 		config.TLS = d.tlsConfig.Clone()

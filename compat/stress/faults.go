@@ -184,13 +184,17 @@ func rollingRestart(r *run, _ condition) {
 	for _, m := range members {
 		sleep(r.ctx, next-r.now())
 		next = r.now() + stopInterval
-		r.restartGracefully(m)
+		r.restartGracefully(m, time.After(etcdLeadTime()))
 		r.restartsDue.Delete(m)
 	}
 }
 
-// restartGracefully stops a member with SIGTERM, starts it, and waits until it serves a read.
-func (r *run) restartGracefully(m *harness.Member) {
+// restartGracefully stops a member with SIGTERM, starts it, and waits until it serves a read. The signal waits for
+// signalDue, unless the member is etcd and has a lead time.
+func (r *run) restartGracefully(m *harness.Member, signalDue <-chan time.Time) {
+	if isQuorate(m.Kind) || etcdLeadTime() == 0 {
+		<-signalDue
+	}
 	r.inPlannedRestart.Store(m)
 	defer r.inPlannedRestart.Store(nil)
 	terminate(r, m)()

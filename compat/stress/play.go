@@ -43,20 +43,21 @@ type run struct {
 	requests            sync.WaitGroup // the loops that send at a fixed rate, and their requests
 	background          sync.WaitGroup // all other clients
 
-	probes       []*probe
-	lastProgress map[measure]*atomic.Int64
-	current      atomic.Pointer[tally]
-	tallies      []*tally     // one for each episode played
-	writes       atomic.Int64 // a counter that makes each written value unique
-	compacted    atomic.Int64 // the highest revision at which a compaction was requested
-	isRestarting atomic.Bool  // a rolling restart is in progress
-	isReplacing  atomic.Bool  // a member that lost its volume is being replaced
-	roles        roles
-	history      history
-	uniqueWrites harness.UniqueWrites
-	violations   violations
-	hang         atomic.Pointer[error] // why service was not restored
-	hasFailed    atomic.Bool           // a process has ended, or a condition could not be applied
+	probes          []*probe
+	lastProgress    map[measure]*atomic.Int64
+	current         atomic.Pointer[tally]
+	tallies         []*tally     // one for each episode played
+	writes          atomic.Int64 // a counter that makes each written value unique
+	writesOverQuota atomic.Int64 // the number of regular writes that the quota has rejected
+	compacted       atomic.Int64 // the highest revision at which a compaction was requested
+	isRestarting    atomic.Bool  // a rolling restart is in progress
+	isReplacing     atomic.Bool  // a member that lost its volume is being replaced
+	roles           roles
+	history         history
+	uniqueWrites    harness.UniqueWrites
+	violations      violations
+	hang            atomic.Pointer[error] // why service was not restored
+	hasFailed       atomic.Bool           // a process has ended, or a condition could not be applied
 }
 
 // startRun connects the clients and starts them.
@@ -103,7 +104,7 @@ func (r *run) play(e episode) {
 	r.current.Store(tally)
 	r.tallies = append(r.tallies, tally)
 	inParallel(len(e), func(i int) {
-		sleep(r.ctx, e[i].delay)
+		sleep(r.ctx, e.startOf(e[i], etcdLeadTime()))
 		e[i].apply(r, e[i])
 	})
 	tally.raise(recovery, r.awaitService(fmt.Sprintf("episode %d", len(r.tallies))).Seconds())

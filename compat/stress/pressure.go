@@ -2,7 +2,6 @@ package stress
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -24,12 +23,18 @@ const (
 	burstTimeout       = time.Minute
 	compactionInterval = 1500 * time.Millisecond
 	fillTimeout        = 45 * time.Second
-	fillerBytes        = 512 << 10
-	quotaMarginBytes   = 3 << 20
+	fillAttemptTimeout = time.Second
+	fillToleranceBytes = 512 << 10
 	stalledEvents      = 16
 	stalledEventBytes  = 16 << 10
 	cancellationWaves  = 3
 	cancellationDelay  = 100 * time.Millisecond
+	// etcdMarginBytes is the space that approachQuota leaves on etcd, whose file grows in unpredictable steps.
+	etcdMarginBytes = 3 << 20
+	// quorateMarginBytes keeps Quorate's usage above 90 % of the quota. Below that, it would disarm the alarm by itself.
+	quorateMarginBytes = 1536 << 10
+	// fillerBytes exceeds the space that approachQuota leaves, so the first put raises the alarm.
+	fillerBytes = 4 << 20
 	// smallFillerBytes limits the free pages that etcd leaves behind when it copies a page with large values.
 	smallFillerBytes = 128 << 10
 	// commitWait is twice etcd's commit interval. The reported database size includes only committed writes.
@@ -70,8 +75,8 @@ func (r *run) approachQuota(e episode) {
 	filler := strings.Repeat("f", smallFillerBytes)
 	// etcd's file grows by more than the size of the values, so each step fills only half of the remaining space.
 	for sleep(ctx, commitWait) {
-		remaining := quotaBytes - quotaMarginBytes - r.quotaUsage()
-		if remaining < fillerBytes {
+		remaining := r.spaceToFill()
+		if remaining < fillToleranceBytes {
 			return
 		}
 		for range remaining / 2 / smallFillerBytes {
@@ -82,33 +87,47 @@ func (r *run) approachQuota(e episode) {
 	}
 }
 
-// quotaUsage returns the most bytes that any member counts against its quota. etcd also counts its free pages.
-func (r *run) quotaUsage() (usage int64) {
+// spaceToFill returns the bytes that can be added before any member reaches its margin. etcd also counts its free pages.
+func (r *run) spaceToFill() int64 {
+	var usage int64
 	for _, m := range r.Members {
 		r.insist("reading the database size of "+m.Name, func(context.Context) error {
 			status, err := m.Status()
-			usage = max(usage, status.GetDbSizeInUse())
-			if m.Kind != harness.Ours {
-				usage = max(usage, status.GetDbSize())
+			if isQuorate(m.Kind) {
+				usage = max(usage, status.GetDbSizeInUse()+quorateMarginBytes)
+			} else {
+				usage = max(usage, status.GetDbSize()+etcdMarginBytes)
 			}
 			return err
 		})
 	}
-	return usage
+	return quotaBytes - usage
 }
 
-// fullQuota overwrites one key until the quota is exceeded. After the duration it follows etcd's
-// procedure for operators: compact, defragment, disarm.
-func fullQuota(r *run, c condition) {
-	filler := strings.Repeat("f", fillerBytes)
-	// Other conditions may delay the writes or free space, so the attempt is bounded.
+// exceedQuota overwrites one key until the alarm rejects a regular write. Each attempt has a short timeout, because a put
+// that etcd has forwarded to a killed leader would delay the alarm by 7 s.
+func (r *run) exceedQuota() {
+	var attempts sync.WaitGroup
+	defer attempts.Wait()
+	// Other conditions may delay the writes or free space, so the time is limited.
 	ctx, cancel := context.WithTimeout(r.ctx, fillTimeout)
-	for sleep(ctx, pollInterval) {
-		if _, err := r.admin.Put(ctx, "filler", filler); errors.Is(err, rpctypes.ErrNoSpace) {
-			break
+	defer cancel()
+	rejectedBefore := r.writesOverQuota.Load()
+	attempts.Go(func() {
+		filler := strings.Repeat("f", fillerBytes)
+		for ; ctx.Err() == nil; sleep(ctx, retryInterval) {
+			attempt, cancel := context.WithTimeout(ctx, fillAttemptTimeout)
+			_, _ = r.admin.Put(attempt, "filler", filler) // a rejection does not show that the alarm was committed
+			cancel()
 		}
+	})
+	for r.writesOverQuota.Load() == rejectedBefore && sleep(ctx, pollInterval) {
 	}
-	cancel()
+}
+
+// fullQuota exceeds the quota. After the duration it follows etcd's procedure for operators: compact, defragment, disarm.
+func fullQuota(r *run, c condition) {
+	r.exceedQuota()
 	sleep(r.ctx, c.duration)
 	r.insist("compacting", func(ctx context.Context) error {
 		return r.compact(ctx, clientv3.WithCompactPhysical())

@@ -87,8 +87,8 @@ var kinds = []*kind{
 		terminateQuorum},
 	{"SIGSTOP", 2, processes, anyTarget, [2]int{2, 12}, "", nil, suspend(freeze)},
 	{"kill -9", 2, processes, anyTarget, [2]int{1, 10}, "", nil, suspend(kill)},
-	{"rolling restart", 2, processes, nil, [2]int{}, "", nil, rollingRestart},
-	{"planned stops of the leader", 2, processes, nil, [2]int{}, "stops", []int{2, 3}, plannedStops},
+	restartOfAll,
+	restartsOfLeader,
 	forwardingKill,
 	{"one follower reset and refused by the leader", 2, links, nil, [2]int{2, 8}, "", nil, refuseFollower},
 	{"compactions", 2, 0, nil, [2]int{3, 8}, "", nil, compactions},
@@ -100,6 +100,13 @@ var kinds = []*kind{
 	{"changes of users and roles", 2, 0, nil, [2]int{3, 8}, "", nil, changeUsers},
 	cpuSlowdown,
 }
+
+// These kinds make planned stops.
+var (
+	restartOfAll     = &kind{"rolling restart", 2, processes, nil, [2]int{}, "", nil, rollingRestart}
+	restartsOfLeader = &kind{"planned stops of the leader", 2, processes, nil, [2]int{}, "stops", []int{2, 3},
+		plannedStops}
+)
 
 var quotaExhaustion = &kind{"full quota", 2, 0, nil, [2]int{4, 7}, "", nil, fullQuota}
 
@@ -129,6 +136,16 @@ type condition struct {
 
 // An episode is a set of overlapping conditions. Service must be restored after each episode.
 type episode []condition
+
+// startOf returns the time from the start of the episode until a condition is applied. If the episode has planned stops,
+// the other conditions also wait for etcd's lead time.
+func (e episode) startOf(c condition, leadTime time.Duration) time.Duration {
+	isPlannedStop := func(c condition) bool { return c.kind == restartOfAll || c.kind == restartsOfLeader }
+	if slices.ContainsFunc(e, isPlannedStop) && !isPlannedStop(c) {
+		return leadTime + c.delay
+	}
+	return c.delay
+}
 
 // isSlowdown reports whether the episode has slow disks, slow links or busy CPUs, and no other fault of a disk, a link
 // or a process.

@@ -2,6 +2,7 @@ package stress
 
 import (
 	"context"
+	"os"
 	"sync"
 	"time"
 
@@ -22,6 +23,18 @@ const (
 // with the other conditions.
 const stopInterval = 9 * time.Second
 
+// etcdExitDelay is how long etcd waits for open streams after SIGTERM, before it transfers leadership and exits.
+const etcdExitDelay = 7 * time.Second
+
+// etcdLeadTime returns how much earlier than Quorate etcd gets the signal for a planned restart. By default both get it at
+// the same time. Aligning their exits instead shows whether a difference comes only from Quorate's faster stop.
+func etcdLeadTime() time.Duration {
+	if os.Getenv("COMPAT_STRESS_ALIGN_EXITS") != "" {
+		return etcdExitDelay
+	}
+	return 0
+}
+
 // plannedStops restarts whichever member leads, several times in a row. The series goes to all members.
 func plannedStops(r *run, c condition) {
 	r.isRestarting.Store(true)
@@ -34,8 +47,13 @@ func plannedStops(r *run, c condition) {
 		sleep(r.ctx, start+time.Duration(i)*stopInterval-r.now())
 		leader := r.byRole()[0]
 		r.roles.stopped.Store(leader)
-		r.startSeries(&series, r.routes[clusterSize:])
-		r.restartGracefully(leader)
+		signalDue := make(chan time.Time)
+		series.Go(func() {
+			defer close(signalDue)
+			sleep(r.ctx, etcdLeadTime()-seriesWritesAhead*seriesInterval)
+			r.startSeries(&series, r.routes[clusterSize:])
+		})
+		r.restartGracefully(leader, signalDue)
 		sleep(r.ctx, 2*statusInterval) // until the new leader has been observed
 	}
 }

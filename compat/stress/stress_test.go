@@ -188,3 +188,16 @@ func TestLevelingOff(t *testing.T) {
 		}
 	}
 }
+
+func TestConditionsWaitForTheLeadTimeOfPlannedStops(t *testing.T) {
+	slowdown := condition{kind: diskSlowdown, delay: time.Second}
+	for other, expected := range map[*kind]time.Duration{
+		restartOfAll: 8 * time.Second, restartsOfLeader: 8 * time.Second, forwardingKill: time.Second,
+	} {
+		e := episode{{kind: other, delay: 2 * time.Second}, slowdown}
+		first, second := e.startOf(e[0], etcdExitDelay), e.startOf(slowdown, etcdExitDelay)
+		if first != 2*time.Second || second != expected {
+			t.Errorf("%s: the conditions start after %s and %s", e, first, second)
+		}
+	}
+}
