@@ -135,6 +135,17 @@ func TestSlackForSessions(t *testing.T) {
 	}
 }
 
+func TestLocksAndElectionsShareTheirWorstGap(t *testing.T) {
+	etcd := newTally()
+	etcd.raise(lockGap, 7)
+	for m, expected := range map[measure]float64{campaignGap: 9, writeGap: 1} {
+		rule := rules[slices.IndexFunc(rules, func(r rule) bool { return r.measure == m })]
+		if _, limit := rule.limits([]*tally{etcd}); limit != expected {
+			t.Errorf("%s: the limit is %v", m, limit)
+		}
+	}
+}
+
 func TestHistoryChecks(t *testing.T) {
 	const key = linear.Prefix + "0"
 	for name, c := range map[string]struct {

@@ -59,8 +59,14 @@ func (rule rule) limits(etcd []*tally) (suspicious, limit float64) {
 	}
 	// A session that is cut off while it is queued blocks the other sessions until its lease expires. On both products,
 	// whether it is queued at that moment is a matter of chance.
-	if (rule.measure == lockGap || rule.measure == campaignGap) && slices.Min(valuesOf(etcd, sessionsEnded)) > 0 {
+	isContest := rule.measure == lockGap || rule.measure == campaignGap
+	if isContest && slices.Min(valuesOf(etcd, sessionsEnded)) > 0 {
 		slack = max(slack, rule.slack+leaseSeconds)
+	}
+	// A session whose call reaches a stalled member blocks the queue too, which is also a matter of chance. Locks and
+	// elections queue alike, so etcd's worst gap in either one shows what can happen in both.
+	if isContest {
+		worst = slices.Max(slices.Concat(valuesOf(etcd, lockGap), valuesOf(etcd, campaignGap)))
 	}
 	return worst + slack, max(worst, mean+2*deviation) + slack
 }
