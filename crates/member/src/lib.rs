@@ -526,12 +526,9 @@ impl Member {
     }
 
     /// Transfers leadership to `to`, and waits until that member leads. Works only on the leader.
+    /// The node limits the wait.
     pub async fn transfer_leader(&self, to: MemberId) -> Result<(), Rejected> {
-        let transfer = self.ask(|ticket| Input::TransferLeader { to, ticket });
-        match self.with_request_timeout(transfer).await {
-            Err(Rejected::Timeout) => Err(Rejected::LeaderTransferTimeout),
-            result => result,
-        }
+        self.ask(|ticket| Input::TransferLeader { to, ticket }).await
     }
 
     /// The replication progress of each member; `None` if this member is not the leader.

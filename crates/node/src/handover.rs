@@ -1,7 +1,7 @@
 //! Leadership transfers: on request, when the member stops, or when its database is damaged.
 //!
 //! *Invariants.* Only one transfer runs at a time, and raft aborts it after an election timeout.
-//! The transfer before a stop gets more time if all possible successors acknowledge entries slowly.
+//! A transfer on request or before a stop gets more time if entries are acknowledged slowly.
 //!
 //! *Contract.* `MoveLeader`, `TryTransferLeadershipOnShutdown` of `server/etcdserver/server.go` of
 //! etcd v3.7.
@@ -25,6 +25,10 @@ const TRANSFER_ACKS: u32 = 4;
 
 /// The maximum number of election timeouts by which a transfer is extended. Writes wait meanwhile.
 const EXTENSIONS_MAX: u32 = 4;
+
+/// For how many election timeouts an operator's request waits for the election of its target. On
+/// slow disks that election can take several terms.
+const ELECTION_WAIT_TIMEOUTS: u32 = 30;
 
 struct Transfer {
     ticket: Ticket,
@@ -76,8 +80,17 @@ impl Transfers {
         let is_enough = |extensions: &u32| self.election * (extensions + 1) >= needed;
         let extensions = (0..EXTENSIONS_MAX).find(is_enough).unwrap_or(EXTENSIONS_MAX);
         raft.extend_transfer(extensions);
+        self.keep_waiting(to, now + self.election * (extensions + 1));
+    }
+
+    /// Lets the requests that wait for `to` wait for the result of its election.
+    pub(crate) fn await_election(&mut self, to: MemberId, now: Moment) {
+        self.keep_waiting(to, now + self.election * ELECTION_WAIT_TIMEOUTS);
+    }
+
+    fn keep_waiting(&mut self, to: MemberId, until: Moment) {
         for wait in self.waiting.iter_mut().filter(|wait| wait.to == to) {
-            wait.until = now + self.election * (extensions + 1);
+            wait.until = wait.until.max(until);
         }
     }
 

@@ -25,9 +25,9 @@ impl Raft {
         self.transferee
     }
 
-    /// Lets the transfer in progress continue for `timeouts` further election timeouts.
+    /// Lets the transfer in progress continue for at least `timeouts` further election timeouts.
     pub fn extend_transfer(&mut self, timeouts: u32) {
-        self.transfer_extensions = timeouts;
+        self.transfer_extensions = self.transfer_extensions.max(timeouts);
     }
 
     /// Aborts the transfer in progress after an election timeout, unless it was extended.

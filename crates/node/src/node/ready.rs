@@ -1,8 +1,8 @@
 //! Turns raft's output into effects: messages to send, entries to log and to apply, and database
 //! commits. Each effect is produced only when the steps that it depends on are done.
 
-use base::LogIndex;
 use base::mutant::{Mutant, is_on};
+use base::{LogIndex, MemberId};
 use proto::raftpb::{Message, MessageType};
 use raft::Role;
 
@@ -23,6 +23,7 @@ impl Node {
             match message.r#type() {
                 MessageType::MsgSnap => self.want_snapshot(message),
                 MessageType::MsgTimeoutNow => {
+                    self.await_election_of(MemberId(message.to()));
                     self.priorities.label(&mut message);
                     self.effects.send.push(message);
                 }

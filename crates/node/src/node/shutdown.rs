@@ -1,6 +1,7 @@
 //! Graceful shutdown: the member transfers leadership, drains its work, and stops.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use base::MemberId;
 use proto::raftpb::Message;
@@ -27,6 +28,24 @@ impl Node {
         self.begin_transfer(to, ticket);
         if self.raft.transferee() == Some(to) && !self.is_stopping() {
             self.priorities.note_request(to);
+            let ack_time = self.placement.measured_ack_time(to).max(self.fastest_ack_time());
+            self.transfers.extend(&mut self.raft, ack_time, self.now);
+        }
+    }
+
+    /// The time that the fastest other voter needs to acknowledge an append. A single member that
+    /// is stalled or down therefore does not extend a transfer.
+    fn fastest_ack_time(&self) -> Duration {
+        let members = self.raft.tracker().members();
+        let voters = members.filter(|(id, it)| *id != self.config.member && !it.is_learner);
+        voters.map(|(id, _)| self.placement.ack_time(id, self.now)).min().unwrap_or_default()
+    }
+
+    /// Notes that `to` is told to start an election. That can succeed after raft has abandoned the
+    /// transfer, so an operator's request waits for the result. A stop does not wait that long.
+    pub(super) fn await_election_of(&mut self, to: MemberId) {
+        if !self.about_to_stop.contains(&self.config.member) && !self.is_stopping() {
+            self.transfers.await_election(to, self.now);
         }
     }
 
@@ -50,12 +69,14 @@ impl Node {
     }
 
     /// Transfers leadership while this member still serves its clients. That does not help if the
-    /// best successor is about to stop too.
+    /// best successor is about to stop too. A transfer in progress keeps its target if possible.
     pub(super) fn hand_over_before_stop(&mut self, voters: Vec<MemberId>, ticket: Ticket) {
         self.about_to_stop.insert(self.config.member);
         self.rank_successors(voters);
-        let best = self.successors.first().filter(|id| !self.about_to_stop.contains(id));
-        self.begin_transfer(best.copied().unwrap_or(MemberId::NONE), ticket);
+        let chosen = self.raft.transferee().filter(|id| self.successors.contains(id));
+        let mut candidates = chosen.into_iter().chain(self.successors.first().copied());
+        let best = candidates.find(|id| !self.about_to_stop.contains(id));
+        self.begin_transfer(best.unwrap_or(MemberId::NONE), ticket);
         // Use the fastest member's time, so that one slow member does not extend the transfer.
         let ack_times = self.successors.iter().map(|id| self.placement.ack_time(*id, self.now));
         self.transfers.extend(&mut self.raft, ack_times.min().unwrap_or_default(), self.now);
