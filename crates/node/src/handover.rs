@@ -41,11 +41,14 @@ pub(crate) struct Transfers {
     waiting: Vec<Transfer>,
     /// The election timeout, after which raft aborts a transfer.
     election: Duration,
+    /// The target that an operator has chosen, and when it last responded. A stop has no such
+    /// target, because it has no leader to fall back on.
+    requested: Option<(MemberId, Moment)>,
 }
 
 impl Transfers {
     pub(crate) const fn new(election: Duration) -> Self {
-        Self { waiting: Vec::new(), election }
+        Self { waiting: Vec::new(), election, requested: None }
     }
 
     /// Starts a transfer to `to`. Returns a completion if the request is answered at once.
@@ -66,6 +69,7 @@ impl Transfers {
             Rejected::TooManyRequests
         } else {
             raft.transfer_leader(to);
+            self.requested = None;
             self.waiting.push(Transfer { ticket, to, until: now + self.election });
             return None;
         };
@@ -81,6 +85,26 @@ impl Transfers {
         let extensions = (0..EXTENSIONS_MAX).find(is_enough).unwrap_or(EXTENSIONS_MAX);
         raft.extend_transfer(extensions);
         self.keep_waiting(to, now + self.election * (extensions + 1));
+    }
+
+    /// Notes that an operator has requested the transfer that has just begun.
+    pub(crate) fn note_request(&mut self, to: MemberId, now: Moment) {
+        self.requested = Some((to, now));
+    }
+
+    /// Notes a heartbeat response from a member that is not about to stop.
+    pub(crate) fn note_response(&mut self, from: MemberId, now: Moment) {
+        self.requested = self.requested.map(|(to, at)| (to, if to == from { now } else { at }));
+    }
+
+    /// Cancels the extension of a requested transfer whose target is silent or about to stop, so
+    /// that writes resume. Call it before each tick of raft.
+    pub(crate) fn check_target(&mut self, raft: &mut Raft, heartbeat: Duration, now: Moment) {
+        self.requested.take_if(|(to, _)| raft.transferee() != Some(*to));
+        // One tick of slack lets the transfer end with its first election timeout.
+        if self.requested.is_some_and(|(_, at)| now.since(at) + heartbeat >= self.election) {
+            raft.cancel_transfer_extension();
+        }
     }
 
     /// Lets the requests that wait for `to` wait for the result of its election.

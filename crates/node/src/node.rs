@@ -436,6 +436,7 @@ impl Node {
         }
         self.stall.tick(self.logged, !self.logging.is_empty());
         self.doubt.tick(&self.raft, self.stall.ticks());
+        self.transfers.check_target(&mut self.raft, self.config.heartbeat, self.now);
         if self.raft.status().role == Role::Leader {
             self.priorities.check_health(&self.raft, self.now);
         }

@@ -128,12 +128,6 @@ impl Placement {
         }
     }
 
-    /// A follower's recent time to acknowledge an append. It does not grow while the follower is
-    /// stalled or down.
-    pub(crate) fn measured_ack_time(&self, id: MemberId) -> Duration {
-        self.followers.get(&id).and_then(|follower| follower.took).unwrap_or_default()
-    }
-
     /// A follower's recent time to acknowledge an append, or the current wait if that is longer.
     pub(crate) fn ack_time(&self, id: MemberId, now: Moment) -> Duration {
         self.followers.get(&id).map_or(Duration::ZERO, |follower| {

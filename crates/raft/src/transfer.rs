@@ -30,6 +30,11 @@ impl Raft {
         self.transfer_extensions = self.transfer_extensions.max(timeouts);
     }
 
+    /// Makes the transfer in progress end with the current election timeout.
+    pub fn cancel_transfer_extension(&mut self) {
+        self.transfer_extensions = 0;
+    }
+
     /// Aborts the transfer in progress after an election timeout, unless it was extended.
     pub(crate) fn expire_transfer(&mut self) {
         match self.transfer_extensions.checked_sub(1) {

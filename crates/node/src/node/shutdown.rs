@@ -28,13 +28,14 @@ impl Node {
         self.begin_transfer(to, ticket);
         if self.raft.transferee() == Some(to) && !self.is_stopping() {
             self.priorities.note_request(to);
-            let ack_time = self.placement.measured_ack_time(to).max(self.fastest_ack_time());
+            self.transfers.note_request(to, self.now);
+            let ack_time = self.fastest_ack_time();
             self.transfers.extend(&mut self.raft, ack_time, self.now);
         }
     }
 
     /// The time that the fastest other voter needs to acknowledge an append. A single member that
-    /// is stalled or down therefore does not extend a transfer.
+    /// is slow or down therefore does not extend a transfer.
     fn fastest_ack_time(&self) -> Duration {
         let members = self.raft.tracker().members();
         let voters = members.filter(|(id, it)| *id != self.config.member && !it.is_learner);
@@ -64,6 +65,7 @@ impl Node {
             self.about_to_stop.insert(from);
             self.about_to_stop.retain(|id| tracker.progress(*id).is_some());
         } else {
+            self.transfers.note_response(from, self.now);
             self.about_to_stop.remove(&from);
         }
     }
