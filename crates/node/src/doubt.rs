@@ -45,6 +45,11 @@ impl Doubt {
         self.responses.insert(member, 0);
     }
 
+    /// Whether a member has responded to one of the last few heartbeats.
+    pub(crate) fn has_responded(&self, member: MemberId) -> bool {
+        self.responses.contains_key(&member)
+    }
+
     /// Counts a tick. `stalled_ticks` is the age of the outstanding log write.
     pub(crate) fn tick(&mut self, raft: &Raft, stalled_ticks: u32) {
         self.responses.retain(|_, ticks| {

@@ -41,8 +41,8 @@ pub(crate) struct Transfers {
     waiting: Vec<Transfer>,
     /// The election timeout, after which raft aborts a transfer.
     election: Duration,
-    /// The target that an operator has chosen, and when it last responded. A stop has no such
-    /// target, because it has no leader to fall back on.
+    /// The target that an operator has chosen, and until when it counts as responsive. A stop has
+    /// no such target, because it has no leader to fall back on.
     requested: Option<(MemberId, Moment)>,
 }
 
@@ -92,9 +92,11 @@ impl Transfers {
         self.requested = Some((to, now));
     }
 
-    /// Notes a heartbeat response from a member that is not about to stop.
-    pub(crate) fn note_response(&mut self, from: MemberId, now: Moment) {
-        self.requested = self.requested.map(|(to, at)| (to, if to == from { now } else { at }));
+    /// Lets a member count as responsive until the given time.
+    pub(crate) fn note_responsive(&mut self, member: MemberId, until: Moment) {
+        if let Some((_, at)) = self.requested.as_mut().filter(|(to, _)| *to == member) {
+            *at = until.max(*at);
+        }
     }
 
     /// Cancels the extension of a requested transfer whose target is silent or about to stop, so
@@ -102,7 +104,7 @@ impl Transfers {
     pub(crate) fn check_target(&mut self, raft: &mut Raft, heartbeat: Duration, now: Moment) {
         self.requested.take_if(|(to, _)| raft.transferee() != Some(*to));
         // One tick of slack lets the transfer end with its first election timeout.
-        if self.requested.is_some_and(|(_, at)| now.since(at) + heartbeat >= self.election) {
+        if self.requested.is_some_and(|(_, at)| now + heartbeat >= at + self.election) {
             raft.cancel_transfer_extension();
         }
     }

@@ -47,6 +47,10 @@ impl Node {
     pub(super) fn await_election_of(&mut self, to: MemberId) {
         if !self.about_to_stop.contains(&self.config.member) && !self.is_stopping() {
             self.transfers.await_election(to, self.now);
+            if self.doubt.has_responded(to) {
+                // A candidate is silent until it has synced its own vote.
+                self.transfers.note_responsive(to, self.now + self.fastest_ack_time());
+            }
         }
     }
 
@@ -65,7 +69,7 @@ impl Node {
             self.about_to_stop.insert(from);
             self.about_to_stop.retain(|id| tracker.progress(*id).is_some());
         } else {
-            self.transfers.note_response(from, self.now);
+            self.transfers.note_responsive(from, self.now);
             self.about_to_stop.remove(&from);
         }
     }
