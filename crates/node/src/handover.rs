@@ -21,7 +21,7 @@ const TRANSFERS_MAX: usize = 64;
 
 /// The duration of a transfer, as a multiple of the time to acknowledge an append: two until the
 /// successor has the complete log, one for its own vote, and one for the other votes.
-const TRANSFER_ACKS: u32 = 4;
+pub(crate) const TRANSFER_ACKS: u32 = 4;
 
 /// The maximum number of election timeouts by which a transfer is extended. Writes wait meanwhile.
 const EXTENSIONS_MAX: u32 = 4;
@@ -90,6 +90,14 @@ impl Transfers {
     /// Notes that an operator has requested the transfer that has just begun.
     pub(crate) fn note_request(&mut self, to: MemberId, now: Moment) {
         self.requested = Some((to, now));
+    }
+
+    /// Lets a repeated request wait as long as the earlier requests for the same target.
+    pub(crate) fn join_earlier(&mut self, to: MemberId) {
+        let waits = self.waiting.iter().filter(|wait| wait.to == to);
+        if let Some(until) = waits.map(|wait| wait.until).max() {
+            self.keep_waiting(to, until);
+        }
     }
 
     /// Lets a member count as responsive until the given time.

@@ -9,7 +9,7 @@ use proto::raftpb::Message;
 use super::Node;
 use super::work::Shutdown;
 use crate::effect::Completion;
-use crate::handover::hand_over;
+use crate::handover::{TRANSFER_ACKS, hand_over};
 use crate::input::Ticket;
 use crate::requests::Rejected;
 
@@ -25,12 +25,20 @@ impl Node {
 
     /// Starts the transfer that an operator has asked for.
     pub(super) fn transfer_leader(&mut self, to: MemberId, ticket: Ticket) {
+        let is_repeated = self.raft.transferee() == Some(to);
         self.begin_transfer(to, ticket);
         if self.raft.transferee() == Some(to) && !self.is_stopping() {
             self.priorities.note_request(to);
             self.transfers.note_request(to, self.now);
+            // No write commits during a transfer, so a repeated request must not prolong it. Nor
+            // does it help to wait for a target that is overdue by the time of a whole transfer.
             let ack_time = self.fastest_ack_time();
-            self.transfers.extend(&mut self.raft, ack_time, self.now);
+            let is_stalled = self.placement.ack_time(to, self.now) > ack_time * TRANSFER_ACKS;
+            if is_repeated {
+                self.transfers.join_earlier(to);
+            } else if !is_stalled {
+                self.transfers.extend(&mut self.raft, ack_time, self.now);
+            }
         }
     }
 
