@@ -97,6 +97,9 @@ func TestLearnerLogin(t *testing.T) {
 		return token != ""
 	})
 	ann := withToken(learner.Ctx, token)
+	// etcd rejects a simple token until it has applied the login, which the learner may do first. A later login at the
+	// voter waits for that.
+	resultOf(pb.NewAuthClient(root.Conn).Authenticate(root.Ctx, &pb.AuthenticateRequest{Name: "root", Password: "root!"}))(t)
 	resultOf(root.KV.Put(ann, &pb.PutRequest{Key: b("a")}))(t)
 	if _, err := learner.KV.Put(ann, &pb.PutRequest{Key: b("a")}); !isLearnerRejection(err) {
 		t.Errorf("a put at the learner: %v", err)
