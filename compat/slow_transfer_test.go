@@ -16,10 +16,9 @@ func TestMoveLeaderOnSlowDisks(t *testing.T) {
 		t.Run(string(members), func(t *testing.T) {
 			t.Parallel()
 			c := harness.NewCluster(t, true, members.kinds())
-			programs := map[harness.Kind]string{harness.Real: ownTools(t).Etcd, harness.Ours: ownTools(t).Ours}
 			var disks []*harness.Disk
 			for _, m := range c.Members {
-				disks = append(disks, resultOf(harness.AttachDisk(m, programs[m.Kind]))(t))
+				disks = append(disks, attachDisk(t, m))
 			}
 			c.Start(c.Members...)
 			leader, target := c.Members[0], c.Members[1]

@@ -81,11 +81,7 @@ func TestIdleMemberWithStalledDiskLosesItsLeader(t *testing.T) {
 				t.Parallel()
 				c := harness.NewCluster(t, true, members.kinds(), "--backend-batch-interval=500ms")
 				member := c.Members[position]
-				program := ownTools(t).Ours
-				if member.Kind == harness.Real {
-					program = ownTools(t).Etcd
-				}
-				disk := resultOf(harness.AttachDisk(member, program))(t)
+				disk := attachDisk(t, member)
 				c.Start(c.Members...)
 				c.MoveLeader(c.Members[0])
 				client := c.ClientOf(member)
