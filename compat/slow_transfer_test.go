@@ -2,6 +2,7 @@ package compat
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"testing"
 	"time"
@@ -40,6 +41,49 @@ func TestMoveLeaderOnSlowDisks(t *testing.T) {
 			resultOf(client.MoveLeader(ctx, targetID))(t)
 			if status := resultOf(leader.Status())(t); status.Leader != targetID {
 				t.Errorf("%x leads instead of %x", status.Leader, targetID)
+			}
+		})
+	}
+}
+
+// TestMoveLeaderToStalledMember expects that writes resume while the call keeps waiting. If the call failed
+// earlier, a caller that retries would interrupt the writes again and again.
+func TestMoveLeaderToStalledMember(t *testing.T) {
+	t.Parallel()
+	for _, members := range []mix{"EEE", "QQQ"} {
+		t.Run(string(members), func(t *testing.T) {
+			t.Parallel()
+			c := harness.NewCluster(t, true, members.kinds())
+			leader, target := c.Members[0], c.Members[1]
+			disk := attachDisk(t, target)
+			c.Start(c.Members...)
+			c.MoveLeader(leader)
+			client, targetID := c.ClientOf(leader), c.MustID(target)
+			if err := disk.SetSyncTime(harness.Stalled); err != nil {
+				t.Fatal(err)
+			}
+			resultOf(client.Put(t.Context(), "missing on the target", ""))(t)
+
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			result := make(chan error, 1)
+			go func() {
+				_, err := client.MoveLeader(ctx, targetID)
+				result <- err
+			}()
+			// Raft abandons the transfer after one election timeout.
+			time.Sleep(3 * time.Second)
+			eventually(t, "writes resume", func() bool {
+				_, err := client.Put(ctx, "after", "")
+				return err == nil
+			})
+			cancel()
+			if err := <-result; !errors.Is(err, context.Canceled) {
+				// On a busy machine the leader can change before the call.
+				harness.Timing(t).Errorf("the call ended before it was cancelled: %v", err)
+			}
+			if err := disk.SetSyncTime(0); err != nil {
+				t.Fatal(err)
 			}
 		})
 	}

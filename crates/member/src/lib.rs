@@ -64,9 +64,9 @@ use waiters::{Gone, Waiters, Waiting};
 /// The major and minor etcd version that this server announces.
 const SERVER_VERSION: (u64, u64) = base::etcd::LINE;
 
-/// How long to wait for a membership change if the client sets no earlier deadline. etcd does not
-/// apply the request timeout to membership changes.
-const CONF_CHANGE_WAIT_MAX: Duration = Duration::from_secs(600);
+/// How long to wait for a membership change or a leadership transfer if the client sets no earlier
+/// deadline. etcd does not apply the request timeout to either.
+const CHANGE_WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// How long after the request timeout a caller still waits for the node to reject a proposal that
 /// has found no leader. The node's timer starts a little later than the caller's.
@@ -518,7 +518,7 @@ impl Member {
         let waiting = self.0.links.conf_changes.wait(id.get());
         self.send(Input::ProposeConfChange { id, change })?;
         let pending = WithdrawOnDrop(&self.0.links, id);
-        match tokio::time::timeout(CONF_CHANGE_WAIT_MAX, waiting).await {
+        match tokio::time::timeout(CHANGE_WAIT_MAX, waiting).await {
             Ok(Ok(result)) => pending.answered(result),
             Ok(Err(Gone)) => Err(Rejected::Stopped),
             Err(_) => Err(self.timeout(begun)),
@@ -526,9 +526,18 @@ impl Member {
     }
 
     /// Transfers leadership to `to`, and waits until that member leads. Works only on the leader.
-    /// The node limits the wait.
+    ///
+    /// As in etcd, the wait continues after raft has abandoned the transfer. The target may still
+    /// win its election, and a caller that retries must not start one transfer after another.
     pub async fn transfer_leader(&self, to: MemberId) -> Result<(), Rejected> {
-        self.ask(|ticket| Input::TransferLeader { to, ticket }).await
+        self.ask(|ticket| Input::TransferLeader { to, ticket }).await?;
+        let mut stopped = self.0.links.stopped.subscribe();
+        tokio::select! {
+            biased;
+            () = self.wait_for_leader(|leader| leader == to) => Ok(()),
+            _ = stopped.wait_for(|stopped| *stopped) => Err(Rejected::Stopped),
+            () = tokio::time::sleep(CHANGE_WAIT_MAX) => Err(Rejected::LeaderTransferTimeout),
+        }
     }
 
     /// The replication progress of each member; `None` if this member is not the leader.
@@ -558,8 +567,12 @@ impl Member {
 
     /// Waits until this member knows a leader that is not `known`.
     pub async fn leader_other_than(&self, known: MemberId) {
+        self.wait_for_leader(|leader| ![known, MemberId::NONE].contains(&leader)).await;
+    }
+
+    async fn wait_for_leader(&self, is_expected: impl Fn(MemberId) -> bool) {
         let mut changes = self.0.links.leader_changed.subscribe();
-        while [known, MemberId::NONE].contains(&self.status().leader) {
+        while !is_expected(self.status().leader) {
             // This cannot fail, because `self` holds the sender.
             let _changed = changes.changed().await;
         }

@@ -98,7 +98,9 @@ pub enum Completion {
     TicketRefused(Ticket, Rejected),
     /// Everything that was applied before the request is now in the database.
     DatabaseCommitted(Ticket),
-    /// The requested member has become leader.
+    /// The requested transfer has started, or its target already leads.
+    TransferStarted(Ticket),
+    /// The successor of this stopping member has become leader.
     Transferred(Ticket),
     /// The replication progress of all members; `None` if this member is not the leader.
     Progress(Ticket, Option<Progress>),

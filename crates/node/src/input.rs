@@ -96,7 +96,7 @@ pub enum Input {
         /// Identifies the request in its completion.
         ticket: Ticket,
     },
-    /// Requests a leadership transfer; answered by [`crate::Completion::Transferred`].
+    /// Requests a leadership transfer; answered by [`crate::Completion::TransferStarted`].
     TransferLeader {
         /// The member that is to become leader.
         to: MemberId,

@@ -25,6 +25,7 @@ mod repair;
 mod shutdown;
 mod snapshots;
 mod status;
+mod transfer;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -40,7 +41,7 @@ use raft::{Raft, Role};
 use crate::commits::{CommitPace, Commits};
 use crate::doubt::Doubt;
 use crate::effect::{Completion, Effects, LogEffect};
-use crate::handover::Transfers;
+use crate::handover::StopTransfer;
 use crate::held::{Forwarded, Held, Proposal};
 use crate::in_flight::InFlight;
 use crate::input::{BOUND_PROPOSAL, CommitReceipt, Finder, Input, Ticket};
@@ -54,6 +55,7 @@ use crate::requests::Rejected;
 use crate::stall::Stall;
 use crate::state::State;
 use crate::unsynced_leases::UnsyncedLeases;
+use transfer::RequestedTransfer;
 use work::{Applying, Install, Logging, Postponed, Repair, Shutdown};
 
 /// How long a removed member keeps running, so that the others receive the removal (`stopWithDelay`
@@ -137,6 +139,8 @@ pub struct Node {
     synced_commit: LogIndex,
     /// Whether a sync of the log, requested for a database commit or a repair, is in progress.
     syncing: bool,
+    /// Until this time, only an urgent database commit requests a sync of the log.
+    defer_sync_until: Moment,
     applying: VecDeque<Applying>,
     /// The next snapshot to be installed.
     install: Option<Install>,
@@ -175,7 +179,8 @@ pub struct Node {
     changes: VecDeque<Postponed>,
     /// The last forwarded membership change that was dropped, until the caller takes it.
     dropped_change: Option<DroppedChange>,
-    transfers: Transfers,
+    requested_transfer: Option<RequestedTransfer>,
+    stop_transfer: Option<StopTransfer>,
     repair: Option<Repair>,
     /// When the last repair finished.
     repaired_at: Option<Moment>,
@@ -263,6 +268,7 @@ impl Node {
             written_commit: synced_commit,
             synced_commit,
             syncing: false,
+            defer_sync_until: now,
             applying: VecDeque::new(),
             install: None,
             installing: None,
@@ -280,7 +286,8 @@ impl Node {
             binding_term: Term::default(),
             changes: VecDeque::new(),
             dropped_change: None,
-            transfers: Transfers::new(election),
+            requested_transfer: None,
+            stop_transfer: None,
             repair: None,
             repaired_at: None,
             repair_steps: VecDeque::new(),
@@ -324,8 +331,9 @@ impl Node {
         let own_proposals = self.own_proposals.deadline().filter(|_| !is_idle);
         let commits = self.commits.deadline();
         let reads = [self.reads.deadline(), self.rounds.deadline()];
-        let (held, transfers) = (self.held.deadline(), self.transfers.deadline());
-        let others = [commits, own_proposals, held, transfers, self.shutdown.deadline(), removed];
+        let held = self.held.deadline();
+        let transfer = self.stop_transfer.as_ref().map(|it| it.until);
+        let others = [commits, own_proposals, held, transfer, self.shutdown.deadline(), removed];
         others.into_iter().chain(reads).flatten().fold(self.next_tick, Moment::min)
     }
 
@@ -436,7 +444,8 @@ impl Node {
         }
         self.stall.tick(self.logged, !self.logging.is_empty());
         self.doubt.tick(&self.raft, self.stall.ticks());
-        self.transfers.check_target(&mut self.raft, self.config.heartbeat, self.now);
+        self.delay_transfer_timeout();
+        self.defer_sync_if_slow();
         if self.raft.status().role == Role::Leader {
             self.priorities.check_health(&self.raft, self.now);
         }
@@ -458,13 +467,16 @@ impl Node {
         // count towards the election timeout. Otherwise slow disks would make each election time
         // out before its votes arrive.
         let is_voting = self.raft.status().leader == MemberId::NONE && !self.logging.is_empty();
-        let is_blocked =
-            self.stall.is_waiting(self.logged) && self.logging.iter().any(Logging::blocks_raft);
-        if is_voting || is_blocked {
+        if is_voting || self.is_blocked_by_log() {
             self.raft.tick_while_writing();
         } else {
             self.raft.tick();
         }
+    }
+
+    /// Whether etcd's raft loop would have waited for the log during the whole tick.
+    fn is_blocked_by_log(&self) -> bool {
+        self.stall.is_waiting(self.logged) && self.logging.iter().any(Logging::blocks_raft)
     }
 
     /// Tells raft that the process of `member` seems to be gone.
@@ -610,7 +622,7 @@ impl Node {
         if has_leader {
             self.leader_term = status.term;
         }
-        self.transfers.answer(self.leader, self.now, &mut self.completions);
+        self.finish_stop_transfer();
         if status.role == Role::Leader {
             return;
         }

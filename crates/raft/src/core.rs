@@ -63,8 +63,8 @@ pub struct Raft {
     pub(crate) snapshot: Option<Snapshot>,
     /// The target of the leadership transfer in progress, if any.
     pub(crate) transferee: Option<MemberId>,
-    /// For how many further election timeouts that transfer may continue after the current one.
-    pub(crate) transfer_extensions: u32,
+    /// The number of ticks after which that transfer is aborted.
+    pub(crate) transfer_ticks_left: u32,
     /// No configuration change may be proposed until this index is applied.
     pub(crate) conf_change_until: LogIndex,
     /// Configuration changes up to this index count as applied; see [`Self::assume_configured`].
@@ -127,7 +127,7 @@ impl Raft {
             reads: Reads::default(),
             snapshot: None,
             transferee: None,
-            transfer_extensions: 0,
+            transfer_ticks_left: 0,
             conf_change_until: LogIndex(0),
             configured: LogIndex(0),
             election_elapsed: 0,

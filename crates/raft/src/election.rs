@@ -74,8 +74,8 @@ impl Raft {
             if self.config.check_quorum {
                 self.check_quorum();
             }
-            self.expire_transfer();
         }
+        self.tick_transfer();
         if self.heartbeat_elapsed >= self.config.heartbeat_ticks {
             self.heartbeat_elapsed = 0;
             self.broadcast_heartbeat();

@@ -25,21 +25,22 @@ impl Raft {
         self.transferee
     }
 
-    /// Lets the transfer in progress continue for at least `timeouts` further election timeouts.
+    /// Lets the transfer in progress continue for at least `timeouts` election timeouts from now.
     pub fn extend_transfer(&mut self, timeouts: u32) {
-        self.transfer_extensions = self.transfer_extensions.max(timeouts);
+        let ticks = self.config.election_ticks.saturating_mul(timeouts);
+        self.transfer_ticks_left = self.transfer_ticks_left.max(ticks);
     }
 
-    /// Makes the transfer in progress end with the current election timeout.
-    pub fn cancel_transfer_extension(&mut self) {
-        self.transfer_extensions = 0;
+    /// Excludes the next tick from the timeout of the transfer in progress.
+    pub fn skip_transfer_tick(&mut self) {
+        self.transfer_ticks_left = self.transfer_ticks_left.saturating_add(1);
     }
 
-    /// Aborts the transfer in progress after an election timeout, unless it was extended.
-    pub(crate) fn expire_transfer(&mut self) {
-        match self.transfer_extensions.checked_sub(1) {
-            Some(left) => self.transfer_extensions = left,
-            None => self.transferee = None,
+    /// Counts a tick, and aborts the transfer in progress if it has timed out.
+    pub(crate) fn tick_transfer(&mut self) {
+        self.transfer_ticks_left = self.transfer_ticks_left.saturating_sub(1);
+        if self.transfer_ticks_left == 0 {
+            self.transferee = None;
         }
     }
 
@@ -62,7 +63,7 @@ impl Raft {
             return;
         }
         (self.election_elapsed, self.check_elapsed) = (0, 0);
-        (self.transferee, self.transfer_extensions) = (Some(to), 0);
+        (self.transferee, self.transfer_ticks_left) = (Some(to), self.config.election_ticks);
         if !self.try_hand_over(to) {
             self.maybe_send_append(to, true);
         }

@@ -75,6 +75,7 @@ impl Outputs for Ports {
             }
             Completion::ReadReady(ticket)
             | Completion::DatabaseCommitted(ticket)
+            | Completion::TransferStarted(ticket)
             | Completion::Transferred(ticket) => {
                 links.tickets.respond(ticket.0, Ok(()), wakes);
             }

@@ -1,7 +1,6 @@
 //! Graceful shutdown: the member transfers leadership, drains its work, and stops.
 
 use std::cmp::Reverse;
-use std::time::Duration;
 
 use base::MemberId;
 use proto::raftpb::Message;
@@ -9,7 +8,7 @@ use proto::raftpb::Message;
 use super::Node;
 use super::work::Shutdown;
 use crate::effect::Completion;
-use crate::handover::{TRANSFER_ACKS, hand_over};
+use crate::handover::{StopTransfer, hand_over, timeouts_needed};
 use crate::input::Ticket;
 use crate::requests::Rejected;
 
@@ -21,45 +20,6 @@ impl Node {
     /// Whether messages from other members are ignored.
     pub(super) fn ignores_peers(&self) -> bool {
         matches!(self.shutdown, Shutdown::Draining | Shutdown::Stopped)
-    }
-
-    /// Starts the transfer that an operator has asked for.
-    pub(super) fn transfer_leader(&mut self, to: MemberId, ticket: Ticket) {
-        let is_repeated = self.raft.transferee() == Some(to);
-        self.begin_transfer(to, ticket);
-        if self.raft.transferee() == Some(to) && !self.is_stopping() {
-            self.priorities.note_request(to);
-            self.transfers.note_request(to, self.now);
-            // No write commits during a transfer, so a repeated request must not prolong it. Nor
-            // does it help to wait for a target that is overdue by the time of a whole transfer.
-            let ack_time = self.fastest_ack_time();
-            let is_stalled = self.placement.ack_time(to, self.now) > ack_time * TRANSFER_ACKS;
-            if is_repeated {
-                self.transfers.join_earlier(to);
-            } else if !is_stalled {
-                self.transfers.extend(&mut self.raft, ack_time, self.now);
-            }
-        }
-    }
-
-    /// The time that the fastest other voter needs to acknowledge an append. A single member that
-    /// is slow or down therefore does not extend a transfer.
-    fn fastest_ack_time(&self) -> Duration {
-        let members = self.raft.tracker().members();
-        let voters = members.filter(|(id, it)| *id != self.config.member && !it.is_learner);
-        voters.map(|(id, _)| self.placement.ack_time(id, self.now)).min().unwrap_or_default()
-    }
-
-    /// Notes that `to` is told to start an election. That can succeed after raft has abandoned the
-    /// transfer, so an operator's request waits for the result. A stop does not wait that long.
-    pub(super) fn await_election_of(&mut self, to: MemberId) {
-        if !self.about_to_stop.contains(&self.config.member) && !self.is_stopping() {
-            self.transfers.await_election(to, self.now);
-            if self.doubt.has_responded(to) {
-                // A candidate is silent until it has synced its own vote.
-                self.transfers.note_responsive(to, self.now + self.fastest_ack_time());
-            }
-        }
     }
 
     /// Tells the leader in a heartbeat response that this member is about to stop. etcd neither
@@ -77,7 +37,6 @@ impl Node {
             self.about_to_stop.insert(from);
             self.about_to_stop.retain(|id| tracker.progress(*id).is_some());
         } else {
-            self.transfers.note_responsive(from, self.now);
             self.about_to_stop.remove(&from);
         }
     }
@@ -90,10 +49,28 @@ impl Node {
         let chosen = self.raft.transferee().filter(|id| self.successors.contains(id));
         let mut candidates = chosen.into_iter().chain(self.successors.first().copied());
         let best = candidates.find(|id| !self.about_to_stop.contains(id));
-        self.begin_transfer(best.unwrap_or(MemberId::NONE), ticket);
+        let to = best.unwrap_or(MemberId::NONE);
+        if let Err(reason) = self.begin_transfer(to) {
+            self.completions.push(Completion::TicketRefused(ticket, reason));
+            return;
+        }
         // Use the fastest member's time, so that one slow member does not extend the transfer.
         let ack_times = self.successors.iter().map(|id| self.placement.ack_time(*id, self.now));
-        self.transfers.extend(&mut self.raft, ack_times.min().unwrap_or_default(), self.now);
+        let timeouts = timeouts_needed(ack_times.min().unwrap_or_default(), self.election());
+        self.raft.extend_transfer(timeouts);
+        let until = self.now + self.election() * timeouts;
+        if let Some(earlier) = self.stop_transfer.replace(StopTransfer { ticket, to, until }) {
+            self.completions.push(Completion::TicketRefused(earlier.ticket, Rejected::Stopped));
+        }
+    }
+
+    /// Answers the stop that waits for a successor, once the result is known.
+    pub(super) fn finish_stop_transfer(&mut self) {
+        let result = self.stop_transfer.as_ref().and_then(|it| it.result(self.leader, self.now));
+        if let Some(result) = result {
+            self.stop_transfer = None;
+            self.completions.push(result);
+        }
     }
 
     /// Orders the members that may take over as leader. Writes pause until the successor has the
@@ -116,17 +93,10 @@ impl Node {
         if self.raft.transferee() == Some(gone)
             && hand_over(&mut self.raft, &self.successors)
             && let Some(next) = self.raft.transferee()
+            && let Some(waiting) = self.stop_transfer.as_mut().filter(|it| it.to == gone)
         {
-            self.transfers.redirect(gone, next);
+            waiting.to = next;
         }
-    }
-
-    fn begin_transfer(&mut self, to: MemberId, ticket: Ticket) {
-        if self.is_stopping() {
-            self.completions.push(Completion::TicketRefused(ticket, Rejected::Stopped));
-            return;
-        }
-        self.completions.extend(self.transfers.begin(&mut self.raft, (to, ticket), self.now));
     }
 
     pub(super) fn stop(&mut self, connected: &[MemberId]) {

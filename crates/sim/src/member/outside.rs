@@ -87,6 +87,7 @@ impl Outputs for Outside {
         self.notifications.extend(match answer {
             Completion::DatabaseCommitted(ticket)
             | Completion::ReadReady(ticket)
+            | Completion::TransferStarted(ticket)
             | Completion::Transferred(ticket) => Some(Notification::Ready(ticket)),
             Completion::TicketRefused(ticket, _) => Some(Notification::NotReady(ticket)),
             Completion::Refused { id, reason } => Some(Notification::Refused(id, reason)),

@@ -29,13 +29,6 @@ pub(super) const ALL: &[Scenario] = &[
         run: stop_with_slow_followers,
     },
     Scenario {
-        name: "a requested transfer waits for a target with a slow disk",
-        about: "The transfer was abandoned before the target had the complete log, so \
-                `move-leader` failed where it succeeds in etcd.",
-        issue: None,
-        run: transfer_to_slow_follower,
-    },
-    Scenario {
         name: "a leader whose disk stalls leaves another one",
         about: "A leader with a stalled disk still sends heartbeats, so no other member takes \
                 over and all writes block.",
@@ -162,30 +155,6 @@ fn stop_with_slow_followers(seed: u64) -> Report {
         World::revision_of(&world.outcome_of(waiting)?)?;
         world.stop(leader)?;
         world.until_idle()?;
-        world.finish()
-    })
-}
-
-fn transfer_to_slow_follower(seed: u64) -> Report {
-    once(seed, 3, |world| {
-        let leader = world.wait_for_leader()?;
-        world.settle()?;
-        let followers: Vec<_> = world.ids().into_iter().filter(|id| *id != leader).collect();
-        let put_slowly = |world: &mut World| {
-            followers.iter().for_each(|id| world.stall(*id, Duration::from_millis(1_800)));
-            world.send_call(leader, put("slow", ""))
-        };
-        // The first write shows the leader how slow the followers are.
-        let first = put_slowly(world);
-        World::revision_of(&world.outcome_of(first)?)?;
-        world.settle()?;
-        let second = put_slowly(world);
-        world.run_for(Duration::from_millis(100))?;
-        world.transfer(followers[0])?;
-        world.run_for(Duration::from_secs(3))?;
-        let successor = world.leader();
-        ensure(successor == Some(followers[0]), || format!("{successor:?} leads"))?;
-        World::revision_of(&world.outcome_of(second)?)?;
         world.finish()
     })
 }

@@ -20,6 +20,7 @@ mod quota;
 mod reads;
 mod repair;
 mod snapshots;
+mod transfers;
 mod watch;
 mod watch_late;
 
@@ -66,6 +67,7 @@ pub const ALL: &[&[Scenario]] = &[
     links::ALL,
     priority::ALL,
     joining::ALL,
+    transfers::ALL,
 ];
 
 /// Iterates over all scenarios.

@@ -294,6 +294,7 @@ impl Outputs for Outside<'_> {
             | Completion::TicketRefused(..)
             | Completion::Progress(..) => {}
             Completion::Published
+            | Completion::TransferStarted(_)
             | Completion::Transferred(_)
             | Completion::Removed
             | Completion::Stopped => {}

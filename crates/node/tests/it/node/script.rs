@@ -203,6 +203,7 @@ fn show_answer(answer: &Completion) -> String {
             format!("ticket {} refused: {}", ticket.0, reason.status().1)
         }
         Completion::DatabaseCommitted(ticket) => format!("commit {} done", ticket.0),
+        Completion::TransferStarted(ticket) => format!("transfer {} started", ticket.0),
         Completion::Transferred(ticket) => format!("transfer {} done", ticket.0),
         Completion::Progress(ticket, progress) => format!("progress {}: {progress:?}", ticket.0),
         Completion::Published => "published".into(),

@@ -1,0 +1,83 @@
+//! Scenarios about leadership transfers that an operator requests while disks are slow.
+
+use std::time::Duration;
+
+use base::{MemberId, Term};
+
+use super::failover::term;
+use super::{Scenario, ensure, once};
+use crate::clients::steps::put;
+use crate::run::Report;
+use crate::world::{Failure, World};
+
+pub(super) const ALL: &[Scenario] = &[
+    Scenario {
+        name: "a requested transfer waits for the vote of a target with a slow disk",
+        about: "The leader appended new entries while the target synced its vote, so the target \
+                lost the election and the cluster had no leader.",
+        issue: None,
+        run: slow_target,
+    },
+    Scenario {
+        name: "a requested transfer to a stalled member does not hold up writes",
+        about: "A target with a stalled disk still answers heartbeats. If the other disks were \
+                slow, the leader waited for it for several election timeouts.",
+        issue: None,
+        run: stalled_target,
+    },
+];
+
+/// The time that every member needs to store a slow write.
+const SYNC_TIME: Duration = Duration::from_millis(1_300);
+
+fn delay_next_syncs(world: &mut World) {
+    world.ids().into_iter().for_each(|id| world.stall(id, SYNC_TIME));
+}
+
+/// Lets the leader measure that all disks are slow. Returns the leader and a follower.
+fn start_with_slow_disks(world: &mut World) -> Result<(MemberId, MemberId), Failure> {
+    let leader = world.wait_for_leader()?;
+    world.settle()?;
+    delay_next_syncs(world);
+    let call = world.send_call(leader, put("first", ""));
+    World::revision_of(&world.outcome_of(call)?)?;
+    world.settle()?;
+    Ok((leader, world.follower()?))
+}
+
+fn slow_target(seed: u64) -> Report {
+    once(seed, 3, |world| {
+        let (leader, target) = start_with_slow_disks(world)?;
+        let before = term(world, leader);
+        delay_next_syncs(world);
+        world.send_call(leader, put("unsynced", ""));
+        world.run_for(Duration::from_millis(100))?;
+        world.transfer(target)?;
+        let held = world.send_call(leader, put("held", ""));
+        world.until("the target starts its election", |world| {
+            world.running().any(|member| Some(member.node().status().term) > before)
+        })?;
+        world.stall(target, SYNC_TIME);
+        World::revision_of(&world.outcome_of(held)?)?;
+        let (successor, after) = (world.leader(), term(world, leader));
+        let has_moved = successor == Some(target) && after == before.map(Term::next);
+        ensure(has_moved, || format!("term {before:?}, then {successor:?} leads in {after:?}"))?;
+        world.finish()
+    })
+}
+
+fn stalled_target(seed: u64) -> Report {
+    once(seed, 3, |world| {
+        let (leader, target) = start_with_slow_disks(world)?;
+        world.stall(target, Duration::from_secs(10));
+        world.send_call(leader, put("unsynced", ""));
+        world.run_for(Duration::from_millis(10))?;
+        world.transfer(target)?;
+        let began = world.now();
+        let held = world.send_call(leader, put("held", ""));
+        World::revision_of(&world.outcome_of(held)?)?;
+        let took = world.now().since(began).as_millis();
+        ensure(took < 1_500, || format!("the write took {took} ms; the limit is 1,500 ms"))?;
+        world.finish()
+    })
+}
