@@ -117,6 +117,10 @@ var forwardingKill = &kind{"kill -9 of the leader during forwarded writes", 2, p
 // volumeLoss is not drawn like the other kinds, because it needs the setting autoJoin.
 var volumeLoss = &kind{"lost volume", 0, processes, oneMember, [2]int{1, 6}, "", nil, lostVolume}
 
+// stalledTransfer begins the schedules whose seeds end in 1.
+var stalledTransfer = &kind{"move-leader to a stalled follower", 0, disks | links | processes, nil, [2]int{6, 12},
+	"ms per sync", []int{100, 600}, moveLeaderToStalled}
+
 // One of the storeFaults is added to each episode of a schedule with the setting backup.
 var storeFaults = []*kind{
 	{"slow backup store", 0, 0, nil, outageSeconds, "", nil, failStore(harness.S3Delay)},
@@ -194,6 +198,9 @@ func drawSchedule(seed int64, episodes int) schedule {
 		}
 		if s.settings.mixed && i%2 == 0 {
 			first = forwardingKill
+		}
+		if seed%10 == 1 && i == 0 {
+			first = stalledTransfer
 		}
 		e := drawEpisode(random, first)
 		if s.settings.backup {

@@ -32,7 +32,7 @@ func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 	}
 	expected := []string{"no users", "simple tokens", "jwt tokens", "TLS", "memory limit", "gRPC proxy", "audit log",
 		"one etcd member"}
-	for _, k := range append(slices.Concat(kinds, storeFaults), volumeLoss) {
+	for _, k := range append(slices.Concat(kinds, storeFaults), volumeLoss, stalledTransfer) {
 		expected = append(expected, k.name)
 	}
 	for _, text := range expected {
