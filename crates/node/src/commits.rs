@@ -188,14 +188,6 @@ impl Commits {
             && self.waiting_snapshots.is_empty()
     }
 
-    /// Whether a caller, another member, a stop or the apply worker waits for the current commit.
-    pub(crate) fn is_urgent(&self) -> bool {
-        let has_callers = !self.waiting.is_empty() || !self.committing_tickets.is_empty();
-        let has_members =
-            !self.waiting_snapshots.is_empty() || !self.committing_snapshots.is_empty();
-        has_callers || has_members || self.is_held || self.draining || self.is_full()
-    }
-
     /// Whether no commit is in progress.
     pub(crate) fn is_quiet(&self) -> bool {
         matches!(self.stage, Stage::Idle)

@@ -22,6 +22,7 @@ use bytes::Bytes;
 
 use super::db::{Database, merge_buckets};
 use super::error::Error;
+use super::meta::Txid;
 use super::page::{DEPTH_MAX, PageId};
 use super::reach::Root;
 use super::view::View;
@@ -38,6 +39,8 @@ const BRANCHES_MAX: usize = 1024;
 const PASSES_MAX: u32 = 4;
 /// How often a shrink waits for views that block truncation before leaving it to later commits.
 const WAITS_MAX: u32 = 16;
+/// During other commits, a shrink may leave this many free pages plus a sixteenth of the live ones.
+const SPARE_PAGES_MAX: u64 = 16;
 /// A file shrinks automatically when more than this many bytes and three quarters of it are free.
 const FREE_BYTES_MAX: u64 = 64 << 20;
 
@@ -48,6 +51,8 @@ pub(super) struct Shrink {
     passes: u32,
     /// The high-water mark at the start of the current pass.
     before: u64,
+    /// The newest transaction after the last slice.
+    txid: Txid,
 }
 
 enum Stage {
@@ -68,7 +73,12 @@ struct Cursor {
 impl Shrink {
     fn pass(view: &View, passes: u32) -> Self {
         let cursor = Cursor { from: view.live_pages(), bucket: Bytes::new(), key: Bytes::new() };
-        Self { stage: Stage::Moving(cursor), passes, before: view.meta().high_water }
+        Self {
+            stage: Stage::Moving(cursor),
+            passes,
+            before: view.meta().high_water,
+            txid: view.meta().txid,
+        }
     }
 }
 
@@ -91,6 +101,10 @@ impl Database {
                 Some(Shrink { stage, ..shrink })
             }),
             Stage::Settling(waits) => self.settle_end().map(|is_settled| {
+                // Every other commit frees more pages, so under load the end never settles.
+                if shrink.txid != before && self.is_nearly_minimal() {
+                    return None;
+                }
                 if !is_settled && waits < WAITS_MAX {
                     return Some(Shrink { stage: Stage::Settling(waits + 1), ..shrink });
                 }
@@ -100,7 +114,7 @@ impl Database {
         self.shrink = match next {
             // The disk is full, but nothing was written: abandon the shrink and keep the database.
             Err(Error::Io { action: "grow", ref source, .. }) if is_full(source) => None,
-            next => next?,
+            next => next?.map(|shrink| Shrink { txid: self.view.meta().txid, ..shrink }),
         };
         if self.shrink.is_none() {
             self.unmovable = self.free.pages();
@@ -114,6 +128,11 @@ impl Database {
         free * self.pager.page_size as u64 > FREE_BYTES_MAX
             && free / 3 > self.view.live_pages()
             && free / 2 > self.unmovable
+    }
+
+    fn is_nearly_minimal(&self) -> bool {
+        let live = self.view.live_pages();
+        self.len / self.pager.page_size as u64 <= live + live / 16 + SPARE_PAGES_MAX
     }
 
     /// Whether the last pass moved pages, and there are more to move.

@@ -106,6 +106,28 @@ fn commits_go_on_while_a_file_shrinks() {
     assert!(dump(&database.view()).unwrap() == model);
 }
 
+/// Each slice costs several syncs, so a shrink must not chase the pages that other commits free.
+#[test]
+fn other_commits_do_not_prolong_a_shrink() {
+    for count in [10, 5_000] {
+        let (disk, mut quiet) = thinned(count, 300);
+        let slices_when_quiet = shrink(&disk, &mut quiet);
+        let (disk, mut database) = thinned(count, 300);
+        database.view().ask_to_shrink();
+        let mut slices = 0;
+        while database.view().is_shrinking() {
+            // A member's readers keep the previous state until the commit is published.
+            let _published = database.view();
+            database.commit(rows(&[("a", &slices.to_string())])).unwrap();
+            database.shrink().unwrap();
+            slices += 1;
+        }
+        audit(&disk, &database);
+        assert!(slices <= slices_when_quiet + 1, "{slices} slices, not {slices_when_quiet}");
+        assert!(length(&disk) <= database.view().in_use_bytes() + 32 * 4096);
+    }
+}
+
 /// One large deletion followed by small commits must trigger an automatic shrink.
 #[test]
 fn a_file_that_is_mostly_free_shrinks_by_itself() {
