@@ -139,8 +139,6 @@ pub struct Node {
     synced_commit: LogIndex,
     /// Whether a sync of the log, requested for a database commit or a repair, is in progress.
     syncing: bool,
-    /// Until this time, only an urgent database commit requests a sync of the log.
-    defer_sync_until: Moment,
     applying: VecDeque<Applying>,
     /// The next snapshot to be installed.
     install: Option<Install>,
@@ -268,7 +266,6 @@ impl Node {
             written_commit: synced_commit,
             synced_commit,
             syncing: false,
-            defer_sync_until: now,
             applying: VecDeque::new(),
             install: None,
             installing: None,
@@ -445,7 +442,6 @@ impl Node {
         self.stall.tick(self.logged, !self.logging.is_empty());
         self.doubt.tick(&self.raft, self.stall.ticks());
         self.delay_transfer_timeout();
-        self.defer_sync_if_slow();
         if self.raft.status().role == Role::Leader {
             self.priorities.check_health(&self.raft, self.now);
         }

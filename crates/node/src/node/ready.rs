@@ -17,10 +17,6 @@ const APPLY_BYTES_MAX: usize = 1 << 20;
 /// for the next batch to be large under load.
 const APPLYING_MAX: usize = 3;
 
-/// For how many election timeouts after a slow log write a database commit requests no sync of the
-/// log. This outlasts a failed leadership transfer, after which the held writes are appended.
-const SYNC_DEFERRAL_TIMEOUTS: u32 = 3;
-
 impl Node {
     fn send_messages(&mut self, messages: Vec<Message>) {
         for mut message in messages {
@@ -115,14 +111,6 @@ impl Node {
         }
     }
 
-    /// After a slow log write, lets database commits wait for the next append to sync the commit
-    /// index. A sync of their own would delay that append, or a vote. Call this on every tick.
-    pub(super) fn defer_sync_if_slow(&mut self) {
-        if self.is_blocked_by_log() {
-            self.defer_sync_until = self.now + self.election() * SYNC_DEFERRAL_TIMEOUTS;
-        }
-    }
-
     pub(super) fn commits_alone(&self) -> bool {
         let leads = self.raft.status().role == Role::Leader || is_on(Mutant::StopAwaitsElection);
         leads && self.raft.is_sole_voter()
@@ -137,9 +125,9 @@ impl Node {
         let (now, synced) = (self.now, self.synced_commit);
         let before = self.effects.commit.len();
         let lacks_sync = self.commits.advance(now, reached, synced, &mut self.effects);
-        // A write in progress may sync the commit index too, so wait for its result.
-        let is_writing = self.logging.iter().any(Logging::blocks_raft);
-        if lacks_sync && (self.commits.is_urgent() || !is_writing && now >= self.defer_sync_until) {
+        // A write in progress may sync the commit index too, so wait for its result. Do not wait
+        // any longer: after a crash, `--force-new-cluster` drops the entries beyond that index.
+        if lacks_sync && !self.logging.iter().any(Logging::blocks_raft) {
             self.sync_log();
         }
         for effect in &self.effects.commit[before..] {
