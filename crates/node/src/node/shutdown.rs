@@ -6,11 +6,16 @@ use base::MemberId;
 use proto::raftpb::Message;
 
 use super::Node;
+use super::transfer::has_complete_log;
 use super::work::Shutdown;
 use crate::effect::Completion;
 use crate::handover::{StopTransfer, hand_over, timeouts_needed};
 use crate::input::Ticket;
 use crate::requests::Rejected;
+
+/// A member counts as stalled if it takes this many times as long as the fastest one to acknowledge
+/// an append. Equal disks can differ by this factor, when a write waits for the previous write.
+const STALLED_ACK_FACTOR: u32 = 2;
 
 impl Node {
     pub(super) fn is_stopping(&self) -> bool {
@@ -46,7 +51,14 @@ impl Node {
     pub(super) fn hand_over_before_stop(&mut self, voters: Vec<MemberId>, ticket: Ticket) {
         self.about_to_stop.insert(self.config.member);
         self.rank_successors(voters);
-        let chosen = self.raft.transferee().filter(|id| self.successors.contains(id));
+        let ack_time = |id: &MemberId| self.placement.ack_time(*id, self.now);
+        let fastest = self.successors.iter().map(ack_time).min().unwrap_or_default();
+        let is_stalled = |id: &MemberId| {
+            !has_complete_log(&self.raft, *id)
+                && ack_time(id) > fastest * STALLED_ACK_FACTOR + self.config.heartbeat
+        };
+        let chosen =
+            self.raft.transferee().filter(|id| self.successors.contains(id) && !is_stalled(id));
         let mut candidates = chosen.into_iter().chain(self.successors.first().copied());
         let best = candidates.find(|id| !self.about_to_stop.contains(id));
         let to = best.unwrap_or(MemberId::NONE);
@@ -55,8 +67,7 @@ impl Node {
             return;
         }
         // Use the fastest member's time, so that one slow member does not extend the transfer.
-        let ack_times = self.successors.iter().map(|id| self.placement.ack_time(*id, self.now));
-        let timeouts = timeouts_needed(ack_times.min().unwrap_or_default(), self.election());
+        let timeouts = timeouts_needed(fastest, self.election());
         self.raft.extend_transfer(timeouts);
         let until = self.now + self.election() * timeouts;
         if let Some(earlier) = self.stop_transfer.replace(StopTransfer { ticket, to, until }) {

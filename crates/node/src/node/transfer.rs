@@ -46,7 +46,7 @@ impl Node {
         self.completions.push(Completion::TransferStarted(ticket));
     }
 
-    /// Starts a transfer to `to`. Does nothing if that is this member.
+    /// Starts a transfer to `to`. If that is this member, it cancels the transfer in progress.
     pub(super) fn begin_transfer(&mut self, to: MemberId) -> Result<(), Rejected> {
         if self.is_stopping() {
             return Err(Rejected::Stopped);
@@ -57,9 +57,7 @@ impl Node {
         if !self.raft.tracker().configuration().voters.contains(to) {
             return Err(Rejected::BadLeaderTransferee);
         }
-        if to != self.config.member {
-            self.raft.transfer_leader(to);
-        }
+        self.raft.transfer_leader(to);
         Ok(())
     }
 
@@ -91,6 +89,6 @@ impl Node {
     }
 }
 
-fn has_complete_log(raft: &Raft, member: MemberId) -> bool {
+pub(super) fn has_complete_log(raft: &Raft, member: MemberId) -> bool {
     raft.tracker().progress(member).is_some_and(|it| it.matched == raft.log().last().index)
 }

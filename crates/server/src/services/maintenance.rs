@@ -133,18 +133,16 @@ pub(super) async fn move_leader(
     if api.store.member(target).is_none_or(|member| member.is_learner) {
         return Err(Rejected::BadLeaderTransferee.into());
     }
-    if target != api.member.id() {
-        let (own, began) = (api.member.id(), Instant::now());
-        let line = |msg: &str| {
-            log::info(msg)
-                .text("local-member-id", &own)
-                .text("current-leader-member-id", &own)
-                .text("transferee-member-id", &target)
-        };
-        line("leadership transfer starting").emit();
-        api.member.transfer_leader(target).await?;
-        line("leadership transfer finished").duration("took", began.elapsed()).emit();
-    }
+    let (own, began) = (api.member.id(), Instant::now());
+    let line = |msg: &str| {
+        log::info(msg)
+            .text("local-member-id", &own)
+            .text("current-leader-member-id", &own)
+            .text("transferee-member-id", &target)
+    };
+    line("leadership transfer starting").emit();
+    api.member.transfer_leader(target).await?;
+    line("leadership transfer finished").duration("took", began.elapsed()).emit();
     Ok(EncodedResponse::of(&MoveLeaderResponse { header: None }))
 }
 
