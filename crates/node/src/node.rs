@@ -55,7 +55,7 @@ use crate::requests::Rejected;
 use crate::stall::Stall;
 use crate::state::State;
 use crate::unsynced_leases::UnsyncedLeases;
-use transfer::RequestedTransfer;
+use transfer::{RequestedTransfer, TransferElection};
 use work::{Applying, Install, Logging, Postponed, Repair, Shutdown};
 
 /// How long a removed member keeps running, so that the others receive the removal (`stopWithDelay`
@@ -179,6 +179,7 @@ pub struct Node {
     dropped_change: Option<DroppedChange>,
     requested_transfer: Option<RequestedTransfer>,
     stop_transfer: Option<StopTransfer>,
+    transfer_election: TransferElection,
     repair: Option<Repair>,
     /// When the last repair finished.
     repaired_at: Option<Moment>,
@@ -285,6 +286,7 @@ impl Node {
             dropped_change: None,
             requested_transfer: None,
             stop_transfer: None,
+            transfer_election: TransferElection::default(),
             repair: None,
             repaired_at: None,
             repair_steps: VecDeque::new(),
@@ -463,7 +465,8 @@ impl Node {
         // count towards the election timeout. Otherwise slow disks would make each election time
         // out before its votes arrive.
         let is_voting = self.raft.status().leader == MemberId::NONE && !self.logging.is_empty();
-        if is_voting || self.is_blocked_by_log() {
+        let awaits_votes = self.waits_for_slow_votes();
+        if is_voting || awaits_votes || self.is_blocked_by_log() {
             self.raft.tick_while_writing();
         } else {
             self.raft.tick();
@@ -525,6 +528,7 @@ impl Node {
                     self.priorities.note_message(from, self.now);
                 }
                 MessageType::MsgTimeoutNow => {
+                    self.note_transfer_election();
                     self.placement.start_cooldown(self.now);
                     self.stall.back_off(self.now);
                     self.priorities.note_transfer(&self.raft, &message, self.now);

@@ -1,10 +1,10 @@
-//! Starts leadership transfers, and times the ones that an operator requests.
+//! Starts leadership transfers, and gives them enough time on slow disks.
 //!
 //! No write commits during a transfer, so the leader abandons it when etcd would. The exception is
 //! a target that has just caught up and is starting its election. New entries would make that
 //! target lose, and leave the cluster without a leader. See decision 077.
 
-use base::{MemberId, Moment};
+use base::{MemberId, Moment, Term};
 use raft::{Raft, Role};
 
 use super::{Node, request_timeout};
@@ -12,7 +12,7 @@ use crate::effect::Completion;
 use crate::input::Ticket;
 use crate::requests::Rejected;
 
-/// The maximum additional time for the target to sync its own vote, in election timeouts.
+/// The maximum additional time for syncing a vote, in election timeouts.
 const VOTE_SYNC_TIMEOUTS_MAX: u32 = 2;
 
 /// The transfer that an operator has requested.
@@ -22,6 +22,14 @@ pub(super) struct RequestedTransfer {
     until: Moment,
     /// Until when the target may be syncing its vote. `None` until it is ready for its election.
     vote_synced_by: Option<Moment>,
+}
+
+/// The election that the leader has told this member to start.
+#[derive(Default)]
+pub(super) struct TransferElection {
+    term: Term,
+    /// For how many ticks the election timeout is still suspended.
+    spare_ticks: u32,
 }
 
 impl Node {
@@ -86,6 +94,32 @@ impl Node {
         if is_blocked || is_voting {
             self.raft.skip_transfer_tick();
         }
+    }
+
+    /// Notes a `MsgTimeoutNow` before raft handles it. A candidate ignores a repeated message.
+    pub(super) fn note_transfer_election(&mut self) {
+        let status = self.raft.status();
+        if status.role == Role::Follower {
+            let term = Term(status.term.0.saturating_add(1));
+            self.transfer_election = TransferElection { term, spare_ticks: 0 };
+        }
+    }
+
+    /// Whether this tick is excluded from the election timeout of a transfer's target. Unlike in
+    /// etcd, a vote can be queued behind the sync before a database commit. The target therefore
+    /// waits longer for votes, by the time that its own log writes have taken in this election.
+    pub(super) fn waits_for_slow_votes(&mut self) -> bool {
+        let (status, election) = (self.raft.status(), &mut self.transfer_election);
+        if status.role != Role::Candidate || status.term != election.term {
+            return false;
+        }
+        let spare_ticks = election.spare_ticks;
+        election.spare_ticks = if self.stall.is_waiting(self.logged) {
+            (spare_ticks + 1).min(self.config.election_ticks.saturating_mul(VOTE_SYNC_TIMEOUTS_MAX))
+        } else {
+            spare_ticks.saturating_sub(1)
+        };
+        spare_ticks > 0
     }
 }
 

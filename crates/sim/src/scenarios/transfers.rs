@@ -16,7 +16,14 @@ pub(super) const ALL: &[Scenario] = &[
         about: "The leader appended new entries while the target synced its vote, so the target \
                 lost the election and the cluster had no leader.",
         issue: None,
-        run: slow_target,
+        run: |seed| once(seed, 3, |world| slow_election(world, Duration::ZERO)),
+    },
+    Scenario {
+        name: "the target of a requested transfer waits for slow votes",
+        about: "The votes were queued behind the sync before a database commit, so the election \
+                timed out and took a second term.",
+        issue: None,
+        run: |seed| once(seed, 3, |world| slow_election(world, Duration::from_millis(1_900))),
     },
     Scenario {
         name: "a requested transfer to a stalled member does not hold up writes",
@@ -45,25 +52,28 @@ fn start_with_slow_disks(world: &mut World) -> Result<(MemberId, MemberId), Fail
     Ok((leader, world.follower()?))
 }
 
-fn slow_target(seed: u64) -> Report {
-    once(seed, 3, |world| {
-        let (leader, target) = start_with_slow_disks(world)?;
-        let before = term(world, leader);
-        delay_next_syncs(world);
-        world.send_call(leader, put("unsynced", ""));
-        world.run_for(Duration::from_millis(100))?;
-        world.transfer(target)?;
-        let held = world.send_call(leader, put("held", ""));
-        world.until("the target starts its election", |world| {
-            world.running().any(|member| Some(member.node().status().term) > before)
-        })?;
-        world.stall(target, SYNC_TIME);
-        World::revision_of(&world.outcome_of(held)?)?;
-        let (successor, after) = (world.leader(), term(world, leader));
-        let has_moved = successor == Some(target) && after == before.map(Term::next);
-        ensure(has_moved, || format!("term {before:?}, then {successor:?} leads in {after:?}"))?;
-        world.finish()
-    })
+/// The target syncs its vote slowly, and the other members then need `vote_time` for theirs.
+fn slow_election(world: &mut World, vote_time: Duration) -> Result<(), Failure> {
+    let (leader, target) = start_with_slow_disks(world)?;
+    let before = term(world, leader);
+    delay_next_syncs(world);
+    world.send_call(leader, put("unsynced", ""));
+    world.run_for(Duration::from_millis(100))?;
+    world.transfer(target)?;
+    let held = world.send_call(leader, put("held", ""));
+    world.until("the target starts its election", |world| {
+        world.running().any(|member| Some(member.node().status().term) > before)
+    })?;
+    world.stall(target, SYNC_TIME);
+    world.run_for(SYNC_TIME)?;
+    for id in world.ids().into_iter().filter(|id| *id != target) {
+        world.stall(id, vote_time);
+    }
+    World::revision_of(&world.outcome_of(held)?)?;
+    let (successor, after) = (world.leader(), term(world, leader));
+    let has_moved = successor == Some(target) && after == before.map(Term::next);
+    ensure(has_moved, || format!("term {before:?}, then {successor:?} leads in {after:?}"))?;
+    world.finish()
 }
 
 fn stalled_target(seed: u64) -> Report {

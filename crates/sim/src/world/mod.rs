@@ -476,6 +476,7 @@ impl World {
             };
             let round_trips = self.round_trips(id, &connected);
             let candidacies = self.candidacies(&connected);
+            let is_stalled = self.slots.get(&id).is_some_and(|it| it.stalled_until > self.now());
             let Some(member) = self.member(id) else { continue };
             let others: Vec<MemberId> = member
                 .shared()
@@ -490,7 +491,9 @@ impl World {
                 member.inbox.extend(candidacies.map(Input::Candidacies));
                 member.inbox.push_back(Input::RoundTrips(round_trips));
             }
-            if connected.len() > 1 && member.status().leader == MemberId::NONE {
+            // A server sends this input only at its start. Repeating it must not advance the
+            // election timeout of a member that waits for its disk.
+            if connected.len() > 1 && member.status().leader == MemberId::NONE && !is_stalled {
                 member.inbox.push_back(Input::Connected);
             }
             self.follow(id)?;
