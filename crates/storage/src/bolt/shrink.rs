@@ -101,7 +101,7 @@ impl Database {
                 Some(Shrink { stage, ..shrink })
             }),
             Stage::Settling(waits) => self.settle_end().map(|is_settled| {
-                // Every other commit frees more pages, so under load the end never settles.
+                // Concurrent commits keep freeing pages, so under load the end never settles.
                 if shrink.txid != before && self.is_nearly_minimal() {
                     return None;
                 }
