@@ -1,6 +1,6 @@
 //! Starts leadership transfers, and gives them enough time on slow disks.
 //!
-//! No write commits during a transfer, so the leader abandons it when etcd would. The exception is
+//! New writes wait during a transfer, so the leader abandons it when etcd would. The exception is
 //! a target that has just caught up and is starting its election. New entries would make that
 //! target lose, and leave the cluster without a leader. See decision 077.
 
@@ -43,7 +43,7 @@ impl Node {
         if to != self.config.member {
             self.priorities.note_request(to);
         }
-        // No write commits during a transfer, so a repeated request must not prolong it.
+        // New writes wait during a transfer, so a repeated request must not prolong it.
         if to != self.config.member && !is_repeated {
             // Writes that wait for the transfer fail after the request timeout.
             let until = self.now + request_timeout(self.election());
@@ -65,7 +65,11 @@ impl Node {
         if !self.raft.tracker().configuration().voters.contains(to) {
             return Err(Rejected::BadLeaderTransferee);
         }
-        self.raft.transfer_leader(to);
+        // While the target syncs its vote it is too late to cancel: the election would only fail.
+        let vote_synced_by = self.requested_transfer.as_ref().and_then(|it| it.vote_synced_by);
+        if to != self.config.member || vote_synced_by.is_none_or(|by| by <= self.now) {
+            self.raft.transfer_leader(to);
+        }
         Ok(())
     }
 
