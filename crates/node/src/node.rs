@@ -465,7 +465,7 @@ impl Node {
         // count towards the election timeout. Otherwise slow disks would make each election time
         // out before its votes arrive.
         let is_voting = self.raft.status().leader == MemberId::NONE && !self.logging.is_empty();
-        let awaits_votes = self.waits_for_slow_votes();
+        let awaits_votes = self.tick_transfer_election();
         if is_voting || awaits_votes || self.is_blocked_by_log() {
             self.raft.tick_while_writing();
         } else {

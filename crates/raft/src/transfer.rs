@@ -69,10 +69,15 @@ impl Raft {
         }
     }
 
+    /// Whether `member` has acknowledged every entry of this leader's log.
+    pub fn has_complete_log(&self, member: MemberId) -> bool {
+        let last = self.log.last().index;
+        self.tracker.progress(member).is_some_and(|progress| progress.matched == last)
+    }
+
     /// Sends `MsgTimeoutNow` to the transferee, as soon as it has the complete log.
     pub(crate) fn try_hand_over(&mut self, to: MemberId) -> bool {
-        let last = self.log.last().index;
-        let is_ready = self.tracker.progress(to).is_some_and(|progress| progress.matched == last);
+        let is_ready = self.has_complete_log(to);
         if is_ready {
             // Send the batched commit index first, because `MsgTimeoutNow` ends this term.
             self.send_gathered();

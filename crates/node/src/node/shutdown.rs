@@ -6,7 +6,6 @@ use base::MemberId;
 use proto::raftpb::Message;
 
 use super::Node;
-use super::transfer::has_complete_log;
 use super::work::Shutdown;
 use crate::effect::Completion;
 use crate::handover::{StopTransfer, hand_over, timeouts_needed};
@@ -54,7 +53,7 @@ impl Node {
         let ack_time = |id: &MemberId| self.placement.ack_time(*id, self.now);
         let fastest = self.successors.iter().map(ack_time).min().unwrap_or_default();
         let is_stalled = |id: &MemberId| {
-            !has_complete_log(&self.raft, *id)
+            !self.raft.has_complete_log(*id)
                 && ack_time(id) > fastest * STALLED_ACK_FACTOR + self.config.heartbeat
         };
         let chosen =

@@ -5,7 +5,7 @@
 //! target lose, and leave the cluster without a leader. See decision 077.
 
 use base::{MemberId, Moment, Term};
-use raft::{Raft, Role};
+use raft::Role;
 
 use super::{Node, request_timeout};
 use crate::effect::Completion;
@@ -48,7 +48,7 @@ impl Node {
             // Writes that wait for the transfer fail after the request timeout.
             let until = self.now + request_timeout(self.election());
             // A target that needs no entries gives no evidence that it works, so it gains no time.
-            let vote_synced_by = has_complete_log(&self.raft, to).then_some(self.now);
+            let vote_synced_by = self.raft.has_complete_log(to).then_some(self.now);
             self.requested_transfer = Some(RequestedTransfer { to, until, vote_synced_by });
         }
         self.completions.push(Completion::TransferStarted(ticket));
@@ -82,7 +82,7 @@ impl Node {
         let Some(transfer) = &mut self.requested_transfer else { return };
         // A member that is exiting still acknowledges its last append, but answers no heartbeat.
         if transfer.vote_synced_by.is_none()
-            && has_complete_log(&self.raft, transfer.to)
+            && self.raft.has_complete_log(transfer.to)
             && self.doubt.has_responded(transfer.to)
         {
             // The target has just been told to start its election. Restart the timeout for that.
@@ -109,10 +109,12 @@ impl Node {
         }
     }
 
-    /// Whether this tick is excluded from the election timeout of a transfer's target. Unlike in
-    /// etcd, a vote can be queued behind the sync before a database commit. The target therefore
-    /// waits longer for votes, by the time that its own log writes have taken in this election.
-    pub(super) fn waits_for_slow_votes(&mut self) -> bool {
+    /// Counts a tick of this member's election as the target of a transfer. Returns true if the
+    /// tick is excluded from the election timeout.
+    ///
+    /// Unlike in etcd, a vote can be queued behind the sync before a database commit. The target
+    /// therefore waits longer for votes, by the time that its own log writes have taken.
+    pub(super) fn tick_transfer_election(&mut self) -> bool {
         let (status, election) = (self.raft.status(), &mut self.transfer_election);
         if status.role != Role::Candidate || status.term != election.term {
             return false;
@@ -125,8 +127,4 @@ impl Node {
         };
         spare_ticks > 0
     }
-}
-
-pub(super) fn has_complete_log(raft: &Raft, member: MemberId) -> bool {
-    raft.tracker().progress(member).is_some_and(|it| it.matched == raft.log().last().index)
 }

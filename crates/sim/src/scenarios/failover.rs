@@ -50,8 +50,8 @@ pub(super) fn term(world: &World, id: MemberId) -> Option<Term> {
     world.running().find(|member| member.id == id).map(|member| member.node().status().term)
 }
 
-fn others(world: &World, leader: MemberId) -> Vec<MemberId> {
-    world.ids().into_iter().filter(|id| *id != leader).collect()
+pub(super) fn others(world: &World, member: MemberId) -> Vec<MemberId> {
+    world.ids().into_iter().filter(|id| *id != member).collect()
 }
 
 /// Requires that all writes of the key `once` succeed, and that no write of it is applied twice.

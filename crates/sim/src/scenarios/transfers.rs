@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base::{MemberId, Term};
 
-use super::failover::term;
+use super::failover::{others, term};
 use super::{Scenario, ensure, once};
 use crate::clients::steps::put;
 use crate::run::Report;
@@ -66,7 +66,7 @@ fn slow_election(world: &mut World, vote_time: Duration) -> Result<(), Failure> 
     })?;
     world.stall(target, SYNC_TIME);
     world.run_for(SYNC_TIME)?;
-    for id in world.ids().into_iter().filter(|id| *id != target) {
+    for id in others(world, target) {
         world.stall(id, vote_time);
     }
     World::revision_of(&world.outcome_of(held)?)?;
