@@ -130,15 +130,20 @@ impl Database {
             && free / 2 > self.unmovable
     }
 
-    fn is_nearly_minimal(&self) -> bool {
+    /// The file size, in pages, below which moving more pages gains too little.
+    fn target_pages(&self) -> u64 {
         let live = self.view.live_pages();
-        self.len / self.pager.page_size as u64 <= live + live / 16 + SPARE_PAGES_MAX
+        live + live / 16
+    }
+
+    fn is_nearly_minimal(&self) -> bool {
+        self.len / self.pager.page_size as u64 <= self.target_pages() + SPARE_PAGES_MAX
     }
 
     /// Whether the last pass moved pages, and there are more to move.
     fn is_worth_a_pass(&self, last: &Shrink) -> bool {
-        let (end, live) = (self.view.meta().high_water, self.view.live_pages());
-        last.passes < PASSES_MAX && end < last.before && end > live + live / 16
+        let end = self.view.meta().high_water;
+        last.passes < PASSES_MAX && end < last.before && end > self.target_pages()
     }
 
     /// Commits one slice of page moves and returns the next cursor, or `None` after the last slice.
