@@ -164,6 +164,9 @@ func loseQuorum(removeFirst, removeSecond removal) func(*run, condition) {
 
 // terminateQuorum loses the quorum by SIGTERM, and records whether leadership was transferred between the two signals.
 func terminateQuorum(r *run, c condition) {
+	if isQuorate(r.Members[0].Kind) {
+		sleep(r.ctx, etcdLeadTime())
+	}
 	transfersBefore := r.countTransfers()
 	loseQuorum(terminate, func(r *run, m *harness.Member) func() {
 		r.stoppedSuccessor.Store(c.amount > 0 && r.countTransfers() > transfersBefore)

@@ -32,11 +32,12 @@ func (r *run) startLeaseClients(via route) {
 	}
 	for i := range holdersPerRoute {
 		p := r.newProbe("lease holder", via)
+		// Spread the renewals evenly, so that a fault meets leases of every age.
+		position := time.Duration(i*len(r.routes) + via.id)
+		offset := renewInterval * position / time.Duration(holdersPerRoute*len(r.routes))
 		r.background.Go(func() {
-			// Spread the renewals evenly, so that a fault meets leases of every age.
-			position := time.Duration(i*len(r.routes) + via.id)
-			sleep(r.ctx, renewInterval*position/time.Duration(holdersPerRoute*len(r.routes)))
-			r.holdLease(via, p)
+			sleep(r.ctx, untilRenewal(time.Now(), offset))
+			r.holdLease(via, p, offset)
 		})
 	}
 	for _, c := range []contest{{"lock", lockGap, acquireLock}, {"election", campaignGap, winCampaign}} {
@@ -49,13 +50,20 @@ func (r *run) startLeaseClients(via route) {
 	}
 }
 
+// untilRenewal returns the time until the next renewal of a holder, which renews at a fixed offset in each interval.
+// Counting from the previous renewal would give all leases the same age after an outage. The next fault would then expire
+// all of them or none.
+func untilRenewal(now time.Time, offset time.Duration) time.Duration {
+	return now.Add(-offset).Truncate(renewInterval).Add(offset + renewInterval).Sub(now)
+}
+
 // holdLease renews a lease for ever and retries after errors. Unlike a session, it gives a lease up
 // only when the server reports that the lease is gone.
-func (r *run) holdLease(via route, p *probe) {
+func (r *run) holdLease(via route, p *probe, offset time.Duration) {
 	for ; r.ctx.Err() == nil; sleep(r.ctx, retryInterval) {
 		lease, err := r.grant(via)
 		for err == nil && sleep(r.ctx, retryInterval) {
-			cause := r.renewOnStream(via, p, lease)
+			cause := r.renewOnStream(via, p, lease, offset)
 			p.failed(cause)
 			if errors.Is(cause, rpctypes.ErrLeaseNotFound) {
 				r.tally().count(leasesLost, fmt.Errorf("on %s", via.name))
@@ -68,7 +76,7 @@ func (r *run) holdLease(via route, p *probe) {
 
 // renewOnStream renews until an error occurs. It keeps one stream, because with users each new stream
 // starts with a login, which waits for the disks.
-func (r *run) renewOnStream(via route, p *probe, lease clientv3.LeaseID) error {
+func (r *run) renewOnStream(via route, p *probe, lease clientv3.LeaseID, offset time.Duration) error {
 	ctx, cancel := context.WithCancel(r.ctx)
 	defer cancel()
 	timeout := time.AfterFunc(requestTimeout, cancel)
@@ -92,7 +100,7 @@ func (r *run) renewOnStream(via route, p *probe, lease clientv3.LeaseID) error {
 		}
 		timeout.Stop()
 		p.served(begun)
-		sleep(ctx, renewInterval-(r.now()-begun))
+		sleep(ctx, untilRenewal(r.start.Add(begun), offset)-(r.now()-begun))
 	}
 }
 

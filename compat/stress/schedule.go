@@ -83,8 +83,7 @@ var kinds = []*kind{
 		loseQuorum(freeze, freeze)},
 	{"quorum lost by kill -9", 1, processes, nil, outageSeconds, "ms apart", outageGaps,
 		loseQuorum(kill, kill)},
-	{"quorum lost by SIGTERM", 1, processes, nil, outageSeconds, "ms apart", outageGaps,
-		terminateQuorum},
+	stopOfQuorum,
 	{"SIGSTOP", 2, processes, anyTarget, [2]int{2, 12}, "", nil, suspend(freeze)},
 	{"kill -9", 2, processes, anyTarget, [2]int{1, 10}, "", nil, suspend(kill)},
 	restartOfAll,
@@ -106,6 +105,8 @@ var (
 	restartOfAll     = &kind{"rolling restart", 2, processes, nil, [2]int{}, "", nil, rollingRestart}
 	restartsOfLeader = &kind{"planned stops of the leader", 2, processes, nil, [2]int{}, "stops", []int{2, 3},
 		plannedStops}
+	stopOfQuorum = &kind{"quorum lost by SIGTERM", 1, processes, nil, outageSeconds, "ms apart", outageGaps,
+		terminateQuorum}
 )
 
 var quotaExhaustion = &kind{"full quota", 2, 0, nil, [2]int{4, 7}, "", nil, fullQuota}
@@ -144,7 +145,9 @@ type episode []condition
 // startOf returns the time from the start of the episode until a condition is applied. If the episode has planned stops,
 // the other conditions also wait for etcd's lead time.
 func (e episode) startOf(c condition, leadTime time.Duration) time.Duration {
-	isPlannedStop := func(c condition) bool { return c.kind == restartOfAll || c.kind == restartsOfLeader }
+	isPlannedStop := func(c condition) bool {
+		return c.kind == restartOfAll || c.kind == restartsOfLeader || c.kind == stopOfQuorum
+	}
 	if slices.ContainsFunc(e, isPlannedStop) && !isPlannedStop(c) {
 		return leadTime + c.delay
 	}

@@ -26,7 +26,7 @@ const stopInterval = 9 * time.Second
 // etcdExitDelay is how long etcd waits for open streams after SIGTERM, before it transfers leadership and exits.
 const etcdExitDelay = 7 * time.Second
 
-// etcdLeadTime returns how much earlier than Quorate etcd gets the signal for a planned restart. By default both get it at
+// etcdLeadTime returns how much earlier than Quorate etcd gets the signal for a planned stop. By default both get it at
 // the same time. Aligning their exits instead shows whether a difference comes only from Quorate's faster stop.
 func etcdLeadTime() time.Duration {
 	if os.Getenv("COMPAT_STRESS_ALIGN_EXITS") != "" {

@@ -203,12 +203,28 @@ func TestLevelingOff(t *testing.T) {
 func TestConditionsWaitForTheLeadTimeOfPlannedStops(t *testing.T) {
 	slowdown := condition{kind: diskSlowdown, delay: time.Second}
 	for other, expected := range map[*kind]time.Duration{
-		restartOfAll: 8 * time.Second, restartsOfLeader: 8 * time.Second, forwardingKill: time.Second,
+		restartOfAll: 8 * time.Second, restartsOfLeader: 8 * time.Second, stopOfQuorum: 8 * time.Second,
+		forwardingKill: time.Second,
 	} {
 		e := episode{{kind: other, delay: 2 * time.Second}, slowdown}
 		first, second := e.startOf(e[0], etcdExitDelay), e.startOf(slowdown, etcdExitDelay)
 		if first != 2*time.Second || second != expected {
 			t.Errorf("%s: the conditions start after %s and %s", e, first, second)
+		}
+	}
+}
+
+func TestRenewalsKeepTheirOffsets(t *testing.T) {
+	intervalStart := time.Now().Truncate(renewInterval)
+	for _, c := range []struct{ elapsed, offset, expected time.Duration }{
+		{0, time.Second, time.Second},
+		{time.Second, time.Second, renewInterval},
+		// Two holders that are served at the same time after an outage.
+		{10500 * time.Millisecond, time.Second, 2500 * time.Millisecond},
+		{10500 * time.Millisecond, 2 * time.Second, 500 * time.Millisecond},
+	} {
+		if actual := untilRenewal(intervalStart.Add(c.elapsed), c.offset); actual != c.expected {
+			t.Errorf("after %s with offset %s: waits %s instead of %s", c.elapsed, c.offset, actual, c.expected)
 		}
 	}
 }
