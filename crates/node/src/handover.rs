@@ -27,6 +27,8 @@ const TRANSFER_TIMEOUTS_MAX: u32 = 5;
 pub(crate) struct StopTransfer {
     pub(crate) ticket: Ticket,
     pub(crate) to: MemberId,
+    /// The number of election timeouts that raft allows for the transfer.
+    pub(crate) timeouts: u32,
     pub(crate) until: Moment,
 }
 

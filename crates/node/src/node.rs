@@ -25,6 +25,7 @@ mod repair;
 mod shutdown;
 mod snapshots;
 mod status;
+mod stop_announcements;
 mod transfer;
 mod work;
 
@@ -528,6 +529,9 @@ impl Node {
                     self.priorities.note_message(from, self.now);
                 }
                 MessageType::MsgTimeoutNow => {
+                    if self.try_decline_transfer(&message) {
+                        return;
+                    }
                     self.note_transfer_election();
                     self.placement.start_cooldown(self.now);
                     self.stall.back_off(self.now);

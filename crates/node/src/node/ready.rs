@@ -24,6 +24,7 @@ impl Node {
                 MessageType::MsgSnap => self.want_snapshot(message),
                 MessageType::MsgTimeoutNow => {
                     self.priorities.label(&mut message);
+                    self.announce_stop(&mut message);
                     self.effects.send.push(message);
                 }
                 MessageType::MsgHeartbeatResp => {

@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 
 use base::MemberId;
-use proto::raftpb::Message;
 
 use super::Node;
 use super::work::Shutdown;
@@ -24,25 +23,6 @@ impl Node {
     /// Whether messages from other members are ignored.
     pub(super) fn ignores_peers(&self) -> bool {
         matches!(self.shutdown, Shutdown::Draining | Shutdown::Stopped)
-    }
-
-    /// Tells the leader in a heartbeat response that this member is about to stop. etcd neither
-    /// sets nor reads the field `reject` in these messages.
-    pub(super) fn announce_stop(&self, response: &mut Message) {
-        if self.about_to_stop.contains(&self.config.member) {
-            response.reject = Some(true);
-        }
-    }
-
-    /// Notes whether a heartbeat response announces a stop; see [`Self::announce_stop`].
-    pub(super) fn note_stop_announcement(&mut self, response: &Message) {
-        let (from, tracker) = (MemberId(response.from()), self.raft.tracker());
-        if response.reject() {
-            self.about_to_stop.insert(from);
-            self.about_to_stop.retain(|id| tracker.progress(*id).is_some());
-        } else {
-            self.about_to_stop.remove(&from);
-        }
     }
 
     /// Transfers leadership while this member still serves its clients. That does not help if the
@@ -69,7 +49,8 @@ impl Node {
         let timeouts = timeouts_needed(fastest, self.election());
         self.raft.extend_transfer(timeouts);
         let until = self.now + self.election() * timeouts;
-        if let Some(earlier) = self.stop_transfer.replace(StopTransfer { ticket, to, until }) {
+        let transfer = StopTransfer { ticket, to, timeouts, until };
+        if let Some(earlier) = self.stop_transfer.replace(transfer) {
             self.completions.push(Completion::TicketRefused(earlier.ticket, Rejected::Stopped));
         }
     }
@@ -100,12 +81,27 @@ impl Node {
     /// Turns to the next successor if the chosen one is gone, as when both were told to stop.
     pub(super) fn replace_successor(&mut self, gone: MemberId) {
         self.successors.retain(|id| *id != gone);
-        if self.raft.transferee() == Some(gone)
-            && hand_over(&mut self.raft, &self.successors)
+        if self.raft.transferee() == Some(gone) {
+            self.transfer_to_best_successor();
+        }
+    }
+
+    /// Restarts the transfer after its target has announced a stop. That member is chosen again if
+    /// there is no better successor.
+    pub(super) fn reconsider_successor(&mut self) {
+        self.rank_successors(self.successors.clone());
+        // Cancel the transfer first, because raft ignores a repeated request for the same target.
+        self.raft.transfer_leader(self.config.member);
+        self.transfer_to_best_successor();
+    }
+
+    fn transfer_to_best_successor(&mut self) {
+        if hand_over(&mut self.raft, &self.successors)
             && let Some(next) = self.raft.transferee()
-            && let Some(waiting) = self.stop_transfer.as_mut().filter(|it| it.to == gone)
+            && let Some(waiting) = &mut self.stop_transfer
         {
             waiting.to = next;
+            self.raft.extend_transfer(waiting.timeouts);
         }
     }
 

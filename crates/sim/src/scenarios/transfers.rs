@@ -1,12 +1,13 @@
-//! Scenarios about leadership transfers that an operator requests while disks are slow.
+//! Scenarios about leadership transfers while disks are slow or several members stop.
 
 use std::time::Duration;
 
 use base::{MemberId, Term};
 
 use super::failover::{others, term};
-use super::{Scenario, ensure, once};
+use super::{Scenario, each, ensure, once};
 use crate::clients::steps::put;
+use crate::plan::Plan;
 use crate::run::Report;
 use crate::world::{Failure, World};
 
@@ -31,6 +32,13 @@ pub(super) const ALL: &[Scenario] = &[
                 slow, the leader waited for it for several election timeouts.",
         issue: None,
         run: stalled_target,
+    },
+    Scenario {
+        name: "members that stop together pass leadership to one that keeps running",
+        about: "The leader had not heard of the other stop yet. Leadership went back and forth \
+                between the two members, and one of them exited as the leader.",
+        issue: None,
+        run: simultaneous_stops,
     },
 ];
 
@@ -90,4 +98,29 @@ fn stalled_target(seed: u64) -> Report {
         ensure(took < 1_500, || format!("the write took {took} ms; the limit is 1,500 ms"))?;
         world.finish()
     })
+}
+
+/// Stops the leader together with each follower in turn, because any may be its first choice.
+fn simultaneous_stops(seed: u64) -> Report {
+    each(
+        seed,
+        [0, 1, 2, 3],
+        |_| Plan::quiet(seed, 5),
+        |world, position| {
+            let leader = world.wait_for_leader()?;
+            world.settle()?;
+            let before = term(world, leader);
+            let mut remaining = others(world, leader);
+            let stopping = [leader, remaining.remove(*position)];
+            stopping.into_iter().try_for_each(|id| world.announce_stop(id))?;
+            let write = world.send_call(remaining[0], put("during", "the stops"));
+            world.until("a successor", |world| world.leader().is_some_and(|id| id != leader))?;
+            stopping.into_iter().try_for_each(|id| world.stop(id))?;
+            World::revision_of(&world.outcome_of(write)?)?;
+            world.run_for(Duration::from_millis(500))?;
+            let after = term(world, remaining[0]);
+            ensure(after == before.map(Term::next), || format!("term {before:?}, then {after:?}"))?;
+            world.finish()
+        },
+    )
 }

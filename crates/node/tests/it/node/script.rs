@@ -359,7 +359,8 @@ impl Runner {
             let _ = writeln!(out, "commit: up to {upto}{snapshot}{views}");
         }
         for message in &effects.send {
-            let stops = message.r#type() == MessageType::MsgHeartbeatResp && message.reject();
+            let announcements = [MessageType::MsgHeartbeatResp, MessageType::MsgTimeoutNow];
+            let stops = announcements.contains(&message.r#type()) && message.reject();
             let remark = if stops { ", about to stop" } else { "" };
             let _ = writeln!(out, "send: {:?} to {}{remark}", message.r#type(), message.to());
         }
