@@ -190,6 +190,7 @@ impl Links {
                 is_alone: false,
                 is_electing: false,
                 is_unconfirmed: false,
+                is_about_to_stop: false,
             }),
             is_learner: AtomicBool::new(false),
             is_alone: AtomicBool::new(false),

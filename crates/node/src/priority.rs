@@ -39,6 +39,10 @@ pub(crate) const NEVER_DELAY_TIMEOUTS: u32 = 2;
 /// The election timeouts for which a member must be healthy before it receives leadership.
 const HEALTHY_TIMEOUTS: u32 = 10;
 
+/// A member counts as responsive if its last message is newer than the election timeout divided by
+/// this number. That is about three heartbeat intervals by default.
+const RESPONSIVE_DIVISOR: u32 = 3;
+
 /// How often the required time of health doubles at most.
 const DOUBLINGS_MAX: u32 = 6;
 
@@ -103,6 +107,8 @@ struct Peer {
     can_lead: bool,
     /// When the member's last message arrived.
     received_at: Option<Moment>,
+    /// Whether the member was responsive at the last check; see [`RESPONSIVE_DIVISOR`].
+    is_responsive: bool,
     /// Since when the member has passed every check of its health.
     healthy_since: Option<Moment>,
     /// The number of recent transfers between the two members. It counts as 0 from `reset_at` on.
@@ -162,12 +168,15 @@ impl Priorities {
         self.of(id) >= self.own
     }
 
-    /// Orders the candidates of a transfer that must happen: healthy members first, and then by
-    /// priority. Equal candidates keep their order.
+    /// Orders the candidates of a transfer that must happen: healthy members first, among those the
+    /// responsive ones, and then by priority. Equal candidates keep their order.
     pub(crate) fn rank(&self, mut candidates: Vec<MemberId>) -> Vec<MemberId> {
         if self.are_in_use() {
-            let is_healthy = |id| self.peers.get(&id).is_some_and(|it| it.healthy_since.is_some());
-            candidates.sort_by_key(|id| Reverse((is_healthy(*id), self.of(*id))));
+            candidates.sort_by_key(|id| {
+                let healthy = self.peers.get(id).filter(|peer| peer.healthy_since.is_some());
+                let is_responsive = healthy.is_some_and(|peer| peer.is_responsive);
+                Reverse((healthy.is_some(), is_responsive, self.of(*id)))
+            });
         }
         candidates
     }
@@ -205,6 +214,13 @@ impl Priorities {
     pub(crate) fn note_unreachable(&mut self, id: MemberId) {
         if let Some(peer) = self.peers.get_mut(&id) {
             (peer.received_at, peer.healthy_since) = (None, None);
+        }
+    }
+
+    /// Restarts the wait for a member that announces its stop, which the last poll may not show.
+    pub(crate) fn note_stop(&mut self, id: MemberId) {
+        if let Some(peer) = self.peers.get_mut(&id) {
+            peer.healthy_since = None;
         }
     }
 
@@ -255,8 +271,9 @@ impl Priorities {
                     && progress.state == ProgressState::Replicate
                     && progress.matched >= self.required
             });
-            let is_connected = peer.received_at.is_some_and(|at| now - at < self.election);
-            let is_healthy = peer.can_lead && is_connected && is_caught_up;
+            let silence = peer.received_at.map_or(Duration::MAX, |at| now - at);
+            peer.is_responsive = silence < self.election / RESPONSIVE_DIVISOR;
+            let is_healthy = peer.can_lead && silence < self.election && is_caught_up;
             peer.healthy_since = is_healthy.then(|| peer.healthy_since.unwrap_or(now));
         }
     }

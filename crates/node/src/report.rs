@@ -41,13 +41,15 @@ pub struct Status {
     /// Whether this leader has just been paused, or waits for its disk and hears no quorum. It may
     /// then have been replaced, so lease requests need a read index.
     pub is_unconfirmed: bool,
+    /// Whether this member has announced its stop.
+    pub is_about_to_stop: bool,
 }
 
 impl Status {
     /// Whether this member could serve clients at once if it became the leader.
     pub fn can_lead(&self) -> bool {
         let backlog = self.committed.0.saturating_sub(self.applied.0);
-        !self.is_damaged && backlog <= limits::APPLY_BACKLOG_MAX
+        !self.is_damaged && !self.is_about_to_stop && backlog <= limits::APPLY_BACKLOG_MAX
     }
 
     /// Whether this member knows that another member leads.

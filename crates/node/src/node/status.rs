@@ -34,6 +34,7 @@ impl Node {
             is_alone: self.is_alone() && self.leads() && self.is_caught_up() && !self.is_stopping(),
             is_electing: self.electing_until.is_some_and(|until| self.now < until),
             is_unconfirmed: self.doubt.is_unconfirmed() || self.pause.restricts_leases(),
+            is_about_to_stop: self.is_about_to_stop(),
         }
     }
 

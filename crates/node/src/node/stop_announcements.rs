@@ -15,7 +15,7 @@ use proto::raftpb::{Message, MessageType};
 use super::Node;
 
 impl Node {
-    fn is_about_to_stop(&self) -> bool {
+    pub(super) fn is_about_to_stop(&self) -> bool {
         self.about_to_stop.contains(&self.config.member)
     }
 
@@ -33,7 +33,10 @@ impl Node {
         let from = MemberId(response.from());
         if !response.reject() {
             self.about_to_stop.remove(&from);
-        } else if self.add_stopping_member(from)
+            return;
+        }
+        self.priorities.note_stop(from);
+        if self.add_stopping_member(from)
             && self.is_about_to_stop()
             && self.raft.transferee() == Some(from)
         {

@@ -51,6 +51,18 @@ pub(super) const ALL: &[Scenario] = &[
         run: unhealthy_is_skipped,
     },
     Scenario {
+        name: "priority: a stopping member does not get leadership",
+        about: "It had to return leadership when it exited, which cost two needless elections.",
+        issue: None,
+        run: stopping_is_skipped,
+    },
+    Scenario {
+        name: "priority: a stopping leader skips a member that has just fallen silent",
+        about: "The member still counted as healthy, so writes waited for a transfer that failed.",
+        issue: None,
+        run: silent_is_skipped,
+    },
+    Scenario {
         name: "priority: transfers that do not help become rare",
         about: "A preferred member whose disk stalls whenever it leads would otherwise pass \
                 leadership back and forth for ever.",
@@ -220,6 +232,26 @@ fn operator_wins(seed: u64) -> Report {
         // The choice ends with the term.
         world.stop(small)?;
         world.until_leads(preferred)
+    })
+}
+
+fn stopping_is_skipped(seed: u64) -> Report {
+    with_mixed(seed, |world, [preferred, ordinary, never]| {
+        world.announce_stop(ordinary)?;
+        world.announce_stop(preferred)?;
+        world.until_leads(never)?;
+        world.keeps_leader(Duration::from_secs(6), write_and_wait)
+    })
+}
+
+fn silent_is_skipped(seed: u64) -> Report {
+    with_mixed(seed, |world, [preferred, ordinary, never]| {
+        world.pause(ordinary, Duration::from_secs(3));
+        world.run_for(Duration::from_millis(450))?;
+        world.announce_stop(preferred)?;
+        world.run_for(Duration::from_millis(300))?;
+        let leader = world.leader();
+        ensure(leader == Some(never), || format!("{leader:?} leads instead of {never}"))
     })
 }
 
