@@ -135,13 +135,25 @@ func fullQuota(r *run, c condition) {
 	for _, m := range r.Members {
 		r.insist("defragmenting "+m.Name, func(ctx context.Context) error { return r.defragment(ctx, m) })
 	}
-	r.insist("disarming the alarm", func(ctx context.Context) error {
-		if _, err := r.admin.AlarmDisarm(ctx, &clientv3.AlarmMember{}); err != nil {
+	r.insist("disarming the alarm", r.disarm)
+}
+
+// disarm fails if the alarm returns. An etcd member with a slow disk may still be sending proposals to raise the alarm, and
+// never disarms it by itself. A write through that member is ordered after those proposals.
+func (r *run) disarm(ctx context.Context) error {
+	if _, err := r.admin.AlarmDisarm(ctx, &clientv3.AlarmMember{}); err != nil {
+		return err
+	}
+	for _, m := range r.Members {
+		if isQuorate(m.Kind) {
+			continue
+		}
+		if _, err := r.routeTo(m).Put(ctx, "filler", ""); err != nil {
 			return err
 		}
-		_, err := r.admin.Put(ctx, "filler", "")
-		return err
-	})
+	}
+	_, err := r.admin.Put(ctx, "filler", "")
+	return err
 }
 
 // defragment fails if the member still has the filler's history, whose removal may take a moment.
