@@ -9,7 +9,7 @@ use base::MemberId;
 use node::Input;
 use node::requests::Rejected;
 use node::requests::membership::{self, Sight};
-use proto::raftpb::ConfChange;
+use proto::raftpb::{ConfChange, ConfChangeType};
 
 use super::{Absence, Failure, World};
 use crate::coverage::Mark;
@@ -63,9 +63,7 @@ impl World {
         let context = change.context.as_deref().unwrap_or_default();
         let is_learner = store::Member::from_json(context).is_ok_and(|added| added.is_learner);
         let allowed = self.judge(by, |sight| match (change.r#type(), is_known) {
-            (proto::raftpb::ConfChangeType::ConfChangeRemoveNode, _) => {
-                membership::may_remove(sight, id)
-            }
+            (ConfChangeType::ConfChangeRemoveNode, _) => membership::may_remove(sight, id),
             (_, true) => membership::may_promote(sight).and_then(|()| self.is_ready(id)),
             (_, false) => membership::may_add(sight, is_learner),
         });
@@ -104,6 +102,9 @@ impl World {
         self.clients.changes.insert((by, request), change.clone());
         let (kind, id) = (change.r#type(), MemberId(change.node_id()));
         self.trace(|| format!("{by} proposes {kind:?} of {id}"));
+        if let Some(slot) = self.slots.get_mut(&id) {
+            slot.is_removal_proposed |= kind == ConfChangeType::ConfChangeRemoveNode;
+        }
         let Some(member) = self.member(by) else { return Ok(()) };
         member.inbox.push_back(Input::ProposeConfChange { id: request, change });
         self.follow(by)
@@ -121,7 +122,7 @@ impl World {
         }
         self.coverage.add(Mark::Changed);
         if let Some(slot) = self.slots.get_mut(&id) {
-            if change.r#type() == proto::raftpb::ConfChangeType::ConfChangeRemoveNode
+            if change.r#type() == ConfChangeType::ConfChangeRemoveNode
                 && slot.absence == Absence::Lost
             {
                 slot.absence = Absence::Gone;

@@ -272,7 +272,8 @@ impl World {
             self.corrupt_database();
             return;
         }
-        let voters = self.voters();
+        let mut voters = self.voters();
+        voters.retain(|id| self.slots.get(id).is_some_and(|slot| !slot.is_removal_proposed));
         let is_spare = voters.len() >= 3
             && !self.slots.values().any(|slot| {
                 slot.absence == Absence::Lost || slot.is_damaged && slot.absence != Absence::Gone

@@ -298,6 +298,7 @@ impl Slot {
             held_until: never,
             errors: 0,
             is_damaged: false,
+            is_removal_proposed: false,
             corruption: None,
             is_removed: false,
             promises: Promises::default(),

@@ -140,6 +140,8 @@ struct Slot {
     errors: u64,
     /// Whether the log was corrupted, so that the member may refuse to start, now or later.
     is_damaged: bool,
+    /// Whether a removal of the member was ever proposed. It may commit long after its timeout.
+    is_removal_proposed: bool,
     /// The corruption of the member's database, if any.
     corruption: Option<Corruption>,
     /// Whether the member knows that it was removed.
