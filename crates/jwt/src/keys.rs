@@ -78,7 +78,8 @@ impl Keys {
     pub fn read(method: Method, public: &[u8], private: &[u8]) -> Result<Self, Error> {
         let family = method.family();
         if let Family::Secret(algorithm) = family {
-            if private.is_empty() {
+            // `echo "$UNSET" >file` writes a line break, which is no secret either.
+            if private.trim_ascii().is_empty() {
                 return Err(Error::MissingKey);
             }
             let signer = Signer::Secret(Box::new(hmac::Key::new(algorithm, private)));

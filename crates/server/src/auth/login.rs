@@ -102,8 +102,9 @@ impl Authenticator {
         for _ in 0..TRIES_MAX {
             let checked = self.check_password(core, &name, password.clone()).await?;
             let simple_token = match &self.tokens {
-                Tokens::Simple => random_letters(),
-                Tokens::Signed(_) => String::new(),
+                // An etcd member with simple tokens makes a token of every login, even without a
+                // secret. So the entry needs a secret even if this member signs its tokens.
+                Tokens::Simple | Tokens::Signed(_) => random_letters(),
                 Tokens::None => return Err(Rejected::AuthFailed),
             };
             let login = InternalAuthenticateRequest {

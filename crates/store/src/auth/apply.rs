@@ -48,7 +48,11 @@ impl Store {
         let (shared, table) = (&self.shared, &*self.tables.active);
         if let Some(login) = &request.authenticate {
             let answer = shared.auth.read(|auth| auth.log_in(login, index));
-            if let Ok(AuthAnswer::LoggedIn { user, token, .. }) = &answer {
+            // Logins at an etcd member with JWT, and those in a backup, have no secret. Their token
+            // would be only the log index, which anybody can guess.
+            if let Ok(AuthAnswer::LoggedIn { user, token, .. }) = &answer
+                && !login.simple_token.is_empty()
+            {
                 shared.tokens.assign(token, user, now);
             }
             return Some(answer);
