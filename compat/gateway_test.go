@@ -149,22 +149,13 @@ func (g *gateway) ask(q gatewayRequest) string {
 	return string(body)
 }
 
-// isUnimplemented reports whether a response says that Quorate lacks the service, so that there is nothing to compare.
-func isUnimplemented(line string) bool {
-	return strings.Contains(line, "unknown service v3lockpb") || strings.Contains(line, "unknown service v3election") ||
-		strings.Contains(line, "authentication is not supported by this version")
-}
-
 // compareGateways requires that the transcripts of both servers are equal.
 func compareGateways(t *testing.T, etcd, ours []string) {
 	t.Helper()
-	missing := 0
 	for i, line := range ours {
 		switch {
 		case i >= len(etcd):
 			t.Fatalf("Quorate's transcript has an extra line: %s", line)
-		case isUnimplemented(line):
-			missing++
 		case line != etcd[i] && (strings.Contains(line, "Timeout: 200m") || strings.Contains(line, "Timeout: 300m")):
 			harness.Timing(t).Errorf("line %d\netcd %.2500s\nours %.2500s", i+1, etcd[i], line)
 		case line != etcd[i]:
@@ -174,7 +165,7 @@ func compareGateways(t *testing.T, etcd, ours []string) {
 	if len(ours) < len(etcd) {
 		t.Errorf("Quorate's transcript lacks the line: %s", etcd[len(ours)])
 	}
-	t.Logf("%d answers compared, %d of services that are not built", len(ours)-missing, missing)
+	t.Logf("%d answers compared", len(ours))
 }
 
 // TestGateway sends the same requests to both: every route with good and bad bodies, and a corpus.

@@ -100,7 +100,8 @@ func grantMany(ctx context.Context, t *testing.T, m *harness.Member, leases int,
 		return err
 	})
 	if n := leasedKeys(ctx, t, c); n != int64(leases) {
-		harness.Timing(t).Fatalf("only %d leased keys exist %v before the leases expire", n, time.Until(end))
+		left := time.Until(end)
+		harness.TimingIf(t, left <= 0).Fatalf("only %d leased keys exist %v before the leases expire", n, left)
 	}
 	return end
 }

@@ -205,7 +205,8 @@ func TestPlannedStopRemovesTheKeysOfWaiters(t *testing.T) {
 	harness.MustStop(t, leader)
 	callers.Wait()
 	if left := count(others, "lock"); left != 1 {
-		harness.Timing(t).Errorf("%d keys are left, want only the holder's", left)
+		// A slow member may exit before it has deleted all keys, but it must never delete the holder's.
+		harness.TimingIf(t, left != 0).Errorf("%d keys are left, want only the holder's", left)
 	}
 }
 
@@ -231,7 +232,9 @@ func TestPlannedStopFailsNoLeaseRequest(t *testing.T) {
 
 	var rounds atomic.Int64
 	stop := repeatInParallel(16, func() bool {
-		if err := renewAndQuery(); err != nil {
+		if err := renewAndQuery(); errors.Is(err, rpctypes.ErrLeaseNotFound) {
+			t.Error("a live lease was not found")
+		} else if err != nil {
 			harness.Timing(t).Errorf("a lease request failed: %v", err)
 		}
 		rounds.Add(1)

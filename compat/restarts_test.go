@@ -1,8 +1,12 @@
 package compat
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -186,11 +190,12 @@ func (c *restartCluster) checkWrites(t *testing.T) {
 	}
 }
 
-// expectNoFailures goes through harness.Timing, because a member on a busy machine may run into its timeouts.
+// expectNoFailures is final, unless all writes paused for so long that a member may have run into its timeouts.
 func (r restartResult) expectNoFailures(t *testing.T) {
 	t.Helper()
 	if len(r.failures) > 0 {
-		harness.Timing(t).Errorf("%d requests failed, the first with: %v", len(r.failures), r.failures[0])
+		harness.TimingIf(t, r.pause >= harness.ElectionTimeout).
+			Errorf("%d requests failed, the first with: %v", len(r.failures), r.failures[0])
 	}
 }
 
@@ -257,13 +262,31 @@ func TestRestartTimeoutInvitesNoSecondWrite(t *testing.T) {
 			var early sync.WaitGroup
 			early.Go(func() { put("proposed", &proposed) })
 			eventually(t, "the leader steps down", func() bool { return harness.FindLeader([]*harness.Member{leader}) == nil })
-			put("held", &held)
+			put("held back", &held)
 			early.Wait()
+			for key, code := range map[string]codes.Code{"proposed": proposed, "held back": held} {
+				if code == codes.DeadlineExceeded && walContains(t, leader, key) {
+					t.Errorf("the write of %q ended with %v, although it is in the log", key, code)
+				}
+			}
+			// On a busy machine, the leader may step down before the first write arrives.
 			if proposed != codes.Unavailable || held != codes.DeadlineExceeded {
 				harness.Timing(t).Fatalf("the proposed write ended with %v, and the one without a leader with %v", proposed, held)
 			}
 		})
 	}
+}
+
+// walContains reports whether a text occurs in a member's WAL.
+func walContains(t *testing.T, m *harness.Member, text string) bool {
+	t.Helper()
+	segments := resultOf(filepath.Glob(filepath.Join(m.Dir, "member", "wal", "*.wal")))(t)
+	if len(segments) == 0 {
+		t.Fatalf("%s has no WAL", m.Name)
+	}
+	return slices.ContainsFunc(segments, func(path string) bool {
+		return bytes.Contains(resultOf(os.ReadFile(path))(t), []byte(text))
+	})
 }
 
 // The followers' election timeout is so long that they can act only on reset and refused connections. One follower

@@ -68,10 +68,7 @@ func TestRenewalBesideSlowLeader(t *testing.T) {
 	if _, err := client.Put(t.Context(), "committed", "by the followers"); err != nil {
 		t.Fatal(err)
 	}
-	reporter := testing.TB(t)
-	if time.Since(asked) > ttl*8/10 {
-		reporter = harness.Timing(t)
-	}
+	reporter := harness.TimingIf(t, time.Since(asked) > ttl*8/10)
 	if _, err := client.KeepAliveOnce(t.Context(), lease.ID); err != nil {
 		reporter.Errorf("the renewal failed: %v", err)
 	}

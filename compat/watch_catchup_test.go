@@ -22,7 +22,7 @@ const (
 	// Puts are sent at this interval whether or not earlier ones were answered, so that a stall counts for every
 	// put that it delays.
 	crowdPutInterval = 5 * time.Millisecond
-	// The memory growth allowed for watchers that do not read (full size only).
+	// The memory growth allowed for watchers that do not read.
 	crowdGrowthMax = 1024 // MiB
 	// The protobuf field number of WatchResponse.events.
 	eventsField = 11

@@ -112,12 +112,12 @@ func concurrentWatches(t *testing.T, kind harness.Kind) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	total := 0
+	total, isEtcd := 0, kind == harness.Real || realTwice()
 	for _, s := range all {
 		total += len(s.events)
 		// etcd registers a watcher before it reads the revision for its response. Writes in between are delivered,
 		// although the response's revision suggests otherwise.
-		if n := len(s.events); n > 0 && s.ask.StartRevision == 0 {
+		if n := len(s.events); isEtcd && n > 0 && s.ask.StartRevision == 0 {
 			s.from = min(s.from, s.events[0].Kv.ModRevision)
 		}
 		var want []*mvccpb.Event
@@ -126,19 +126,19 @@ func concurrentWatches(t *testing.T, kind harness.Kind) {
 				want = append(want, e)
 			}
 		}
-		if problem := sameEvents(want, s); problem != "" {
+		if problem := sameEvents(want, s, isEtcd); problem != "" {
 			t.Errorf("%s: watcher %v from %d to %d: %s", kind, s.ask, s.from, s.upTo, problem)
 		}
 	}
 	t.Logf("%d revisions, %d watchers, %d events", full[len(full)-1].Kv.ModRevision, len(all), total)
 }
 
-func sameEvents(want []*mvccpb.Event, s *watcherRecord) string {
+func sameEvents(want []*mvccpb.Event, s *watcherRecord, isEtcd bool) string {
 	normal := &harness.Normal{}
 	for i := range min(len(want), len(s.events)) {
 		expected := proto.Clone(want[i]).(*mvccpb.Event)
 		// etcd stops sending prev_kv as soon as it reads a cancellation, before it confirms the cancellation.
-		if !s.ask.PrevKv || s.leaving && s.events[i].PrevKv == nil {
+		if !s.ask.PrevKv || isEtcd && s.leaving && s.events[i].PrevKv == nil {
 			expected.PrevKv = nil
 		}
 		if !proto.Equal(expected, s.events[i]) {

@@ -125,10 +125,6 @@ func (m *Member) describeState(revision int64, n int) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), ReadMax)
 	defer cancel()
 	kv, maint := pb.NewKVClient(conn), pb.NewMaintenanceClient(conn)
-	status, err := maint.Status(ctx, &pb.StatusRequest{})
-	if err != nil {
-		return "", err
-	}
 	var text strings.Builder
 	// Avoid HashKV(0): after a compaction at revision 0, etcd returns a cached hash for it.
 	hash, err := maint.HashKV(ctx, &pb.HashKVRequest{Revision: revision})
@@ -144,9 +140,6 @@ func (m *Member) describeState(revision int64, n int) (string, error) {
 			return "", fmt.Errorf("HashKV at %d: %w", at, err)
 		}
 		fmt.Fprintf(&text, "hash at %d: %d\n", at, hash.Hash)
-	}
-	if status.IsLearner { // a learner serves only serializable reads
-		return text.String(), nil
 	}
 	everything, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true})
 	if err != nil {

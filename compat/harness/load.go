@@ -352,7 +352,7 @@ func (l *Load) Check(history []Event) []string {
 			continue
 		}
 		e, ok := told[place{a.Revision, a.Key}]
-		if !ok || e.Deleted != a.Deleted || e.Value != a.Value || e.Lease != a.Lease && a.Lease != 0 {
+		if !ok || e.Deleted != a.Deleted || e.Value != a.Value || e.Lease != a.Lease {
 			say("acknowledged at %d: %s=%.40q; the members tell %t %.40q", a.Revision, a.Key, a.Value, ok, e.Value)
 		}
 	}

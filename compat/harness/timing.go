@@ -23,6 +23,15 @@ func Timing(t testing.TB) testing.TB {
 	return deferredTiming{t}
 }
 
+// TimingIf returns Timing(t) if the test has measured a delay that explains a missed expectation. Otherwise it returns
+// t, so that the failure is final.
+func TimingIf(t testing.TB, wasDelayed bool) testing.TB {
+	if wasDelayed {
+		return Timing(t)
+	}
+	return t
+}
+
 type deferredTiming struct{ testing.TB }
 
 func (t deferredTiming) Errorf(format string, args ...any) {
