@@ -33,7 +33,7 @@ const (
 	pageObjects   = 50
 )
 
-// A route is a connection that stays open for an entire run: to one member, to all, or to the proxy.
+// A route is a connection that stays open for an entire run: to one member, to all, or to a proxy or balancer.
 type route struct {
 	*clientv3.Client
 	id   int
@@ -50,10 +50,10 @@ func (r *run) startClients() {
 		r.every(readInterval, "reader", via, failedReads, func(ctx context.Context) error {
 			return r.read(ctx, via, known)
 		})
-		r.every(listInterval, "lister", via, failedLists, func(ctx context.Context) error {
+		r.every(listInterval, "lister", via, failedReads, func(ctx context.Context) error {
 			return r.list(ctx, via.Client, 0)
 		})
-		r.every(listInterval, "pager", via, failedLists, func(ctx context.Context) error {
+		r.every(listInterval, "pager", via, failedReads, func(ctx context.Context) error {
 			return r.list(ctx, via.Client, pageObjects)
 		})
 		r.every(listInterval, "reader of old revisions", via, failedReads, func(ctx context.Context) error {
@@ -62,6 +62,12 @@ func (r *run) startClients() {
 		r.startWatchers(via)
 		r.startLeaseClients(via)
 	}
+	r.startRoamers()
+	shared := r.routes[clusterSize]
+	r.every(listInterval, "granter of long leases", shared, failedWrites, func(ctx context.Context) error {
+		_, err := shared.Grant(ctx, longLeaseSeconds)
+		return err
+	})
 }
 
 // every sends a request at a fixed rate until the clients are stopped.
@@ -123,12 +129,6 @@ func (r *run) write(ctx context.Context, via route, known []atomic.Value) error 
 	if errors.Is(err, rpctypes.ErrNoSpace) {
 		r.writesOverQuota.Add(1)
 	}
-	// On slow disks etcd has many timeouts too, whose spread would hide writes that are refused. A
-	// full quota is a condition of the schedule, and a faster product reaches it sooner.
-	isEarly := ctx.Err() == nil && r.now()-o.Call < requestTimeout/2
-	if isEarly && ignore(err, rpctypes.ErrNoSpace) != nil && !r.isRefusedByReplacement(err) {
-		r.tally().count(refusedWrites, err)
-	}
 	r.history.addOperation(o)
 	return err
 }
@@ -156,7 +156,7 @@ func (r *run) readOldest(ctx context.Context, via route) error {
 		return err
 	}
 	if r.compacted.Load() <= revision {
-		r.tally().count(revisionsLost, fmt.Errorf("revision %d", revision))
+		r.violations.Errorf("revision %d was compacted, although no client requested that", revision)
 	}
 	return nil
 }

@@ -1,47 +1,50 @@
 package stress
 
 import (
-	"fmt"
-	"strings"
 	"testing"
+	"time"
 
 	"quorate/compat/harness"
 )
 
-// Compare plays the schedule of a seed on etcd and on Quorate. A violation on Quorate fails the test
-// for good. A measure in which Quorate is worse fails it through harness.Timing.
-func Compare(t *testing.T, seed int64, episodes int, totals *Totals) {
-	s := drawSchedule(seed, episodes)
+// CheckSafety plays two short episodes on Quorate alone. It judges no measure, so a busy machine cannot fail it.
+func CheckSafety(t *testing.T) {
+	fault := func(name string, on target, amount int) episode {
+		return episode{{kind: kindNamed(t, name), target: on, amount: amount, duration: 8 * time.Second}}
+	}
+	episodes := append([]episode{fault("leader refuses its peers", "", 2)}, harness.Draw(t, 1,
+		fault("broken link", onLeader, 0), fault("slow disk", onAll, 1100), fault("quorum lost by kill -9", "", 2500),
+		fault("planned stops of the leader", "", 1), fault(forwardingKill.name, "", 0))...)
+	t.Log(episodes)
+	r := startRun(t, deploy(t, harness.Ours, settings{balancer: true, shortLog: true}))
+	playTogether(episodes, r)
+	r.report(t)
+}
+
+// Compare plays the schedule of a seed once on Quorate and on etcd, and adds the results to totals. Only a safety check
+// on Quorate fails the test. If onlyKind is not empty, it names the only kind of fault to play.
+func Compare(t *testing.T, seed int64, episodes int, onlyKind string, totals *Totals) {
+	var only *kind
+	if onlyKind != "" {
+		only = kindNamed(t, onlyKind)
+	}
+	s := drawSchedule(seed, episodes, only)
 	t.Log(s)
-	t.Logf("to repeat: %s", s.command())
-	all := make([]results, episodes)
-	var worse []string
-	rounds := 0
-	// A later round ends with the last episode whose verdict is open.
-	for open := episodes; open > 0 && rounds < roundsMax && !t.Failed(); rounds++ {
-		playRound(t, s, all[:open])
-		open, worse = 0, nil
-		for i, r := range all {
-			measures, isOpen := r.judge()
-			if isOpen {
-				open = i + 1
-			}
-			for _, text := range measures {
-				worse = append(worse, fmt.Sprintf("episode %d (%s): %s", i+1, s.episodes[i], text))
-			}
-		}
+	defer func() { totals.addSeed(s, t.Failed()) }() // also after a fatal error
+	ours, theirs := deploy(t, harness.Ours, s.settings), deploy(withoutLogs{t}, harness.Real, s.settings)
+	quorate, etcd := startRun(t, ours), startRun(t, theirs)
+	playTogether(s.episodes, quorate, etcd)
+
+	var outcomes []outcome
+	for i := range min(len(quorate.tallies), len(etcd.tallies)) {
+		outcomes = append(outcomes, outcome{s.episodes[i], s.settings, quorate.tallies[i], etcd.tallies[i]})
+		t.Logf("episode %d: %s", i+1, outcomes[i])
 	}
-	for i, r := range all {
-		t.Logf("episode %d: %s%s", i+1, s.episodes[i], r)
-		totals.add(s.episodes[i], r)
+	totals.addRuns(outcomes, quorate, etcd)
+	for _, text := range append(etcd.failures(), etcd.leases.earlyEnds()...) {
+		t.Logf("on etcd, which does not fail the test: %s", text)
 	}
-	if len(worse) > 0 {
-		harness.Timing(t).Errorf("Quorate is worse than etcd with seed %d (%s):\n%s\nto repeat: %s",
-			seed, s.settings, strings.Join(worse, "\n"), s.command())
-	} else if !t.Failed() {
-		t.Logf("evidence: seed %d (%s): nothing worse than etcd in %d episodes; rounds: %d",
-			seed, s.settings, episodes, rounds)
-	}
+	quorate.report(t)
 }
 
 // withoutLogs keeps the harness from showing etcd's logs when Quorate has failed the test.
@@ -49,59 +52,37 @@ type withoutLogs struct{ testing.TB }
 
 func (withoutLogs) Failed() bool { return false }
 
-// playRound plays as many episodes as there are results, and adds the tallies to them.
-func playRound(t *testing.T, s schedule, all []results) {
-	deployments := []*deployment{
-		deploy(t, harness.Ours, s.settings),
-		deploy(withoutLogs{t}, harness.Real, s.settings),
-		deploy(withoutLogs{t}, harness.Real, s.settings),
-	}
-	var runs []*run
-	for _, d := range deployments {
-		runs = append(runs, startRun(t, d))
-	}
-	quorate, baselines := runs[0], runs[1:]
-	step := func(action func(*run)) {
-		if quorate.isBroken() {
-			return
-		}
-		inParallel(len(runs), func(i int) { action(runs[i]) })
-		for _, etcd := range baselines {
-			if hang := etcd.hang.Load(); hang != nil {
-				t.Logf("on etcd, which does not fail the test: %v", *hang)
+// playTogether begins each episode on all runs at once, so that other load on the machine affects them equally, and then
+// finishes the runs. A broken run plays no further episodes.
+func playTogether(episodes []episode, runs ...*run) {
+	inParallel(len(runs), func(i int) { runs[i].awaitService("the start") })
+	for _, e := range episodes {
+		inParallel(len(runs), func(i int) {
+			if !runs[i].isBroken() {
+				runs[i].play(e)
 			}
-		}
-	}
-	step(func(r *run) { r.awaitService("the start") })
-	for _, e := range s.episodes[:len(all)] {
-		inParallel(len(runs), func(i int) { runs[i].approachQuota(e) })
-		step(func(r *run) { r.play(e) })
+		})
 	}
 	inParallel(len(runs), func(i int) { runs[i].finish() })
-
-	for _, etcd := range baselines {
-		etcd.stop()
-		for _, text := range etcd.violations.list() {
-			t.Logf("on etcd, which does not fail the test: %s", text)
-		}
-		for i, tally := range etcd.tallies {
-			all[i].etcd = append(all[i].etcd, tally)
-		}
-	}
-	for i, tally := range quorate.tallies {
-		all[i].quorate = append(all[i].quorate, tally)
-	}
-	quorate.report(t)
-	quorate.stop()
 }
 
-// report fails the test for a hang, for each violation of a finished run, and if the members disagree.
+// failures lists the violations and the hang of a finished run.
+func (r *run) failures() []string {
+	texts := r.violations.list()
+	if hang := r.hang.Load(); hang != nil {
+		texts = append(texts, (*hang).Error())
+	}
+	// The guarantee for leases assumes that the confirming leader is Quorate.
+	if isQuorate(r.Members[0].Kind) && !r.settings.mixed {
+		texts = append(texts, r.leases.earlyEnds()...)
+	}
+	return texts
+}
+
+// report fails the test for each failure of a finished run, and checks the final state of the members.
 func (r *run) report(t testing.TB) {
 	t.Helper()
-	if hang := r.hang.Load(); hang != nil {
-		t.Errorf("on Quorate: %v", *hang)
-	}
-	for _, text := range r.violations.list() {
+	for _, text := range r.failures() {
 		t.Errorf("on Quorate: %s", text)
 	}
 	if !r.isBroken() {

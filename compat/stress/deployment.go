@@ -29,8 +29,6 @@ const (
 	rootUser    = "root"
 	password    = "stress"
 	proxyName   = "the proxy"
-	// requestBytesMax admits the put that exceeds the quota.
-	requestBytesMax = fillerBytes + 1<<20
 )
 
 // A deployment is one cluster with everything that the settings ask for. With TLS each member also
@@ -126,8 +124,7 @@ func mustEventually(t testing.TB, step func(context.Context) error) {
 }
 
 func (d *deployment) commonFlags(t testing.TB, product harness.Kind) []string {
-	flags := []string{fmt.Sprint("--quota-backend-bytes=", quotaBytes),
-		fmt.Sprint("--max-request-bytes=", requestBytesMax), "--bcrypt-cost=4"}
+	flags := []string{fmt.Sprint("--quota-backend-bytes=", quotaBytes), "--bcrypt-cost=4"}
 	if d.settings.tokens == "jwt" {
 		secret := filepath.Join(t.TempDir(), "secret")
 		must(t, os.WriteFile(secret, []byte(strings.Repeat(password, 8)), 0o600))
@@ -225,7 +222,7 @@ func (d *deployment) connect(ctx context.Context, user string, urls []string,
 	})
 	config := clientv3.Config{
 		Context: ctx, Endpoints: urls, DialTimeout: hangTimeout, Logger: zap.NewNop(),
-		DialOptions: append(options, reconnect), MaxCallSendMsgSize: requestBytesMax,
+		DialOptions: append(options, reconnect),
 	}
 	if strings.HasPrefix(urls[0], "https:") {
 		config.TLS = d.tlsConfig.Clone()

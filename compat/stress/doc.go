@@ -1,18 +1,18 @@
 // Package stress compares what clients experience on etcd and on Quorate under the same faults.
 //
-// A seed determines a schedule: settings, and episodes of overlapping conditions (schedule.go). A
-// round plays the schedule on two clusters of etcd and one of Quorate (compare.go). The clusters run at
-// the same time and begin each episode together, so other load on the machine affects all of them.
-// The difference between the two etcd clusters gives the tolerance (verdict.go).
+// A seed determines a schedule: settings, and episodes of overlapping conditions (schedule.go). The
+// schedule is played once, on one cluster of each product (compare.go). Safety is checked for each
+// seed. Availability is compared only in the totals of a batch (totals.go).
 //
 //	deployment.go             members, disks, network, TLS, users and proxy of one cluster
+//	balancer.go               a TCP load balancer with the timings of haproxy
 //	play.go, roles.go         the episodes on one cluster, and which member leads
 //	faults.go, pressure.go    conditions that act on members, and conditions that clients cause
-//	stops.go                  stops of the leader during a series of writes, and a false sign of its death
+//	stops.go                  stops of the leader during a series of writes
 //	clients.go, watchers.go,
 //	leases.go                 the clients that run all the time
 //	measurements.go           what the clients count
-//	totals.go                 the results of all schedules by condition, and the limits for their elections
+//	ledger.go                 the check that no lease ends before its confirmed TTL
 //	history.go                linearizability and the order of watch events
 //	soak.go, plot.go          one Quorate cluster for hours, and its use of resources
 package stress

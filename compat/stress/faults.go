@@ -21,29 +21,12 @@ func slowDisk(r *run, c condition) { r.delaySyncs(c, c.milliseconds()) }
 
 func stalledDisk(r *run, c condition) { r.delaySyncs(c, harness.Stalled) }
 
-// slowRestartMax limits how much longer a disk stays slow for a restart. It exceeds etcd's time to exit plus the TTL of
-// a lease, and keeps a restart well below hangTimeout.
-const slowRestartMax = 20 * time.Second
-
-// delaySyncs keeps a disk slow until the end of a planned restart that is in progress or overdue. etcd exits 7 s after
-// the signal, so otherwise only Quorate would restart on the slow disk. A stalled disk would never let the restart end.
 func (r *run) delaySyncs(c condition, delay time.Duration) {
 	r.onEach(c.target, func(m *harness.Member) {
 		r.mustSucceed("slowing a disk", r.disks[m].SetSyncTime(delay))
 		sleep(r.ctx, c.duration)
-		if delay != harness.Stalled {
-			ended := r.now()
-			for r.isRestartPending(m, ended) && r.now() < ended+slowRestartMax && sleep(r.ctx, retryInterval) {
-			}
-		}
 		r.mustSucceed("restoring a disk", r.disks[m].SetSyncTime(0))
 	})
-}
-
-// isRestartPending reports whether a planned restart of m is in progress, or was due to begin before the given time.
-func (r *run) isRestartPending(m *harness.Member, before time.Duration) bool {
-	due, isScheduled := r.restartsDue.Load(m)
-	return r.inPlannedRestart.Load() == m || isScheduled && due.(time.Duration) < before
 }
 
 func slowLinks(r *run, c condition) {
@@ -71,6 +54,31 @@ func (r *run) changeLinks(c condition, change func(m, other *harness.Member)) {
 	r.Net.Heal()
 }
 
+// breakLink drops all traffic between the target and a follower. The third member still reaches both.
+func breakLink(r *run, c condition) {
+	members := r.byRole()
+	if c.target == onFollower {
+		members = members[1:]
+	}
+	r.Net.Set(members[0], members[1], harness.Link{Hold: true})
+	r.Net.Set(members[1], members[0], harness.Link{Hold: true})
+	sleep(r.ctx, c.duration)
+	r.Net.Heal()
+}
+
+// refuseFollowers shows one or both followers what they would see if the leader's process had exited. The leader keeps
+// running, and its clients still reach it.
+func refuseFollowers(r *run, c condition) {
+	members := r.byRole()
+	accept := r.Net.Refuse(members[0])
+	for _, follower := range members[1:][:c.amount] {
+		r.Net.Set(follower, members[0], harness.Link{Cut: true})
+	}
+	sleep(r.ctx, c.duration)
+	r.Net.Heal()
+	r.mustSucceed("opening the peer port of "+members[0].Name, accept())
+}
+
 // A removal takes a member out of service, and returns the function that brings it back.
 type removal func(*run, *harness.Member) (restore func())
 
@@ -94,8 +102,7 @@ func signal(m *harness.Member, s syscall.Signal) {
 	}
 }
 
-// end waits for the exit: etcd goes on voting for seconds after SIGTERM, which would shorten its
-// outage. A member that must keep its process is frozen instead.
+// end signals a member and waits for its exit. A member that must keep its process is frozen instead.
 func (r *run) end(m *harness.Member, s syscall.Signal) (restart func()) {
 	if m == r.neverRestarted {
 		return freeze(r, m)
@@ -107,7 +114,6 @@ func (r *run) end(m *harness.Member, s syscall.Signal) (restart func()) {
 	// needs its peers.
 	var accept func() error
 	if s == syscall.SIGKILL {
-		r.noteKill(m)
 		accept = r.Net.Refuse(m)
 	}
 	signal(m, s)
@@ -141,19 +147,15 @@ const returnGap = 3500 * time.Millisecond
 
 // loseQuorum takes down the leader, and after a pause the new leader, or any other member if there is none. The first
 // member returns before the second. If it has missed an election, the member that stayed up must win the next one.
-func loseQuorum(removeFirst, removeSecond removal) func(*run, condition) {
+func loseQuorum(remove removal) func(*run, condition) {
 	return func(r *run, c condition) {
-		r.roles.fixing.Lock()
-		first := r.byLastLeadership()[0]
+		first := r.byRole()[0]
 		// The pause counts from the signal, however long the first member takes to exit.
 		removed := make(chan func(), 1)
-		go func() { removed <- removeFirst(r, first) }()
+		go func() { removed <- remove(r, first) }()
 		sleep(r.ctx, c.milliseconds())
-		others := slices.DeleteFunc(r.byLastLeadership(), func(m *harness.Member) bool { return m == first })
-		release := r.roles.fix([]*harness.Member{first, others[1], others[0]}, true)
-		defer release()
-		r.roles.fixing.Unlock()
-		restoreSecond := removeSecond(r, others[0])
+		others := slices.DeleteFunc(r.byRole(), func(m *harness.Member) bool { return m == first })
+		restoreSecond := remove(r, others[0])
 		restoreFirst := <-removed
 		sleep(r.ctx, c.duration)
 		restoreFirst()
@@ -162,44 +164,15 @@ func loseQuorum(removeFirst, removeSecond removal) func(*run, condition) {
 	}
 }
 
-// terminateQuorum loses the quorum by SIGTERM, and records whether leadership was transferred between the two signals.
-func terminateQuorum(r *run, c condition) {
-	if isQuorate(r.Members[0].Kind) {
-		sleep(r.ctx, etcdLeadTime())
-	}
-	transfersBefore := r.countTransfers()
-	loseQuorum(terminate, func(r *run, m *harness.Member) func() {
-		r.stoppedSuccessor.Store(c.amount > 0 && r.countTransfers() > transfersBefore)
-		return terminate(r, m)
-	})(r, c)
-}
-
-// rollingRestart restarts the followers and then the leader, each when the one before serves again and stopInterval has
-// passed.
+// rollingRestart restarts the followers and then the leader, each when the one before serves again.
 func rollingRestart(r *run, _ condition) {
-	r.isRestarting.Store(true)
-	defer r.isRestarting.Store(false)
-	next, members := r.now(), r.byRole()
-	slices.Reverse(members)
-	for i, m := range members {
-		r.restartsDue.Store(m, next+time.Duration(i)*stopInterval)
-	}
-	for _, m := range members {
-		sleep(r.ctx, next-r.now())
-		next = r.now() + stopInterval
-		r.restartGracefully(m, time.After(etcdLeadTime()))
-		r.restartsDue.Delete(m)
+	for _, m := range slices.Backward(r.byRole()) {
+		r.restartGracefully(m)
 	}
 }
 
-// restartGracefully stops a member with SIGTERM, starts it, and waits until it serves a read. The signal waits for
-// signalDue, unless the member is etcd and has a lead time.
-func (r *run) restartGracefully(m *harness.Member, signalDue <-chan time.Time) {
-	if isQuorate(m.Kind) || etcdLeadTime() == 0 {
-		<-signalDue
-	}
-	r.inPlannedRestart.Store(m)
-	defer r.inPlannedRestart.Store(nil)
+// restartGracefully stops a member with SIGTERM, starts it, and waits until it serves a read.
+func (r *run) restartGracefully(m *harness.Member) {
 	terminate(r, m)()
 	r.insist("reading from the restarted "+m.Name, func(ctx context.Context) error {
 		_, err := r.routeTo(m).Get(ctx, objectKey(0))

@@ -22,6 +22,16 @@ const (
 	contendInterval = 3 * time.Second
 	// A client that gives up loses its place in the queue, and on a slow machine would never win.
 	contendTimeout = 30 * time.Second
+	// Long leases outlive the run, so that the members have leases to compare at its end.
+	longLeaseSeconds = 30 * 24 * 3600
+)
+
+const (
+	roamerSeconds  = 3
+	roamerInterval = 250 * time.Millisecond
+	roamerTimeout  = time.Second
+	roamerStay     = 8 * time.Second
+	roamerHoldMax  = 15 * time.Second
 )
 
 var errSessionEnded = errors.New("the lease expired, or no keepalive was answered within its TTL")
@@ -60,57 +70,107 @@ func untilRenewal(now time.Time, offset time.Duration) time.Duration {
 // holdLease renews a lease for ever and retries after errors. Unlike a session, it gives a lease up
 // only when the server reports that the lease is gone.
 func (r *run) holdLease(via route, p *probe, offset time.Duration) {
+	stream := renewalStream{via: via}
 	for ; r.ctx.Err() == nil; sleep(r.ctx, retryInterval) {
-		lease, err := r.grant(via)
-		for err == nil && sleep(r.ctx, retryInterval) {
-			cause := r.renewOnStream(via, p, lease, offset)
+		lease, err := r.grantWithKey(via, leaseSeconds)
+		p.failed(err)
+		for pause := retryInterval; err == nil && sleep(r.ctx, pause); {
+			begun := r.now()
+			cause := r.renew(&stream, lease, renewTimeout)
 			p.failed(cause)
-			if errors.Is(cause, rpctypes.ErrLeaseNotFound) {
+			if pause = retryInterval; cause == nil {
+				p.served(begun)
+				pause = untilRenewal(r.start.Add(begun), offset) - (r.now() - begun)
+			} else if errors.Is(cause, rpctypes.ErrLeaseNotFound) {
 				r.tally().count(leasesLost, fmt.Errorf("on %s", via.name))
 				break
 			}
 		}
-		p.failed(err)
 	}
 }
 
-// renewOnStream renews until an error occurs. It keeps one stream, because with users each new stream
-// starts with a login, which waits for the disks.
-func (r *run) renewOnStream(via route, p *probe, lease clientv3.LeaseID, offset time.Duration) error {
-	ctx, cancel := context.WithCancel(r.ctx)
-	defer cancel()
-	timeout := time.AfterFunc(requestTimeout, cancel)
-	defer timeout.Stop()
-	stream, err := pb.NewLeaseClient(via.ActiveConnection()).LeaseKeepAlive(ctx)
+// startRoamers starts the clients that renew at changing members. One moves on after each renewal. The others take
+// turns at the members, so that a deposed leader always has a client that no other leader hears from.
+func (r *run) startRoamers() {
+	for i, via := range r.routes[:clusterSize] {
+		r.background.Go(func() { r.watchLeaseKeys(via) })
+		r.background.Go(func() { r.roam(func() int { return i + int(r.now()/roamerStay) }) })
+	}
+	turn := 0
+	r.background.Go(func() { r.roam(func() int { turn++; return turn }) })
+}
+
+// roam holds one short lease after another, at the members that next selects. It abandons each lease after a random
+// time, or when the confirmed TTL has passed. Only a lease that expires can show whether it expires too early.
+func (r *run) roam(next func() int) {
+	var streams [clusterSize]renewalStream
+	for i := range streams {
+		streams[i].via = r.routes[i]
+	}
+	for ; r.ctx.Err() == nil; sleep(r.ctx, retryInterval) {
+		lease, err := r.grantWithKey(r.routes[next()%clusterSize], roamerSeconds)
+		for end := r.now() + randomDelay(roamerHoldMax); err == nil && r.now() < end && sleep(r.ctx, roamerInterval); {
+			cause := r.renew(&streams[next()%clusterSize], lease, roamerTimeout)
+			if cause != nil && r.now() > r.leases.deadline(lease) {
+				r.tally().count(sessionsEnded, fmt.Errorf("at changing members: %w", cause))
+				break
+			}
+		}
+	}
+}
+
+// A renewalStream stays open until it fails, because with users each new stream starts with a login, which waits for
+// the disks.
+type renewalStream struct {
+	via    route
+	open   pb.Lease_LeaseKeepAliveClient // nil before the first renewal and after an error
+	cancel context.CancelFunc
+}
+
+// renew sends one renewal, and records the response in the ledger.
+func (r *run) renew(s *renewalStream, lease clientv3.LeaseID, timeout time.Duration) (err error) {
+	var ctx context.Context
+	if s.open == nil {
+		ctx, s.cancel = context.WithCancel(r.ctx)
+	}
+	timer := time.AfterFunc(timeout, s.cancel)
+	defer func() {
+		if !timer.Stop() || err != nil {
+			s.cancel()
+			s.open = nil
+		}
+	}()
+	if s.open == nil {
+		if s.open, err = pb.NewLeaseClient(s.via.ActiveConnection()).LeaseKeepAlive(ctx); err != nil {
+			return err
+		}
+		timer.Reset(timeout)
+	}
+	sent := r.now()
+	if err := s.open.Send(&pb.LeaseKeepAliveRequest{ID: int64(lease)}); err != nil {
+		return err
+	}
+	response, err := s.open.Recv()
 	if err != nil {
 		return err
 	}
-	for {
-		begun := r.now()
-		timeout.Reset(renewTimeout)
-		if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(lease)}); err != nil {
-			return err
-		}
-		response, err := stream.Recv()
-		if err != nil {
-			return err
-		}
-		if response.TTL <= 0 {
-			return rpctypes.ErrLeaseNotFound
-		}
-		timeout.Stop()
-		p.served(begun)
-		sleep(ctx, untilRenewal(r.start.Add(begun), offset)-(r.now()-begun))
+	if response.TTL <= 0 {
+		r.leases.end(lease, r.now(), s.via.name+" did not find it")
+		return rpctypes.ErrLeaseNotFound
 	}
+	r.leases.confirm(lease, sent, response.TTL, s.via.name)
+	return nil
 }
 
-func (r *run) grant(via route) (clientv3.LeaseID, error) {
+func (r *run) grant(via route, seconds int64) (clientv3.LeaseID, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, requestTimeout)
 	defer cancel()
-	response, err := via.Grant(ctx, leaseSeconds)
+	sent := r.now()
+	response, err := via.Grant(ctx, seconds)
 	if err != nil {
 		return clientv3.NoLease, err
 	}
+	r.leases.confirm(response.ID, sent, response.TTL, via.name)
 	return response.ID, nil
 }
 
@@ -136,7 +196,7 @@ func winCampaign(ctx context.Context, session *concurrency.Session, name string)
 
 // contendInSession opens a session, and wins and releases the contest until the session ends.
 func (r *run) contendInSession(via route, p *probe, c contest) {
-	lease, err := r.grant(via)
+	lease, err := r.grant(via, leaseSeconds)
 	if err != nil {
 		p.failed(err)
 		return

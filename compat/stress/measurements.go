@@ -15,22 +15,23 @@ type measure string
 
 const (
 	failedWrites    measure = "failed writes"
-	refusedWrites   measure = "writes that failed before any timeout"
 	failedReads     measure = "failed reads"
-	failedLists     measure = "failed lists"
-	failedBurst     measure = "failed requests of bursts and stalled clients"
-	failedSeries    measure = "failed writes of series"
+	failedBurst     measure = "failed requests of bursts"
 	writeGap        measure = "seconds without a write"
 	lockGap         measure = "seconds without a lock"
 	campaignGap     measure = "seconds without a won campaign"
 	elections       measure = "elections"
-	transfers       measure = "leadership transfers"
 	leasesLost      measure = "leases lost"
 	sessionsEnded   measure = "sessions ended"
 	watchesCanceled measure = "watches cancelled"
-	revisionsLost   measure = "reads of revisions that were compacted unasked"
 	recovery        measure = "seconds until all clients were served again"
 )
+
+// measures has all measures, grouped by the table that reports them.
+var measures = [][]measure{
+	{failedWrites, failedReads, failedBurst, leasesLost, sessionsEnded, watchesCanceled},
+	{elections, writeGap, lockGap, campaignGap, recovery},
+}
 
 // errorTextsMax bounds the distinct error texts that a tally retains for one measure.
 const errorTextsMax = 8

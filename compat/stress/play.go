@@ -31,12 +31,6 @@ type run struct {
 	admin  *clientv3.Client // root, connected to all members
 	// neverRestarted keeps its process, so that a soak can see its leaks.
 	neverRestarted *harness.Member
-	// inPlannedRestart is the member that has received SIGTERM and does not serve again yet.
-	inPlannedRestart atomic.Pointer[harness.Member]
-	// restartsDue has the scheduled stop time of each member that the current rolling restart has not restarted yet.
-	restartsDue sync.Map
-	// stoppedSuccessor is set if leadership was transferred between the two stops of terminateQuorum.
-	stoppedSuccessor atomic.Bool
 
 	ctx, sending        context.Context // ctx ends the whole run; sending ends only the fixed-rate loops
 	cancel, stopSending context.CancelFunc
@@ -50,8 +44,7 @@ type run struct {
 	writes          atomic.Int64 // a counter that makes each written value unique
 	writesOverQuota atomic.Int64 // the number of regular writes that the quota has rejected
 	compacted       atomic.Int64 // the highest revision at which a compaction was requested
-	isRestarting    atomic.Bool  // a rolling restart is in progress
-	isReplacing     atomic.Bool  // a member that lost its volume is being replaced
+	leases          ledger
 	roles           roles
 	history         history
 	uniqueWrites    harness.UniqueWrites
@@ -69,56 +62,47 @@ func startRun(t testing.TB, d *deployment) *run {
 	r.current.Store(newTally())
 	r.ctx, r.cancel = context.WithCancel(t.Context())
 	r.sending, r.stopSending = context.WithCancel(r.ctx)
-	connect := func(user string, members ...*harness.Member) (client *clientv3.Client) {
+	connect := func(user string, urls ...string) (client *clientv3.Client) {
 		mustEventually(t, func(context.Context) (err error) {
-			client, err = d.connect(r.ctx, user, d.urlsOf(members...))
+			client, err = d.connect(r.ctx, user, urls)
 			return err
 		})
 		return client
 	}
-	addRoute := func(name string, members ...*harness.Member) {
-		r.routes = append(r.routes, route{connect(appUser, members...), len(r.routes), name})
+	addRoute := func(name string, urls ...string) {
+		r.routes = append(r.routes, route{connect(appUser, urls...), len(r.routes), name})
 	}
 	for _, m := range d.Members {
-		addRoute(m.Name, m)
+		addRoute(m.Name, d.urls[m])
 		r.background.Go(func() { r.observeRole(m) })
 	}
 	if d.proxy != nil {
-		addRoute(d.proxy.Name, d.proxy)
+		addRoute(d.proxy.Name, d.urls[d.proxy])
+	} else if d.settings.balancer {
+		addRoute("the load balancer", d.startBalancer(r.ctx, t))
 	} else {
-		addRoute("all members", d.Members...)
+		addRoute("all members", d.urlsOf(d.Members...)...)
 	}
-	r.admin = connect(rootUser, d.Members...)
+	r.admin = connect(rootUser, d.urlsOf(d.Members...)...)
 	mustEventually(t, func(ctx context.Context) error { return createObjects(ctx, r.admin) })
 	r.startClients()
 	if d.settings.guards && d.settings.tokens != "" {
-		r.startNoise(connect(noisyUser, d.Members...))
+		r.startNoise(connect(noisyUser, d.urlsOf(d.Members...)...))
 	}
 	return r
 }
 
 // play applies the conditions of an episode, and waits until all clients are served again.
 func (r *run) play(e episode) {
-	r.hang.Store(nil)
-	tally, term, transfersBefore := newTally(), r.term(), r.countTransfers()
+	tally, term := newTally(), r.term()
 	r.current.Store(tally)
 	r.tallies = append(r.tallies, tally)
 	inParallel(len(e), func(i int) {
-		sleep(r.ctx, e.startOf(e[i], etcdLeadTime()))
+		sleep(r.ctx, e[i].delay)
 		e[i].apply(r, e[i])
 	})
 	tally.raise(recovery, r.awaitService(fmt.Sprintf("episode %d", len(r.tallies))).Seconds())
-	terms, transferred := float64(r.term()-term), float64(r.countTransfers()-transfersBefore)
-	tally.raise(transfers, transferred)
-	if e.slowsLeaderDisk() {
-		// Decision 007 asks for one transfer to a member with a faster disk.
-		terms -= min(transferred, terms, 1)
-	}
-	if r.stoppedSuccessor.Swap(false) && transferred >= 2 {
-		// etcd transfers seconds later, so its second signal reaches a follower, which has no leadership to pass on.
-		terms = max(terms-1, 0)
-	}
-	tally.raise(elections, terms)
+	tally.raise(elections, float64(r.term()-term))
 	for gap := range r.lastProgress {
 		r.progress(gap) // closes a gap that is still open
 	}
@@ -141,8 +125,6 @@ func (r *run) awaitService(after string) time.Duration {
 			}
 			r.giveUp(fmt.Errorf("not served %s after %s:\n  %s",
 				hangTimeout, after, strings.Join(slices.Compact(names), "\n  ")))
-			// Drop the clients that hang, so that a run on etcd remains a baseline for the other clients.
-			r.probes = slices.DeleteFunc(r.probes, func(p *probe) bool { return slices.Contains(waiting, p) })
 			break
 		}
 	}
@@ -179,27 +161,25 @@ func (r *run) finish() {
 // checkAgreement requires equal hashes, keys and leases on all members. The run must be finished.
 func (r *run) checkAgreement(t testing.TB) {
 	t.Helper()
-	// A lease that expires during the comparison would look like a difference.
+	// A lease that expires during the comparison would look like a difference, so only the long leases are kept.
 	client := r.Client()
 	defer client.Close()
 	mustEventually(t, func(ctx context.Context) error {
 		response, err := client.Leases(ctx)
-		if err != nil || len(response.Leases) == 0 {
+		if err != nil {
 			return err
 		}
-		inParallel(len(response.Leases), func(i int) { _, _ = client.Revoke(ctx, response.Leases[i].ID) })
-		return errors.New("leases remain although they were revoked")
+		for _, lease := range response.Leases {
+			if ttl, cause := client.TimeToLive(ctx, lease.ID); cause != nil {
+				return cause
+			} else if ttl.GrantedTTL != longLeaseSeconds {
+				_, cause := client.Revoke(ctx, lease.ID)
+				err = errors.Join(fmt.Errorf("lease %x remains although it was revoked", lease.ID), cause)
+			}
+		}
+		return err
 	})
 	r.Agree(3)
-}
-
-// stop ends all processes, which would otherwise run until the end of the test.
-func (r *run) stop() {
-	for _, m := range append(slices.Clone(r.Members), r.proxy) {
-		if m != nil {
-			m.Kill()
-		}
-	}
 }
 
 func (r *run) now() time.Duration { return time.Since(r.start) }
@@ -254,7 +234,7 @@ func (r *run) insist(action string, request func(context.Context) error) {
 // giveUp records the first reason why service was not restored.
 func (r *run) giveUp(cause error) { r.hang.CompareAndSwap(nil, &cause) }
 
-// isBroken reports a hang in the last episode, or a dead process. Further checks would mean nothing.
+// isBroken reports a hang or a dead process. Further checks would mean nothing.
 func (r *run) isBroken() bool { return r.hang.Load() != nil || r.hasFailed.Load() }
 
 // sleep returns false if ctx has ended.

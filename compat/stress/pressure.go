@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -24,21 +23,11 @@ const (
 	compactionInterval = 1500 * time.Millisecond
 	fillTimeout        = 45 * time.Second
 	fillAttemptTimeout = time.Second
-	fillToleranceBytes = 512 << 10
+	fillerBytes        = 1 << 20
 	stalledEvents      = 16
 	stalledEventBytes  = 16 << 10
 	cancellationWaves  = 3
 	cancellationDelay  = 100 * time.Millisecond
-	// etcdMarginBytes is the space that approachQuota leaves on etcd, whose file grows in unpredictable steps.
-	etcdMarginBytes = 3 << 20
-	// quorateMarginBytes keeps Quorate's usage above 90 % of the quota. Below that, it would disarm the alarm by itself.
-	quorateMarginBytes = 1536 << 10
-	// fillerBytes exceeds the space that approachQuota leaves, so the first put raises the alarm.
-	fillerBytes = 4 << 20
-	// smallFillerBytes limits the free pages that etcd leaves behind when it copies a page with large values.
-	smallFillerBytes = 128 << 10
-	// commitWait is twice etcd's commit interval. The reported database size includes only committed writes.
-	commitWait = 200 * time.Millisecond
 )
 
 // compact removes all history that a watcher has recorded.
@@ -52,76 +41,25 @@ func (r *run) compact(ctx context.Context, options ...clientv3.CompactOption) er
 	return ignore(err, rpctypes.ErrCompacted)
 }
 
-// compactions go on until the end of a rolling restart that begins during them. etcd takes seconds to
-// exit and serves its watchers meanwhile, so otherwise only Quorate's members would be down during a
-// compaction.
 func compactions(r *run, c condition) {
-	end := r.now() + c.duration
-	for sleep(r.ctx, compactionInterval) && (r.now() < end || r.isRestarting.Load()) {
-		ctx, cancel := context.WithTimeout(r.ctx, max(end-r.now(), compactionInterval))
-		_ = r.compact(ctx) // may fail because of another condition
-		cancel()
-	}
-}
-
-// approachQuota fills most of the quota before an episode that will exceed it. Otherwise the alarm would begin seconds
-// later on the slower product, and would overlap differently with the other conditions.
-func (r *run) approachQuota(e episode) {
-	if !slices.ContainsFunc(e, func(c condition) bool { return c.kind == quotaExhaustion }) {
-		return
-	}
-	ctx, cancel := context.WithTimeout(r.ctx, fillTimeout)
+	ctx, cancel := context.WithTimeout(r.ctx, c.duration)
 	defer cancel()
-	filler := strings.Repeat("f", smallFillerBytes)
-	// etcd's file grows by more than the size of the values, so each step fills only half of the remaining space.
-	for sleep(ctx, commitWait) {
-		remaining := r.spaceToFill()
-		if remaining < fillToleranceBytes {
-			return
-		}
-		for range remaining / 2 / smallFillerBytes {
-			if _, err := r.admin.Put(ctx, "filler", filler); err != nil {
-				return // the condition writes the rest
-			}
-		}
+	for sleep(ctx, compactionInterval) {
+		_ = r.compact(ctx) // may fail because of another condition
 	}
 }
 
-// spaceToFill returns the bytes that can be added before any member reaches its margin. etcd also counts its free pages.
-func (r *run) spaceToFill() int64 {
-	var usage int64
-	for _, m := range r.Members {
-		r.insist("reading the database size of "+m.Name, func(context.Context) error {
-			status, err := m.Status()
-			if isQuorate(m.Kind) {
-				usage = max(usage, status.GetDbSizeInUse()+quorateMarginBytes)
-			} else {
-				usage = max(usage, status.GetDbSize()+etcdMarginBytes)
-			}
-			return err
-		})
-	}
-	return quotaBytes - usage
-}
-
-// exceedQuota overwrites one key until the alarm rejects a regular write. Each attempt has a short timeout, because a put
-// that etcd has forwarded to a killed leader would delay the alarm by 7 s.
+// exceedQuota overwrites one key until the alarm rejects a regular write. A rejection of the large put itself does not
+// show that the alarm was committed.
 func (r *run) exceedQuota() {
-	var attempts sync.WaitGroup
-	defer attempts.Wait()
 	// Other conditions may delay the writes or free space, so the time is limited.
 	ctx, cancel := context.WithTimeout(r.ctx, fillTimeout)
 	defer cancel()
-	rejectedBefore := r.writesOverQuota.Load()
-	attempts.Go(func() {
-		filler := strings.Repeat("f", fillerBytes)
-		for ; ctx.Err() == nil; sleep(ctx, retryInterval) {
-			attempt, cancel := context.WithTimeout(ctx, fillAttemptTimeout)
-			_, _ = r.admin.Put(attempt, "filler", filler) // a rejection does not show that the alarm was committed
-			cancel()
-		}
-	})
-	for r.writesOverQuota.Load() == rejectedBefore && sleep(ctx, pollInterval) {
+	filler := strings.Repeat("f", fillerBytes)
+	for before := r.writesOverQuota.Load(); r.writesOverQuota.Load() == before && sleep(ctx, pollInterval); {
+		attempt, cancel := context.WithTimeout(ctx, fillAttemptTimeout)
+		_, _ = r.admin.Put(attempt, "filler", filler)
+		cancel()
 	}
 }
 
@@ -145,9 +83,6 @@ func (r *run) disarm(ctx context.Context) error {
 		return err
 	}
 	for _, m := range r.Members {
-		if isQuorate(m.Kind) {
-			continue
-		}
 		if _, err := r.routeTo(m).Put(ctx, "filler", ""); err != nil {
 			return err
 		}
@@ -234,23 +169,17 @@ func stalledClient(r *run, c condition) {
 			conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 			return stallingConn{conn, &gate}, err
 		})
-		failLists := func(err error) {
-			for range c.amount {
-				r.tally().count(failedBurst, err)
-			}
-		}
 		client, err := r.connect(ctx, appUser, r.urlsOf(m), dialer)
 		if err != nil {
 			// Another condition has taken the member away, or has made it a learner of etcd, which rejects the login.
-			failLists(err)
+			for range c.amount {
+				r.tally().count(failedBurst, err)
+			}
 			return
 		}
 		key := "stalled/" + m.Name
 		events := client.Watch(ctx, key, clientv3.WithCreatedNotify())
-		if created := <-events; r.isRefusedByReplacement(created.Err()) {
-			failLists(created.Err()) // Quorate's learner accepts the login
-			return
-		}
+		<-events
 		gate.Lock()
 		time.AfterFunc(c.duration, gate.Unlock)
 		var lists sync.WaitGroup

@@ -5,6 +5,7 @@ import (
 	"math/rand"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 
 	"quorate/compat/harness"
@@ -16,6 +17,7 @@ type settings struct {
 	tls         bool   // for clients and between members
 	memoryLimit bool   // Quorate only; etcd remains unlimited
 	proxy       bool   // the product's own gRPC proxy serves a part of the clients
+	balancer    bool   // a TCP load balancer serves a part of the clients, if there is no proxy
 	shortLog    bool   // a member that was away needs a snapshot
 	guards      bool   // Quorate only: limits and an audit log; with users, one of them exceeds its rate
 	autoJoin    bool   // members lose their volumes; Quorate runs with --auto-join, and etcd has an operator
@@ -45,7 +47,6 @@ const (
 // A kind describes one type of condition.
 type kind struct {
 	name     string
-	weight   int // how often it is drawn, relative to the others
 	controls resource
 	targets  []target // drawn uniformly; empty if the condition has no target
 	seconds  [2]int   // shortest and longest duration; zero if it lasts until its work is done
@@ -63,71 +64,58 @@ var (
 	outageGaps = []int{0, 500, 2500}
 )
 
-// These kinds slow members down, but leave all of them running and connected.
-var (
-	diskSlowdown = &kind{"slow disk", 4, disks, []target{onLeader, onFollower, onAll, onAll}, [2]int{10, 18},
-		"ms per sync", []int{100, 600, 1100, 1500}, slowDisk}
-	linkSlowdown = &kind{"slow links", 2, links, anyTarget, [2]int{6, 14}, "ms", []int{30, 150, 400}, slowLinks}
-	cpuSlowdown  = &kind{"busy CPUs", 1, 0, nil, [2]int{2, 3}, "", nil, busyCPUs}
-)
-
 var kinds = []*kind{
-	diskSlowdown,
-	{"stalled disk", 2, disks, anyTarget, [2]int{3, 12}, "", nil, stalledDisk},
-	linkSlowdown,
-	{"no outgoing traffic", 1, links, oneMember, [2]int{4, 12}, "", nil, holdOutgoing},
-	{"no incoming traffic", 1, links, oneMember, [2]int{4, 12}, "", nil, holdIncoming},
-	{"quorum lost by partition", 1, links | processes, nil, outageSeconds, "ms apart", outageGaps,
-		loseQuorum(isolate, isolate)},
-	{"quorum lost by SIGSTOP", 1, processes, nil, outageSeconds, "ms apart", outageGaps,
-		loseQuorum(freeze, freeze)},
-	{"quorum lost by kill -9", 1, processes, nil, outageSeconds, "ms apart", outageGaps,
-		loseQuorum(kill, kill)},
-	stopOfQuorum,
-	{"SIGSTOP", 2, processes, anyTarget, [2]int{2, 12}, "", nil, suspend(freeze)},
-	{"kill -9", 2, processes, anyTarget, [2]int{1, 10}, "", nil, suspend(kill)},
-	restartOfAll,
-	restartsOfLeader,
+	{"slow disk", disks, anyTarget, [2]int{10, 18}, "ms per sync", []int{100, 600, 1100, 1500}, slowDisk},
+	{"stalled disk", disks, anyTarget, [2]int{3, 12}, "", nil, stalledDisk},
+	{"slow links", links, anyTarget, [2]int{6, 14}, "ms", []int{30, 150, 400}, slowLinks},
+	{"broken link", links, []target{onLeader, onLeader, onFollower}, [2]int{12, 22}, "", nil, breakLink},
+	{"no outgoing traffic", links, oneMember, [2]int{4, 12}, "", nil, holdOutgoing},
+	{"no incoming traffic", links, oneMember, [2]int{4, 12}, "", nil, holdIncoming},
+	{"quorum lost by partition", links | processes, nil, outageSeconds, "ms apart", outageGaps, loseQuorum(isolate)},
+	{"quorum lost by SIGSTOP", processes, nil, outageSeconds, "ms apart", outageGaps, loseQuorum(freeze)},
+	{"quorum lost by kill -9", processes, nil, outageSeconds, "ms apart", outageGaps, loseQuorum(kill)},
+	{"quorum lost by SIGTERM", processes, nil, outageSeconds, "ms apart", outageGaps, loseQuorum(terminate)},
+	{"SIGSTOP", processes, anyTarget, [2]int{2, 12}, "", nil, suspend(freeze)},
+	{"kill -9", processes, anyTarget, [2]int{1, 10}, "", nil, suspend(kill)},
+	{"rolling restart", processes, nil, [2]int{}, "", nil, rollingRestart},
+	{"planned stops of the leader", processes, nil, [2]int{}, "stops", []int{2, 3}, plannedStops},
+	{"move-leader to a stalled follower", disks | links | processes, nil, [2]int{6, 12},
+		"ms per sync", []int{100, 600}, moveLeaderToStalled},
 	forwardingKill,
-	{"one follower reset and refused by the leader", 2, links, nil, [2]int{2, 8}, "", nil, refuseFollower},
-	{"compactions", 2, 0, nil, [2]int{3, 8}, "", nil, compactions},
-	quotaExhaustion,
-	{"burst of lists", 2, manyLists, oneMember, [2]int{}, "lists", []int{200, 600, 800}, listBurst},
-	{"burst of writes", 1, 0, anyTarget, [2]int{}, "writes", []int{300, 1500}, writeBurst},
-	{"stalled client", 2, 0, anyTarget, [2]int{4, 12}, "lists", []int{5, 40}, stalledClient},
-	{"mass cancellation", 2, manyLists, anyTarget, [2]int{}, "calls", []int{60, 240}, massCancellation},
-	{"changes of users and roles", 2, 0, nil, [2]int{3, 8}, "", nil, changeUsers},
-	cpuSlowdown,
+	{"leader refuses its peers", links, nil, [2]int{4, 12}, "of 2", []int{1, 2}, refuseFollowers},
+	{"compactions", 0, nil, [2]int{3, 8}, "", nil, compactions},
+	{"full quota", 0, nil, [2]int{4, 7}, "", nil, fullQuota},
+	{"burst of lists", manyLists, oneMember, [2]int{}, "lists", []int{200, 600, 800}, listBurst},
+	{"burst of writes", 0, anyTarget, [2]int{}, "writes", []int{300, 1500}, writeBurst},
+	{"stalled client", 0, anyTarget, [2]int{4, 12}, "lists", []int{5, 40}, stalledClient},
+	{"mass cancellation", manyLists, anyTarget, [2]int{}, "calls", []int{60, 240}, massCancellation},
+	{"changes of users and roles", 0, nil, [2]int{3, 8}, "", nil, changeUsers},
+	{"busy CPUs", 0, nil, [2]int{2, 3}, "", nil, busyCPUs},
 }
 
-// These kinds make planned stops.
-var (
-	restartOfAll     = &kind{"rolling restart", 2, processes, nil, [2]int{}, "", nil, rollingRestart}
-	restartsOfLeader = &kind{"planned stops of the leader", 2, processes, nil, [2]int{}, "stops", []int{2, 3},
-		plannedStops}
-	stopOfQuorum = &kind{"quorum lost by SIGTERM", 1, processes, nil, outageSeconds, "ms apart", outageGaps,
-		terminateQuorum}
-)
-
-var quotaExhaustion = &kind{"full quota", 2, 0, nil, [2]int{4, 7}, "", nil, fullQuota}
-
 // forwardingKill also begins every second episode of a schedule with the setting mixed.
-var forwardingKill = &kind{"kill -9 of the leader during forwarded writes", 2, processes, nil, [2]int{1, 6}, "", nil,
+var forwardingKill = &kind{"kill -9 of the leader during forwarded writes", processes, nil, [2]int{1, 6}, "", nil,
 	killWhileForwarding}
 
 // volumeLoss is not drawn like the other kinds, because it needs the setting autoJoin.
-var volumeLoss = &kind{"lost volume", 0, processes, oneMember, [2]int{1, 6}, "", nil, lostVolume}
-
-// stalledTransfer begins the schedules whose seeds end in 1.
-var stalledTransfer = &kind{"move-leader to a stalled follower", 0, disks | links | processes, nil, [2]int{6, 12},
-	"ms per sync", []int{100, 600}, moveLeaderToStalled}
+var volumeLoss = &kind{"lost volume", processes, oneMember, [2]int{1, 6}, "", nil, lostVolume}
 
 // One of the storeFaults is added to each episode of a schedule with the setting backup.
 var storeFaults = []*kind{
-	{"slow backup store", 0, 0, nil, outageSeconds, "", nil, failStore(harness.S3Delay)},
-	{"backup store refuses", 0, 0, nil, outageSeconds, "", nil, failStore(harness.S3Deny)},
-	{"backup store is down", 0, 0, nil, outageSeconds, "", nil, failStore(harness.S3Reset)},
-	{"backup store drops responses", 0, 0, nil, outageSeconds, "", nil, failStore(harness.S3Drop)},
+	{"slow backup store", 0, nil, outageSeconds, "", nil, failStore(harness.S3Delay)},
+	{"backup store refuses", 0, nil, outageSeconds, "", nil, failStore(harness.S3Deny)},
+	{"backup store is down", 0, nil, outageSeconds, "", nil, failStore(harness.S3Reset)},
+	{"backup store drops responses", 0, nil, outageSeconds, "", nil, failStore(harness.S3Drop)},
+}
+
+var allKinds = slices.Concat(kinds, []*kind{volumeLoss}, storeFaults)
+
+func kindNamed(t testing.TB, name string) *kind {
+	i := slices.IndexFunc(allKinds, func(k *kind) bool { return k.name == name })
+	if i < 0 {
+		t.Fatalf("unknown kind of fault %q; stress/schedule.go lists the kinds", name)
+	}
+	return allKinds[i]
 }
 
 // A condition is a kind with its parameters.
@@ -142,33 +130,6 @@ type condition struct {
 // An episode is a set of overlapping conditions. Service must be restored after each episode.
 type episode []condition
 
-// startOf returns the time from the start of the episode until a condition is applied. If the episode has planned stops,
-// the other conditions also wait for etcd's lead time.
-func (e episode) startOf(c condition, leadTime time.Duration) time.Duration {
-	isPlannedStop := func(c condition) bool {
-		return c.kind == restartOfAll || c.kind == restartsOfLeader || c.kind == stopOfQuorum
-	}
-	if slices.ContainsFunc(e, isPlannedStop) && !isPlannedStop(c) {
-		return leadTime + c.delay
-	}
-	return c.delay
-}
-
-// isSlowdown reports whether the episode has slow disks, slow links or busy CPUs, and no other fault of a disk, a link
-// or a process.
-func (e episode) isSlowdown() bool {
-	slows := func(c condition) bool {
-		return c.kind == diskSlowdown || c.kind == linkSlowdown || c.kind == cpuSlowdown
-	}
-	interrupts := func(c condition) bool { return !slows(c) && c.controls&(disks|links|processes) != 0 }
-	return slices.ContainsFunc(e, slows) && !slices.ContainsFunc(e, interrupts)
-}
-
-// slowsLeaderDisk reports whether the episode slows or stalls the disk of the leader alone.
-func (e episode) slowsLeaderDisk() bool {
-	return slices.ContainsFunc(e, func(c condition) bool { return c.controls&disks != 0 && c.target == onLeader })
-}
-
 type schedule struct {
 	seed     int64
 	settings settings
@@ -181,19 +142,20 @@ const (
 )
 
 // drawSchedule returns the same schedule for the same seed. A shorter one is a prefix of a longer one.
-func drawSchedule(seed int64, episodes int) schedule {
+// If only is not nil, each episode consists of one condition of that kind.
+func drawSchedule(seed int64, episodes int, only *kind) schedule {
 	random := rand.New(rand.NewSource(seed))
 	s := schedule{seed: seed, settings: settings{
 		tokens: pick(random, []string{"", "simple", "jwt"}),
 		tls:    random.Intn(2) == 0, memoryLimit: random.Intn(3) == 0,
 		proxy: random.Intn(3) == 0, shortLog: random.Intn(2) == 0,
-		guards: seed%2 == 1, autoJoin: seed%5 == 2, backup: seed%3 == 1,
+		guards: seed%2 == 1, autoJoin: seed%5 == 2 || only == volumeLoss,
+		backup: seed%3 == 1 || slices.Contains(storeFaults, only),
 	}}
+	s.settings.balancer = random.Intn(2) == 0 && !s.settings.proxy
 	// The settings that only Quorate has need it on all members.
 	s.settings.mixed = seed%4 == 0 && !s.settings.autoJoin && !s.settings.backup
 	s.settings.memoryLimit = s.settings.memoryLimit && !s.settings.mixed
-	// With a source of their own, the faults of the store do not change the other conditions of a seed.
-	storeRandom := rand.New(rand.NewSource(^seed))
 	for i := range episodes {
 		var first *kind
 		if s.settings.autoJoin && i%2 == 0 {
@@ -202,12 +164,12 @@ func drawSchedule(seed int64, episodes int) schedule {
 		if s.settings.mixed && i%2 == 0 {
 			first = forwardingKill
 		}
-		if seed%10 == 1 && i == 0 {
-			first = stalledTransfer
-		}
 		e := drawEpisode(random, first)
 		if s.settings.backup {
-			e = append(e, drawCondition(storeRandom, pick(storeRandom, storeFaults), true))
+			e = append(e, drawCondition(random, pick(random, storeFaults), true))
+		}
+		if only != nil {
+			e = episode{drawCondition(random, only, false)}
 		}
 		s.episodes = append(s.episodes, e)
 	}
@@ -222,7 +184,7 @@ func drawEpisode(random *rand.Rand, first *kind) episode {
 		for _, k := range kinds {
 			conflicts := func(c condition) bool { return c.kind == k || c.controls&k.controls != 0 }
 			if !slices.ContainsFunc(e, conflicts) {
-				candidates = append(candidates, slices.Repeat([]*kind{k}, k.weight)...)
+				candidates = append(candidates, k)
 			}
 		}
 		k := pick(random, candidates)
@@ -289,6 +251,7 @@ func (s settings) String() string {
 	add(s.tls, "TLS")
 	add(s.memoryLimit, "memory limit")
 	add(s.proxy, "gRPC proxy")
+	add(s.balancer, "load balancer")
 	add(s.shortLog, "short log")
 	add(s.guards, "limits and audit log")
 	add(s.autoJoin, "automatic joining")
@@ -303,10 +266,4 @@ func (s schedule) String() string {
 		text += fmt.Sprintf("\n  episode %d: %s", i+1, e)
 	}
 	return text
-}
-
-// command repeats the schedule.
-func (s schedule) command() string {
-	return fmt.Sprintf("cd compat && COMPAT_STRESS_SEEDS=%d COMPAT_STRESS_EPISODES=%d "+
-		"go test -v -count=1 -timeout=1h -run '^TestStress$' .", s.seed, len(s.episodes))
 }

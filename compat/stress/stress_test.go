@@ -3,6 +3,8 @@ package stress
 import (
 	"encoding/xml"
 	"fmt"
+	"math"
+	"math/rand"
 	"slices"
 	"strings"
 	"testing"
@@ -15,8 +17,8 @@ import (
 func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 	var all strings.Builder
 	for seed := range int64(40) {
-		s := drawSchedule(seed, 4)
-		if shorter := drawSchedule(seed, 2); !strings.HasPrefix(s.String(), shorter.String()) {
+		s := drawSchedule(seed, 4, nil)
+		if shorter := drawSchedule(seed, 2, nil); !strings.HasPrefix(s.String(), shorter.String()) {
 			t.Errorf("%s\ndoes not begin with\n%s", s, shorter)
 		}
 		for _, e := range s.episodes {
@@ -31,8 +33,8 @@ func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 		all.WriteString(s.String())
 	}
 	expected := []string{"no users", "simple tokens", "jwt tokens", "TLS", "memory limit", "gRPC proxy", "audit log",
-		"one etcd member"}
-	for _, k := range append(slices.Concat(kinds, storeFaults), volumeLoss, stalledTransfer) {
+		"one etcd member", "load balancer"}
+	for _, k := range allKinds {
 		expected = append(expected, k.name)
 	}
 	for _, text := range expected {
@@ -42,106 +44,86 @@ func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 	}
 }
 
-// The seeds in ../stress_test.go were chosen for these episodes.
-func TestSeedsOfCIKeepTheirFaults(t *testing.T) {
-	for seed, expected := range map[int64]string{
-		285:   "slow disk (1100 ms per sync) on all members for 18s",
-		12749: "quorum lost by kill -9 (2500 ms apart) for 12s",
+// equalBatch simulates forty seeds on two equal products. Its values are whole numbers, often zero, and skewed, and their
+// scale differs between episodes.
+func equalBatch(random *rand.Rand) *Totals {
+	var totals Totals
+	for range 40 {
+		s := drawSchedule(random.Int63(), 3, nil)
+		for _, e := range s.episodes {
+			o := outcome{e, s.settings, newTally(), newTally()}
+			for _, m := range slices.Concat(measures...) {
+				scale := pick(random, []float64{0, 1, 5, 20})
+				o.quorate.raise(m, math.Floor(scale*random.ExpFloat64()))
+				o.etcd.raise(m, math.Floor(scale*random.ExpFloat64()))
+			}
+			totals.outcomes = append(totals.outcomes, o)
+		}
+	}
+	return &totals
+}
+
+func TestEqualProductsAreSeldomClearlyWorse(t *testing.T) {
+	const batches = 100
+	random, alarms := rand.New(rand.NewSource(1)), 0
+	for range batches {
+		_, worse := equalBatch(random).tables()
+		alarms += min(1, len(worse))
+	}
+	if alarms > falseAlarmRate*batches {
+		t.Errorf("%d of %d batches raised a false alarm", alarms, batches)
+	}
+}
+
+func TestLossUnderOneKindIsClearlyWorse(t *testing.T) {
+	totals := equalBatch(rand.New(rand.NewSource(1)))
+	for _, o := range totals.outcomes {
+		if o.has(kindNamed(t, "broken link")) {
+			o.quorate.values[failedWrites] += 60
+			o.etcd.values[failedReads] += 60 // a win neither raises an alarm nor makes up for the loss
+		}
+	}
+	lines, worse := totals.tables()
+	if !slices.Equal(worse, []string{"broken link: failed writes"}) || strings.Count(fmt.Sprint(lines), "**") != 2 {
+		t.Errorf("clearly worse: %q\n%s", worse, strings.Join(lines, "\n"))
+	}
+}
+
+func TestPValue(t *testing.T) {
+	// The expected values follow from the closed forms of Student's distribution for 1 and 2 degrees of freedom.
+	for expected, differences := range map[float64][]float64{
+		1:                          {500},
+		0.25:                       {0, 500},
+		0.75:                       {0, -500},
+		0.5 - math.Sqrt(12.0/14)/2: {10, 20, 30},
+		0.5 - math.Sqrt(3.0/5)/2:   {1, 1, 1},
 	} {
-		if actual := drawSchedule(seed, 1).episodes[0].String(); actual != expected {
-			t.Errorf("seed %d now draws %q; choose a seed for CI that draws %q", seed, actual, expected)
+		if actual := pValue(differences); math.Abs(actual-expected) > 1e-6 {
+			t.Errorf("%v: %v instead of %v", differences, actual, expected)
 		}
 	}
 }
 
-func tallies(m measure, values []float64) (all []*tally) {
-	for _, value := range values {
-		all = append(all, newTally())
-		all[len(all)-1].raise(m, value)
-	}
-	return all
-}
-
-func TestVerdict(t *testing.T) {
-	for _, c := range []struct {
-		measure       measure
-		etcd, quorate []float64
-		expected      string
+func TestLedger(t *testing.T) {
+	for name, c := range map[string]struct {
+		sent, ended []time.Duration // in seconds; the TTL is 3
+		early       int
 	}{
-		{leasesLost, []float64{0, 0}, []float64{0}, "[] false"},
-		{leasesLost, []float64{0, 0}, []float64{1}, "[] true"},
-		{leasesLost, []float64{0, 0}, []float64{1, 0, 0}, "[] false"},
-		{leasesLost, []float64{0, 0}, []float64{1, 0, 3},
-			"[leases lost: Quorate 1 / 0 / 3, etcd 0 / 0, limit 0] false"},
-		{elections, []float64{0, 0}, []float64{1, 1}, "[elections: Quorate 1 / 1, etcd 0 / 0, limit 0] false"},
-		{elections, []float64{1, 1}, []float64{2}, "[] false"},
-		{elections, []float64{1, 1}, []float64{3, 3}, "[elections: Quorate 3 / 3, etcd 1 / 1, limit 2] false"},
-		{failedWrites, []float64{100, 200}, []float64{210}, "[] false"},
-		{failedWrites, []float64{100, 200}, []float64{280, 280}, "[] true"},
-		{failedWrites, []float64{100, 200}, []float64{280, 280, 280}, "[] false"},
-		{failedWrites, []float64{200, 200}, []float64{300, 300},
-			"[failed writes: Quorate 300 / 300, etcd 200 / 200, limit 222] false"},
-		{recovery, []float64{3}, []float64{11, 12},
-			"[" + string(recovery) + ": Quorate 11 / 12, etcd 3, limit 10] false"},
+		"still held":            {[]time.Duration{1}, nil, 0},
+		"on time":               {[]time.Duration{1, 2}, []time.Duration{5}, 0},
+		"early":                 {[]time.Duration{1, 2}, []time.Duration{4, 6}, 1},
+		"reordered responses":   {[]time.Duration{2, 1}, []time.Duration{6, 4}, 1},
+		"renewed after its end": {[]time.Duration{1, 9}, []time.Duration{5}, 1},
 	} {
-		worse, isOpen := results{tallies(c.measure, c.etcd), tallies(c.measure, c.quorate)}.judge()
-		if actual := fmt.Sprint(worse, isOpen); actual != c.expected {
-			t.Errorf("%+v: %s", c, actual)
+		var l ledger
+		for _, at := range c.ended {
+			l.end(1, at*time.Second, "m1 deleted its key")
 		}
-	}
-}
-
-func TestLimitsForAllElections(t *testing.T) {
-	for _, c := range []struct {
-		conditions    string
-		episodes      int
-		etcd, quorate []float64
-		exceeded      int
-	}{
-		{"slow disk", 20, []float64{1, 1}, []float64{1}, 0},
-		{"slow disk", 1, []float64{1, 1}, []float64{2}, 1},
-		{"slow links + compactions", 1, []float64{1, 1}, []float64{2}, 1},
-		{"busy CPUs", 1, []float64{0, 0}, []float64{1, 0, 0}, 0},
-		{"busy CPUs", 4, []float64{0, 0}, []float64{1, 0, 0}, 1},
-		{"slow links + kill -9", 6, []float64{1, 1}, []float64{2}, 0},
-		{"slow links + kill -9", 7, []float64{1, 1}, []float64{2}, 1},
-		{"slow disk", 7, []float64{1, 1}, []float64{2}, 2},
-	} {
-		var e episode
-		for name := range strings.SplitSeq(c.conditions, " + ") {
-			e = append(e, condition{kind: kinds[slices.IndexFunc(kinds, func(k *kind) bool { return k.name == name })]})
+		for _, at := range c.sent {
+			l.confirm(1, at*time.Second, 3, "m2")
 		}
-		var totals Totals
-		for range c.episodes {
-			totals.add(e, results{tallies(elections, c.etcd), tallies(elections, c.quorate)})
-		}
-		if exceeded := totals.excessElections(); len(exceeded) != c.exceeded {
-			t.Errorf("%+v: %q", c, exceeded)
-		}
-	}
-}
-
-func TestSlackForSessions(t *testing.T) {
-	for _, c := range []struct {
-		measure               measure
-		lostOnEtcd, wantLimit float64
-	}{{sessionsEnded, 0, 0}, {sessionsEnded, 1, 2}, {watchesCanceled, 1, 0}} {
-		etcd := newTally()
-		etcd.raise(leasesLost, c.lostOnEtcd)
-		rule := rules[slices.IndexFunc(rules, func(r rule) bool { return r.measure == c.measure })]
-		if _, limit := rule.limits([]*tally{etcd}); limit != c.wantLimit {
-			t.Errorf("%+v: the limit is %v", c, limit)
-		}
-	}
-}
-
-func TestLocksAndElectionsShareTheirWorstGap(t *testing.T) {
-	etcd := newTally()
-	etcd.raise(lockGap, 7)
-	for m, expected := range map[measure]float64{campaignGap: 9, writeGap: 1} {
-		rule := rules[slices.IndexFunc(rules, func(r rule) bool { return r.measure == m })]
-		if _, limit := rule.limits([]*tally{etcd}); limit != expected {
-			t.Errorf("%s: the limit is %v", m, limit)
+		if early := l.earlyEnds(); len(early) != c.early {
+			t.Errorf("%s: %q", name, early)
 		}
 	}
 }
@@ -196,20 +178,6 @@ func TestLevelingOff(t *testing.T) {
 		}
 		if err := xml.Unmarshal([]byte(plot(gauges[0], []series{s}, minutes*time.Minute)), &struct{}{}); err != nil {
 			t.Errorf("%s: the plot is not XML: %v", name, err)
-		}
-	}
-}
-
-func TestConditionsWaitForTheLeadTimeOfPlannedStops(t *testing.T) {
-	slowdown := condition{kind: diskSlowdown, delay: time.Second}
-	for other, expected := range map[*kind]time.Duration{
-		restartOfAll: 8 * time.Second, restartsOfLeader: 8 * time.Second, stopOfQuorum: 8 * time.Second,
-		forwardingKill: time.Second,
-	} {
-		e := episode{{kind: other, delay: 2 * time.Second}, slowdown}
-		first, second := e.startOf(e[0], etcdExitDelay), e.startOf(slowdown, etcdExitDelay)
-		if first != 2*time.Second || second != expected {
-			t.Errorf("%s: the conditions start after %s and %s", e, first, second)
 		}
 	}
 }

@@ -4,89 +4,193 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
-
-	"quorate/compat/harness"
 )
 
-// standardErrorsMax is the excess of elections in all episodes that chance explains. Two equal products exceed it in
-// less than one run of a hundred.
-const standardErrorsMax = 2.5
+// falseAlarmRate is the share of batches in which one of two equal products may be called clearly worse.
+const falseAlarmRate = 0.05
 
-// Totals collects the results of all schedules. An episode counts with the mean of its rounds.
-type Totals struct {
-	mu        sync.Mutex
-	byKind    map[*kind][]results
-	slowdowns []results
-	all       []results
+// An outcome has the measures of one episode on both products.
+type outcome struct {
+	episode       episode
+	settings      settings
+	quorate, etcd *tally
 }
 
-func (totals *Totals) add(e episode, r results) {
+func (o outcome) has(k *kind) bool {
+	return slices.ContainsFunc(o.episode, func(c condition) bool { return c.kind == k })
+}
+
+// String lists the measures that are not zero, with Quorate's errors where it lost.
+func (o outcome) String() string {
+	text := o.episode.String()
+	for _, m := range slices.Concat(measures...) {
+		quorate, etcd := o.quorate.value(m), o.etcd.value(m)
+		if quorate+etcd > 0 {
+			text += fmt.Sprintf("\n  %s: Quorate %.4g, etcd %.4g", m, quorate, etcd)
+		}
+		if quorate > etcd {
+			text += o.quorate.explain(m)
+		}
+	}
+	return text
+}
+
+// Totals collects the results of a batch.
+type Totals struct {
+	mu                   sync.Mutex
+	seeds, episodes      int
+	failedSeeds          []int64
+	outcomes             []outcome
+	quorate, mixed, etcd leaseEnds
+}
+
+type leaseEnds struct{ early, all int }
+
+func (e *leaseEnds) add(l *ledger) { e.early, e.all = e.early+len(l.earlyEnds()), e.all+l.ends() }
+
+func (e leaseEnds) String() string { return fmt.Sprintf("%d of %d", e.early, e.all) }
+
+func (totals *Totals) addSeed(s schedule, hasFailed bool) {
 	totals.mu.Lock()
 	defer totals.mu.Unlock()
-	if totals.byKind == nil {
-		totals.byKind = map[*kind][]results{}
+	totals.seeds++
+	totals.episodes += len(s.episodes)
+	if hasFailed {
+		totals.failedSeeds = append(totals.failedSeeds, s.seed)
 	}
-	for _, c := range e {
-		totals.byKind[c.kind] = append(totals.byKind[c.kind], r)
-	}
-	if e.isSlowdown() {
-		totals.slowdowns = append(totals.slowdowns, r)
-	}
-	totals.all = append(totals.all, r)
 }
 
-// sum adds up a measure over episodes. standardError is that of the difference between the two sums.
-func sum(episodes []results, m measure) (quorate, etcd, standardError float64) {
-	for _, r := range episodes {
-		ours, _ := meanAndDeviation(valuesOf(r.quorate, m))
-		theirs, _ := meanAndDeviation(valuesOf(r.etcd, m))
-		quorate, etcd, standardError = quorate+ours, etcd+theirs, math.Hypot(standardError, ours-theirs)
+func (totals *Totals) addRuns(outcomes []outcome, quorate, etcd *run) {
+	totals.mu.Lock()
+	defer totals.mu.Unlock()
+	totals.outcomes = append(totals.outcomes, outcomes...)
+	totals.etcd.add(&etcd.leases)
+	if quorate.settings.mixed {
+		totals.mixed.add(&quorate.leases)
+	} else {
+		totals.quorate.add(&quorate.leases)
 	}
-	return quorate, etcd, standardError
 }
 
-// excessElections describes the sums in which Quorate has more elections than etcd.
-func (totals *Totals) excessElections() (texts []string) {
-	// Less than one election is left of a stray one that further rounds did not repeat.
-	if quorate, etcd, _ := sum(totals.slowdowns, elections); quorate >= etcd+1 {
-		texts = append(texts, fmt.Sprintf("under slow disks, slow links and busy CPUs: Quorate %.1f, etcd %.1f",
-			quorate, etcd))
-	}
-	// After the loss of a leader, chance decides on both products how many elections it takes to find the next.
-	quorate, etcd, standardError := sum(totals.all, elections)
-	if limit := etcd + standardErrorsMax*standardError; quorate > limit {
-		texts = append(texts, fmt.Sprintf("in all episodes: Quorate %.1f, etcd %.1f, limit %.1f", quorate, etcd, limit))
-	}
-	return texts
-}
-
-// Report logs a table with a row for each kind. In a full-size run, which has enough episodes for it, the test fails if
-// Quorate has more elections in total than etcd.
+// Report logs the totals as evidence, and fails the test if any of them is clearly worse than etcd's.
 func (totals *Totals) Report(t testing.TB) {
-	t.Log("evidence: | condition, alone or with others | episodes | elections, Quorate / etcd | " +
-		"of these, leadership transfers | failed writes | failed writes of series |")
-	t.Log("evidence: |---|---|---|---|---|---|")
-	logRow := func(name string, episodes []results) {
-		if len(episodes) == 0 {
-			return
-		}
-		row := fmt.Sprintf("| %s | %d |", name, len(episodes))
-		for _, m := range []measure{elections, transfers, failedWrites, failedSeries} {
-			quorate, etcd, _ := sum(episodes, m)
-			row += " " + formatValues([]float64{quorate, etcd}) + " |"
-		}
-		t.Log("evidence: " + row)
+	lines, worse := totals.tables()
+	t.Logf("evidence: Seeds: %d. Both products played %d of %d episodes.",
+		totals.seeds, len(totals.outcomes), totals.episodes)
+	t.Logf("evidence: Seeds with a failed safety check or setup: %s.", listOrNone(totals.failedSeeds))
+	t.Logf("evidence: Totals that are clearly worse than etcd's: %s.", listOrNone(worse))
+	t.Logf("evidence: Expired leases that ended before their confirmed TTL: %s on Quorate, %s with one etcd member, "+
+		"%s on etcd.", totals.quorate, totals.mixed, totals.etcd)
+	t.Log("evidence: A cell has Quorate's total / etcd's total, and (episodes won : lost by Quorate). Less is better.")
+	for _, line := range lines {
+		t.Log("evidence: " + line)
 	}
-	for _, k := range append(slices.Clone(kinds), volumeLoss) {
-		logRow(k.name, totals.byKind[k])
+	if len(worse) > 0 {
+		t.Errorf("Quorate is clearly worse than etcd: %s", listOrNone(worse))
 	}
-	logRow("**slow disks, slow links or busy CPUs, without another fault of a member**", totals.slowdowns)
-	logRow("**all episodes**", totals.all)
-	if harness.Full() {
-		for _, text := range totals.excessElections() {
-			t.Errorf("Quorate has more elections than etcd %s", text)
+}
+
+func listOrNone[T any](items []T) string {
+	if len(items) == 0 {
+		return "none"
+	}
+	var texts []string
+	for _, item := range items {
+		texts = append(texts, fmt.Sprint(item))
+	}
+	return strings.Join(texts, ", ")
+}
+
+type row struct {
+	name     string
+	outcomes []outcome
+}
+
+func (totals *Totals) rows() (rows []row) {
+	add := func(name string, belongs func(outcome) bool) {
+		outcomes := slices.DeleteFunc(slices.Clone(totals.outcomes), func(o outcome) bool { return !belongs(o) })
+		if len(outcomes) > 0 {
+			rows = append(rows, row{name, outcomes})
 		}
 	}
+	for _, k := range allKinds {
+		add(k.name, func(o outcome) bool { return o.has(k) })
+	}
+	add("all with a load balancer", func(o outcome) bool { return o.settings.balancer })
+	add("all episodes", func(outcome) bool { return true })
+	return rows
+}
+
+// tables returns the lines of the Markdown tables, and the names of the cells in which Quorate is clearly worse.
+func (totals *Totals) tables() (lines, worse []string) {
+	rows := totals.rows()
+	// Bonferroni's correction holds although the cells share episodes.
+	level := falseAlarmRate / float64(len(rows)*len(slices.Concat(measures...)))
+	for _, columns := range measures {
+		header := "| fault, alone or with others | episodes |"
+		for _, m := range columns {
+			header += fmt.Sprintf(" %s |", m)
+		}
+		lines = append(lines, "", header, strings.Repeat("|---", 2+len(columns))+"|")
+		for _, row := range rows {
+			line := fmt.Sprintf("| %s | %d |", row.name, len(row.outcomes))
+			for _, m := range columns {
+				cell, p := row.compare(m)
+				if p < level {
+					cell = "**" + cell + "**"
+					worse = append(worse, fmt.Sprintf("%s: %s", row.name, m))
+				}
+				line += " " + cell + " |"
+			}
+			lines = append(lines, line)
+		}
+	}
+	return lines, worse
+}
+
+// compare returns the cell of a measure and its p-value. An episode whose difference rounds to zero is a draw.
+func (row row) compare(m measure) (cell string, p float64) {
+	var quorate, etcd float64
+	var wins, losses int
+	var differences []float64
+	for _, o := range row.outcomes {
+		ours, theirs := o.quorate.value(m), o.etcd.value(m)
+		quorate, etcd, differences = quorate+ours, etcd+theirs, append(differences, ours-theirs)
+		if rounded := math.Round(ours - theirs); rounded < 0 {
+			wins++
+		} else if rounded > 0 {
+			losses++
+		}
+	}
+	return fmt.Sprintf("%.0f / %.0f (%d:%d)", quorate, etcd, wins, losses), pValue(differences)
+}
+
+// pValue is the one-sided paired t-test: the probability that equal products show so high a mean difference. The standard
+// deviation counts as at least 1, because a few small counts are often identical by chance.
+func pValue(differences []float64) float64 {
+	n := float64(len(differences))
+	if n < 2 {
+		return 1
+	}
+	var mean, variance float64
+	for _, d := range differences {
+		mean += d / n
+	}
+	for _, d := range differences {
+		variance += (d - mean) * (d - mean) / (n - 1)
+	}
+	t := mean / math.Sqrt(max(variance, 1)/n)
+	// With t = sqrt(n-1) tan(x), the density of Student's distribution is proportional to cos(x)^(n-2).
+	areaAbove := func(x float64) (area float64) {
+		const steps = 1000
+		width := (math.Pi/2 - x) / steps
+		for i := range steps {
+			area += width * math.Pow(math.Cos(x+(float64(i)+0.5)*width), n-2)
+		}
+		return area
+	}
+	return areaAbove(math.Atan(t/math.Sqrt(n-1))) / areaAbove(-math.Pi/2)
 }

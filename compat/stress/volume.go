@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -44,8 +43,6 @@ func lostVolume(r *run, c condition) {
 		former, err = m.ID()
 		return err
 	})
-	r.isReplacing.Store(true)
-	defer r.isReplacing.Store(false)
 	restart := kill(r, m)
 	r.mustSucceed("deleting the data of "+m.Name, os.RemoveAll(m.Dir))
 	sleep(r.ctx, c.duration)
@@ -57,13 +54,6 @@ func lostVolume(r *run, c condition) {
 	r.insist("returning to full strength", func(ctx context.Context) error {
 		return r.checkFullStrength(ctx, m, former)
 	})
-}
-
-// isRefusedByReplacement reports whether err comes from the learner that replaces a member. The sooner the learner
-// starts, the more requests it refuses that would otherwise have waited for its port and timed out.
-func (r *run) isRefusedByReplacement(err error) bool {
-	return r.isReplacing.Load() && err != nil &&
-		strings.Contains(err.Error(), rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner))
 }
 
 // replaceAsOperator removes the former member, adds a learner, starts it and promotes it. Each step

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"quorate/compat/harness"
@@ -50,10 +49,11 @@ func (r *run) watch(ctx context.Context, via route, p *probe, next int64) int64 
 	defer watcher.Close()
 	cause := errWatchClosed
 	responses := watcher.Watch(ctx, linear.Prefix, clientv3.WithPrefix(), clientv3.WithRev(next))
-	// Watch returns when the watch exists. A compaction that was requested in that time may cancel it on both products.
-	isOvertaken := r.compacted.Load() > next
 	for response := range responses {
 		if err := response.Err(); err != nil {
+			if response.CompactRevision > r.compacted.Load() {
+				r.violations.Errorf("%s met a compaction at %d that no client requested", p.name, response.CompactRevision)
+			}
 			cause, next = err, max(next, response.CompactRevision)
 			break
 		}
@@ -61,7 +61,7 @@ func (r *run) watch(ctx context.Context, via route, p *probe, next int64) int64 
 			event := harness.Event{Revision: e.Kv.ModRevision, Deleted: e.Type == clientv3.EventTypeDelete,
 				Key: string(e.Kv.Key), Value: string(e.Kv.Value), Version: e.Kv.Version}
 			r.history.addEvent(&r.violations, record, event)
-			next, isOvertaken = event.Revision+1, false
+			next = event.Revision + 1
 			var written time.Duration
 			if _, err := fmt.Sscan(event.Value, &written); err == nil {
 				p.served(written)
@@ -70,10 +70,7 @@ func (r *run) watch(ctx context.Context, via route, p *probe, next int64) int64 
 	}
 	// The end of the run closes the connection, possibly before it has cancelled ctx.
 	if ctx.Err() == nil && r.ctx.Err() == nil {
-		isExpected := isOvertaken && errors.Is(cause, rpctypes.ErrCompacted) || r.isRefusedByReplacement(cause)
-		if !isExpected {
-			r.tally().count(watchesCanceled, cause)
-		}
+		r.tally().count(watchesCanceled, cause)
 		p.failed(cause)
 	}
 	return next
