@@ -3,8 +3,9 @@
 //!
 //! *Invariants.* `docs/evidence/NAME.md` is written only after a full-size run in which every
 //! command had its expected result. (Some commands must fail, to show that a check can fail.) The
-//! page names the commit, the seed and the commands, so that the run can be repeated. The results
-//! are the lines that the commands print with `evidence: `, condensed by [`results`].
+//! proofs in [`ALWAYS_RECORDED`] also write it when their tests fail, and the page then says so.
+//! The page names the commit, the seed and the commands, so that the run can be repeated. The
+//! results are the lines that the commands print with `evidence: `, condensed by [`results`].
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -26,6 +27,9 @@ const SEED: &str = "1";
 
 /// Settings that the caller's environment overrides. The page shows the value that was used.
 const ADJUSTABLE: [&str; 2] = ["COMPAT_SOAK_MINUTES", "COMPAT_STRESS_EPISODES"];
+
+/// Statistical comparisons, for which a record of only the passing runs would mislead.
+const ALWAYS_RECORDED: [&str; 1] = ["stress"];
 
 /// The directory in which the commands of a proof may leave plots for its page.
 const PLOTS: &str = "target/plots";
@@ -85,7 +89,13 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
         });
         println!("$ {}", shown[shown.len() - 1]);
         let folder = root.join(line.folder);
-        counts.add(&if line.fails { job.run_to_failure(&folder)? } else { job.run(&folder)? });
+        counts.add(&if line.fails {
+            job.run_to_failure(&folder)?
+        } else if ALWAYS_RECORDED.contains(&name) && !small {
+            run_for_evidence(&job, &folder)?
+        } else {
+            job.run(&folder)?
+        });
     }
     ensure!(counts.skipped.is_empty(), "skipped: {}", counts.skipped.join(", "));
     if small {
@@ -108,8 +118,20 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
     let page = page(proof, seed, &commit(root)?, &shown, &counts, took);
     let path = root.join("docs/evidence").join(format!("{name}.md"));
     std::fs::write(&path, page).with_context(|| path.display().to_string())?;
+    ensure!(counts.failed == 0, "the check failed; wrote docs/evidence/{name}.md");
     println!("the check passed; wrote docs/evidence/{name}.md");
     Ok(())
+}
+
+/// Runs a job, and counts its failure instead of returning an error, unless it printed no evidence.
+fn run_for_evidence(job: &Job, folder: &Path) -> Result<Counts> {
+    let (status, mut counts) = job.run_to_any_end(folder)?;
+    if !status.success() {
+        ensure!(!counts.evidence.is_empty(), "`{}`: {status}", job.shown());
+        // A panic in a member's log fails the program without failing a test.
+        counts.failed = counts.failed.max(1);
+    }
+    Ok(counts)
 }
 
 /// Copies the files in [`PLOTS`] next to a proof's page, and returns their Markdown image links.
@@ -172,7 +194,10 @@ fn page(
     let mut page = format!("# {}\n\n{}\n\n", proof.name, proof.claim);
     let _ = writeln!(page, "| | |\n|---|---|");
     let _ = writeln!(page, "| commit | `{commit}` |");
-    // A page is written only if no test failed, and benchmarks run no tests at all.
+    if counts.failed > 0 {
+        let _ = writeln!(page, "| result | **failed** |");
+    }
+    // Benchmarks run no tests.
     if counts.passed > 0 {
         let _ = writeln!(page, "| tests passed | {} |", counts.passed);
     }
@@ -210,6 +235,15 @@ mod tests {
     fn a_page_without_tests_has_no_test_count() {
         let page = page(&PROOFS[0], "7", "abc", &[], &Counts::default(), 9);
         assert!(!page.contains("passed") && !page.contains("Results"), "{page}");
+    }
+
+    #[test]
+    fn a_failed_run_is_recorded_with_its_evidence() {
+        let run = |script: &str| run_for_evidence(&Job::new("sh", &["-c", script]), Path::new("."));
+        let counts = run("echo 'evidence: | a |'; exit 1").unwrap();
+        let page = page(&PROOFS[0], "7", "abc", &[], &counts, 9);
+        assert!(page.contains("**failed**") && page.contains("| a |"), "{page}");
+        assert!(run("exit 1").is_err());
     }
 
     #[test]

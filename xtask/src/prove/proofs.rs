@@ -109,9 +109,9 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "stress",
-        claim: "In forty random fault schedules, clients of Quorate do no worse than clients of \
-                etcd, are served again within ten seconds, and see linearizable histories. In eight \
-                of the schedules members lose their volumes, and --auto-join replaces them.",
+        claim: "Forty random fault schedules run once on Quorate and on etcd. The batch passes if \
+                no safety check fails on Quorate, and no total is clearly worse than etcd's by the \
+                rule in docs/stress.md.",
         commands: &[
             BUILD,
             line(
@@ -127,7 +127,7 @@ pub(super) const PROOFS: &[Proof] = &[
                     "-v",
                     "-count=1",
                     "-timeout=6h",
-                    "-parallel=3",
+                    "-parallel=4",
                     "-run",
                     "^TestStress$",
                     ".",
