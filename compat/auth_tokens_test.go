@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -118,6 +119,36 @@ func TestSignedTokens(t *testing.T) {
 			c.Settle()
 			look("after a change of users")
 		})
+	}
+}
+
+// A login at a member with JWT puts an empty secret into the log. A member with simple tokens, which have the form
+// SECRET.INDEX, must not make a token of that entry.
+func TestTokenWithoutSecretIsRefused(t *testing.T) {
+	t.Parallel()
+	options, _, _ := writeSigningKeys(t, "ES256")
+	c := harness.NewCluster(t, false, mix("QQE").kinds(), cheap...)
+	for _, m := range c.Members[1:] {
+		m.Flags = append([]string{"--auth-token=" + options}, cheap...)
+	}
+	c.Start(c.Members...)
+	simple := caller(t, c.Members[0])
+	simple.Guarded()
+	var token string
+	for _, m := range slices.Backward(c.Members) {
+		eventually(t, "root logs in at "+m.Name, func() bool {
+			token = caller(t, m).Login("root", "root!")
+			return token != ""
+		})
+	}
+	// The last login was at the member with simple tokens, which has therefore applied all of them.
+	status := resultOf(simple.Maint.Status(withToken(simple.Ctx, token), &pb.StatusRequest{}))(t)
+	for index := range status.RaftAppliedIndex + 1 {
+		token := fmt.Sprintf(".%d", index)
+		_, err := simple.KV.Range(withToken(simple.Ctx, token), &pb.RangeRequest{Key: b("a")})
+		if result := harness.Error(err); !strings.Contains(result, "invalid auth token") {
+			t.Errorf("a read with the token %q: %s", token, result)
+		}
 	}
 }
 
