@@ -34,6 +34,9 @@ func TestLeaseExtensionAfterLeaderKill(t *testing.T) {
 			newLeader(t, c, others, killed)
 			client := c.ClientOf(others[0])
 			resultOf(client.Put(t.Context(), "key", "in the new term"))(t)
+			if members == "QQQ" { // in etcd, a renewal ends the extension
+				resultOf(client.KeepAliveOnce(t.Context(), lease))(t)
+			}
 			left := resultOf(client.TimeToLive(t.Context(), lease))(t).TTL
 			extension := time.Since(killed).Seconds() + float64(left-ttl)
 			// The TTL is rounded down, and the election timeout counts from the last heartbeat.

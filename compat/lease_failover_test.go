@@ -18,9 +18,9 @@ import (
 const (
 	checkpointGate = "--feature-gates=LeaseCheckpoint=true"
 	checkpointTTL  = 60 // seconds
-	// The time that leader changes may add to a lease: the time since the last checkpoint (a tenth of the TTL), an
-	// election timeout for each of the two changes, and rounding.
-	checkpointSlack = 12 * time.Second
+	// The time that leader changes may add to a lease: the time since the last checkpoint (a tenth of the TTL), two
+	// election timeouts for each of the two changes, and rounding.
+	checkpointSlack = 14 * time.Second
 )
 
 // TestLeaseKept changes the leader twice, the second time by a kill. With lease checkpoints, a lease that is not
@@ -107,12 +107,7 @@ func TestLeaseBesideEtcd(t *testing.T) {
 	defer cancel()
 	renewed := time.Now()
 	// The lease may expire if the test itself comes too late. Any earlier expiry is a lost lease.
-	reporter := func() testing.TB {
-		if time.Since(renewed) >= ttl*time.Second {
-			return harness.Timing(t)
-		}
-		return t
-	}
+	reporter := func() testing.TB { return harness.TimingIf(t, time.Since(renewed) >= ttl*time.Second) }
 	renew := func(id clientv3.LeaseID) {
 		t.Helper()
 		asked := time.Now()

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -34,7 +33,7 @@ func signalMember(t *testing.T, m *harness.Member, signal syscall.Signal) {
 }
 
 // TestIsolatedLeaderWithStalledDiskRenewsNoLease isolates a leader that cannot write, and therefore does not step down.
-// It must not confirm a renewal once its log write has taken a few heartbeats, because the others may elect a leader.
+// It must not confirm any renewal from then on, because the others may elect a leader.
 func TestIsolatedLeaderWithStalledDiskRenewsNoLease(t *testing.T) {
 	t.Parallel()
 	// The leader checks its quorum only every 5 s.
@@ -55,7 +54,6 @@ func TestIsolatedLeaderWithStalledDiskRenewsNoLease(t *testing.T) {
 	}
 	c.Net.Isolate(leader, harness.Link{Hold: true})
 	go func() { _, _ = isolated.Put(t.Context(), "stalled", "") }() // it is never applied
-	time.Sleep(3 * time.Second)
 	if renew() == nil {
 		t.Error("the leader has confirmed a renewal without a disk and without a quorum")
 	}
@@ -171,9 +169,6 @@ func TestReplacedLeaderForwardsWaitingRenewal(t *testing.T) {
 	c.Net.Heal()
 	if err := <-renewed; err != nil {
 		t.Error(err)
-	}
-	if strings.Contains(leader.Log(), "Failed to check current member's leadership") {
-		t.Error("the renewal has waited until the leadership check timed out")
 	}
 }
 

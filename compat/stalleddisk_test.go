@@ -42,7 +42,7 @@ func withStallShim(t *testing.T, m *harness.Member) string {
 }
 
 // TestRenewalBesideSlowLeader renews a lease through a follower while the leader cannot apply, because its disk is
-// slow. The renewal arrives in time, so the lease must live on although it is answered after its old expiry.
+// slow. The renewal arrives in time, so it must succeed although the stall outlasts the old expiry.
 func TestRenewalBesideSlowLeader(t *testing.T) {
 	t.Parallel()
 	const ttl = 10 * time.Second
