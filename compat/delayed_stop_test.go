@@ -26,7 +26,8 @@ import (
 type stopDelay func(t *testing.T, m *harness.Member, shared *grpc.ClientConn) (end func())
 
 // TestPlannedStopServesStreamsWhileItIsDelayed checks that open-ended streams work for as long as another
-// request delays the exit. Their clients cannot reconnect in that time. The streams themselves must not delay the exit.
+// request delays the exit. Their clients cannot reconnect in that time. In a cluster of one member, the streams
+// themselves must not delay the exit.
 func TestPlannedStopServesStreamsWhileItIsDelayed(t *testing.T) {
 	t.Parallel()
 	for name, delay := range map[string]stopDelay{
@@ -57,6 +58,34 @@ func TestPlannedStopServesStreamsWhileItIsDelayed(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestPlannedStopWaitsForKeepaliveStreams checks that a member of a cluster goes on renewing leases during its stop, so
+// that a load balancer has time to notice the closed port. The member exits when the last such stream has ended.
+func TestPlannedStopWaitsForKeepaliveStreams(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCluster(t, false, mix("QQQ").kinds())
+	m := c.Members[0]
+	m.Flags = neverCampaigns // The request timeout is then 105 s, so it does not end the stop during the test.
+	c.Start(c.Members...)
+	leases := caller(t, m).Lease
+	lease := resultOf(leases.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 600}))(t).ID
+	ctx, endStream := context.WithCancel(t.Context())
+	defer endStream()
+	stream := resultOf(leases.LeaseKeepAlive(ctx))(t)
+	renew := func() {
+		t.Helper()
+		_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: lease}) // Recv reports why it failed
+		if renewed, err := stream.Recv(); err != nil || renewed.TTL <= 0 {
+			t.Fatalf("renewal: %v, %v", renewed, err)
+		}
+	}
+	renew()
+	beginStop(t, m)
+	time.Sleep(2 * time.Second) // longer than a member takes to end its streams
+	renew()
+	endStream()
+	eventually(t, "the member exits", func() bool { return !m.Running() })
 }
 
 // TestPlannedStopAcceptsCallsWhileHTTPDelaysIt checks that a client with a single endpoint can start calls for as long
