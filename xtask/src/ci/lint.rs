@@ -2,15 +2,16 @@
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
-use super::{INTERLEAVE, Outcome, Step};
+use super::{INTERLEAVE, Outcome, Step, tree};
 use crate::job::{Counts, Job, cargo};
 use crate::tidy;
 
-pub(super) const STEPS: [Step<'static>; 6] = [
+pub(super) const STEPS: [Step<'static>; 7] = [
     ("fmt", &fmt),
     ("tidy", &check_tidy),
+    ("features", &features),
     ("deny", &deny),
     ("clippy", &clippy),
     ("codegen", &codegen),
@@ -26,6 +27,29 @@ const CLIPPY_ARGUMENTS: [&str; 2] = ["-D", "warnings"];
 
 /// The text with which `cargo clippy` ends each argument in the variable `CLIPPY_ARGS`.
 const CLIPPY_TERMINATOR: &str = "__CLIPPY_HACKERY__";
+
+/// Parts of the names of features that turn off a dependency's protection.
+const UNSAFE_FEATURES: [&str; 6] =
+    ["no-recursion-limit", "unbounded", "danger", "insecure", "unchecked", "unsafe"];
+
+/// Our libraries, each with the packages in which it enables such a feature. The library's page
+/// must begin with a warning about these.
+const LIBRARIES: [(&str, &[&str]); 2] = [("quorate-recipes", &[]), ("quorate-server", &["prost"])];
+
+/// Cargo unifies features, so those that a library enables also change the application around it.
+fn features(root: &Path) -> Result<Outcome> {
+    for (library, expected) in LIBRARIES {
+        let packages = tree(root, &["normal", "--package", library])?;
+        let is_weakened = |line: &&String| {
+            let (_, features) = line.rsplit_once('[').unwrap_or_default();
+            UNSAFE_FEATURES.iter().any(|part| features.contains(part))
+        };
+        let weakened: Vec<_> = packages.iter().filter(is_weakened).collect();
+        let names: Vec<_> = weakened.iter().filter_map(|line| line.split(' ').next()).collect();
+        ensure!(names == expected, "{library} weakens {weakened:?}; expected only {expected:?}");
+    }
+    Ok(Outcome::Done(Counts::default()))
+}
 
 fn fmt(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Done(Job::cargo(&["fmt", "--all", "--", "--check"]).run(root)?))
