@@ -28,7 +28,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::mvccpb;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::client::{Client, RequestError};
 use super::events::{Ended, Follower, connect};
@@ -64,11 +64,12 @@ impl Session {
         let settings = Rc::new(settings);
         let client = Client::connect_unbounded(&settings).await?;
         let request = pb::LeaseGrantRequest { ttl, id: 0 };
+        let asked = Instant::now();
         let granted = client.send_repeatable(&rpc::lease::LEASE_GRANT, &request).await?;
         let (sender, lost) = watch::channel(false);
         let (lease, shared) = (granted.id, Rc::clone(&settings));
         tokio::task::spawn_local(async move {
-            renew(&shared, lease, granted.ttl).await;
+            renew(&shared, lease, granted.ttl, asked).await;
             let _ = sender.send(true);
         });
         let prefix = [name, b"/"].concat();
@@ -223,11 +224,13 @@ pub(super) fn operation(request: Request) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
 
-/// Renews the lease, reconnecting as needed, and returns when the lease is lost.
-async fn renew(settings: &Settings, lease: i64, ttl: i64) {
+/// Renews the lease, reconnecting as needed, and returns when the lease is lost. A TTL is
+/// guaranteed only from the time at which it was `asked` for, however late the response is.
+async fn renew(settings: &Settings, lease: i64, ttl: i64, mut asked: Instant) {
     let seconds = |ttl: i64| Duration::from_secs(u64::try_from(ttl).unwrap_or(0));
-    let mut until = Instant::now() + seconds(ttl);
+    let mut until = asked + seconds(ttl);
     loop {
+        asked = Instant::now();
         let opened = async {
             let client = connect(settings).await?;
             let stream = Stream::open(&client, lease).await?;
@@ -239,8 +242,9 @@ async fn renew(settings: &Settings, lease: i64, ttl: i64) {
                 if response.ttl <= 0 {
                     return;
                 }
-                until = Instant::now() + seconds(response.ttl);
-                sleep(seconds(response.ttl) / 3).await;
+                until = asked + seconds(response.ttl);
+                sleep_until(asked + seconds(response.ttl) / 3).await;
+                asked = Instant::now();
             }
         }
         if Instant::now() + RETRY_INTERVAL >= until {

@@ -1,5 +1,5 @@
 //! Merges lease renewals. Clients with the same credentials share one stream to a member, and
-//! concurrent renewals of one lease are sent only once.
+//! the renewals of a lease that arrive while one is in flight share the next one.
 //!
 //! ```text
 //!  clients' streams ─► Renewal ─► Keeper: one for each caller ─► a member
@@ -9,7 +9,8 @@
 //!
 //! *Invariants.* 1. The proxy renews a lease only when a client asks for it. 2. An unanswered
 //! renewal is resent up to [`RESENDS_MAX`] times after errors, and up to [`MOVES_MAX`] times after
-//! failovers. While no member is reachable, it waits up to [`outage::WAIT_MAX`].
+//! failovers. While no member is reachable, it waits up to [`outage::WAIT_MAX`]. 3. A response goes
+//! only to clients that asked before its request was sent, because they count the TTL from then.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -59,6 +60,8 @@ struct Renewal {
 /// A client that waits for a renewal.
 struct Waiter {
     sender: MessageSender,
+    /// Whether the request in flight was sent after this client asked.
+    is_covered: bool,
     /// Keeps the client's stream open until all of its pending renewals are answered.
     _open: mpsc::Sender<Infallible>,
 }
@@ -104,7 +107,7 @@ async fn pass_on(
             return Ok(());
         };
         let LeaseKeepAliveRequest { id } = wire::decode_streamed(&message)?;
-        let waiter = Waiter { sender: sender.clone(), _open: open.clone() };
+        let waiter = Waiter { sender: sender.clone(), is_covered: false, _open: open.clone() };
         let mut renewal = Renewal { id, waiter };
         // If the keeper task has just exited, this loop starts a new task.
         while let Err(unsent) = keeper(proxy, caller).send(renewal).await {
@@ -182,7 +185,7 @@ impl Keeper {
                     self.take(renewal).await;
                 }
                 response = open.responses.next() => match response {
-                    Ok(Some(framed)) => self.answered(&framed),
+                    Ok(Some(framed)) => self.answered(&framed).await,
                     Ok(None) => {
                         let text = "the member closed the lease renewal stream";
                         self.failed(Status::new(Code::Unavailable, text)).await;
@@ -199,17 +202,25 @@ impl Keeper {
         let Some(Renewal { id, waiter }) = renewal else { return };
         let waiting = self.pending.entry(id).or_default();
         waiting.push(waiter);
-        if let (1, Some(open)) = (waiting.len(), &self.open) {
-            // If the stream has ended, reading the next response reports the error.
-            let _ended = open.requests.send(request(id)).await;
+        if waiting.len() == 1 {
+            self.send(id).await;
         }
     }
 
-    /// Forwards a member's response to all clients that wait for that lease.
-    fn answered(&mut self, framed: &Bytes) {
+    /// Sends one renewal for all clients that wait for this lease, if there is a stream.
+    async fn send(&mut self, id: i64) {
+        let (Some(waiting), Some(open)) = (self.pending.get_mut(&id), &self.open) else { return };
+        waiting.iter_mut().for_each(|waiter| waiter.is_covered = true);
+        // If the stream has ended, reading the next response reports the error.
+        let _ended = open.requests.send(request(id)).await;
+    }
+
+    /// Forwards a member's response to the clients that it covers, and asks again for the others.
+    async fn answered(&mut self, framed: &Bytes) {
         (self.resends, self.moves, self.waited) = (0, 0, Duration::ZERO);
         let Ok(response) = decode::<LeaseKeepAliveResponse>(framed) else { return };
-        for Waiter { sender, .. } in self.pending.remove(&response.id).unwrap_or_default() {
+        let mut waiting = self.pending.remove(&response.id).unwrap_or_default();
+        for Waiter { sender, .. } in waiting.extract_if(.., |waiter| waiter.is_covered) {
             match sender.try_reserve(&framed.clone().into()) {
                 // `put` fails only if the client has disconnected.
                 Ok(permit) => drop(sender.put(framed.clone().into(), permit)),
@@ -219,6 +230,10 @@ impl Keeper {
                 }
                 Err(Refused::Disconnected) => {}
             }
+        }
+        if !waiting.is_empty() {
+            self.pending.insert(response.id, waiting);
+            self.send(response.id).await;
         }
     }
 
@@ -254,6 +269,7 @@ impl Keeper {
     async fn begin(&mut self) -> Result<(), Status> {
         let (requests, messages) = mpsc::channel(REQUESTS_MAX);
         let pending: Vec<_> = self.pending.keys().copied().collect();
+        self.pending.values_mut().flatten().for_each(|waiter| waiter.is_covered = true);
         let sender = requests.clone();
         // Send from a task: the queue is bounded, and a member may respond only after a request.
         tokio::spawn(async move {
