@@ -9,7 +9,7 @@
 //!    read through the leader must see it.)
 //! 4. A serializable read shows the true state at the revision of its header, which is not in the
 //!    future. The member's compaction state is unknown, so a read that fails as compacted need only
-//!    ask for a revision below some compaction.
+//!    ask for a revision below some earlier compaction.
 //! 5. The response to a client equals the request's outcome in the log.
 //!
 //! *Absent.* The order of calls (see [`super::linearizable`]). Monotonic serializable reads,
@@ -178,7 +178,7 @@ fn serializable(operation: &Operation, truth: &Truth) -> Result<(), String> {
             Ok(())
         }
         Outcome::Failed(ApplyError::Compacted) => {
-            let newest = truth.compactions().iter().max().copied().unwrap_or(Revision::NEVER);
+            let newest = truth.compactions(operation.returned).max().unwrap_or(Revision::NEVER);
             let mut asked = asked_revisions(&operation.call);
             if asked.any(|asked| asked < newest) {
                 return Ok(());

@@ -11,20 +11,19 @@
 //!    type, row and previous row.
 //! 3. The events of one revision arrive in one response, or in consecutive fragments.
 //! 4. A progress notification for a revision follows all events up to that revision.
-//! 5. A cancellation due to compaction names a real compaction above the next event's revision.
+//! 5. Only an earlier compaction cancels a watcher, and it is above the next event's revision.
 //! 6. A resumed stream begins where the previous one ended: no event is skipped, and no completely
 //!    sent revision is sent again.
 //!
-//! Compaction allows two exceptions, regardless of when it happened. An event's previous row may be
-//! missing if a compaction is at or above the event's revision. A put that its own transaction
-//! overwrote may be missing if its revision is the compacted one, because only the last row of each
-//! key is kept.
+//! A compaction that was applied before a response has removed two things, as `docs/guarantees.md`
+//! states: the previous rows of events at or below its revision, and the puts at its revision that
+//! their own transaction overwrote.
 //!
 //! *Absent.* Several watchers on one stream, and cancellation by the client.
 
 use std::collections::BTreeMap;
 
-use base::Revision;
+use base::{Moment, Revision};
 use proto::etcdserverpb::WatchResponse;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::mvccpb::Event;
@@ -69,6 +68,7 @@ pub fn check_with(history: &History, truth: &Truth) -> Result<(), Violation> {
         }
         let mut watcher = Watcher::new(stream, truth);
         for (number, (when, response)) in stream.responses.iter().enumerate() {
+            watcher.now = *when;
             watcher.take(response).map_err(|what| {
                 complain(format!("response {number} at {when:?}: {what}: {}", short(response)))
             })?;
@@ -174,6 +174,8 @@ struct Watcher<'a> {
     stream: &'a Stream,
     truth: &'a Truth,
     id: i64,
+    /// When the current response arrived.
+    now: Moment,
     /// The expected events; `None` until the watcher is created.
     expected: Option<Expected<'a>>,
     /// The revision of the last event.
@@ -191,6 +193,7 @@ impl<'a> Watcher<'a> {
             stream,
             truth,
             id: NO_WATCH,
+            now: Moment::default(),
             expected: None,
             last: Revision::default(),
             sent_to: Revision::default(),
@@ -290,7 +293,7 @@ impl<'a> Watcher<'a> {
 
     /// Whether compaction may have removed the event, because its transaction overwrote the key.
     fn is_excused(&self, due: Due<'_>) -> bool {
-        due.is_overwritten() && self.truth.compactions().contains(&due.revision)
+        due.is_overwritten() && self.truth.compactions(self.now).any(|at| at == due.revision)
     }
 
     fn events(&mut self, response: &'a WatchResponse, header: Revision) -> Result<(), String> {
@@ -338,7 +341,7 @@ impl<'a> Watcher<'a> {
             return Ok(());
         }
         // A compaction at or after the event's revision may have removed the previous row.
-        let may_be_gone = self.truth.compactions().iter().any(|at| *at >= due.revision);
+        let may_be_gone = self.truth.compactions(self.now).any(|at| at >= due.revision);
         if event.prev_kv.is_none() && may_be_gone {
             return Ok(());
         }
@@ -368,13 +371,12 @@ impl<'a> Watcher<'a> {
         }
         let at = Revision(response.compact_revision);
         if at == Revision(0) {
-            let has_reason = !response.cancel_reason.is_empty();
-            return if has_reason { Ok(()) } else { Err("canceled without a reason".into()) };
+            return Err(format!("canceled without a compaction: {:?}", response.cancel_reason));
         }
         if !response.cancel_reason.is_empty() || header != Revision(0) {
             return Err("canceled by a compaction, with a reason or a revision".into());
         }
-        if !self.truth.compactions().contains(&at) {
+        if !self.truth.compactions(self.now).any(|done| done == at) {
             return Err(format!("there was no compaction at {at}"));
         }
         let next = self.sent_to.next();

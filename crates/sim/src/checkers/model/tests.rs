@@ -208,7 +208,7 @@ fn the_truth_knows_every_state_and_every_maker() {
     let builder = random(1, 3_000, 4, 20);
     let truth = Truth::of(&builder.history.log).unwrap();
     assert_eq!(truth.revision(), builder.model.revision());
-    assert!(!truth.compactions().is_empty());
+    assert!(truth.compactions(base::Moment::from_nanos(u64::MAX)).next().is_some());
     for (at, state) in builder.states.iter().enumerate() {
         let revision = Revision(at as i64 + 1);
         assert_eq!(truth.keys_at(revision).as_ref(), Some(state.keys()));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{LogIndex, RequestId, Revision, Term};
+use base::{LogIndex, MemberId, Moment, RequestId, Revision, Term};
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, InternalRaftRequest};
@@ -120,7 +120,8 @@ struct Made {
 pub struct Truth {
     /// The revisions from 2 on. A new cluster starts at revision 1.
     made: Vec<Made>,
-    compactions: Vec<Revision>,
+    /// The compactions, each with the time at which a member first applied it.
+    compactions: Vec<(Revision, Moment)>,
     /// Cached model states, [`KEEP_EVERY`] revisions apart.
     states: Vec<Model>,
     newest: Model,
@@ -216,7 +217,9 @@ impl Truth {
             }
         }
         if self.newest.compacted != compacted {
-            self.compactions.push(self.newest.compacted());
+            let members = (entry.index, MemberId::NONE)..(entry.index.next(), MemberId::NONE);
+            let first = log.applied.range(members).map(|(_, at)| *at).min();
+            self.compactions.push((self.newest.compacted(), first.unwrap_or_default()));
         }
         Ok(())
     }
@@ -231,9 +234,9 @@ impl Truth {
         &self.newest
     }
 
-    /// The compactions, in order.
-    pub fn compactions(&self) -> &[Revision] {
-        &self.compactions
+    /// The compactions that some member had applied at `when`.
+    pub fn compactions(&self, when: Moment) -> impl Iterator<Item = Revision> {
+        self.compactions.iter().filter(move |(_, at)| *at <= when).map(|(revision, _)| *revision)
     }
 
     fn at(&self, revision: Revision) -> Option<&Made> {

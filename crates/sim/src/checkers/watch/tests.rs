@@ -8,6 +8,9 @@ use proto::etcdserverpb::{DeleteRangeRequest, ResponseHeader, WatchCreateRequest
 use super::super::model::fixtures::*;
 use super::*;
 
+/// When the responses arrive: after every compaction.
+const LATE: Moment = Moment::from_nanos(u64::MAX);
+
 /// The responses of a correct member: all events from the start to `to`, with at most
 /// `per_response` revisions in each response.
 fn delivered(
@@ -58,7 +61,7 @@ fn delivered(
         responses.push(batch);
     }
     responses.push(WatchResponse { watch_id: NO_WATCH, ..response(to) });
-    stream.responses = responses.into_iter().map(|one| (Moment::default(), one)).collect();
+    stream.responses = responses.into_iter().map(|one| (LATE, one)).collect();
     stream
 }
 
@@ -253,7 +256,7 @@ fn what_a_calm_end_owes_is_found() {
         let last = response(stream, 7);
         (last.canceled, last.watch_id, last.cancel_reason) = (true, 3, "why not".into());
     };
-    finds(all(2), canceled, "canceled, although there were no faults");
+    finds(all(2), canceled, "canceled without a compaction");
 }
 
 #[test]
@@ -271,7 +274,7 @@ fn a_compaction_cancels_only_what_it_has_overtaken() {
         stream.complete_to = None;
         stream.responses.truncate(1 + count);
         stream.responses.push((
-            Moment::default(),
+            LATE,
             WatchResponse {
                 header: Some(ResponseHeader::default()),
                 watch_id: 3,
@@ -291,7 +294,10 @@ fn a_compaction_cancels_only_what_it_has_overtaken() {
     judge(&canceled(2, 5)).unwrap();
     assert!(found(&canceled(3, 5)).contains("revision 5 comes next"));
     assert!(found(&canceled(2, 6)).contains("no compaction at 6"));
-    assert!(found(&canceled(2, 0)).contains("without a reason"));
+    assert!(found(&canceled(2, 0)).contains("without a compaction"));
+    let mut early = canceled(2, 5);
+    early.responses[3].0 = Moment::default();
+    assert!(found(&early).contains("no compaction at 5"));
     let mut wrong = canceled(2, 5);
     response(&mut wrong, 3).cancel_reason = "why not".into();
     assert!(found(&wrong).contains("with a reason or a revision"));
