@@ -46,24 +46,6 @@ func TestPausedLeaderForwardsRenewal(t *testing.T) {
 	must(client.KeepAliveOnce(t.Context(), lease))
 }
 
-// A lease that nobody could renew during a pause of all members gets its TTL again; see COMPAT.md#lease-pause.
-func TestPauseOfAllMembersRestartsLeases(t *testing.T) {
-	t.Parallel()
-	const ttl, pauseSeconds = 600, 5
-	c := harness.LaunchCluster(t, false, mix("QQQ").kinds(), "--election-timeout=1000")
-	client := c.ClientOf(c.WaitLeader())
-	lease := resultOf(client.Grant(t.Context(), ttl))(t).ID
-	signalAll(t, c, syscall.SIGSTOP)
-	time.Sleep(pauseSeconds * time.Second)
-	resumed := time.Now()
-	signalAll(t, c, syscall.SIGCONT)
-	resultOf(client.Put(t.Context(), "key", "after the pause"))(t)
-	left := resultOf(client.TimeToLive(t.Context(), lease))(t).TTL
-	if atResume := float64(left) + time.Since(resumed).Seconds(); atResume < ttl-1 || left > 2*ttl {
-		t.Errorf("the lease had %.1f s left after the pause, want its TTL of %d s", atResume, ttl)
-	}
-}
-
 func signalAll(t *testing.T, c *harness.Cluster, signal syscall.Signal) {
 	t.Helper()
 	for _, m := range c.Members {

@@ -102,8 +102,12 @@ mutants! {
     PromoteWithoutTime => "promote-without-time",
     /// Renewing a lease does not extend its expiry time.
     RenewWithoutTime => "renew-without-time",
-    /// A leader renews a lease whose committed revocation it has not synced yet.
+    /// A leader ignores the revocations in its log that it has not applied yet.
     RenewBeforeSync => "renew-before-sync",
+    /// A leader answers lease requests without asking a quorum.
+    RenewWithoutQuorum => "renew-without-quorum",
+    /// A leader proposes an expiry although the lease's ID may be in use again by then.
+    ExpireReusedId => "expire-reused-id",
     /// Granting a lease replaces an existing lease with the same ID.
     GrantOverLease => "grant-over-lease",
     /// Leases are revoked a second before they expire.
@@ -195,14 +199,6 @@ mutants! {
     MarkBeforeView => "mark-before-view",
     /// A range keeps counting keys in the index while a compaction removes keys from that index.
     VisitLooksOnce => "visit-looks-once",
-    /// A lease is renewed after it has been selected for revocation.
-    RenewWhileRevoked => "renew-while-revoked",
-    /// A task that waits for a lease to end is registered after the lease has already ended.
-    WaitInTwoSteps => "wait-in-two-steps",
-    /// The tasks that wait for a lease to end are looked up before the lease is removed.
-    RemoveInTwoSteps => "remove-in-two-steps",
-    /// Waiting tasks are notified of a new leader before the old leader has stepped down.
-    DemoteInTwoSteps => "demote-in-two-steps",
 }
 
 const FIRST_OF_THREADS: Mutant = Mutant::SubscribeMissesOne;

@@ -29,16 +29,16 @@ mod threads;
 mod timeline;
 mod waiters;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use base::{Clock, ClusterId, MemberId, Moment, RequestId, RequestIds, Revision};
+use base::{Clock, ClusterId, LeaseId, MemberId, Moment, RequestId, RequestIds, Revision};
 use bytes::Bytes;
 use node::requests::Rejected;
-use node::{Candidacy, Finder, Input, Priority, Progress, RoundTrips, Status, Ticket};
+use node::{Finder, HealthReport, Input, LeaseRequest, Priority, Progress, Status, Ticket};
 use parking_lot::Mutex;
 use peer::{Transport, TransportConfig};
 use prost::Message;
@@ -46,6 +46,7 @@ use proto::etcdserverpb::{InternalRaftRequest, RequestHeader, ResponseHeader};
 use proto::raftpb::ConfChange;
 use storage::bolt;
 use storage::disk::Disk;
+use store::lease::TimeToLive;
 use store::{Response, Shared};
 use tokio::sync::watch;
 use worker::DataFiles;
@@ -126,6 +127,7 @@ struct Links {
     proposals: Waiters<Result<AppliedRequest, Rejected>>,
     conf_changes: Waiters<Result<Vec<store::Member>, Rejected>>,
     tickets: Waiters<Result<(), Rejected>>,
+    leases: Waiters<Result<Option<TimeToLive>, Rejected>>,
     progress: Waiters<Option<Progress>>,
     /// The requests for physical compactions that have been applied but are still removing rows.
     /// The number of requests bounds this set.
@@ -138,8 +140,6 @@ struct Links {
     is_alone: AtomicBool,
     /// The database as of its last commit.
     committed: Mutex<bolt::View>,
-    /// The time of the pump's last turn, in nanoseconds of the member's clock.
-    ticked: AtomicU64,
     /// Track the log write and the database commit that are in progress.
     logging: Busy,
     committing: Busy,
@@ -173,6 +173,7 @@ impl Links {
             proposals: Waiters::default(),
             conf_changes: Waiters::default(),
             progress: Waiters::default(),
+            leases: Waiters::default(),
             tickets: Waiters::default(),
             removing: Mutex::default(),
             status: Mutex::new(Status {
@@ -182,21 +183,18 @@ impl Links {
                 role: raft::Role::Follower,
                 transferee: MemberId::NONE,
                 committed: opened.restored.applied(),
-                applicable: opened.restored.applied(),
                 applied: opened.restored.applied(),
                 database: opened.store.applied().0,
                 is_learner: false,
                 is_damaged: opened.damage.is_some(),
                 is_alone: false,
                 is_electing: false,
-                is_unconfirmed: false,
                 is_about_to_stop: false,
             }),
             is_learner: AtomicBool::new(false),
             is_alone: AtomicBool::new(false),
             term: AtomicU64::new(opened.restored.term().get()),
             committed: Mutex::new(opened.database.view()),
-            ticked: AtomicU64::new(0),
             logging: Busy::default(),
             committing: Busy::default(),
             received: Received::default(),
@@ -348,26 +346,16 @@ impl Member {
         self.0.links.inbox.push(Input::MemberVersions { versions });
     }
 
-    /// Notifies the node that lease renewals are waiting to be written to the log.
-    pub fn report_renewals(&self) {
-        self.0.links.inbox.push(Input::LeasesRenewed);
+    /// What this member reports about itself as a possible leader.
+    pub fn health(&self) -> HealthReport {
+        let round_trips = self.transport().map(Transport::round_trips).unwrap_or_default();
+        let can_lead = self.status().can_lead();
+        HealthReport { from: self.id(), priority: self.priority(), can_lead, round_trips }
     }
 
-    /// Passes the round-trip times measured by other members and by this member to the node.
-    pub fn report_round_trips(
-        &self,
-        others: impl Iterator<Item = (MemberId, BTreeMap<MemberId, Duration>)>,
-    ) {
-        let Some(transport) = self.transport() else { return };
-        let own = (self.id(), transport.round_trips());
-        let all = std::iter::once(own).chain(others);
-        let reports = all.map(|(from, to)| RoundTrips { from, to }).collect();
-        self.0.links.inbox.push(Input::RoundTrips(reports));
-    }
-
-    /// Passes the priorities of the other members that have responded to the node.
-    pub fn report_candidacies(&self, reports: Vec<Candidacy>) {
-        self.0.links.inbox.push(Input::Candidacies(reports));
+    /// Passes a member's report to the node.
+    pub fn report_health(&self, report: HealthReport) {
+        self.0.links.inbox.push(Input::Health(report));
     }
 
     /// Reports database corruption that a request has found. The member repairs itself or fails.
@@ -543,15 +531,17 @@ impl Member {
 
     /// The replication progress of each member; `None` if this member is not the leader.
     pub async fn progress(&self) -> Result<Option<Progress>, Rejected> {
-        let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
-        let waiting = self.0.links.progress.wait(ticket);
-        self.send(Input::Progress { ticket: Ticket(ticket) })?;
-        waiting.await.map_err(|Gone| Rejected::Stopped)
+        self.ask_with(&self.0.links.progress, |ticket| Input::Progress { ticket }).await
     }
 
-    /// The time since the pump's last turn. A long time means that the process was paused.
-    pub fn since_tick(&self, now: Moment) -> Duration {
-        now.since(Moment::from_nanos(self.0.links.ticked.load(Ordering::Acquire)))
+    /// Renews a lease or reads its TTL, which only the leader can do. Returns `None` if the lease
+    /// does not exist.
+    pub async fn lease(
+        &self,
+        id: LeaseId,
+        request: LeaseRequest,
+    ) -> Result<Option<TimeToLive>, Rejected> {
+        self.ask_with(&self.0.links.leases, |ticket| Input::Lease { id, request, ticket }).await?
     }
 
     /// How long the disk has been unresponsive: the duration so far of the current log write or
@@ -592,10 +582,19 @@ impl Member {
     }
 
     async fn ask(&self, input: impl FnOnce(Ticket) -> Input) -> Result<(), Rejected> {
+        self.ask_with(&self.0.links.tickets, input).await?
+    }
+
+    /// Sends an input with a new ticket to the node, and waits for the answer among `waiters`.
+    async fn ask_with<T>(
+        &self,
+        waiters: &Waiters<T>,
+        input: impl FnOnce(Ticket) -> Input,
+    ) -> Result<T, Rejected> {
         let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
-        let waiting = self.0.links.tickets.wait(ticket);
+        let waiting = waiters.wait(ticket);
         self.send(input(Ticket(ticket)))?;
-        waiting.await.unwrap_or(Err(Rejected::Stopped))
+        waiting.await.map_err(|Gone| Rejected::Stopped)
     }
 
     /// Limits a request to the request timeout, for callers that have no deadline of their own.
@@ -651,27 +650,17 @@ impl Member {
         }
     }
 
-    /// Announces that this member is about to stop. If it is the leader, transfers leadership to
-    /// the most suitable voter. Waits until raft abandons the transfer, but at most for the request
-    /// timeout.
+    /// Announces that this member is about to stop. If it is the leader, transfers leadership, and
+    /// waits until the transfer has ended, but at most for the request timeout.
     pub async fn hand_over(&self) {
-        let is_voter =
-            |id: MemberId| self.0.store.member(id).is_some_and(|member| !member.is_learner);
-        let connected = self.connected().into_iter().map(|(id, _)| id);
-        let voters: Vec<_> = connected.filter(|id| is_voter(*id)).collect();
-        if voters.is_empty() {
-            return;
-        }
         // If the transfer fails, the other members elect a leader themselves.
-        let transfer = self.ask(|ticket| Input::HandOver { voters, ticket });
-        drop(tokio::time::timeout(self.0.request_timeout, transfer).await);
+        drop(self.with_request_timeout(self.ask(|ticket| Input::HandOver { ticket })).await);
     }
 
     /// Stops the member: transfers leadership if possible, rejects new requests, commits the
     /// database and closes the files.
     pub async fn stop(&self) {
-        let connected = self.connected().into_iter().map(|(id, _)| id).collect();
-        self.0.links.inbox.push(Input::Stop { connected });
+        self.0.links.inbox.push(Input::Stop);
         let mut stopped = self.0.links.stopped.subscribe();
         let _ended = stopped.wait_for(|stopped| *stopped).await;
         if let Some(transport) = &self.0.transport {
@@ -686,16 +675,5 @@ impl Member {
         };
         // The task fails only if the process is exiting.
         let _ended = tokio::task::spawn_blocking(join).await;
-    }
-
-    /// The other members that are connected, each with the time since when, oldest connection
-    /// first.
-    pub fn connected(&self) -> Vec<(MemberId, Instant)> {
-        let Some(transport) = &self.0.transport else { return Vec::new() };
-        let others = self.0.store.members().into_iter().filter(|member| member.id != self.0.id);
-        let since = |member: store::Member| Some((member.id, transport.active_since(member.id)?));
-        let mut connected: Vec<_> = others.filter_map(since).collect();
-        connected.sort_by_key(|(_, since)| *since);
-        connected
     }
 }

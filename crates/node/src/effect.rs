@@ -2,6 +2,7 @@
 
 use base::{LogIndex, RequestId};
 use proto::raftpb::{Entry, HardState, Message, Snapshot};
+use store::lease::TimeToLive;
 
 use crate::input::Ticket;
 use crate::report::Progress;
@@ -94,13 +95,16 @@ pub enum Completion {
     },
     /// A read may be answered from the view that is published now.
     ReadReady(Ticket),
+    /// The TTL of a lease, or `None` if it does not exist. After [`Rejected::NotPrimaryLessor`] the
+    /// caller asks the leader.
+    Lease(Ticket, Result<Option<TimeToLive>, Rejected>),
     /// The request with this ticket, such as a read or a database commit, has failed.
     TicketRefused(Ticket, Rejected),
     /// Everything that was applied before the request is now in the database.
     DatabaseCommitted(Ticket),
     /// The requested transfer has started, or its target already leads.
     TransferStarted(Ticket),
-    /// The successor of this stopping member has become leader.
+    /// This stopping member has finished its attempt to transfer leadership, if it made one.
     Transferred(Ticket),
     /// The replication progress of all members; `None` if this member is not the leader.
     Progress(Ticket, Option<Progress>),

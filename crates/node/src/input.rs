@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{LogIndex, MemberId, Moment, RequestId};
+use base::{LeaseId, LogIndex, MemberId, Moment, RequestId};
 use bytes::Bytes;
 use proto::raftpb::{ConfChange, Message, MessageType, Snapshot};
 
-use crate::priority::Priority;
+use crate::leadership::Priority;
 
 /// The context that marks a `MsgSnap` as part of a repair rather than of raft's replication.
 pub(crate) const LENT: &[u8] = b"lent";
@@ -21,24 +21,29 @@ pub fn is_lent(message: &Message) -> bool {
 /// is internal in etcd, so a member that does not know this use drops the message.
 pub const BOUND_PROPOSAL: MessageType = MessageType::MsgBeat;
 
-/// The round-trip times that one member has recently measured to the others.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RoundTrips {
-    /// The member that measured the times.
-    pub from: MemberId,
-    /// The round-trip time to each member that responds.
-    pub to: BTreeMap<MemberId, Duration>,
-}
-
 /// What a member reports about itself as a possible leader.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Candidacy {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HealthReport {
     /// The member that reports.
     pub from: MemberId,
     /// The member's `--leader-priority`; the default for an etcd member.
     pub priority: Priority,
     /// The member's [`crate::Status::can_lead`]; true for an etcd member.
     pub can_lead: bool,
+    /// The round-trip time to each member that it can connect to. Empty if that is unknown, as for
+    /// an etcd member.
+    pub round_trips: BTreeMap<MemberId, Duration>,
+}
+
+/// A request about a lease that only the leader can answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LeaseRequest {
+    /// Restart the TTL.
+    Renew,
+    /// Report the remaining time.
+    TimeToLive,
+    /// Report the remaining time once the lease's keys are up to date, so that they can be read.
+    Keys,
 }
 
 /// Identifies a request that the node answers itself, without an entry in the log.
@@ -90,6 +95,15 @@ pub enum Input {
         /// Identifies the request in its completion.
         ticket: Ticket,
     },
+    /// Renews a lease or asks for its TTL; answered by [`crate::Completion::Lease`].
+    Lease {
+        /// The ID of the lease.
+        id: LeaseId,
+        /// What the client asks for.
+        request: LeaseRequest,
+        /// Identifies the request in its completion.
+        ticket: Ticket,
+    },
     /// Requests a database commit of everything applied so far; answered by
     /// [`crate::Completion::DatabaseCommitted`].
     CommitDatabase {
@@ -106,8 +120,6 @@ pub enum Input {
     /// Announces a shutdown, and requests a leadership transfer to the most suitable member;
     /// answered by [`crate::Completion::Transferred`].
     HandOver {
-        /// The connected voters, longest connected first.
-        voters: Vec<MemberId>,
         /// Identifies the request in its completion.
         ticket: Ticket,
     },
@@ -160,15 +172,8 @@ pub enum Input {
         /// omitted.
         versions: Vec<(MemberId, Option<String>)>,
     },
-    /// Lease renewals are waiting for a checkpoint to be cleared through the log; see
-    /// [`store::lease::RenewError::Checkpointed`].
-    LeasesRenewed,
-    /// The round-trip times that the members have measured. A leader needs them as often as
-    /// [`Input::MemberVersions`].
-    RoundTrips(Vec<RoundTrips>),
-    /// The reports of all other members that respond. A leader needs them as often as
-    /// [`Input::MemberVersions`].
-    Candidacies(Vec<Candidacy>),
+    /// A member's report. A leader needs its own and those of the others about once a second.
+    Health(HealthReport),
     /// Enough members are connected for an election, so a member that has just started need not
     /// wait a full election timeout.
     Connected,
@@ -182,10 +187,7 @@ pub enum Input {
     Committed(CommitReceipt),
     /// Stops the member. It transfers leadership if it can, rejects new requests, applies the
     /// committed entries and commits the database. Then it reports [`crate::Completion::Stopped`].
-    Stop {
-        /// The connected members, longest connected first.
-        connected: Vec<MemberId>,
-    },
+    Stop,
 }
 
 /// Receipts from the log worker, in the order of the effects. Effects that delete files have none.

@@ -3,10 +3,12 @@
 //! checkpoints leases.
 //!
 //! *Invariants.*
-//! 1. At most one version proposal and [`REVOKES_MAX`] revocations are in flight. Each may be
+//! 1. At most one version proposal and [`REVOKES_MAX`] revocations are in flight. A version may be
 //!    proposed again after the request timeout, because a duplicate is harmless.
 //! 2. At most one entry with lease checkpoints is in flight, because the next one may contradict
 //!    it. It never times out while this member leads, since it is in the leader's own log.
+//! 3. An expiry is appended in the term in which it was decided, and only if the log has no
+//!    unapplied revocation of that lease. It therefore never hits a later lease with the same ID.
 //!
 //! *Absent.* Fetching the members' versions, which come as an input. Deciding which checkpoints are
 //! due, which `store::lease` does.
@@ -18,6 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::mutant::{Mutant, is_on};
 use base::{LeaseId, MemberId, Moment, RequestId, RequestIds, limits};
 use bytes::Bytes;
 use prost::Message;
@@ -25,9 +28,11 @@ use proto::etcdserverpb::{InternalRaftRequest, LeaseRevokeRequest, RequestHeader
 use proto::membershippb::{
     Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest, DowngradeInfoSetRequest,
 };
+use raft::Raft;
 use store::auth::ROOT;
 use store::{Operation, Version};
 
+use crate::leases::Leases;
 use crate::publication::Publication;
 use crate::requests::{lease, versions};
 use crate::state::State;
@@ -68,8 +73,6 @@ pub(crate) struct OwnConfig {
     pub(crate) ids: Arc<RequestIds>,
     /// The time after which an unapplied proposal is repeated.
     pub(crate) timeout: Duration,
-    /// The time by which a new leader extends every lease.
-    pub(crate) extend: Duration,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -77,15 +80,6 @@ struct Inflight {
     operation: Operation,
     id: RequestId,
     until: Moment,
-}
-
-/// The member's role, as raft sees it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Leadership {
-    /// Whether a leader is known.
-    pub(crate) has_leader: bool,
-    /// Whether this member leads, has applied an entry of its own term, and hears a quorum.
-    pub(crate) leads: bool,
 }
 
 /// The member's own proposals in flight, and the timers for the next ones.
@@ -106,8 +100,6 @@ pub(crate) struct OwnProposals {
     /// The ID of the lease checkpoint request in flight.
     checkpointing: Option<RequestId>,
     is_primary: bool,
-    /// If this member becomes leader before this time, the TTLs of leases restart only then.
-    earliest_ttl_restart: Moment,
     /// The member's own applied requests and their durations, until the caller takes them.
     done: Vec<(Operation, Duration)>,
 }
@@ -130,7 +122,6 @@ impl OwnProposals {
             revoked: Moment::default(),
             checkpointing: None,
             is_primary: false,
-            earliest_ttl_restart: Moment::default(),
             done: Vec::new(),
         }
     }
@@ -200,14 +191,14 @@ impl OwnProposals {
     pub(crate) fn due(
         &mut self,
         now: Moment,
-        leadership: Leadership,
+        raft: &Raft,
         has_client_proposals: bool,
-        members: &dyn Fn() -> Vec<MemberId>,
+        leases: &mut Leases,
         state: &dyn State,
         proposals: &mut Vec<(RequestId, Bytes)>,
     ) {
-        self.follow_leadership(now, leadership.leads, state);
-        if leadership.has_leader && self.publishing.is_due(now) {
+        let members = || raft.tracker().members().map(|(id, _)| id).collect::<Vec<_>>();
+        if raft.status().leader != MemberId::NONE && self.publishing.is_due(now) {
             let (id, data) = self.publication();
             self.publishing.note_proposal(id, now, now + self.own.timeout);
             proposals.push((id, data));
@@ -228,20 +219,22 @@ impl OwnProposals {
         }
         self.collect_expired(now, state);
         if has_client_proposals || now >= self.revoked + REVOKE_WAIT {
-            self.revoke_expired(now, state, proposals);
+            let mut is_due = |id| state.has_expired(id, now) && !leases.is_revoked(raft, id);
+            self.revoke_expired(now, state, &mut is_due, proposals);
         }
         if self.checkpointing.is_none() && state.has_lease_checkpoints(now) {
             self.checkpoint_leases(now, state, proposals);
         }
     }
 
-    /// Makes the TTLs of leases restart no earlier than `until`, should this member become leader.
-    pub(crate) fn delay_ttl_restart(&mut self, until: Moment) {
-        self.earliest_ttl_restart = until;
-    }
-
-    /// Starts or stops the expiry and renewal of leases.
-    pub(crate) fn follow_leadership(&mut self, now: Moment, leads: bool, state: &dyn State) {
+    /// Starts or stops the expiry and renewal of leases. A new leader adds `grace` to each lease.
+    pub(crate) fn follow_leadership(
+        &mut self,
+        now: Moment,
+        leads: bool,
+        grace: Duration,
+        state: &dyn State,
+    ) {
         if leads == self.is_primary {
             return;
         }
@@ -251,7 +244,7 @@ impl OwnProposals {
         (self.version, self.checkpointing) = (None, None);
         if leads {
             // Any member versions stored so far were requested before this member became leader.
-            state.promote(now, self.own.extend + self.earliest_ttl_restart.since(now));
+            state.promote(now, grace);
             (self.next_version, self.next_expiry) = (now, now + EXPIRY_INTERVAL);
         } else {
             self.member_versions = None;
@@ -318,6 +311,7 @@ impl OwnProposals {
         &mut self,
         now: Moment,
         state: &dyn State,
+        is_due: &mut dyn FnMut(LeaseId) -> bool,
         proposals: &mut Vec<(RequestId, Bytes)>,
     ) {
         self.revokes.retain(|_, until| *until > now);
@@ -328,6 +322,9 @@ impl OwnProposals {
             self.revoked = now;
         }
         for lease in self.expired.drain(..count).collect::<Vec<_>>() {
+            if !is_due(lease) && !is_on(Mutant::ExpireReusedId) {
+                continue;
+            }
             let (id, data) = self.request(|request| {
                 request.lease_revoke = Some(LeaseRevokeRequest { id: lease.0 });
                 // Propose as root: an expired lease must be revoked regardless of who may write its

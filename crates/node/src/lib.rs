@@ -19,35 +19,30 @@
 //! *Absent.* Clocks, threads, files and sockets. The time and all receipts arrive as inputs.
 
 mod commits;
-mod doubt;
 mod effect;
-mod handover;
 mod held;
 mod in_flight;
 mod input;
 pub mod join;
 mod leader;
+mod leadership;
+mod leases;
 pub mod node;
 mod pause;
-mod placement;
-mod priority;
 mod publication;
 mod reads;
 mod report;
 pub mod requests;
-mod stall;
 mod state;
-mod unsynced_leases;
 
 pub use commits::CommitPace;
 pub use effect::{ApplyEffect, CommitEffect, Completion, Effects, LogEffect, SendSnapshot};
 pub use input::{
-    ApplyReceipt, BOUND_PROPOSAL, Candidacy, CommitReceipt, Finder, Input, LogReceipt, Pending,
-    RoundTrips, Ticket, is_lent,
+    ApplyReceipt, BOUND_PROPOSAL, CommitReceipt, Finder, HealthReport, Input, LeaseRequest,
+    LogReceipt, Pending, Ticket, is_lent,
 };
 pub use leader::VERSIONS_INTERVAL;
+pub use leadership::{Cause, Priority};
 pub use node::{Node, NodeConfig, Started};
-pub use placement::Relocation;
-pub use priority::{Priority, PriorityTransfer};
 pub use report::{DroppedChange, Progress, RepairStep, Sent, Status};
 pub use state::State;

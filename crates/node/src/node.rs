@@ -18,6 +18,8 @@
 //! *Contract.* `server/etcdserver/raft.go` and `server.go` of etcd v3.7.
 
 mod forwarding;
+mod leases;
+mod log_queue;
 mod proposals;
 mod ready;
 mod receipts;
@@ -25,11 +27,10 @@ mod repair;
 mod shutdown;
 mod snapshots;
 mod status;
-mod stop_announcements;
 mod transfer;
 mod work;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,24 +41,21 @@ use proto::raftpb::{Message, MessageType};
 use raft::{Raft, Role};
 
 use crate::commits::{CommitPace, Commits};
-use crate::doubt::Doubt;
 use crate::effect::{Completion, Effects, LogEffect};
-use crate::handover::StopTransfer;
-use crate::held::{Forwarded, Held, Proposal};
-use crate::in_flight::InFlight;
+use crate::held::Proposal;
 use crate::input::{BOUND_PROPOSAL, CommitReceipt, Finder, Input, Ticket};
 use crate::leader::{OwnConfig, OwnProposals};
+use crate::leadership::{Leadership, Priority};
+use crate::leases::Leases;
 use crate::pause::Pause;
-use crate::placement::Placement;
-use crate::priority::{NEVER_DELAY_TIMEOUTS, Priorities, Priority};
 use crate::reads::{Reads, Rounds};
-use crate::report::{DroppedChange, RepairStep};
+use crate::report::RepairStep;
 use crate::requests::Rejected;
-use crate::stall::Stall;
 use crate::state::State;
-use crate::unsynced_leases::UnsyncedLeases;
-use transfer::{RequestedTransfer, TransferElection};
-use work::{Applying, Install, Logging, Postponed, Repair, Shutdown};
+use log_queue::LogQueue;
+use proposals::Proposals;
+use snapshots::Snapshots;
+use work::{Applying, Logging, Repair, Shutdown};
 
 /// How long a removed member keeps running, so that the others receive the removal (`stopWithDelay`
 /// in etcd).
@@ -75,6 +73,14 @@ const INFLIGHT_MESSAGES_MAX: usize = 512;
 /// For how many ticks after the start of an election [`crate::Status::is_electing`] stays set.
 const ELECTING_TICKS: u32 = 3;
 
+/// The election timeouts that a member with [`Priority::Never`] waits in addition to its own
+/// timeout. The other members get time for an election, and for another one after a split vote.
+const NEVER_DELAY_TIMEOUTS: u32 = 2;
+
+/// The election timeouts for which the target of a transfer waits for votes. It has no rival, and
+/// on a slow disk a vote can be queued behind the sync before a database commit.
+const TRANSFER_VOTE_TIMEOUTS: u32 = 3;
+
 /// The parameters of a node.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
@@ -88,7 +94,7 @@ pub struct NodeConfig {
     pub election_ticks: u32,
     /// Whether candidates hold a pre-vote before an election.
     pub pre_vote: bool,
-    /// Whether a leader with a stalled disk or slow links transfers leadership automatically.
+    /// Whether a leader with a stalled disk or bad links transfers leadership automatically.
     pub hands_over: bool,
     /// Applied entries between two snapshots on disk.
     pub snapshot_count: u64,
@@ -128,28 +134,9 @@ pub struct Node {
     now: Moment,
     next_tick: Moment,
     next_purge: Moment,
-    logging: VecDeque<Logging>,
-    /// The number of receipts and progress reports from the log worker so far.
-    logged: u64,
-    stall: Stall,
-    placement: Placement,
-    priorities: Priorities,
-    /// The largest commit index in hard states that the log worker has written.
-    written_commit: LogIndex,
-    /// The largest commit index that is durable. `synced_commit <= written_commit`.
-    synced_commit: LogIndex,
-    /// Whether a sync of the log, requested for a database commit or a repair, is in progress.
-    syncing: bool,
+    log: LogQueue,
     applying: VecDeque<Applying>,
-    /// The next snapshot to be installed.
-    install: Option<Install>,
-    /// The index of the snapshot that the apply worker is installing.
-    installing: Option<LogIndex>,
-    /// The index up to which the log is released once the current installation is done.
-    release_at: Option<LogIndex>,
-    /// The index of the newest snapshot that replaced raft's log. Its configuration is in force,
-    /// although earlier entries may still be in the apply worker's queue.
-    restored: LogIndex,
+    snapshots: Snapshots,
     /// The commit index at the last configuration change. A removed member may have acknowledged
     /// writes up to this index to its clients.
     changed_at: LogIndex,
@@ -157,30 +144,10 @@ pub struct Node {
     unapplied: (usize, LogIndex),
     /// The size of the proposals that this leader has not given to the log worker yet.
     proposed_bytes: usize,
-    /// The applied index at the last compaction of the in-memory log.
-    compacted_at: LogIndex,
-    /// The recipients of snapshots: `None` while the transfer runs, and after a successful transfer
-    /// the time until which the log is retained for that member.
-    sending: BTreeMap<MemberId, Option<Moment>>,
     pause: Pause,
-    doubt: Doubt,
-    unsynced_leases: UnsyncedLeases,
-    /// Proposals of this member's clients that wait for a leader.
-    held: Held,
-    /// Proposals of other members that wait for a leader.
-    forwarded: Forwarded,
-    /// Proposals of other members that wait until the leader is confirmed; see [`Pause`].
-    forwarded_unconfirmed: Forwarded,
-    in_flight: InFlight,
-    /// The latest term whose leader has announced that it accepts bound proposals.
-    binding_term: Term,
-    /// Membership changes that wait until an earlier change is applied.
-    changes: VecDeque<Postponed>,
-    /// The last forwarded membership change that was dropped, until the caller takes it.
-    dropped_change: Option<DroppedChange>,
-    requested_transfer: Option<RequestedTransfer>,
-    stop_transfer: Option<StopTransfer>,
-    transfer_election: TransferElection,
+    proposals: Proposals,
+    leases: Leases,
+    leadership: Leadership,
     repair: Option<Repair>,
     /// When the last repair finished.
     repaired_at: Option<Moment>,
@@ -193,16 +160,6 @@ pub struct Node {
     leader_term: Term,
     /// Set if an election has ended the term of a known leader; see [`crate::Status::is_electing`].
     electing_until: Option<Moment>,
-    /// When this member last became leader.
-    elected: Option<Moment>,
-    /// Whether this member is the last leader that it knows of.
-    led_last: bool,
-    /// When this member last learned that another member leads in its place.
-    succeeded: Option<Moment>,
-    /// The members that may take over as leader, best first. Empty until this member stops.
-    successors: Vec<MemberId>,
-    /// The members that have announced a stop. This member adds itself when its own stop begins.
-    about_to_stop: BTreeSet<MemberId>,
     /// When this member was removed from the cluster. Cleared once the removal is reported.
     removed: Option<Moment>,
     shutdown: Shutdown,
@@ -245,7 +202,6 @@ impl Node {
             server_version: config.server_version,
             ids: Arc::clone(&ids),
             timeout: request_timeout(election),
-            extend: election,
         };
         let mut node = Self {
             commits: Commits::new(database, snapshot, config.snapshot_count, config.commit_pace),
@@ -259,35 +215,18 @@ impl Node {
             now,
             next_tick: now + config.heartbeat,
             next_purge: now + PURGE_INTERVAL,
-            logging: VecDeque::new(),
-            logged: 0,
-            pause: Pause::new(ids, config.heartbeat, election),
-            stall: Stall::new(config.heartbeat, config.election_ticks),
-            placement: Placement::new(election, now),
-            priorities: Priorities::new(election),
-            written_commit: synced_commit,
-            synced_commit,
-            syncing: false,
+            log: LogQueue { written_commit: synced_commit, synced_commit, ..LogQueue::default() },
             applying: VecDeque::new(),
-            install: None,
-            installing: None,
-            release_at: None,
-            restored: snapshot,
+            snapshots: Snapshots {
+                restored: snapshot,
+                compacted_at: snapshot,
+                ..Snapshots::default()
+            },
             changed_at: snapshot,
-            compacted_at: snapshot,
-            sending: BTreeMap::new(),
-            doubt: Doubt::default(),
-            unsynced_leases: UnsyncedLeases::default(),
-            held: Held::default(),
-            forwarded: Forwarded::default(),
-            forwarded_unconfirmed: Forwarded::default(),
-            in_flight: InFlight::default(),
-            binding_term: Term::default(),
-            changes: VecDeque::new(),
-            dropped_change: None,
-            requested_transfer: None,
-            stop_transfer: None,
-            transfer_election: TransferElection::default(),
+            pause: Pause::new(ids, election),
+            proposals: Proposals::default(),
+            leases: Leases::default(),
+            leadership: Leadership::new(&config),
             repair: None,
             repaired_at: None,
             repair_steps: VecDeque::new(),
@@ -295,11 +234,6 @@ impl Node {
             suspected_leader: None,
             leader_term: Term::default(),
             electing_until: None,
-            elected: None,
-            led_last: false,
-            succeeded: None,
-            successors: Vec::new(),
-            about_to_stop: BTreeSet::new(),
             removed: None,
             shutdown: Shutdown::None,
             completions: Vec::new(),
@@ -314,26 +248,22 @@ impl Node {
         Ok(node)
     }
 
-    /// Gives this member a priority other than the default.
+    /// Makes this member campaign late if its priority asks for that.
     #[must_use]
     pub fn with_priority(mut self, priority: Priority) -> Self {
         let timeouts = if priority == Priority::Never { NEVER_DELAY_TIMEOUTS } else { 0 };
         self.raft.delay_campaigns(self.config.election_ticks.saturating_mul(timeouts));
-        self.priorities.own = priority;
         self
     }
 
     /// The latest time at which the next [`Input::Tick`] must arrive.
     pub fn deadline(&self) -> Moment {
         let removed = self.removed.map(|since| since + REMOVED_INTERVAL);
-        // A stopping or damaged member makes no proposals of its own.
-        let is_idle = self.is_stopping() || self.is_damaged();
-        let own_proposals = self.own_proposals.deadline().filter(|_| !is_idle);
+        let own_proposals = self.own_proposals.deadline().filter(|_| self.proposes_own());
         let commits = self.commits.deadline();
         let reads = [self.reads.deadline(), self.rounds.deadline()];
-        let held = self.held.deadline();
-        let transfer = self.stop_transfer.as_ref().map(|it| it.until);
-        let others = [commits, own_proposals, held, transfer, self.shutdown.deadline(), removed];
+        let held = self.proposals.held.deadline();
+        let others = [commits, own_proposals, held, removed];
         others.into_iter().chain(reads).flatten().fold(self.next_tick, Moment::min)
     }
 
@@ -345,10 +275,12 @@ impl Node {
             Input::Tick { now } => self.tick(now),
             Input::Propose { id, data } => self.propose(id, Proposal::Request(data)),
             Input::ProposeConfChange { id, change } => {
+                self.leave_before(&change);
                 self.propose(id, Proposal::Change(Box::new(change)));
             }
             Input::Withdraw { id } => self.withdraw(id),
             Input::ReadIndex { ticket } => self.read_index(ticket),
+            Input::Lease { id, request, ticket } => self.request_lease(id, request, ticket),
             Input::CommitDatabase { ticket } => {
                 if self.shutdown == Shutdown::Stopped || !self.commits.want(ticket) {
                     self.completions.push(Completion::TicketRefused(ticket, self.refusal()));
@@ -358,11 +290,13 @@ impl Node {
                 let progress = self.progress();
                 self.completions.push(Completion::Progress(ticket, progress));
             }
-            Input::TransferLeader { to, ticket } => self.transfer_leader(to, ticket),
-            Input::HandOver { voters, ticket } => self.hand_over_before_stop(voters, ticket),
+            Input::TransferLeader { to, ticket } => match self.transfer_leader(to) {
+                Ok(()) => self.completions.push(Completion::TransferStarted(ticket)),
+                Err(reason) => self.completions.push(Completion::TicketRefused(ticket, reason)),
+            },
+            Input::HandOver { ticket } => self.stop(Shutdown::Announced(ticket)),
             Input::Message(message) => self.step(*message),
             Input::Unreachable { member } => {
-                self.priorities.note_unreachable(member);
                 self.raft.report_unreachable(member);
                 if member == self.raft.status().leader {
                     self.own_proposals.note_leader_unreachable();
@@ -370,33 +304,24 @@ impl Node {
             }
             Input::Refused { member } => {
                 self.suspect(member);
-                self.replace_successor(member);
+                self.leadership.note_gone(member);
             }
             Input::SnapshotSent { member, ok } => self.snapshot_sent(member, ok),
             Input::SnapshotReceived { message } => self.snapshot_received(*message),
             Input::MemberVersions { versions } => self.own_proposals.note_versions(versions),
-            // Nothing to do here: the next `take_effects` proposes the checkpoints that are due.
-            Input::LeasesRenewed => {}
-            Input::RoundTrips(reports) => {
-                if self.config.hands_over && self.leads() && self.shutdown == Shutdown::None {
-                    self.placement.judge(&mut self.raft, &reports, &self.priorities, self.now);
-                }
-            }
-            Input::Candidacies(reports) => {
-                self.priorities.note_reports(&self.raft, &reports, self.now);
-            }
+            Input::Health(report) => self.leadership.note_report(report, self.now),
             Input::Connected => self.speed_up_election(),
             Input::Logged(receipt) => self.logged(receipt),
-            Input::LogProgress => self.logged += 1,
+            Input::LogProgress => self.log.silent_ticks = 0,
             Input::Applied(receipt) => self.applied(receipt),
             Input::Committed(CommitReceipt { upto, snapshot }) => {
                 if self.commits.committed(upto, snapshot, &mut self.effects) {
-                    self.logging.push_back(Logging::Snapshot(None));
+                    self.log.writes.push_back(Logging::Snapshot(None));
                 }
             }
             Input::Damaged { by, what } => self.damaged(by, what),
             Input::LentComing(is_arriving) => self.set_lent_arriving(is_arriving),
-            Input::Stop { connected } => self.stop(&connected),
+            Input::Stop => self.stop(Shutdown::HandingOver),
         }
     }
 
@@ -407,34 +332,27 @@ impl Node {
     fn tick(&mut self, now: Moment) {
         self.now = self.now.max(now);
         self.pause.tick(&mut self.raft, self.next_tick, self.now);
-        if self.pause.restarts_ttls(&self.raft, self.next_tick, self.now) {
-            // Demote the lessor. `propose_own` promotes it again, which restarts the TTLs.
-            self.own_proposals.follow_leadership(self.now, false, &*self.state);
-            self.doubt.await_earlier_entries(&self.raft);
-        }
         if self.now >= self.next_tick {
             // Skip the ticks that a paused process missed. Time counts towards an election only
             // while this member was able to receive the leader's messages.
             self.next_tick = self.now + self.config.heartbeat;
             self.tick_raft();
-            self.in_flight.expire(self.now);
+            self.proposals.in_flight.expire(self.now);
+            self.leases.expire(self.now, &mut self.completions);
         }
         if self.now >= self.next_purge {
             self.next_purge = self.now + PURGE_INTERVAL;
             self.effects.log.push(LogEffect::Purge(self.commits.snapshot()));
         }
         let now = self.now;
-        self.held.expire(now, &mut self.completions);
+        self.proposals.held.expire(now, &mut self.completions);
         self.reads.expire(now, &mut self.completions);
-        if self.is_damaged() || self.stall.duration() >= request_timeout(self.election()) {
+        if self.is_damaged() || self.stall() >= request_timeout(self.election()) {
             self.reads.expire_confirmed(now, &mut self.completions);
         }
-        self.sending.retain(|_, until| until.is_none_or(|until| until > now));
+        self.snapshots.sending.retain(|_, until| until.is_none_or(|until| until > now));
         if self.removed.take_if(|since| now >= *since + REMOVED_INTERVAL).is_some() {
             self.completions.push(Completion::Removed);
-        }
-        if self.shutdown.deadline().is_some_and(|until| until <= now) {
-            self.drain();
         }
     }
 
@@ -442,41 +360,23 @@ impl Node {
         if matches!(self.shutdown, Shutdown::Draining | Shutdown::Stopped) {
             return;
         }
-        self.stall.tick(self.logged, !self.logging.is_empty());
-        self.doubt.tick(&self.raft, self.stall.ticks());
-        self.delay_transfer_timeout();
-        if self.raft.status().role == Role::Leader {
-            self.priorities.check_health(&self.raft, self.now);
-        }
-        if self.config.hands_over {
-            let (placement, priorities) = (&self.placement, &self.priorities);
-            let is_urgent = self.unsynced_leases.blocks_renewals(&self.raft);
-            self.stall.hand_over_if_stalled(
-                &mut self.raft,
-                placement,
-                priorities,
-                is_urgent,
-                self.now,
-            );
-        }
-        if self.leads() && self.shutdown == Shutdown::None {
-            self.priorities.hand_over_if_outranked(&mut self.raft, self.now);
-        }
+        self.log.tick();
+        let (is_damaged, stall) = (self.is_damaged(), self.stall());
+        self.leadership.tick(&mut self.raft, is_damaged, stall, self.now);
         // Vote requests and votes are sent only after a log write. As in etcd, that time does not
         // count towards the election timeout. Otherwise slow disks would make each election time
         // out before its votes arrive.
-        let is_voting = self.raft.status().leader == MemberId::NONE && !self.logging.is_empty();
-        let awaits_votes = self.tick_transfer_election();
-        if is_voting || awaits_votes || self.is_blocked_by_log() {
+        let is_voting = self.raft.status().leader == MemberId::NONE && !self.log.writes.is_empty();
+        if is_voting || self.log.blocks_raft() {
             self.raft.tick_while_writing();
         } else {
             self.raft.tick();
         }
     }
 
-    /// Whether etcd's raft loop would have waited for the log during the whole tick.
-    fn is_blocked_by_log(&self) -> bool {
-        self.stall.is_waiting(self.logged) && self.logging.iter().any(Logging::blocks_raft)
+    /// How long the current log write has been outstanding.
+    fn stall(&self) -> Duration {
+        self.config.heartbeat * self.log.stalled_ticks()
     }
 
     /// Tells raft that the process of `member` seems to be gone.
@@ -484,9 +384,6 @@ impl Node {
         let may_lead = !self.is_stopping() && !self.is_damaged();
         if !self.ignores_peers() && self.raft.suspect(member, may_lead) {
             self.suspected_leader = Some(member);
-            // An ordinary election starts within two election timeouts. An earlier one must not
-            // shorten the time that the dead leader's clients have to renew their leases.
-            self.own_proposals.delay_ttl_restart(self.now + 2 * self.election());
         }
     }
 
@@ -523,29 +420,16 @@ impl Node {
             match message.r#type() {
                 MessageType::MsgProp | BOUND_PROPOSAL => return self.step_proposals(message),
                 MessageType::MsgApp | MessageType::MsgHeartbeat => self.note_announcement(&message),
-                MessageType::MsgAppResp if !message.reject() => {
-                    let (from, index) = (MemberId(message.from()), LogIndex(message.index()));
-                    self.placement.acknowledged(from, index, self.now);
-                    self.priorities.note_message(from, self.now);
-                }
-                MessageType::MsgTimeoutNow => {
-                    if self.try_decline_transfer(&message) {
-                        return;
-                    }
-                    self.note_transfer_election();
-                    self.placement.start_cooldown(self.now);
-                    self.stall.back_off(self.now);
-                    self.priorities.note_transfer(&self.raft, &message, self.now);
-                }
-                MessageType::MsgHeartbeatResp => {
-                    self.note_stop_announcement(&message);
-                    self.doubt.note_response(MemberId(message.from()));
-                    self.priorities.note_message(MemberId(message.from()), self.now);
-                }
                 _ => {}
             }
-            // A rejected message is dropped, as if the network had lost it.
-            let _dropped = self.raft.step(message);
+            let is_transfer = message.r#type() == MessageType::MsgTimeoutNow;
+            if self.leadership.admit(&self.raft, &message, self.now) {
+                // A rejected message is dropped, as if the network had lost it.
+                let _dropped = self.raft.step(message);
+            }
+            if is_transfer && self.raft.status().role == Role::Candidate {
+                self.raft.set_election_timeout(self.config.election_ticks * TRANSFER_VOTE_TIMEOUTS);
+            }
         }
     }
 
@@ -557,6 +441,9 @@ impl Node {
         // requested, confirmed and released within one call.
         self.campaign_alone();
         self.follow_leader();
+        self.leadership.advance(&mut self.raft, self.now);
+        self.advance_stop();
+        self.advance_leases();
         self.release_held();
         self.release_changes();
         self.propose_own();
@@ -571,7 +458,9 @@ impl Node {
         self.advance_repair();
         self.advance_install();
         self.hand_out_entries();
-        self.unsynced_leases.advance(&self.raft, &*self.state);
+        if self.manages_leases() {
+            self.leases.answer(&self.raft, self.state.lessor(), self.now, &mut self.completions);
+        }
         self.advance_commits();
         self.reads.release(self.raft.log().applied(), &mut self.completions);
         self.finish_stopping();
@@ -607,11 +496,6 @@ impl Node {
         let has_leader = status.leader != MemberId::NONE;
         if status.leader != self.leader {
             self.leader = status.leader;
-            if self.leader == self.config.member {
-                (self.elected, self.led_last) = (Some(self.now), true);
-            } else if has_leader && std::mem::take(&mut self.led_last) {
-                self.succeeded = Some(self.now);
-            }
             let is_electing = !has_leader && status.term > self.leader_term;
             let until = self.now + self.config.heartbeat * ELECTING_TICKS;
             self.electing_until = is_electing.then_some(until);
@@ -620,20 +504,13 @@ impl Node {
             }
             self.pause.leader_changed(&mut self.raft, self.now);
             self.reads.leader_changed();
-            self.placement.leader_changed();
-            self.priorities.leader_changed();
         }
         if has_leader {
             self.leader_term = status.term;
         }
-        self.finish_stop_transfer();
-        if status.role == Role::Leader {
-            return;
-        }
-        // Only a leader sends snapshots.
-        self.abandon_snapshots();
-        if matches!(self.shutdown, Shutdown::HandingOver(_)) && has_leader {
-            self.linger();
+        if status.role != Role::Leader {
+            // Only a leader sends snapshots.
+            self.abandon_snapshots();
         }
     }
 }

@@ -6,20 +6,17 @@
 //! round trip, so the member requests one.
 //!
 //! *Invariants.* These restrictions end when that read index arrives or the leader changes:
-//! 1. After a pause of [`UNCONFIRMED_TICKS`], a leader needs a read index for lease requests.
-//! 2. After a pause of an election timeout, any member holds proposals, for at most another
+//! 1. After a pause of an election timeout, any member holds proposals, for at most another
 //!    election timeout.
-//! 3. A follower that finds a leader after an election timeout without one holds proposals, for at
+//! 2. A follower that finds a leader after an election timeout without one holds proposals, for at
 //!    most [`RECONNECT_WAIT_MAX`].
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{MemberId, Moment, RequestIds, Term};
+use base::{MemberId, Moment, RequestIds};
 use bytes::Bytes;
 use raft::{Raft, Role};
-
-use crate::doubt::UNCONFIRMED_TICKS;
 
 /// How long proposals wait for a working connection to a leader that was found again. A dead stream
 /// is replaced within about two seconds of the end of a partition (decision 076).
@@ -28,36 +25,18 @@ const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The restrictions that apply until the leader is confirmed.
 pub(crate) struct Pause {
     ids: Arc<RequestIds>,
-    heartbeat: Duration,
     election: Duration,
     /// The contexts of the read requests that count as a confirmation: at most one for each tick
     /// in which proposals were held.
     contexts: Vec<[u8; 8]>,
-    restricts_leases: bool,
     proposals_until: Option<Moment>,
     /// When this member lost its leader, if it has none now.
     leaderless_since: Option<Moment>,
-    /// The last term in which a pause has restarted the TTLs.
-    ttls_restarted_in: Option<Term>,
 }
 
 impl Pause {
-    pub(crate) fn new(ids: Arc<RequestIds>, heartbeat: Duration, election: Duration) -> Self {
-        Self {
-            ids,
-            heartbeat,
-            election,
-            contexts: Vec::new(),
-            restricts_leases: false,
-            proposals_until: None,
-            leaderless_since: None,
-            ttls_restarted_in: None,
-        }
-    }
-
-    /// Whether lease requests must confirm the leadership first.
-    pub(crate) fn restricts_leases(&self) -> bool {
-        self.restricts_leases
+    pub(crate) fn new(ids: Arc<RequestIds>, election: Duration) -> Self {
+        Self { ids, election, contexts: Vec::new(), proposals_until: None, leaderless_since: None }
     }
 
     /// Whether proposals must wait.
@@ -71,32 +50,14 @@ impl Pause {
         if now < due || raft.is_sole_voter() {
             return;
         }
-        let leads = raft.status().role == Role::Leader;
-        let affects_proposals = now >= due + self.election;
-        let affects_leases = leads && now >= due + self.heartbeat * (UNCONFIRMED_TICKS - 1);
-        if affects_proposals {
+        if now >= due + self.election {
             self.proposals_until = Some(now + self.election);
-        }
-        self.restricts_leases |= affects_leases;
-        if affects_proposals || affects_leases {
             self.contexts.clear();
             self.request_read(raft);
-        } else if self.holds_proposals() && !leads {
+        } else if self.holds_proposals() && !raft.is_leader() {
             // The earlier requests may have gone into a dead stream.
             self.request_read(raft);
         }
-    }
-
-    /// Whether this leader must restart all TTLs, because the tick that was `due` is two election
-    /// timeouts late. Running followers would have elected a new leader by then (decision 044).
-    /// It does so once per term, or repeated pauses would keep abandoned leases alive for ever.
-    pub(crate) fn restarts_ttls(&mut self, raft: &Raft, due: Moment, now: Moment) -> bool {
-        if now < due + 2 * self.election || raft.is_sole_voter() {
-            return false;
-        }
-        let status = raft.status();
-        status.role == Role::Leader
-            && self.ttls_restarted_in.replace(status.term) != Some(status.term)
     }
 
     /// Notes that a quorum has confirmed the read index with this context.
@@ -121,7 +82,7 @@ impl Pause {
     }
 
     fn end(&mut self) {
-        (self.restricts_leases, self.proposals_until) = (false, None);
+        self.proposals_until = None;
         self.contexts.clear();
     }
 

@@ -1,11 +1,7 @@
 //! The types in which a node reports its status and its events to the rest of the member.
 
-use std::time::Duration;
-
 use base::{LogIndex, MemberId, Term, limits};
 use raft::{ProgressState, Role};
-
-use crate::doubt::UNCONFIRMED_TICKS;
 
 /// The status of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,8 +18,6 @@ pub struct Status {
     pub transferee: MemberId,
     /// The raft commit index.
     pub committed: LogIndex,
-    /// The last committed entry that this member has synced, and can therefore apply.
-    pub applicable: LogIndex,
     /// The index of the last applied entry.
     pub applied: LogIndex,
     /// The index of the last entry in the database.
@@ -38,9 +32,6 @@ pub struct Status {
     /// Whether an election to replace a known leader has just begun. Requests that require a leader
     /// then wait for its result, instead of failing.
     pub is_electing: bool,
-    /// Whether this leader has just been paused, or waits for its disk and hears no quorum. It may
-    /// then have been replaced, so lease requests need a read index.
-    pub is_unconfirmed: bool,
     /// Whether this member has announced its stop.
     pub is_about_to_stop: bool,
 }
@@ -50,17 +41,6 @@ impl Status {
     pub fn can_lead(&self) -> bool {
         let backlog = self.committed.0.saturating_sub(self.applied.0);
         !self.is_damaged && !self.is_about_to_stop && backlog <= limits::APPLY_BACKLOG_MAX
-    }
-
-    /// Whether this member knows that another member leads.
-    pub fn follows_leader(&self) -> bool {
-        self.role != Role::Leader && self.leader != MemberId::NONE
-    }
-
-    /// Whether this leader may have missed an election. `since_tick` is the time since the node
-    /// last ran, which reveals a pause that the node has not noticed yet.
-    pub fn may_be_replaced(&self, since_tick: Duration, heartbeat: Duration) -> bool {
-        self.is_unconfirmed || since_tick >= heartbeat * UNCONFIRMED_TICKS
     }
 }
 

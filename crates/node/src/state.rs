@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{LeaseId, LogIndex, Moment};
-use store::lease::Expired;
+use base::{LeaseId, Moment};
+use store::lease::{Expired, Lessor};
 
 /// The state from which a leader derives its own proposals. The methods read applied state, and
 /// change nothing that is replicated.
@@ -25,10 +25,10 @@ pub trait State: Send {
     fn promote(&self, now: Moment, extend: Duration);
     /// Stops tracking lease expiry, because this member is no longer the leader.
     fn demote(&self);
-    /// Notes that the committed entry at `index` revokes a lease, and cannot be applied yet.
-    fn begin_revocation(&self, lease: LeaseId, index: LogIndex);
-    /// Notes that this entry has been applied.
-    fn end_revocation(&self, lease: LeaseId, index: LogIndex);
+    /// Whether the lease exists and has expired.
+    fn has_expired(&self, lease: LeaseId, now: Moment) -> bool;
+    /// The leases, for renewals and TTL queries.
+    fn lessor(&self) -> &Lessor;
 }
 
 impl State for Arc<store::Shared> {
@@ -65,11 +65,11 @@ impl State for Arc<store::Shared> {
         self.lessor().demote();
     }
 
-    fn begin_revocation(&self, lease: LeaseId, index: LogIndex) {
-        self.lessor().begin_revocation(lease, index);
+    fn has_expired(&self, lease: LeaseId, now: Moment) -> bool {
+        self.lessor().has_expired(lease, now)
     }
 
-    fn end_revocation(&self, lease: LeaseId, index: LogIndex) {
-        self.lessor().end_revocation(lease, index);
+    fn lessor(&self) -> &Lessor {
+        store::Shared::lessor(self)
     }
 }

@@ -117,7 +117,7 @@ pub(crate) const SNAPSHOT_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the receiver may take to save a snapshot after it has received all of it.
 pub const SNAPSHOT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// How often a member is probed. It is below [`CONNECTION_TIMEOUT`], to keep the connection open.
+/// How often each of a member's two probers runs, as in etcd.
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 
 /// How long a probe may take.
@@ -149,6 +149,5 @@ pub const RESPONSE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 const _: () = {
     assert!(LINK_HEARTBEAT_INTERVAL.as_millis() * 2 < CONNECTION_TIMEOUT.as_millis());
     assert!(IDLE_MAX.as_millis() < CONNECTION_TIMEOUT.as_millis());
-    assert!(PROBE_INTERVAL.as_millis() < IDLE_MAX.as_millis());
     assert!(SNAPSHOT_MESSAGE_BYTES_MAX <= MESSAGE_BYTES_MAX);
 };

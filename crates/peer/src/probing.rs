@@ -1,6 +1,8 @@
 //! Probes each member every few seconds. Failures and clock differences are logged, and the
 //! round-trip times help a leader decide whether another member should lead.
 //!
+//! Each probe opens a connection, because forwarded lease requests need new connections too.
+//!
 //! *Contract.* `probing_status.go` in `server/etcdserver/api/rafthttp` of etcd v3.7, and
 //! github.com/xiang90/probing.
 
@@ -11,7 +13,7 @@ use base::time::{self, Timestamp};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::call::{Call, CallError, FullResponse, IdleConnection};
+use crate::call::{Call, CallError, FullResponse};
 use crate::event::Event;
 use crate::limits;
 use crate::status::Link;
@@ -72,15 +74,17 @@ impl Prober {
     /// Probes until the task is aborted.
     pub(crate) async fn run(self) {
         let mut health = Health::default();
-        let mut idle = IdleConnection::default();
-        let mut probe_at = Instant::now() + limits::PROBE_INTERVAL;
+        // The two probers of a member take turns.
+        let mut probe_at = Instant::now() + limits::PROBE_INTERVAL / 2 * (self.route as u32 + 1);
         let mut report_at = Instant::now() + limits::PROBE_REPORT_INTERVAL_FAILING;
         loop {
             sleep_until(probe_at.min(report_at)).await;
             let now = Instant::now();
             if now >= probe_at {
-                self.probe(&mut health, &mut idle).await;
-                probe_at = now + limits::PROBE_INTERVAL;
+                self.probe(&mut health).await;
+                while probe_at <= Instant::now() {
+                    probe_at += limits::PROBE_INTERVAL;
+                }
             }
             if Instant::now() >= report_at {
                 report_at = Instant::now() + self.report(&health);
@@ -88,33 +92,28 @@ impl Prober {
         }
     }
 
-    async fn probe(&self, health: &mut Health, idle: &mut IdleConnection) {
-        let took = self.exchange(health, idle).await;
-        self.link.counters.newest.lock()[self.route as usize] = took;
+    async fn probe(&self, health: &mut Health) {
+        let took = self.exchange(health).await;
+        *self.link.counters.newest.lock() = took.map(|took| (took, Instant::now().into_std()));
     }
 
     /// Sends one probe and updates `health`. Returns the round-trip time if the probe succeeded.
-    async fn exchange(&self, health: &mut Health, idle: &mut IdleConnection) -> Option<Duration> {
+    async fn exchange(&self, health: &mut Health) -> Option<Duration> {
         let Some(url) = self.link.picker.pick() else {
             health.fail("member has no address that can be dialed".to_owned());
             return None;
         };
-        let started = Instant::now();
         let exchange = async {
-            let mut connection = match idle.take(&url) {
-                Some(connection) => connection,
-                None => self.link.core.caller.connect(&url).await?,
-            };
+            let mut connection = self.link.core.caller.connect(&url).await?;
+            let started = Instant::now();
             let response =
                 connection.request(Call::get(PATH), limits::ERROR_BODY_BYTES_MAX).await?;
-            idle.put(connection, &url);
-            Ok::<_, CallError>(response)
+            Ok::<_, CallError>((response, started.elapsed()))
         };
         let within = limits::PROBE_TIMEOUT;
         match timeout(within, exchange).await.unwrap_or(Err(CallError::Timeout(within))) {
-            Ok(response) => match read(&response) {
+            Ok((response, took)) => match read(&response) {
                 Ok(theirs) => {
-                    let took = started.elapsed();
                     self.link.counters.latency.lock().observe(took);
                     health.record(took, SystemTime::now(), theirs);
                     return Some(took);

@@ -43,8 +43,8 @@ pub(crate) struct Counters {
     pub(crate) snapshot_receipts: Mutex<Histogram<10>>,
     pub(crate) round_trips: Mutex<Histogram<16>>,
     pub(crate) latency: Mutex<Latency>,
-    /// The newest round trip of each prober; `None` when it got no response.
-    pub(crate) newest: Mutex<[Option<Duration>; 2]>,
+    /// The round trip of the newest probe, and when it ended; `None` if it got no response.
+    pub(crate) newest: Mutex<Option<(Duration, Instant)>>,
 }
 
 /// Statistics of round-trip times, in milliseconds.
@@ -279,10 +279,10 @@ impl Link {
         }
     }
 
-    /// The member's current round-trip time: the shorter of the two probers' latest samples,
-    /// because one of them may include opening a connection.
+    /// The member's current round-trip time; `None` if the last probe has failed or is overdue.
     pub(crate) fn round_trip(&self) -> Option<Duration> {
-        self.counters.newest.lock().iter().flatten().min().copied()
+        let (took, at) = (*self.counters.newest.lock())?;
+        (at.elapsed() < crate::limits::PROBE_INTERVAL).then_some(took)
     }
 
     pub(crate) fn figures(&self) -> PeerFigures {

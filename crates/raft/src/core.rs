@@ -184,6 +184,11 @@ impl Raft {
         &self.tracker
     }
 
+    /// Whether this member has the leader's role.
+    pub fn is_leader(&self) -> bool {
+        self.role == Role::Leader
+    }
+
     /// Whether this member is the only voter.
     pub fn is_sole_voter(&self) -> bool {
         self.tracker.is_sole_voter(self.config.id)

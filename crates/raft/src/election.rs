@@ -20,7 +20,7 @@ impl Raft {
         if self.role == Role::Leader {
             self.leaderless_elapsed = 0;
             self.check_elapsed = self.check_elapsed.saturating_add(1);
-            self.tick_leader();
+            self.tick_leader(false);
         } else if self.is_promotable() && self.election_elapsed >= self.election_timeout {
             if self.is_campaign_delayed() {
                 // Like a candidate, stop forwarding requests to a leader that is probably gone.
@@ -36,11 +36,11 @@ impl Raft {
 
     /// Replaces [`Self::tick`] if a log write was outstanding during the entire tick. etcd skips
     /// such a tick, so it brings neither an election nor a leader's step-down closer. A leader
-    /// still sends heartbeats, and still notices that it does not hear a quorum.
+    /// still sends heartbeats, for as long as it hears a quorum.
     pub fn tick_while_writing(&mut self) {
         if self.role == Role::Leader {
             self.election_elapsed += 1;
-            self.tick_leader();
+            self.tick_leader(true);
         } else {
             self.probe_all();
         }
@@ -64,7 +64,7 @@ impl Raft {
             && self.leaderless_elapsed < self.election_timeout.saturating_add(self.campaign_delay)
     }
 
-    fn tick_leader(&mut self) {
+    fn tick_leader(&mut self, is_writing: bool) {
         if self.config.check_quorum && self.step_down_without_quorum() {
             return;
         }
@@ -76,7 +76,8 @@ impl Raft {
             }
         }
         self.tick_transfer();
-        if self.heartbeat_elapsed >= self.config.heartbeat_ticks {
+        let is_silent = is_writing && self.is_quorum_in_doubt;
+        if self.heartbeat_elapsed >= self.config.heartbeat_ticks && !is_silent {
             self.heartbeat_elapsed = 0;
             self.broadcast_heartbeat();
         }

@@ -25,15 +25,11 @@ impl Raft {
         self.transferee
     }
 
-    /// Lets the transfer in progress continue for at least `timeouts` election timeouts from now.
-    pub fn extend_transfer(&mut self, timeouts: u32) {
-        let ticks = self.config.election_ticks.saturating_mul(timeouts);
-        self.transfer_ticks_left = self.transfer_ticks_left.max(ticks);
-    }
-
-    /// Excludes the next tick from the timeout of the transfer in progress.
-    pub fn skip_transfer_tick(&mut self) {
-        self.transfer_ticks_left = self.transfer_ticks_left.saturating_add(1);
+    /// Like [`Self::transfer_leader`] on the leader, but without a timeout. The caller cancels the
+    /// transfer by naming the leader as the target.
+    pub fn transfer_leader_until_cancelled(&mut self, to: MemberId) {
+        self.transfer_leader(to);
+        self.transfer_ticks_left = u32::MAX;
     }
 
     /// Counts a tick, and aborts the transfer in progress if it has timed out.

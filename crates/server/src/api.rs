@@ -62,6 +62,8 @@ pub(crate) struct Api {
     pub(crate) lock_waiters: Semaphore,
     /// Each waiter holds a receiver until its key is kept or deleted. A stop waits for them.
     pub(crate) guarded_keys: tokio::sync::watch::Sender<()>,
+    /// Each keepalive stream holds a receiver. A stop waits for them.
+    pub(crate) keepalive_streams: tokio::sync::watch::Sender<()>,
     /// Limits the number of snapshots that are sent to clients at the same time.
     pub(crate) snapshots: Semaphore,
     /// The number of snapshot requests that wait for a permit or for memory.
@@ -115,6 +117,7 @@ impl Api {
             memory,
             backup,
             lock_waiters: Semaphore::new(LOCK_WAITERS_MAX),
+            keepalive_streams: tokio::sync::watch::Sender::new(()),
             guarded_keys: tokio::sync::watch::Sender::new(()),
             snapshots: Semaphore::new(SNAPSHOTS_SERVED_MAX),
             waiting_snapshots: Gauge::default(),

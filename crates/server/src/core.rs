@@ -42,7 +42,6 @@ pub(crate) struct Options {
     pub(crate) request_timeout: Duration,
     pub(crate) election_timeout: Duration,
     pub(crate) heartbeat: Duration,
-    pub(crate) fast_lease_keep_alive: bool,
     pub(crate) enable_grpc_gateway: bool,
     /// The settings of the web console, if it is enabled.
     pub(crate) console: Option<webapp::App>,
@@ -81,7 +80,6 @@ impl Options {
             }),
             enable_v2: config.enable_v2,
             are_calls_timed: config.times_calls(),
-            fast_lease_keep_alive: config.gate(Gate::FastLeaseKeepAlive),
             gates: Gate::ALL
                 .iter()
                 .map(|gate| (gate.name(), gate.stage(), config.gate(*gate)))

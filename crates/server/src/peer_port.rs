@@ -47,8 +47,9 @@ use crate::pipeline::Pipeline;
 /// The maximum size of a request's headers.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
-/// How long a lease request may occupy a connection slot that is reserved for raft.
-const RESERVED_SLOT_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long a lease request may occupy a connection slot that is reserved for raft. It needs a
+/// round trip to a quorum.
+const RESERVED_SLOT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The state that all peer connections share.
 pub(crate) struct PeerPort {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use telemetry::log;
 use tokio::sync::{mpsc, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::api::Api;
 use crate::core::Phase;
@@ -82,6 +82,7 @@ pub(crate) async fn run(phase: &watch::Sender<Phase>, connections: Connections, 
     phase.send_replace(Phase::Stopping);
     // Open requests get the same grace period as in etcd, which includes the later phases.
     let drain_max = member.request_timeout().saturating_sub(LATE_WIND_DOWN_MAX + ABORT_TIME);
+    let drain_until = Instant::now() + drain_max;
     let drain = async {
         let _stalled = timeout(drain_max.saturating_sub(MOVE_TIME), http1_drained.recv()).await;
         phase.send_replace(Phase::Draining);
@@ -90,6 +91,17 @@ pub(crate) async fn run(phase: &watch::Sender<Phase>, connections: Connections, 
     // Transfer leadership concurrently, so that the cluster need not wait for this member's
     // clients.
     let (drained, ()) = tokio::join!(timeout(drain_max, drain), member.hand_over());
+
+    // A load balancer needs seconds to notice the closed port. A client that reconnected sooner
+    // would be sent here again, and could lose its leases. With one member there is no other choice.
+    if api.store.members().len() > 1 {
+        tokio::select! {
+            () = api.keepalive_streams.closed() => {}
+            () = sleep_until(drain_until) => {}
+            () = member.removed() => {}
+            _ = all_closed.recv() => {}
+        }
+    }
 
     phase.send_replace(Phase::WindingDown);
     let wind_down_max = if drained.is_ok() { WIND_DOWN_MAX } else { LATE_WIND_DOWN_MAX };

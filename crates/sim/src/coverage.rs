@@ -143,6 +143,8 @@ marks! {
     Refused => "calls refused",
     /// A majority made progress without the others.
     MajorityAlone => "majorities that progressed without the minority",
+    /// All voters served although some links between them were broken.
+    PartitionBridged => "partial partitions in which all voters served",
     /// An empty machine decided to take a founder's ID.
     Founded => "members that founded a cluster",
     /// An empty machine became a learner.

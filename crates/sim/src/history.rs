@@ -108,7 +108,7 @@ pub struct Stream {
     pub complete_to: Option<Revision>,
 }
 
-/// One answered keepalive.
+/// One answered keepalive or TTL query.
 #[derive(Debug, Clone, Copy)]
 pub struct KeepAlive {
     /// The client that sent the keepalive.
@@ -123,9 +123,8 @@ pub struct KeepAlive {
     pub returned: Moment,
     /// The TTL in the response, in seconds; 0 if the lease was not found.
     pub ttl: i64,
-    /// Whether the feature gate `FastLeaseKeepAlive` is on. If so, the responding member need not
-    /// have applied all committed entries.
-    pub is_fast: bool,
+    /// Whether the client only asked for the TTL. `ttl` is then the granted TTL.
+    pub is_query: bool,
 }
 
 /// The replicated log, as recorded by the observer of all members.

@@ -48,6 +48,7 @@ const PER_THOUSAND_MIN: &[(Mark, u64)] = &[
     (Mark::LeaseRenewed, 4_000),
     (Mark::ReadAlone, 2_000),
     (Mark::MajorityAlone, 100),
+    (Mark::PartitionBridged, 100),
 ];
 
 /// The minimum number of acknowledged calls in the median run.

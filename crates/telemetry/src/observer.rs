@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base::{LeaseId, LogIndex, MemberId, Revision, Term};
 use member::Observer;
+use node::Cause;
 use peer::{Event, Value};
 use proto::raftpb::Entry;
 use store::auth::AuthAnswer;
@@ -106,27 +107,7 @@ impl Observer for Reporter {
                     .text("leader", &leader)
                     .emit();
             }
-            Report::DiskStalled => {
-                self.metrics.disk_stalls.increment();
-                log::warn("the disk has stalled for an election timeout; transferring leadership")
-                    .emit();
-            }
-            Report::Relocated(relocation) => {
-                self.metrics.relocations.increment();
-                log::warn("this leader's network links are slow; transferring leadership")
-                    .text("to", &relocation.to)
-                    .duration("quorum-round-trip", relocation.delay)
-                    .duration("quorum-round-trip-there", relocation.delay_there)
-                    .emit();
-            }
-            Report::Outranked(transfer) => {
-                self.metrics.priority_transfers.increment();
-                log::info("another member has a higher priority; transferring leadership")
-                    .text("to", &transfer.to)
-                    .text("leader-priority", &transfer.priority)
-                    .text("leader-priority-there", &transfer.priority_there)
-                    .emit();
-            }
+            Report::Transferring(to, cause) => report_transfer(&self.metrics, to, cause),
             Report::ChangeDropped(dropped) => log::warn(
                 "dropped a membership change that another member proposed: members of etcd \
                  would crash when they apply it, and again at every restart",
@@ -282,4 +263,37 @@ fn level(of: peer::Level) -> log::Level {
         peer::Level::Warn => log::Level::Warn,
         peer::Level::Error => log::Level::Error,
     }
+}
+
+/// Logs and counts a leadership transfer that this member has started.
+fn report_transfer(metrics: &Metrics, to: MemberId, cause: Cause) {
+    let line = match cause {
+        Cause::Operator => return,
+        Cause::Stop => log::info("this member is stopping; transferring leadership"),
+        Cause::Removal => log::info("this member is being removed; transferring leadership"),
+        Cause::Damage => log::warn("the database is damaged; transferring leadership"),
+        Cause::Stall => {
+            metrics.disk_stalls.increment();
+            log::warn("the disk has stalled for an election timeout; transferring leadership")
+        }
+        Cause::Reach(here, there) => {
+            metrics.relocations.increment();
+            log::warn("another member reaches more voters; transferring leadership")
+                .field("voters-reached", &here)
+                .field("voters-reached-there", &there)
+        }
+        Cause::Latency(here, there) => {
+            metrics.relocations.increment();
+            log::warn("this leader's network links are slow; transferring leadership")
+                .duration("quorum-round-trip", here)
+                .duration("quorum-round-trip-there", there)
+        }
+        Cause::Priority(here, there) => {
+            metrics.priority_transfers.increment();
+            log::info("another member has a higher priority; transferring leadership")
+                .text("leader-priority", &here)
+                .text("leader-priority-there", &there)
+        }
+    };
+    line.text("to", &to).emit();
 }

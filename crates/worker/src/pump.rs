@@ -25,8 +25,8 @@ use std::time::Duration;
 
 use base::{LeaseId, LogIndex, MemberId, Moment, Term};
 use node::{
-    ApplyEffect, CommitEffect, Completion, DroppedChange, Effects, Input, LogEffect, Node,
-    PriorityTransfer, Relocation, RepairStep, Status,
+    ApplyEffect, Cause, CommitEffect, Completion, DroppedChange, Effects, Input, LogEffect, Node,
+    RepairStep, Status,
 };
 use proto::raftpb::Message;
 use storage::bolt;
@@ -65,12 +65,8 @@ pub enum Report {
     LeaderChanged(MemberId, Term),
     /// This leader refuses connections, so an early election may follow.
     LeaderSuspected(MemberId),
-    /// This member began to transfer leadership because its disk stalled.
-    DiskStalled,
-    /// This member began to transfer leadership to a member with a lower latency to a quorum.
-    Relocated(Relocation),
-    /// This member began to transfer leadership to a member with a higher priority.
-    Outranked(PriorityTransfer),
+    /// This member began to transfer leadership to another member.
+    Transferring(MemberId, Cause),
     /// An invalid membership change that another member forwarded was dropped.
     ChangeDropped(DroppedChange),
     /// A log line from raft.
@@ -94,22 +90,13 @@ pub struct Pump {
     exchange: Arc<Exchange>,
     published: Option<Status>,
     leader: MemberId,
-    disk_stalls: u64,
     is_stopped: bool,
 }
 
 impl Pump {
     /// Creates a pump for the node of `member`, whose workers share `exchange`.
     pub fn new(node: Node, member: MemberId, exchange: Arc<Exchange>) -> Self {
-        Self {
-            node,
-            member,
-            exchange,
-            published: None,
-            leader: MemberId::NONE,
-            disk_stalls: 0,
-            is_stopped: false,
-        }
+        Self { node, member, exchange, published: None, leader: MemberId::NONE, is_stopped: false }
     }
 
     /// The node, read-only.
@@ -193,15 +180,8 @@ impl Pump {
             self.leader = leader;
             outputs.report(Report::LeaderChanged(leader, term));
         }
-        if self.node.disk_stalls() != self.disk_stalls {
-            self.disk_stalls = self.node.disk_stalls();
-            outputs.report(Report::DiskStalled);
-        }
-        if let Some(relocation) = self.node.take_relocation() {
-            outputs.report(Report::Relocated(relocation));
-        }
-        if let Some(transfer) = self.node.take_priority_transfer() {
-            outputs.report(Report::Outranked(transfer));
+        if let Some((to, cause)) = self.node.take_transfer() {
+            outputs.report(Report::Transferring(to, cause));
         }
         if let Some(dropped) = self.node.take_dropped_change() {
             outputs.report(Report::ChangeDropped(dropped));

@@ -186,8 +186,6 @@ fn pump(mut pump: Pump, mut ports: Ports, context: &Context) -> Result<(), Fatal
             }
         });
         pump.turn(now, inputs, &mut ports)?;
-        // After a pause, the turn must first publish that the leadership needs a confirmation.
-        links.ticked.store(now.as_nanos(), Ordering::Release);
         ports.wakes.send();
         if pump.is_stopped() {
             break;
@@ -204,6 +202,7 @@ fn pump(mut pump: Pump, mut ports: Ports, context: &Context) -> Result<(), Fatal
     links.proposals.clear();
     links.conf_changes.clear();
     links.tickets.clear();
+    links.leases.clear();
     links.progress.clear();
     Ok(())
 }

@@ -82,6 +82,7 @@ impl Outputs for Ports {
             Completion::TicketRefused(ticket, reason) => {
                 links.tickets.respond(ticket.0, Err(reason), wakes);
             }
+            Completion::Lease(ticket, answer) => links.leases.respond(ticket.0, answer, wakes),
             Completion::Progress(ticket, progress) => {
                 links.progress.respond(ticket.0, progress, wakes);
             }

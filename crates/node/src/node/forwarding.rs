@@ -37,7 +37,7 @@ impl Node {
     /// Notes the announcement in a message from a leader; see [`announce`].
     pub(super) fn note_announcement(&mut self, message: &Message) {
         if message.vote() == message.term() {
-            self.binding_term = self.binding_term.max(Term(message.term()));
+            self.proposals.binding_term = self.proposals.binding_term.max(Term(message.term()));
         }
     }
 
@@ -51,8 +51,8 @@ impl Node {
         let status = self.raft.status();
         let can_bind = status.role == Role::Follower
             && status.leader != MemberId::NONE
-            && status.term == self.binding_term
-            && self.in_flight.has_room(proposal.bytes());
+            && status.term == self.proposals.binding_term
+            && self.proposals.in_flight.has_room(proposal.bytes());
         if !can_bind {
             return false;
         }
@@ -68,7 +68,7 @@ impl Node {
             self.effects.send.push(message.clone());
         }
         self.effects.send.push(message);
-        self.in_flight.insert(id, proposal.clone(), status.term, until);
+        self.proposals.in_flight.insert(id, proposal.clone(), status.term, until);
         true
     }
 
@@ -85,7 +85,7 @@ impl Node {
 
     /// Proposes again what was submitted before `term`, after an entry of `term` has been applied.
     pub(super) fn repeat_lost(&mut self, term: Term) {
-        for (id, proposal) in self.in_flight.take_lost(term) {
+        for (id, proposal) in self.proposals.in_flight.take_lost(term) {
             self.propose(id, proposal);
         }
     }

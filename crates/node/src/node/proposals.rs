@@ -3,16 +3,18 @@
 //! A membership change that reaches the leader before the previous change is applied waits its
 //! turn. etcd instead replaces it with an empty entry, so that the request times out.
 
-use base::{LogIndex, MemberId, RequestId, limits};
+use std::collections::VecDeque;
+
+use base::{LogIndex, MemberId, RequestId, Term, limits};
 use proto::raftpb::{ConfChange, Entry, EntryType, Message, MessageType};
 use raft::ProposeError;
 
 use super::work::Postponed;
 use super::{Node, request_timeout};
 use crate::effect::Completion;
-use crate::held::Proposal;
+use crate::held::{Forwarded, Held, Proposal};
+use crate::in_flight::InFlight;
 use crate::input::BOUND_PROPOSAL;
-use crate::leader::Leadership;
 use crate::report::DroppedChange;
 use crate::requests::{Rejected, membership};
 
@@ -22,6 +24,24 @@ const UNAPPLIED_BYTES_MAX: usize = 256 << 20;
 /// The maximum number of membership changes that wait for the previous change to be applied.
 /// Further changes are replaced with empty entries, as in etcd.
 const CHANGES_MAX: usize = 64;
+
+/// The proposals that wait at this member, or for which it waits.
+#[derive(Default)]
+pub(super) struct Proposals {
+    /// Proposals of this member's clients that wait for a leader.
+    pub(super) held: Held,
+    /// Proposals of other members that wait for a leader.
+    forwarded: Forwarded,
+    /// Proposals of other members that wait until the leader is confirmed after a pause.
+    forwarded_unconfirmed: Forwarded,
+    pub(super) in_flight: InFlight,
+    /// The latest term whose leader has announced that it accepts bound proposals.
+    pub(super) binding_term: Term,
+    /// Membership changes that wait for an earlier change or for a leadership transfer.
+    changes: VecDeque<Postponed>,
+    /// The last forwarded membership change that was dropped, until the caller takes it.
+    pub(super) dropped_change: Option<DroppedChange>,
+}
 
 impl Node {
     pub(super) fn propose(&mut self, id: RequestId, proposal: Proposal) {
@@ -35,14 +55,14 @@ impl Node {
             return;
         }
         let proposal = match proposal {
-            Proposal::Change(change) if !self.raft.takes_changes() && self.may_postpone() => {
-                self.changes.push_back(Postponed::Own(id, change));
+            Proposal::Change(change) if !self.takes_changes() && self.may_postpone() => {
+                self.proposals.changes.push_back(Postponed::Own(id, change));
                 return;
             }
             now => now,
         };
         let until = self.now + request_timeout(self.election());
-        if self.holds_proposals() && self.held.push(id, proposal.clone(), until) {
+        if self.holds_proposals() && self.proposals.held.push(id, proposal.clone(), until) {
             return;
         }
         if self.forward_bound(id, &proposal, until) {
@@ -58,14 +78,14 @@ impl Node {
                 self.proposed_bytes += bytes;
                 // No other leader can replace the entries of a sole voter.
                 if !self.raft.is_sole_voter() {
-                    self.in_flight.insert(id, proposal, position.term, until);
+                    self.proposals.in_flight.insert(id, proposal, position.term, until);
                 }
                 return;
             }
             // The proposal was forwarded, and counts towards the leader's limit.
             Ok(None) => return,
             Err(ProposeError::NoLeader | ProposeError::Transferring) => {
-                if self.held.push(id, proposal, until) {
+                if self.proposals.held.push(id, proposal, until) {
                     return;
                 }
                 Rejected::TooManyRequests
@@ -85,14 +105,16 @@ impl Node {
     fn holds_proposals(&self) -> bool {
         self.pause.holds_proposals()
             || self.raft.suspects_leader()
-            || !self.leads() && self.stall.is_waiting(self.logged)
+            || !self.leads() && self.log.stalled_ticks() > 0
     }
 
     /// Drops a proposal that has not left this member, and never repeats one that has.
     pub(super) fn withdraw(&mut self, id: RequestId) {
-        self.held.remove(id);
-        self.in_flight.remove(id);
-        self.changes.retain(|change| !matches!(change, Postponed::Own(own, _) if *own == id));
+        self.proposals.held.remove(id);
+        self.proposals.in_flight.remove(id);
+        self.proposals
+            .changes
+            .retain(|change| !matches!(change, Postponed::Own(own, _) if *own == id));
     }
 
     pub(super) fn admission_error(&self) -> Option<Rejected> {
@@ -123,14 +145,20 @@ impl Node {
         if self.drops_change(&message) {
             return;
         }
+        let changes = message.entries.iter().filter(|it| it.r#type() == EntryType::EntryConfChange);
+        for change in changes.filter_map(|entry| proto::decode(entry.data()).ok()) {
+            self.leave_before(&change);
+        }
         // The sender of a bound proposal repeats it if it is lost.
         let is_unbound = message.r#type() == MessageType::MsgProp;
-        if is_unbound && (self.pause.holds_proposals() || !self.forwarded_unconfirmed.is_empty()) {
-            self.forwarded_unconfirmed.push(message, self.now + 2 * self.election());
+        if is_unbound
+            && (self.pause.holds_proposals() || !self.proposals.forwarded_unconfirmed.is_empty())
+        {
+            self.proposals.forwarded_unconfirmed.push(message, self.now + 2 * self.election());
+        } else if self.must_wait(&message) {
+            self.proposals.changes.push_back(Postponed::Forwarded(Box::new(message)));
         } else if is_unbound && self.is_between_leaders() {
             self.hold_forwarded(message);
-        } else if self.must_wait(&message) {
-            self.changes.push_back(Postponed::Forwarded(Box::new(message)));
         } else {
             self.submit_forwarded(message);
         }
@@ -148,39 +176,46 @@ impl Node {
     /// Holds another member's proposals for as long as a leadership transfer may take. Otherwise
     /// their clients would wait for the request timeout and then fail.
     fn hold_forwarded(&mut self, message: Message) {
-        self.forwarded.push(message, self.now + 2 * self.election());
+        self.proposals.forwarded.push(message, self.now + 2 * self.election());
     }
 
     /// Submits the proposals that were waiting for a leader.
     pub(super) fn release_held(&mut self) {
         if !self.pause.holds_proposals() {
-            self.forwarded_unconfirmed.take(self.now).for_each(|message| self.step(message));
+            self.proposals
+                .forwarded_unconfirmed
+                .take(self.now)
+                .for_each(|message| self.step(message));
         }
         if self.is_between_leaders() {
             return;
         }
         // If this member still leads, the transfer failed. Drop the forwarded proposals, as etcd
         // does: an election timeout has passed, and their clients may have given up.
-        let forwarded = self.forwarded.take(self.now);
+        let forwarded = self.proposals.forwarded.take(self.now);
         if !self.leads() {
             forwarded.for_each(|message| self.step(message));
         }
         if self.holds_proposals() {
             return;
         }
-        for (id, proposal) in std::iter::from_fn(|| self.held.pop()).collect::<Vec<_>>() {
+        for (id, proposal) in std::iter::from_fn(|| self.proposals.held.pop()).collect::<Vec<_>>() {
             self.propose(id, proposal);
         }
     }
 
+    fn takes_changes(&self) -> bool {
+        self.raft.takes_changes() && !self.leadership.is_transferring()
+    }
+
     fn may_postpone(&self) -> bool {
-        self.changes.len() < CHANGES_MAX
+        self.proposals.changes.len() < CHANGES_MAX
     }
 
     /// Whether `message` carries a membership change that must wait for the previous change.
     fn must_wait(&self, message: &Message) -> bool {
         let is_change = |entry: &Entry| entry.r#type() != EntryType::EntryNormal;
-        message.entries.iter().any(is_change) && !self.raft.takes_changes() && self.may_postpone()
+        message.entries.iter().any(is_change) && !self.takes_changes() && self.may_postpone()
     }
 
     /// Whether `message` forwards a membership change that would crash etcd members. Such a change
@@ -190,15 +225,15 @@ impl Node {
         let asked_by = MemberId(message.from());
         let dropped = refused.map(|reason| DroppedChange { asked_by, reason });
         let is_dropped = dropped.is_some();
-        self.dropped_change = dropped.or(self.dropped_change.take());
+        self.proposals.dropped_change = dropped.or(self.proposals.dropped_change.take());
         is_dropped
     }
 
     /// Submits postponed membership changes: a leader proposes one at a time, and a former leader
     /// forwards all of them.
     pub(super) fn release_changes(&mut self) {
-        while self.raft.takes_changes()
-            && let Some(next) = self.changes.pop_front()
+        while self.takes_changes()
+            && let Some(next) = self.proposals.changes.pop_front()
         {
             match next {
                 Postponed::Own(id, change) => self.propose(id, Proposal::Change(change)),
@@ -209,32 +244,33 @@ impl Node {
 
     /// Rejects the postponed membership changes, because this member is stopping.
     pub(super) fn refuse_changes(&mut self) {
-        for change in std::mem::take(&mut self.changes) {
+        for change in std::mem::take(&mut self.proposals.changes) {
             if let Postponed::Own(id, _) = change {
                 self.completions.push(Completion::Refused { id, reason: Rejected::Stopped });
             }
         }
     }
 
+    /// Whether this member makes its own proposals now. Raft would drop them during a transfer.
+    pub(super) fn proposes_own(&self) -> bool {
+        !self.is_stopping() && !self.is_damaged() && self.raft.transferee().is_none()
+    }
+
     pub(super) fn propose_own(&mut self) {
-        if self.raft.is_quorum_in_doubt() {
-            // This also applies to a leader that is stopping, which proposes nothing.
-            self.own_proposals.follow_leadership(self.now, false, &*self.state);
-        }
-        if self.is_stopping() || self.is_damaged() {
+        if !self.proposes_own() {
             return;
         }
-        let leads = self.leads();
-        let leadership = Leadership {
-            has_leader: self.raft.status().leader != MemberId::NONE,
-            leads: self.doubt.may_manage_leases(&self.raft, leads),
-        };
-        let tracker = self.raft.tracker();
-        let members = || tracker.members().map(|(id, _)| id).collect();
         let mut proposals = Vec::new();
         let has_client_proposals = self.proposed_bytes > 0;
         let (own, state) = (&mut self.own_proposals, &*self.state);
-        own.due(self.now, leadership, has_client_proposals, &members, state, &mut proposals);
+        own.due(
+            self.now,
+            &self.raft,
+            has_client_proposals,
+            &mut self.leases,
+            state,
+            &mut proposals,
+        );
         for (id, data) in proposals {
             // A dropped proposal is repeated later, in most cases after its timeout.
             let bytes = data.len();

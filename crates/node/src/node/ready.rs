@@ -22,17 +22,8 @@ impl Node {
         for mut message in messages {
             match message.r#type() {
                 MessageType::MsgSnap => self.want_snapshot(message),
-                MessageType::MsgTimeoutNow => {
-                    self.priorities.label(&mut message);
-                    self.announce_stop(&mut message);
-                    self.effects.send.push(message);
-                }
-                MessageType::MsgHeartbeatResp => {
-                    self.announce_stop(&mut message);
-                    self.effects.send.push(message);
-                }
                 _ => {
-                    self.placement.sent(&message, self.now);
+                    self.leadership.label(&mut message);
                     super::forwarding::announce(&mut message);
                     self.effects.send.push(message);
                 }
@@ -41,21 +32,17 @@ impl Node {
     }
 
     pub(super) fn take_ready(&mut self) {
-        let is_silent = self.raft.is_quorum_in_doubt() && self.stall.is_waiting(self.logged);
-        if !is_silent {
-            let withheld = self.doubt.release();
-            self.send_messages(withheld);
-        }
-        if !self.raft.has_ready() {
+        // A leader that hears no quorum keeps its role while it waits for its disk. As in etcd, it
+        // sends nothing meanwhile, so that the others can replace it.
+        let is_silent = self.raft.is_quorum_in_doubt() && self.log.blocks_raft();
+        if is_silent || !self.raft.has_ready() {
             return;
         }
-        let mut ready = self.raft.ready();
-        if is_silent {
-            self.doubt.withhold(&mut ready.messages);
-        }
+        let ready = self.raft.ready();
         self.send_messages(ready.messages);
         for read in ready.reads {
             self.pause.note_read(&read.context);
+            self.leases.confirm(&read.context, read.index);
             self.reads.found(&read.context, read.index);
         }
         let Some(append) = ready.append else { return };
@@ -63,12 +50,12 @@ impl Node {
         if let (Some(snapshot), Some(index)) = (&snapshot, append.receipt.snapshot) {
             // This replaces any earlier snapshot whose installation has not begun.
             let snapshot = snapshot.clone();
-            self.install = Some(Install { snapshot, index, is_logged: false });
-            self.restored = index;
+            self.snapshots.install = Some(Install { snapshot, index, is_logged: false });
+            self.snapshots.restored = index;
             self.unapplied = (0, index);
         }
         self.count_appended(&append.entries);
-        self.logging.push_back(Logging::Append {
+        self.log.writes.push_back(Logging::Append {
             commit: append.hard_state.map(|state| LogIndex(state.commit())),
             must_sync: append.must_sync,
             after: append.after,
@@ -88,7 +75,7 @@ impl Node {
         while self.applying.len() < APPLYING_MAX
             && !self.commits.is_full()
             && !self.is_damaged()
-            && self.install.is_none()
+            && self.snapshots.install.is_none()
         {
             let entries = self.raft.take_committed(APPLY_BYTES_MAX);
             let Some(last) = entries.last() else { return };
@@ -105,9 +92,9 @@ impl Node {
 
     /// Requests a sync of the log, unless one is already in progress.
     pub(super) fn sync_log(&mut self) {
-        if !self.syncing {
-            self.syncing = true;
-            self.logging.push_back(Logging::Sync);
+        if !self.log.is_syncing {
+            self.log.is_syncing = true;
+            self.log.writes.push_back(Logging::Sync);
             self.effects.log.push(LogEffect::Sync);
         }
     }
@@ -123,18 +110,18 @@ impl Node {
         // member cannot commit more entries by itself.
         let last = if self.commits_alone() { log.last().index } else { log.committed() };
         let reached = (log.applied(), last);
-        let (now, synced) = (self.now, self.synced_commit);
+        let (now, synced) = (self.now, self.log.synced_commit);
         let before = self.effects.commit.len();
         let lacks_sync = self.commits.advance(now, reached, synced, &mut self.effects);
         // A write in progress may sync the commit index too, so wait for its result. Do not wait
         // any longer: after a crash, `--force-new-cluster` drops the entries beyond that index.
-        if lacks_sync && !self.logging.iter().any(Logging::blocks_raft) {
+        if lacks_sync && !self.log.writes.iter().any(Logging::blocks_raft) {
             self.sync_log();
         }
         for effect in &self.effects.commit[before..] {
             let log = self.raft.log();
             assert!(
-                effect.upto <= self.synced_commit && effect.upto <= log.stable(),
+                effect.upto <= self.log.synced_commit && effect.upto <= log.stable(),
                 "the database must not get ahead of the log"
             );
         }

@@ -13,10 +13,10 @@ use crate::input::{ApplyReceipt, LogReceipt};
 
 impl Node {
     pub(super) fn logged(&mut self, receipt: LogReceipt) {
-        let Some(logging) = self.logging.pop_front() else {
+        let Some(logging) = self.log.writes.pop_front() else {
             panic!("got a log receipt, but no log effect is outstanding");
         };
-        self.logged += 1;
+        self.log.silent_ticks = 0;
         match (logging, receipt) {
             (
                 Logging::Append { commit, must_sync, after, done },
@@ -26,9 +26,9 @@ impl Node {
                     synced || !must_sync,
                     "an append that must be synced was reported unsynced"
                 );
-                self.written_commit = self.written_commit.max(commit.unwrap_or_default());
+                self.log.written_commit = self.log.written_commit.max(commit.unwrap_or_default());
                 if synced {
-                    self.synced_commit = self.written_commit;
+                    self.log.synced_commit = self.log.written_commit;
                 }
                 for message in after {
                     if message.to() == self.config.member.0 {
@@ -43,11 +43,11 @@ impl Node {
                 }
             }
             (Logging::Sync, LogReceipt::Synced) => {
-                self.synced_commit = self.written_commit;
-                self.syncing = false;
+                self.log.synced_commit = self.log.written_commit;
+                self.log.is_syncing = false;
             }
             (Logging::Snapshot(lent), LogReceipt::Snapshotted) => {
-                self.synced_commit = self.written_commit;
+                self.log.synced_commit = self.log.written_commit;
                 if let Some(at) = lent {
                     self.snapshot_logged(at);
                 }
@@ -69,7 +69,9 @@ impl Node {
                 }
                 self.raft.applied(index);
                 for id in finished {
-                    if !self.in_flight.remove(id) && self.own_proposals.finished(id, self.now) {
+                    if !self.proposals.in_flight.remove(id)
+                        && self.own_proposals.finished(id, self.now)
+                    {
                         self.completions.push(Completion::Published);
                     }
                 }
@@ -87,13 +89,17 @@ impl Node {
                 self.commits.set_pending(pending, self.now);
             }
             ApplyReceipt::Installed { index, pending } => {
-                assert_eq!(self.installing.take(), Some(index), "install receipt out of order");
+                assert_eq!(
+                    self.snapshots.installing.take(),
+                    Some(index),
+                    "install receipt out of order"
+                );
                 self.raft.applied(index);
                 self.commits.installed(index);
                 self.commits.set_pending(pending, self.now);
-                self.compacted_at = index;
+                self.snapshots.compacted_at = index;
                 // Perform the release that was deferred during the installation.
-                self.effects.log.extend(self.release_at.take().map(LogEffect::Release));
+                self.effects.log.extend(self.snapshots.release_at.take().map(LogEffect::Release));
                 self.repaired(index);
             }
             ApplyReceipt::Changed { pending } => self.commits.set_pending(pending, self.now),
@@ -105,9 +111,9 @@ impl Node {
     /// `restored` yet, but is already the base of raft's log.
     fn is_before_snapshot(&self, index: LogIndex) -> bool {
         if is_on(Mutant::ChangeAfterSnapshot) {
-            return index <= self.restored;
+            return index <= self.snapshots.restored;
         }
-        index <= self.restored.max(self.raft.log().base().index)
+        index <= self.snapshots.restored.max(self.raft.log().base().index)
     }
 
     pub(super) fn change_configuration(&mut self, changes: &[ConfChange]) {

@@ -29,12 +29,11 @@ use std::time::Duration;
 use base::{LogIndex, MemberId};
 use bytes::Bytes;
 use proto::raftpb::{ConfChange, ConfChangeType, ConfState, Message, MessageType, Snapshot};
-use raft::{Role, snapshot_position};
+use raft::snapshot_position;
 
 use super::Node;
 use super::work::{Install, Logging, Repair};
 use crate::effect::LogEffect;
-use crate::handover::hand_over_to_best;
 use crate::input::{Finder, LENT};
 use crate::report::RepairStep;
 
@@ -77,7 +76,6 @@ impl Node {
             least: self.raft.log().committed(),
             since: self.now,
             next_ask: self.now,
-            next_handover: self.now,
             asked: self.config.member,
             is_arriving: false,
             lent: None,
@@ -114,7 +112,7 @@ impl Node {
     /// Handles a damaged member's request: sends it this member's database after the next commit.
     pub(super) fn lend(&mut self, to: MemberId, least: LogIndex) {
         let is_behind = self.raft.log().applied() < least;
-        let is_in_progress = self.sending.get(&to).is_some_and(Option::is_none);
+        let is_in_progress = self.snapshots.sending.get(&to).is_some_and(Option::is_none);
         if is_behind || self.is_damaged() || is_in_progress {
             // Ignore the request. The damaged member will ask again, or ask another member.
             return;
@@ -136,14 +134,6 @@ impl Node {
             return;
         }
         let Some(mut repair) = self.repair.take() else { return };
-        // A damaged leader applies nothing and so answers no client: transfer leadership. The
-        // interval keeps two damaged members from passing leadership back and forth constantly.
-        if self.raft.status().role == Role::Leader
-            && self.now >= repair.next_handover
-            && hand_over_to_best(&mut self.raft, &self.priorities)
-        {
-            repair.next_handover = self.now + ASK_INTERVAL;
-        }
         match repair.lent.take() {
             Some(snapshot) => repair.lent = self.record_lent(snapshot),
             None => self.search(&mut repair),
@@ -159,7 +149,7 @@ impl Node {
         if index > log.committed() || index > log.stable() || self.commits.is_saving_snapshot() {
             return Some(snapshot);
         }
-        if index > self.synced_commit {
+        if index > self.log.synced_commit {
             self.sync_log();
             return Some(snapshot);
         }
@@ -172,11 +162,11 @@ impl Node {
         let changes = conf_changes_between(&now, &metadata.conf_state.unwrap_or_default());
         self.change_configuration(&changes);
         // The configuration now includes all changes up to the snapshot's index.
-        self.restored = index;
+        self.snapshots.restored = index;
         let snapshot = Box::new(snapshot);
         self.effects.log.push(LogEffect::Snapshot(snapshot.clone()));
-        self.logging.push_back(Logging::Snapshot(Some(index)));
-        self.install = Some(Install { snapshot, index, is_logged: false });
+        self.log.writes.push_back(Logging::Snapshot(Some(index)));
+        self.snapshots.install = Some(Install { snapshot, index, is_logged: false });
         None
     }
 

@@ -9,14 +9,16 @@
 //! *Contract.* `createMergedSnapshotMessage`, `applySnapshot`, `compactRaftLog` of
 //! `server/etcdserver` of etcd v3.7.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::mutant::{Mutant, is_on};
-use base::{LogIndex, MemberId, limits};
+use base::{LogIndex, MemberId, Moment, limits};
 use proto::raftpb::Message;
 use raft::{ProgressState, snapshot_position};
 
 use super::Node;
+use super::work::Install;
 use crate::effect::{ApplyEffect, LogEffect};
 use crate::in_flight::InFlight;
 use crate::input::is_lent;
@@ -44,16 +46,35 @@ const SENDING_BYTES_MAX: usize = 256 << 20;
 /// and then fetch the entries after it (`releaseDelayAfterSnapshot` in etcd).
 const SENT_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The snapshots that this member is installing or sending.
+#[derive(Default)]
+pub(super) struct Snapshots {
+    /// The next snapshot to be installed.
+    pub(super) install: Option<Install>,
+    /// The index of the snapshot that the apply worker is installing.
+    pub(super) installing: Option<LogIndex>,
+    /// The index up to which the log is released once the current installation is done.
+    pub(super) release_at: Option<LogIndex>,
+    /// The index of the newest snapshot that replaced raft's log. Its configuration is in force,
+    /// although earlier entries may still be in the apply worker's queue.
+    pub(super) restored: LogIndex,
+    /// The applied index at the last compaction of the in-memory log.
+    pub(super) compacted_at: LogIndex,
+    /// The recipients of snapshots: `None` while the transfer runs, and after a successful transfer
+    /// the time until which the log is retained for that member.
+    pub(super) sending: BTreeMap<MemberId, Option<Moment>>,
+}
+
 impl Node {
     /// Whether a received snapshot is being installed or waits to be.
     pub(super) fn is_replacing_state(&self) -> bool {
-        self.install.is_some() || self.installing.is_some()
+        self.snapshots.install.is_some() || self.snapshots.installing.is_some()
     }
 
     /// Whether the snapshot at `index` is being installed or waits to be.
     pub(super) fn is_installing(&self, index: LogIndex) -> bool {
-        self.installing == Some(index)
-            || self.install.as_ref().is_some_and(|install| install.index == index)
+        self.snapshots.installing == Some(index)
+            || self.snapshots.install.as_ref().is_some_and(|install| install.index == index)
     }
 
     /// Reports raft's snapshots that still wait for a commit as failed.
@@ -86,22 +107,23 @@ impl Node {
     pub(super) fn snapshot_sent(&mut self, member: MemberId, ok: bool) {
         self.raft.report_snapshot(member, ok);
         if ok {
-            self.sending.insert(member, Some(self.now + SENT_INTERVAL));
+            self.snapshots.sending.insert(member, Some(self.now + SENT_INTERVAL));
         } else {
-            self.sending.remove(&member);
+            self.snapshots.sending.remove(&member);
         }
     }
 
     /// Handles the receipt for a logged snapshot: it may now be installed, and older files
     /// released.
     pub(super) fn snapshot_logged(&mut self, at: LogIndex) {
-        if let Some(install) = self.install.as_mut().filter(|install| install.index == at) {
+        if let Some(install) = self.snapshots.install.as_mut().filter(|install| install.index == at)
+        {
             install.is_logged = true;
         }
         // Releasing now would delete the database that is being installed, so wait until that is
         // done.
-        if self.installing.is_some() {
-            self.release_at = Some(at);
+        if self.snapshots.installing.is_some() {
+            self.snapshots.release_at = Some(at);
         } else {
             self.effects.log.push(LogEffect::Release(at));
         }
@@ -110,27 +132,28 @@ impl Node {
     /// Queues a snapshot to be sent after the next commit, unless too many are being sent already.
     pub(super) fn want_snapshot(&mut self, message: Message) {
         let to = MemberId(message.to());
-        let in_progress = self.sending.values().filter(|until| until.is_none()).count();
-        let is_sent = self.sending.get(&to).is_some_and(Option::is_none);
+        let in_progress = self.snapshots.sending.values().filter(|until| until.is_none()).count();
+        let is_sent = self.snapshots.sending.get(&to).is_some_and(Option::is_none);
         if is_sent || in_progress >= limits::SNAPSHOTS_SENDING_MAX || self.is_stopping() {
             self.raft.report_snapshot(to, false);
             return;
         }
-        self.sending.insert(to, None);
+        self.snapshots.sending.insert(to, None);
         self.commits.want_snapshot(message);
     }
 
     /// Hands a logged snapshot to the apply worker once no commit or other installation is running.
     pub(super) fn advance_install(&mut self) {
         self.commits.hold(self.is_replacing_state() || self.is_damaged());
-        let is_free = self.installing.is_none() && self.commits.is_quiet();
-        let Some(install) = self.install.take_if(|install| install.is_logged && is_free) else {
+        let is_free = self.snapshots.installing.is_none() && self.commits.is_quiet();
+        let Some(install) = self.snapshots.install.take_if(|install| install.is_logged && is_free)
+        else {
             return;
         };
-        self.installing = Some(install.index);
+        self.snapshots.installing = Some(install.index);
         if !is_on(Mutant::RepeatAfterSnapshot) {
             // The snapshot does not tell which proposals it contains, so none may be repeated.
-            self.in_flight = InFlight::default();
+            self.proposals.in_flight = InFlight::default();
         }
         self.effects.apply.push(ApplyEffect::Install(install.snapshot));
     }
@@ -138,13 +161,13 @@ impl Node {
     /// Drops applied entries from the in-memory log, but keeps those that lagging followers need.
     pub(super) fn compact_log(&mut self, applied: LogIndex) {
         let held = self.raft.log().bytes().saturating_sub(self.unapplied.0 + self.proposed_bytes);
-        let is_early = applied.0.saturating_sub(self.compacted_at.0) <= COMPACT_EVERY;
+        let is_early = applied.0.saturating_sub(self.snapshots.compacted_at.0) <= COMPACT_EVERY;
         let is_alone = self.raft.tracker().members().map(|(id, _)| id).eq([self.config.member]);
         let bytes_max = if is_alone { ALONE_BYTES_MAX } else { CATCHUP_BYTES_MAX };
         if is_early && held <= bytes_max + bytes_max / EXCESS_FRACTION {
             return;
         }
-        if !self.sending.is_empty() && held <= SENDING_BYTES_MAX {
+        if !self.snapshots.sending.is_empty() && held <= SENDING_BYTES_MAX {
             // The receiver of a snapshot will need the entries after it.
             return;
         }
@@ -172,7 +195,7 @@ impl Node {
             // or not, needs the entries. A snapshot would cost more than keeping them.
             return;
         }
-        self.compacted_at = applied;
+        self.snapshots.compacted_at = applied;
         self.raft.compact(until);
     }
 }

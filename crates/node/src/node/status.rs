@@ -5,13 +5,12 @@
 
 use std::time::Duration;
 
+use base::MemberId;
 use base::mutant::{Mutant, is_on};
-use base::{MemberId, Moment};
 use raft::{Raft, Role};
 
 use super::Node;
-use crate::placement::Relocation;
-use crate::priority::PriorityTransfer;
+use crate::leadership::Cause;
 use crate::report::{DroppedChange, Progress, Sent, Status};
 
 impl Node {
@@ -26,15 +25,13 @@ impl Node {
             role: raft.role,
             transferee: raft.transferee.unwrap_or(MemberId::NONE),
             committed: raft.committed,
-            applicable: raft.committed.min(self.raft.log().stable()),
             applied: raft.applied,
             database: self.commits.database(),
             is_learner: own.is_some_and(|own| own.is_learner),
             is_damaged: self.is_damaged(),
             is_alone: self.is_alone() && self.leads() && self.is_caught_up() && !self.is_stopping(),
             is_electing: self.electing_until.is_some_and(|until| self.now < until),
-            is_unconfirmed: self.doubt.is_unconfirmed() || self.pause.restricts_leases(),
-            is_about_to_stop: self.is_about_to_stop(),
+            is_about_to_stop: self.leadership.is_stopping,
         }
     }
 
@@ -68,11 +65,6 @@ impl Node {
         })
     }
 
-    /// When this member last became leader; `None` if it never did.
-    pub fn elected(&self) -> Option<Moment> {
-        self.elected
-    }
-
     /// Takes the member's own finished requests, each with its duration.
     pub fn take_own_done(&mut self) -> Vec<(store::Operation, Duration)> {
         self.own_proposals.take_done()
@@ -85,7 +77,7 @@ impl Node {
 
     /// Takes the last forwarded membership change that was dropped as invalid.
     pub fn take_dropped_change(&mut self) -> Option<DroppedChange> {
-        self.dropped_change.take()
+        self.proposals.dropped_change.take()
     }
 
     /// Takes the report about a leader whose process seems to be gone.
@@ -104,19 +96,9 @@ impl Node {
         self.raft.take_lost()
     }
 
-    /// How often this member transferred leadership because its disk had stalled.
-    pub fn disk_stalls(&self) -> u64 {
-        self.stall.handed_over
-    }
-
-    /// Takes the report about a leadership transfer to a member with lower latency.
-    pub fn take_relocation(&mut self) -> Option<Relocation> {
-        self.placement.relocated.take()
-    }
-
-    /// Takes the report about a leadership transfer to a member with a higher priority.
-    pub fn take_priority_transfer(&mut self) -> Option<PriorityTransfer> {
-        self.priorities.transferred.take()
+    /// Takes the target and the cause of the leadership transfer that this member has started.
+    pub fn take_transfer(&mut self) -> Option<(MemberId, Cause)> {
+        self.leadership.started.take()
     }
 
     /// The raft core, read-only.

@@ -4,6 +4,8 @@ use base::{LogIndex, MemberId, Moment, RequestId};
 use proto::raftpb::{ConfChange, Message, Snapshot};
 use raft::AppendReceipt;
 
+use crate::input::Ticket;
+
 /// An effect whose receipt from the log worker is outstanding.
 pub(super) enum Logging {
     Append {
@@ -61,8 +63,6 @@ pub(super) struct Repair {
     /// The start of the current wait for a database, after which the repair times out.
     pub(super) since: Moment,
     pub(super) next_ask: Moment,
-    /// The earliest time for the next attempt to transfer leadership.
-    pub(super) next_handover: Moment,
     /// The member that was asked last.
     pub(super) asked: MemberId,
     /// Whether a database is being received.
@@ -73,25 +73,14 @@ pub(super) struct Repair {
 /// The stages of a shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shutdown {
-    /// The member is not stopping.
+    /// The member serves clients.
     None,
-    /// The member waits for a new leader, at most until this time.
-    HandingOver(Moment),
-    /// The member has just given up leadership. Until this time it passes on the proposals of
-    /// members that do not know the new leader yet.
-    Lingering(Moment),
+    /// The member still serves clients. The ticket waits for the end of its leadership transfer.
+    Announced(Ticket),
+    /// The member rejects requests, and waits for the end of its leadership transfer.
+    HandingOver,
     /// The member ignores its peers, applies the committed entries, and commits the database.
     Draining,
     /// The member has stopped.
     Stopped,
-}
-
-impl Shutdown {
-    /// When the member starts to drain at the latest, if it is waiting for that.
-    pub(super) const fn deadline(self) -> Option<Moment> {
-        match self {
-            Self::HandingOver(until) | Self::Lingering(until) => Some(until),
-            Self::None | Self::Draining | Self::Stopped => None,
-        }
-    }
 }

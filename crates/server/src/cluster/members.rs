@@ -91,7 +91,14 @@ pub(crate) async fn add(
 pub(crate) async fn remove(permit: &Permit, id: MemberId) -> Changed {
     let core = &permit.core;
     log_refused(core, "remove", id, check(core, |sight| membership::may_remove(sight, id)))?;
-    propose(core, membership::remove(id)).await
+    tokio::select! {
+        biased;
+        changed = propose(core, membership::remove(id)) => changed,
+        // The others may turn this member away before it has received its own removal.
+        () = core.member.removed(), if id == core.member.id() => {
+            Ok(core.store.members().into_iter().filter(|member| member.id != id).collect())
+        }
+    }
 }
 
 /// Changes the peer URLs of a member. As in etcd, the URLs are stored exactly as given.
@@ -131,8 +138,7 @@ pub(crate) fn peer_error_text(error: &Rejected) -> Cow<'static, str> {
 
 /// Checks that this member is the leader and that the learner is ready for promotion.
 pub(crate) async fn check_promotion(core: &Core, id: MemberId) -> Result<(), Rejected> {
-    let committed = core.member.status().committed;
-    wait_applied(core, |status| (status.applied >= committed).then_some(())).await?;
+    wait_applied(core).await?;
     let progress = core.member.progress().await?.ok_or(Rejected::NotLeader)?;
     let leader = progress.of(progress.leader).unwrap_or_default();
     let ready = membership::is_learner_ready(leader, progress.of(id));

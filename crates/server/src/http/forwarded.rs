@@ -11,8 +11,8 @@ use grpc::plain::response::{self, JSON};
 use grpc::{Body, Source, Status};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
+use node::requests::lease;
 use node::requests::plan::{self, RateClass, Subject, Way};
-use node::requests::{Rejected, lease};
 use proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseTimeToLiveRequest, MemberPromoteRequest, ResponseHeader,
 };
@@ -151,15 +151,6 @@ fn unreadable() -> PlainResponse {
     response::error(StatusCode::BAD_REQUEST, "error unmarshalling request")
 }
 
-fn apply_timeout() -> PlainResponse {
-    let text = "waiting for node to catch up its applied index has timed out";
-    response::error(StatusCode::REQUEST_TIMEOUT, text)
-}
-
-fn not_leader(code: StatusCode) -> PlainResponse {
-    response::error(code, &Rejected::NotPrimaryLessor.to_string())
-}
-
 fn protobuf(message: &impl prost::Message) -> PlainResponse {
     response::with_type(PROTOBUF, message.encode_to_vec())
 }
@@ -169,35 +160,21 @@ fn no_lease() -> PlainResponse {
 }
 
 async fn renew(api: Permit, id: LeaseId) -> PlainResponse {
-    leases::extend_while_waiting(&api, id);
-    match leases::catch_up(&api, id, false).await {
-        Ok(true) => {}
-        Ok(false) => return not_leader(StatusCode::BAD_REQUEST),
-        Err(_) => return apply_timeout(),
-    }
     match leases::renew_here(&api, id).await {
-        Ok(Some(0)) => no_lease(),
         Ok(Some(seconds)) => protobuf(&lease::renewed(id, seconds)),
-        Ok(None) => not_leader(StatusCode::BAD_REQUEST),
+        Ok(None) => no_lease(),
         Err(error) => response::error(StatusCode::BAD_REQUEST, &error.to_string()),
     }
 }
 
 async fn time_to_live(api: Permit, body: LeaseTimeToLiveRequest) -> PlainResponse {
-    match leases::catch_up(&api, LeaseId(body.id), body.keys).await {
-        Ok(true) => {}
-        Ok(false) => return not_leader(StatusCode::INTERNAL_SERVER_ERROR),
-        Err(_) => return apply_timeout(),
-    }
-    match leases::time_to_live_here(&api, &body).await {
-        Ok(remaining) if remaining.ttl == lease::NO_LEASE_TTL && remaining.granted_ttl == 0 => {
-            no_lease()
-        }
-        Ok(mut remaining) => {
+    match leases::time_to_live_here(&api, LeaseId(body.id), body.keys).await {
+        Ok(Some(mut remaining)) => {
             remaining.header = Some(ResponseHeader::default());
             protobuf(&LeaseInternalResponse { lease_time_to_live_response: Some(remaining) })
         }
-        Err(_) => not_leader(StatusCode::INTERNAL_SERVER_ERROR),
+        Ok(None) => no_lease(),
+        Err(error) => response::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     }
 }
 

@@ -8,9 +8,8 @@ use base::{ClusterId, MemberId};
 use grpc::Body;
 use grpc::plain::response::{self, JSON};
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
-use node::Priority;
 use node::requests::Rejected;
-use peer::Transport;
+use node::{HealthReport, Priority};
 use peer::client::{BACKUP_STATUS_PATH, KNOWS_V2, MARKED, STATE_PATH, show_round_trips};
 use prost::Message as _;
 
@@ -82,13 +81,13 @@ fn version(api: &Api) -> Response<Body> {
     let text = version_text(api);
     let text = text.strip_suffix('}').unwrap_or(&text);
     let capability = if api.store.is_native() { MARKED } else { KNOWS_V2 };
-    let round_trips = api.member.transport().map(Transport::round_trips).unwrap_or_default();
+    let HealthReport { priority, can_lead, round_trips, .. } = api.member.health();
     let round_trips = show_round_trips(&round_trips);
     let mut text = format!("{text},\"quorate\":{capability},\"roundTrips\":{round_trips}");
-    if api.member.priority() != Priority::default() {
-        text += &format!(",\"leaderPriority\":\"{}\"", api.member.priority());
+    if priority != Priority::default() {
+        text += &format!(",\"leaderPriority\":\"{priority}\"");
     }
-    if !api.member.status().can_lead() {
+    if !can_lead {
         text += ",\"cannotLead\":true";
     }
     text.push('}');

@@ -82,6 +82,11 @@ impl Pipeline {
         self.0.leaderless.clone()
     }
 
+    /// A guard that delays a stop while a keepalive stream is open.
+    pub(crate) fn keepalive_guard(&self) -> watch::Receiver<()> {
+        self.0.keepalive_streams.subscribe()
+    }
+
     pub(crate) fn has_leader(&self) -> bool {
         let status = self.0.member.status();
         status.leader != MemberId::NONE || status.is_electing

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use base::LeaseId;
 use bytes::Bytes;
@@ -16,7 +15,6 @@ use proto::etcdserverpb::{
 };
 use telemetry::metrics::Broken;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until};
 
 use super::Admitted;
 use super::call::Call;
@@ -24,7 +22,7 @@ use super::output::stopped;
 use super::stream::Stream;
 use crate::api::Api;
 use crate::cluster::leases;
-use crate::pipeline::{Operation, Permit};
+use crate::pipeline::Operation;
 
 pub(super) async fn grant(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
     let (permit, mut request) = call.open::<LeaseGrantRequest>(message).await?;
@@ -56,21 +54,14 @@ pub(super) async fn list(
 /// for the log or the leader from delaying the others.
 const RENEWALS_MAX: usize = 256;
 
-/// A stop does not end a stream that is younger than this. Clients open a stream for a single
-/// renewal, and do not retry it if the stream ends first.
-const STREAM_AGE_MIN: Duration = Duration::from_millis(500);
-
 /// A renewal in progress.
 struct Renewal {
     operation: Operation,
-    permit: Permit,
     /// The header is taken before the renewal, so a lease reported as alive was alive at the
     /// header's revision.
     header: Option<ResponseHeader>,
     id: i64,
-    /// The task that performs the renewal. The leader starts no task at first, so that several
-    /// renewals can share one log entry.
-    task: Option<Task>,
+    task: Task,
 }
 
 /// A renewal task that is aborted on drop.
@@ -91,18 +82,10 @@ impl Drop for Task {
 
 /// Waits for the oldest renewal and removes it from the queue. This function is cancel safe.
 async fn first(renewals: &mut VecDeque<Renewal>) -> Result<LeaseKeepAliveResponse, Status> {
-    let Some(Renewal { operation, permit: api, header, id, task }) = renewals.front_mut() else {
+    let Some(Renewal { operation, header, id, task }) = renewals.front_mut() else {
         return std::future::pending().await;
     };
-    // Once one renewal has waited for the log, the renewals behind it can often finish immediately.
-    let at_once = if task.is_none() { leases::renew_at_once(api, LeaseId(*id)) } else { None };
-    let ttl = match at_once {
-        Some(ttl) => Ok(ttl),
-        None => {
-            let task = task.get_or_insert_with(|| Task::start(api, *id));
-            (&mut task.0).await.unwrap_or(Err(Rejected::Stopped))
-        }
-    };
+    let ttl = (&mut task.0).await.unwrap_or(Err(Rejected::Stopped));
     operation.end_with(&ttl);
     let (id, header) = (*id, header.take());
     renewals.pop_front();
@@ -111,11 +94,8 @@ async fn first(renewals: &mut VecDeque<Renewal>) -> Result<LeaseKeepAliveRespons
 
 pub(super) async fn keep_alive(stream: &mut Stream, mut requests: Messages) -> Result<(), Status> {
     let mut renewals = VecDeque::new();
-    let (stop, opened) = (stream.output.wind_down_at_stop(), Instant::now());
-    let mut stop = pin!(async {
-        stop.await;
-        sleep_until(opened + STREAM_AGE_MIN).await;
-    });
+    let _delays_stop = stream.call.pipeline().keepalive_guard();
+    let mut stop = pin!(stream.output.wind_down_at_stop());
     let ended = loop {
         let request = tokio::select! {
             biased;
@@ -149,14 +129,7 @@ pub(super) async fn keep_alive(stream: &mut Stream, mut requests: Messages) -> R
         let permit =
             admitted.inspect_err(|reason| operation.end_with(&Err::<(), _>(reason.clone())))?;
         let (id, header) = (request.id, Some(permit.header()));
-        let at_once = leases::renew_at_once(&permit, LeaseId(id));
-        if let Some(ttl) = at_once.filter(|_| renewals.is_empty()) {
-            operation.end_with(&Ok(()));
-            stream.message(&LeaseKeepAliveResponse { header, id, ttl }).await?;
-            continue;
-        }
-        let task = (!permit.member.is_leader()).then(|| Task::start(&permit, id));
-        renewals.push_back(Renewal { operation, permit, header, id, task });
+        renewals.push_back(Renewal { operation, header, id, task: Task::start(&permit, id) });
     };
     while !renewals.is_empty() {
         let response = tokio::select! {

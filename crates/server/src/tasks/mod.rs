@@ -33,6 +33,7 @@ pub(crate) fn start(api: &Api, config: &Config, leaderless: watch::Sender<u64>) 
     tokio::spawn(watch_leader(member.clone(), leaderless, core.options.election_timeout));
     tokio::spawn(peers::shorten_first_election(member.clone(), config.clone()));
     tokio::spawn(peers::ask_versions(member.clone()));
+    tokio::spawn(peers::ask_health(member.clone()));
     if config.auto_disarm_nospace {
         tokio::spawn(reclaim::run(Arc::clone(core), DataDir::new(&config.data_dir).quota_alarm()));
     }

@@ -15,10 +15,11 @@ use config::Config;
 use discovery::peers::{self, Address};
 use member::Member;
 use net::Url;
-use node::Candidacy;
+use node::HealthReport;
 use peer::client::Cluster;
 use telemetry::log;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 use super::Ticker;
 
@@ -28,6 +29,10 @@ const CONNECTED_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The timeout for another member to send its member list.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How often a leader asks the members for their health, and how long it waits for an answer.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The IDs and peer URLs of all other members.
 pub(crate) fn other_members(member: &Member) -> Vec<Address> {
@@ -65,9 +70,31 @@ pub(super) async fn shorten_first_election(member: Member, config: Config) {
     }
 }
 
-/// While this member leads, asks the other members for their versions, priorities and round-trip
-/// times. The node derives the cluster version from the versions, and the best leader from the
-/// rest.
+/// While this member leads, passes each member's health to the node as soon as it arrives.
+pub(super) async fn ask_health(member: Member) {
+    let Some(client) = member.peers() else { return };
+    let mut ticker = Ticker::from_election(&member, HEALTH_INTERVAL);
+    loop {
+        ticker.tick().await;
+        member.report_health(member.health());
+        let mut asked = JoinSet::new();
+        for (from, urls) in other_members(&member) {
+            for url in peers::readable(&urls) {
+                let (client, member) = (client.clone(), member.clone());
+                asked.spawn(async move {
+                    let Ok(answer) = client.version(&url, HEALTH_TIMEOUT).await else { return };
+                    let priority = answer.leader_priority.parse().unwrap_or_default();
+                    let (can_lead, round_trips) = (!answer.cannot_lead, answer.round_trips());
+                    member.report_health(HealthReport { from, priority, can_lead, round_trips });
+                });
+            }
+        }
+        asked.join_all().await;
+    }
+}
+
+/// While this member leads, asks the other members for their versions. The node derives the cluster
+/// version from them.
 pub(super) async fn ask_versions(member: Member) {
     let Some(client) = member.peers() else { return };
     let mut ticker = Ticker::from_election(&member, node::VERSIONS_INTERVAL);
@@ -75,14 +102,6 @@ pub(super) async fn ask_versions(member: Member) {
         ticker.tick().await;
         let others = other_members(&member);
         let reported = peers::versions(&client, &others, member.request_timeout()).await;
-        let responses = || reported.iter().filter_map(|(id, it)| Some((*id, it.as_ref()?)));
-        let candidacies = responses().map(|(from, it)| Candidacy {
-            from,
-            priority: it.leader_priority.parse().unwrap_or_default(),
-            can_lead: !it.cannot_lead,
-        });
-        member.report_candidacies(candidacies.collect());
-        member.report_round_trips(responses().map(|(id, it)| (id, it.round_trips())));
         let versions = reported
             .into_iter()
             .map(|(id, versions)| (id, versions.map(|versions| versions.server)));

@@ -7,25 +7,13 @@
 //! 1. *No early expiry.* A leader proposes a revocation only after a full TTL without a renewal, by
 //!    its own clock, which may be fast because of drift and jumps. So the revocation is first
 //!    applied no earlier than the sending of the grant or of any answered renewal, plus the TTL,
-//!    minus drift and jumps. A revocation carries only the lease ID, so one that was proposed for
-//!    an earlier lease may hit a later lease with the same ID that the leader has not applied yet.
-//!    That is allowed only if the earlier lease was due, and the grant and the revocation are close
-//!    together in the log of one term ([`LAG_ENTRIES_MAX`]).
-//! 2. *No renewal after revocation.* A leader has applied every entry of earlier terms, and commits
-//!    those of its own term before any member applies them. On the normal path it waits until it
-//!    has applied the committed entries that concern the lease. So it never renews a lease whose
-//!    revocation was applied anywhere, or acknowledged, before the request was sent. On the fast
-//!    path it does not wait if it knows the lease, so only its own applied entries count. The
-//!    response to a renewal has the granted TTL.
-//! 3. *No false "not found".* A member that does not know a lease waits as in rule 2 before it says
-//!    so. A lease must be found if its grant was acknowledged before the request, and no member had
-//!    applied its revocation before the response.
+//!    minus drift and jumps.
+//! 2. *No renewal after revocation.* No member renews or reports a lease whose revocation was
+//!    applied anywhere, or acknowledged, before the request was sent. The response has the granted
+//!    TTL.
+//! 3. *No false "not found".* A lease must be found if its grant was acknowledged before the
+//!    request, and no member had applied its revocation before the response.
 //! 4. *Timely expiry.* With a stable leader and no faults, a lease expires soon after its TTL.
-//!
-//! A deposed leader may still answer from its old state, as in etcd. Rules 1 to 3 therefore ignore
-//! a response from a member that had applied no entry of the newest term when it was asked, if
-//! another member had by the time of the response. This exception lasts only for
-//! [`STALE_LEADER_MAX`], because the old leader must notice that it was deposed.
 //!
 //! *Relies on.* `applied` holds the first time at which each member had applied each entry.
 //!
@@ -34,7 +22,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::{LeaseId, LogIndex, MemberId, Moment, RequestId, Term};
+use base::{LeaseId, LogIndex, Moment, RequestId};
 use store::Response;
 
 use super::Violation;
@@ -43,15 +31,9 @@ use crate::history::{Call, ClockBounds, History, KeepAlive, Log, Operation, Outc
 
 const CHECKER: &str = "leases";
 
-/// How long a deposed leader may take to notice that it was deposed.
-pub const STALE_LEADER_MAX: Duration = Duration::from_secs(5);
-
-/// How many unapplied entries a leader may have when it proposes a revocation.
-pub const LAG_ENTRIES_MAX: u64 = 256;
-
-/// How long a lease may outlive its TTL. Leases are scanned every half second, a revocation is
-/// proposed again after seven seconds, and a new leader adds an election timeout.
-pub const EXPIRY_GRACE: Duration = Duration::from_secs(15);
+/// How long a lease may outlive its TTL. Leases are scanned every half second, and a new leader
+/// adds two election timeouts of up to five seconds each.
+pub const EXPIRY_GRACE: Duration = Duration::from_secs(11);
 
 /// Checks rules 1 to 3. [`check_expired`] checks rule 4.
 ///
@@ -65,7 +47,7 @@ pub fn check(history: &History) -> Result<(), Violation> {
 
 /// Checks at the end of a run that exactly the leases that are not yet due remain. `remaining`
 /// lists the leases that the members have at `now`. Since `fault_free_since` there must have been
-/// no fault and only one leader.
+/// no fault but a crash. TTLs restart when the last leader takes over.
 ///
 /// # Errors
 /// A lease has outlived its time by more than [`EXPIRY_GRACE`], or members and log differ.
@@ -96,7 +78,6 @@ struct Life {
 
 struct End {
     index: LogIndex,
-    term: Term,
     /// Whether the lease expired, as opposed to being revoked by a client.
     is_expiry: bool,
     /// When the revocation was acknowledged.
@@ -106,10 +87,6 @@ struct End {
 struct Known<'a> {
     history: &'a History,
     lives: BTreeMap<LeaseId, Vec<Life>>,
-    /// When the first entry of each term was first applied, in ascending order of terms.
-    terms: Vec<(Term, Moment)>,
-    /// When each member applied the first entry of each term.
-    reached: BTreeMap<(MemberId, Term), Moment>,
     /// When each entry was first applied by any member.
     first: BTreeMap<LogIndex, Moment>,
 }
@@ -118,25 +95,11 @@ impl<'a> Known<'a> {
     fn of(history: &'a History, logged: &[Logged]) -> Self {
         let log = &history.log;
         let mut first: BTreeMap<LogIndex, Moment> = BTreeMap::new();
-        let mut reached: BTreeMap<(MemberId, Term), Moment> = BTreeMap::new();
-        let mut terms: BTreeMap<Term, Moment> = BTreeMap::new();
-        for (&(index, member), &at) in &log.applied {
+        for (&(index, _), &at) in &log.applied {
             let earliest = first.entry(index).or_insert(at);
             *earliest = at.min(*earliest);
-            let Some(entry) = log.entries.get(&index) else { continue };
-            let term = Term(entry.term.unwrap_or_default());
-            let earliest = reached.entry((member, term)).or_insert(at);
-            *earliest = at.min(*earliest);
-            let earliest = terms.entry(term).or_insert(at);
-            *earliest = at.min(*earliest);
         }
-        let mut known = Self {
-            history,
-            lives: BTreeMap::new(),
-            terms: terms.into_iter().collect(),
-            reached,
-            first,
-        };
+        let mut known = Self { history, lives: BTreeMap::new(), first };
         known.live(log, logged);
         known
     }
@@ -167,8 +130,8 @@ impl<'a> Known<'a> {
                 (Some(Call::LeaseRevoke(request)), Response::LeaseRevoke(_)) => {
                     let lives = self.lives.get_mut(&LeaseId(request.id));
                     if let Some(life) = lives.and_then(|lives| lives.last_mut()) {
-                        let (term, is_expiry) = (entry.term, operation.is_none());
-                        life.ended = Some(End { index, term, is_expiry, acknowledged });
+                        let is_expiry = operation.is_none();
+                        life.ended = Some(End { index, is_expiry, acknowledged });
                     }
                 }
                 _ => {}
@@ -183,9 +146,6 @@ impl<'a> Known<'a> {
             }
         }
         for keep_alive in &self.history.keep_alives {
-            if self.may_be_stale(keep_alive) {
-                continue;
-            }
             if keep_alive.ttl > 0 {
                 self.not_gone(keep_alive)?;
             } else {
@@ -195,19 +155,9 @@ impl<'a> Known<'a> {
         Ok(())
     }
 
-    /// Whether the responding member may have been a deposed leader that had not noticed yet.
-    fn may_be_stale(&self, keep_alive: &KeepAlive) -> bool {
-        let mut terms = self.terms.iter().rev();
-        let newest = terms.find(|(_, applied)| *applied <= keep_alive.returned);
-        let Some(&(newest, begun)) = newest else { return false };
-        let knew = self.reached.get(&(keep_alive.answered_by, newest));
-        let knew = knew.is_some_and(|at| *at <= keep_alive.invoked);
-        !knew && keep_alive.invoked <= begun + STALE_LEADER_MAX
-    }
-
     fn keep_alives(&self, id: LeaseId) -> impl Iterator<Item = &'a KeepAlive> {
         let all = self.history.keep_alives.iter();
-        all.filter(move |keep_alive| keep_alive.lease == id && keep_alive.ttl > 0)
+        all.filter(move |it| it.lease == id && it.ttl > 0 && !it.is_query)
     }
 
     /// Checks rule 1 (no early expiry) for one lease lifetime.
@@ -218,18 +168,6 @@ impl<'a> Known<'a> {
         let (since, why) = self.last_renewal(id, lives, at, ended);
         if ended + self.history.clocks.jumps >= since + least(life.seconds, self.history.clocks) {
             return Ok(());
-        }
-        if let Some(before) = at.checked_sub(1) {
-            let (since, _) = self.last_renewal(id, lives, before, ended);
-            let seconds = lives[before].seconds;
-            let was_over =
-                ended + self.history.clocks.jumps >= since + least(seconds, self.history.clocks);
-            let granted_in = self.history.log.entries.get(&life.granted);
-            let same_term = granted_in.and_then(|entry| entry.term) == Some(end.term.get());
-            let is_close = end.index.get() - life.granted.get() <= LAG_ENTRIES_MAX;
-            if was_over && same_term && is_close {
-                return Ok(());
-            }
         }
         let (index, seconds) = (end.index, life.seconds);
         Err(format!(
@@ -254,7 +192,6 @@ impl<'a> Known<'a> {
                 && keep_alive.invoked >= life.asked
                 && keep_alive.ttl == life.seconds
                 && next.is_none_or(|next| keep_alive.returned < next)
-                && !self.may_be_stale(keep_alive)
         });
         match renewals.map(|keep_alive| keep_alive.invoked).max() {
             Some(renewed) => (renewed, "with a renewal"),
@@ -262,12 +199,9 @@ impl<'a> Known<'a> {
         }
     }
 
-    /// The latest time by which the member that answers `keep_alive` must know of the revocation.
-    fn gone(&self, life: &Life, keep_alive: &KeepAlive) -> Option<Moment> {
+    /// When the revocation first became visible.
+    fn gone(&self, life: &Life) -> Option<Moment> {
         let end = life.ended.as_ref()?;
-        if keep_alive.is_fast {
-            return self.history.log.applied.get(&(end.index, keep_alive.answered_by)).copied();
-        }
         let applied = self.first.get(&end.index).copied();
         end.acknowledged.into_iter().chain(applied).min()
     }
@@ -278,7 +212,7 @@ impl<'a> Known<'a> {
         let is_possible = |life: &Life| {
             life.asked <= keep_alive.returned
                 && life.seconds == keep_alive.ttl
-                && self.gone(life, keep_alive).is_none_or(|gone| gone >= keep_alive.invoked)
+                && self.gone(life).is_none_or(|gone| gone >= keep_alive.invoked)
         };
         if lives.iter().any(is_possible) {
             return Ok(());
@@ -311,6 +245,10 @@ impl<'a> Known<'a> {
         remaining: &BTreeSet<LeaseId>,
     ) -> Result<(), String> {
         let mut unknown = remaining.clone();
+        let entries = &self.history.log.entries;
+        let last_term = entries.values().next_back().and_then(|entry| entry.term);
+        let first = entries.iter().find(|(_, entry)| entry.term == last_term);
+        let elected = first.and_then(|(index, _)| self.first.get(index)).copied();
         for (id, lives) in &self.lives {
             let Some(life) = lives.last().filter(|life| life.ended.is_none()) else { continue };
             if !unknown.remove(id) {
@@ -318,7 +256,7 @@ impl<'a> Known<'a> {
             }
             let granted = self.first.get(&life.granted).copied().unwrap_or_default();
             let renewed = self.keep_alives(*id).map(|keep_alive| keep_alive.returned).max();
-            let begun = granted.max(fault_free_since).max(renewed.unwrap_or_default());
+            let begun = granted.max(fault_free_since).max(renewed.max(elected).unwrap_or_default());
             let until = begun + most(life.seconds, self.history.clocks) + EXPIRY_GRACE;
             if now > until {
                 let seconds = life.seconds;

@@ -31,8 +31,6 @@ pub struct Observer {
     /// The last index that each member has applied since its start.
     applied: BTreeMap<MemberId, LogIndex>,
     refused: BTreeSet<RequestId>,
-    /// The number of disk-stall transfers of each member that were already counted.
-    stalls: BTreeMap<MemberId, u64>,
 }
 
 fn wrong<T>(what: String) -> Result<T, Violation> {
@@ -118,10 +116,6 @@ impl Observer {
         log: &Log,
         coverage: &mut Coverage,
     ) -> Result<(), Violation> {
-        let stalls = member.node().disk_stalls();
-        if self.stalls.insert(member.id, stalls).unwrap_or(0) < stalls {
-            coverage.add(Mark::HandedOver);
-        }
         let raft = member.node().raft().status();
         if raft.role != raft::Role::Leader {
             return Ok(());

@@ -286,11 +286,7 @@ impl World {
         let waiter = self.clients.waiting.remove(&(id, Waits::Ticket(ticket)));
         let operation = match waiter {
             Some(Waiter::Call(operation)) => operation,
-            Some(Waiter::Renewal(renewal)) => {
-                self.confirmed(renewal, is_ready);
-                return Ok(());
-            }
-            None => return Ok(()),
+            Some(Waiter::Renewal(_)) | None => return Ok(()),
         };
         let call = self.history.operations[operation].call.clone();
         let (user, auth_at) = self.clients.name_of(self.history.operations[operation].client);

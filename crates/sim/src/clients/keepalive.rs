@@ -1,27 +1,24 @@
 //! Simulated clients that keep a lease alive for a while, and then let it expire or revoke it.
 //!
-//! *Contract.* Renewals mirror `server::cluster::leases`. A leader answers from its own lessor
-//! after it has applied the entries that concern the lease; other members forward to the leader.
+//! *Contract.* Renewals mirror `server::cluster::leases`. The leader's node answers them, and other
+//! members forward them to the leader.
 
 use std::time::Duration;
 
 use base::{LeaseId, MemberId, Moment};
-use node::requests::lease::{self, KeepAlive, NextStep};
-use node::{Input, Ticket};
+use node::requests::Rejected;
+use node::{Input, LeaseRequest, Ticket};
 use proto::etcdserverpb::{LeaseRevokeRequest, PutRequest};
 use store::Response;
+use store::lease::TimeToLive;
 
 use super::{CLIENT_DELAY_MAX, Event, OperationId, Waiter, Waits};
 use crate::coverage::Mark;
 use crate::history::{self, Call, ClientId, Outcome};
-use crate::plan::HEARTBEAT;
 use crate::world::{Failure, World, within};
 
 /// The pause before a renewal is retried after no leader could answer it.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-
-/// How often a leader checks whether it has applied all committed entries.
-const APPLY_POLL: Duration = Duration::from_millis(1);
 
 /// How long a renewal may take.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,20 +37,7 @@ pub(super) struct Keeper {
     is_busy: bool,
 }
 
-/// The progress of a renewal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
-    /// The renewal has been sent to a member.
-    Asked,
-    /// The member's leadership is confirmed, or needs no confirmation.
-    Confirmed,
-    /// The renewal waits for entries that were committed when the member had this status.
-    Applying(node::Status),
-    /// The renewal needs no further entries.
-    Applied,
-}
-
-/// A lease renewal in progress.
+/// A lease renewal or TTL query in progress.
 #[derive(Debug, Clone)]
 pub(crate) struct Renewal {
     keeper: ClientId,
@@ -64,7 +48,7 @@ pub(crate) struct Renewal {
     asked: MemberId,
     /// The member that is currently handling the renewal.
     at: MemberId,
-    step: Step,
+    request: LeaseRequest,
 }
 
 impl World {
@@ -97,17 +81,11 @@ impl World {
             }
             return;
         }
-        let renewal = Renewal {
-            keeper: id,
-            lease,
-            invoked: now,
-            until: now + RENEWAL_TIMEOUT,
-            asked: random_member,
-            at: random_member,
-            step: Step::Asked,
-        };
-        let way = client_delay(self);
-        self.plan_renewal(Box::new(renewal), way);
+        self.send_renewal(id, random_member, lease, LeaseRequest::Renew);
+        let (member, query) =
+            (*self.rng.pick(&ids), [LeaseRequest::TimeToLive, LeaseRequest::Keys]);
+        let query = *self.rng.pick(&query);
+        self.send_renewal(id, member, lease, query);
         let seconds = u64::try_from(ttl).unwrap_or(1);
         self.plan_client(now + Duration::from_millis(seconds * 1000 / 3), Event::Act(id));
     }
@@ -136,21 +114,23 @@ impl World {
 
     /// Sends a renewal from a new client, and returns that client's ID.
     pub(super) fn ask_renewal(&mut self, member: MemberId, lease: LeaseId) -> ClientId {
-        let now = self.now();
         self.clients.renewals += 1;
         let keeper = ClientId(3 << 30 | self.clients.renewals);
-        let renewal = Renewal {
-            keeper,
-            lease,
-            invoked: now,
-            until: now + RENEWAL_TIMEOUT,
-            asked: member,
-            at: member,
-            step: Step::Asked,
-        };
+        self.send_renewal(keeper, member, lease, LeaseRequest::Renew);
+        keeper
+    }
+
+    fn send_renewal(
+        &mut self,
+        keeper: ClientId,
+        at: MemberId,
+        lease: LeaseId,
+        request: LeaseRequest,
+    ) {
+        let (invoked, until) = (self.now(), self.now() + RENEWAL_TIMEOUT);
+        let renewal = Renewal { keeper, lease, invoked, until, asked: at, at, request };
         let way = client_delay(self);
         self.plan_renewal(Box::new(renewal), way);
-        keeper
     }
 
     pub(super) fn plan_renewal(&mut self, renewal: Box<Renewal>, after: Duration) {
@@ -158,7 +138,7 @@ impl World {
         self.plan_client(at, Event::Renew(renewal));
     }
 
-    pub(super) fn renew(&mut self, mut renewal: Box<Renewal>) -> Result<(), Failure> {
+    pub(super) fn renew(&mut self, renewal: Box<Renewal>) -> Result<(), Failure> {
         let (now, at) = (self.now(), renewal.at);
         if now >= renewal.until {
             return Ok(());
@@ -167,7 +147,6 @@ impl World {
             self.plan_client(until, Event::Renew(renewal));
             return Ok(());
         }
-        let is_fast = self.clients.is_fast;
         let is_forwarded = renewal.at != renewal.asked;
         let Some(member) = self.member(at) else {
             // If the client's own member has exited, the renewal is lost with the connection. If
@@ -179,56 +158,14 @@ impl World {
             self.forward(renewal);
             return Ok(());
         }
-        let may_be_replaced = member.status().may_be_replaced(member.since_pump(), HEARTBEAT);
-        match renewal.step {
-            Step::Asked if !is_forwarded && may_be_replaced => {
-                let ticket: Ticket = member.ticket();
-                member.inbox.push_back(Input::ReadIndex { ticket });
-                self.clients.waiting.insert((at, Waits::Ticket(ticket)), Waiter::Renewal(renewal));
-                return self.after(at);
-            }
-            Step::Asked | Step::Confirmed => {
-                let skips =
-                    is_fast && !is_forwarded && member.shared().lessor().is_live(renewal.lease);
-                renewal.step = if skips { Step::Applied } else { Step::Applying(member.status()) };
-                self.plan_renewal(renewal, Duration::ZERO);
-                return Ok(());
-            }
-            Step::Applying(arrived) => {
-                let (store, current) = (member.shared(), member.status());
-                match lease::next_step(store.lessor(), renewal.lease, false, &arrived, &current) {
-                    NextStep::Answer => {}
-                    NextStep::Forward => {
-                        self.look_for_leader(renewal);
-                        return Ok(());
-                    }
-                    NextStep::Wait => {
-                        self.plan_renewal(renewal, APPLY_POLL);
-                        return Ok(());
-                    }
-                }
-            }
-            Step::Applied => {}
-        }
-        let now = member.now();
-        let answer = lease::keep_alive(member.shared().lessor(), renewal.lease, now);
-        if answer == (KeepAlive::Checkpointed { is_first: true }) {
-            member.inbox.push_back(Input::LeasesRenewed);
-        }
-        match answer {
-            KeepAlive::Response(answer) => {
-                let arrives = self.now() + client_delay(self);
-                self.plan_client(arrives, Event::Renewed(renewal, answer.ttl));
-            }
-            // The lease is being revoked. A server would respond only after the revocation.
-            KeepAlive::Expiring => {}
-            KeepAlive::Checkpointed { .. } => {
-                self.plan_renewal(renewal, APPLY_POLL);
-                return self.after(at);
-            }
-            KeepAlive::NotPrimary => self.look_for_leader(renewal),
-        }
-        Ok(())
+        let ticket = member.ticket();
+        member.inbox.push_back(Input::Lease {
+            id: renewal.lease,
+            request: renewal.request,
+            ticket,
+        });
+        self.clients.waiting.insert((at, Waits::Ticket(ticket)), Waiter::Renewal(renewal));
+        self.after(at)
     }
 
     /// Returns the renewal to the client's member, which looks for the leader again.
@@ -237,37 +174,39 @@ impl World {
             return;
         }
         renewal.at = renewal.asked;
-        renewal.step = Step::Asked;
         self.plan_renewal(renewal, RETRY_INTERVAL);
     }
 
     fn forward(&mut self, mut renewal: Box<Renewal>) {
         let asked = renewal.asked;
         let Some(leader) = self.member(asked).map(|member| member.status().leader) else { return };
-        if leader == MemberId::NONE || leader == asked || !self.can_talk(asked, leader) {
+        if leader == MemberId::NONE || leader == asked || !self.can_dial(asked, leader) {
             self.look_for_leader(renewal);
             return;
         }
         renewal.at = leader;
-        renewal.step = Step::Confirmed;
         let delay = within(&mut self.rng, self.network.delay);
         self.plan_renewal(renewal, delay);
     }
 
-    pub(super) fn confirmed(&mut self, mut renewal: Box<Renewal>, is_confirmed: bool) {
-        let Some(member) = self.member(renewal.at) else { return };
-        // Without a confirmation or a new leader, the renewal fails and nothing is recorded.
-        if is_confirmed && member.leads() {
-            renewal.step = Step::Confirmed;
-            self.plan_renewal(renewal, Duration::ZERO);
-        } else if member.status().follows_leader() {
-            self.forward(renewal);
-        }
+    /// Handles a node's answer to a renewal.
+    pub(crate) fn lease_answered(
+        &mut self,
+        id: MemberId,
+        ticket: Ticket,
+        answer: Result<Option<TimeToLive>, Rejected>,
+    ) {
+        let waiter = self.clients.waiting.remove(&(id, Waits::Ticket(ticket)));
+        let Some(Waiter::Renewal(renewal)) = waiter else { return };
+        let Ok(found) = answer else { return self.look_for_leader(renewal) };
+        let arrives = self.now() + client_delay(self);
+        self.plan_client(arrives, Event::Renewed(renewal, found.map_or(0, |ttl| ttl.granted)));
     }
 
     pub(super) fn renewed(&mut self, renewal: &Renewal, ttl: i64) {
         let returned = self.now();
-        self.coverage.add_if(ttl > 0, Mark::LeaseRenewed);
+        let is_query = renewal.request != LeaseRequest::Renew;
+        self.coverage.add_if(ttl > 0 && !is_query, Mark::LeaseRenewed);
         self.history.keep_alives.push(history::KeepAlive {
             client: renewal.keeper,
             answered_by: renewal.at,
@@ -275,7 +214,7 @@ impl World {
             invoked: renewal.invoked,
             returned,
             ttl,
-            is_fast: self.clients.is_fast,
+            is_query,
         });
         if ttl == 0
             && let Some(keeper) = self.clients.keepers.get_mut(&renewal.keeper)

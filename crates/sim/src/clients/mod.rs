@@ -56,7 +56,7 @@ pub(crate) enum Event {
     GiveUp(OperationId),
     /// A watcher reads its stream.
     Poll(usize),
-    /// A member processes the next step of a renewal.
+    /// A renewal reaches a member.
     Renew(Box<Renewal>),
     /// The response to a renewal reaches the keeper.
     Renewed(Box<Renewal>, i64),
@@ -104,7 +104,6 @@ pub(crate) struct Clients {
     think: Duration,
     /// The number of renewals that scenarios have sent. Each has its own client ID.
     renewals: u32,
-    is_fast: bool,
     /// The client that changes users and roles, if the run uses auth.
     admin: Option<Admin>,
     /// The client that changes v2 keys, if the run uses the v2 API.
@@ -142,7 +141,6 @@ impl Clients {
             waiting: BTreeMap::new(),
             think: load.think,
             renewals: 0,
-            is_fast: rng.one_in(2),
             admin: load.has_users.then(|| Admin::new(plan.seed, load.keys)),
             tree_client: load.has_tree.then(|| TreeClient::new(plan.seed)),
             changes: BTreeMap::new(),

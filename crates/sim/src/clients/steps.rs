@@ -102,7 +102,6 @@ impl Clients {
     /// Stops losing responses between members and clients. Scenarios start this way.
     pub(crate) fn lose_nothing(&mut self) {
         self.is_over = true;
-        self.is_fast = false;
     }
 }
 

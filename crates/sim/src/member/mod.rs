@@ -18,12 +18,11 @@ mod receive;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use base::{Clock, LogIndex, MemberId, Moment, RequestId, RequestIds, Rng};
 use node::requests::Rejected;
 use node::{
-    ApplyEffect, Input, LogEffect, Node, NodeConfig, Priority, Relocation, Started, Status, Ticket,
+    ApplyEffect, Cause, Input, LogEffect, Node, NodeConfig, Priority, Started, Status, Ticket,
 };
 use proto::membershippb::Attributes;
 use proto::raftpb::{Entry, Message};
@@ -92,6 +91,8 @@ pub enum Notification {
     Ready(Ticket),
     /// The request with this ticket was rejected.
     NotReady(Ticket),
+    /// The answer to a lease request.
+    Lease(Ticket, Result<Option<store::lease::TimeToLive>, Rejected>),
     /// This member was removed.
     Removed,
     /// This member has stopped.
@@ -109,8 +110,8 @@ pub enum Shown {
     Applied(Vec<Entry>),
     /// A snapshot replaced all state.
     Installed(LogIndex),
-    /// A leader gave leadership to a better placed member.
-    Relocated(Relocation),
+    /// The member has begun to transfer leadership.
+    Transferring(MemberId, Cause),
     /// The member found its database damaged, and began a repair.
     FoundDamage,
     /// The backup was told of applied entries.
@@ -153,8 +154,6 @@ pub struct Member {
     /// The outputs of the pump.
     pub outside: Outside,
     next_ticket: u64,
-    /// When the last turn of the pump was, by the member's clock.
-    pub pumped: Moment,
     /// Whether the member was asked to stop.
     pub stopping: bool,
     received: u64,
@@ -286,7 +285,6 @@ impl Member {
             inbox: VecDeque::new(),
             outside: Outside::new(status),
             next_ticket: 0,
-            pumped: now,
             stopping: false,
             received: 0,
             commits: 0,
@@ -375,12 +373,11 @@ impl Member {
     }
 
     fn pump(&mut self, rng: &mut Rng) -> Result<(), Fatal> {
-        self.pumped = self.clock.now();
         // Sometimes process only some of the inputs, and leave the rest for the next turn.
         let all = self.inbox.len() as u64;
         let count = if rng.one_in(8) { rng.below(all + 1) } else { all };
         let inputs = self.inbox.drain(..usize::try_from(count).unwrap_or(0));
-        self.pump.turn(self.pumped, inputs, &mut self.outside)
+        self.pump.turn(self.clock.now(), inputs, &mut self.outside)
     }
 
     fn run_log(&mut self, rng: &mut Rng) -> Result<(), Fatal> {
@@ -456,10 +453,5 @@ impl Member {
     /// The true time by which the pump must run again.
     pub fn deadline(&self) -> Moment {
         self.clock.when(self.pump.deadline())
-    }
-
-    /// How long ago the last turn of the pump was.
-    pub fn since_pump(&self) -> Duration {
-        self.clock.now() - self.pumped
     }
 }

@@ -76,7 +76,7 @@ impl Outputs for Outside {
 
     fn report(&mut self, report: Report) {
         match report {
-            Report::Relocated(relocation) => self.shown.push(Shown::Relocated(relocation)),
+            Report::Transferring(to, cause) => self.shown.push(Shown::Transferring(to, cause)),
             Report::Damaged(_) => self.shown.push(Shown::FoundDamage),
             _ => {}
         }
@@ -92,6 +92,7 @@ impl Outputs for Outside {
             Completion::TicketRefused(ticket, _) => Some(Notification::NotReady(ticket)),
             Completion::Refused { id, reason } => Some(Notification::Refused(id, reason)),
             Completion::Published | Completion::Progress(..) => None,
+            Completion::Lease(ticket, answer) => Some(Notification::Lease(ticket, answer)),
             Completion::Removed => Some(Notification::Removed),
             Completion::Stopped => Some(Notification::Stopped),
         });

@@ -57,12 +57,6 @@ pub(super) const ALL: &[Scenario] = &[
         run: idle_member_stalls,
     },
     Scenario {
-        name: "a leader that an operator chose stays although its disk is slow",
-        about: "A member with a slow disk gave leadership back right after `move-leader`.",
-        issue: None,
-        run: chosen_leader_is_slow,
-    },
-    Scenario {
         name: "an election does not time out while the candidate waits for its own disk",
         about: "With slow disks every candidate gave up before the votes arrived, so the cluster \
                 had no leader until the disks recovered.",
@@ -250,22 +244,11 @@ fn idle_member_stalls(seed: u64) -> Report {
     )
 }
 
-fn chosen_leader_is_slow(seed: u64) -> Report {
-    once(seed, 3, |world| {
-        let former = world.wait_for_leader()?;
-        world.settle()?;
-        let chosen = world.follower()?;
-        world.transfer(chosen)?;
-        another_serves(world, former)?;
-        world.settle()?;
-        write_slowly(world, chosen, &[chosen], Duration::from_millis(1_500))
-    })
-}
-
 fn candidate_is_slow(seed: u64) -> Report {
     once(seed, 3, |world| {
         let former = world.wait_for_leader()?;
-        world.settle()?;
+        // Let the leader set the cluster version first, or the candidate would lack that entry.
+        world.run_for(Duration::from_secs(1))?;
         let (candidate, before) = (world.follower()?, term(world, former));
         // This is longer than any election timeout.
         world.stall(candidate, Duration::from_secs(3));

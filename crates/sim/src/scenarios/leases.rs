@@ -5,13 +5,28 @@ use std::time::Duration;
 use base::{LeaseId, MemberId};
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest};
 
-use super::{Scenario, each, ensure, few_or, quick_or};
+use super::failover::others;
+use super::{Scenario, each, ensure, few_or, once, quick_or};
 use crate::history::Call;
 use crate::plan::Plan;
 use crate::run::Report;
 use crate::world::{Failure, World};
 
 pub(super) const ALL: &[Scenario] = &[
+    Scenario {
+        name: "a deposed leader answers no lease request",
+        about: "It confirmed renewals that its successor knew nothing of, so two clients held one \
+                lock. It also denied the leases that its successor had granted.",
+        issue: None,
+        run: deposed_leader,
+    },
+    Scenario {
+        name: "an expiry does not hit the next lease with the same ID",
+        about: "A revocation names only the ID. A leader that was behind with applying proposed \
+                one for a lease that a client had already revoked and granted again.",
+        issue: None,
+        run: reused_id,
+    },
     Scenario {
         name: "a lease that is kept is not revoked by a leader that was stuck",
         about: "A leader that was stuck on its disk or suspended revoked leases when it resumed, \
@@ -56,6 +71,51 @@ fn grant(world: &mut World, id: i64, ttl: i64) -> Result<(), Failure> {
     let put = PutRequest { key: "kept".into(), lease: id, ..PutRequest::default() };
     world.call_with_retries(&Call::Put(put))?;
     world.settle()
+}
+
+/// Varies the size of the cluster, the election timeout, and the milliseconds between the moments
+/// at which the followers lose the leader. The lease checker judges the answers.
+fn deposed_leader(seed: u64) -> Report {
+    let variants = [(3, 10, 0), (3, 50, 0), (3, 10, 1_500), (5, 10, 400), (3, 5, 200)];
+    let plan =
+        |&(founders, election_ticks, _): &_| Plan { election_ticks, ..Plan::quiet(seed, founders) };
+    each(seed, variants, plan, |world, (_, _, apart)| {
+        grant(world, 7, TTL)?;
+        let old = world.wait_for_leader()?;
+        for id in others(world, old) {
+            world.run_for(Duration::from_millis(*apart))?;
+            world.cut_both_ways(old, id);
+            world.refuse(old, id);
+        }
+        world.until("a successor", |world| world.leader().is_some_and(|id| id != old))?;
+        let new = world.leader().unwrap_or(old);
+        let call = world.send_call(new, Call::LeaseGrant(LeaseGrantRequest { ttl: TTL, id: 8 }));
+        World::revision_of(&world.outcome_of(call)?)?;
+        ensure(world.keep_alive(new, 7)? == Some(TTL), || "the renewal failed".to_owned())?;
+        for lease in [7, 8].repeat(20) {
+            world.send_keep_alive(old, lease);
+            world.run_for(Duration::from_millis(100))?;
+        }
+        world.run_for(STUCK)?;
+        world.finish()
+    })
+}
+
+fn reused_id(seed: u64) -> Report {
+    once(seed, 3, |world| {
+        grant(world, 7, TTL)?;
+        let (leader, follower) = (world.wait_for_leader()?, world.follower()?);
+        world.hold_apply(leader, STUCK)?;
+        let again = Call::LeaseGrant(LeaseGrantRequest { ttl: 60, id: 7 });
+        for call in [Call::LeaseRevoke(LeaseRevokeRequest { id: 7 }), again] {
+            let operation = world.send_call(follower, call);
+            World::revision_of(&world.outcome_of(operation)?)?;
+        }
+        world.run_for(STUCK)?;
+        let ttl = world.keep_alive(follower, 7)?;
+        ensure(ttl == Some(60), || format!("the second lease has the TTL {ttl:?}"))?;
+        world.finish()
+    })
 }
 
 /// How the leader gets stuck.

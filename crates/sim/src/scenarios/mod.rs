@@ -17,6 +17,7 @@ mod links;
 mod membership;
 mod priority;
 mod quota;
+mod reach;
 mod reads;
 mod repair;
 mod snapshots;
@@ -65,6 +66,7 @@ pub const ALL: &[&[Scenario]] = &[
     leaders::ALL,
     failover::ALL,
     links::ALL,
+    reach::ALL,
     priority::ALL,
     joining::ALL,
     transfers::ALL,

@@ -76,6 +76,12 @@ pub(super) const ALL: &[Scenario] = &[
         run: slow_links,
     },
     Scenario {
+        name: "priority: the preferred member leads only while it reaches all voters",
+        about: "A transfer for priority cut off a follower that had been serving.",
+        issue: None,
+        run: reach_outranks_priority,
+    },
+    Scenario {
         name: "priority: all properties hold under random faults",
         about: "Late campaigns and extra transfers must harm neither safety nor liveness.",
         issue: None,
@@ -88,9 +94,6 @@ const MIXED: [Priority; 3] = [Level(5), Level(0), Never];
 
 /// Longer than the time for which a member must at first be healthy.
 const OBSERVATION: Duration = Duration::from_secs(25);
-
-/// The bound on the crashes that a scenario causes to get a certain member elected.
-const CRASHES_MAX: u64 = 150;
 
 fn plan(seed: u64, priorities: &[Priority]) -> Plan {
     Plan { priorities: priorities.to_vec(), ..Plan::quiet(seed, priorities.len() as u64) }
@@ -296,18 +299,28 @@ fn backs_off(seed: u64) -> Report {
 
 fn slow_links(seed: u64) -> Report {
     with_mixed(seed, |world, [preferred, ordinary, small]| {
-        // Latency moves nothing for five minutes after a transfer, unless the member restarts.
-        let mut is_elected = false;
-        while !is_elected {
-            world.restart_all()?;
-            is_elected = world.wait_for_leader()? == preferred;
-            ensure(world.crashes() < CRASHES_MAX, || format!("{preferred} is never elected"))?;
-        }
-        world.settle()?;
         for other in [ordinary, small] {
             world.slow_link(preferred, other, Duration::from_millis(200));
         }
         world.keeps_leader(OBSERVATION, write_and_wait)
+    })
+}
+
+fn reach_outranks_priority(seed: u64) -> Report {
+    with_mixed(seed, |world, [preferred, ordinary, small]| {
+        world.cut_both_ways(preferred, ordinary);
+        world.until_leads(small)?;
+        world.keeps_leader(OBSERVATION, write_and_wait)?;
+        // If the link flaps, the back-off soon leaves leadership where all voters are reached.
+        let flap = |world: &mut World| {
+            world.restore_links();
+            world.run_for(Duration::from_secs(15))?;
+            world.cut_both_ways(preferred, ordinary);
+            world.run_for(Duration::from_secs(15))
+        };
+        flap(world)?;
+        world.until_leads(small)?;
+        world.keeps_leader(2 * OBSERVATION, flap)
     })
 }
 

@@ -265,19 +265,17 @@ impl World {
 
     /// Begins a stop as the server does: the member hands over while it still serves clients.
     pub fn announce_stop(&mut self, id: MemberId) -> Result<(), Failure> {
-        let voters = self.reachable(id);
         let Some(ticket) = self.member(id).map(|member| member.ticket()) else { return Ok(()) };
-        self.input(id, Input::HandOver { voters, ticket })
+        self.input(id, Input::HandOver { ticket })
     }
 
     /// Asks a member to stop gracefully.
     pub fn stop(&mut self, id: MemberId) -> Result<(), Failure> {
-        let connected = self.reachable(id);
         let Some(member) = self.member(id).filter(|member| !member.stopping) else {
             return Ok(());
         };
         member.stopping = true;
-        self.input(id, Input::Stop { connected })
+        self.input(id, Input::Stop)
     }
 }
 

@@ -27,7 +27,7 @@ use std::fmt;
 use std::time::Duration;
 
 use base::{Clock, LogIndex, MemberId, Moment, Rng};
-use node::Input;
+use node::{Cause, Input};
 use storage::disk::SimDisk;
 use worker::bootstrap::{Identity, InitialMember};
 
@@ -49,7 +49,7 @@ use corruption::Corruption;
 use faults::Fault;
 use joining::Fleet;
 
-/// How often leaders receive the other members' versions and round-trip times.
+/// How often leaders receive the other members' versions and health.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The longest time between an input and the pump's next turn.
@@ -169,6 +169,8 @@ pub struct World {
     slots: BTreeMap<MemberId, Slot>,
     links: Links,
     cut: BTreeSet<(MemberId, MemberId)>,
+    /// The members whose peer ports refuse new connections.
+    closed_ports: BTreeSet<MemberId>,
     /// The extra delay of slow links, by sender and receiver.
     slow: BTreeMap<(MemberId, MemberId), Duration>,
     identity: Identity,
@@ -224,6 +226,7 @@ impl World {
             slots: BTreeMap::new(),
             links: Links::default(),
             cut: BTreeSet::new(),
+            closed_ports: BTreeSet::new(),
             slow: BTreeMap::new(),
             identity,
             founders,
@@ -420,9 +423,13 @@ impl World {
             }
             Shown::Marked(mark) => self.site.iter_mut().for_each(|site| site.reached(mark)),
             Shown::FoundDamage => slot.note_corruption_found(),
-            Shown::Relocated(relocation) => {
-                self.coverage.add(Mark::Relocated);
-                self.trace(|| format!("{id} is badly placed: {relocation:?}"));
+            Shown::Transferring(to, cause) => {
+                self.coverage.add_if(cause == Cause::Stall, Mark::HandedOver);
+                self.coverage.add_if(
+                    matches!(cause, Cause::Reach(..) | Cause::Latency(..)),
+                    Mark::Relocated,
+                );
+                self.trace(|| format!("{id} transfers leadership to {to}: {cause:?}"));
             }
             Shown::Installed(index) => {
                 self.coverage.add(Mark::SnapshotInstalled);
@@ -455,6 +462,7 @@ impl World {
             }
             Notification::Ready(ticket) => self.client_ready(id, ticket, true)?,
             Notification::NotReady(ticket) => self.client_ready(id, ticket, false)?,
+            Notification::Lease(ticket, answer) => self.lease_answered(id, ticket, answer),
             Notification::Removed => {
                 if let Some(slot) = self.slots.get_mut(&id) {
                     slot.is_removed = true;
@@ -476,8 +484,7 @@ impl World {
             let version = |other: &MemberId| {
                 Some(base::etcd::VERSION.to_owned()).filter(|_| connected.contains(other))
             };
-            let round_trips = self.round_trips(id, &connected);
-            let candidacies = self.candidacies(&connected);
+            let reports = self.health_reports(id);
             let is_stalled = self.slots.get(&id).is_some_and(|it| it.stalled_until > self.now());
             let Some(member) = self.member(id) else { continue };
             let others: Vec<MemberId> = member
@@ -490,8 +497,7 @@ impl World {
             if member.leads() {
                 let versions = others.iter().map(|other| (*other, version(other))).collect();
                 member.inbox.push_back(Input::MemberVersions { versions });
-                member.inbox.extend(candidacies.map(Input::Candidacies));
-                member.inbox.push_back(Input::RoundTrips(round_trips));
+                member.inbox.extend(reports.into_iter().map(Input::Health));
             }
             // A server sends this input only at its start. Repeating it must not advance the
             // election timeout of a member that waits for its disk.

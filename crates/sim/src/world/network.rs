@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::MemberId;
-use node::{Candidacy, Input, Priority, RoundTrips};
+use node::{HealthReport, Input, Priority};
 use proto::raftpb::Message;
 
 use super::{Event, Failure, World, within};
@@ -159,6 +159,22 @@ impl World {
         self.links.reset(from, to);
     }
 
+    /// Cuts the link between two members in both directions.
+    pub fn cut_both_ways(&mut self, one: MemberId, other: MemberId) {
+        self.cut_link(one, other);
+        self.cut_link(other, one);
+    }
+
+    /// Makes a member refuse new connections. Its streams keep working.
+    pub fn close_port(&mut self, id: MemberId) {
+        self.closed_ports.insert(id);
+    }
+
+    /// Whether one member can open a connection to another.
+    pub(crate) fn can_dial(&self, from: MemberId, to: MemberId) -> bool {
+        self.can_talk(from, to) && !self.closed_ports.contains(&to)
+    }
+
     /// Lets the member `at` find that `member` refuses connections, which takes a round trip.
     pub fn refuse(&mut self, member: MemberId, at: MemberId) {
         self.coverage.add(Mark::ConnectionRefused);
@@ -178,8 +194,7 @@ impl World {
     /// Cuts all links of one member.
     pub fn isolate(&mut self, victim: MemberId) {
         for other in self.ids().into_iter().filter(|other| *other != victim) {
-            self.cut_link(victim, other);
-            self.cut_link(other, victim);
+            self.cut_both_ways(victim, other);
         }
     }
 
@@ -192,6 +207,7 @@ impl World {
     pub fn restore_links(&mut self) {
         self.cut.clear();
         self.slow.clear();
+        self.closed_ports.clear();
     }
 
     /// The leader priority of a member.
@@ -199,26 +215,17 @@ impl World {
         self.slots.get(&id).map(|slot| slot.setup.priority).unwrap_or_default()
     }
 
-    /// What the connected members would report about themselves as leaders, or `None` if the plan
-    /// sets no priorities.
-    pub(super) fn candidacies(&self, connected: &[MemberId]) -> Option<Vec<Candidacy>> {
-        let report = |from: &MemberId| {
-            let can_lead = self.member_ref(*from)?.status().can_lead();
-            Some(Candidacy { from: *from, priority: self.priority(*from), can_lead })
-        };
-        let is_used = self.plan.priorities.iter().any(|priority| *priority != Priority::default());
-        is_used.then(|| connected.iter().filter_map(report).collect())
-    }
-
-    /// The round-trip times that a member and its connected peers would measure with probes.
-    pub(super) fn round_trips(&self, id: MemberId, connected: &[MemberId]) -> Vec<RoundTrips> {
+    /// The reports that a member would collect, including its own.
+    pub(super) fn health_reports(&self, id: MemberId) -> Vec<HealthReport> {
         let slow = |from, to| self.slow.get(&(from, to)).copied().unwrap_or_default();
-        let all = [id].into_iter().chain(connected.iter().copied());
-        let reports = all.map(|from| {
-            let to = self.reachable(from).into_iter();
-            let to = to.map(|to| (to, self.network.delay + slow(from, to) + slow(to, from)));
-            RoundTrips { from, to: to.collect() }
-        });
-        reports.collect()
+        let dialed =
+            |from| self.reachable(from).into_iter().filter(move |to| self.can_dial(from, *to));
+        let report = |from| {
+            let can_lead = self.member_ref(from)?.status().can_lead();
+            let round_trip = |to| (to, self.network.delay + slow(from, to) + slow(to, from));
+            let round_trips = dialed(from).map(round_trip).collect();
+            Some(HealthReport { from, priority: self.priority(from), can_lead, round_trips })
+        };
+        dialed(id).chain([id]).filter_map(report).collect()
     }
 }

@@ -8,7 +8,7 @@ use base::{LogIndex, MemberId, Moment};
 use proto::etcdserverpb::{PutRequest, RangeRequest};
 use proto::raftpb::EntryType;
 
-use super::{Absence, Failure, World};
+use super::{Absence, Failure, Slot, World};
 use crate::checkers::{leases, linearizable, model, revisions, state, watch};
 use crate::coverage::Mark;
 use crate::history::{Call, Outcome};
@@ -73,6 +73,7 @@ impl World {
         self.heal();
         self.replace_lost()?;
         self.progress("the healed cluster")?;
+        self.check_partial_partition()?;
         self.clients.is_over = true;
         self.run_for(LEASES_TIME)?;
         // A member that restarted meanwhile may have found its disk damaged.
@@ -146,6 +147,35 @@ impl World {
         }
         self.progress_without("a healed majority", left_out)?;
         self.coverage.add(Mark::MajorityAlone);
+        Ok(())
+    }
+
+    /// Sometimes breaks links between the voters, except those of one. Every voter must then serve
+    /// again. This assumes pre-votes, without which a member that is cut off disturbs the others.
+    fn check_partial_partition(&mut self) -> Result<(), Failure> {
+        let voters = self.voters();
+        // A member with a damaged disk may fail at any time.
+        let is_intact = |slot: &Slot| !slot.is_damaged && slot.corruption.is_none();
+        let is_stable = self.slots.values().all(is_intact) && !self.has_pending_change();
+        if self.plan.faults.cut.is_none() || !self.plan.pre_vote || voters.len() < 3 || !is_stable {
+            return Ok(());
+        }
+        let bridge = *self.rng.pick(&voters);
+        let others: Vec<_> = voters.iter().copied().filter(|id| *id != bridge).collect();
+        for (at, one) in others.iter().enumerate() {
+            for other in &others[..at] {
+                if at == 1 || self.rng.one_in(2) {
+                    self.cut_both_ways(*one, *other);
+                }
+            }
+        }
+        self.trace(|| format!("only the links of {bridge} are sure to work"));
+        for id in &voters {
+            let rest = voters.iter().copied().filter(|other| other != id).collect();
+            self.progress_without(&format!("{id} in a partial partition"), &rest)?;
+        }
+        self.coverage.add(Mark::PartitionBridged);
+        self.heal();
         Ok(())
     }
 

@@ -78,27 +78,8 @@ impl Lessor {
         let is_awaited = seconds == 0 && state.to_clear.remove(&id);
         let lease = state.leases.get_mut(&id).filter(|_| seconds >= 0)?;
         let is_changed = std::mem::replace(&mut lease.remaining, seconds) != seconds;
-        let row = is_changed.then(|| lease.row(id));
-        if is_awaited {
-            lease.is_checkpoint_proposed = false;
-            let waiting = state.waiting.remove(&id);
-            drop(state);
-            waiting.into_iter().flatten().for_each(|waiter| waiter());
-        }
-        row
-    }
-
-    /// Calls `waiter` when the lease's checkpoint has been cleared (immediately if there is nothing
-    /// to clear) or this member stops leading. The caller then retries the renewal. Returns false,
-    /// and never calls `waiter`, if too many callers are waiting.
-    pub fn when_cleared(&self, id: LeaseId, waiter: impl FnOnce() + Send + 'static) -> bool {
-        let mut state = self.state.lock();
-        if !state.to_clear.contains(&id) {
-            drop(state);
-            waiter();
-            return true;
-        }
-        state.add_waiter(id, Box::new(waiter))
+        lease.is_checkpoint_proposed &= !is_awaited;
+        is_changed.then(|| lease.row(id))
     }
 }
 

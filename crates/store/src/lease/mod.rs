@@ -3,7 +3,7 @@
 //! ```text
 //!  apply thread ── grant, attach, remove ──────────►┐          ┌─ expired ─► revokes ─┐
 //!                                                   ├─ Lessor ─┤                      ├─ proposed
-//!  serving threads ── renew, time_to_live, leases ─►┘          └─ checkpoints ────────┘
+//!  node ────────── renew, time_to_live ────────────►┘          └─ checkpoints ────────┘
 //! ```
 //!
 //! *Invariants.*
@@ -11,6 +11,7 @@
 //!    are local, and only decide which revocations the leader proposes.
 //! 2. A key is attached to at most one lease, and only to a lease that exists.
 //! 3. Only the primary (the leader) tracks expiry. On other members a lease never expires.
+//! 4. A renewal never moves an expiry earlier, and never revives an expired lease.
 //!
 //! *Absent.* Writing database rows (the caller does that), clocks and proposals.
 //!
@@ -23,21 +24,18 @@ use std::time::Duration;
 
 use base::limits::LEASE_TTL_MAX_SECONDS;
 use base::mutant::{Mutant, is_on};
-use base::{LeaseId, LogIndex, Moment};
+use base::{LeaseId, Moment};
 use bytes::Bytes;
 use proto::leasepb;
 use thiserror::Error;
 
 use crate::error::ApplyError;
-use crate::sync::{Mutex, gap};
+use crate::sync::Mutex;
 use state::{Lease, State};
 
 /// How long to wait before the revocation of an expired lease is retried. This is etcd's request
 /// timeout (`ReqTimeout`) with the default election timeout.
 pub const EXPIRED_RETRY: Duration = Duration::from_secs(7);
-
-/// The most callers that may wait for one lease.
-pub const WAITERS_PER_LEASE_MAX: usize = 10_000;
 
 /// The most queue entries that one expiry check examines. Renewed leases come up early, and the
 /// check holds the lock that renewals need.
@@ -58,26 +56,21 @@ pub enum RenewError {
     /// This member is not the leader, and only the leader renews leases.
     #[error("not a primary lessor")]
     NotPrimary,
-    /// The lease has expired and is being revoked (see [`Lessor::when_removed`]).
+    /// The lease has expired and is being revoked.
     #[error("the lease has expired")]
     Expiring,
-    /// A log entry must clear the lease's checkpoint first (see [`Lessor::when_cleared`]).
+    /// A log entry must clear the lease's checkpoint first.
     #[error("the lease has a checkpoint")]
-    Checkpointed {
-        /// Whether no other checkpoint awaits clearing, so that the node must be woken.
-        is_first: bool,
-    },
+    Checkpointed,
 }
 
-/// The TTL and the keys of a lease.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The TTL of a lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeToLive {
     /// The granted TTL in seconds.
     pub granted: i64,
     /// The whole seconds left. Negative after expiry, and [`REMAINING_FOREVER`] on a follower.
     pub remaining: i64,
-    /// The attached keys, ascending.
-    pub keys: Vec<Bytes>,
 }
 
 /// The expired leases that one check has found.
@@ -167,43 +160,21 @@ impl Lessor {
         self.state.lock().leases.contains_key(&id)
     }
 
-    /// Whether the lease exists, and no revocation of it has begun.
-    pub fn is_live(&self, id: LeaseId) -> bool {
-        let state = self.state.lock();
-        let is_revoked = state.revocations.contains_key(&id) && !is_on(Mutant::RenewBeforeSync);
-        state.leases.contains_key(&id) && !is_revoked
+    /// Whether the lease exists and has expired.
+    pub fn has_expired(&self, id: LeaseId, now: Moment) -> bool {
+        let expiry = self.state.lock().leases.get(&id).and_then(|lease| lease.expiry);
+        expiry.is_some_and(|expiry| expiry <= now) || is_on(Mutant::ExpireEarly)
     }
 
-    /// Notes that the committed entry at `index` revokes the lease, and cannot be applied yet.
-    pub fn begin_revocation(&self, id: LeaseId, index: LogIndex) {
-        self.state.lock().revocations.insert(id, index);
-    }
-
-    /// Notes that this entry has been applied. The lease still exists if the entry was rejected.
-    pub fn end_revocation(&self, id: LeaseId, index: LogIndex) {
-        let revocations = &mut self.state.lock().revocations;
-        if revocations.get(&id) == Some(&index) {
-            revocations.remove(&id);
-        }
-    }
-
-    /// Removes a lease, detaches its keys, and wakes the callers that wait for its removal.
+    /// Removes a lease and detaches its keys.
     pub fn remove(&self, id: LeaseId) -> bool {
-        let waiters = {
-            let mut state = self.state.lock();
-            let waiters = state.waiting.remove(&id);
-            let mut state = gap(Mutant::RemoveInTwoSteps, &self.state, state);
-            state.schedule(id, None);
-            state.queue_checkpoint(id, None);
-            state.to_clear.remove(&id);
-            let Some(lease) = state.leases.remove(&id) else { return false };
-            for key in &lease.keys {
-                state.attached.remove(key);
-            }
-            waiters
-        };
-        for waiter in waiters.into_iter().flatten() {
-            waiter();
+        let mut state = self.state.lock();
+        state.schedule(id, None);
+        state.queue_checkpoint(id, None);
+        state.to_clear.remove(&id);
+        let Some(lease) = state.leases.remove(&id) else { return false };
+        for key in &lease.keys {
+            state.attached.remove(key);
         }
         true
     }
@@ -251,16 +222,15 @@ impl Lessor {
         self.state.lock().attached.get(key).copied()
     }
 
-    /// Restarts the lease's TTL and returns the TTL in seconds.
+    /// Restarts the lease's TTL and returns the TTL in seconds. `now` must not be earlier than in
+    /// any previous call of [`Self::expired`].
     pub fn renew(&self, id: LeaseId, now: Moment) -> Result<i64, RenewError> {
         let mut state = self.state.lock();
         if !state.is_primary {
             return Err(RenewError::NotPrimary);
         }
         let lease = state.leases.get(&id).ok_or(RenewError::NotFound)?;
-        // `now` may have been read before the lease was reported as expired, so check the flag.
-        let is_expired = lease.is_expired && !is_on(Mutant::RenewWhileRevoked);
-        if lease.expiry.is_some_and(|expiry| expiry <= now) || is_expired {
+        if lease.expiry.is_some_and(|expiry| expiry <= now) {
             return Err(RenewError::Expiring);
         }
         let (granted, has_checkpoint) = (lease.granted, lease.has_checkpoint());
@@ -269,27 +239,13 @@ impl Lessor {
             state.restart(id, now);
         }
         if has_checkpoint {
-            let is_first = state.to_clear.is_empty();
             state.to_clear.insert(id);
-            return Err(RenewError::Checkpointed { is_first });
+            return Err(RenewError::Checkpointed);
         }
         Ok(granted)
     }
 
-    /// Calls `waiter` when the lease has been removed (immediately if it does not exist) or this
-    /// member stops leading. The caller then retries. Returns false, and never calls `waiter`, if
-    /// too many callers are waiting.
-    pub fn when_removed(&self, id: LeaseId, waiter: impl FnOnce() + Send + 'static) -> bool {
-        let state = self.state.lock();
-        if !state.is_primary || !state.leases.contains_key(&id) {
-            drop(state);
-            waiter();
-            return true;
-        }
-        gap(Mutant::WaitInTwoSteps, &self.state, state).add_waiter(id, Box::new(waiter))
-    }
-
-    /// The remaining time of a lease, and its keys.
+    /// The remaining time of a lease.
     pub fn time_to_live(&self, id: LeaseId, now: Moment) -> Option<TimeToLive> {
         let state = self.state.lock();
         let lease = state.leases.get(&id)?;
@@ -297,8 +253,7 @@ impl Lessor {
             let seconds = |span: Duration| i64::try_from(span.as_secs()).unwrap_or(i64::MAX);
             if expiry >= now { seconds(expiry - now) } else { -seconds(now - expiry) }
         });
-        let keys = lease.keys.iter().cloned().collect();
-        Some(TimeToLive { granted: lease.granted, remaining, keys })
+        Some(TimeToLive { granted: lease.granted, remaining })
     }
 
     /// The IDs of all leases, ordered by expiry on the leader and by ID on other members.
@@ -330,23 +285,14 @@ impl Lessor {
 
     /// Stops expiry when this member loses leadership.
     pub fn demote(&self) {
-        let waiting = {
-            let mut state = self.state.lock();
-            let waiting = std::mem::take(&mut state.waiting);
-            let mut state = gap(Mutant::DemoteInTwoSteps, &self.state, state);
-            state.is_primary = false;
-            state.queue.clear();
-            state.checkpoint_queue.clear();
-            state.to_clear.clear();
-            for lease in state.leases.values_mut() {
-                (lease.expiry, lease.due, lease.checkpoint_due) = (None, None, None);
-                (lease.is_expired, lease.is_checkpoint_proposed) = (false, false);
-            }
-            waiting
-        };
-        // Wake all waiters, because the new leader may renew the leases that they wait for.
-        for waiter in waiting.into_values().flatten() {
-            waiter();
+        let mut state = self.state.lock();
+        state.is_primary = false;
+        state.queue.clear();
+        state.checkpoint_queue.clear();
+        state.to_clear.clear();
+        for lease in state.leases.values_mut() {
+            (lease.expiry, lease.due, lease.checkpoint_due) = (None, None, None);
+            lease.is_checkpoint_proposed = false;
         }
     }
 

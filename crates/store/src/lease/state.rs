@@ -3,18 +3,18 @@
 //! *Invariants.*
 //! 1. Every lease with an expiry is in the queue once, no later than its expiry. A lease that was
 //!    reported as expired is queued for its next retry instead.
-//! 2. A renewal moves a lease in the queue only if it would otherwise come up too late. A lease
-//!    that comes up early is requeued then, so many renewals share one queue update.
+//! 2. A renewal does not move a lease in the queue. A lease that comes up early is requeued then,
+//!    so many renewals share one queue update.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::mutant::{Mutant, is_on};
-use base::{LeaseId, LogIndex, Moment};
+use base::{LeaseId, Moment};
 use bytes::Bytes;
 use proto::leasepb;
 
-use super::{Checkpoints, EXPIRED_RETRY, WAITERS_PER_LEASE_MAX};
+use super::{Checkpoints, EXPIRED_RETRY};
 
 /// The target rate for revoking expired leases. etcd's rate is 1,000 per second.
 const REVOKES_PER_SECOND: u32 = 10_000;
@@ -28,8 +28,6 @@ pub(super) struct Lease {
     pub(super) expiry: Option<Moment>,
     /// The time under which the lease is in the expiry queue.
     pub(super) due: Option<Moment>,
-    /// Whether the lease has been reported as expired, to be revoked.
-    pub(super) is_expired: bool,
     /// When this leader last renewed the lease.
     pub(super) renewed: Option<Moment>,
     /// Whether this leader has proposed a checkpoint that has not been cleared since.
@@ -46,7 +44,6 @@ impl Lease {
             remaining,
             expiry: None,
             due: None,
-            is_expired: false,
             renewed: None,
             is_checkpoint_proposed: false,
             checkpoint_due: None,
@@ -76,8 +73,6 @@ impl Lease {
     }
 }
 
-pub(super) type Waiter = Box<dyn FnOnce() + Send>;
-
 #[derive(Default)]
 pub(super) struct State {
     pub(super) is_primary: bool,
@@ -86,27 +81,14 @@ pub(super) struct State {
     pub(super) leases: BTreeMap<LeaseId, Lease>,
     pub(super) attached: BTreeMap<Bytes, LeaseId>,
     pub(super) queue: BTreeSet<(Moment, LeaseId)>,
-    pub(super) waiting: BTreeMap<LeaseId, Vec<Waiter>>,
     /// Leases whose renewal waits for the log to clear their checkpoint.
     pub(super) to_clear: BTreeSet<LeaseId>,
-    /// Leases that a committed but unapplied entry revokes, with the last such entry.
-    pub(super) revocations: BTreeMap<LeaseId, LogIndex>,
 }
 
 impl State {
     /// Whether a lease with this ID exists.
     pub(super) fn is_taken(&self, id: LeaseId) -> bool {
         self.leases.contains_key(&id) && !is_on(Mutant::GrantOverLease)
-    }
-
-    /// Adds a waiter for a lease. Returns false if too many callers are already waiting.
-    pub(super) fn add_waiter(&mut self, id: LeaseId, waiter: Waiter) -> bool {
-        let waiting = self.waiting.entry(id).or_default();
-        let has_room = waiting.len() < WAITERS_PER_LEASE_MAX;
-        if has_room {
-            waiting.push(waiter);
-        }
-        has_room
     }
 
     /// Moves a lease to time `due` in the expiry queue, or dequeues it if `due` is `None`.
@@ -123,7 +105,7 @@ impl State {
     /// Sets a lease's expiry and queues the lease for that time.
     pub(super) fn schedule(&mut self, id: LeaseId, expiry: Option<Moment>) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
-        (lease.expiry, lease.is_expired) = (expiry, false);
+        lease.expiry = expiry;
         self.place(id, expiry);
     }
 
@@ -135,14 +117,11 @@ impl State {
         self.start_checkpoints(id, now);
     }
 
-    /// Restarts a lease with its full TTL.
+    /// Gives a lease at least its full TTL. It keeps a later expiry, such as that of a new leader.
     pub(super) fn restart(&mut self, id: LeaseId, now: Moment) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
-        let expiry = now + lease.granted();
-        (lease.expiry, lease.renewed) = (Some(expiry), Some(now));
-        if lease.due.is_none_or(|due| due > expiry) {
-            self.place(id, Some(expiry));
-        }
+        lease.expiry = lease.expiry.max(Some(now + lease.granted()));
+        lease.renewed = Some(now);
     }
 
     /// Requeues a lease that has come up in the expiry queue. Returns true if it has expired.
@@ -150,7 +129,6 @@ impl State {
         let Some(lease) = self.leases.get_mut(&id) else { return false };
         let Some(expiry) = lease.expiry else { return false };
         if expiry <= now {
-            lease.is_expired = true;
             self.place(id, Some(now + EXPIRED_RETRY));
             return true;
         }

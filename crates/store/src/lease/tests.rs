@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
-use std::sync::Arc;
 
 use super::*;
 
@@ -11,7 +10,6 @@ use super::*;
 struct Runner {
     lessor: Lessor,
     now: Moment,
-    notified: Arc<Mutex<Vec<i64>>>,
 }
 
 impl goldenscript::Runner for Runner {
@@ -42,12 +40,8 @@ impl goldenscript::Runner for Runner {
             "grant" => writeln!(out, "{:?}", lessor.grant(lease, number()?, self.now))?,
             "attach" => lessor.attach(lease, value.unwrap_or_default().into()),
             "detach" => lessor.detach(value.unwrap_or_default().as_bytes()),
-            "wait" => {
-                let notified = Arc::clone(&self.notified);
-                lessor.when_removed(lease, move || notified.lock().push(id));
-            }
+            "keys" => writeln!(out, "{:?}", lessor.keys(lease))?,
             "remove" => writeln!(out, "{}", lessor.remove(lease))?,
-            "notified" => writeln!(out, "{:?}", std::mem::take(&mut *self.notified.lock()))?,
             "renew" => writeln!(out, "{:?}", lessor.renew(lease, self.now))?,
             "apply" => writeln!(out, "{:?}", lessor.apply_checkpoint(lease, number()?))?,
             "checkpoints" => lessor.set_checkpoints(match id {
@@ -69,17 +63,15 @@ impl goldenscript::Runner for Runner {
 }
 
 #[test]
-fn an_expired_lease_is_not_renewed_with_a_stale_time() {
+fn a_renewal_does_not_shorten_the_grace_period_of_a_new_leader() {
     let lessor = Lessor::new(2);
-    let now = Moment::default();
-    lessor.promote(now, Duration::ZERO);
-    lessor.grant(LeaseId(1), 10, now).unwrap();
-    let expiry = now + Duration::from_secs(10);
-    let before = now + Duration::from_millis(9_999);
-    assert_eq!(lessor.expired(expiry, 10).leases, [LeaseId(1)]);
-    assert_eq!(lessor.renew(LeaseId(1), before), Err(RenewError::Expiring));
-    assert!(lessor.remove(LeaseId(1)));
-    assert_eq!(lessor.renew(LeaseId(1), before), Err(RenewError::NotFound));
+    let at = |millis| Moment::default() + Duration::from_millis(millis);
+    lessor.grant(LeaseId(1), 10, at(0)).unwrap();
+    lessor.promote(at(0), Duration::from_secs(2));
+    assert_eq!(lessor.renew(LeaseId(1), at(100)), Ok(10));
+    assert!(!lessor.has_expired(LeaseId(1), at(11_999)));
+    assert_eq!(lessor.expired(at(12_000), 10).leases, [LeaseId(1)]);
+    assert_eq!(lessor.renew(LeaseId(1), at(12_000)), Err(RenewError::Expiring));
 }
 
 #[test]
@@ -119,8 +111,7 @@ fn renewals_move_a_lease_in_the_queue_once_for_many() {
 fn scripts() {
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts/lease");
     for script in std::fs::read_dir(scripts).unwrap() {
-        let mut runner =
-            Runner { lessor: Lessor::new(2), now: Moment::default(), notified: Arc::default() };
+        let mut runner = Runner { lessor: Lessor::new(2), now: Moment::default() };
         goldenscript::run(&mut runner, script.unwrap().path()).unwrap();
     }
 }

@@ -4,15 +4,12 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
 
-use base::{LeaseId, Moment, Revision, WatchId};
+use base::{Revision, WatchId};
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, InternalRaftRequest, PutRequest, RangeRequest,
 };
-use shuttle::sync::mpsc;
 use shuttle::{future, thread};
-use store::lease::Lessor;
 use store::watch::{Drained, Filter, Queue, Watched};
 use store::{ReadError, Shared, StoreOptions, View};
 
@@ -183,53 +180,4 @@ pub(crate) fn compaction_takes_no_keys_out_of_a_count() {
     compact(&mut member);
     member.sweep();
     reader.join().expect("ended");
-}
-
-/// The ID of the lease in the lease tests.
-const LEASE: LeaseId = LeaseId(7);
-
-fn lessor() -> Arc<Lessor> {
-    let lessor = Lessor::new(1);
-    lessor.grant(LEASE, 5, Moment::default()).expect("the first one");
-    lessor.promote(Moment::default(), Duration::ZERO);
-    Arc::new(lessor)
-}
-
-/// When a renewal races with expiry, the lease must be either renewed or revoked, never both.
-pub(crate) fn lease_is_renewed_or_revoked() {
-    let lessor = lessor();
-    let client = thread::spawn({
-        let lessor = Arc::clone(&lessor);
-        move || lessor.renew(LEASE, Moment::default() + Duration::from_millis(4_999)).is_ok()
-    });
-    let expired = lessor.expired(Moment::default() + Duration::from_secs(5), 1);
-    let is_revoked = expired.leases.into_iter().any(|lease| lessor.remove(lease));
-    let is_renewed = client.join().expect("ended");
-    assert!(is_renewed != is_revoked, "renewed: {is_renewed}, revoked: {is_revoked}");
-}
-
-/// A caller that waits for the lease's removal must be notified when `ends` ends the wait.
-fn notifies_waiters(ends: fn(&Lessor)) {
-    let lessor = lessor();
-    let (sender, receiver) = mpsc::channel();
-    let waiter = thread::spawn({
-        let lessor = Arc::clone(&lessor);
-        move || {
-            let notify = move || sender.send(()).expect("the test waits");
-            assert!(lessor.when_removed(LEASE, notify), "there is room");
-        }
-    });
-    ends(&lessor);
-    receiver.recv().expect("the waiter is notified");
-    waiter.join().expect("ended");
-}
-
-/// Revoking a lease must wake its waiters.
-pub(crate) fn end_of_a_lease_notifies_waiters() {
-    notifies_waiters(|lessor| assert!(lessor.remove(LEASE)));
-}
-
-/// Losing leadership must wake all waiters, because the new leader answers from then on.
-pub(crate) fn end_of_leadership_notifies_waiters() {
-    notifies_waiters(Lessor::demote);
 }

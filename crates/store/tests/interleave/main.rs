@@ -45,10 +45,6 @@ const HUNTS: &[(Mutant, Experiment)] = &[
     (Mutant::CommitInTwoSteps, experiments::rows_are_there_while_they_are_committed),
     (Mutant::MarkBeforeView, experiments::compaction_that_refuses_a_read_is_in_the_next_view),
     (Mutant::VisitLooksOnce, experiments::compaction_takes_no_keys_out_of_a_count),
-    (Mutant::RenewWhileRevoked, experiments::lease_is_renewed_or_revoked),
-    (Mutant::WaitInTwoSteps, experiments::end_of_a_lease_notifies_waiters),
-    (Mutant::RemoveInTwoSteps, experiments::end_of_a_lease_notifies_waiters),
-    (Mutant::DemoteInTwoSteps, experiments::end_of_leadership_notifies_waiters),
 ];
 
 /// Runs a test under many schedules and returns the first failure. The PCT scheduler, which holds

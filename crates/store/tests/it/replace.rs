@@ -1,7 +1,6 @@
 //! Tests replacing the state of a store that is being read, as a snapshot install does.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::{LeaseId, Moment, Revision};
@@ -82,9 +81,6 @@ fn readers_of_a_store_see_the_state_that_replaces_it() {
 
     let shared = old.store().handle();
     shared.lessor().promote(Moment::default(), Duration::ZERO);
-    let is_notified = Arc::new(AtomicBool::new(false));
-    let notified = Arc::clone(&is_notified);
-    shared.lessor().when_removed(LeaseId(7), move || notified.store(true, Ordering::Relaxed));
     let before = shared.view();
 
     old.replace(&new).unwrap();
@@ -97,7 +93,6 @@ fn readers_of_a_store_see_the_state_that_replaces_it() {
     assert_eq!(shared.storage_version().as_deref(), Some("3.7.0"));
     assert_eq!(shared.lessor().leases(), [LeaseId(8)]);
     assert_eq!(shared.lessor().keys(LeaseId(8)).unwrap(), ["leased"]);
-    assert!(is_notified.load(Ordering::Relaxed), "the lease that was waited for is gone");
     let hash = |shared: &store::Shared| shared.view().hash_kv(Revision(0)).unwrap();
     assert_eq!(hash(&shared), hash(&expected));
     // A view taken before the replacement is unchanged.

@@ -156,7 +156,7 @@ declare_metrics! {
         "etcd_server_snapshot_apply_in_progress_total" => pub installing: Gauge,
         /// Leadership transfers that this member started because its disk stalled.
         "quorate_disk_stalls_total" => pub disk_stalls: Counter,
-        /// Leadership transfers that this member started because its network links were slow.
+        /// Leadership transfers that this member started because its links were slow or broken.
         "quorate_leader_relocations_total" => pub relocations: Counter,
         /// Leadership transfers that this member started because another has a higher priority.
         "quorate_leader_priority_transfers_total" => pub priority_transfers: Counter,

@@ -296,6 +296,7 @@ impl Outputs for Outside<'_> {
             Completion::Published
             | Completion::TransferStarted(_)
             | Completion::Transferred(_)
+            | Completion::Lease(..)
             | Completion::Removed
             | Completion::Stopped => {}
         }
@@ -539,7 +540,7 @@ impl Member {
 
     /// Stops the member gracefully, as on a signal, so that the database has all entries.
     pub(crate) fn stop(mut self, rng: &mut Rng, history: &mut History) -> Result<(), String> {
-        self.inbox.push_back(Input::Stop { connected: Vec::new() });
+        self.inbox.push_back(Input::Stop);
         for _ in 0..SETTLE_STEPS_MAX {
             if self.pump.is_stopped() {
                 return self.log.close().map_err(|error| error.to_string());

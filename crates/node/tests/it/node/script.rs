@@ -9,8 +9,8 @@ use std::time::Duration;
 use ::node::requests::membership;
 use ::node::{
     ApplyEffect, ApplyReceipt, CommitEffect, CommitPace, CommitReceipt, Completion, DroppedChange,
-    Effects, Finder, Input, LogEffect, LogReceipt, Node, NodeConfig, Pending, RoundTrips,
-    SendSnapshot, Started, State, Ticket,
+    Effects, Finder, HealthReport, Input, LeaseRequest, LogEffect, LogReceipt, Node, NodeConfig,
+    Pending, SendSnapshot, Started, State, Ticket,
 };
 use base::{LeaseId, LogIndex, MemberId, Moment, RequestId, RequestIds, Term};
 use bytes::Bytes;
@@ -24,9 +24,12 @@ use proto::raftpb::{
     Snapshot, SnapshotMetadata,
 };
 use store::Member;
-use store::lease::Expired;
+use store::lease::{Expired, Lessor};
 
 type Out = Result<String, Box<dyn Error>>;
+
+/// The lease of the commands `grant`, `renew` and `ttl`.
+const LEASE: LeaseId = LeaseId(7);
 
 fn removal(id: u64) -> ConfChange {
     ConfChange {
@@ -42,9 +45,15 @@ fn address(args: &Args) -> Vec<String> {
     vec![args.text("url").unwrap_or("http://m:1").to_owned()]
 }
 
-/// A fake store whose answers the script controls.
-#[derive(Clone, Default)]
-struct ScriptedState(Arc<Mutex<Facts>>);
+/// A fake store whose answers the script controls. Renewals go to a real lessor.
+#[derive(Clone)]
+struct ScriptedState(Arc<Mutex<Facts>>, Arc<Lessor>);
+
+impl Default for ScriptedState {
+    fn default() -> Self {
+        Self(Arc::default(), Arc::new(Lessor::new(1)))
+    }
+}
 
 #[derive(Default)]
 struct Facts {
@@ -83,23 +92,22 @@ impl State for ScriptedState {
         self.0.lock().records.iter().take(max).copied().collect()
     }
 
-    fn promote(&self, _: Moment, extend: Duration) {
+    fn promote(&self, now: Moment, extend: Duration) {
+        self.1.promote(now, extend);
         self.0.lock().events.push(format!("lessor promoted, leases extended by {extend:?}"));
     }
 
     fn demote(&self) {
+        self.1.demote();
         self.0.lock().events.push("lessor demoted".into());
     }
 
-    fn begin_revocation(&self, lease: LeaseId, index: LogIndex) {
-        self.0
-            .lock()
-            .events
-            .push(format!("lease {} is revoked by unsynced entry {index}", lease.0));
+    fn has_expired(&self, _: LeaseId, _: Moment) -> bool {
+        true
     }
 
-    fn end_revocation(&self, lease: LeaseId, index: LogIndex) {
-        self.0.lock().events.push(format!("revocation of lease {} applied at {index}", lease.0));
+    fn lessor(&self) -> &Lessor {
+        &self.1
     }
 }
 
@@ -206,6 +214,7 @@ fn show_answer(answer: &Completion) -> String {
         Completion::TransferStarted(ticket) => format!("transfer {} started", ticket.0),
         Completion::Transferred(ticket) => format!("transfer {} done", ticket.0),
         Completion::Progress(ticket, progress) => format!("progress {}: {progress:?}", ticket.0),
+        Completion::Lease(ticket, answer) => format!("lease request {}: {answer:?}", ticket.0),
         Completion::Published => "published".into(),
         Completion::Removed => "removed".into(),
         Completion::Stopped => "stopped".into(),
@@ -359,8 +368,7 @@ impl Runner {
             let _ = writeln!(out, "commit: up to {upto}{snapshot}{views}");
         }
         for message in &effects.send {
-            let announcements = [MessageType::MsgHeartbeatResp, MessageType::MsgTimeoutNow];
-            let stops = announcements.contains(&message.r#type()) && message.reject();
+            let stops = message.r#type() == MessageType::MsgHeartbeatResp && message.reject();
             let remark = if stops { ", about to stop" } else { "" };
             let _ = writeln!(out, "send: {:?} to {}{remark}", message.r#type(), message.to());
         }
@@ -509,6 +517,7 @@ impl Runner {
             }
             MessageType::MsgHeartbeatResp if args.text("stale") == Some("true") => {}
             MessageType::MsgHeartbeatResp => context = self.heartbeat.clone(),
+            MessageType::MsgTimeoutNow => context = args.text("by").map(|by| by.to_owned().into()),
             MessageType::MsgSnap if args.text("lent") == Some("true") => {
                 context = Some(Bytes::from_static(b"lent"));
             }
@@ -605,39 +614,56 @@ impl Runner {
                 let versions = args.0.iter().filter_map(parse).collect();
                 self.node()?.handle(Input::MemberVersions { versions });
             }
-            "round-trips" => self.round_trips(args)?,
             "remove" => {
                 let change = removal(args.first(0)?);
                 self.node()?.handle(Input::ProposeConfChange { id: RequestId(9), change });
             }
-            "hand-over" => {
-                let voters = args.plain().map(|id| id.parse().map(MemberId));
-                let voters = voters.collect::<Result<_, _>>()?;
-                self.node()?.handle(Input::HandOver { voters, ticket: Ticket(1) });
-            }
-            "stop" => {
-                let connected = args.plain().map(|id| id.parse().map(MemberId));
-                let connected = connected.collect::<Result<_, _>>()?;
-                self.node()?.handle(Input::Stop { connected });
+            "hand-over" => self.node()?.handle(Input::HandOver { ticket: Ticket(1) }),
+            "stop" => self.node()?.handle(Input::Stop),
+            "grant" => drop(self.state.1.grant(LEASE, 5, Moment::default() + self.now)?),
+            "renew" | "ttl" => {
+                let request =
+                    if command == "ttl" { LeaseRequest::TimeToLive } else { LeaseRequest::Renew };
+                let ticket = Ticket(args.first(0)?);
+                self.node()?.handle(Input::Lease { id: LEASE, request, ticket });
             }
             _ => return Ok(false),
         }
         Ok(true)
     }
 
-    /// `round-trips 1-2=30`: reports a round-trip time of 30 ms from member 1 to member 2.
-    fn round_trips(&mut self, args: &Args) -> Result<(), Box<dyn Error>> {
+    /// `links SECONDS 1-2=30 ... [priority=n]`: lets time pass in which members 2 and 3 respond and
+    /// report these round trips, here 30 ms from member 1, and member 1 has this priority. Ends
+    /// when a transfer starts.
+    fn links(&mut self, args: &Args) -> Out {
         let mut reports: BTreeMap<MemberId, BTreeMap<MemberId, Duration>> = BTreeMap::new();
         for argument in &args.0 {
             let Argument::KeyValue(way, millis) = argument else { continue };
-            let (from, to) = way.split_once('-').ok_or("FROM-TO=MS")?;
+            let Some((from, to)) = way.split_once('-') else { continue };
             let took = Duration::from_millis(millis.parse()?);
             let report = reports.entry(MemberId(from.parse()?)).or_default();
             report.insert(MemberId(to.parse()?), took);
         }
-        let reports = reports.into_iter().map(|(from, to)| RoundTrips { from, to }).collect();
-        self.node()?.handle(Input::RoundTrips(reports));
-        Ok(())
+        for tick in 0..args.first(1)? * 10 {
+            for from in [1, 2, 3].map(MemberId) {
+                let round_trips = reports.get(&from).cloned().unwrap_or_default();
+                let priority =
+                    args.text("priority").filter(|_| from.0 == 1).unwrap_or("0").parse()?;
+                let report = HealthReport { from, priority, can_lead: true, round_trips };
+                self.node()?.handle(Input::Health(report));
+                let from = Argument::KeyValue("from".into(), from.0.to_string());
+                self.recv(&Args(vec![Argument::Positional("heartbeat-resp".into()), from]))?;
+            }
+            self.now += Duration::from_millis(100);
+            let now = Moment::default() + self.now;
+            self.node()?.handle(Input::Tick { now });
+            self.take(String::new())?;
+            self.settle()?;
+            if let Some((to, cause)) = self.node()?.take_transfer() {
+                return Ok(format!("after {} s: transfer to {to}, {cause:?}\n", tick / 10));
+            }
+        }
+        Ok("no transfer\n".into())
     }
 
     fn status(&mut self) -> Out {
@@ -708,10 +734,7 @@ impl Runner {
             "lead" => return self.lead(),
             "settle" => return self.settle(),
             "status" => return self.status(),
-            "relocation" => {
-                let relocation = self.node()?.take_relocation();
-                return Ok(format!("{relocation:?}\n"));
-            }
+            "links" => return self.links(&args),
             "members" => {
                 let members = self.node()?.raft().tracker().members();
                 let ids: Vec<String> = members.map(|(id, _)| id.to_string()).collect();

@@ -16,7 +16,7 @@ fn renewal(from: u64, to: u64, ttl: i64) -> KeepAlive {
         invoked: ms(from),
         returned: ms(to),
         ttl,
-        is_fast: false,
+        is_query: false,
     }
 }
 
@@ -83,7 +83,7 @@ fn a_lease_lasts_from_the_sending_of_a_renewal() {
 }
 
 #[test]
-fn what_a_replaced_leader_answers_does_not_count_for_a_while() {
+fn what_a_replaced_leader_answers_counts() {
     let mut builder = Builder::new();
     builder.call(1, 100, 200, grant(7, TTL));
     builder.term = 2;
@@ -94,36 +94,22 @@ fn what_a_replaced_leader_answers_does_not_count_for_a_while() {
     found(&history);
     // The member that answered applies the entry of the new term later.
     history.log.applied.insert((LogIndex(2), MEMBERS[0]), ms(4_500));
+    assert!(found(&history).contains("before its TTL had passed"));
+    // A TTL query promises no time, but must find the lease.
+    history.keep_alives[0].is_query = true;
     check(&history).unwrap();
     history.keep_alives[0].ttl = 0;
-    check(&history).unwrap();
-    history.keep_alives[0].ttl = TTL;
-    // A deposed leader is excused only for a limited time.
-    for index in [LogIndex(2), LogIndex(3)] {
-        history.log.applied.insert((index, MEMBERS[0]), ms(20_000));
-    }
-    (history.keep_alives[0].invoked, history.keep_alives[0].returned) = (ms(8_001), ms(8_002));
-    found(&history);
+    assert!(found(&history).contains("was not found"));
 }
 
 #[test]
-fn a_late_revocation_may_hit_the_next_lease_of_its_id_only_at_once() {
-    let build = |first_until: u64, between: u64, next_term: bool| {
-        let mut builder = Builder::new();
-        builder.call(1, 100, 200, grant(7, TTL));
-        builder.call(1, first_until - 20, first_until, revoke(7));
-        builder.call(1, first_until + 10, first_until + 20, grant(7, 60));
-        for _ in 0..between {
-            builder.commit(ms(first_until + 25), &put("a", "1"));
-        }
-        builder.term += u64::from(next_term);
-        builder.commit(ms(first_until + 30), &revoke(7));
-        check(&builder.finish())
-    };
-    build(6_000, 0, false).unwrap();
-    build(6_000, 0, true).unwrap_err();
-    build(6_000, LAG_ENTRIES_MAX, false).unwrap_err();
-    build(4_000, 0, false).unwrap_err();
+fn a_late_expiry_must_not_hit_the_next_lease_of_its_id() {
+    let mut builder = Builder::new();
+    builder.call(1, 100, 200, grant(7, TTL));
+    builder.call(1, 5_980, 6_000, revoke(7));
+    builder.call(1, 6_010, 6_020, grant(7, 60));
+    builder.commit(ms(6_030), &revoke(7));
+    assert!(found(&builder.finish()).contains("of 60 s"));
 }
 
 #[test]
@@ -141,9 +127,9 @@ fn a_renewal_that_may_be_of_the_next_lease_does_not_count() {
 
 #[test]
 fn a_renewal_of_the_lease_before_does_not_count() {
-    let build = |first_ttl, renewal: KeepAlive, end: u64| {
+    let build = |renewal: KeepAlive, end: u64| {
         let mut builder = Builder::new();
-        builder.call(1, 100, 200, grant(7, first_ttl));
+        builder.call(1, 100, 200, grant(7, TTL));
         builder.call_at(1, (ms(900), ms(950), ms(1_000)), revoke(7));
         builder.call(1, 1_100, 1_200, grant(7, TTL));
         builder.term = 2;
@@ -153,23 +139,17 @@ fn a_renewal_of_the_lease_before_does_not_count() {
         history.keep_alives.push(renewal);
         check(&history)
     };
-    // A lagging member renews the first lease on the fast path.
-    let behind = KeepAlive { is_fast: true, answered_by: MEMBERS[2], ..renewal(1_500, 1_550, 60) };
-    build(60, behind, 6_200).unwrap();
-    build(60, behind, 6_000).unwrap_err();
     // A renewal of the first lease does not let the second lease expire earlier.
-    build(TTL, renewal(300, 350, TTL), 6_000).unwrap_err();
-    build(TTL, renewal(300, 350, TTL), 6_100).unwrap();
+    build(renewal(300, 350, TTL), 6_000).unwrap_err();
+    build(renewal(300, 350, TTL), 6_100).unwrap();
 }
 
 #[test]
-fn a_renewal_after_the_end_by_a_member_that_is_behind_does_not_count() {
+fn a_renewal_after_the_end_by_a_member_that_is_behind_is_found() {
     let mut history = expired(ms(6_000));
     history.log.applied.insert((LogIndex(2), MEMBERS[2]), ms(6_100));
     let late = renewal(6_050, 6_060, TTL);
-    history.keep_alives.push(KeepAlive { is_fast: true, answered_by: MEMBERS[2], ..late });
-    check(&history).unwrap();
-    history.keep_alives[0].is_fast = false;
+    history.keep_alives.push(KeepAlive { answered_by: MEMBERS[2], ..late });
     found(&history);
 }
 
@@ -195,15 +175,6 @@ fn nothing_renews_a_lease_that_is_gone() {
     judge(renewal(1_000, 9_000, TTL)).unwrap();
     judge(renewal(1_001, 9_000, TTL)).unwrap_err();
     judge(renewal(1_001, 9_000, 0)).unwrap();
-    // On the fast path, only the entries that the responding member has applied count.
-    let fast = |from, member| {
-        let slow = renewal(from, 9_000, TTL);
-        judge(KeepAlive { is_fast: true, answered_by: member, ..slow })
-    };
-    fast(1_001, MEMBERS[1]).unwrap();
-    fast(2_001, MEMBERS[1]).unwrap_err();
-    fast(2_001, MEMBERS[2]).unwrap();
-    fast(3_001, MEMBERS[2]).unwrap_err();
     // A lease that never existed cannot be renewed, and the TTL must be the granted one.
     judge(KeepAlive { lease: LeaseId(8), ..renewal(300, 400, TTL) }).unwrap_err();
     judge(renewal(300, 400, TTL + 1)).unwrap_err();

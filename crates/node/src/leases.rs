@@ -1,0 +1,164 @@
+//! Answers lease renewals and TTL queries on the leader, once a quorum has confirmed it.
+//!
+//! *Invariants.*
+//! 1. A request is answered only after a read index that this member requested after the request
+//!    arrived, and only in that term. No other leader had been elected when the client sent the
+//!    request, so every later leader restarts the TTL after that moment.
+//! 2. Until that index is applied, only a lease that exists and has no revocation in the log is
+//!    answered. Renewals therefore do not wait for a slow disk or for unrelated entries.
+//!
+//! *Contract.* None; see decision 078.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use base::mutant::{Mutant, is_on};
+use base::{LeaseId, LogIndex, Moment};
+use bytes::Bytes;
+use prost::Message;
+use proto::etcdserverpb::LeaseRevokeRequest;
+use proto::raftpb::EntryType;
+use raft::Raft;
+use store::lease::{Lessor, RenewError, TimeToLive};
+
+use crate::effect::Completion;
+use crate::input::{LeaseRequest, Ticket};
+use crate::reads::WAITING_MAX;
+use crate::requests::Rejected;
+
+/// The field of `InternalRaftRequest` that revokes a lease. Decoding skips the others.
+#[derive(Message)]
+struct Revocation {
+    #[prost(message, optional, tag = "9")]
+    lease_revoke: Option<LeaseRevokeRequest>,
+}
+
+struct Waiting {
+    ticket: Ticket,
+    id: LeaseId,
+    request: LeaseRequest,
+    until: Moment,
+    /// The first round that begins after the request has arrived.
+    round: u128,
+}
+
+/// The lease requests that wait at the leader.
+#[derive(Default)]
+pub(crate) struct Leases {
+    unconfirmed: VecDeque<Waiting>,
+    /// The confirmed requests, each with its read index.
+    confirmed: Vec<(Waiting, LogIndex)>,
+    /// The applied index at which all confirmed requests were last tried.
+    tried_at: Option<LogIndex>,
+    /// The next round. It is the context of its read index, and longer than the contexts of reads.
+    round: u128,
+    /// The leases with an unapplied revocation in the log up to `examined`, and its index.
+    revocations: BTreeMap<LeaseId, LogIndex>,
+    examined: LogIndex,
+}
+
+impl Leases {
+    /// Queues a request until `until` at most. Returns false if too many are waiting.
+    pub(crate) fn push(
+        &mut self,
+        ticket: Ticket,
+        id: LeaseId,
+        request: LeaseRequest,
+        until: Moment,
+    ) -> bool {
+        let has_room = self.unconfirmed.len() + self.confirmed.len() < WAITING_MAX;
+        if has_room {
+            self.unconfirmed.push_back(Waiting { ticket, id, request, until, round: self.round });
+        }
+        has_room
+    }
+
+    /// Requests one read index for all new requests. Raft repeats it with each heartbeat.
+    pub(crate) fn ask(&mut self, raft: &mut Raft) {
+        if self.unconfirmed.back().is_some_and(|last| last.round == self.round) {
+            let context = self.round.to_be_bytes();
+            self.round += 1;
+            raft.read_index(Bytes::copy_from_slice(&context));
+            if is_on(Mutant::RenewWithoutQuorum) {
+                self.confirm(&context, raft.log().committed());
+            }
+        }
+    }
+
+    /// Notes a read index, which confirms the requests of its round and of earlier rounds.
+    pub(crate) fn confirm(&mut self, context: &[u8], index: LogIndex) {
+        let Ok(round) = context.try_into().map(u128::from_be_bytes) else { return };
+        while let Some(waiting) = self.unconfirmed.pop_front_if(|it| it.round <= round) {
+            self.confirmed.push((waiting, index));
+            self.tried_at = None;
+        }
+    }
+
+    /// Answers the confirmed requests that wait for no entry.
+    pub(crate) fn answer(
+        &mut self,
+        raft: &Raft,
+        lessor: &Lessor,
+        now: Moment,
+        completions: &mut Vec<Completion>,
+    ) {
+        let applied = raft.log().applied();
+        if self.tried_at.replace(applied) == Some(applied) {
+            return;
+        }
+        let mut confirmed = std::mem::take(&mut self.confirmed);
+        confirmed.retain(|&(Waiting { ticket, id, request, .. }, index)| {
+            let is_behind = applied < index;
+            if is_behind && (request == LeaseRequest::Keys || self.is_revoked(raft, id)) {
+                return true;
+            }
+            let found = match request {
+                LeaseRequest::Renew => match lessor.renew(id, now) {
+                    Ok(granted) => Some(TimeToLive { granted, remaining: granted }),
+                    Err(RenewError::NotFound) => None,
+                    // The lease is being revoked, or its checkpoint is being cleared.
+                    Err(_) => return true,
+                },
+                LeaseRequest::TimeToLive | LeaseRequest::Keys => lessor.time_to_live(id, now),
+            };
+            let may_be_granted = is_behind && found.is_none();
+            if !may_be_granted {
+                completions.push(Completion::Lease(ticket, Ok(found)));
+            }
+            may_be_granted
+        });
+        self.confirmed = confirmed;
+    }
+
+    /// Whether this leader's log has an unapplied revocation of the lease.
+    pub(crate) fn is_revoked(&mut self, raft: &Raft, id: LeaseId) -> bool {
+        let (log, applied) = (raft.log(), raft.log().applied());
+        let unexamined = self.examined.max(applied).0 + 1..=log.last().index.0;
+        if !unexamined.is_empty() {
+            self.revocations.retain(|_, index| *index > applied);
+        }
+        for index in unexamined.map(LogIndex) {
+            let entry = log.entry(index).filter(|entry| entry.r#type() == EntryType::EntryNormal);
+            let found = entry.and_then(|entry| Revocation::decode(entry.data()).ok()?.lease_revoke);
+            self.revocations.extend(found.map(|revoke| (LeaseId(revoke.id), index)));
+        }
+        self.examined = log.last().index;
+        self.revocations.get(&id).is_some_and(|index| *index > applied)
+            && !is_on(Mutant::RenewBeforeSync)
+    }
+
+    /// Fails the requests that have timed out.
+    pub(crate) fn expire(&mut self, now: Moment, completions: &mut Vec<Completion>) {
+        let confirmed = self.confirmed.extract_if(.., |(it, _)| it.until <= now).map(|(it, _)| it);
+        let others = std::iter::from_fn(|| self.unconfirmed.pop_front_if(|it| it.until <= now));
+        let timeout = |it: Waiting| Completion::Lease(it.ticket, Err(Rejected::Timeout));
+        completions.extend(confirmed.chain(others).map(timeout));
+    }
+
+    /// Fails all requests and forgets the log, because this member does not lead.
+    pub(crate) fn refuse(&mut self, completions: &mut Vec<Completion>) {
+        let old = std::mem::replace(self, Self { round: self.round, ..Self::default() });
+        let all = old.confirmed.into_iter().map(|(it, _)| it).chain(old.unconfirmed);
+        let refusal = |it: Waiting| Completion::Lease(it.ticket, Err(Rejected::NotPrimaryLessor));
+        completions.extend(all.map(refusal));
+    }
+}
