@@ -198,6 +198,9 @@ fn the_manual_for_operators_names_only_existing_flags() {
         "dry-run",
         "backup-from",
         "timeline",
+        "cacert",
+        "cert",
+        "key",
     ];
     let pages = ["operations", "security", "limits", "monitoring", "backup", "troubleshooting"];
     let text = pages.map(|page| read(&format!("docs/{page}.md"))).concat();
