@@ -93,7 +93,7 @@ pub(crate) async fn run(phase: &watch::Sender<Phase>, connections: Connections, 
     let (drained, ()) = tokio::join!(timeout(drain_max, drain), member.hand_over());
 
     // A load balancer needs seconds to notice the closed port. A client that reconnected sooner
-    // would be sent here again, and could lose its leases. With one member there is no other choice.
+    // would be sent here again, and could lose its leases. A single member gains nothing by this.
     if api.store.members().len() > 1 {
         tokio::select! {
             () = api.keepalive_streams.closed() => {}

@@ -21,7 +21,7 @@ const HEARTBEATS_MISSED_MAX: u32 = 3;
 #[derive(Default)]
 pub(super) struct Row {
     /// When the member last responded. `None` if its process seems to be gone.
-    pub(super) heard_at: Option<Moment>,
+    pub(super) responded_at: Option<Moment>,
     pub(super) is_stopping: bool,
     pub(super) report: Option<(HealthReport, Moment)>,
     /// The entry whose acknowledgement is being timed, and since when.
@@ -143,6 +143,6 @@ impl Row {
     /// The silence that the member's disk does not explain. etcd answers no heartbeat during a
     /// sync, nor does a member that syncs its own vote, and one sync may wait for another.
     fn silence(&self, now: Moment) -> Duration {
-        self.heard_at.map_or(Duration::MAX, |at| (now - at).saturating_sub(2 * self.took))
+        self.responded_at.map_or(Duration::MAX, |at| (now - at).saturating_sub(2 * self.took))
     }
 }

@@ -1,7 +1,7 @@
 //! Decides when a leader transfers leadership, and to whom.
 //!
 //! ```text
-//!  responses, reports ─► health ─► must leave, or another is clearly better ─► successor ─► transfer
+//!  health table ─► must leave, or another is clearly better ─► successor ─► transfer
 //! ```
 //!
 //! *Invariants.*
@@ -95,7 +95,7 @@ impl Leadership {
 
     /// Notes that the process of a member seems to be gone.
     pub(crate) fn note_gone(&mut self, id: MemberId) {
-        self.health.rows.entry(id).and_modify(|row| row.heard_at = None);
+        self.health.rows.entry(id).and_modify(|row| row.responded_at = None);
         self.appointment.take_if(|(_, former)| *former == Some(id));
     }
 
@@ -104,9 +104,9 @@ impl Leadership {
         let from = MemberId(message.from());
         let Some(row) = self.health.rows.get_mut(&from) else { return true };
         match message.r#type() {
-            MessageType::MsgAppResp | MessageType::MsgVoteResp => row.heard_at = Some(now),
+            MessageType::MsgAppResp | MessageType::MsgVoteResp => row.responded_at = Some(now),
             MessageType::MsgHeartbeatResp => {
-                (row.heard_at, row.is_stopping) = (Some(now), message.reject());
+                (row.responded_at, row.is_stopping) = (Some(now), message.reject());
             }
             // The leader learns of the stop from the next heartbeat response, and chooses again.
             MessageType::MsgTimeoutNow if message.context() == AUTOMATIC => {
