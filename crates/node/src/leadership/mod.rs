@@ -66,7 +66,7 @@ pub(crate) struct Leadership {
     moves_automatically: bool,
     /// Whether this member is about to stop.
     pub(crate) is_stopping: bool,
-    /// The eligible voters for which there is a cause to transfer, and since when.
+    /// The voters for which there is a cause to transfer, and since when.
     causes: BTreeMap<MemberId, (Cause, Moment)>,
     /// The number of recent automatic transfers from this member, and when it returns to zero.
     backoff: (u32, Moment),
@@ -169,13 +169,15 @@ impl Leadership {
         let recent = if now < self.backoff.1 { self.backoff.0 } else { 0 };
         others.retain(|other| {
             let mut all = must_leave.into_iter().flatten().chain(policy::advantages(&own, other));
-            let cause = all.find(|cause| other.is_eligible() && self.allows(raft, *cause));
+            // A mere preference needs unbroken health. A member that is cut off cannot wait for it.
+            let counts = |cause| other.is_eligible() || matches!(cause, Cause::Reach(..));
+            let cause = all.find(|cause| counts(*cause) && self.allows(raft, *cause));
             let Some(cause) = cause else { return false };
             let same =
                 before.get(&other.id).filter(|it| discriminant(&it.0) == discriminant(&cause));
             let since = same.filter(|_| self.transfer.is_none()).map_or(now, |(_, since)| *since);
             self.causes.insert(other.id, (cause, since));
-            now - since >= cause.wait(recent, election)
+            other.is_eligible() && now - since >= cause.wait(recent, election)
         });
         if let Some(best) = policy::successor(others).filter(|_| self.transfer.is_none()) {
             self.backoff = (recent.saturating_add(1), now + election * BACKOFF_TIMEOUTS);
@@ -221,6 +223,12 @@ impl Leadership {
         };
         if stage != transfer.stage.0 {
             transfer.stage = (stage, now);
+            // A transfer that reconnects a member has helped, so the next one need not wait longer.
+            if matches!(transfer.cause, Cause::Reach(..))
+                && target.is_some_and(|it| it.id == raft.status().leader)
+            {
+                self.backoff.0 = self.backoff.0.saturating_sub(1);
+            }
         }
         let latest = transfer.began + self.health.election * TRANSFER_TIMEOUTS_MAX;
         self.transfer = Some(transfer).filter(|_| now < latest.min(transfer.stage.1 + time));

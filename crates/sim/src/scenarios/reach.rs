@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use base::MemberId;
 
-use super::failover::term;
-use super::{Scenario, each, ensure};
+use super::failover::{others, term};
+use super::{Scenario, each, ensure, once};
 use crate::clients::steps::put;
 use crate::plan::Plan;
 use crate::run::Report;
@@ -23,6 +23,12 @@ pub(super) const ALL: &[Scenario] = &[
         about: "Each transfer pauses writes and restarts the TTLs of all leases.",
         issue: None,
         run: flapping_link,
+    },
+    Scenario {
+        name: "every broken link is bridged in time, also with slow syncs",
+        about: "Each slow sync restarted the wait, and transfers that had helped doubled it.",
+        issue: None,
+        run: repeated_breaks,
     },
 ];
 
@@ -85,5 +91,26 @@ fn flapping_link(seed: u64) -> Report {
                 world.run_for(Duration::from_secs(seconds))
             })
         })
+    })
+}
+
+fn repeated_breaks(seed: u64) -> Report {
+    once(seed, 3, |world| {
+        for round in 0..7 {
+            world.settle()?;
+            let leader = world.wait_for_leader()?;
+            let (far, bridge) = (others(world, leader)[0], others(world, leader)[1]);
+            world.cut_both_ways(leader, far);
+            for _ in 0..4 {
+                world.stall(bridge, Duration::from_millis(700));
+                world.send_call(leader, put("slow", ""));
+                world.run_for(Duration::from_secs(2))?;
+            }
+            ensure(world.leader() == Some(bridge), || format!("no transfer in round {round}"))?;
+            world.restore_links();
+            // Let the members report that the link works again.
+            world.run_for(Duration::from_secs(1))?;
+        }
+        world.finish()
     })
 }

@@ -151,7 +151,7 @@ impl World {
     }
 
     /// Sometimes breaks links between the voters, except those of one. Every voter must then serve
-    /// again. This assumes pre-votes, without which a member that is cut off disturbs the others.
+    /// again. The guarantee assumes pre-votes, and that every voter still reaches a quorum.
     fn check_partial_partition(&mut self) -> Result<(), Failure> {
         let voters = self.voters();
         // A member with a damaged disk may fail at any time.
@@ -164,7 +164,9 @@ impl World {
         let others: Vec<_> = voters.iter().copied().filter(|id| *id != bridge).collect();
         for (at, one) in others.iter().enumerate() {
             for other in &others[..at] {
-                if at == 1 || self.rng.one_in(2) {
+                let reached = |id| voters.iter().filter(|to| self.can_talk(id, **to)).count();
+                let keeps_quorum = reached(*one).min(reached(*other)) - 1 > voters.len() / 2;
+                if keeps_quorum && (at == 1 || self.rng.one_in(2)) {
                     self.cut_both_ways(*one, *other);
                 }
             }
