@@ -21,6 +21,10 @@ const OPENING_WAIT_MAX: Duration = Duration::from_secs(1);
 /// their GOAWAY. This time is taken from the end of the grace period.
 const MOVE_TIME: Duration = Duration::from_millis(500);
 
+/// How long the exit waits after keepalive streams were ended. etcd's Go client reconnects after
+/// 500 ms, and must do so before a rolling restart closes the next member's port.
+const RECONNECT_TIME: Duration = Duration::from_millis(750);
+
 /// How long streams may take to finish by themselves.
 const WIND_DOWN_MAX: Duration = Duration::from_secs(1);
 
@@ -94,10 +98,12 @@ pub(crate) async fn run(phase: &watch::Sender<Phase>, connections: Connections, 
 
     // A load balancer needs seconds to notice the closed port. A client that reconnected sooner
     // would be sent here again, and could lose its leases. A single member gains nothing by this.
+    let mut exit_at = Instant::now();
     if api.store.members().len() > 1 {
         tokio::select! {
+            biased;
             () = api.keepalive_streams.closed() => {}
-            () = sleep_until(drain_until) => {}
+            () = sleep_until(drain_until) => exit_at = drain_until + RECONNECT_TIME,
             () = member.removed() => {}
             _ = all_closed.recv() => {}
         }
@@ -114,5 +120,6 @@ pub(crate) async fn run(phase: &watch::Sender<Phase>, connections: Connections, 
     if timeout(KEY_REMOVAL_MAX, api.guarded_keys.closed()).await.is_err() {
         log::warn("the keys of some lock waiters remain until their leases expire").emit();
     }
+    sleep_until(exit_at).await;
     member.stop().await;
 }
