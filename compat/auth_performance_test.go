@@ -157,7 +157,7 @@ func TestAuthFigures(t *testing.T) {
 }
 
 // TestNoisyUser lets a rate-limited user send as much as possible, and measures the write latency of another user, in
-// turns with and without that load.
+// turns with and without that load. Only the limited user may be rejected.
 func TestNoisyUser(t *testing.T) {
 	calls, err := strconv.Atoi(os.Getenv("COMPAT_AUTH_CALLS"))
 	if err != nil {
@@ -173,6 +173,7 @@ func TestNoisyUser(t *testing.T) {
 		return err
 	}
 	waits := map[string][]time.Duration{}
+	var isLimited atomic.Bool
 	for turn := range 10 {
 		when := []string{"alone", "beside it"}[turn%2]
 		ctx, stop := context.WithCancel(context.Background())
@@ -180,11 +181,15 @@ func TestNoisyUser(t *testing.T) {
 		for range 256 * (turn % 2) {
 			noise.Go(func() {
 				for ctx.Err() == nil {
-					if put(ctx, "ann") != nil {
+					if err := put(ctx, "ann"); err != nil {
+						isLimited.CompareAndSwap(false, strings.Contains(err.Error(), "too many requests"))
 						time.Sleep(10 * time.Millisecond) // the shortest backoff of a realistic client
 					}
 				}
 			})
+		}
+		if turn == 1 {
+			eventually(t, "the noisy user reaches the rate limit", isLimited.Load)
 		}
 		if os.Getenv("COMPAT_AUTH_CALLS") != "" {
 			time.Sleep(1500 * time.Millisecond) // until the limited user has spent its burst allowance

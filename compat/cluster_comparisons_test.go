@@ -363,7 +363,13 @@ func peerPort(t *testing.T, l *caseLog, m mix) {
 			l.say("%s", peerAnswer(m, http.MethodPost, "/leases", body, ""))
 		}
 		for _, body := range []string{"\x0a\x02\x08\x4d", "\x0a\x04\x08\x4d\x10\x01", "\xff"} {
-			l.say("%s", peerAnswer(m, http.MethodPost, "/leases/internal", body, ""))
+			answer := peerAnswer(m, http.MethodPost, "/leases/internal", body, "")
+			if m == leader || body == "\xff" {
+				l.say("%s", answer)
+			} else if m.Kind == harness.Ours && !strings.Contains(answer, `500 "not a primary lessor`) {
+				// An etcd follower says "not found" from its own state; see COMPAT.md#lease-quorum.
+				t.Errorf("a follower answers a TTL query: %s", answer)
+			}
 		}
 		for _, body := range []string{"{}", "null", "[", "7", `{"revision":-1}`, `{"revision":3}`, `{"revision":4}`,
 			`{"revision":5}`, `{"revision":99}`, `{"revision":"5"}`, `{"revision":1.5}`, `{"Revision":5,"x":{}}`} {

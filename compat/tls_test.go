@@ -353,6 +353,11 @@ func rejections(log, dir string) []string {
 		if json.Unmarshal([]byte(line), &one) != nil || !strings.HasPrefix(one.Msg, "rejected connection") {
 			continue
 		}
+		// A refused etcdctl retries until its deadline, and may exit in the middle of a handshake.
+		if one.Error == "EOF" || strings.Contains(one.Error, "connection reset by peer") ||
+			strings.Contains(one.Error, "broken pipe") {
+			continue
+		}
 		text := strings.ReplaceAll(one.Error, dir, "DIR")
 		for _, cut := range []string{": current time", " (possibly because", ": DNS name", ": [", " ([", ": read: ", " (lookup"} {
 			text, _, _ = strings.Cut(text, cut)
