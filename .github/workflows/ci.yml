@@ -4,9 +4,9 @@ on:
   push:
     branches: [main]
   pull_request:
-  # New advisories appear without a new commit.
+  # The long proofs draw new seeds every night, and advisories appear without a new commit.
   schedule:
-    - cron: "17 4 * * 1"
+    - cron: "17 4 * * *"
 
 permissions:
   contents: read
@@ -16,18 +16,34 @@ jobs:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [lint, rust, etcd]
     steps:
       - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
+      - uses: ./.github/actions/setup
         with:
-          go-version-file: compat/go.mod
-          cache-dependency-path: compat/go.sum
-      - uses: mamba-org/setup-micromamba@v2
-      - name: Allow the network namespaces that isolate the fuzzers
-        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - name: Use the runner's Chrome, because Ubuntu packages Chromium only as a snap
-        run: command -v chromium || sudo ln -s "$(command -v google-chrome)" /usr/local/bin/chromium
-      - run: .ci/run
+          cache-key: ${{ matrix.part }}
+      - run: .ci/run ${{ matrix.part }}
+
+  nightly:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    strategy:
+      fail-fast: false
+      matrix:
+        proof: [simulation, auto-join, backup-sim, mutants, stress, compat, crashes, power-loss, faults, upgrade]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The upgrade test builds an earlier commit.
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
+        with:
+          cache-key: nightly
+      - run: .ci/run prove ${{ matrix.proof }} "$((GITHUB_RUN_NUMBER * 100000))"
 
   advisories:
     runs-on: ubuntu-24.04

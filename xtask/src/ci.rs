@@ -46,28 +46,43 @@ const SIM_TIME: &str = "25s";
 const INTERLEAVE: [&str; 5] =
     ["--workspace", "--features", "store/interleave", "--test", "interleave"];
 
-/// Runs all steps.
-pub(crate) fn run(root: &Path) -> Result<()> {
+/// The groups of steps that can run alone, for example on separate machines. Together with
+/// `cargo xtask lint` they cover all steps.
+const PARTS: [(&str, &[&str]); 3] = [
+    ("source", &["source"]),
+    ("rust", &["build", "test", "fuzz", "sockets", "sim", "count"]),
+    ("etcd", &["build", "compat", "web", "package", "chart"]),
+];
+
+/// Runs the steps of one of the [`PARTS`], or all steps.
+pub(crate) fn run(root: &Path, part: Option<&str>) -> Result<()> {
+    let chosen = PARTS.iter().find(|(name, _)| Some(*name) == part);
+    ensure!(
+        chosen.is_some() == part.is_some(),
+        "unknown part; expected source, rust, etcd or lint"
+    );
+    let includes = |step: &str| chosen.is_none_or(|(_, steps)| steps.contains(&step));
     let go_builds = Background::new(root.join("target/go-builds.log"));
     let release_builds = Background::new(root.join("target/release-builds.log"));
     let lint = Background::new(root.join("target/lint.log"));
-    if has_go(root) {
+    if includes("compat") && has_go(root) {
         go_builds.start(root.join("compat"), comparison::preparation(root))?;
     }
-    let steps: [Step<'_>; 11] = [
+    let steps: [Step<'_>; 12] = [
+        ("source", &lint::check_source),
         ("build", &build),
         ("test", &|root| test(root, &release_builds)),
         ("fuzz", &fuzz),
         ("sockets", &fuzz_sockets),
         ("sim", &|root| sim(root, &release_builds)),
         ("count", &count_instructions),
-        ("compat", &|root| compat(root, &go_builds, &lint)),
+        ("compat", &|root| compat(root, &go_builds, includes("lint").then_some(&lint))),
         ("web", &web::run),
         ("package", &packaging::run),
         ("chart", &chart::run),
         ("lint", &|_| lint.wait().map(|()| Outcome::Done(Counts::default()))),
     ];
-    run_steps(root, &steps)
+    run_steps(root, &Vec::from_iter(steps.into_iter().filter(|(name, _)| includes(name))))
 }
 
 /// Runs the steps that only read the source.
@@ -221,11 +236,13 @@ fn has_go(root: &Path) -> bool {
 }
 
 /// Starts the lint steps at the lowest priority, and runs the comparison with etcd.
-fn compat(root: &Path, go_builds: &Background, lint: &Background) -> Result<Outcome> {
+fn compat(root: &Path, go_builds: &Background, lint: Option<&Background>) -> Result<Outcome> {
     // Build the examples now: the comparison needs them, and lint will hold cargo's lock.
     Job::cargo(&["build", "--workspace", "--examples"]).run(root)?;
-    let program = std::env::current_exe()?;
-    lint.start(root.to_owned(), vec![Job::new(&program.to_string_lossy(), &["lint"])])?;
+    if let Some(lint) = lint {
+        let program = std::env::current_exe()?;
+        lint.start(root.to_owned(), vec![Job::new(&program.to_string_lossy(), &["lint"])])?;
+    }
     if !has_go(root) {
         return Ok(Outcome::Skipped("Go is not installed"));
     }

@@ -24,7 +24,7 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 
 const USAGE: &str = "usage: cargo xtask TASK
-  ci                   run all checks that a change must pass
+  ci [PART]            run all checks that a change must pass, or a part: source, rust, etcd, lint
   lint                 run the checks that only read the source: format, clippy, docs, licences
   tidy                 check the project's own style rules
   cluster [MEMBERS]    run three members on 2379, 22379 and 32379, until ctrl-c
@@ -78,8 +78,9 @@ fn codegen() -> Result<()> {
 
 fn run(words: &[&str]) -> Result<()> {
     match words {
-        ["ci"] => ci::run(&root()),
-        ["lint"] => ci::run_lint(&root()),
+        ["ci"] => ci::run(&root(), None),
+        ["lint"] | ["ci", "lint"] => ci::run_lint(&root()),
+        ["ci", part] => ci::run(&root(), Some(part)),
         ["tidy"] => tidy::run(&root()),
         ["cluster"] => cluster::run(&root(), "3"),
         ["cluster", members] => cluster::run(&root(), members),

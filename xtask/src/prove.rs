@@ -69,7 +69,9 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
             shown.push(format!("# skipped by --built: {}", line.words.join(" ")));
             continue;
         }
-        let sized: Vec<&str> = line.words.iter().map(|word| size(word, small)).collect();
+        let sized = line.words.iter().map(|word| size(word, small));
+        let sized = Vec::from_iter(sized.map(|word| seeds(word, seed).unwrap_or(word.to_owned())));
+        let sized = Vec::from_iter(sized.iter().map(String::as_str));
         let mut job = match sized.as_slice() {
             ["cargo", words @ ..] => Job::cargo(words),
             [program, words @ ..] => Job::new(program, words),
@@ -157,6 +159,12 @@ fn size(word: &str, small: bool) -> &str {
     if is_sized { setting(word, "", small) } else { word }
 }
 
+/// Moves a range of seeds such as `1..201`, so that it begins at `seed`.
+fn seeds(word: &str, seed: &str) -> Option<String> {
+    let count = word.strip_prefix("1..")?.parse::<u64>().ok()?.checked_sub(1)?;
+    Some(format!("{seed}..{}", seed.parse::<u64>().ok()?.checked_add(count)?))
+}
+
 /// Resolves a setting: `SEED` becomes the seed, and `FULL/TRIAL` becomes one of the two sizes.
 fn setting<'a>(value: &'a str, seed: &'a str, small: bool) -> &'a str {
     match value.split_once('/') {
@@ -213,6 +221,12 @@ fn page(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_range_of_seeds_begins_at_the_given_seed() {
+        assert_eq!(seeds("1..201", "5000").as_deref(), Some("5000..5200"));
+        assert_eq!(seeds("200", "5000"), None);
+    }
 
     #[test]
     fn a_page_has_the_commands_to_repeat_it() {

@@ -21,6 +21,9 @@ const TIMEOUT: &str = "-timeout=20m";
 /// How many tests run at once. Most of them wait most of the time.
 const PARALLEL: &str = "-parallel=6";
 
+/// Leaves out the measurements that have no threshold. `cargo xtask prove` runs them.
+const SKIP: &str = "-skip=^Test(AuthFigures|GrpcProxyFigures|Growth|CompactionBesideWrites)$";
+
 /// The build tags of the tests that are not part of the comparison, but are vetted with it.
 const ALL_TAGS: &str = "-tags=chart,emulated,full,packaging,soak";
 
@@ -78,7 +81,7 @@ pub(super) fn run(root: &Path) -> Result<Counts> {
             .env("COMPAT_SEED", &seed)
     };
     let path = root.join("target/compat.log");
-    let first = go_test(&[PARALLEL, "./..."]).env("COMPAT_DEFER_TIMING", "1").quietly(&path);
+    let first = go_test(&[PARALLEL, SKIP, "./..."]).env("COMPAT_DEFER_TIMING", "1").quietly(&path);
     let (status, mut counts) = first.run_to_any_end(&module)?;
     let log = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
     print!("{}", report(&log));

@@ -8,9 +8,8 @@ use super::{INTERLEAVE, Outcome, Step, tree};
 use crate::job::{Counts, Job, cargo};
 use crate::tidy;
 
-pub(super) const STEPS: [Step<'static>; 7] = [
-    ("fmt", &fmt),
-    ("tidy", &check_tidy),
+pub(super) const STEPS: [Step<'static>; 6] = [
+    ("source", &check_source),
     ("features", &features),
     ("deny", &deny),
     ("clippy", &clippy),
@@ -51,8 +50,11 @@ fn features(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Done(Counts::default()))
 }
 
-fn fmt(root: &Path) -> Result<Outcome> {
-    Ok(Outcome::Done(Job::cargo(&["fmt", "--all", "--", "--check"]).run(root)?))
+/// Checks the format and the rules of `tidy`. This takes seconds, so CI does it first.
+pub(super) fn check_source(root: &Path) -> Result<Outcome> {
+    let counts = Job::cargo(&["fmt", "--all", "--", "--check"]).run(root)?;
+    tidy::run(root)?;
+    Ok(Outcome::Done(counts))
 }
 
 fn clippy(root: &Path) -> Result<Outcome> {
@@ -82,11 +84,6 @@ fn doc(root: &Path) -> Result<Outcome> {
         job = job.env("CLIPPY_ARGS", &arguments);
     }
     Ok(Outcome::Done(job.run(root)?))
-}
-
-fn check_tidy(root: &Path) -> Result<Outcome> {
-    tidy::run(root)?;
-    Ok(Outcome::Done(Counts::default()))
 }
 
 fn deny(root: &Path) -> Result<Outcome> {

@@ -299,7 +299,7 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             DIST,
             compat!(
-                "^(TestGrowth|TestLeaseStorm)$",
+                "^(TestGrowth|TestCompactionBesideWrites|TestLeaseStorm)$",
                 &[
                     ("QUORATE_BIN", "../target/dist/quorate"),
                     ("COMPAT_GROWTH", "10000,100000,1000000,10000000/1000,3000"),
