@@ -241,14 +241,8 @@ impl goldenscript::Runner for Runner {
     }
 }
 
-#[test]
-fn scripts() {
-    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts/watch");
-    let mut paths: Vec<_> =
-        std::fs::read_dir(scripts).unwrap().map(|entry| entry.unwrap().path()).collect();
-    paths.sort();
-    assert!(paths.len() > 6, "scripts are missing");
-    for path in paths {
-        goldenscript::run(&mut Runner::new(), &path).unwrap();
-    }
+test_each_file::test_each_path! { in "./crates/node/testscripts/watch" as scripts => run_script }
+
+fn run_script(path: &Path) {
+    goldenscript::run(&mut Runner::new(), path).unwrap();
 }

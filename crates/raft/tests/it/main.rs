@@ -9,19 +9,10 @@ mod script;
 mod sim;
 mod upstream;
 
-#[test]
-fn scripts() {
-    let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts");
-    let mut paths: Vec<_> = walk(&dir);
-    paths.sort();
-    assert!(paths.len() > 8, "scripts are missing");
-    for path in paths {
-        println!("{}", path.display());
-        goldenscript::run(&mut script::Runner::default(), &path).unwrap();
-    }
-}
+use std::path::Path;
 
-fn walk(dir: &std::path::Path) -> Vec<std::path::PathBuf> {
-    let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    entries.flat_map(|path| if path.is_dir() { walk(&path) } else { vec![path] }).collect()
+test_each_file::test_each_path! { in "./crates/raft/testscripts" as scripts => run_script }
+
+fn run_script(path: &Path) {
+    goldenscript::run(&mut script::Runner::default(), path).unwrap();
 }

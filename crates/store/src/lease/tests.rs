@@ -107,11 +107,9 @@ fn renewals_move_a_lease_in_the_queue_once_for_many() {
     assert_eq!(lessor.expired(now + Duration::from_secs(10), 10).leases, [LeaseId(1)]);
 }
 
-#[test]
-fn scripts() {
-    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts/lease");
-    for script in std::fs::read_dir(scripts).unwrap() {
-        let mut runner = Runner { lessor: Lessor::new(2), now: Moment::default() };
-        goldenscript::run(&mut runner, script.unwrap().path()).unwrap();
-    }
+test_each_file::test_each_path! { in "./crates/store/testscripts/lease" as scripts => run_script }
+
+fn run_script(path: &Path) {
+    let mut runner = Runner { lessor: Lessor::new(2), now: Moment::default() };
+    goldenscript::run(&mut runner, path).unwrap();
 }

@@ -433,18 +433,9 @@ impl goldenscript::Runner for Script {
     }
 }
 
-#[test]
-fn scripts() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts/store");
-    let mut scripts: Vec<_> = std::fs::read_dir(root)
-        .expect("scripts")
-        .map(|entry| entry.expect("an entry").path())
-        .collect();
-    scripts.sort();
-    assert!(!scripts.is_empty());
-    for path in scripts {
-        let member = Member::new(StoreOptions::default());
-        let mut script = Script { member, txns: BTreeMap::new() };
-        goldenscript::run(&mut script, path).expect("a script");
-    }
+test_each_file::test_each_path! { in "./crates/store/testscripts/store" as scripts => run_script }
+
+fn run_script(path: &Path) {
+    let member = Member::new(StoreOptions::default());
+    goldenscript::run(&mut Script { member, txns: BTreeMap::new() }, path).expect("a script");
 }

@@ -4,20 +4,10 @@
 
 mod script;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-#[test]
-fn scripts() {
-    let mut paths = walk(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts/node"));
-    paths.sort();
-    assert!(paths.len() > 6, "scripts are missing");
-    fuzz::on_all_cores(paths, |path| {
-        println!("{}", path.display());
-        goldenscript::run(&mut script::Runner::default(), &path).unwrap();
-    });
-}
+test_each_file::test_each_path! { in "./crates/node/testscripts/node" as scripts => run_script }
 
-fn walk(dir: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    entries.flat_map(|path| if path.is_dir() { walk(&path) } else { vec![path] }).collect()
+fn run_script(path: &Path) {
+    goldenscript::run(&mut script::Runner::default(), path).unwrap();
 }
