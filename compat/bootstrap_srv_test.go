@@ -136,7 +136,7 @@ func srvErrors(t *testing.T) {
 					"--listen-peer-urls=" + m.PeerURL(), "--initial-advertise-peer-urls=" + one.advertise,
 					"--discovery-srv=members.test",
 				}
-				// Quorate uses the system resolver for addresses, whose errors do not name the DNS server.
+				// Quorate's error for a host without an address does not name the DNS server.
 				return strings.ReplaceAll(startError(t, m), "nobody.test on "+dns.address+":53", "nobody.test")
 			})
 			if out[0] != out[1] {

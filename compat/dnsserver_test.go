@@ -48,8 +48,8 @@ func startDNS(t *testing.T) *dnsServer {
 			continue
 		}
 		t.Cleanup(func() { udp.Close(); tcp.Close() })
-		go s.serveUDP(udp)
-		go s.serveTCP(tcp)
+		go serveDNSOverUDP(udp, s.answer)
+		go serveDNSOverTCP(tcp, s.answer)
 		return s
 	}
 	t.Fatal("cannot listen on port 53 of any loopback address: this test must run as root")
@@ -73,20 +73,25 @@ func srvRecord(host string, port int) dnsmessage.SRVResource {
 	return dnsmessage.SRVResource{Port: uint16(port), Target: dnsmessage.MustNewName(host)}
 }
 
-func (s *dnsServer) serveUDP(conn net.PacketConn) {
-	buffer := make([]byte, 1500)
+// dnsHandler returns the response to a query, or nil to stay silent.
+type dnsHandler func(asked []byte, datagram bool) []byte
+
+func serveDNSOverUDP(conn net.PacketConn, handle dnsHandler) {
 	for {
+		buffer := make([]byte, 1500)
 		n, from, err := conn.ReadFrom(buffer)
 		if err != nil {
 			return
 		}
-		if answer := s.answer(buffer[:n], true); answer != nil {
-			_, _ = conn.WriteTo(answer, from)
-		}
+		go func() {
+			if answer := handle(buffer[:n], true); answer != nil {
+				_, _ = conn.WriteTo(answer, from)
+			}
+		}()
 	}
 }
 
-func (s *dnsServer) serveTCP(listener net.Listener) {
+func serveDNSOverTCP(listener net.Listener, handle dnsHandler) {
 	for {
 		conn, err := listener.Accept()
 		if err != nil {
@@ -101,7 +106,7 @@ func (s *dnsServer) serveTCP(listener net.Listener) {
 				if _, err := io.ReadFull(conn, asked); err != nil {
 					return
 				}
-				answer := s.answer(asked, false)
+				answer := handle(asked, false)
 				_, _ = conn.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(answer))), answer...))
 			}
 		}()

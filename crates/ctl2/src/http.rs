@@ -22,7 +22,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1;
 use hyper::{Method, header};
 use hyper_util::rt::TokioIo;
-use net::dns::{RESOLV_CONF, Resolver, Settings};
+use net::dns::LookupError;
 use net::url::{Parts, Scheme, Url};
 use net::{Dialer, Forwarder};
 use store::v2::clean_path;
@@ -257,20 +257,15 @@ async fn dial_error(url: &Url, error: &io::Error) -> Error {
         let (path, reason) = (url.socket_path(), go::error_text(error));
         return Error::Connection(format!("dial unix {path}: connect: {reason}"));
     }
+    if error.get_ref().is_some_and(|cause| cause.is::<LookupError>()) {
+        return Error::Connection(format!("dial tcp: {error}"));
+    }
     let mut address = url.authority().to_owned();
-    if url.host().parse::<IpAddr>().is_err() {
-        match Resolver::new(Settings::read(RESOLV_CONF)).addresses(url.host()).await {
-            // The system resolver may know names that are not in DNS, such as those in /etc/hosts.
-            Err(reason) if net::dns::addresses(url.authority()).await.is_err() => {
-                return Error::Connection(format!("dial tcp: {reason}"));
-            }
-            _ => {}
-        }
-        if let Ok(found) = net::dns::addresses(url.authority()).await
-            && let Some(first) = found.first()
-        {
-            address = first.to_string();
-        }
+    if url.host().parse::<IpAddr>().is_err()
+        && let Ok(found) = net::dns::addresses(url.authority()).await
+        && let Some(first) = found.first()
+    {
+        address = first.to_string();
     }
     if error.raw_os_error().is_some() {
         let reason = go::error_text(error);

@@ -195,10 +195,10 @@ async fn address(host: &str, port: u16) -> Result<SocketAddr, String> {
     }
     // Try the fully qualified name first, so that the DNS search list cannot select another host.
     let mut reason = "no such host".to_owned();
-    for name in [format!("{host}."), host.to_owned()] {
-        match tokio::time::timeout(ADDRESS_TIMEOUT, tokio::net::lookup_host((name, port))).await {
+    for name in [format!("{host}.:{port}"), format!("{host}:{port}")] {
+        match tokio::time::timeout(ADDRESS_TIMEOUT, net::dns::addresses(&name)).await {
             Ok(Ok(found)) => {
-                if let Some(address) = found.min_by_key(SocketAddr::is_ipv6) {
+                if let Some(address) = found.into_iter().min_by_key(SocketAddr::is_ipv6) {
                     return Ok(address);
                 }
             }

@@ -7,7 +7,7 @@
 //!
 //!  Dialer ── proxy, if any ── race of the host's addresses ──► TLS, if the URL requires it
 //!
-//!  dns: finds members by SRV records; places: compares two lists of URLs by their addresses
+//!  dns: resolves names and SRV records; places: compares two lists of URLs by their addresses
 //! ```
 //!
 //! *Absent.* The protocols that run on a connection; they are in the `server` and `peer` crates.

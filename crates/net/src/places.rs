@@ -7,11 +7,11 @@
 //! texts included.
 
 use std::collections::BTreeSet;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 
 use base::go::quoted_list;
 
-use crate::Url;
+use crate::{Url, dns};
 
 /// A callback that receives each resolved URL and its address.
 pub type OnResolved<'a> = &'a mut dyn FnMut(&Url, &str);
@@ -75,9 +75,9 @@ fn resolved(urls: &[Url], on_resolved: OnResolved<'_>) -> Vec<String> {
         if url.scheme().is_unix() || url.host() == "localhost" {
             return url.to_string();
         }
-        let found = url.authority().to_socket_addrs().ok();
+        let found = dns::addresses_blocking(url.authority()).ok();
         // Pick one address per name, preferring IPv4 as a listener does.
-        match found.and_then(|found| found.min_by_key(SocketAddr::is_ipv6)) {
+        match found.and_then(|found| found.into_iter().min_by_key(SocketAddr::is_ipv6)) {
             Some(address) => {
                 let address = address.to_string();
                 on_resolved(url, &address);

@@ -51,6 +51,8 @@ fn response(asked: &[u8], records: &[(&str, &str, u16)]) -> Vec<u8> {
     let flags: u16 = if records.is_empty() { 0x8183 } else { 0x8180 };
     response[2..4].copy_from_slice(&flags.to_be_bytes());
     response[6..8].copy_from_slice(&(records.len() as u16).to_be_bytes());
+    // The query's EDNS record is not copied.
+    response[10..12].fill(0);
     for (_, host, port) in records {
         let mut target: Vec<u8> = Vec::new();
         for label in host.split('.') {

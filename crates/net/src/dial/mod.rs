@@ -5,8 +5,8 @@
 //!  Dialer::dial ─► proxy? ─► race: the addresses of a name ─► tunnel, if needed ─► TLS
 //! ```
 //!
-//! *Invariants.* Connecting and the TLS handshake have separate timeouts, so a slow handshake does
-//! not make a member unreachable.
+//! *Invariants.* The name lookup, connecting and the TLS handshake have separate timeouts, so a
+//! slow name server or handshake does not make a member unreachable.
 //!
 //! *Contract.* `http.Transport` and `net.Dialer` of Go as `client/pkg/transport` of etcd v3.7 uses
 //! them.
@@ -85,8 +85,8 @@ impl Dialer {
         (proxy.kind != Kind::Socks).then(|| proxy.forwarder())
     }
 
-    /// Opens a connection to `url` for HTTP requests. `reach` is the connect timeout; the TLS
-    /// handshake has a separate timeout.
+    /// Opens a connection to `url` for HTTP requests. `reach` is the connect timeout; the name
+    /// lookup and the TLS handshake have separate timeouts.
     pub async fn dial(&self, url: &Url, reach: Duration) -> io::Result<Dialled> {
         let url = url.dialled();
         let is_tls = url.scheme().is_tls();

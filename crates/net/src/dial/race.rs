@@ -31,8 +31,10 @@ pub(super) async fn connect(
     local: Option<IpAddr>,
     within: Duration,
 ) -> io::Result<Stream> {
+    // The lookup has its own timeouts. If it counted against `within`, a name server that is slower
+    // than `within` would fail every attempt.
+    let found = dns::addresses(authority).await?;
     let until = Instant::now() + within;
-    let found = timeout_at(until, dns::addresses(authority)).await.map_err(|_| timed_out())??;
     let is_usable = |address: &SocketAddr| local.is_none_or(|ip| ip.is_ipv4() == address.is_ipv4());
     let found: Vec<SocketAddr> = found.into_iter().filter(is_usable).collect();
     let Some(first) = found.first().copied() else {

@@ -1,41 +1,45 @@
-//! Looks up SRV and PTR records, and also addresses when the system's resolver fails temporarily.
+//! Looks up addresses, SRV records and PTR records as Go's resolver does.
 //!
 //! ```text
-//!  name ─► Settings: candidate names    ─► each server in turn: UDP, and TCP for a
-//!          (resolv.conf)                    truncated response ─► message: parsed, in order
+//!  host: /etc/hosts ─► Resolver: each candidate name, each server in turn ─► the system's resolver
+//!                       (settings)                     (server, silence)
 //! ```
 //!
-//! *Invariants.* 1. Every lookup terminates: each server has `timeout` to respond and is tried
-//! `attempts` times. 2. A response is accepted only from the queried server, and only if its ID and
-//! question match the query. 3. Returned host names contain only letters, digits, hyphens and
-//! underscores between the dots.
+//! *Invariants.*
+//! 1. Every lookup terminates: each server has `timeout` to respond and is tried `attempts` times.
+//! 2. A lookup moves on from a server only if the server has failed or has been silent for
+//!    `timeout`. Silence counts across lookups, including cancelled ones.
+//! 3. Returned host names contain only letters, digits, hyphens and underscores between the dots.
 //!
-//! *Absent.* `/etc/hosts` and other sources of addresses, which the system's resolver knows;
-//! caches; DNSSEC; larger datagrams (EDNS): a response above 512 bytes comes by TCP.
+//! *Absent.* Caches of records or files; DNSSEC.
 //!
-//! *Contract.* RFC 1035, RFC 2782, resolv.conf(5); Go's package `net` for the texts of errors.
+//! *Contract.* resolv.conf(5), hosts(5), and Go's package `net` without cgo.
 
 #[cfg(test)]
 mod fuzz;
-mod message;
+mod host;
+mod server;
 mod settings;
+mod silence;
 
-use std::hash::{BuildHasher, RandomState};
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::cmp::Reverse;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
-use base::go::error_text;
+use futures_util::future::{BoxFuture, Either, select};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use hickory_resolver::proto::op::Query;
+use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use thiserror::Error;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket, lookup_host};
+use tokio::time::timeout;
 
-use message::{Question, Records, Response};
+pub use host::addresses;
+pub(crate) use host::{addresses_blocking, names_of};
+use server::Failure;
 pub use settings::{RESOLV_CONF, Settings};
 
-use crate::url::split_host_port;
-
-/// The longest datagram that is read: without EDNS no server sends more than 512 bytes.
-const DATAGRAM_BYTES_MAX: usize = 4_096;
+/// The maximum number of SRV or PTR records in a response. No cluster has this many members.
+const RECORDS_MAX: usize = 256;
 
 /// An SRV record: the location of a service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,24 +68,8 @@ pub struct LookupError {
     pub is_missing: bool,
 }
 
-/// Resolves `host:port` with the system's resolver. Some resolvers report a temporary failure as
-/// soon as the server of one search domain fails; in that case the DNS is queried directly.
-pub async fn addresses(authority: &str) -> io::Result<Vec<SocketAddr>> {
-    let error = match lookup_host(authority).await {
-        Ok(found) => return Ok(found.collect()),
-        Err(error) => error,
-    };
-    // This error has no `ErrorKind`, so match the messages of glibc and musl.
-    let text = error.to_string();
-    let is_temporary = ["emporary failure", "ry again"].iter().any(|part| text.contains(part));
-    let asked = split_host_port(authority).filter(|_| is_temporary);
-    let Some((host, port)) = asked.and_then(|(host, port)| Some((host, port.parse().ok()?))) else {
-        return Err(error);
-    };
-    let found = Resolver::new(Settings::read(RESOLV_CONF)).addresses(host).await;
-    let found = found.map_err(|_| error)?;
-    Ok(found.into_iter().map(|address| SocketAddr::new(address, port)).collect())
-}
+/// The result of a query, and the server that gave it.
+type Reply = (Option<SocketAddr>, Result<Vec<RData>, Failure>);
 
 /// A DNS client.
 #[derive(Debug, Clone)]
@@ -95,9 +83,18 @@ impl Resolver {
 
     /// The SRV records of `name`, in the order in which they are to be tried.
     pub async fn srv(&self, name: &str) -> Result<Vec<Srv>, LookupError> {
-        let candidates = self.0.candidates(name);
-        let questions = candidates.iter().filter_map(|name| Question::services(name));
-        Ok(self.lookup(name, questions).await?.services)
+        let ask = |name| self.ask(name, RecordType::SRV);
+        let records = self.search(name, self.candidates(name), &ask).await?;
+        let service = |record: &RData| {
+            let RData::SRV(srv) = record else { return None };
+            let (priority, weight, port) = (srv.priority, srv.weight, srv.port);
+            Some(Srv { priority, weight, port, host: host_name(&srv.target)? })
+        };
+        let mut found = self.checked(name, records.iter().filter_map(service).collect())?;
+        found.sort_by_cached_key(|srv| {
+            (srv.priority, Reverse(srv.weight), srv.host.clone(), srv.port)
+        });
+        Ok(found)
     }
 
     /// Looks up the client endpoints of the members in `domain`, each with its URL scheme. The
@@ -126,124 +123,139 @@ impl Resolver {
 
     /// Looks up the host names of `address` (a reverse lookup).
     pub async fn names_of(&self, address: IpAddr) -> Result<Vec<String>, LookupError> {
-        Ok(self.lookup(&address.to_string(), Question::pointer(address)).await?.names)
+        let (name, ask) = (address.to_string(), |name| self.ask(name, RecordType::PTR));
+        let records = self.search(&name, vec![address.into()], &ask).await?;
+        let host = |record: &RData| match record {
+            RData::PTR(pointer) => host_name(pointer),
+            _ => None,
+        };
+        self.checked(&name, records.iter().filter_map(host).collect())
     }
 
     /// The addresses of a host.
     pub async fn addresses(&self, host: &str) -> Result<Vec<IpAddr>, LookupError> {
-        let (mut found, mut failed) = (Vec::new(), None);
-        for is_ipv4 in [true, false] {
-            let candidates = self.0.candidates(host);
-            let questions: Vec<_> =
-                candidates.iter().filter_map(|name| Question::addresses(name, is_ipv4)).collect();
-            match self.lookup(host, questions).await {
-                Ok(records) => found.extend(records.addresses),
-                Err(error) => failed = failed.or(Some(error)),
-            }
-        }
-        match failed {
-            Some(error) if found.is_empty() => Err(error),
-            _ => Ok(found),
-        }
+        let ask = |name| -> BoxFuture<'_, Reply> { Box::pin(self.ask_both_families(name)) };
+        let records = self.search(host, self.candidates(host), &ask).await?;
+        Ok(records.iter().filter_map(RData::ip_addr).collect())
     }
 
-    /// Returns the records of the first query that finds any. `name` is used in the error.
-    async fn lookup(
+    /// The full names to query. As in Go, an invalid host name is not sent to any server.
+    fn candidates(&self, name: &str) -> Vec<Name> {
+        let is_valid = |label: &str| {
+            label.trim_matches('-') == label && label.as_bytes().iter().all(is_label_byte)
+        };
+        if !name.split('.').all(is_valid) {
+            return Vec::new();
+        }
+        let parse = |name: &String| Name::from_labels(name.split('.').map(str::as_bytes)).ok();
+        self.0.candidates(name).iter().filter_map(parse).collect()
+    }
+
+    /// Returns the records of the first candidate that has any. `name` is used in the error.
+    async fn search<'a>(
         &self,
         name: &str,
-        questions: impl IntoIterator<Item = Question>,
-    ) -> Result<Records, LookupError> {
-        let fail = |(server, reason): (Option<SocketAddr>, String), is_missing| LookupError {
-            name: name.to_owned(),
-            server: server.map_or_else(|| "no server".to_owned(), |server| server.to_string()),
-            reason,
-            is_missing,
-        };
-        let mut nothing = (self.0.servers.first().copied(), "no such host".to_owned());
-        // If the server of one search domain fails, still try the next domain.
-        let mut failed = None;
-        for question in questions {
-            match self.ask_all(&question).await {
-                Ok((_, Some(records))) => return Ok(records),
-                Ok((server, None)) => nothing.0 = Some(server),
-                Err(error) => failed = failed.or(Some(error)),
+        candidates: Vec<Name>,
+        ask: &(dyn Fn(Name) -> BoxFuture<'a, Reply> + Sync),
+    ) -> Result<Vec<RData>, LookupError> {
+        let (mut last_server, mut failed) = (None, None);
+        for candidate in candidates {
+            match ask(candidate).await {
+                (server, Ok(records)) if records.is_empty() => last_server = server,
+                (_, Ok(records)) => return Ok(records),
+                // If the server of one search domain fails, still try the next domain.
+                (server, Err(failure)) => failed = failed.or(Some((server, failure))),
             }
         }
-        Err(failed.map_or_else(|| fail(nothing, true), |error| fail(error, false)))
+        Err(match failed {
+            Some((server, failure)) => self.error(name, server, &failure.to_string()),
+            None => {
+                LookupError { is_missing: true, ..self.error(name, last_server, "no such host") }
+            }
+        })
     }
 
-    /// Queries the servers in order until one responds. `None` means that there are no records.
-    async fn ask_all(
-        &self,
-        question: &Question,
-    ) -> Result<(SocketAddr, Option<Records>), (Option<SocketAddr>, String)> {
-        let mut last = (None, "no such host".to_owned());
-        for _ in 0..self.0.attempts {
-            for server in &self.0.servers {
-                let asked = tokio::time::timeout(self.0.timeout, ask(*server, question)).await;
-                match asked {
-                    Ok(Ok(found)) => return Ok((*server, found)),
-                    Ok(Err(error)) => last = (Some(*server), error_text(&error)),
-                    Err(_) => last = (Some(*server), "i/o timeout".to_owned()),
+    /// Queries the IPv4 and IPv6 addresses concurrently. The addresses of one family are enough.
+    async fn ask_both_families(&self, name: Name) -> Reply {
+        let (v4, v6) = (self.ask(name.clone(), RecordType::A), self.ask(name, RecordType::AAAA));
+        let ((first, pending), kind) = match select(v4, v6).await {
+            Either::Left(raced) => (raced, RecordType::AAAA),
+            Either::Right(raced) => (raced, RecordType::A),
+        };
+        let second = timeout(self.times_left(kind).sum(), pending).await;
+        match (first, second.unwrap_or((None, Err(Failure::Timeout)))) {
+            ((server, Ok(first)), (_, Ok(second))) => (server, Ok([first, second].concat())),
+            ((server, Ok(found)), _) | (_, (server, Ok(found))) if !found.is_empty() => {
+                (server, Ok(found))
+            }
+            (failed @ (_, Err(_)), _) | (_, failed) => failed,
+        }
+    }
+
+    /// Queries the servers in order until one responds. A query stays open while later servers are
+    /// asked, because a server that was silent may be the only one that responds.
+    fn ask(&self, name: Name, kind: RecordType) -> BoxFuture<'_, Reply> {
+        Box::pin(async move {
+            let query = Query::query(name, kind);
+            let mut open = FuturesUnordered::new();
+            let mut turns = self.0.servers.repeat(self.0.attempts as usize).into_iter();
+            let mut last = (None, Err(Failure::Timeout));
+            loop {
+                let mut wait = self.0.timeout;
+                if let Some(server) = turns.next() {
+                    wait = silence::time_left(server, kind, self.0.timeout);
+                    open.push(silence::ask(server, query.clone(), self.0.clone()));
+                }
+                // A timeout of an earlier query must not cut the current server's turn short.
+                let turn = async {
+                    while let Some(reply) = open.next().await {
+                        last = reply;
+                        if last.1 != Err(Failure::Timeout) {
+                            break;
+                        }
+                    }
+                };
+                let _elapsed = timeout(wait, turn).await;
+                if last.1.is_ok() || (open.is_empty() && turns.len() == 0) {
+                    return last;
                 }
             }
+        })
+    }
+
+    /// How much of its timeout each server has left.
+    fn times_left(&self, kind: RecordType) -> impl Iterator<Item = Duration> {
+        self.0.servers.iter().map(move |server| silence::time_left(*server, kind, self.0.timeout))
+    }
+
+    /// Rejects a response without a valid host name, or with too many.
+    fn checked<T>(&self, name: &str, hosts: Vec<T>) -> Result<Vec<T>, LookupError> {
+        match hosts.len() {
+            1..=RECORDS_MAX => Ok(hosts),
+            _ => Err(self.error(name, None, "cannot unmarshal DNS message")),
         }
-        Err(last)
     }
-}
 
-/// Sends one query to one server. `None` means that there are no such records.
-async fn ask(server: SocketAddr, question: &Question) -> io::Result<Option<Records>> {
-    let id = random_id();
-    let mut response = by_udp(server, question, id).await?;
-    if response == Response::Truncated {
-        response = by_tcp(server, question, id).await?;
-    }
-    match response {
-        Response::Records(records) => Ok(Some(records)),
-        Response::Nothing => Ok(None),
-        Response::Truncated => Err(io::Error::other("the response is truncated even over TCP")),
-        Response::Failed => Err(io::Error::other("server misbehaving")),
-        Response::Malformed => Err(io::Error::other("cannot unmarshal DNS message")),
-    }
-}
-
-async fn by_udp(server: SocketAddr, question: &Question, id: u16) -> io::Result<Response> {
-    let own: SocketAddr = match server {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    let socket = UdpSocket::bind(own).await?;
-    // Connecting makes the kernel drop datagrams from any other sender.
-    socket.connect(server).await?;
-    socket.send(&question.message(id)).await?;
-    let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
-    // The caller's timeout ends this loop.
-    loop {
-        let received = socket.recv(&mut buffer).await?;
-        // Ignore late or forged responses, because the right one may still arrive.
-        if let Some(response) = question.read(id, &buffer[..received]) {
-            return Ok(response);
+    fn error(&self, name: &str, server: Option<SocketAddr>, reason: &str) -> LookupError {
+        let server = server.or(self.0.servers.first().copied());
+        LookupError {
+            name: name.to_owned(),
+            server: server.map_or_else(|| "no server".to_owned(), |server| server.to_string()),
+            reason: reason.to_owned(),
+            is_missing: false,
         }
     }
 }
 
-async fn by_tcp(server: SocketAddr, question: &Question, id: u16) -> io::Result<Response> {
-    let mut stream = TcpStream::connect(server).await?;
-    let query = question.message(id);
-    let length = u16::try_from(query.len()).map_err(io::Error::other)?;
-    stream.write_all(&[&length.to_be_bytes()[..], &query].concat()).await?;
-    let length = stream.read_u16().await?;
-    // The 16-bit length limits this allocation to 64 KiB.
-    let mut response = vec![0; usize::from(length)];
-    stream.read_exact(&mut response).await?;
-    Ok(question.read(id, &response).unwrap_or(Response::Malformed))
+/// Converts a DNS name to a host name. Returns `None` if the name has invalid characters, or is the
+/// root name, which means that the service is not available.
+fn host_name(name: &Name) -> Option<String> {
+    let labels: Vec<_> = name.iter().map(String::from_utf8_lossy).collect();
+    (!labels.is_empty() && name.iter().flatten().all(is_label_byte)).then(|| labels.join("."))
 }
 
-/// Returns an unpredictable query ID.
-fn random_id() -> u16 {
-    // Use the low bits of a hash whose key comes from the system's random generator.
-    (RandomState::new().hash_one(0) & u64::from(u16::MAX)) as u16
+fn is_label_byte(byte: &u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Reads `/etc/resolv.conf`.
 //!
-//! *Contract.* resolv.conf(5), with the bounds of glibc.
+//! *Contract.* resolv.conf(5) and Go's `net/dnsconfig_unix.go`, with glibc's bounds on options.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::path::Path;
@@ -11,7 +11,7 @@ pub const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// Limits on the values that are read from `resolv.conf`.
 const SERVERS_MAX: usize = 3;
-const SEARCH_MAX: usize = 6;
+const SEARCH_MAX: usize = 256;
 const NDOTS_MAX: usize = 15;
 const TIMEOUT_SECONDS_MAX: u64 = 30;
 const ATTEMPTS_MAX: u64 = 5;
@@ -32,6 +32,8 @@ pub struct Settings {
     pub timeout: Duration,
     /// How many times each server is tried.
     pub attempts: u32,
+    /// Whether queries use TCP from the start.
+    pub is_tcp_only: bool,
 }
 
 impl Default for Settings {
@@ -43,16 +45,23 @@ impl Default for Settings {
             ndots: 1,
             timeout: Duration::from_secs(5),
             attempts: 2,
+            is_tcp_only: false,
         }
     }
 }
 
 impl Settings {
     /// Reads a file in the format of [`RESOLV_CONF`]. If the file is missing, the defaults apply.
+    /// The default search domain is the domain of this machine's name.
     pub fn read(path: impl AsRef<Path>) -> Self {
         let bytes = std::fs::read(path).unwrap_or_default();
         let bytes = &bytes[..bytes.len().min(FILE_BYTES_MAX)];
-        Self::parse(&String::from_utf8_lossy(bytes))
+        let mut settings = Self::parse(&String::from_utf8_lossy(bytes));
+        if settings.search.is_empty() {
+            let system = rustix::system::uname();
+            settings.search = domains(system.nodename().to_string_lossy().splitn(2, '.').skip(1));
+        }
+        settings
     }
 
     /// Parses the text of a `resolv.conf`. Like other resolvers, it skips invalid lines.
@@ -80,6 +89,7 @@ impl Settings {
     }
 
     fn set(&mut self, option: &str) {
+        self.is_tcp_only |= matches!(option, "use-vc" | "usevc" | "tcp");
         let Some((name, value)) = option.split_once(':') else { return };
         let Ok(value) = value.parse::<u64>() else { return };
         match name {
@@ -108,7 +118,13 @@ impl Settings {
 /// Parses a server's address. A link-local address names its interface after a percent sign.
 fn server(word: &str) -> Option<SocketAddr> {
     let Some((address, zone)) = word.split_once('%') else {
-        return Some((word.parse::<IpAddr>().ok()?, PORT).into());
+        // The unspecified address means this machine, which responds from its loopback address.
+        let address = match word.parse::<IpAddr>().ok()?.to_canonical() {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+            address => address,
+        };
+        return Some((address, PORT).into());
     };
     let index = zone.parse().ok().or_else(|| platform::interface_index(zone));
     Some(SocketAddrV6::new(address.parse().ok()?, PORT, 0, index?).into())
@@ -146,7 +162,7 @@ mod tests {
 
     #[test]
     fn without_a_file_this_machine_is_asked() {
-        assert_eq!(Settings::read("/nonexistent"), Settings::default());
+        assert_eq!(Settings::read("/nonexistent").servers, Settings::default().servers);
         assert_eq!(Settings::parse(""), Settings::default());
     }
 

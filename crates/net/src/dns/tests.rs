@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use simple_dns::rdata::{CNAME, PTR, RData, SRV};
-use simple_dns::{CLASS, Name, Packet, PacketFlag, RCODE, ResourceRecord};
+use hickory_resolver::proto::op::{Message, MessageType, OpCode, ResponseCode};
+use hickory_resolver::proto::rr::Record;
+use hickory_resolver::proto::rr::rdata::{A, CNAME, PTR, SRV};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UdpSocket};
 
@@ -12,20 +13,27 @@ use super::*;
 
 const NAME: &str = "_etcd-server._tcp.example.com";
 
-fn srv(priority: u16, port: u16, host: &str) -> RData<'_> {
-    RData::SRV(SRV { priority, weight: 0, port, target: Name::new_unchecked(host) })
+fn dns_name(text: &str) -> Name {
+    Name::from_labels(text.split_terminator('.').map(str::as_bytes)).expect("a name")
+}
+
+pub(super) fn srv(priority: u16, port: u16, host: &str) -> RData {
+    RData::SRV(SRV::new(priority, 0, port, dns_name(host)))
+}
+
+pub(super) fn query(id: u16, name: &str, kind: RecordType) -> Vec<u8> {
+    let mut message = Message::new(id, MessageType::Query, OpCode::Query);
+    message.add_query(Query::query(dns_name(name), kind)).to_vec().expect("a message")
 }
 
 /// Builds the reply to the query `asked` with these records.
-fn reply(asked: &[u8], records: Vec<RData<'_>>, set: impl FnOnce(&mut Packet<'_>)) -> Vec<u8> {
-    let asked = Packet::parse(asked).expect("a question");
-    let mut reply = Packet::new_reply(asked.id());
-    reply.questions.clone_from(&asked.questions);
-    let name = || asked.questions[0].qname.clone();
-    reply.answers =
-        records.into_iter().map(|data| ResourceRecord::new(name(), CLASS::IN, 60, data)).collect();
+pub(super) fn reply(asked: &[u8], records: Vec<RData>, set: impl FnOnce(&mut Message)) -> Vec<u8> {
+    let mut reply = Message::from_vec(asked).expect("a question");
+    reply.metadata.message_type = MessageType::Response;
+    let name = reply.queries[0].name().clone();
+    reply.add_answers(records.into_iter().map(|data| Record::from_rdata(name.clone(), 60, data)));
     set(&mut reply);
-    reply.build_bytes_vec_compressed().expect("a message")
+    reply.to_vec().expect("a message")
 }
 
 fn resolver(servers: &[SocketAddr]) -> Resolver {
@@ -60,7 +68,7 @@ fn hosts(found: Result<Vec<Srv>, LookupError>) -> Vec<String> {
 #[tokio::test]
 async fn records_come_in_the_order_of_their_priority_through_an_alias() {
     let server = server(|asked| {
-        let alias = RData::CNAME(CNAME(Name::new_unchecked("other.example.com")));
+        let alias = RData::CNAME(CNAME(dns_name("other.example.com")));
         let records =
             vec![alias, srv(20, 1, "b.example.com"), srv(10, 2, "c.example.com"), srv(10, 2, "a")];
         vec![reply(asked, records, |_| {})]
@@ -75,9 +83,12 @@ async fn responses_to_other_questions_are_ignored() {
         let right = reply(asked, vec![srv(1, 1, "right")], |_| {});
         let mut forged = reply(asked, vec![srv(1, 1, "forged")], |_| {});
         forged[0] ^= 1;
-        let other = Question::services("_etcd-server._tcp.example.org").expect("a name");
         let number = u16::from_be_bytes([asked[0], asked[1]]);
-        let other = reply(&other.message(number), vec![srv(1, 1, "other")], |_| {});
+        let other = reply(
+            &query(number, "_etcd-server._tcp.example.org", RecordType::SRV),
+            vec![srv(1, 1, "other")],
+            |_| {},
+        );
         vec![forged, other, asked.to_vec(), Vec::new(), right]
     });
     assert_eq!(hosts(resolver(&[server.await]).srv(NAME).await), ["right:1"]);
@@ -91,7 +102,7 @@ async fn a_truncated_response_is_requested_by_tcp() {
     tokio::spawn(async move {
         let mut buffer = [0; 512];
         let (received, from) = udp.recv_from(&mut buffer).await.expect("a question");
-        let cut = |reply: &mut Packet<'_>| reply.set_flags(PacketFlag::TRUNCATION);
+        let cut = |reply: &mut Message| reply.metadata.truncation = true;
         let cut = reply(&buffer[..received], Vec::new(), cut);
         udp.send_to(&cut, from).await.expect("sent");
         let (mut stream, _) = tcp.accept().await.expect("a connection");
@@ -109,7 +120,7 @@ async fn a_truncated_response_is_requested_by_tcp() {
 #[tokio::test]
 async fn a_server_that_fails_or_is_silent_is_followed_by_the_next() {
     let failing = |asked: &[u8]| {
-        let failed = |reply: &mut Packet<'_>| *reply.rcode_mut() = RCODE::ServerFailure;
+        let failed = |reply: &mut Message| reply.metadata.response_code = ResponseCode::ServFail;
         vec![reply(asked, Vec::new(), failed)]
     };
     let failing = server(failing).await;
@@ -126,7 +137,8 @@ async fn a_server_that_fails_or_is_silent_is_followed_by_the_next() {
     for (server, reason) in [
         (failing, "server misbehaving"),
         (silent, "i/o timeout"),
-        (nonsense, "cannot unmarshal DNS message"),
+        // As in Go, a malformed datagram is ignored, because it may be forged.
+        (nonsense, "i/o timeout"),
     ] {
         let refused = resolver(&[server]).srv(NAME).await.expect_err(reason);
         assert_eq!(refused.to_string(), format!("lookup {NAME} on {server}: {reason}"));
@@ -136,7 +148,7 @@ async fn a_server_that_fails_or_is_silent_is_followed_by_the_next() {
 #[tokio::test]
 async fn a_name_without_records_is_no_such_host() {
     let unknown = server(|asked| {
-        let unknown = |reply: &mut Packet<'_>| *reply.rcode_mut() = RCODE::NameError;
+        let unknown = |reply: &mut Message| reply.metadata.response_code = ResponseCode::NXDomain;
         vec![reply(asked, Vec::new(), unknown)]
     });
     let empty = server(|asked| vec![reply(asked, Vec::new(), |_| {})]);
@@ -159,10 +171,13 @@ async fn hosts_that_no_url_can_have_are_left_out() {
 #[tokio::test]
 async fn the_names_of_an_address_are_those_of_the_server_that_answers_this_question() {
     let server = server(|asked| {
-        let name = |host| RData::PTR(PTR(Name::new_unchecked(host)));
-        let other = Question::pointer("10.1.2.4".parse().expect("an address")).expect("a name");
+        let name = |host| RData::PTR(PTR(dns_name(host)));
         let number = u16::from_be_bytes([asked[0], asked[1]]);
-        let other = reply(&other.message(number), vec![name("other")], |_| {});
+        let other = reply(
+            &query(number, "4.2.1.10.in-addr.arpa", RecordType::PTR),
+            vec![name("other")],
+            |_| {},
+        );
         let right = reply(asked, vec![name("a b"), name("m1.example.com"), name("m1")], |_| {});
         vec![other, right]
     });
@@ -171,30 +186,19 @@ async fn the_names_of_an_address_are_those_of_the_server_that_answers_this_quest
     assert_eq!(found, Ok(vec!["m1.example.com".to_owned(), "m1".to_owned()]));
 }
 
-#[test]
-fn an_address_becomes_a_question() {
-    let of = |address: &str| message::pointer(address.parse().expect("an address"));
-    assert_eq!(of("10.1.2.3"), "3.2.1.10.in-addr.arpa");
-    let six = of("2001:db8::1");
-    assert!(six.starts_with("1.0.0.0.") && six.ends_with("8.b.d.0.1.0.0.2.ip6.arpa"), "{six}");
-}
-
 #[tokio::test]
 async fn a_search_domain_whose_server_fails_is_followed_by_the_next() {
     let server = server(|asked| {
-        let question = Packet::parse(asked).expect("a question").questions.remove(0);
-        let is_ipv4 = question.qtype == simple_dns::QTYPE::TYPE(simple_dns::TYPE::A);
-        let (records, code) = match question.qname.to_string().as_str() {
-            "host.broken.example" => (Vec::new(), RCODE::ServerFailure),
-            "host.good.example" if is_ipv4 => (
-                vec![RData::A(simple_dns::rdata::A {
-                    address: u32::from_be_bytes([192, 0, 2, 1]),
-                })],
-                RCODE::NoError,
-            ),
-            _ => (Vec::new(), RCODE::NameError),
+        let question = Message::from_vec(asked).expect("a question").queries.remove(0);
+        let is_ipv4 = question.query_type() == RecordType::A;
+        let (records, code) = match question.name().to_string().trim_end_matches('.') {
+            "host.broken.example" => (Vec::new(), ResponseCode::ServFail),
+            "host.good.example" if is_ipv4 => {
+                (vec![RData::A(A::new(192, 0, 2, 1))], ResponseCode::NoError)
+            }
+            _ => (Vec::new(), ResponseCode::NXDomain),
         };
-        vec![reply(asked, records, |reply| *reply.rcode_mut() = code)]
+        vec![reply(asked, records, |reply| reply.metadata.response_code = code)]
     });
     let search = vec!["broken.example".to_owned(), "good.example".to_owned()];
     let servers = vec![server.await];
@@ -206,4 +210,71 @@ async fn a_search_domain_whose_server_fails_is_followed_by_the_next() {
     assert!(failed.is_missing, "{failed}");
     let failed = resolver.addresses("host.broken.example.").await.expect_err("it fails");
     assert!(!failed.is_missing, "{failed}");
+}
+
+#[tokio::test]
+async fn a_closed_port_is_reported_without_a_timeout() {
+    // A connected socket reserves the port, but refuses datagrams from other senders.
+    let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
+    let closed = socket.local_addr().expect("an address");
+    socket.connect(closed).await.expect("connected");
+    let error = resolver(&[closed]).srv(NAME).await.expect_err("nothing listens");
+    assert_eq!(error.reason, "connection refused");
+}
+
+#[tokio::test]
+async fn lookups_that_are_cancelled_before_the_timeout_get_past_silent_servers() {
+    let silent = server(|_| Vec::new()).await;
+    let ipv4_only = server(|asked| {
+        let kind = Message::from_vec(asked).expect("a question").queries[0].query_type();
+        let response = reply(asked, vec![RData::A(A::new(192, 0, 2, 1))], |_| {});
+        if kind == RecordType::A { vec![response] } else { Vec::new() }
+    });
+    let (servers, limit) = (vec![silent, ipv4_only.await], Duration::from_millis(1_500));
+    let resolver = Resolver::new(Settings { servers, timeout: 2 * limit, ..Settings::default() });
+    let lookup = || timeout(limit, resolver.addresses("host."));
+    assert!(lookup().await.is_err(), "the first server was not given its timeout");
+    for _ in 0..20 {
+        if let Ok(found) = lookup().await {
+            return assert_eq!(found, Ok(vec![IpAddr::from([192, 0, 2, 1])]));
+        }
+    }
+    panic!("every lookup waited for the silent servers again");
+}
+
+#[tokio::test]
+async fn a_response_to_a_cancelled_lookup_ends_the_silence() {
+    let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
+    let (servers, limit) =
+        (vec![socket.local_addr().expect("an address")], Duration::from_secs(30));
+    let resolver = Resolver::new(Settings { servers, timeout: limit, ..Settings::default() });
+    let mut buffer = [0; 512];
+    let (len, from) = tokio::select! {
+        found = resolver.srv(NAME) => panic!("{found:?} without a response"),
+        received = socket.recv_from(&mut buffer) => received.expect("a question"),
+    };
+    socket.send_to(&reply(&buffer[..len], Vec::new(), |_| {}), from).await.expect("sent");
+    let recovered = async {
+        while resolver.times_left(RecordType::SRV).ne([limit]) {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(limit, recovered).await.expect("the server has its full timeout again");
+}
+
+#[test]
+fn a_hosts_file_is_parsed() {
+    let hosts = "127.0.0.1 localhost # a b\n::1 ip6\n\nbad m2\n127.0.0.1\tm1.example. m1\n#x\n";
+    let found: Vec<_> = host::entries(hosts).map(|(ip, name)| format!("{ip} {name}")).collect();
+    assert_eq!(found, ["127.0.0.1 localhost", "::1 ip6", "127.0.0.1 m1.example", "127.0.0.1 m1"]);
+}
+
+#[test]
+fn only_valid_names_are_queried() {
+    for name in ["", "-a", "a-.b", "a b", "a..b", &"a".repeat(64)] {
+        assert_eq!(resolver(&[]).candidates(name), [], "{name}");
+    }
+    for name in [NAME, "app_m1_1", "m-1.example."] {
+        assert_eq!(resolver(&[]).candidates(name), [dns_name(name)]);
+    }
 }

@@ -33,7 +33,6 @@ mod keys;
 mod names;
 mod pem;
 mod refused;
-mod reverse;
 mod revoked;
 mod san;
 mod self_made;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::certificate::Subject;
-use super::reverse;
+use crate::dns;
 
 /// Checks the certificate's subject alternative names (SANs) against the address `from`. A
 /// certificate without SANs passes. Otherwise an IP SAN must equal the address, or a DNS SAN must
@@ -35,7 +35,7 @@ async fn is_named(address: IpAddr, names: &[String]) -> Result<bool, String> {
     let (wildcards, plain): (Vec<_>, Vec<_>) =
         names.iter().map(String::as_str).partition(|name| name.starts_with("*."));
     let mut last_error = None;
-    match reverse::names_of(address).await {
+    match dns::names_of(address).await {
         Ok(found) => {
             let is_match = |found: &String| {
                 plain.contains(&found.as_str())
@@ -45,16 +45,16 @@ async fn is_named(address: IpAddr, names: &[String]) -> Result<bool, String> {
                 return Ok(true);
             }
         }
-        Err(error) => last_error = Some(error),
+        Err(error) => last_error = Some(error.to_string()),
     }
     for name in plain {
-        match tokio::net::lookup_host((name, 0)).await {
-            Ok(mut found) => {
-                if found.any(|found| found.ip().to_canonical() == address) {
+        match dns::addresses(&format!("{name}:0")).await {
+            Ok(found) => {
+                if found.iter().any(|found| found.ip().to_canonical() == address) {
                     return Ok(true);
                 }
             }
-            Err(error) => last_error = Some(format!("lookup {name}: {error}")),
+            Err(error) => last_error = Some(error.to_string()),
         }
     }
     last_error.map_or(Ok(false), Err)

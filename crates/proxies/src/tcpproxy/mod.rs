@@ -144,7 +144,8 @@ async fn forward(mut client: Stream, remotes: &Remotes) {
 }
 
 async fn connect(address: &str) -> io::Result<TcpStream> {
-    let connected = tokio::time::timeout(CONNECT_MAX, TcpStream::connect(address)).await;
+    let found = net::dns::addresses(address).await?;
+    let connected = tokio::time::timeout(CONNECT_MAX, TcpStream::connect(&found[..])).await;
     connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
