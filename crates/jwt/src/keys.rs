@@ -147,10 +147,7 @@ impl Keys {
             }
             (Family::Secret(_), _) => false,
             (Family::Rsa(_, by), _) => {
-                verifies(by)
-                    || self.method.pss_digest().is_some_and(|digest| {
-                        rsa::is_pss_signature(&self.public, digest, message, signature)
-                    })
+                verifies(by) || rsa::is_pss_signature(self.method, &self.public, message, signature)
             }
             (Family::Curve(_, by), _) => verifies(by),
             (Family::Edwards, _) => verifies(&ED25519),

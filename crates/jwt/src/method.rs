@@ -1,8 +1,8 @@
 //! The signing algorithms of JSON Web Tokens, under their standard names.
 
+use aws_lc_rs::hmac;
 use aws_lc_rs::rsa;
 use aws_lc_rs::signature::{self, EcdsaSigningAlgorithm, RsaEncoding, VerificationAlgorithm};
-use aws_lc_rs::{digest, hmac};
 
 /// A signing algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,16 +73,6 @@ impl Method {
     /// All supported algorithms.
     pub fn all() -> impl Iterator<Item = Self> {
         ALL.iter().map(|(_, method)| *method)
-    }
-
-    /// The digest of a method that uses RSA with PSS.
-    pub(crate) fn pss_digest(self) -> Option<&'static digest::Algorithm> {
-        match self {
-            Self::Ps256 => Some(&digest::SHA256),
-            Self::Ps384 => Some(&digest::SHA384),
-            Self::Ps512 => Some(&digest::SHA512),
-            _ => None,
-        }
     }
 
     pub(crate) fn family(self) -> Family {

@@ -115,3 +115,25 @@ fn only_tokens_of_etcds_form_count() {
         assert_eq!(keys.check(text, 0), Err(Error::Malformed), "{text:.20}");
     }
 }
+
+#[test]
+fn the_verifier_for_any_salt_accepts_only_the_right_pss_signature() {
+    let [(_, private), _] = two_pairs(Method::Ps256);
+    let der = x509_parser::pem::parse_x509_pem(&private).unwrap().1.contents;
+    let pair = RsaKeyPair::from_pkcs8(&der).unwrap();
+    let sign = |method| Keys::read(method, &[], &private).unwrap().signature(b"a").unwrap();
+    let methods = [Method::Ps256, Method::Ps384, Method::Ps512, Method::Rs256];
+    for method in methods {
+        let accepts = |message: &[u8], signature: &[u8]| {
+            rsa::is_pss_signature(method, pair.public_key().as_ref(), message, signature)
+        };
+        for signer in methods {
+            assert_eq!(accepts(b"a", &sign(signer)), signer == method && method != Method::Rs256);
+        }
+        let right = sign(method);
+        assert!(!accepts(b"b", &right));
+        for wrong in [&right[1..], &[&[0], &right[..]].concat(), &[], &[0; 256], &[0xff; 256]] {
+            assert!(!accepts(b"a", wrong), "{method:?}, {} bytes", wrong.len());
+        }
+    }
+}
