@@ -7,8 +7,8 @@
 //!    proposed again after the request timeout, because a duplicate is harmless.
 //! 2. At most one entry with lease checkpoints is in flight, because the next one may contradict
 //!    it. It never times out while this member leads, since it is in the leader's own log.
-//! 3. An expiry is appended in the term in which it was decided, and only if the log has no
-//!    unapplied revocation of that lease. It therefore never hits a later lease with the same ID.
+//! 3. An expiry or a checkpoint is appended in the term in which it was decided, and only if the
+//!    log has no unapplied revocation of that lease. So it never hits a later lease with that ID.
 //!
 //! *Absent.* Fetching the members' versions, which come as an input. Deciding which checkpoints are
 //! due, which `store::lease` does.
@@ -217,13 +217,13 @@ impl OwnProposals {
         {
             self.decide_version(now, &members(), member_versions, state, proposals);
         }
+        let mut is_revoked = |id| leases.is_revoked(raft, id) && !is_on(Mutant::ExpireReusedId);
         self.collect_expired(now, state);
         if has_client_proposals || now >= self.revoked + REVOKE_WAIT {
-            let mut is_due = |id| state.has_expired(id, now) && !leases.is_revoked(raft, id);
-            self.revoke_expired(now, state, &mut is_due, proposals);
+            self.revoke_expired(now, state, &mut is_revoked, proposals);
         }
         if self.checkpointing.is_none() && state.has_lease_checkpoints(now) {
-            self.checkpoint_leases(now, state, proposals);
+            self.checkpoint_leases(now, state, &mut is_revoked, proposals);
         }
     }
 
@@ -311,7 +311,7 @@ impl OwnProposals {
         &mut self,
         now: Moment,
         state: &dyn State,
-        is_due: &mut dyn FnMut(LeaseId) -> bool,
+        is_revoked: &mut dyn FnMut(LeaseId) -> bool,
         proposals: &mut Vec<(RequestId, Bytes)>,
     ) {
         self.revokes.retain(|_, until| *until > now);
@@ -322,7 +322,7 @@ impl OwnProposals {
             self.revoked = now;
         }
         for lease in self.expired.drain(..count).collect::<Vec<_>>() {
-            if !is_due(lease) && !is_on(Mutant::ExpireReusedId) {
+            if is_revoked(lease) || !state.has_expired(lease, now) {
                 continue;
             }
             let (id, data) = self.request(|request| {
@@ -346,9 +346,11 @@ impl OwnProposals {
         &mut self,
         now: Moment,
         state: &dyn State,
+        is_revoked: &mut dyn FnMut(LeaseId) -> bool,
         proposals: &mut Vec<(RequestId, Bytes)>,
     ) {
-        let due = state.lease_checkpoints(now, CHECKPOINTS_MAX);
+        let mut due = state.lease_checkpoints(now, CHECKPOINTS_MAX);
+        due.retain(|(lease, _)| !is_revoked(*lease));
         if !due.is_empty() {
             let (id, data) = self.request(|request| {
                 request.lease_checkpoint = Some(lease::checkpoints(due));

@@ -6,7 +6,7 @@ use base::{LeaseId, MemberId};
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest};
 
 use super::failover::others;
-use super::{Scenario, each, ensure, few_or, once, quick_or};
+use super::{Scenario, each, ensure, few_or, quick_or};
 use crate::history::Call;
 use crate::plan::Plan;
 use crate::run::Report;
@@ -102,7 +102,8 @@ fn deposed_leader(seed: u64) -> Report {
 }
 
 fn reused_id(seed: u64) -> Report {
-    once(seed, 3, |world| {
+    let plan = |has_checkpoints: &bool| with_checkpoints(seed, *has_checkpoints);
+    each(seed, [false, true], plan, |world, _| {
         grant(world, 7, TTL)?;
         let (leader, follower) = (world.wait_for_leader()?, world.follower()?);
         world.hold_apply(leader, STUCK)?;
@@ -111,6 +112,9 @@ fn reused_id(seed: u64) -> Report {
             let operation = world.send_call(follower, call);
             World::revision_of(&world.outcome_of(operation)?)?;
         }
+        world.run_for(STUCK)?;
+        // A checkpoint of the first lease would take effect under the next leader.
+        world.transfer(follower)?;
         world.run_for(STUCK)?;
         let ttl = world.keep_alive(follower, 7)?;
         ensure(ttl == Some(60), || format!("the second lease has the TTL {ttl:?}"))?;
@@ -276,7 +280,7 @@ enum Change {
     CutOff,
 }
 
-/// Uses three leases of one minute: the first is never renewed, the second once, and the third
+/// Uses three leases of one minute: the first is never renewed, the second and the third
 /// continuously. The leader changes every twelve seconds.
 fn changing_leaders(seed: u64) -> Report {
     const TTL: i64 = 60;
