@@ -1,14 +1,18 @@
 //! Resolves host names and addresses from all sources: `/etc/hosts`, the DNS, and then the system's
 //! resolver, which may know other names through NSS modules.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::pin::pin;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::{Either, FutureExt as _, select};
 use hickory_resolver::proto::rr::RecordType;
 use tokio::net::lookup_host;
+use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -19,6 +23,24 @@ const HOSTS: &str = "/etc/hosts";
 
 /// How long a DNS lookup runs before the system's resolver is asked too.
 const SYSTEM_DELAY: Duration = Duration::from_secs(1);
+
+type Lookup = OnceCell<Result<Vec<SocketAddr>, LookupError>>;
+
+thread_local! {
+    /// The lookups in progress. Callers share them, or each would hold its own sockets and a thread
+    /// while a name server is silent. Threads do not, because one may be blocked on another.
+    static LOOKUPS: RefCell<BTreeMap<String, Weak<Lookup>>> = RefCell::default();
+}
+
+/// Joins the unfinished lookup of `authority`, or registers a new one.
+pub(super) fn join_lookup(authority: &str) -> Arc<Lookup> {
+    LOOKUPS.with_borrow_mut(|lookups| {
+        lookups.retain(|_, lookup| lookup.upgrade().is_some_and(|lookup| !lookup.initialized()));
+        let lookup = lookups.get(authority).and_then(Weak::upgrade).unwrap_or_default();
+        lookups.insert(authority.to_owned(), Arc::downgrade(&lookup));
+        lookup
+    })
+}
 
 /// Resolves `host:port`, with the preferred address first. If a name has no address, the error
 /// wraps a [`LookupError`].
@@ -36,7 +58,8 @@ pub async fn addresses(authority: &str) -> io::Result<Vec<SocketAddr>> {
         return Ok(sorted(&found, port));
     }
     // Boxing keeps the large state of a lookup out of the future of every caller.
-    from_dns_or_system(&resolver, host, port).boxed().await.map_err(io::Error::other)
+    let look_up = || from_dns_or_system(&resolver, host, port).boxed();
+    join_lookup(authority).get_or_init(look_up).await.clone().map_err(io::Error::other)
 }
 
 /// Like [`addresses`], but blocks the calling thread, which may or may not belong to a runtime.

@@ -278,3 +278,11 @@ fn only_valid_names_are_queried() {
         assert_eq!(resolver(&[]).candidates(name), [dns_name(name)]);
     }
 }
+
+#[test]
+fn callers_share_a_lookup_only_until_it_has_finished() {
+    let [first, second, other] = ["a.test:1", "a.test:1", "b.test:1"].map(host::join_lookup);
+    first.set(Ok(Vec::new())).expect("it has no result yet");
+    assert!(second.initialized() && !other.initialized());
+    assert!(!host::join_lookup("a.test:1").initialized());
+}
