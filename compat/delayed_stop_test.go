@@ -84,6 +84,8 @@ func TestPlannedStopWaitsForKeepaliveStreams(t *testing.T) {
 	beginStop(t, m)
 	time.Sleep(2 * time.Second) // longer than a member takes to end its streams
 	renew()
+	// After a GOAWAY, this call would need a new connection.
+	resultOf(leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: lease}))(t)
 	endStream()
 	eventually(t, "the member exits", func() bool { return !m.Running() })
 }

@@ -34,7 +34,7 @@ impl Acceptor {
                 // Accept the waiting connections first, because closing the port resets them.
                 biased;
                 error = connections.run_with_deadline(&listener, serve, deadline) => error,
-                () = Phase::Stopping.reached(&mut phase) => return,
+                () = Phase::Closing.reached(&mut phase) => return,
             };
             // The first failure stops the member, so later failures can be dropped.
             drop(failed.try_send(format!("accept on {}: {error}", listener.address())));

@@ -98,7 +98,9 @@ impl Options {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     Serving,
-    /// No new connections are accepted. Running requests finish.
+    /// No new connections are accepted. The open ones are served as usual.
+    Closing,
+    /// Connections are asked to close. Running requests finish.
     Stopping,
     /// HTTP/1 requests have finished, so gRPC connections without TLS get their GOAWAY too.
     Draining,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use telemetry::log;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::api::Api;
 use crate::core::Phase;
@@ -20,10 +20,6 @@ const OPENING_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long gRPC clients get to move to another member when a stalled HTTP/1 request has delayed
 /// their GOAWAY. This time is taken from the end of the grace period.
 const MOVE_TIME: Duration = Duration::from_millis(500);
-
-/// How long the exit waits after keepalive streams were ended. etcd's Go client reconnects after
-/// 500 ms, and must do so before a rolling restart closes the next member's port.
-const RECONNECT_TIME: Duration = Duration::from_millis(750);
 
 /// How long streams may take to finish by themselves.
 const WIND_DOWN_MAX: Duration = Duration::from_secs(1);
@@ -83,31 +79,28 @@ pub(crate) async fn run(phase: &watch::Sender<Phase>, connections: Connections, 
     let Connections { mut http1_drained, mut all_drained, mut all_closed } = connections;
     let member = &api.member;
 
-    phase.send_replace(Phase::Stopping);
+    phase.send_replace(Phase::Closing);
     // Open requests get the same grace period as in etcd, which includes the later phases.
     let drain_max = member.request_timeout().saturating_sub(LATE_WIND_DOWN_MAX + ABORT_TIME);
-    let drain_until = Instant::now() + drain_max;
     let drain = async {
-        let _stalled = timeout(drain_max.saturating_sub(MOVE_TIME), http1_drained.recv()).await;
+        // A load balancer needs seconds to notice the closed port. A client that reconnected sooner
+        // would be sent here again, and could lose its leases. A single member has no alternative.
+        if api.store.members().len() > 1 {
+            tokio::select! {
+                _ = timeout(drain_max, api.keepalive_streams.closed()) => {}
+                () = member.removed() => {}
+                _ = all_closed.recv() => {}
+            }
+        }
+        phase.send_replace(Phase::Stopping);
+        let until = Instant::now() + drain_max;
+        let _stalled = timeout_at(until - MOVE_TIME, http1_drained.recv()).await;
         phase.send_replace(Phase::Draining);
-        all_drained.recv().await
+        timeout_at(until, all_drained.recv()).await
     };
     // Transfer leadership concurrently, so that the cluster need not wait for this member's
     // clients.
-    let (drained, ()) = tokio::join!(timeout(drain_max, drain), member.hand_over());
-
-    // A load balancer needs seconds to notice the closed port. A client that reconnected sooner
-    // would be sent here again, and could lose its leases. A single member gains nothing by this.
-    let mut exit_at = Instant::now();
-    if api.store.members().len() > 1 {
-        tokio::select! {
-            biased;
-            () = api.keepalive_streams.closed() => {}
-            () = sleep_until(drain_until) => exit_at = drain_until + RECONNECT_TIME,
-            () = member.removed() => {}
-            _ = all_closed.recv() => {}
-        }
-    }
+    let (drained, ()) = tokio::join!(drain, member.hand_over());
 
     phase.send_replace(Phase::WindingDown);
     let wind_down_max = if drained.is_ok() { WIND_DOWN_MAX } else { LATE_WIND_DOWN_MAX };
@@ -120,6 +113,5 @@ pub(crate) async fn run(phase: &watch::Sender<Phase>, connections: Connections, 
     if timeout(KEY_REMOVAL_MAX, api.guarded_keys.closed()).await.is_err() {
         log::warn("the keys of some lock waiters remain until their leases expire").emit();
     }
-    sleep_until(exit_at).await;
     member.stop().await;
 }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::LeaseId;
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use proto::etcdserverpb::{
 };
 use telemetry::metrics::Broken;
 use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep_until};
 
 use super::Admitted;
 use super::call::Call;
@@ -53,6 +55,10 @@ pub(super) async fn list(
 /// The maximum number of concurrent renewals on one stream. Concurrency keeps a renewal that waits
 /// for the log or the leader from delaying the others.
 const RENEWALS_MAX: usize = 256;
+
+/// A stop does not end a stream that is younger than this. Clients open a stream for a single
+/// renewal, and do not retry it if the stream ends first.
+const STREAM_AGE_MIN: Duration = Duration::from_millis(500);
 
 /// A renewal in progress.
 struct Renewal {
@@ -95,7 +101,11 @@ async fn first(renewals: &mut VecDeque<Renewal>) -> Result<LeaseKeepAliveRespons
 pub(super) async fn keep_alive(stream: &mut Stream, mut requests: Messages) -> Result<(), Status> {
     let mut renewals = VecDeque::new();
     let _delays_stop = stream.call.pipeline().keepalive_guard();
-    let mut stop = pin!(stream.output.wind_down_at_stop());
+    let (stop, opened) = (stream.output.wind_down_at_stop(), Instant::now());
+    let mut stop = pin!(async {
+        stop.await;
+        sleep_until(opened + STREAM_AGE_MIN).await;
+    });
     let ended = loop {
         let request = tokio::select! {
             biased;
