@@ -201,6 +201,7 @@ fn the_manual_for_operators_names_only_existing_flags() {
         "cacert",
         "cert",
         "key",
+        "prefix",
     ];
     let pages = ["operations", "security", "limits", "monitoring", "backup", "troubleshooting"];
     let text = pages.map(|page| read(&format!("docs/{page}.md"))).concat();
