@@ -15,8 +15,12 @@ use crate::job::Job;
 ///
 /// The C compiler, which drives the linker, compiles the resolver's source on the way. The path is
 /// relative to the workspace, because cargo hashes these arguments.
-const STATIC_LINK: [&str; 3] =
-    ["-Ctarget-feature=+crt-static", "-Clink-arg=deploy/static-resolver.c", "-Clink-arg=-l:libc.a"];
+const STATIC_LINK: [&str; 4] = [
+    "-Ctarget-feature=+crt-static",
+    "-Clink-arg=deploy/static-resolver.c",
+    "-Clink-arg=-l:libc.a",
+    "-Clink-arg=-Wl,--wrap=dlsym",
+];
 
 /// Builds the published binary of one architecture, and returns its path.
 pub(super) fn from_source(root: &Path, arch: Arch, profile: &str, epoch: u64) -> Result<PathBuf> {
