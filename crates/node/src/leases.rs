@@ -49,7 +49,8 @@ pub(crate) struct Leases {
     confirmed: Vec<(Waiting, LogIndex)>,
     /// The applied index at which all confirmed requests were last tried.
     tried_at: Option<LogIndex>,
-    /// The next round. It is the context of its read index, and longer than the contexts of reads.
+    /// The number of the next round, which is sent as the context of its read index. Ordinary reads
+    /// use shorter contexts, so the two cannot be confused.
     round: u128,
     /// The leases with an unapplied revocation in the log up to `examined`, and its index.
     revocations: BTreeMap<LeaseId, LogIndex>,

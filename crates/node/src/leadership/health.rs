@@ -11,7 +11,7 @@ use raft::{ProgressState, Raft};
 use super::Priority;
 use crate::input::HealthReport;
 
-/// The age from which a report tells nothing but the member's priority.
+/// A report of this age or older is ignored, except for the member's priority.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// The heartbeats that a member may miss and still count as responding.
@@ -140,8 +140,9 @@ impl Health {
 }
 
 impl Row {
-    /// The silence that the member's disk does not explain. etcd answers no heartbeat during a
-    /// sync, nor does a member that syncs its own vote, and one sync may wait for another.
+    /// The time since the member last responded, minus the time of two syncs. etcd answers no
+    /// heartbeat during a sync, nor does a member that syncs its own vote, and one sync may wait
+    /// for another.
     fn silence(&self, now: Moment) -> Duration {
         self.responded_at.map_or(Duration::MAX, |at| (now - at).saturating_sub(2 * self.took))
     }

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. No guarantee depends on this module. A wrong decision only costs an election.
+//! 1. No guarantee about data or leases depends on this module. Only availability does.
 //! 2. At most one transfer runs, and it ends within [`TRANSFER_TIMEOUTS_MAX`] election timeouts.
 //!
 //! *Contract.* None; see decision 078.
@@ -32,8 +32,8 @@ pub use priority::Priority;
 /// The longest transfer, in election timeouts. Writes wait during a transfer.
 const TRANSFER_TIMEOUTS_MAX: u32 = 6;
 
-/// The election timeouts without an automatic transfer that end the back-off. This is well above
-/// the longest wait, so that waiting does not end it.
+/// The back-off resets after this many election timeouts without an automatic transfer. This is
+/// well above the longest wait, so the back-off cannot reset during a wait.
 const BACKOFF_TIMEOUTS: u32 = 1_800;
 
 /// The contexts of `MsgTimeoutNow`, which tell the successor who has chosen it. etcd sets none.
@@ -169,7 +169,8 @@ impl Leadership {
         let recent = if now < self.backoff.1 { self.backoff.0 } else { 0 };
         others.retain(|other| {
             let mut all = must_leave.into_iter().flatten().chain(policy::advantages(&own, other));
-            // A mere preference needs unbroken health. A member that is cut off cannot wait for it.
+            // The voter must be eligible throughout the wait. For `Reach`, only the end of the wait
+            // counts, because each restart of the wait would leave a member cut off for longer.
             let counts = |cause| other.is_eligible() || matches!(cause, Cause::Reach(..));
             let cause = all.find(|cause| counts(*cause) && self.allows(raft, *cause));
             let Some(cause) = cause else { return false };
