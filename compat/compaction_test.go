@@ -54,7 +54,7 @@ func fillRevisions(t *testing.T, client *clientv3.Client, revisions int) int64 {
 }
 
 // TestCompactionBesideWrites measures on both products how long compacting COMPAT_COMPACTED revisions takes, and how
-// much it delays writes. Only the responses are checked; the figures are for docs/performance.md.
+// much it delays writes. Only the responses are checked; the figures are for docs/internals/performance.md.
 func TestCompactionBesideWrites(t *testing.T) {
 	t.Parallel()
 	revisions := harness.EnvInt(t, "COMPAT_COMPACTED", 1000)

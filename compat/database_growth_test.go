@@ -38,7 +38,7 @@ type churnMember struct {
 
 // TestChurn writes at a steady rate for COMPAT_CHURN seconds. The database file of a Quorate member that is compacted
 // continually must be at most twice the size in use, plus churnSlack. The test also reports write latency with and
-// without compaction, for docs/performance.md.
+// without compaction, for docs/internals/performance.md.
 func TestChurn(t *testing.T) {
 	t.Parallel()
 	length := time.Duration(harness.EnvInt(t, "COMPAT_CHURN", 4)) * time.Second

@@ -21,7 +21,7 @@ import (
 	"quorate/compat/harness"
 )
 
-// A balancerSetup is a load balancer from docs/load-balancers.md, with its clients.
+// A balancerSetup is a load balancer from docs/tasks/load-balancers.md, with its clients.
 type balancerSetup struct {
 	name, program     string
 	hasDefaultTimings bool
@@ -40,7 +40,7 @@ var balancerSetups = []balancerSetup{
 // on the page into those of the test.
 func (b balancerSetup) start(t *testing.T, members *strings.Replacer) string {
 	t.Helper()
-	page := resultOf(os.ReadFile(filepath.Join(harness.Root(), "../docs/load-balancers.md")))(t)
+	page := resultOf(os.ReadFile(filepath.Join(harness.Root(), "../docs/tasks/load-balancers.md")))(t)
 	_, config, _ := strings.Cut(string(page), "```"+b.program+"\n")
 	config, _, _ = strings.Cut(config, "```")
 	program, address, dir := resultOf(exec.LookPath(b.program))(t), host(harness.FreePort()), t.TempDir()

@@ -27,8 +27,9 @@ crictl() { echo "crictl $*"; }
 // endAtFirstWait ends a script when its loop waits for the first time.
 const endAtFirstWait = "sleep() { echo still waiting; exit; }\n"
 
-// TestFromEtcdPage runs the commands of docs/from-etcd.md on a cluster of etcd 3.6: one member is replaced as under
-// systemd, and one as under kubeadm. The commands for containers need a container engine, and are not run.
+// TestFromEtcdPage runs the commands of docs/getting-started/from-etcd.md on a cluster of etcd 3.6: one member is
+// replaced as under systemd, and one as under kubeadm. The commands for containers need a container engine, and are not
+// run.
 func TestFromEtcdPage(t *testing.T) {
 	t.Parallel()
 	must := func(err error) {
@@ -37,7 +38,7 @@ func TestFromEtcdPage(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	page, err := os.ReadFile(filepath.Join(harness.Root(), "..", "docs", "from-etcd.md"))
+	page, err := os.ReadFile(filepath.Join(harness.Root(), "..", "docs", "getting-started", "from-etcd.md"))
 	must(err)
 	root := t.TempDir()
 	for _, dir := range []string{"archive", "bin", "path", "etc/kubernetes/manifests"} {

@@ -12,7 +12,7 @@ import (
 )
 
 // TestStress checks Quorate's safety under faults. With COMPAT_STRESS_SEEDS it plays a batch of schedules on both
-// products, and also compares the totals. docs/stress.md describes the variables.
+// products, and also compares the totals. docs/internals/stress.md describes the variables.
 func TestStress(t *testing.T) {
 	seeds := os.Getenv("COMPAT_STRESS_SEEDS")
 	if seeds == "" {

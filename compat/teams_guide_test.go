@@ -15,10 +15,11 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestTeamsExample runs the commands of docs/teams.md on free ports, and expects the output that it shows.
+// TestTeamsExample runs the commands of docs/getting-started/teams.md on free ports, and expects the output that it
+// shows.
 func TestTeamsExample(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(filepath.Join(harness.Root(), "../docs/teams.md"))
+	page, err := os.ReadFile(filepath.Join(harness.Root(), "../docs/getting-started/teams.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,10 +5,10 @@
 #
 #   scripts/migrate-live.sh
 #
-# docs/migration.md explains the steps. Every command that an operator would type is printed with a
-# `$` before it. ETCD, ETCDCTL and QUORATE name the binaries; without them, etcd and etcdctl are
-# built from the Go modules that compat/ pins, and Quorate is the release build. PORT is the first of
-# the ports that are used (23790).
+# docs/tasks/migration.md explains the steps. Every command that an operator would type is printed
+# with a `$` before it. ETCD, ETCDCTL and QUORATE name the binaries; without them, etcd and etcdctl
+# are built from the Go modules that compat/ pins, and Quorate is the release build. PORT is the
+# first of the ports that are used (23790).
 set -eu
 
 root=$(cd "$(dirname "$0")/.." && pwd)

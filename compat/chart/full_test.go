@@ -105,7 +105,7 @@ func TestTakeover(t *testing.T) {
 	}
 }
 
-// TestRestore follows docs/helm.md: the first volume gets a cluster of one member, and the other pods join it.
+// TestRestore follows docs/tasks/helm.md: the first volume gets a cluster of one member, and the other pods join it.
 func TestRestore(t *testing.T) {
 	t.Parallel()
 	r := install(t, rand.Perm(3), quick...)

@@ -1,5 +1,6 @@
 # The values with which the chart takes over a release of Bitnami's etcd chart. Read "Taking over from
-# Bitnami's chart" in docs/helm.md first: replicaCount, persistence, tls and auth must match too.
+# Bitnami's chart" in docs/tasks/helm.md first: replicaCount, persistence, tls and auth must match
+# too.
 
 # The StatefulSet, the claims and the peer URLs keep their names.
 nameOverride: etcd

@@ -204,7 +204,7 @@ fn the_manual_for_operators_names_only_existing_flags() {
         "prefix",
     ];
     let pages = ["operations", "security", "limits", "monitoring", "backup", "troubleshooting"];
-    let text = pages.map(|page| read(&format!("docs/{page}.md"))).concat();
+    let text = pages.map(|page| read(&format!("docs/tasks/{page}.md"))).concat();
     let mut known = 0;
     for (at, _) in text.match_indices("--") {
         let before = text[..at].chars().next_back().unwrap_or(' ');

@@ -19,7 +19,7 @@
 //!
 //! *Absent.* Threads, sockets and clocks: the server and the simulator call the workers.
 //!
-//! *Contract.* `docs/formats.md`.
+//! *Contract.* `docs/internals/formats.md`.
 
 mod bucket;
 mod memory;

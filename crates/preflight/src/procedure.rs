@@ -1,6 +1,6 @@
 //! Chooses the migration procedure from the versions of the cluster and of its members.
 //!
-//! *Contract.* The rules are those of `discovery::old_peers` and of `docs/migration.md`.
+//! *Contract.* The rules are those of `discovery::old_peers` and of `docs/tasks/migration.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

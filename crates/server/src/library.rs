@@ -86,7 +86,7 @@ pub enum ServeError {
 /// Starts members in this process.
 ///
 /// Call [`Server::start`] with [`Config::loopback`], wait with [`Handle::wait_ready`], and connect
-/// any etcd client to [`Handle::client_addresses`]. `docs/embedding.md` has an example.
+/// any etcd client to [`Handle::client_addresses`]. `docs/tasks/embedding.md` has an example.
 #[derive(Debug)]
 pub struct Server;
 

@@ -1,4 +1,4 @@
-# docs/helm.md describes the procedures. values.schema.json rejects unknown names.
+# docs/tasks/helm.md describes the procedures. values.schema.json rejects unknown names.
 
 image:
   # Required: the repository to which you pushed Quorate's non-root image, without a tag.
@@ -64,7 +64,7 @@ persistence:
   labels: {}
   selector: {}
 
-# Continuous backup; see docs/continuous-backup.md. An empty value leaves the flag's default.
+# Continuous backup; see docs/tasks/continuous-backup.md. An empty value leaves the flag's default.
 backup:
   # A URL such as s3://BUCKET/PREFIX?region=eu-central-1. Setting it turns the backup on.
   to: ""

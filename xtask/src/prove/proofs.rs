@@ -111,7 +111,7 @@ pub(super) const PROOFS: &[Proof] = &[
         name: "stress",
         claim: "Forty random fault schedules run once on Quorate and on etcd. The batch passes if \
                 no safety check fails on Quorate, and no total is clearly worse than etcd's by the \
-                rule in docs/stress.md.",
+                rule in docs/internals/stress.md.",
         commands: &[
             BUILD,
             line(

@@ -21,7 +21,7 @@ const HISTORY: [&str; 6] = [
     "bench/rivals/go.",
     "compat/go.",
     "docs/evidence/",
-    "docs/performance.md",
+    "docs/internals/performance.md",
     "Cargo.lock",
 ];
 

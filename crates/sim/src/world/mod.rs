@@ -10,7 +10,7 @@
 //! *Invariants.* 1. The seed decides everything; there is no other source of randomness, time or
 //! order. 2. Members share nothing but packets. 3. The checkers see exactly what happens.
 //!
-//! *Absent.* gRPC and HTTP, TLS, threads: see `docs/testing.md`.
+//! *Absent.* gRPC and HTTP, TLS, threads: see `docs/internals/testing.md`.
 
 mod backups;
 mod change;

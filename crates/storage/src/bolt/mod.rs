@@ -13,7 +13,7 @@
 //! *Invariants.*
 //! 1. Every page reachable from the newest durable meta page is durable, and is not overwritten
 //!    until a newer meta page is durable. So a power loss at any moment leaves either the last
-//!    commit or the commit in progress intact. `docs/formats.md` has the full argument.
+//!    commit or the commit in progress intact. `docs/internals/formats.md` has the full argument.
 //! 2. Free pages, live pages and retired pages (which old views still read) are disjoint, and
 //!    together they cover all pages below the high-water mark.
 //! 3. After a failed write or sync, every commit fails.

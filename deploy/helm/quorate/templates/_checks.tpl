@@ -28,7 +28,7 @@
 {{- $pod := (include "quorate.memberTemplate" . | fromYaml).spec }}
 {{- $settings := include "quorate.settings" $pod | fromJson }}
 {{- if hasKey $settings "ETCD_FORCE_NEW_CLUSTER" }}
-  {{- fail "with --force-new-cluster, every pod would form its own cluster; remove it, and follow \"Backup and restore\" in docs/helm.md" }}
+  {{- fail "with --force-new-cluster, every pod would form its own cluster; remove it, and follow \"Backup and restore\" in docs/tasks/helm.md" }}
 {{- end }}
 {{- if hasKey $settings "ETCD_CONFIG_FILE" }}
   {{- fail "with --config-file, the members would ignore the chart's flags, including those for TLS; put the settings in extraArgs" }}
@@ -97,7 +97,7 @@ name and the message. A skip names one revision, so --reuse-values does not carr
 {{- $root := first . }}
 {{- $check := index . 1 }}
 {{- if ne (get ($root.Values.skipCheck | default dict) $check | int) $root.Release.Revision }}
-  {{- fail (printf "%s (see docs/helm.md; --set skipCheck.%s=%d skips this check once)" (last .) $check $root.Release.Revision) }}
+  {{- fail (printf "%s (see docs/tasks/helm.md; --set skipCheck.%s=%d skips this check once)" (last .) $check $root.Release.Revision) }}
 {{- end }}
 {{- end }}
 

@@ -3,7 +3,7 @@
 //! *Invariants.* The writer produces only printable ASCII and line feeds, which survive any editor
 //! and terminal. The reader reports the end only after a trailer that matches the keys.
 //!
-//! *Contract.* "Export of a prefix" in docs/formats.md.
+//! *Contract.* "Export of a prefix" in docs/internals/formats.md.
 
 use std::fmt::Write as _;
 use std::io::BufRead;
