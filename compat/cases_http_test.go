@@ -105,7 +105,7 @@ func init() {
 	)
 }
 
-// withoutV2Hint removes what Quorate adds to etcd's response for /v2/ (COMPAT.md#v2-not-enabled).
+// withoutV2Hint removes what Quorate adds to etcd's response for /v2/ (docs/reference/deviations.md).
 func withoutV2Hint(text string) string {
 	return strings.ReplaceAll(text, ": the v2 API is served only with --enable-v2", "")
 }

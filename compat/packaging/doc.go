@@ -3,5 +3,5 @@
 //
 // The tests need root, and find the artifacts in the directory that QUORATE_ARTIFACTS names. The
 // build tag "packaging" selects the tests of CI; adding the tag "full" selects all of them.
-// docs/getting-started/install.md has the commands.
+// docs/internals/releasing.md has the commands.
 package packaging

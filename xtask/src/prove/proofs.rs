@@ -388,7 +388,7 @@ pub(super) const PROOFS: &[Proof] = &[
         claim: "Compares the cost of authentication with etcd: logins, and reads and writes \
                 without users, with users, and with 1,000 roles and 10,000 key ranges. Also \
                 measures how much a rate-limited user who floods the member slows down another \
-                user.",
+                user. Quorate caches checked passwords, so repeated logins skip bcrypt.",
         commands: &[
             BUILD,
             compat!("^(TestAuthFigures|TestNoisyUser)$", &[("COMPAT_AUTH_CALLS", "5000/50")]),

@@ -13,7 +13,7 @@ pub(super) fn output(command: &mut Command) -> Result<String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = match command.stdin(Stdio::null()).output() {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            bail!("{program} is not installed; see docs/getting-started/install.md")
+            bail!("{program} is not installed; see docs/internals/releasing.md")
         }
         result => result.with_context(|| format!("cannot run {program}"))?,
     };

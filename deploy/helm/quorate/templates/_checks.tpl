@@ -97,7 +97,7 @@ name and the message. A skip names one revision, so --reuse-values does not carr
 {{- $root := first . }}
 {{- $check := index . 1 }}
 {{- if ne (get ($root.Values.skipCheck | default dict) $check | int) $root.Release.Revision }}
-  {{- fail (printf "%s (see docs/tasks/helm.md; --set skipCheck.%s=%d skips this check once)" (last .) $check $root.Release.Revision) }}
+  {{- fail (printf "%s (see docs/reference/chart.md; --set skipCheck.%s=%d skips this check once)" (last .) $check $root.Release.Revision) }}
 {{- end }}
 {{- end }}
 
