@@ -3,29 +3,23 @@
 use std::fmt;
 use std::str::FromStr;
 
+use age_library::secrecy::ExposeSecret as _;
+use age_library::x25519;
 use aws_lc_rs::agreement::{self, PrivateKey, UnparsedPublicKey, X25519};
-use bech32::primitives::decode::CheckedHrpstring;
-use bech32::{Bech32, Hrp};
 
-/// A public key, a secret key or a shared secret.
-pub(crate) type KeyBytes = [u8; 32];
-
-const RECIPIENT_PREFIX: Hrp = Hrp::parse_unchecked("age");
-const IDENTITY_PREFIX: Hrp = Hrp::parse_unchecked("age-secret-key-");
+const RECIPIENT_PREFIX: &str = "age1";
+const IDENTITY_PREFIX: &str = "age-secret-key-";
 
 /// The length of a public key's text.
 const RECIPIENT_CHARACTERS: usize = 62;
 
 /// A public key, to which data is encrypted. Its text starts with `age1`.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Recipient(pub(crate) KeyBytes);
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Recipient(pub(crate) x25519::Recipient);
 
 /// A secret key, which decrypts data. Its text starts with `AGE-SECRET-KEY-1`.
 #[derive(Clone)]
-pub struct Identity {
-    secret: KeyBytes,
-    recipient: Recipient,
-}
+pub struct Identity(pub(crate) x25519::Identity);
 
 /// Why a key or a file of keys cannot be used. The text never repeats the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -88,64 +82,32 @@ impl From<Problem> for KeyError {
 impl Identity {
     /// Creates a random key.
     pub fn generate() -> Self {
-        Self::from_secret(random())
+        Self(x25519::Identity::generate())
     }
 
     /// The public key that belongs to this key.
     pub fn recipient(&self) -> Recipient {
-        self.recipient.clone()
+        Recipient(self.0.to_public())
     }
 
     /// The text of the secret key.
     pub fn expose(&self) -> String {
-        bech32::encode_upper::<Bech32>(IDENTITY_PREFIX, &self.secret).expect("a key is short")
+        self.0.to_string().expose_secret().to_owned()
     }
-
-    fn from_secret(secret: KeyBytes) -> Self {
-        let public = private_key(&secret).compute_public_key().expect("every key has a public key");
-        let public = public.as_ref().try_into().expect("a public key has 32 bytes");
-        Self { secret, recipient: Recipient(public) }
-    }
-
-    /// Computes the shared secret. Returns `None` if `public` is a point of low order.
-    pub(crate) fn agree(&self, public: &KeyBytes) -> Option<KeyBytes> {
-        agree(&self.secret, public)
-    }
-}
-
-fn private_key(secret: &KeyBytes) -> PrivateKey {
-    PrivateKey::from_private_key(&X25519, secret).expect("any 32 bytes are an X25519 key")
-}
-
-fn agree(secret: &KeyBytes, public: &KeyBytes) -> Option<KeyBytes> {
-    let public = UnparsedPublicKey::new(&X25519, public);
-    // The library rejects a shared secret of all zeros, which a point of low order produces.
-    agreement::agree(&private_key(secret), public, (), |shared| shared.try_into().map_err(drop))
-        .ok()
-}
-
-/// Returns random bytes from the system.
-pub(crate) fn random<const N: usize>() -> [u8; N] {
-    let mut bytes = [0; N];
-    aws_lc_rs::rand::fill(&mut bytes).expect("AWS-LC aborts instead of returning no random bytes");
-    bytes
 }
 
 impl FromStr for Recipient {
     type Err = KeyError;
 
     fn from_str(text: &str) -> Result<Self, KeyError> {
-        let bytes = match Kind::of(text.trim()) {
-            Kind::Recipient => decode(text.trim(), RECIPIENT_PREFIX)?,
-            Kind::Identity => Err(Problem::SecretKey)?,
-            Kind::Unsupported(problem) => Err(problem)?,
-            Kind::Unknown => Err(Problem::NotRecipient)?,
-        };
-        // No secret key has a public key with the top bit set, so nothing could decrypt the data.
-        if bytes[31] >= 0x80 || agree(&[1; 32], &bytes).is_none() {
-            return Err(Problem::WeakKey.into());
+        let text = normalize(text)?;
+        if !text.starts_with(RECIPIENT_PREFIX) {
+            let is_secret = text.starts_with(IDENTITY_PREFIX);
+            return Err(if is_secret { Problem::SecretKey } else { Problem::NotRecipient }.into());
         }
-        Ok(Self(bytes))
+        let key = decode(&text)?;
+        check_strength(&text).ok_or(Problem::WeakKey)?;
+        Ok(Self(key))
     }
 }
 
@@ -153,75 +115,57 @@ impl FromStr for Identity {
     type Err = KeyError;
 
     fn from_str(text: &str) -> Result<Self, KeyError> {
-        match Kind::of(text.trim()) {
-            Kind::Identity => Ok(Self::from_secret(decode(text.trim(), IDENTITY_PREFIX)?)),
-            Kind::Recipient => Err(Problem::PublicKey.into()),
-            Kind::Unsupported(problem) => Err(problem.into()),
-            Kind::Unknown => Err(Problem::NotIdentity.into()),
+        let text = normalize(text)?;
+        if !text.starts_with(IDENTITY_PREFIX) {
+            let is_public = text.starts_with(RECIPIENT_PREFIX);
+            return Err(if is_public { Problem::PublicKey } else { Problem::NotIdentity }.into());
         }
+        Ok(Self(decode(&text.to_ascii_uppercase())?))
     }
 }
 
-/// What a text claims to be, by its first characters.
-enum Kind {
-    Recipient,
-    Identity,
-    Unsupported(Problem),
-    Unknown,
-}
-
-impl Kind {
-    fn of(text: &str) -> Self {
-        let text = text.to_ascii_lowercase();
-        let word = text.split([' ', '\t', ',']).next().unwrap_or_default();
-        let starts = |prefixes: &[&str]| prefixes.iter().any(|prefix| text.starts_with(prefix));
-        // A plugin's key is `age1NAME1...`. In a text of the usual length, a second `1` is a typo.
-        let names_plugin = word.strip_prefix("age1").is_some_and(|rest| rest.contains('1'))
-            && word.len() != RECIPIENT_CHARACTERS;
-        if starts(&["age1pq1", "age-secret-key-pq-"]) {
-            Self::Unsupported(Problem::PostQuantum)
-        } else if names_plugin || starts(&["age-plugin-"]) {
-            Self::Unsupported(Problem::Plugin)
-        } else if starts(&["ssh-", "ecdsa-", "sk-", "-----begin openssh", "-----begin rsa"]) {
-            Self::Unsupported(Problem::Ssh)
-        } else if starts(&["age-encryption.org/", "-----begin age encrypted"]) {
-            Self::Unsupported(Problem::Encrypted)
-        } else if starts(&["age1"]) {
-            Self::Recipient
-        } else if starts(&["age-secret-key-"]) {
-            Self::Identity
-        } else {
-            Self::Unknown
-        }
+/// Returns a key's text in lower case, unless its first characters show an unsupported kind.
+fn normalize(text: &str) -> Result<String, Problem> {
+    let text = text.trim().to_ascii_lowercase();
+    let word = text.split([' ', '\t', ',']).next().unwrap_or_default();
+    let starts = |prefixes: &[&str]| prefixes.iter().any(|prefix| text.starts_with(prefix));
+    // A plugin's key is `age1NAME1...`. In a text of the usual length, a second `1` is a typo.
+    let names_plugin = word.strip_prefix(RECIPIENT_PREFIX).is_some_and(|rest| rest.contains('1'))
+        && word.len() != RECIPIENT_CHARACTERS;
+    if starts(&["age1pq1", "age-secret-key-pq-"]) {
+        Err(Problem::PostQuantum)
+    } else if names_plugin || starts(&["age-plugin-"]) {
+        Err(Problem::Plugin)
+    } else if starts(&["ssh-", "ecdsa-", "sk-", "-----begin openssh", "-----begin rsa"]) {
+        Err(Problem::Ssh)
+    } else if starts(&["age-encryption.org/", "-----begin age encrypted"]) {
+        Err(Problem::Encrypted)
+    } else {
+        Ok(text)
     }
 }
 
-fn decode(text: &str, prefix: Hrp) -> Result<KeyBytes, Problem> {
-    if text.contains(|c: char| c.is_whitespace() || c == ',') {
-        return Err(Problem::ExtraText);
-    }
-    let checked = CheckedHrpstring::new::<Bech32>(text).map_err(|_| Problem::Mistyped)?;
-    if checked.hrp() != prefix || checked.validate_segwit_padding().is_err() {
-        return Err(Problem::Mistyped);
-    }
-    checked.byte_iter().collect::<Vec<u8>>().try_into().map_err(|_| Problem::Mistyped)
+fn decode<K: FromStr>(text: &str) -> Result<K, Problem> {
+    let has_more = text.contains(|c: char| c.is_whitespace() || c == ',');
+    text.parse().map_err(|_| if has_more { Problem::ExtraText } else { Problem::Mistyped })
+}
+
+/// Fails for a point of low order, on which the library panics, and for a key with the top bit set,
+/// whose data no secret key could decrypt.
+fn check_strength(recipient: &str) -> Option<()> {
+    let (_, point) = bech32::decode(recipient).ok().filter(|(_, it)| it.last() < Some(&0x80))?;
+    let secret = PrivateKey::from_private_key(&X25519, &[1; 32]).ok()?;
+    agreement::agree(&secret, UnparsedPublicKey::new(&X25519, point), (), |_| Ok(())).ok()
 }
 
 impl fmt::Display for Recipient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        bech32::encode_lower_to_fmt::<Bech32, _>(f, RECIPIENT_PREFIX, &self.0)
-            .map_err(|_| fmt::Error)
-    }
-}
-
-impl fmt::Debug for Recipient {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Recipient({self})")
+        self.0.fmt(f)
     }
 }
 
 impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Identity(for {})", self.recipient)
+        write!(f, "Identity(for {})", self.recipient())
     }
 }

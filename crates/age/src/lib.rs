@@ -1,4 +1,5 @@
-//! Encrypts and decrypts streams in the age file format, with X25519 keys.
+//! Encrypts and decrypts streams in the age file format, with X25519 keys. The `age` library
+//! implements the format; this crate adds key files, bounds and error messages.
 //!
 //! ```text
 //!  plaintext ─► Encryptor(recipients) ─► age file ─► Decryptor(identities) ─► plaintext
@@ -14,9 +15,10 @@
 //!
 //! *Contract.* Version 1 of the format, <https://c2sp.org/age>.
 
+#![expect(deprecated, reason = "the library prefers post-quantum keys, but users have X25519 keys")]
+
 #[cfg(test)]
 mod fuzz;
-mod header;
 mod key_file;
 mod keys;
 mod stream;
@@ -44,16 +46,13 @@ pub enum DecryptError {
     /// The header is malformed, too long, or fails its authentication.
     #[error("the header of the encrypted data is damaged")]
     DamagedHeader,
-    /// A chunk fails its authentication. A stream that is cut or extended in the middle of a chunk
-    /// looks the same.
+    /// A chunk fails its authentication. A stream that is extended, or cut in the middle of a
+    /// chunk, looks the same.
     #[error("the encrypted data is damaged or truncated")]
     DamagedChunk,
     /// The stream ends before its last chunk.
     #[error("the encrypted data is truncated")]
     Truncated,
-    /// Bytes follow the last chunk.
-    #[error("the encrypted data has extra bytes after its end")]
-    TrailingData,
 }
 
 impl From<DecryptError> for io::Error {

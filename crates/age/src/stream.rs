@@ -1,191 +1,143 @@
-//! Encrypts and decrypts the payload, in chunks of 64 KiB.
-//!
-//! The nonce of a chunk holds its number and whether it is the last, so chunks cannot be reordered,
-//! dropped or appended unnoticed. Both directions read one byte ahead to recognize the last chunk.
+//! Presents the library's streams as readers, and tells errors of the source from damaged data.
 
-use std::io::{self, BufReader, Cursor, Read};
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::io::{self, BufReader, Cursor, ErrorKind, Read, Write};
+use std::rc::Rc;
 
-use aws_lc_rs::aead::{Aad, LessSafeKey, Nonce};
+use age_library::stream::StreamWriter;
 
-use crate::DecryptError;
-use crate::header::{self, FileKey, RECIPIENTS_MAX, cipher};
-use crate::keys::{Identity, Recipient, random};
+use crate::{DecryptError, Identity, Recipient};
 
+/// The format encrypts this much plaintext at a time.
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
-pub(crate) const TAG_BYTES: usize = 16;
-pub(crate) const SALT_BYTES: usize = 16;
+
+/// The maximum number of recipients of a file.
+pub(crate) const RECIPIENTS_MAX: usize = 1024;
+
+/// The limits of a header, which the library does not bound. A recipient takes 98 bytes in 2 lines.
+pub(crate) const HEADER_BYTES_MAX: usize = 128 * RECIPIENTS_MAX;
+pub(crate) const HEADER_LINES_MAX: usize = 3 * RECIPIENTS_MAX;
+
+const VERSION_LINE: &[u8] = b"age-encryption.org/v1\n";
 
 /// Reads plaintext from a source, and yields the age file.
 ///
 /// An error of the source is returned unchanged, and every later read fails too.
-pub struct Encryptor<R>(Chunks<R>);
+pub struct Encryptor<R> {
+    plain: R,
+    /// `None` after the last chunk, and after an error.
+    writer: Option<StreamWriter<Output>>,
+    is_complete: bool,
+    output: Output,
+}
 
-/// Reads an age file from a source, and yields the plaintext.
-///
-/// An error of the source is returned unchanged. Other errors wrap a [`DecryptError`]. After an
-/// error, every later read fails too. The plaintext is complete only if a read has returned 0.
-pub struct Decryptor<R>(Chunks<BufReader<R>>);
+/// The bytes that the library has written and nobody has read yet: the header, or up to two chunks.
+#[derive(Clone, Default)]
+struct Output(Rc<RefCell<VecDeque<u8>>>);
+
+impl Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.borrow_mut().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
 
 impl<R: Read> Encryptor<R> {
     /// Prepares to encrypt `plain`, so that each of the recipients can decrypt it.
     pub fn new(recipients: &[Recipient], plain: R) -> io::Result<Self> {
         let count = recipients.len();
         if !(1..=RECIPIENTS_MAX).contains(&count) {
-            let message =
-                format!("encryption needs 1 to {RECIPIENTS_MAX} public keys, not {count}");
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
+            let text = format!("encryption needs 1 to {RECIPIENTS_MAX} public keys, not {count}");
+            return Err(io::Error::new(ErrorKind::InvalidInput, text));
         }
-        let (file_key, salt): (FileKey, [u8; SALT_BYTES]) = (random(), random());
-        let mut chunks = Chunks::new(plain, &file_key, &salt);
-        chunks.output = Cursor::new([&header::write(recipients, &file_key), &salt[..]].concat());
-        Ok(Self(chunks))
+        let (keys, output) = (recipients.iter().map(|key| &key.0 as _), Output::default());
+        let header = age_library::Encryptor::with_recipients(keys).map_err(io::Error::other)?;
+        let writer = Some(header.wrap_output(output.clone())?);
+        Ok(Self { plain, writer, is_complete: false, output })
     }
 }
 
 impl<R: Read> Read for Encryptor<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer, CHUNK_BYTES, |key, position, plain, sealed| {
-            seal(key, position, plain, sealed);
-            Ok(())
-        })
+        while !self.is_complete && self.output.0.borrow().is_empty() {
+            let failed = || io::Error::other("an earlier read has failed");
+            let mut writer = self.writer.take().ok_or_else(failed)?;
+            let mut chunk = self.plain.by_ref().take(CHUNK_BYTES as u64);
+            self.is_complete = io::copy(&mut chunk, &mut writer)? < CHUNK_BYTES as u64;
+            self.writer =
+                if self.is_complete { writer.finish().map(|_| None)? } else { Some(writer) };
+        }
+        self.output.0.borrow_mut().read(buffer)
     }
 }
 
-impl<R: Read> Decryptor<R> {
+/// Reads an age file from a source, and yields the plaintext.
+///
+/// An error of the source is returned unchanged. Other errors wrap a [`DecryptError`]. The
+/// plaintext is complete only if a read has returned 0.
+pub struct Decryptor<'a>(Box<dyn Read + 'a>);
+
+impl<'a> Decryptor<'a> {
     /// Reads the header of `encrypted`, and finds the identity that can decrypt it.
-    pub fn new(identities: &[Identity], encrypted: R) -> io::Result<Self> {
-        let mut source = BufReader::new(encrypted);
-        let file_key = header::read(identities, &mut source)?;
-        // `read_exact` would make the end of the source look like one of the source's errors.
-        let mut salt = Vec::new();
-        if source.by_ref().take(SALT_BYTES as u64).read_to_end(&mut salt)? < SALT_BYTES {
-            return Err(DecryptError::Truncated.into());
+    pub fn new(identities: &[Identity], mut encrypted: impl Read + 'a) -> io::Result<Self> {
+        let mut start = Vec::new();
+        encrypted.by_ref().take(HEADER_BYTES_MAX as u64).read_to_end(&mut start)?;
+        check_header_bounds(&start)?;
+        let source = Cursor::new(start).chain(BufReader::new(Source(encrypted)));
+        let keys = identities.iter().map(|key| &key.0 as _);
+        match age_library::Decryptor::new_buffered(source).and_then(|file| file.decrypt(keys)) {
+            Ok(plain) => Ok(Self(Box::new(plain))),
+            Err(age_library::DecryptError::Io(error)) => Err(classify(error)),
+            Err(age_library::DecryptError::NoMatchingKeys) => {
+                Err(DecryptError::NoMatchingIdentity)?
+            }
+            Err(_) => Err(DecryptError::DamagedHeader)?,
         }
-        Ok(Self(Chunks::new(source, &file_key, &salt)))
     }
 }
 
-impl<R: Read> Read for Decryptor<R> {
+impl Read for Decryptor<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer, CHUNK_BYTES + TAG_BYTES, open)
+        self.0.read(buffer).map_err(classify)
     }
 }
 
-/// The place of a chunk in its stream.
-#[derive(Clone, Copy)]
-pub(crate) struct Position {
-    pub(crate) number: u64,
-    pub(crate) is_last: bool,
-}
-
-impl Position {
-    fn nonce(self) -> Nonce {
-        let mut nonce = [0; 12];
-        nonce[3..11].copy_from_slice(&self.number.to_be_bytes());
-        nonce[11] = u8::from(self.is_last);
-        Nonce::assume_unique_for_key(nonce)
-    }
-}
-
-/// Converts one chunk, and writes the result to an empty vector.
-type Convert = fn(&LessSafeKey, Position, &[u8], &mut Vec<u8>) -> Result<(), DecryptError>;
-
-enum State {
-    /// The chunk with this number is next.
-    Before(u64),
-    Ended,
-    SourceFailed,
-    Invalid(DecryptError),
-}
-
-/// Splits a source into chunks, and yields each after its conversion.
-struct Chunks<R> {
-    source: R,
-    key: LessSafeKey,
-    state: State,
-    /// The bytes of the source that are not converted yet.
-    input: Vec<u8>,
-    output: Cursor<Vec<u8>>,
-}
-
-impl<R: Read> Chunks<R> {
-    fn new(source: R, file_key: &FileKey, salt: &[u8]) -> Self {
-        let key = cipher(file_key, salt, b"payload");
-        Self { source, key, state: State::Before(0), input: Vec::new(), output: Cursor::default() }
-    }
-
-    fn read(&mut self, buffer: &mut [u8], chunk_len: usize, convert: Convert) -> io::Result<usize> {
-        loop {
-            let len = self.output.read(buffer)?;
-            if len > 0 || buffer.is_empty() {
-                return Ok(len);
-            }
-            match self.state {
-                State::Before(number) => self.advance(number, chunk_len, convert)?,
-                State::Ended => return Ok(0),
-                State::SourceFailed => return Err(io::Error::other("an earlier read has failed")),
-                State::Invalid(error) => return Err(error.into()),
-            }
-        }
-    }
-
-    fn advance(&mut self, number: u64, chunk_len: usize, convert: Convert) -> io::Result<()> {
-        let missing = chunk_len + 1 - self.input.len();
-        self.input.reserve_exact(missing);
-        if let Err(error) = self.source.by_ref().take(missing as u64).read_to_end(&mut self.input) {
-            self.state = State::SourceFailed;
-            return Err(error);
-        }
-        let position = Position { number, is_last: self.input.len() <= chunk_len };
-        let len = self.input.len().min(chunk_len);
-        self.output.set_position(0);
-        let output = self.output.get_mut();
-        output.clear();
-        self.state = match convert(&self.key, position, &self.input[..len], output) {
-            Ok(()) if position.is_last => State::Ended,
-            Ok(()) => State::Before(number + 1),
-            Err(error) => {
-                output.clear();
-                State::Invalid(error)
-            }
-        };
-        self.input.drain(..len);
+/// Checks that the first bytes of a file hold the first and the last line of a header.
+fn check_header_bounds(start: &[u8]) -> Result<(), DecryptError> {
+    let mut lines = start.split_inclusive(|byte| *byte == b'\n');
+    let is_last = |line: &[u8]| line.starts_with(b"---") && line.ends_with(b"\n");
+    if !VERSION_LINE.starts_with(lines.next().unwrap_or_default()) {
+        Err(DecryptError::NotAge)
+    } else if lines.by_ref().take(HEADER_LINES_MAX).any(is_last) {
         Ok(())
-    }
-}
-
-pub(crate) fn seal(key: &LessSafeKey, position: Position, plain: &[u8], sealed: &mut Vec<u8>) {
-    sealed.reserve_exact(plain.len() + TAG_BYTES);
-    sealed.extend_from_slice(plain);
-    key.seal_in_place_append_tag(position.nonce(), Aad::empty(), sealed)
-        .expect("a chunk is short enough to encrypt");
-}
-
-fn open(
-    key: &LessSafeKey,
-    position: Position,
-    sealed: &[u8],
-    plain: &mut Vec<u8>,
-) -> Result<(), DecryptError> {
-    let len = sealed.len().checked_sub(TAG_BYTES).ok_or(DecryptError::Truncated)?;
-    // Only an empty stream ends with an empty chunk.
-    if len == 0 && position.number > 0 {
-        return Err(DecryptError::DamagedChunk);
-    }
-    let mut opens_at = |position: Position| {
-        plain.clear();
-        plain.extend_from_slice(sealed);
-        let is_authentic = key.open_in_place(position.nonce(), Aad::empty(), plain).is_ok();
-        plain.truncate(len);
-        is_authentic
-    };
-    if opens_at(position) {
-        Ok(())
-    } else if !opens_at(Position { is_last: !position.is_last, ..position }) {
-        Err(DecryptError::DamagedChunk)
-    } else if position.is_last {
+    } else if start.len() < HEADER_BYTES_MAX && start.is_ascii() && lines.next().is_none() {
         Err(DecryptError::Truncated)
     } else {
-        Err(DecryptError::TrailingData)
+        Err(DecryptError::DamagedHeader)
+    }
+}
+
+/// Marks the errors of a source, because the library reports damage with the same error kinds.
+struct Source<R>(R);
+
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+struct SourceError(io::Error);
+
+impl<R: Read> Read for Source<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).map_err(|error| io::Error::new(error.kind(), SourceError(error)))
+    }
+}
+
+fn classify(error: io::Error) -> io::Error {
+    match error.downcast() {
+        Ok(SourceError(error)) => error,
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => DecryptError::Truncated.into(),
+        Err(_) => DecryptError::DamagedChunk.into(),
     }
 }

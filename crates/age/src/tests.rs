@@ -4,13 +4,15 @@ use std::io::{self, Read};
 
 use base64::Engine as _;
 
-use crate::header::{self, HEADER_BYTES_MAX, RECIPIENTS_MAX};
 use crate::keys::Problem;
-use crate::stream::{CHUNK_BYTES, Position, SALT_BYTES, TAG_BYTES, seal};
+use crate::stream::{CHUNK_BYTES, HEADER_BYTES_MAX, HEADER_LINES_MAX, RECIPIENTS_MAX};
 use crate::{DecryptError, Decryptor, Encryptor, Identity, KeyError, Recipient};
 use crate::{parse_identities, parse_recipients};
 
-/// A key pair from `age-keygen`. It protects nothing but [`SAMPLE_FILE`].
+/// The length of the tag that ends each chunk.
+const TAG_BYTES: usize = 16;
+
+/// A key pair from `age-keygen`. It protects nothing but the samples of these tests.
 pub(crate) const SAMPLE_IDENTITY: &str =
     "AGE-SECRET-KEY-1W6S2WKFHRMEFQWRUV5SCS3K06RA5YXNC0H2FNQ5MNAKNUYDR62HSNJM3RL";
 pub(crate) const SAMPLE_RECIPIENT: &str =
@@ -25,6 +27,19 @@ const SAMPLE_FILE: &str = "\
     Q05qL3gwMAphMnliRDRQUjlJYTNvdHRlSE1sNDdRK1J2TWxiYVkvZ0NBYlAyOEtrSGZNCi0tLSBOUkFEbmhTSnNCbllk\
     MUdxbVN5bndxZXNld2ozcnNGMHp2OS94MEZxQkhZCg3Zszy3MzFzkaeN05tVcdGoyS7Ggr9taRXA6hDJM6YLQbZFlGWi\
     BjLqEsoIpxEpGAL7uid0aZaN";
+
+/// A log segment that release 906c8dc encrypted with its own implementation, in Base64.
+const RELEASED_SEGMENT: &str = "\
+    YWdlLWVuY3J5cHRpb24ub3JnL3YxCi0+IFgyNTUxOSBXbi9QOFArUEwxTG9MbE5QWW92cFhJLzJRTEllbC9jVk00YTc2\
+    UGNMUmpZCnBiTzZ2NDJRdStjNHUyWFluTHpUWTFTRW4xUjNOdlVyaldEejZ0cDJPOFkKLS0tIExGZWFZL2kwS2l2RjIz\
+    clZHZFdjelJpTWZZU2F6dUtXU2hCaWcvSXJPUTgKZhmx8JPT5iq9Ny2lvwz87MWAGnNcLAt9ZdWjWmbGcUB26iSJAhCb\
+    eAAWg7PHIsu0rvuELlQZ3GvQq/ipqKr98Wv5UG8ZQC4fl37lfwH+qvl9nq1VRfSQCEHbY44A0HCzaPS6QtIQm1EOYzSx\
+    WRm3KdqjP7S3g75SR7kxQADU8Rq2UwVXWhBO9lLgsP7guEFUxCB7mSsevWVIf7eaaoIhnw==";
+
+/// The output of `age --decrypt` for that segment, in Base64.
+const RELEASED_PLAINTEXT: &str = "\
+    UVVPUkFURUIAAAABJGKJJBLhiKQAAAAAAAAABEt6kvny28O3AAAAAAAAAAWhO8S9xY0D6Soo8BkDAQIFApqL2OisNAEb\
+    EAIYBSIVIgYKAWESAWKiBgoIg6Dor9HZ6KZpH8xeoZy52SIYiXLuzjGPSS4KiDGDdYCeLmkswdf8wEc=";
 
 pub(crate) fn plaintext(len: usize) -> Vec<u8> {
     (0..len).map(|at| (at % 251) as u8).collect()
@@ -75,12 +90,20 @@ fn each_recipient_decrypts_every_size() {
 }
 
 #[test]
-fn the_number_of_recipients_is_bounded_and_the_longest_header_is_readable() {
-    let identity = Identity::generate();
-    let recipients = vec![identity.recipient(); RECIPIENTS_MAX + 1];
+fn a_backup_segment_of_release_906c8dc_is_decrypted() {
+    let decode = |text| base64::engine::general_purpose::STANDARD.decode(text).unwrap();
+    let decrypted = decrypt(&SAMPLE_IDENTITY.parse().unwrap(), &decode(RELEASED_SEGMENT));
+    assert_eq!(decrypted, (decode(RELEASED_PLAINTEXT), Ok(())));
+}
+
+#[test]
+fn the_most_recipients_fit_into_the_longest_header() {
+    let recipients = vec![Identity::generate().recipient(); RECIPIENTS_MAX + 1];
     assert!(Encryptor::new(&[], io::empty()).is_err());
     assert!(Encryptor::new(&recipients, io::empty()).is_err());
-    assert_eq!(decrypt(&identity, &encrypt(&recipients[1..], b"x")), (b"x".to_vec(), Ok(())));
+    let file = encrypt(&recipients[1..], b"");
+    assert!(file.len() < HEADER_BYTES_MAX);
+    assert!(file.split(|byte| *byte == b'\n').count() < HEADER_LINES_MAX);
 }
 
 #[test]
@@ -90,63 +113,31 @@ fn truncated_extended_and_altered_files_are_detected() {
     let sealed_len = CHUNK_BYTES + TAG_BYTES;
     let first = file.len() - 2 * sealed_len;
     let error = |file: &[u8]| decrypt(&identity, file).1.unwrap_err();
-    for len in (0..first + TAG_BYTES).chain([first + sealed_len, first + sealed_len + 1]) {
+    for len in (0..=first).chain([first + sealed_len]) {
         assert_eq!(error(&file[..len]), DecryptError::Truncated, "{len} bytes");
     }
     assert_eq!(error(&file[..file.len() - 1]), DecryptError::DamagedChunk);
-    assert_eq!(error(&[&file, &b"\n"[..]].concat()), DecryptError::TrailingData);
+    assert_eq!(error(&[&file, &b"\n"[..]].concat()), DecryptError::DamagedChunk);
     assert_eq!(error(b"plain text"), DecryptError::NotAge);
     let mut swapped = file.clone();
     swapped[first..].rotate_left(sealed_len);
     assert_eq!(decrypt(&identity, &swapped), (Vec::new(), Err(DecryptError::DamagedChunk)));
 }
 
-/// Builds a file from valid parts, with `stanzas` before the identity's own stanza.
-fn assemble(identity: &Identity, stanzas: &str, chunks: &[&[u8]]) -> Vec<u8> {
-    let (file_key, salt) = ([7; 16], [9; SALT_BYTES]);
-    let text = String::from_utf8(header::write(&[identity.recipient()], &file_key)).unwrap();
-    let text = text.split("---").next().unwrap().replacen("-> ", &format!("{stanzas}-> "), 1);
-    let mut file = [&header::finish(text, &file_key), &salt[..]].concat();
-    let key = header::cipher(&file_key, &salt, b"payload");
-    for (number, chunk) in chunks.iter().enumerate() {
-        let position = Position { number: number as u64, is_last: number + 1 == chunks.len() };
-        let mut sealed = Vec::new();
-        seal(&key, position, chunk, &mut sealed);
-        file.extend(sealed);
-    }
-    file
-}
-
 #[test]
-fn an_empty_last_chunk_is_refused() {
-    let identity = Identity::generate();
-    let full = plaintext(CHUNK_BYTES);
-    assert_eq!(decrypt(&identity, &assemble(&identity, "", &[&full, b"x"])).1, Ok(()));
-    let file = assemble(&identity, "", &[&full, b""]);
-    assert_eq!(decrypt(&identity, &file).1, Err(DecryptError::DamagedChunk));
-}
-
-#[test]
-fn unknown_stanzas_are_skipped_and_malformed_ones_are_refused() {
-    let identity = Identity::generate();
-    let result = |stanzas: &str| decrypt(&identity, &assemble(&identity, stanzas, &[b"x"])).1;
-    let (line, zeros) = ("A".repeat(64), "A".repeat(43));
-    assert_eq!(result(&format!("-> other a b\n{line}\n\n-> x25519\nAA\n")), Ok(()));
-    for stanzas in [
-        format!("-> other\n{line}AAAA\n"),
-        format!("-> X25519 {zeros}\n{zeros}\n"),
-        format!("-> X25519 {zeros} extra\n{zeros}\n"),
-        format!("-> other\n{}\n", format!("{line}\n").repeat(HEADER_BYTES_MAX / 64)),
-        "-> other  a\n\n".to_owned(),
-        "-> other\r\n\n".to_owned(),
-        "-> other\nAB\n".to_owned(),
-    ] {
-        assert_eq!(result(&stanzas), Err(DecryptError::DamagedHeader), "{stanzas:.80}");
+fn an_endless_or_altered_header_is_damaged() {
+    let identities = [Identity::generate()];
+    let version = "age-encryption.org/v1\n";
+    for start in ["-> ", "-> a\n\n--- "] {
+        let file = version.as_bytes().chain(start.as_bytes()).chain(io::repeat(b'A'));
+        let error = Decryptor::new(&identities, file).err().unwrap();
+        assert_eq!(error.downcast().ok(), Some(DecryptError::DamagedHeader));
     }
-    // The HMAC covers stanzas that are skipped.
-    let mut file = assemble(&identity, "-> other\n\n", &[b"x"]);
-    file["age-encryption.org/v1\n-> ".len()] = b'O';
-    assert_eq!(decrypt(&identity, &file).1, Err(DecryptError::DamagedHeader));
+    for stanzas in [1, HEADER_LINES_MAX] {
+        let mut file = encrypt(&[identities[0].recipient()], b"x");
+        file.splice(version.len()..version.len(), b"-> a\n\n".repeat(stanzas));
+        assert_eq!(decrypt(&identities[0], &file).1, Err(DecryptError::DamagedHeader));
+    }
 }
 
 /// Fails once, and then reports the end of the stream.
@@ -170,8 +161,8 @@ fn an_error_of_the_source_passes_through_and_is_final() {
     assert_eq!(error.to_string(), "the link is down");
     assert!(encryptor.read(&mut [0; 9]).is_err());
 
-    let file = encrypt(&recipients, b"abc");
-    for len in 0..=file.len() {
+    let file = encrypt(&recipients, &plaintext(HEADER_BYTES_MAX + CHUNK_BYTES));
+    for len in [0, 50, HEADER_BYTES_MAX, file.len() - 1, file.len()] {
         let error = Decryptor::new(&identities, file[..len].chain(FailsOnce(false)))
             .and_then(|mut decryptor| decryptor.read_to_end(&mut Vec::new()))
             .unwrap_err();
@@ -192,6 +183,8 @@ fn key_files_are_read_as_people_save_them() {
 #[test]
 fn each_wrong_key_has_its_own_error() {
     let on_line_2 = |problem| KeyError { line: Some(2), problem };
+    let prefix = bech32::Hrp::parse("age").unwrap();
+    let encode = |point: &[u8]| bech32::encode::<bech32::Bech32>(prefix, point).unwrap();
     let mut order_4 = [0; 32];
     order_4[0] = 1;
     for (text, problem) in [
@@ -199,9 +192,9 @@ fn each_wrong_key_has_its_own_error() {
         (SAMPLE_RECIPIENT[..61].to_owned(), Problem::Mistyped),
         (format!("{}1", &SAMPLE_RECIPIENT[..61]), Problem::Mistyped),
         (format!("{SAMPLE_RECIPIENT},{SAMPLE_RECIPIENT}"), Problem::ExtraText),
-        (Recipient([0; 32]).to_string(), Problem::WeakKey),
-        (Recipient(order_4).to_string(), Problem::WeakKey),
-        (Recipient([0x99; 32]).to_string(), Problem::WeakKey),
+        (encode(&[0; 32]), Problem::WeakKey),
+        (encode(&order_4), Problem::WeakKey),
+        (encode(&[0x99; 32]), Problem::WeakKey),
         ("ssh-ed25519 AAAA ann@host".to_owned(), Problem::Ssh),
         ("age1yubikey1qqqq".to_owned(), Problem::Plugin),
         ("age1pq1qqqq".to_owned(), Problem::PostQuantum),

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
 use super::{Staged, tool};
@@ -102,17 +102,33 @@ fn crates(staged: &Staged) -> Result<Vec<Component>> {
         }
         let directory = Path::new(field("manifest_path")?).with_file_name("");
         let files = licence_files(&directory, LICENCE_DEPTH_MAX)?;
+        // Old crates separate alternatives by a slash.
+        let licence = field("license")?.replace(" / ", "/").replace('/', " OR ");
+        let notices = match files.is_empty() {
+            true => standard_notices(name, &licence, &package["authors"])?,
+            false => files.iter().map(|path| tool::read(path)).collect::<Result<_>>()?,
+        };
         components.push(Component {
             name: name.to_owned(),
             version: version.to_owned(),
-            // Old crates separate alternatives by a slash.
-            licence: field("license")?.replace(" / ", "/").replace('/', " OR "),
+            licence,
             purl: format!("pkg:cargo/{name}@{}", version.replace('+', "%2B")),
-            notices: files.iter().map(|path| tool::read(path)).collect::<Result<_>>()?,
+            notices,
         });
     }
     components.sort_by(|a, b| (&a.name, &a.version).cmp(&(&b.name, &b.version)));
     Ok(components)
+}
+
+/// Makes the notice of a crate that ships no licence file, from its manifest.
+fn standard_notices(name: &str, licence: &str, authors: &Value) -> Result<Vec<String>> {
+    if licence.contains(" AND ") || !licence.split(" OR ").any(|choice| choice == "MIT") {
+        bail!("{name} has no licence file; add the text of {licence} to `standard_notices`");
+    }
+    let authors = authors.as_array().into_iter().flatten().filter_map(Value::as_str);
+    let holders: String = authors.map(|author| format!("{author}, ")).collect();
+    let terms = include_str!("mit.txt");
+    Ok(vec![format!("MIT License\n\nCopyright (c) {holders}the contributors to {name}\n\n{terms}")])
 }
 
 fn npm_packages(root: &Path) -> Result<Vec<Component>> {
@@ -167,6 +183,14 @@ fn licence_files(directory: &Path, depth: usize) -> Result<Vec<PathBuf>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_crate_without_a_licence_file_gets_the_standard_text_or_stops_the_release() {
+        let authors = serde_json::json!(["Ann"]);
+        let notice = standard_notices("a", "Apache-2.0 OR MIT", &authors).unwrap().concat();
+        assert!(notice.contains("(c) Ann, the contributors to a\n\nPermission is hereby granted"));
+        assert!(standard_notices("a", "ISC", &authors).is_err());
+    }
 
     /// cargo-deny checks only the crates against this list.
     #[test]

@@ -56,8 +56,8 @@ impl Destination {
     ) -> Result<u64, Failure> {
         let mut content = segment::seal(timeline, segment, blocks);
         if self.is_encrypted() {
-            // Encryption adds 16 bytes to each 64 KiB, and about 100 bytes for each recipient.
-            let room = content.len() / 4096 + 256 * self.recipients.len();
+            // Encryption adds 16 bytes to each 64 KiB, and a header of a few hundred bytes.
+            let room = content.len() / 4096 + 512 * self.recipients.len();
             let mut encrypted = Vec::with_capacity(content.len() + room);
             self.encrypt(&content[..])?.read_to_end(&mut encrypted)?;
             content = encrypted;
