@@ -14,8 +14,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestWholeLife runs all events on one cluster, with the chart's default pauses.
-func TestWholeLife(t *testing.T) {
+// TestWholeLifecycle runs all events on one cluster, with the chart's default pauses.
+func TestWholeLifecycle(t *testing.T) {
 	t.Parallel()
 	for name, values := range map[string][]string{"plain": nil, "secure": secure} {
 		t.Run(name, func(t *testing.T) {

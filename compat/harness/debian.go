@@ -14,6 +14,7 @@ import (
 func Etcd34() (string, error) { return etcd34() }
 
 var etcd34 = sync.OnceValues(func() (string, error) {
+	defer lock("etcd-3.4")()
 	bin := filepath.Join(Root(), "bin", "3.4")
 	etcd := filepath.Join(bin, "etcd")
 	if _, err := os.Stat(etcd); err == nil {

@@ -1,22 +1,40 @@
 package harness
 
 import (
+	"fmt"
 	"math/rand"
 	"net"
-	"sync/atomic"
+	"sync"
 	"syscall"
 )
 
-var nextPort atomic.Int32
+// Each test process reserves whole blocks of ports until it exits.
+const (
+	firstPort     = 12000
+	portsPerBlock = 50
+	portBlocks    = 400
+)
 
-func init() { nextPort.Store(int32(12000 + rand.Intn(15000))) }
+var ports = struct {
+	sync.Mutex
+	block, next, end int
+}{block: rand.Intn(portBlocks / 2)}
 
-// FreePort returns a loopback port below the ephemeral range. Each port is returned only once per process, so that a
-// stopped member can listen on its port again.
+// FreePort returns a loopback port below the ephemeral range. No test gets that port again while this process runs, not
+// even in another package, so that a stopped member can listen on its port again.
 func FreePort() int {
-	for range 10000 {
-		if port := int(nextPort.Add(1)); canBind(port) {
-			return port
+	ports.Lock()
+	defer ports.Unlock()
+	for range portBlocks {
+		for ports.next < ports.end {
+			ports.next++
+			if port := ports.next - 1; canBind(port) {
+				return port
+			}
+		}
+		ports.block = (ports.block + 1) % portBlocks
+		if start := firstPort + ports.block*portsPerBlock; tryLock(fmt.Sprint("ports-", start)) != nil {
+			ports.next, ports.end = start, start+portsPerBlock
 		}
 	}
 	panic("no free port")

@@ -11,12 +11,7 @@ import (
 
 var promql = sync.OnceValues(func() (string, error) {
 	bin := filepath.Join(Root(), "bin", "promql")
-	build := exec.Command("go", "build", withoutDWARF, "-o", bin, ".")
-	build.Dir = filepath.Join(Root(), "promql")
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("building promql: %w\n%s", err, out)
-	}
-	return bin, nil
+	return bin, goBuild(filepath.Join(Root(), "promql"), bin, ".")
 })
 
 // Promql runs Prometheus's query engine (see promql/main.go). Input and output are JSON.

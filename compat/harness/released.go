@@ -16,6 +16,7 @@ var released = sync.OnceValues(func() (string, error) {
 	if named := os.Getenv("COMPAT_RELEASED"); named != "" {
 		return named, nil
 	}
+	defer lock("released")()
 	repository := filepath.Dir(Root())
 	source := filepath.Join(repository, "target", "released", ReleasedCommit)
 	if err := os.MkdirAll(source, 0o755); err != nil {

@@ -28,7 +28,7 @@ var newSeed = sync.OnceValue(func() int { return int(time.Now().UnixNano() % 1_0
 // BesideOthers marks a test as parallel, except in full size, where the test takes measurements.
 func BesideOthers(t *testing.T) {
 	if !Full() {
-		t.Parallel()
+		Parallel(t)
 	}
 }
 

@@ -19,8 +19,16 @@ type Tools struct {
 	Ours    string // the Quorate binary
 }
 
-// Omit debug information from the etcd binaries, which cuts their link time by a third.
-const withoutDWARF = "-ldflags=-w"
+// goBuild builds packages of the module in dir, unless COMPAT_PREPARED says that cmd/prepare has built everything.
+func goBuild(dir, output string, packages ...string) error {
+	if os.Getenv("COMPAT_PREPARED") != "" {
+		return nil
+	}
+	// The first process writes the programs. The others then find them up to date, and leave them in place.
+	defer lock("build")()
+	// Omit debug information, which cuts the link time by a third.
+	return run(dir, "go", append([]string{"build", "-ldflags=-w", "-o", output}, packages...)...)
+}
 
 var tools = sync.OnceValues(loadTools)
 
@@ -57,7 +65,7 @@ func buildEtcd() (string, error) {
 	if err := os.MkdirAll(bin, 0o755); err != nil {
 		return "", err
 	}
-	return bin, run(Root(), "go", "build", withoutDWARF, "-o", bin+string(filepath.Separator),
+	return bin, goBuild(Root(), bin+string(filepath.Separator),
 		"./cmd/etcd", "./cmd/etcdctl", "go.etcd.io/etcd/etcdutl/v3")
 }
 
@@ -65,7 +73,7 @@ func buildEtcd() (string, error) {
 func program(name, source string) func() (string, error) {
 	return sync.OnceValues(func() (string, error) {
 		path := filepath.Join(Root(), "bin", name)
-		return path, run(Root(), "go", "build", withoutDWARF, "-o", path, source)
+		return path, goBuild(Root(), path, source)
 	})
 }
 
@@ -110,12 +118,7 @@ func other(release, module string) func() (string, error) {
 		if err := os.MkdirAll(bin, 0o755); err != nil {
 			return "", err
 		}
-		build := exec.Command("go", "build", withoutDWARF, "-o", bin+string(filepath.Separator), "./cmd/...")
-		build.Dir = filepath.Join(Root(), module)
-		if out, err := build.CombinedOutput(); err != nil {
-			return "", fmt.Errorf("building etcd %s: %w\n%s", release, err, out)
-		}
-		return filepath.Join(bin, "etcd"), nil
+		return filepath.Join(bin, "etcd"), goBuild(filepath.Join(Root(), module), bin+string(filepath.Separator), "./cmd/...")
 	})
 }
 

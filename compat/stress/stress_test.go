@@ -44,8 +44,8 @@ func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 	}
 }
 
-// equalBatch simulates forty seeds on two equal products. Its values are whole numbers, often zero, and skewed, and their
-// scale differs between episodes.
+// equalBatch simulates forty seeds on two equal products. Its values are whole numbers, often zero, and skewed, and
+// their scale differs between episodes.
 func equalBatch(random *rand.Rand) *Totals {
 	var totals Totals
 	for range 40 {

@@ -2,7 +2,7 @@
 #
 # The rules assume one scrape job per cluster, with "etcd" or "quorate" in the job's name. If a job
 # covers several clusters, add the label that distinguishes them to every "by (job, ...)" below.
-# compat/alerts_test.go checks that each alert fires on its fault, and none on a healthy cluster.
+# compat/monitoring/alerts_test.go checks that each alert fires on its fault, and none on a healthy cluster.
 groups:
   - name: members
     rules:

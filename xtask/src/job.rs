@@ -39,6 +39,10 @@ impl Counts {
             return true;
         }
         let line = line.trim_start();
+        // Go succeeds if a build tag or a filter for subtests leaves nothing to run.
+        if line.starts_with("ok ") && line.ends_with("[no tests to run]") {
+            self.failed += 1;
+        }
         if let Some(rest) = line.strip_prefix("test result: ") {
             let number = |what: &str| {
                 rest.split([';', '.'])
@@ -99,6 +103,11 @@ impl Job {
     /// A job that runs cargo.
     pub(crate) fn cargo(arguments: &[&str]) -> Job {
         Job::new(&cargo(), arguments)
+    }
+
+    pub(crate) fn args(mut self, arguments: Vec<String>) -> Job {
+        self.arguments.extend(arguments);
+        self
     }
 
     pub(crate) fn env(mut self, name: &str, value: &str) -> Job {

@@ -10,6 +10,7 @@ mod codegen;
 mod count;
 mod dist;
 mod fuzz;
+mod go_tests;
 mod job;
 #[cfg(feature = "codegen")]
 mod jsontable;

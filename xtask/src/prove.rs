@@ -14,8 +14,8 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::bench;
 use crate::job::{Counts, Job};
+use crate::{bench, go_tests};
 
 mod curves;
 mod proofs;
@@ -70,7 +70,13 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
             continue;
         }
         let sized = line.words.iter().map(|word| size(word, small));
-        let sized = Vec::from_iter(sized.map(|word| seeds(word, seed).unwrap_or(word.to_owned())));
+        let mut sized =
+            Vec::from_iter(sized.map(|word| seeds(word, seed).unwrap_or(word.to_owned())));
+        if let Some(pattern) = line.go_pattern() {
+            // Run one package at a time, so that no other test disturbs a measurement.
+            sized.push("-p=1".to_owned());
+            sized.extend(go_tests::packages(root, pattern)?);
+        }
         let sized = Vec::from_iter(sized.iter().map(String::as_str));
         let mut job = match sized.as_slice() {
             ["cargo", words @ ..] => Job::cargo(words),
@@ -221,6 +227,15 @@ fn page(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_go_tests_of_all_proofs_exist() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let lines = PROOFS.iter().flat_map(|proof| proof.commands);
+        for pattern in lines.filter_map(proofs::Line::go_pattern).chain([crate::upstream::TESTS]) {
+            go_tests::packages(&root, pattern).unwrap();
+        }
+    }
 
     #[test]
     fn a_range_of_seeds_begins_at_the_given_seed() {

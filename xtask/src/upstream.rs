@@ -22,9 +22,13 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::job::Job;
 
 /// Tests that compare complete lists.
-const TESTS: &str = "^(TestCases|TestCtl|TestCtlCorpus|TestUtl|TestFlagsTable|TestFlagsRefused|\
-                     TestFlagsAccepted|TestFlagsTexts|TestMetrics|TestMetricsAll|TestDoors|\
-                     TestLogs|TestGateway|TestKeysOnlyLeases)$";
+pub(crate) const TESTS: &str = "\
+    ^(TestResponsesMatchEtcd|TestCtlOutputMatchesEtcdctl|\
+    TestCtlCorpusCoversAllCommandsAndFlags|TestUtlOutputMatchesEtcdutl|\
+    TestFlagsAndDefaultsMatchEtcd|TestFlagsRefused|TestFlagsAccepted|\
+    TestFlagsWithMalformedValues|TestMetricsCountersMatchEtcd|\
+    TestMetricsFamiliesAndValuesMatchEtcd|TestHTTPPathsMatchEtcd|\
+    TestLogFormatMatchesEtcd|TestGatewayResponsesMatchEtcd|TestKeysOnlyLeases)$";
 
 /// The Go modules of an etcd release.
 const MODULES: [&str; 5] = ["api", "client", "etcdctl", "etcdutl", "server"];
@@ -54,7 +58,8 @@ pub(crate) fn run(root: &Path, version: &str) -> Result<()> {
     let bin = folder.join("bin");
     let bin = bin.to_str().context("the directory name is not valid UTF-8")?;
     let log = folder.join("compat.log");
-    let compared = Job::new("go", &["test", "-v", "-count=1", "-timeout=30m", "-run", TESTS, "."])
+    let compared = Job::new("go", &["test", "-v", "-count=1", "-timeout=30m", "-run", TESTS])
+        .args(crate::go_tests::packages(root, TESTS)?)
         .env("COMPAT_ETCD", bin)
         .quietly(&log)
         .run_to_any_end(&compat)?;

@@ -13,16 +13,18 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 
+use crate::go_tests;
 use crate::job::{Counts, Job};
 
 /// How long one run of `go test` may take.
 const TIMEOUT: &str = "-timeout=20m";
 
-/// How many tests run at once. Most of them wait most of the time.
-const PARALLEL: &str = "-parallel=6";
+/// How many packages, and how many tests of each, compete for the slots of `harness.Parallel`.
+/// Those slots limit the load.
+const PARALLEL: [&str; 2] = ["-p=4", "-parallel=14"];
 
 /// Leaves out the measurements that have no threshold. `cargo xtask prove` runs them.
-const SKIP: &str = "-skip=^Test(AuthFigures|GrpcProxyFigures|Growth|CompactionBesideWrites)$";
+const SKIP: &str = "-skip=^TestMeasure";
 
 /// The build tags of the tests that are not part of the comparison, but are vetted with it.
 const ALL_TAGS: &str = "-tags=chart,emulated,full,packaging,soak";
@@ -45,7 +47,7 @@ const MESSAGE_CHARS_MAX: usize = 300;
 /// The text before the test's name in the line that `harness.Timing` logs.
 const TIMING_MARK: &str = ": timing failure in ";
 
-/// The prefix of the line that `TestMain` prints for a panic in a member's log.
+/// The prefix of the line that `harness.Main` prints for a panic in a member's log.
 const PANIC_MARK: &str = "panic of a member: ";
 
 /// Marks the message in which `corpus` logs a command and its output. A corpus logs hundreds of
@@ -78,16 +80,20 @@ pub(super) fn run(root: &Path) -> Result<Counts> {
         Job::new("go", &[&["test", "-v", "-vet=off", "-count=1", TIMEOUT], words].concat())
             .env("QUORATE_BIN", &root.join("target/release/quorate").to_string_lossy())
             .env("COMPAT_RUST_EXAMPLES", &root.join("target/debug/examples").to_string_lossy())
+            .env("COMPAT_PREPARED", "1")
             .env("COMPAT_SEED", &seed)
     };
     let path = root.join("target/compat.log");
-    let first = go_test(&[PARALLEL, SKIP, "./..."]).env("COMPAT_DEFER_TIMING", "1").quietly(&path);
+    let first = go_test(&[PARALLEL, [SKIP, "./..."]].concat())
+        .env("COMPAT_DEFER_TIMING", "1")
+        .quietly(&path);
     let (status, mut counts) = first.run_to_any_end(&module)?;
     let log = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
     print!("{}", report(&log));
     for name in verdict(status.success(), &log)? {
         for _ in 0..ALONE_TIMES {
-            let alone = go_test(&["-run", &format!("^{name}$"), "."])
+            let alone = go_test(&["-run", &format!("^{name}$")])
+                .args(go_tests::packages(root, name)?)
                 .env("COMPAT_DEFER_TIMING", "")
                 .quietly(&root.join("target/compat-alone.log"))
                 .run(&module)?;
@@ -294,10 +300,10 @@ mod tests {
 
     #[test]
     fn the_harness_prints_these_marks() {
-        let corpus = include_str!("../../../compat/script_test.go");
+        let corpus = include_str!("../../../compat/ctl/etcdctl_test.go");
         assert!(corpus.contains(TRANSCRIPT_MARK.trim_start_matches([':', ' '])));
         let timing = include_str!("../../../compat/harness/timing.go");
         assert!(timing.contains(&format!("\"{}\"", TIMING_MARK.trim_start_matches([':', ' ']))));
-        assert!(include_str!("../../../compat/main_test.go").contains(PANIC_MARK));
+        assert!(include_str!("../../../compat/harness/main.go").contains(PANIC_MARK));
     }
 }

@@ -20,6 +20,14 @@ pub(super) struct Line {
 }
 
 impl Line {
+    /// The pattern of a Go test command that ends with `-run PATTERN`. Its packages are looked up.
+    pub(super) fn go_pattern(&self) -> Option<&'static str> {
+        match self.words {
+            ["go", "test", .., "-run", pattern] => Some(pattern),
+            _ => None,
+        }
+    }
+
     /// Whether the command builds the binary under test.
     pub(super) fn builds_the_binary(&self) -> bool {
         [BUILD.words, DIST.words].contains(&self.words)
@@ -47,10 +55,10 @@ const BUILD: Line = line(".", &[], &["cargo", "build", "--release"]);
 /// Builds the published binary, on which performance is measured.
 const DIST: Line = line(".", &[], &["cargo", "xtask", "dist"]);
 
-/// The environment of `TestWatchCrowd`. Without the first variable, its data is on disk.
+/// The environment of `TestManyWatchersCatchUp`. Without the first variable, its data is on disk.
 const CROWD: &[(&str, &str)] = &[
     ("TMPDIR", "/dev/shm"),
-    ("QUORATE_BIN", "../target/dist/quorate"),
+    ("QUORATE_BIN", "../../target/dist/quorate"),
     ("COMPAT_BEHIND", "50000/2000"),
     ("COMPAT_STUCK", "1000/50"),
 ];
@@ -84,7 +92,7 @@ macro_rules! compat {
         line(
             "compat",
             $environment,
-            &["go", "test", "-v", "-count=1", "-timeout=2h", "-run", $names, "."],
+            &["go", "test", "-v", "-count=1", "-timeout=2h", "-run", $names],
         )
     };
 }
@@ -95,7 +103,7 @@ macro_rules! long {
         line(
             "compat",
             $environment,
-            &["go", "test", "-v", "-count=1", "-timeout=2h", "-tags=soak", "-run", $names, "."],
+            &["go", "test", "-v", "-count=1", "-timeout=2h", "-tags=soak", "-run", $names],
         )
     };
 }
@@ -105,7 +113,7 @@ pub(super) const PROOFS: &[Proof] = &[
         name: "compat",
         claim: "Every comparison with etcd passes for all combinations of products, releases, \
                 tools and ways to stop. CI runs only a random subset.",
-        commands: &[BUILD, compat!(".", &[("COMPAT_SEED", "SEED")])],
+        commands: &[BUILD, compat!("^Test.*$", &[("COMPAT_SEED", "SEED")])],
     },
     Proof {
         name: "stress",
@@ -130,7 +138,6 @@ pub(super) const PROOFS: &[Proof] = &[
                     "-parallel=4",
                     "-run",
                     "^TestStress$",
-                    ".",
                 ],
             ),
         ],
@@ -144,16 +151,7 @@ pub(super) const PROOFS: &[Proof] = &[
             line(
                 "compat",
                 &[("COMPAT_SEED", "SEED"), ("COMPAT_SOAK_MINUTES", "120/2")],
-                &[
-                    "go",
-                    "test",
-                    "-v",
-                    "-count=1",
-                    "-timeout=0",
-                    "-tags=soak",
-                    "-run=^TestSoak$",
-                    ".",
-                ],
+                &["go", "test", "-v", "-count=1", "-timeout=0", "-tags=soak", "-run", "^TestSoak$"],
             ),
         ],
     },
@@ -165,12 +163,12 @@ pub(super) const PROOFS: &[Proof] = &[
                 memory of a restore, and the requests per day.",
         commands: &[
             BUILD,
-            compat!("^TestBackup", &[("COMPAT_SEED", "SEED")]),
+            compat!("^TestBackup.*$", &[("COMPAT_SEED", "SEED")]),
             long!("^TestBackupLongOutage$", &[("COMPAT_BACKUP_OUTAGE", "600/20")]),
             long!("^TestBackupOverhead$", &[]),
             long!("^TestBackupRestoreSize$", &[("COMPAT_BACKUP_SCALE", "100/5")]),
             long!("^TestBackupRestoreSize$", &[("COMPAT_BACKUP_SCALE", "1000/10")]),
-            long!("^TestBackupRequests$", &[("COMPAT_BACKUP_COUNTED", "610/30")]),
+            long!("^TestBackupRequestsPerDay$", &[("COMPAT_BACKUP_COUNTED", "610/30")]),
         ],
     },
     Proof {
@@ -188,7 +186,10 @@ pub(super) const PROOFS: &[Proof] = &[
                 revisions never decrease, and etcd reads the same data from the directory.",
         commands: &[
             BUILD,
-            compat!("^TestCrash$", &[("COMPAT_CRASHES", "50/2"), ("COMPAT_SEED", "SEED")]),
+            compat!(
+                "^TestKillUnderLoadLosesNoWrite$",
+                &[("COMPAT_CRASHES", "50/2"), ("COMPAT_SEED", "SEED")]
+            ),
         ],
     },
     Proof {
@@ -199,7 +200,10 @@ pub(super) const PROOFS: &[Proof] = &[
                 syncs turned off, the same test fails.",
         commands: &[
             BUILD,
-            compat!("^TestPowerLoss$", &[("COMPAT_IMAGE_COUNT", "200/4"), ("COMPAT_SEED", "SEED")]),
+            compat!(
+                "^TestRecoveryAfterPowerLoss$",
+                &[("COMPAT_IMAGE_COUNT", "200/4"), ("COMPAT_SEED", "SEED")]
+            ),
             line(
                 ".",
                 &[("CRASH_SEED", "SEED"), ("CRASH_SEEDS", "500/20"), ("CRASH_EVERY", "1/50")],
@@ -219,7 +223,10 @@ pub(super) const PROOFS: &[Proof] = &[
                 data directory.",
         commands: &[
             BUILD,
-            compat!("^TestRandomHistory$", &[("COMPAT_OPS", "20000/500"), ("COMPAT_SEED", "SEED")]),
+            compat!(
+                "^TestRandomHistoryMatchesEtcd$",
+                &[("COMPAT_OPS", "20000/500"), ("COMPAT_SEED", "SEED")]
+            ),
         ],
     },
     Proof {
@@ -259,9 +266,9 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             DIST,
             long!(
-                "^TestRestartFigures$",
+                "^TestMeasureRestartImpact$",
                 &[
-                    ("QUORATE_BIN", "../target/dist/quorate"),
+                    ("QUORATE_BIN", "../../target/dist/quorate"),
                     ("COMPAT_RESTART_ROUNDS", "5/1"),
                     ("COMPAT_RESTART_STOPS", "7/2"),
                     ("COMPAT_PLANNED_STOPS", "100/2"),
@@ -299,9 +306,10 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             DIST,
             compat!(
-                "^(TestGrowth|TestCompactionBesideWrites|TestLeaseStorm)$",
+                "^(TestMeasureRequestCostByStoreSize|TestMeasureCompactionImpactOnWrites|\
+                 TestMassLeaseExpiry)$",
                 &[
-                    ("QUORATE_BIN", "../target/dist/quorate"),
+                    ("QUORATE_BIN", "../../target/dist/quorate"),
                     ("COMPAT_GROWTH", "10000,100000,1000000,10000000/1000,3000"),
                     ("COMPAT_GROWTH_MEMORY", "/dev/shm"),
                     ("COMPAT_LEASES", "1000000/2000"),
@@ -317,8 +325,8 @@ pub(super) const PROOFS: &[Proof] = &[
                 the disk.",
         commands: &[
             DIST,
-            compat!("^TestWatchCrowd$", CROWD.split_at(1).1),
-            compat!("^TestWatchCrowd$", CROWD),
+            compat!("^TestManyWatchersCatchUp$", CROWD.split_at(1).1),
+            compat!("^TestManyWatchersCatchUp$", CROWD),
         ],
     },
     Proof {
@@ -328,8 +336,8 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             DIST,
             compat!(
-                "^TestLarge$",
-                &[("QUORATE_BIN", "../target/dist/quorate"), ("COMPAT_LARGE", "10000/8")]
+                "^TestLargeDatabaseRestartsAndReplicates$",
+                &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_LARGE", "10000/8")]
             ),
         ],
     },
@@ -348,8 +356,8 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             DIST,
             compat!(
-                "^TestChurn$",
-                &[("QUORATE_BIN", "../target/dist/quorate"), ("COMPAT_CHURN", "1800/4")]
+                "^TestDatabaseSizeLevelsOffUnderSteadyWrites$",
+                &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_CHURN", "1800/4")]
             ),
         ],
     },
@@ -381,7 +389,10 @@ pub(super) const PROOFS: &[Proof] = &[
                 misbehave: they scrape without reading, leave TLS handshakes unfinished, send \
                 bodies byte by byte, or send requests without a message. etcd is measured for \
                 comparison.",
-        commands: &[BUILD, compat!("^TestHostileClients$", &[("COMPAT_HOSTILE", "3/0")])],
+        commands: &[
+            BUILD,
+            compat!("^TestWritesContinueBesideHostileClients$", &[("COMPAT_HOSTILE", "3/0")]),
+        ],
     },
     Proof {
         name: "auth",
@@ -391,7 +402,10 @@ pub(super) const PROOFS: &[Proof] = &[
                 user. Quorate caches checked passwords, so repeated logins skip bcrypt.",
         commands: &[
             BUILD,
-            compat!("^(TestAuthFigures|TestNoisyUser)$", &[("COMPAT_AUTH_CALLS", "5000/50")]),
+            compat!(
+                "^(TestMeasureAuthCost|TestRateLimitRejectsOnlyTheNoisyUser)$",
+                &[("COMPAT_AUTH_CALLS", "5000/50")]
+            ),
         ],
     },
     Proof {
@@ -401,7 +415,7 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             BUILD,
             compat!(
-                "^(TestGrpcProxyFigures|TestGrpcProxyManyWatches)$",
+                "^(TestMeasureGrpcProxyCost|TestGrpcProxyManyWatches)$",
                 &[("COMPAT_PROXY_CALLS", "10000/50")]
             ),
         ],
@@ -423,8 +437,7 @@ pub(super) const PROOFS: &[Proof] = &[
                     "-v",
                     "-count=1",
                     "-run",
-                    "^Test(Etcdctl|Ctl.*|Completion|Utl.*|Rescue|Untouched.*)$",
-                    ".",
+                    "^(TestEtcdctl.*|TestCtl.*|TestUtl.*|TestRescue.*|TestRefusedDataDir.*)$",
                 ],
             ),
         ],
@@ -439,15 +452,18 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             BUILD,
             compat!(
-                "^(TestFlags.*|TestReload|TestKubeadm|TestBootstrap.*|TestTLS.*|TestGateway.*)$",
+                "^(TestFlags.*|TestSIGHUPReloadsConfiguration|TestKubeadmFlagsAndProbes|\
+                 TestBootstrap.*|TestTLS.*|TestGateway.*)$",
                 &[]
             ),
             compat!(
-                "^(TestLockCrowd|TestDoors|TestHealthStates|TestProfile|TestStalledDisk|TestListen)$",
+                "^(TestLockServesManyWaitersInOrder|TestHTTPPathsMatchEtcd|\
+                 TestHealthByRoleAndQuorum|TestPprofReadsProfiles|\
+                 TestStalledDiskFailsHealthButServesReads|TestSeparateListenersMatchEtcd)$",
                 &[("COMPAT_CROWD", "3000/100")]
             ),
-            compat!("^(TestMetrics.*|TestAlerts|TestLog.*|TestTracing.*)$", &[]),
-            compat!("^TestOlderDirectories$", &[("COMPAT_OLDER_OPS", "3000/100")]),
+            compat!("^(TestMetrics.*|TestAlertsFireOnTheirFaults|TestLog.*|TestTracing.*)$", &[]),
+            compat!("^TestStartsOnDataDirsOfOlderEtcd$", &[("COMPAT_OLDER_OPS", "3000/100")]),
         ],
     },
     Proof {
@@ -459,7 +475,7 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             BUILD,
             compat!(
-                "^TestClusterKills$",
+                "^TestLeaderKillsLoseNoWrite$",
                 &[
                     ("COMPAT_KILLS", "100/3"),
                     ("COMPAT_MIX", "QQQ,EEE,QQE/QQQ"),
@@ -478,7 +494,7 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             BUILD,
             compat!(
-                "^TestClusterMixed$",
+                "^TestMixedClusterAgreesOnRandomWorkload$",
                 &[
                     ("COMPAT_CLUSTER_OPS", "20000/900"),
                     ("COMPAT_MIX", "QQQ,QQE,QEE,EQQ,6QQ,66Q,6EQ,Q6E,5QQ,55Q/QQE"),
@@ -487,7 +503,7 @@ pub(super) const PROOFS: &[Proof] = &[
             ),
             // etcd 3.6 must be a founding member, because it cannot join a cluster of version 3.7.
             compat!(
-                "^TestClusterJoined$",
+                "^TestMembersJoinUnderLoad$",
                 &[
                     ("COMPAT_CLUSTER_OPS", "10000/900"),
                     ("COMPAT_MIX", "QQQ,QQE,QEE,EQQ,6QQ,66Q,6EQ,5QQ,5Q5/QQE"),
@@ -495,11 +511,11 @@ pub(super) const PROOFS: &[Proof] = &[
                 ]
             ),
             compat!(
-                "^TestClusterCatchUp$",
+                "^TestLaggingMemberCatchesUpBySnapshot$",
                 &[("COMPAT_MIX", "QEQ,EQE,6QQ,Q66,6EQ,5QQ/QEQ"), ("COMPAT_SEED", "SEED")]
             ),
             compat!(
-                "^TestClusterInstallKilled$",
+                "^TestSnapshotInstallSurvivesKill$",
                 &[
                     ("COMPAT_INSTALL_KILLS", "40/2"),
                     ("COMPAT_MIX", "QEQ,EEQ,QQQ,6QQ/QEQ"),
@@ -516,7 +532,7 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             BUILD,
             compat!(
-                "^TestMigration$",
+                "^TestRollingMigrationUnderLoad$",
                 &[
                     ("COMPAT_MIGRATIONS", "10/1"),
                     ("COMPAT_MIX", "EQE,6Q6,6QE,5Q5,5QE/EQE"),
@@ -536,11 +552,11 @@ pub(super) const PROOFS: &[Proof] = &[
             BUILD,
             // The tests build that release from git, unless COMPAT_RELEASED names its binary.
             compat!(
-                "^TestMigration$",
+                "^TestRollingMigrationUnderLoad$",
                 &[("COMPAT_MIGRATIONS", "5/1"), ("COMPAT_MIX", "RQR"), ("COMPAT_SEED", "SEED")]
             ),
             compat!(
-                "^TestCluster(Mixed|CatchUp|Auth)$",
+                "^(TestMixedClusterAgrees.*|TestLaggingMemberCatchesUpBySnapshot)$",
                 &[("COMPAT_MIX", "RQQ,RRQ/RQQ"), ("COMPAT_SEED", "SEED")]
             ),
         ],
@@ -562,7 +578,7 @@ pub(super) const PROOFS: &[Proof] = &[
             ),
             compat!("^TestMembershipChangesInARow$", &[("COMPAT_MIX", "QQQ,QQE,EQE/QQQ")]),
             compat!(
-                "^(TestMembershipRefusals|TestStartRefusals)$",
+                "^(TestMembershipRefusals|TestMisconfiguredMembersRefuseToStart)$",
                 &[("COMPAT_MIX", "QQQ,QEE,EQQ/QQQ")]
             ),
         ],
@@ -576,7 +592,7 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             BUILD,
             compat!(
-                "^TestClusterFaults$",
+                "^TestLinearizableUnderNetworkFaults$",
                 &[
                     ("COMPAT_FAULTS", "60/4"),
                     ("COMPAT_MIX", "QQQ,QQE,QEE,6QQ/QQQ"),
@@ -584,15 +600,15 @@ pub(super) const PROOFS: &[Proof] = &[
                 ]
             ),
             compat!(
-                "^TestClusterNemesis$",
+                "^TestLinearizableUnderRandomFaultsAndKills$",
                 &[
-                    ("COMPAT_STROKES", "300/8"),
+                    ("COMPAT_RANDOM_FAULTS", "300/8"),
                     ("COMPAT_MIX", "QQQ,QQE,QEE,QQQQQ/QQQ"),
                     ("COMPAT_SEED", "SEED"),
                 ]
             ),
             compat!(
-                "^TestPeer",
+                "^TestPeer.*$",
                 &[
                     ("COMPAT_ABUSES", "20/1"),
                     ("COMPAT_STOPPED_MB", "300/20"),
@@ -612,24 +628,24 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             BUILD,
             compat!(
-                "^TestRounds$//killed=true",
+                "^TestDataDirHandoverKeepsAllData$//killed=true",
                 &[("COMPAT_ROUNDS_KEYS", "1000000/20000"), ("COMPAT_SEED", "SEED")]
             ),
-            compat!("^TestRounds$//killed=false", &[("COMPAT_SEED", "SEED")]),
+            compat!("^TestDataDirHandoverKeepsAllData$//killed=false", &[("COMPAT_SEED", "SEED")]),
             compat!(
-                "^TestRoundsKilled$",
+                "^TestDataDirHandoverAfterKillLosesNoWrite$",
                 &[("COMPAT_ROUND_KILLS", "15/3"), ("COMPAT_SEED", "SEED")]
             ),
-            compat!("^TestRoundsDown$", &[("COMPAT_SEED", "SEED")]),
+            compat!("^TestDataDirDowngradesTo35AndBack$", &[("COMPAT_SEED", "SEED")]),
             compat!(
-                "^TestDowngradeRounds$",
+                "^TestRollingDowngradeAndUpgradeUnderLoad$",
                 &[("COMPAT_MIX", "QQE,QEE,QQQ/QQE"), ("COMPAT_SEED", "SEED")]
             ),
             compat!(
-                "^TestSnapshotRounds$",
+                "^TestSnapshotsRestoreAcrossProducts$",
                 &[("COMPAT_ROUNDS_ALL", "1/0"), ("COMPAT_SEED", "SEED")]
             ),
-            compat!("^TestUntouched", &[("COMPAT_ROUNDS_REAL", "1/")]),
+            compat!("^TestRefusedDataDir.*$", &[("COMPAT_ROUNDS_REAL", "1/")]),
         ],
     },
     Proof {
@@ -708,8 +724,8 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[
             DIST,
             compat!(
-                "^TestProfile$",
-                &[("QUORATE_BIN", "../target/dist/quorate"), ("COMPAT_DIST", "1")]
+                "^TestPprofReadsProfiles$",
+                &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_DIST", "1")]
             ),
         ],
     },
@@ -740,8 +756,8 @@ pub(super) const PROOFS: &[Proof] = &[
                 "compat",
                 &[
                     ("COMPAT_SEED", "SEED"),
-                    ("QUORATE_BIN", "../target/edit/quorate"),
-                    ("QUORATE_ARM64_BIN", "../target/aarch64-unknown-linux-gnu/debug/quorate"),
+                    ("QUORATE_BIN", "../../target/edit/quorate"),
+                    ("QUORATE_ARM64_BIN", "../../target/aarch64-unknown-linux-gnu/debug/quorate"),
                 ],
                 &[
                     "go",
@@ -750,8 +766,8 @@ pub(super) const PROOFS: &[Proof] = &[
                     "-count=1",
                     "-timeout=1h",
                     "-tags=emulated",
-                    "-run=^TestArm64",
-                    ".",
+                    "-run",
+                    "^TestArm64.*$",
                 ],
             ),
         ],

@@ -9,7 +9,8 @@
 //! *Absent.* DNS: names are resolved by the code that dials or binds.
 //!
 //! *Contract.* `NewURLs` in `client/pkg/types/urls.go` of etcd v3.7, which uses Go's `net/url` (see
-//! [`Parts`]). `TestURLs` in `compat/` compares this module with both on generated input.
+//! [`Parts`]). `TestURLParsingMatchesEtcd` in `compat/` compares this module with both on
+//! generated input.
 
 mod escape;
 mod literal;

@@ -1,5 +1,5 @@
 //! Tests certificate verification on both sides. The submodules test changing files and handshakes.
-//! `compat/tls_test.go` compares the outcomes with etcd's.
+//! `compat/transport/tls_test.go` compares the outcomes with etcd's.
 
 mod files;
 mod fixture;

@@ -1,0 +1,59 @@
+package auth
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"quorate/compat/harness"
+	"quorate/compat/internal/fixture"
+)
+
+// TestTeamsGuideCommandsWork runs the commands of docs/getting-started/teams.md on free ports, and expects the output
+// that it shows.
+func TestTeamsGuideCommandsWork(t *testing.T) {
+	harness.Parallel(t)
+	page, err := os.ReadFile(filepath.Join(harness.Root(), "../docs/getting-started/teams.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	blocks := map[string]string{}
+	for _, block := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
+		blocks[block[1]] += block[2]
+	}
+	ports := map[string]string{}
+	script := regexp.MustCompile(`\b[123]23(79|80)\b`).ReplaceAllStringFunc(blocks["sh"], func(port string) string {
+		if ports[port] == "" {
+			ports[port] = strconv.Itoa(harness.FreePort())
+		}
+		return ports[port]
+	})
+	dir, programs := t.TempDir(), t.TempDir()
+	if err := os.Symlink(fixture.ServerBinaries(t)[1], filepath.Join(programs, "quorate")); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	shell := exec.CommandContext(ctx, "bash", "-c", script)
+	shell.Dir, shell.Env = dir, append(harness.CleanEnv(), "PATH="+programs+":"+os.Getenv("PATH"))
+	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	shell.Cancel = func() error { return syscall.Kill(-shell.Process.Pid, syscall.SIGKILL) }
+	output, err := shell.CombinedOutput()
+	if err != nil || blocks["text"] == "" {
+		t.Fatalf("%v\n%s", err, output)
+	}
+	rest := string(output)
+	for line := range strings.Lines(blocks["text"]) {
+		var isFound bool
+		if _, rest, isFound = strings.Cut(rest, line); !isFound {
+			t.Fatalf("%q is missing, or out of order:\n%s", line, output)
+		}
+	}
+}

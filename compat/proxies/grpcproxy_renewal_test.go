@@ -1,0 +1,39 @@
+package proxies
+
+import (
+	"syscall"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"quorate/compat/harness"
+	"quorate/compat/internal/clusters"
+	"quorate/compat/internal/expect"
+	"quorate/compat/internal/fixture"
+	"quorate/compat/internal/observe"
+)
+
+// A client counts the TTL from its own request, so the response to an earlier request must not answer it.
+func TestGrpcProxyAnswersNoRenewalWithAnEarlierOne(t *testing.T) {
+	harness.Parallel(t)
+	c := harness.LaunchCluster(t, false, clusters.Mix("Q").Kinds())
+	member, ctx, must := c.WaitLeader(), proxyContext(t), expect.Succeeds(t)
+	leases := pb.NewLeaseClient(fixture.StartProxy(t, fixture.ServerBinaries(t)[1], harness.Endpoints(c.Members)).Dial())
+	request := &pb.LeaseKeepAliveRequest{ID: expect.ResultOf(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600}))(t).ID}
+	renewals := expect.ResultOf(leases.LeaseKeepAlive(ctx))(t)
+	must(nil, renewals.Send(request))
+	must(renewals.Recv())
+
+	// The frozen member keeps the second renewal in flight while the third one reaches the proxy.
+	fixture.SignalMember(t, member, syscall.SIGSTOP)
+	must(nil, renewals.Send(request))
+	must(nil, renewals.Send(request))
+	time.Sleep(200 * time.Millisecond)
+	fixture.SignalMember(t, member, syscall.SIGCONT)
+	must(renewals.Recv())
+	must(renewals.Recv())
+	if count := observe.Scrape(member)["etcd_debugging_lease_renewed_total"]; count < 3 {
+		t.Errorf("the proxy confirmed 3 renewals, but the member made %v", count)
+	}
+}

@@ -1,0 +1,9 @@
+package stress
+
+import (
+	"testing"
+
+	"quorate/compat/harness"
+)
+
+func TestMain(m *testing.M) { harness.Main(m) }

@@ -1,0 +1,62 @@
+//! Finds the packages of `compat/` that contain given tests.
+//!
+//! `go test -run` succeeds if a name matches nothing, so a renamed test would go unnoticed.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+
+/// Returns the packages with the tests that `pattern` selects, as arguments for `go test`. The
+/// pattern has the form `^TestA$` or `^(TestA|TestPrefix.*)$`, and a subtest filter may follow.
+/// Fails if one of its alternatives matches no test.
+pub(crate) fn packages(root: &Path, pattern: &str) -> Result<Vec<String>> {
+    let tests = list(root)?;
+    let top_level = pattern.split('/').next().unwrap_or_default();
+    let mut packages = BTreeSet::new();
+    for wanted in top_level.trim_matches(['^', '(', ')', '$']).split('|') {
+        let matches = |name: &str| {
+            wanted.strip_suffix(".*").map_or(name == wanted, |prefix| name.starts_with(prefix))
+        };
+        let found = Vec::from_iter(tests.iter().filter(|(_, name)| matches(name)));
+        ensure!(!found.is_empty(), "no test in compat/ matches `{wanted}`");
+        packages.extend(found.iter().map(|(package, _)| format!("./{package}")));
+    }
+    Ok(Vec::from_iter(packages))
+}
+
+/// Lists each test with its package, except for the tests of release artifacts.
+fn list(root: &Path) -> Result<Vec<(String, String)>> {
+    let mut tests = Vec::new();
+    for directory in std::fs::read_dir(root.join("compat"))? {
+        let directory = directory?;
+        let package = directory.file_name().to_string_lossy().into_owned();
+        if !directory.path().is_dir() || ["chart", "packaging"].contains(&package.as_str()) {
+            continue;
+        }
+        for file in std::fs::read_dir(directory.path())? {
+            let path = file?.path();
+            if path.to_string_lossy().ends_with("_test.go") {
+                let source = std::fs::read_to_string(path)?;
+                let functions = source.lines().filter_map(|line| line.strip_prefix("func "));
+                let names = functions.filter_map(|rest| rest.split_once("(t *testing.T)"));
+                tests.extend(names.map(|(name, _)| (package.clone(), name.to_owned())));
+            }
+        }
+    }
+    Ok(tests)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_alternative_must_match_a_test() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let found = packages(&root, "^(TestStress|TestBackup.*)$/subtest").unwrap();
+        assert_eq!(found, ["./backup", "./stress"]);
+        let error = packages(&root, "^(TestStress|TestBackup)$").unwrap_err();
+        assert_eq!(error.to_string(), "no test in compat/ matches `TestBackup`");
+    }
+}
