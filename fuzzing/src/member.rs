@@ -69,7 +69,7 @@ impl Member {
             panic!("invalid flags: {flags:?}");
         };
         // Log lines quote the input, so format them even though they go to /dev/null.
-        telemetry::log::configure(&config.log).expect("the log can be opened");
+        logging::configure(&config.log).expect("the log can be opened");
         let handle = Server::start(*config).expect("the member starts");
         handle.wait_ready(ANSWER_TIME_MAX).expect("the member becomes ready");
         let call = |path, body| {

@@ -2,7 +2,6 @@
 //!
 //! Blank lines, comments from `#` to the end of the line, CRLF and a byte order mark are accepted.
 
-use std::io::{self, Read};
 use std::str::FromStr;
 
 use crate::keys::{Identity, KeyError, Problem, Recipient};
@@ -13,15 +12,12 @@ const PUBLIC_KEY_LABEL: &str = "Public key:";
 /// The size limit of a key file, far above its real size.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Reads the text of a key file. Invalid UTF-8 is replaced, so that the parsers can give UTF-16 and
-/// encrypted files their own errors.
-pub fn read_key_file(file: impl Read) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(io::Error::other("the file is larger than 1 MiB, so it is not a key file"));
-    }
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+/// Reads a key file with [`parse_recipients`] or [`parse_identities`]. The error names the file.
+pub fn read_key_file<K>(path: &str, parse: fn(&str) -> Result<K, KeyError>) -> Result<K, String> {
+    let bytes = platform::file::read(path, FILE_BYTES_MAX)
+        .map_err(|error| format!("{path}: {}", base::go::error_text(&error)))?;
+    // Invalid UTF-8 is replaced, so that UTF-16 and encrypted files get their own errors.
+    parse(&String::from_utf8_lossy(&bytes)).map_err(|error| format!("{path}: {error}"))
 }
 
 /// Parses a file of public keys.

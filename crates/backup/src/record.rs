@@ -6,15 +6,12 @@ use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use storage::disk::{self, Disk};
+use storage::disk::Disk;
 
 use crate::name::TimelineId;
 use crate::timeline::Parent;
 
 const NAME: &str = "backup";
-
-/// The size limit of the file, far above its real size.
-const BYTES_MAX: u64 = 4096;
 
 /// The content of the file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,13 +34,12 @@ impl Record {
 
 /// Reads the record in the directory `member`. A missing or damaged file gives the default record.
 pub fn read(disk: &dyn Disk, member: &Path) -> io::Result<Record> {
-    let bytes = disk::read_small(disk, &member.join(NAME), BYTES_MAX)?;
-    Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
+    Ok(storage::record::read(disk, &member.join(NAME))?.unwrap_or_default())
 }
 
 /// Stores the record durably in the directory `member`.
 pub fn write(disk: &dyn Disk, member: &Path, record: &Record) -> io::Result<()> {
-    disk::replace(disk, member, NAME, &serde_json::to_vec(record)?)
+    storage::record::write(disk, member, NAME, record)
 }
 
 /// Makes the member leave its timeline, if it has one. Call this before `--force-new-cluster`

@@ -16,6 +16,7 @@ pub mod limits;
 pub mod mapped;
 pub mod mutant;
 pub mod percent;
+mod policy;
 mod request_id;
 mod rng;
 pub mod time;
@@ -23,5 +24,6 @@ pub mod url;
 
 pub use clock::{Clock, Moment};
 pub use id::{ClusterId, LeaseId, LogIndex, MemberId, RequestId, Revision, Term, WatchId};
+pub use policy::{Priority, Retention};
 pub use request_id::RequestIds;
 pub use rng::Rng;

@@ -74,3 +74,6 @@ pub const MEMORY_BUDGET_BYTES_MIN: usize = 32 << 20;
 
 /// The memory that an idle member needs. A single large sort may use the rest of the memory limit.
 pub const MEMORY_OWN_BYTES_MIN: usize = 48 << 20;
+
+/// The timeout for connecting to another member is the election timeout plus this, as in etcd.
+pub const PEER_DIAL_TIMEOUT_EXTRA: Duration = Duration::from_secs(1);

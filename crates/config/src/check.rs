@@ -12,17 +12,35 @@ use super::{Config, Gate, ProxyMode};
 /// The longest election timeout, in milliseconds.
 const ELECTION_MS_MAX: u64 = 50_000;
 
+/// Why a configuration is invalid.
+pub(crate) struct Invalid {
+    /// The setting at fault, if etcd's text for the reason does not name it.
+    pub(crate) key: Option<&'static str>,
+    pub(crate) reason: String,
+}
+
+impl From<String> for Invalid {
+    fn from(reason: String) -> Self {
+        Self { key: None, reason }
+    }
+}
+
 impl Config {
     /// Fails with the first reason why a member cannot run with this configuration.
     pub fn check(&self) -> Result<(), String> {
+        self.validate().map_err(|invalid| invalid.reason)
+    }
+
+    pub(crate) fn validate(&self) -> Result<(), Invalid> {
         // Together with `--discovery` or `--proxy`, the fallback keeps its meaning from etcd 3.5.
         let is_v3_only = self.discovery_url.is_empty() && self.proxy.mode == ProxyMode::Off;
         if is_v3_only && self.discovery_fallback == "proxy" && self.config_file.is_empty() {
             return Err("v2 proxy is deprecated, and --discovery-fallback can't be configured as \
                         \"proxy\""
-                .to_owned());
+                .to_owned()
+                .into());
         }
-        telemetry::log::check(&self.log)?;
+        logging::check(&self.log).map_err(|(key, reason)| Invalid { key: Some(key), reason })?;
         let bound = [
             &self.listen_peer_urls,
             &self.listen_client_urls,
@@ -48,30 +66,32 @@ impl Config {
             "--advertise-client-urls",
             "in the format \"host:port\", \"unix:/path/to/socket\" or \"unixs:/path/to/socket\"",
         )?;
-        self.check_bootstrap()?;
+        let key = self.unknown_state.is_some().then_some("initial-cluster-state");
+        self.check_bootstrap().map_err(|reason| Invalid { key, reason })?;
         self.check_times()?;
         self.backup.check()?;
         if self.advertise_client_urls.is_empty() && !self.may_be_proxy() {
-            return Err(super::ADVERTISE_MISSING.to_owned());
+            return Err(super::ADVERTISE_MISSING.to_owned().into());
         }
         let modes = "expected periodic or revision";
         match self.auto_compaction_mode.as_str() {
             "periodic" | "revision" => {}
-            "" => return Err(format!("undefined auto-compaction-mode; {modes}")),
-            mode => return Err(format!("unknown auto-compaction-mode {mode:?}; {modes}")),
+            "" => return Err(format!("undefined auto-compaction-mode; {modes}").into()),
+            mode => return Err(format!("unknown auto-compaction-mode {mode:?}; {modes}").into()),
         }
-        telemetry::trace::check(&self.tracing)?;
+        self.tracing.check()?;
         if self.gate(Gate::LeaseCheckpointPersist) && !self.gate(Gate::LeaseCheckpoint) {
             return Err("enabling feature gate LeaseCheckpointPersist requires enabling feature \
                         gate LeaseCheckpoint"
-                .to_owned());
+                .to_owned()
+                .into());
         }
         if self.compact_hash_check_time == Duration::ZERO {
             let given = format_duration(self.compact_hash_check_time);
-            return Err(format!("--compact-hash-check-time must be >0 (set to {given})"));
+            return Err(format!("--compact-hash-check-time must be >0 (set to {given})").into());
         }
-        self.check_tls()?;
-        self.check_supported()
+        self.validate_tls()?;
+        Ok(self.check_supported()?)
     }
 
     fn check_times(&self) -> Result<(), String> {

@@ -5,19 +5,29 @@
 use net::tls::Version;
 
 use super::Config;
+use super::check::Invalid;
 
 impl Config {
     /// Fails if the TLS versions and cipher suites are invalid or contradict each other.
     pub fn check_tls(&self) -> Result<(), String> {
-        let version = |text| Version::parse(text).map_err(|error| error.to_string());
-        let (min, max) = (version(&self.tls_min_version)?, version(&self.tls_max_version)?);
+        self.validate_tls().map_err(|invalid| invalid.reason)
+    }
+
+    pub(crate) fn validate_tls(&self) -> Result<(), Invalid> {
+        let invalid = |key, reason| Invalid { key: Some(key), reason };
+        let version = |key, text| Version::parse(text).map_err(|it| invalid(key, it.to_string()));
+        let min = version("tls-min-version", &self.tls_min_version)?;
+        let max = version("tls-max-version", &self.tls_max_version)?;
         if let (Some(least), Some(most)) = (min, max)
             && least > most
         {
-            return Err(format!("min version ({least}) is greater than max version ({most})"));
+            let reason = format!("min version ({least}) is greater than max version ({most})");
+            return Err(invalid("tls-min-version", reason));
         }
         if min == Some(Version::Tls13) && !self.cipher_suites.is_empty() {
-            return Err("cipher suites cannot be configured when only TLS1.3 is enabled".to_owned());
+            let reason =
+                "cipher suites cannot be configured when only TLS1.3 is enabled".to_owned();
+            return Err(invalid("cipher-suites", reason));
         }
         Ok(())
     }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use net::{Url, UrlError, places};
-use telemetry::log;
 use thiserror::Error;
 
 use super::Config;
@@ -120,7 +119,7 @@ impl fmt::Display for InitialCluster {
 
 /// Logs the address that a URL was resolved to.
 fn log_resolved(url: &Url, address: &str) {
-    log::info("resolved URL Host")
+    logging::info("resolved URL Host")
         .field("url", &url.to_string())
         .field("host", url.authority())
         .field("resolved-addr", address)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use node::requests::compactor::Retention;
+use base::Retention;
 
 use super::Config;
 

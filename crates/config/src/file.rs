@@ -12,19 +12,16 @@
 //! `sigs.k8s.io/yaml`.
 
 use std::cmp::Reverse;
-use std::fs;
-use std::io::Read;
 
-use base::go::error_text;
-use net::tls::Version;
 use serde_json::Value;
 use serde_saphyr::DuplicateKeyPolicy;
 
 use super::backup::ENCRYPT_TO;
+use super::check::Invalid;
 use super::flags::{DROP_V2_DATA, FLAGS, find, parse_urls, set_cors, similar};
 use super::gates::set_feature_gates;
 use super::keys::{self, Deferred, Flat, ValueError};
-use super::parse::{Notice, Refusal, check, review_v2_settings};
+use super::parse::{Notice, Refusal, check_log_level, review_v2_settings};
 use super::removed::{RemovedFlag, find_removed};
 use super::value::Form;
 use super::{ClusterState, Config, DEFAULT_NAME, DEFAULT_PEER_URL, text};
@@ -108,7 +105,7 @@ impl Config {
         }
         for (key, value) in flat.unknown {
             if let Some(removed) = find_removed(&key) {
-                notices.extend(config.apply_removed(removed, &value).map(Notice::Warning));
+                notices.extend(config.apply_removed(removed, &value));
                 config.file_values.insert(key, value);
             } else if !value.is_null() {
                 // The last part of a nested key is compared, which also finds misplaced keys.
@@ -125,16 +122,12 @@ impl Config {
         }
         let name_key = |key: &str| Some(source.locate(key, &format!("the key `{key}`")));
         review_v2_settings(&mut config, name_key, notices);
-        match check(&config) {
-            Ok(()) => Ok(config),
-            Err(Refusal::Syntax(reason)) => {
-                Err(Refusal::Syntax(source.locate("log-level", &reason)))
-            }
-            Err(refusal) => {
-                let reason = refusal.to_string();
-                Err(source.error(config.key_named_in(&reason), reason.clone()))
-            }
-        }
+        check_log_level(&config)
+            .map_err(|reason| Refusal::Syntax(source.locate("log-level", &reason)))?;
+        config.validate().map_err(|Invalid { key, reason }| {
+            source.error(key.unwrap_or_else(|| config.key_named_in(&reason)), reason.clone())
+        })?;
+        Ok(config)
     }
 
     /// Puts the file and the line of `key` in front of `reason`, if the file sets `key`.
@@ -147,20 +140,6 @@ impl Config {
 
     /// The key that an error message is about; empty if the message mentions no key of the file.
     fn key_named_in<'a>(&self, message: &'a str) -> &'a str {
-        let is_min_valid = Version::parse(&self.tls_min_version).is_ok();
-        let version = if is_min_valid { "tls-max-version" } else { "tls-min-version" };
-        // These errors of etcd do not contain the name of their key.
-        let unnamed = [
-            ("unexpected clusterState", "initial-cluster-state"),
-            ("unexpected TLS version", version),
-            ("min version", "tls-min-version"),
-            ("cipher suites", "cipher-suites"),
-            ("unknown log format", "log-format"),
-            ("unknown logger", "logger"),
-        ];
-        if let Some(&(_, key)) = unnamed.iter().find(|(start, _)| message.starts_with(start)) {
-            return key;
-        }
         let words = message.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
         // Keys without a hyphen, such as `name`, are also ordinary words.
         let mut names = words.filter(|word| word.contains('-')).map(|word| word.trim_matches('-'));
@@ -229,7 +208,7 @@ impl Config {
 
     /// Applies a key that only older etcd versions know, and returns the warning to log. etcd 3.7
     /// ignores such keys, so an invalid or unsupported value is not an error.
-    pub(crate) fn apply_removed(&mut self, removed: &RemovedFlag, value: &Value) -> Option<String> {
+    pub(crate) fn apply_removed(&mut self, removed: &RemovedFlag, value: &Value) -> Option<Notice> {
         let key = removed.name;
         let text = match value {
             Value::String(text) => text.clone(),
@@ -250,18 +229,12 @@ impl Config {
 
 /// Reads a YAML file as text.
 pub(super) fn read(path: &str) -> Result<String, String> {
-    decode(&read_bytes(path)?)
+    decode(&read_bytes(path)?).map_err(|reason| format!("{path}: {reason}"))
 }
 
 fn read_bytes(path: &str) -> Result<Vec<u8>, String> {
-    let fail = |what: &str, error: &std::io::Error| format!("{what} {path}: {}", error_text(error));
-    let file = fs::File::open(path).map_err(|error| fail("open", &error))?;
-    let mut bytes = Vec::new();
-    file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| fail("read", &error))?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(format!("{path}: the file is larger than the limit of {FILE_BYTES_MAX} bytes"));
-    }
-    Ok(bytes)
+    platform::file::read(path, FILE_BYTES_MAX)
+        .map_err(|error| platform::file::describe(path, &error))
 }
 
 fn decode(bytes: &[u8]) -> Result<String, String> {
@@ -541,7 +514,7 @@ mod tests {
         let lines: Vec<_> = notices
             .iter()
             .filter_map(|notice| match notice {
-                Notice::Warning(line) => Some(line.as_str()),
+                Notice::Warning(line) | Notice::Outdated { line, .. } => Some(line.as_str()),
                 _ => None,
             })
             .collect();

@@ -34,15 +34,16 @@ mod removed;
 pub mod rule_file;
 mod secret;
 mod text;
+mod tracing;
 mod value;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use base::Priority;
 use base::limits;
 use net::Url;
-use node::Priority;
 
 pub use backup::Backup;
 pub use cluster::InitialCluster;
@@ -52,6 +53,7 @@ pub use help::{flag_listing, usage};
 pub use parse::{Notice, Outcome, Refusal, from_command_line};
 pub use reload::Reloaded;
 pub use secret::{shown_command_line, shown_words};
+pub use tracing::Tracing;
 pub use value::parse_duration;
 
 /// The member name that is used when `--name` is not set.
@@ -153,11 +155,11 @@ pub struct Config {
     pub cors: BTreeSet<String>,
     pub host_whitelist: BTreeSet<String>,
     /// The logging flags, such as `--log-outputs` and `--log-level`.
-    pub log: telemetry::log::Settings,
+    pub log: logging::Settings,
     pub enable_pprof: bool,
     /// The detail of the metrics: `basic` or `extensive`.
     pub metrics: String,
-    pub tracing: telemetry::trace::Settings,
+    pub tracing: Tracing,
     pub watch_progress_notify_interval: Duration,
     pub warning_apply_duration: Duration,
     pub warning_unary_request_duration: Duration,
@@ -289,10 +291,10 @@ impl Default for Config {
             limits: String::new(),
             cors: all(),
             host_whitelist: all(),
-            log: telemetry::log::Settings::default(),
+            log: logging::Settings::default(),
             enable_pprof: false,
             metrics: "basic".to_owned(),
-            tracing: telemetry::trace::Settings::default(),
+            tracing: Tracing::default(),
             watch_progress_notify_interval: Duration::ZERO,
             warning_apply_duration: Duration::from_millis(100),
             warning_unary_request_duration: Duration::from_millis(300),
@@ -340,7 +342,7 @@ impl Config {
 
     /// The timeout for connecting to another member.
     pub fn peer_dial_timeout(&self) -> Duration {
-        peer::limits::DIAL_TIMEOUT_EXTRA + Duration::from_millis(self.election_timeout_ms)
+        limits::PEER_DIAL_TIMEOUT_EXTRA + Duration::from_millis(self.election_timeout_ms)
     }
 
     /// The election timeout as a number of heartbeat intervals.

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::go::format_duration;
-use telemetry::log::Level;
+use logging::Level;
 use thiserror::Error;
 
 use super::backup::ENCRYPT_TO;
@@ -49,14 +49,30 @@ pub enum Notice {
         keys: Vec<String>,
     },
     Info(String),
+    /// A setting is probably a mistake.
     Warning(String),
+    /// A guess at what the unknown variable `name` means.
+    Misspelled {
+        name: String,
+        line: String,
+    },
+    /// A setting has a name that etcd 3.7 has removed.
+    Outdated {
+        flag: &'static str,
+        line: String,
+        /// Whether Quorate applies a variable or a key that etcd 3.7 ignores.
+        is_revived: bool,
+    },
 }
 
 /// Why a configuration is rejected. Each variant is reported as etcd reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// A flag is unknown or has an invalid value. Printed to stderr; exit code 2. The first line is
-    /// etcd's, and a second line may give a hint.
+    /// The flag with this name is unknown. Reported like [`Self::Syntax`].
+    #[error("flag provided but not defined: -{0}{hint}", hint = suggestion(.0))]
+    UnknownFlag(String),
+    /// A flag has an invalid value. Printed to stderr; exit code 2. The first line is etcd's, and a
+    /// second line may give a hint.
     #[error("{0}")]
     Syntax(String),
     /// The configuration file contains an invalid URL. Printed to stderr; exit code 1.
@@ -109,7 +125,8 @@ pub fn from_command_line(
             finish_flags(&mut config, &mut notices);
             let source = |flag: &str| (!flags.contains(flag)).then(|| variable(flag));
             review_v2_settings(&mut config, source, &mut notices);
-            check(&config).map(|()| config)
+            check_log_level(&config).map_err(Refusal::Syntax)?;
+            config.check().map_err(Refusal::Config).map(|()| config)
         })
     } else {
         notices.clear();
@@ -216,18 +233,17 @@ fn finish_flags(config: &mut Config, notices: &mut Vec<Notice>) {
     }
 }
 
-/// Validates a configuration that has been parsed.
-pub(crate) fn check(config: &Config) -> Result<(), Refusal> {
-    // etcd panics on an unknown log level, so the exit code is 2, as for a syntax error.
+/// etcd panics on an unknown log level, so the exit code is 2, as for a syntax error.
+pub(crate) fn check_log_level(config: &Config) -> Result<(), String> {
     if config.log.logger == "zap" && Level::parse(&config.log.level).is_none() {
         let message = format!(
             "unrecognized level: {:?} (--log-level)\nExpected debug, info, warn, error, panic or \
              fatal",
             config.log.level
         );
-        return Err(Refusal::Syntax(message));
+        return Err(message);
     }
-    config.check().map_err(Refusal::Config)
+    Ok(())
 }
 
 /// Applies the flags to `config`. Returns an outcome only if they ask for the help or the version.
@@ -263,9 +279,7 @@ fn read_arguments(
             if matches!(name, "h" | "help") {
                 return Ok(Some(Outcome::Help));
             }
-            let hint = similar(name).map(|flag| format!("\nDid you mean --{flag}?"));
-            let hint = hint.unwrap_or_default();
-            return Err(Syntax(format!("flag provided but not defined: -{name}{hint}")));
+            return Err(Refusal::UnknownFlag(name.to_owned()));
         };
         switch = (form == Form::Bool && value.is_none()).then_some(name);
         let value = match value {
@@ -288,7 +302,9 @@ fn read_arguments(
             }
         } else if let Some(flag) = removed {
             match flag.set(config, value).map_err(invalid)? {
-                Applied::Warning(line) => notices.push(Notice::Warning(line)),
+                Applied::Warning(line) => {
+                    notices.push(Notice::Outdated { flag: flag.name, line, is_revived: false });
+                }
                 Applied::Unsupported(reason) => {
                     config.unsupported.get_or_insert(reason);
                 }
@@ -297,6 +313,10 @@ fn read_arguments(
         }
     }
     Ok(version.then_some(Outcome::Version))
+}
+
+fn suggestion(unknown: &str) -> String {
+    similar(unknown).map(|flag| format!("\nDid you mean --{flag}?")).unwrap_or_default()
 }
 
 /// The error for a `word` that is not a flag. `switch` is the flag directly before the word, if
@@ -365,7 +385,8 @@ fn read_environment(
         let Some(flag) = name.strip_prefix("ETCD_") else { continue };
         notices.push(Notice::Unrecognized(format!("{name}={}", redact(name, value))));
         if let Some(meant) = similar(flag).map(variable).filter(|meant| meant != name) {
-            notices.push(Notice::Warning(format!("{name} is unknown; did you mean {meant}?")));
+            let line = format!("{name} is unknown; did you mean {meant}?");
+            notices.push(Notice::Misspelled { name: name.clone(), line });
         }
     }
     refused.map_or(Ok(()), |reason| Err(Refusal::Config(reason)))
@@ -385,7 +406,7 @@ fn read_old_environment(
             continue;
         };
         if let Some(warning) = flag.set_leniently(config, value, &format!("{name}={value}")) {
-            notices.push(Notice::Warning(warning));
+            notices.push(warning);
             used.insert(name);
         }
     }

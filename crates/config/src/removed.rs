@@ -8,10 +8,10 @@
 
 use Meaning::{Gate, Renamed, Stable};
 
-use super::Config;
 use super::flags::{Flag, find};
 use super::gates::set_feature_gates;
 use super::value::{Form, parse_bool};
+use super::{Config, Notice};
 
 /// A removed flag and its meaning in Quorate.
 #[derive(Debug, Clone, Copy)]
@@ -153,14 +153,18 @@ impl RemovedFlag {
         config: &mut Config,
         value: &str,
         source: &str,
-    ) -> Option<String> {
+    ) -> Option<Notice> {
         let reason = match self.set(config, value) {
             Ok(Applied::Silent) => return None,
-            Ok(Applied::Warning(line)) => return Some(format!("{source}: {line}")),
+            Ok(Applied::Warning(line)) => {
+                let is_revived = matches!(self.meaning, Stable | Renamed(_) | Gate(_));
+                let line = format!("{source}: {line}");
+                return Some(Notice::Outdated { flag: self.name, line, is_revived });
+            }
             Ok(Applied::Unsupported(reason)) => reason,
             Err(reason) => format!("invalid value {value:?}: {reason}"),
         };
-        Some(format!("{source} is ignored, as in etcd 3.7: {reason}"))
+        Some(Notice::Warning(format!("{source} is ignored, as in etcd 3.7: {reason}")))
     }
 
     /// Sets the current flag that replaces this flag, and returns its name.

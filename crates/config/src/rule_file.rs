@@ -93,9 +93,7 @@ pub struct RuleFile {
 impl RuleFile {
     /// Reads the first document of a file.
     pub fn read(path: &str) -> Result<Self, String> {
-        let with_path =
-            |why: String| if why.contains(path) { why } else { format!("{path}: {why}") };
-        Self::parse(path, &file::read(path).map_err(with_path)?)
+        Self::parse(path, &file::read(path)?)
     }
 
     /// Parses the first document of `text`, and names `path` in messages.

@@ -1,6 +1,6 @@
 //! Compares the parser's results and errors with those of real etcd.
 
-use node::requests::compactor::Retention;
+use base::Retention;
 
 use super::*;
 
@@ -68,7 +68,9 @@ fn invalid_flags_are_refused_in_gos_words() {
             "invalid value \"127.0.0.1:1\" for flag -listen-client-urls: parse \"127.0.0.1:1\": first path segment in URL cannot contain colon; expected a scheme, such as http://, in front of each address",
         ),
     ] {
-        let Err(Refusal::Syntax(error)) = read(arguments, &[]) else { panic!("{arguments:?}") };
+        let error = read(arguments, &[]).unwrap_err();
+        assert!(matches!(error, Refusal::Syntax(_) | Refusal::UnknownFlag(_)), "{arguments:?}");
+        let error = error.to_string();
         assert_eq!(error.lines().next(), Some(expected));
     }
 }
@@ -99,7 +101,16 @@ fn a_second_line_suggests_the_flag_or_the_form_of_the_value() {
     }
     let (_, notices) = read(&[], &[("ETCD_DATADIR", "d"), ("ETCD_PORT", "1")]).expect("valid");
     let hint = "ETCD_DATADIR is unknown; did you mean ETCD_DATA_DIR?";
-    assert_eq!((notices.len(), &notices[1]), (3, &Notice::Warning(hint.to_owned())));
+    assert_eq!(
+        (notices.len(), &notices[1]),
+        (
+            3,
+            &Notice::Misspelled {
+                name: hint.split(' ').next().unwrap().to_owned(),
+                line: hint.to_owned()
+            }
+        )
+    );
 }
 
 #[test]
@@ -127,7 +138,13 @@ fn sizes_and_times_may_have_units() {
 #[test]
 fn variables_that_etcd_ignores_take_effect_with_a_warning() {
     let warnings = |notices: Vec<Notice>| -> Vec<String> {
-        let text = |notice| if let Notice::Warning(line) = notice { Some(line) } else { None };
+        let text = |notice| {
+            if let Notice::Warning(line) | Notice::Outdated { line, .. } = notice {
+                Some(line)
+            } else {
+                None
+            }
+        };
         notices.into_iter().filter_map(text).collect()
     };
     let (proxy, notices) = read(&[], &[("ETCD_PROXY", "on")]).expect("valid");
@@ -317,7 +334,7 @@ fn removed_flags_set_their_replacements() {
     let lines: Vec<_> = notices
         .iter()
         .map(|notice| match notice {
-            Notice::Warning(line) => line.as_str(),
+            Notice::Outdated { line, .. } => line.as_str(),
             other => panic!("{other:?}"),
         })
         .collect();
@@ -357,7 +374,7 @@ fn a_file_overrides_all_flags_and_variables() {
     assert_eq!(config.name, "from-file");
     let refusal = read(&["--config-file=/nope"], &[]).expect_err("there is none");
     assert_eq!(refusal, Refusal::Config("open /nope: no such file or directory".to_owned()));
-    assert!(matches!(read(&[&flag, "--nosuch"], &[]), Err(Refusal::Syntax(_))));
+    assert!(matches!(read(&[&flag, "--nosuch"], &[]), Err(Refusal::UnknownFlag(_))));
 }
 
 #[test]

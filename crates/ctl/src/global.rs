@@ -270,9 +270,9 @@ pub(crate) fn log(level: &str, message: &str, fields: &[(&str, &str)]) {
 #[track_caller]
 pub(crate) fn log_line(level: &str, message: &str, fields: &[(&str, &str)]) -> String {
     let line = match level {
-        "info" => telemetry::log::info(message),
-        "fatal" => telemetry::log::fatal(message),
-        _ => telemetry::log::warn(message),
+        "info" => logging::info(message),
+        "fatal" => logging::fatal(message),
+        _ => logging::warn(message),
     };
     let entry = fields.iter().fold(line, |line, (name, value)| line.field(name, value)).finish();
     entry.map_or(String::new(), |entry| String::from_utf8_lossy(&entry.bytes).into_owned())

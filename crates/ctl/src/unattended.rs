@@ -1,7 +1,6 @@
 //! Shared parts of the commands that jobs run without an operator: the root password from a file,
 //! and retries while the cluster is starting or changing.
 
-use std::io::Read as _;
 use std::time::Duration;
 
 use cli::command::Call;
@@ -30,8 +29,6 @@ const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
 
 /// The pause between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// The maximum size of a password file.
-const PASSWORD_BYTES_MAX: usize = 64 << 10;
 
 /// The reason why an attempt did not finish the command.
 #[derive(Debug)]
@@ -75,24 +72,15 @@ pub(crate) fn settings(call: &mut Call) -> Outcome<Settings> {
     let mut settings = global::settings(call)?;
     let path = call.values.text(PASSWORD_FILE.name);
     if !path.is_empty() {
-        let password = read_password(path)
-            .map_err(|reason| bad_args(format!("cannot use --password-file {path}: {reason}")))?;
+        let unusable = |reason| bad_args(format!("cannot use --password-file {path}: {reason}"));
+        let password =
+            platform::file::read_password(path).map_err(|error| unusable(error.to_string()))?;
+        if password.is_empty() {
+            return Err(unusable("it is empty".to_owned()));
+        }
         settings.credentials = Some(Credentials::Password { user: ROOT.to_owned(), password });
     }
     Ok(settings)
-}
-
-/// Reads a password, without the line break that editors and `echo` add.
-fn read_password(path: &str) -> std::io::Result<String> {
-    let mut text = String::new();
-    std::fs::File::open(path)?.take(PASSWORD_BYTES_MAX as u64 + 1).read_to_string(&mut text)?;
-    if text.len() > PASSWORD_BYTES_MAX {
-        return Err(std::io::Error::other(format!("it exceeds {PASSWORD_BYTES_MAX} bytes")));
-    }
-    match text.trim_end_matches(['\r', '\n']) {
-        "" => Err(std::io::Error::other("it is empty")),
-        password => Ok(password.to_owned()),
-    }
 }
 
 /// Connects to `endpoints` and logs in. The client's deadline is `--command-timeout` from now.

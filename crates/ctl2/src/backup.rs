@@ -19,7 +19,6 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use base::go;
 use base::time::Timestamp;
@@ -211,7 +210,7 @@ impl Log {
 
 /// Encodes WAL metadata with a new member ID and a new cluster ID.
 fn new_identity() -> Bytes {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let now = platform::clock::since_epoch();
     // Like etcd's request IDs: a timestamp, with the low 8 bits as a counter.
     let first = (now.as_micros() as u64) << 8;
     let metadata = Metadata { node_id: Some(first + 1), cluster_id: Some(first + 2) };

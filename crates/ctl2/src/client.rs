@@ -11,7 +11,7 @@
 //! *Contract.* `client/client.go` and `etcdctl/ctlv2/command/util.go` of etcd v3.4.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use base::go;
 use cli::failure::{Failure, Outcome};
@@ -264,7 +264,7 @@ fn reject_server_error(endpoint: &Endpoint, response: Response) -> Result<Respon
 
 /// Rotates the endpoints by a random amount, so that clients spread over the members.
 fn shuffle(endpoints: &mut [Endpoint]) {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let now = platform::clock::since_epoch();
     if let Some(at) = now.subsec_micros().checked_rem(endpoints.len() as u32) {
         endpoints.rotate_left(at as usize);
     }

@@ -23,7 +23,6 @@ use member::Beginning;
 use net::Url;
 use peer::client::{self, Cluster, Versions};
 use peer::{Client, Version};
-use telemetry::log;
 use worker::bootstrap::{Identity, InitialMember, member_id};
 
 use crate::peers::{self, Address};
@@ -211,7 +210,7 @@ pub(crate) fn check_versions(
 fn warn_of_former(cluster: &Cluster, own: MemberId) {
     let own = cluster.members.iter().find(|member| member.id == own);
     let Some(own) = own.filter(|own| !own.client_urls.is_empty()) else { return };
-    log::warn(
+    logging::warn(
         "this member was started before, and its data directory is empty: if its disk was lost, \
          remove it from the cluster (member remove), and add it again (member add)",
     )
@@ -273,7 +272,7 @@ fn is_in_range(versions: &[(MemberId, Option<Versions>)], (min, max): (Version, 
     for (id, reported) in versions {
         let Some(Versions { cluster, .. }) = reported else { continue };
         let refuse = |msg: &str, bound: &str, version: Version| {
-            log::warn(msg)
+            logging::warn(msg)
                 .text("remote-member-id", id)
                 .field("remote-member-cluster-version", cluster)
                 .text(bound, &version)
@@ -281,7 +280,7 @@ fn is_in_range(versions: &[(MemberId, Option<Versions>)], (min, max): (Version, 
             false
         };
         match cluster.parse::<Version>() {
-            Err(error) => log::warn("failed to parse cluster version of remote member")
+            Err(error) => logging::warn("failed to parse cluster version of remote member")
                 .text("remote-member-id", id)
                 .field("remote-member-cluster-version", cluster)
                 .text("error", &error)

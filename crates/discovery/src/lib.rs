@@ -33,7 +33,6 @@ use std::path::Path;
 use config::{Config, InitialCluster};
 use net::Url;
 use net::dns::{Resolver, Settings};
-use telemetry::log;
 
 /// The reason why this member could not found or join a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,7 +93,7 @@ pub async fn prepare(
 ) -> Result<(), String> {
     if is_initialized {
         if config.discovers() {
-            log::warn(
+            logging::warn(
                 "discovery token is ignored since cluster already initialized; valid logs are \
                  found",
             )
@@ -124,7 +123,7 @@ pub async fn prepare(
 pub fn expect_domain(config: &mut Config, are_secure: bool) {
     let is_alone = config.peer_tls.trusted_ca_file.is_empty() && !config.discovery_srv.is_empty();
     if are_secure && is_alone {
-        log::info("the certificates of other members must name the domain of the SRV records")
+        logging::info("the certificates of other members must name the domain of the SRV records")
             .field("server-name", &config.discovery_srv)
             .emit();
         config.peer_server_name = Some(config.discovery_srv.clone());

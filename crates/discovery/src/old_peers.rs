@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use base::MemberId;
 use peer::client::Versions;
 use peer::{Client, Version};
-use telemetry::log;
 
 use crate::peers::{self, Address};
 
@@ -47,7 +46,7 @@ pub async fn confirm(client: &Client, others: &[Address]) -> Result<(), String> 
             return Err(silence(&silent));
         }
         if silent != logged {
-            log::warn(
+            logging::warn(
                 "waiting for members that may still be etcd 3.4 or older: start Quorate on them, \
                  or start etcd here again and remove them from the cluster",
             )

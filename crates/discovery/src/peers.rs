@@ -13,7 +13,6 @@ use base::MemberId;
 use net::Url;
 use peer::Client;
 use peer::client::{ClientError, Cluster, Versions};
-use telemetry::log;
 use tokio::task::JoinSet;
 
 /// A member's ID and peer URLs.
@@ -75,7 +74,7 @@ async fn next_cluster(asked: &mut JoinSet<Queried>, logs_failures: bool) -> Opti
                     _ => "failed to unmarshal cluster response",
                 };
                 let address = format!("{url}/members");
-                log::warn(msg).field("address", &address).text("error", &error).emit();
+                logging::warn(msg).field("address", &address).text("error", &error).emit();
             }
             // Skip the failure. If the task panicked, the panic hook has already logged that.
             Ok(_) | Err(_) => {}
@@ -126,7 +125,7 @@ async fn version(
         }
     }
     if logs_failures {
-        log::warn("failed to get version")
+        logging::warn("failed to get version")
             .text("remote-member-id", &id)
             .field("error", &last)
             .emit();
@@ -144,7 +143,7 @@ pub async fn downgrade_enabled(client: &Client, members: &[Address], within: Dur
                 Err(error) => last = unreached(&url, "/downgrade/enabled", *id, &error),
             }
         }
-        log::warn("failed to get downgrade enabled status")
+        logging::warn("failed to get downgrade enabled status")
             .text("remote-member-id", id)
             .field("error", &last)
             .emit();
@@ -163,7 +162,7 @@ fn unreached(url: &Url, path: &str, id: MemberId, error: &ClientError) -> String
         _ => "failed to unmarshal response",
     };
     let error = error.to_string();
-    log::warn(msg)
+    logging::warn(msg)
         .field("address", &format!("{url}{path}"))
         .text("remote-member-id", &id)
         .field("error", &error)

@@ -19,7 +19,6 @@ use base::MemberId;
 use bytes::Bytes;
 use config::{Config, InitialCluster};
 use proto::mvccpb::KeyValue;
-use telemetry::log;
 use thiserror::Error;
 
 use super::service::{Failure, Service};
@@ -65,26 +64,28 @@ pub(crate) async fn join(config: &Config, own: InitialCluster) -> Result<Initial
     if config.discovery.endpoints.is_empty() {
         return Ok(own);
     }
-    log::info("Bootstrapping cluster using v3 discovery.").emit();
+    logging::info("Bootstrapping cluster using v3 discovery.").emit();
     let mut registry = Registry::new(config, crate::own_id(config));
     let cluster = match registry.join(own.to_string()).await {
         Ok(cluster) => cluster,
         Err(error) => {
-            line(log::error("discovery failed to join cluster"), config)
+            line(logging::error("discovery failed to join cluster"), config)
                 .text("error", &error)
                 .emit();
             let reason = format!("failed to join discovery cluster ({error})");
-            log::warn("failed to bootstrap; discovery token was already used")
+            logging::warn("failed to bootstrap; discovery token was already used")
                 .field("discovery-token", &config.discovery.token)
                 .field("discovery-endpoints", &config.discovery.endpoints)
                 .field("error", &reason)
                 .emit();
-            log::warn("do not reuse discovery token; generate a new one to bootstrap a cluster")
-                .emit();
+            logging::warn(
+                "do not reuse discovery token; generate a new one to bootstrap a cluster",
+            )
+            .emit();
             return Err(reason);
         }
     };
-    line(log::info("discovery joined cluster successfully"), config)
+    line(logging::info("discovery joined cluster successfully"), config)
         .text("cluster", &cluster)
         .emit();
     if cluster.check_joining(config).is_err() {
@@ -94,7 +95,7 @@ pub(crate) async fn join(config: &Config, own: InitialCluster) -> Result<Initial
 }
 
 /// Adds the token and endpoint fields that every log line about v3 discovery carries.
-fn line(line: log::Line, config: &Config) -> log::Line {
+fn line(line: logging::Line, config: &Config) -> logging::Line {
     line.field("discovery-token", &config.discovery.token)
         .field("discovery-endpoints", &config.discovery.endpoints.join(","))
 }
@@ -165,7 +166,7 @@ impl<'a> Registry<'a> {
 
     async fn state(&mut self) -> Result<State, ReadError> {
         let size = self.service.get(&self.size_key).await.inspect_err(|error| {
-            self.line(log::warn("failed to get cluster size from discovery service"))
+            self.line(logging::warn("failed to get cluster size from discovery service"))
                 .field("clusterSizeKey", &self.size_key)
                 .text("error", error)
                 .emit();
@@ -174,7 +175,7 @@ impl<'a> Registry<'a> {
         let size = size.ok_or(RegistryError::BadSize)?;
         let listed = self.service.list(&self.members_prefix, MEMBERS_MAX).await;
         let (keys, revision) = listed.inspect_err(|error| {
-            self.line(log::warn("failed to get cluster members from discovery service"))
+            self.line(logging::warn("failed to get cluster members from discovery service"))
                 .field("membersKeyPrefix", &self.members_prefix)
                 .text("error", error)
                 .emit();
@@ -188,13 +189,13 @@ impl<'a> Registry<'a> {
         loop {
             let Err(error) = self.service.put(&self.own_key, urls).await else {
                 self.retries = 0;
-                self.line(log::info("register member itself successfully"))
+                self.line(logging::info("register member itself successfully"))
                     .field("memberKey", &self.own_key)
                     .field("memberInfo", urls)
                     .emit();
                 return Ok(());
             };
-            self.line(log::warn("failed to register members itself to the discovery service"))
+            self.line(logging::warn("failed to register members itself to the discovery service"))
                 .field("memberKey", &self.own_key)
                 .text("error", &error)
                 .emit();
@@ -204,12 +205,12 @@ impl<'a> Registry<'a> {
 
     /// Watches for registrations until the cluster is complete. Fails if the watch breaks.
     async fn wait(&mut self, state: &mut State) -> Result<(), Failure> {
-        let counts = |line: log::Line, state: &State| {
+        let counts = |line: logging::Line, state: &State| {
             line.field("clusterSize", &state.size)
                 .field("found-peers", &state.members.len())
                 .emit();
         };
-        counts(self.line(log::info("waiting for peers from discovery service")), state);
+        counts(self.line(logging::info("waiting for peers from discovery service")), state);
         let watched: Result<(), Failure> = async {
             let mut watch = self.service.watch(&self.members_prefix, state.revision + 1).await?;
             while state.members.len() < state.size {
@@ -219,11 +220,11 @@ impl<'a> Registry<'a> {
         }
         .await;
         watched.inspect_err(|error| {
-            self.line(log::warn("failed to watch the discovery service"))
+            self.line(logging::warn("failed to watch the discovery service"))
                 .text("error", error)
                 .emit();
         })?;
-        counts(self.line(log::info("found all needed peers from discovery service")), state);
+        counts(self.line(logging::info("found all needed peers from discovery service")), state);
         Ok(())
     }
 
@@ -233,18 +234,18 @@ impl<'a> Registry<'a> {
         let known = state.members.iter().any(|member| member.key == name);
         let line = match () {
             () if !urls.contains('=') => {
-                log::warn("invalid peer info returned from discovery service")
+                logging::warn("invalid peer info returned from discovery service")
             }
-            () if known => log::warn("found duplicate peer from discovery service"),
+            () if known => logging::warn("found duplicate peer from discovery service"),
             () if state.members.len() >= MEMBERS_MAX => {
-                log::warn("the discovery service lists more members than a cluster may have")
+                logging::warn("the discovery service lists more members than a cluster may have")
             }
             () => {
                 let created = key.create_revision;
                 let at = state.members.partition_point(|member| member.created <= created);
                 let member = Registered { created, key: name.clone(), urls: urls.clone() };
                 state.members.insert(at, member);
-                log::info("found peer from discovery service")
+                logging::info("found peer from discovery service")
             }
         };
         self.line(line).field("memberKey", &name).field("memberInfo", &urls).emit();
@@ -257,7 +258,7 @@ impl<'a> Registry<'a> {
         }
         self.retries = self.retries.saturating_add(1);
         let pause = pause_after(self.retries);
-        self.line(log::warn("retry connecting to discovery service"))
+        self.line(logging::warn("retry connecting to discovery service"))
             .field("reason", reason)
             .duration("backoff", pause)
             .emit();
@@ -265,7 +266,7 @@ impl<'a> Registry<'a> {
         Ok(())
     }
 
-    fn line(&self, line: log::Line) -> log::Line {
+    fn line(&self, line: logging::Line) -> logging::Line {
         self::line(line, self.config)
     }
 }

@@ -16,7 +16,6 @@ use std::time::Duration;
 use config::{Config, InitialCluster, ProxyMode};
 use net::dns::{Resolver, Srv};
 use net::{Scheme, Url};
-use telemetry::log;
 
 /// The timeout for resolving one host name.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -63,7 +62,7 @@ pub(crate) async fn find(
             // forever.
             return lookup.cluster;
         }
-        log::warn("the SRV records do not list all members yet; retrying")
+        logging::warn("the SRV records do not list all members yet; retrying")
             .field("error", &reason)
             .field("attempt", &attempt)
             .field("attempts-max", &retries.attempts)
@@ -84,7 +83,7 @@ async fn lookup(config: &Config, resolver: &Resolver) -> Lookup {
             name => format!("{service}-{name}"),
         };
         let found = nodes_of(config, resolver, &service, scheme, &mut temporary).await;
-        let line = log::info(&format!("get cluster for {service} SRV"))
+        let line = logging::info(&format!("get cluster for {service} SRV"))
             .field("service-scheme", scheme.text())
             .field("service-name", &service)
             .field("server-name", &config.name)
@@ -103,13 +102,13 @@ async fn lookup(config: &Config, resolver: &Resolver) -> Lookup {
     }
     let failures = failures.join("\n");
     if !failures.is_empty() {
-        log::warn("failed to resolve during SRV discovery").field("error", &failures).emit();
+        logging::warn("failed to resolve during SRV discovery").field("error", &failures).emit();
     }
     if nodes.is_empty() {
         return Lookup { cluster: Err(failures), temporary };
     }
     for node in &nodes {
-        log::info("got bootstrap from DNS for etcd-server").field("node", node).emit();
+        logging::info("got bootstrap from DNS for etcd-server").field("node", node).emit();
     }
     let cluster = nodes.join(",");
     let cluster = match InitialCluster::parse(&cluster) {
@@ -151,7 +150,7 @@ async fn nodes_of(
         let found = match address(&record.host, record.port).await {
             Ok(found) => found,
             Err(reason) => {
-                log::warn("skipped an SRV record whose host has no address")
+                logging::warn("skipped an SRV record whose host has no address")
                     .field("error", &reason)
                     .emit();
                 temporary.push(reason.clone());
@@ -170,7 +169,7 @@ async fn nodes_of(
             continue;
         }
         last = mismatch(&node, service, url);
-        log::warn("skipped an SRV record").field("error", &last).emit();
+        logging::warn("skipped an SRV record").field("error", &last).emit();
     }
     if nodes.is_empty() && !last.is_empty() {
         return Err(wrap(&last));

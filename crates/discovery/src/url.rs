@@ -23,7 +23,6 @@ use config::{Config, InitialCluster};
 use net::tls::{Algorithms, Client, Settings};
 use net::{Dialer, Proxies};
 use process::tls;
-use telemetry::log;
 use thiserror::Error;
 
 use super::Joined;
@@ -123,9 +122,9 @@ fn log_refused(config: &Config, error: &UrlError) {
     let url = &config.discovery_url;
     let reason = wrapped(error);
     if *error != UrlError::Full {
-        log::warn("failed to start etcd").field("error", &reason).emit();
+        logging::warn("failed to start etcd").field("error", &reason).emit();
     } else if config.discovery_fallback == "proxy" {
-        log::warn("discovery cluster is full, falling back to proxy")
+        logging::warn("discovery cluster is full, falling back to proxy")
             .field("fallback-proxy", "proxy")
             .field("error", &reason)
             .emit();
@@ -140,22 +139,22 @@ fn log_refused(config: &Config, error: &UrlError) {
         }
         _ => ("failed to bootstrap; discovery token was already used", reason),
     };
-    let line = log::warn(msg);
+    let line = logging::warn(msg);
     let is_known = *error == UrlError::DuplicateId;
     let line = if is_known { line.field("name", &config.name) } else { line };
     line.field("discovery-token", url).field("error", &reason).emit();
     if is_known {
-        log::warn("but could not find valid cluster configuration")
+        logging::warn("but could not find valid cluster configuration")
             .field("data-dir", &config.data_dir)
             .emit();
-        log::warn("check data dir if previous bootstrap succeeded").emit();
-        log::warn("or use a new discovery token if previous bootstrap failed").emit();
+        logging::warn("check data dir if previous bootstrap succeeded").emit();
+        logging::warn("or use a new discovery token if previous bootstrap failed").emit();
         return;
     }
     if *error == UrlError::DuplicateName {
-        log::warn("cURL the discovery token URL for details").emit();
+        logging::warn("cURL the discovery token URL for details").emit();
     }
-    log::warn("do not reuse discovery token; generate a new one to bootstrap a cluster").emit();
+    logging::warn("do not reuse discovery token; generate a new one to bootstrap a cluster").emit();
 }
 
 /// Formats the error with the prefix that etcd adds.
@@ -200,7 +199,7 @@ impl Directory {
             let proxies = Proxies::of_url(proxy);
             let proxies = proxies
                 .ok_or_else(|| UrlError::Refused(format!("invalid proxy address {proxy:?}")))?;
-            log::info("running proxy with discovery").field("proxy-url", proxy).emit();
+            logging::info("running proxy with discovery").field("proxy-url", proxy).emit();
             dialer = dialer.with_proxies(proxies);
         }
         let keys = Keys::new(&config.discovery_url, dialer).map_err(UrlError::from)?;
@@ -266,7 +265,7 @@ impl Directory {
             let Failure::Unavailable(reason) = failure else { return Err(failure.into()) };
             let detail = format!("error #0: {reason}\n");
             let reason = format!("client: etcd cluster is unavailable or misconfigured; {detail}");
-            self.line(log::warn("failed to get from discovery server"))
+            self.line(logging::warn("failed to get from discovery server"))
                 .field("path", &self.keys.path(path))
                 .field("error", &reason)
                 .field("err-detail", &detail)
@@ -287,7 +286,7 @@ impl Directory {
         self.log_members(&state);
         while !state.is_full() {
             let found = state.members.len();
-            self.line(log::info("found peers from discovery server; waiting for more"))
+            self.line(logging::info("found peers from discovery server; waiting for more"))
                 .field("found-peers", &found)
                 .field("needed-peers", &(state.size - found))
                 .emit();
@@ -310,7 +309,7 @@ impl Directory {
                 Err(failure) => return Err(failure.into()),
             }
         }
-        self.line(log::info("found all needed peers from discovery server"))
+        self.line(logging::info("found all needed peers from discovery server"))
             .field("found-peers", &state.first().len())
             .emit();
         cluster_of(&state)
@@ -325,12 +324,12 @@ impl Directory {
             true => ("found self from discovery server", "self"),
             false => ("found peer from discovery server", "peer"),
         };
-        self.line(log::info(msg)).field(field, member.name()).emit();
+        self.line(logging::info(msg)).field(field, member.name()).emit();
     }
 
     /// Logs a failed request, and sleeps before it is retried.
     async fn retry_after_loss(&mut self, reason: &str, step: &str) {
-        self.line(log::warn("lost the connection to the discovery server"))
+        self.line(logging::warn("lost the connection to the discovery server"))
             .field("error", reason)
             .emit();
         self.pause(step).await;
@@ -340,7 +339,7 @@ impl Directory {
     async fn pause(&mut self, reason: &str) {
         self.retries = self.retries.saturating_add(1);
         let pause = pause_after(self.retries);
-        log::info("retry connecting to discovery service")
+        logging::info("retry connecting to discovery service")
             .field("url", &self.keys.server())
             .field("reason", reason)
             .duration("backoff", pause)
@@ -348,7 +347,7 @@ impl Directory {
         tokio::time::sleep(pause).await;
     }
 
-    fn line(&self, line: log::Line) -> log::Line {
+    fn line(&self, line: logging::Line) -> logging::Line {
         line.field("discovery-url", &self.keys.server())
     }
 }

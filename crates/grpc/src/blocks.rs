@@ -9,8 +9,8 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use base::grpc::Code;
 use bytes::Bytes;
-use node::requests::Code;
 use parking_lot::Mutex;
 
 use crate::item::Item;

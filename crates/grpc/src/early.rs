@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use base::grpc::Code;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
-use node::requests::{Code, Rejected};
+use proto::Rejected;
 
 use super::body::Body;
 use super::status::Status;

@@ -251,7 +251,7 @@ pub fn range_tail(more: bool, count: i64) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use node::requests::Code;
+    use base::grpc::Code;
     use proto::etcdserverpb::RangeResponse;
     use proto::mvccpb::KeyValue;
 

@@ -1,7 +1,7 @@
 //! Builds the headers of gRPC responses, and runs blocking work that a response waits for.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
-use node::requests::Rejected;
+use proto::Rejected;
 
 use crate::body::Body;
 use crate::status::Status;

@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
+use base::grpc::Code;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use http2::Reason;
-use node::requests::{Code, Rejected};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use store::ApplyError;
+use proto::Rejected;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
@@ -92,12 +92,6 @@ impl From<Rejected> for Status {
     fn from(rejected: Rejected) -> Self {
         let (code, message) = rejected.status();
         Self { code, message }
-    }
-}
-
-impl From<ApplyError> for Status {
-    fn from(error: ApplyError) -> Self {
-        Rejected::from(error).into()
     }
 }
 

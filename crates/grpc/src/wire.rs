@@ -12,15 +12,16 @@
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 
+use base::grpc::Code;
 use base::limits::TXN_DEPTH_MAX;
 use base::mapped;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::Compression;
 use flate2::bufread::MultiGzDecoder;
 use flate2::write::GzEncoder;
-use node::requests::{Code, Rejected};
 use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, encode_key, skip_field};
+use proto::Rejected;
 use proto::Shaped;
 
 use super::source::Source;

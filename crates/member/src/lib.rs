@@ -19,7 +19,6 @@
 
 mod burst;
 mod busy;
-pub mod clock;
 mod config;
 mod heartbeats;
 mod inbox;
@@ -256,7 +255,7 @@ impl Member {
                 version: network.version,
                 min_cluster_version: peer::Version::OLDEST_PEER,
                 dial: network.dial,
-                dial_timeout: config.election() + peer::limits::DIAL_TIMEOUT_EXTRA,
+                dial_timeout: config.election() + base::limits::PEER_DIAL_TIMEOUT_EXTRA,
                 timeouts: network.timeouts,
                 runtime: network.runtime,
             };

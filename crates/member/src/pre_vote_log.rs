@@ -19,9 +19,6 @@ const SUMMARY_INTERVAL: Duration = Duration::from_secs(30);
 /// The number of distinct lines that are remembered.
 const LINES_MAX: usize = 64;
 
-/// A raft log line belongs to a pre-vote if it contains one of these phrases.
-const PHRASES: [&str; 3] = ["MsgPreVote", "became pre-candidate", "is starting a new election"];
-
 /// Filters raft's log lines. Replace the filter with a new one when a leader is elected.
 #[derive(Debug, Default)]
 pub(super) struct PreVoteLog {
@@ -35,7 +32,7 @@ pub(super) struct PreVoteLog {
 impl PreVoteLog {
     /// The line to log in place of `line`: the line itself, a summary, or nothing.
     pub(super) fn filter(&mut self, line: LogLine, now: Moment) -> Option<LogLine> {
-        if !PHRASES.iter().any(|phrase| line.text.contains(phrase)) {
+        if !line.is_election_step {
             return Some(line);
         }
         // After a quiet period, the same line belongs to a new incident.
@@ -62,7 +59,7 @@ impl PreVoteLog {
             std::mem::take(&mut self.omitted),
             format_duration(Duration::from_secs(elapsed.as_secs())),
         );
-        Some(LogLine { is_warning: true, text })
+        Some(LogLine { is_warning: true, text, ..line })
     }
 }
 
@@ -74,7 +71,11 @@ mod tests {
     fn repeated_pre_votes_are_logged_once_and_then_counted() {
         let mut log = PreVoteLog::default();
         let mut logged = |second: u64, text: &str| {
-            let line = LogLine { is_warning: false, text: text.to_owned() };
+            let line = LogLine {
+                is_warning: false,
+                is_election_step: text != "a lost leader",
+                text: text.to_owned(),
+            };
             log.filter(line, Moment::from_nanos(second * 1_000_000_000)).map(|line| line.text)
         };
         let round = ["a is starting a new election at term 1", "a sent MsgPreVote request to b"];
@@ -88,9 +89,7 @@ mod tests {
         assert!(lines[3].starts_with("omitted 60 repeated pre-vote lines in the last 30s: "));
 
         assert!(logged(62, "a is starting a new election at term 2").is_some());
-        assert!(
-            logged(62, "a became follower").is_some() && logged(62, "a became follower").is_some()
-        );
+        assert!(logged(62, "a lost leader").is_some() && logged(62, "a lost leader").is_some());
         assert_eq!(logged(200, round[0]).as_deref(), Some(round[0]), "a new incident");
     }
 }

@@ -29,9 +29,6 @@ pub const QUICK_DIALS_MAX: u32 = 5;
 /// The minimum time between the first attempts to dial a stream again.
 pub const QUICK_DIAL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The dial timeout is the election timeout plus this duration, as in etcd.
-pub const DIAL_TIMEOUT_EXTRA: Duration = Duration::from_secs(1);
-
 /// The maximum size of one message, or of all entries in one append (etcd: `readBytesLimit`).
 /// Buffers grow only as bytes arrive, so a false length cannot exhaust memory.
 pub const MESSAGE_BYTES_MAX: u64 = 512 * 1024 * 1024;

@@ -40,7 +40,7 @@ pub struct TransportConfig {
     /// The dialer for connections to other members.
     pub dial: Arc<dyn Dial>,
     /// The timeout for connecting to a member. etcd uses the election timeout plus
-    /// [`limits::DIAL_TIMEOUT_EXTRA`].
+    /// [`base::limits::PEER_DIAL_TIMEOUT_EXTRA`].
     pub dial_timeout: Duration,
     /// The read and write timeouts of connections.
     pub timeouts: ConnectionTimeouts,

@@ -1,4 +1,5 @@
-//! The system calls and files that only Linux has, with fallbacks for other Unix systems.
+//! The real clock, small files, and the system calls that only Linux has, with fallbacks for other
+//! Unix systems.
 //!
 //! `linux` and [`portable`] define the same items, and the crate exports those of the target
 //! system. The fallbacks are compiled and tested on Linux too.
@@ -15,6 +16,8 @@ mod linux;
 pub mod portable;
 
 pub mod cgroup;
+pub mod clock;
+pub mod file;
 pub mod others;
 
 use std::fs::File;

@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
+use logging::Throttle;
 use net::{Executors, Gate, Listener, RemoteAddress, RemoteIdentity, Stream};
-use telemetry::log::{self, Throttle};
 
 use crate::tls::{Endpoint, log_refused};
 
@@ -48,7 +48,7 @@ impl Acceptor {
         let throttle = Throttle::default();
         loop {
             if self.gate.places() == 0 && throttle.is_due(LIMIT_WARNING) {
-                log::warn(LIMIT_WARNING)
+                logging::warn(LIMIT_WARNING)
                     .field("address", listener.address())
                     .field("remedy", "open fewer connections, or raise the hard open-file limit")
                     .emit();

@@ -6,7 +6,6 @@ use config::Config;
 use grpc::Body;
 use grpc::plain::response;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri, header};
-use telemetry::log;
 
 /// The allowed origins and host names of a client port.
 #[derive(Debug)]
@@ -35,7 +34,7 @@ impl Access {
         if hosts.contains(host) {
             return None;
         }
-        log::warn("rejecting HTTP request to prevent DNS rebinding attacks")
+        logging::warn("rejecting HTTP request to prevent DNS rebinding attacks")
             .field("host", host)
             .emit();
         let text = format!(

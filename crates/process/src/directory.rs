@@ -16,7 +16,6 @@ use base::go::error_text;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use storage::datadir::DataDir;
-use telemetry::log;
 
 /// The recommended mode of a data directory.
 const PRIVATE: u32 = 0o700;
@@ -45,7 +44,7 @@ pub fn check(directory: &DataDir) -> Result<(), String> {
         && let Some(permission_warning) =
             permission_warning(&root.to_string_lossy(), &found.permissions())
     {
-        log::warn("check file permission").field("error", &permission_warning).emit();
+        logging::warn("check file permission").field("error", &permission_warning).emit();
     }
     for path in [root, &directory.member(), &directory.snap(), directory.wal()] {
         match access(path, Access::WRITE_OK | Access::EXEC_OK) {

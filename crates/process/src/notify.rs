@@ -5,16 +5,16 @@
 use std::io;
 use std::os::unix::net::UnixDatagram;
 
-use telemetry::log;
-
 /// Sends `READY=1` to the service manager if `NOTIFY_SOCKET` is set.
 pub fn ready() {
-    log::info("notifying init daemon").emit();
+    logging::info("notifying init daemon").emit();
     let path = std::env::var("NOTIFY_SOCKET").ok().filter(|path| !path.is_empty());
     if let Some(Err(error)) = path.as_deref().map(send) {
-        return log::error("failed to notify systemd for readiness").text("error", &error).emit();
+        return logging::error("failed to notify systemd for readiness")
+            .text("error", &error)
+            .emit();
     }
-    log::info("successfully notified init daemon").emit();
+    logging::info("successfully notified init daemon").emit();
 }
 
 fn send(path: &str) -> io::Result<()> {

@@ -6,7 +6,6 @@
 use config::Config;
 use grpc::connection::{Dialect, Limits};
 use net::{BindOptions, Listener, Url};
-use telemetry::log;
 
 use crate::tls::Tls;
 
@@ -60,10 +59,10 @@ pub struct Bound {
 /// Binds the ports for members and for clients.
 pub fn all(config: &Config, tls: &Tls) -> Result<Bound, PortError> {
     check(config)?;
-    log::info("configuring peer listeners")
+    logging::info("configuring peer listeners")
         .texts("listen-peer-urls", &config.listen_peer_urls)
         .emit();
-    log::info("configuring client listeners")
+    logging::info("configuring client listeners")
         .texts("listen-client-urls", &config.listen_client_urls)
         .emit();
     let for_peers = |url: &Url| tls.secure(listen(config, url)?, url, None);

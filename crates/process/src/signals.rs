@@ -1,6 +1,5 @@
 //! Handles the signals that stop the process or make it reload its configuration.
 
-use telemetry::log;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Why the member or proxy has stopped running.
@@ -39,7 +38,7 @@ impl Signals {
 
 /// Logs a received signal and returns it as the reason to exit.
 pub fn signalled(number: i32, name: &str) -> End {
-    log::info("received signal; shutting down").field("signal", name).emit();
+    logging::info("received signal; shutting down").field("signal", name).emit();
     End::Signal(number)
 }
 

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::Config;
+use logging::Level;
 use net::tls::{
     Algorithms, Client, HANDSHAKES_MAX, Note, Refused, Report, SelfMade, Server, Settings,
     TlsError, Version, check_ciphers,
 };
 use net::{Dialer, Gate, Gates, Lender, Listener, Proxies, RemoteAddress, Url};
 use peer::Dial;
-use telemetry::log::{self, Level};
 
 use crate::ports::{Port, PortError};
 
@@ -143,10 +143,10 @@ fn local_address(config: &Config) -> Option<IpAddr> {
         .filter_map(|url| url.host().parse::<IpAddr>().ok())
         .find(|address| !address.is_loopback() && !address.is_unspecified());
     if let Some(local) = local {
-        log::info("setting member local address").text("LocalAddr", &local).emit();
+        logging::info("setting member local address").text("LocalAddr", &local).emit();
         return Some(local);
     }
-    log::warn("unable to set a member local address due to lack of suitable local addresses")
+    logging::warn("unable to set a member local address due to lack of suitable local addresses")
         .texts("advertise-peer-urls", urls)
         .emit();
     None
@@ -156,7 +156,7 @@ fn local_address(config: &Config) -> Option<IpAddr> {
 pub fn algorithms(suites: &[String], min: &str, max: &str) -> Result<Algorithms, TlsError> {
     let missing = check_ciphers(suites)?;
     if !missing.is_empty() {
-        log::warn("ignoring TLS cipher suites that rustls does not support or cannot restrict")
+        logging::warn("ignoring TLS cipher suites that rustls does not support or cannot restrict")
             .field("cipher-suites", &missing)
             .emit();
     }
@@ -192,7 +192,7 @@ fn settings(config: &Config, endpoint: Endpoint, report: &Report) -> Result<Sett
     };
     let mut settings = settings_of(flags);
     if flags.auto_tls && !settings.is_empty() {
-        log::warn(&format!("ignoring {kind} auto TLS since certs given")).emit();
+        logging::warn(&format!("ignoring {kind} auto TLS since certs given")).emit();
     } else if flags.auto_tls {
         let directory = Path::new(&config.data_dir).join("fixtures").join(kind);
         let named = urls.iter().filter(|url| !url.scheme().is_unix());
@@ -203,7 +203,7 @@ fn settings(config: &Config, endpoint: Endpoint, report: &Report) -> Result<Sett
         settings = made.settings(report).map_err(|error| error.to_string())?;
     }
     if !settings.is_empty() {
-        log::info(&format!("starting with {kind} TLS"))
+        logging::info(&format!("starting with {kind} TLS"))
             .field("tls-info", &shown(&settings))
             .field("cipher-suites", &config.cipher_suites)
             .emit();
@@ -235,7 +235,7 @@ fn warn_about_plain_urls(urls: &[&Url], endpoint: Endpoint, settings: &Settings)
     };
     for url in urls.iter().filter(|url| !url.scheme().is_tls()) {
         let warn = |conflict: &str| {
-            log::warn(&format!("scheme is {scheme} while {conflict}")).text(field, url).emit();
+            logging::warn(&format!("scheme is {scheme} while {conflict}")).text(field, url).emit();
         };
         if !settings.is_empty() {
             warn("key and cert files are present; ignoring key and cert files");
@@ -253,7 +253,7 @@ pub fn report() -> Report {
 
 fn log_note(note: Note) {
     let level = if note.msg.starts_with("created ") { Level::Info } else { Level::Warn };
-    let line = log::line(level, note.msg);
+    let line = logging::line(level, note.msg);
     note.fields.iter().fold(line, |line, (name, value)| line.field(name, value)).emit();
 }
 
@@ -262,7 +262,7 @@ pub(crate) fn log_refused(endpoint: Endpoint, peer: RemoteAddress, refused: &Ref
     // A connection that sent no data is a port scan or a health check, and not worth a warning.
     let level = if refused.is_eof { Level::Debug } else { Level::Warn };
     let kind = if endpoint == Endpoint::Peer { "peer" } else { "client" };
-    let line = log::line(level, &format!("rejected connection on {kind} endpoint"));
+    let line = logging::line(level, &format!("rejected connection on {kind} endpoint"));
     let line = line.text("remote-addr", &peer).field("server-name", &refused.server_name);
     let line = match &refused.names {
         None => line,

@@ -4,7 +4,8 @@
 //! instead of copying values. The proto2 packages (`raftpb`, `walpb`, `snappb`) preserve field
 //! presence.
 //!
-//! The [`json`] module converts client requests and responses to and from JSON.
+//! The [`json`] module converts client requests and responses to and from JSON. [`Rejected`] lists
+//! the errors of the API, and [`metrics`] reads a member's `/metrics`.
 //!
 //! *Absent.* The gRPC services are in the `rpc` crate. This crate defines only the structure of
 //! messages, not their semantics.
@@ -13,10 +14,13 @@
 
 mod depth;
 pub mod json;
+pub mod metrics;
+mod rejected;
 mod shape;
 mod wire;
 
 pub use depth::{DepthError, check_nesting};
+pub use rejected::Rejected;
 pub use shape::{DecodeError, GROUPS_MAX, LEVELS_MAX, Shape, Shaped, check_depth, decode};
 pub use wire::next_field;
 

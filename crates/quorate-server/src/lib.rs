@@ -12,5 +12,5 @@ struct Page;
 #[doc(inline)]
 pub use server::{
     AutoJoin, Capacities, ClusterState, Config, Discovery, Handle, LogLevel, Priority, ServeError,
-    Server, StartError, Tls, Url, set_log_level,
+    Server, StartError, Tls, Url, forward_log, set_log_level,
 };

@@ -284,7 +284,7 @@ impl Raft {
                 )
             }
         };
-        self.log_without_prefix(text);
+        self.log_change(text);
     }
 
     fn take_append(&mut self) -> Option<Append> {

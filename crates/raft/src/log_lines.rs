@@ -30,6 +30,8 @@ const LOST_REJECTIONS: u32 = 5;
 pub struct LogLine {
     /// Whether the line is a warning rather than information.
     pub is_warning: bool,
+    /// Whether the line describes a step of an election, which a failed pre-vote repeats.
+    pub is_election_step: bool,
     /// The text of the line.
     pub text: String,
 }
@@ -72,14 +74,14 @@ impl Raft {
     fn log_line(&mut self, is_warning: bool, text: fmt::Arguments<'_>) {
         if self.log_lines.len() < LOG_LINES_MAX {
             let text = format!("{:x} {text}", self.config.id.0);
-            self.log_lines.push(LogLine { is_warning, text });
+            self.log_lines.push(LogLine { is_warning, is_election_step: true, text });
         }
     }
 
-    /// Logs a line as it is, without the usual member ID prefix.
-    pub(crate) fn log_without_prefix(&mut self, text: String) {
+    /// Logs a change of the leader or the members, without the usual member ID prefix.
+    pub(crate) fn log_change(&mut self, text: String) {
         if self.log_lines.len() < LOG_LINES_MAX {
-            self.log_lines.push(LogLine { is_warning: false, text });
+            self.log_lines.push(LogLine { is_warning: false, is_election_step: false, text });
         }
     }
 
@@ -133,7 +135,8 @@ impl Raft {
             true => String::new(),
             false => format!(" learners=({learners})"),
         };
-        self.log_info(format_args!("switched to configuration voters=({voters}){learners}"));
+        let id = self.config.id.0;
+        self.log_change(format!("{id:x} switched to configuration voters=({voters}){learners}"));
     }
 
     /// Counts a heartbeat whose commit index is past the end of this member's log, and reports a

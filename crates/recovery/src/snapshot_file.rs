@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 
 use base::{Revision, go};
 use cli::bar::Bar;
-use cli::cleanup::Cleanup;
 use cli::failure::{Failure, Outcome, bad_args, fail};
 use sha2::{Digest as _, Sha256};
 use storage::bolt::{Batch, Database};
+use utl::backup_source::ScratchDir;
 
 /// The number of bytes that are hashed at a time.
 const PIECE_BYTES: usize = 1 << 20;
@@ -25,8 +25,7 @@ const PIECE_BYTES: usize = 1 << 20;
 /// A snapshot file under construction. Dropping it removes the temporary directory.
 pub(crate) struct SnapshotFile {
     path: PathBuf,
-    directory: PathBuf,
-    _cleanup: Cleanup,
+    scratch: ScratchDir,
     _lock: File,
 }
 
@@ -53,8 +52,8 @@ impl SnapshotFile {
                 "another restore is writing {path}; wait for it, or stop it"
             )));
         }
-        let cleanup = Cleanup::of(&directory)?;
-        let this = Self { path: path.to_owned(), directory, _cleanup: cleanup, _lock: lock };
+        let this =
+            Self { path: path.to_owned(), scratch: ScratchDir::adopt(directory)?, _lock: lock };
         // A file that a killed run has left may be a second name of a finished snapshot.
         match fs::remove_file(this.database()) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(failed(error)),
@@ -64,7 +63,7 @@ impl SnapshotFile {
 
     /// The file in which the database must be built.
     pub(crate) fn database(&self) -> PathBuf {
-        self.directory.join("db")
+        self.scratch.file()
     }
 
     /// Raises the revision of `database` to `bumped`, and publishes the file.
@@ -100,15 +99,7 @@ impl SnapshotFile {
             }
             fs::rename(self.database(), &self.path)?;
         }
-        File::open(self.directory.join(".."))?.sync_all()
-    }
-}
-
-impl Drop for SnapshotFile {
-    fn drop(&mut self) {
-        // Errors are ignored, because the next run takes over what is left.
-        let _absent = fs::remove_file(self.database());
-        let _remaining = fs::remove_dir(&self.directory);
+        File::open(self.path.with_file_name("."))?.sync_all()
     }
 }
 

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use jiff::tz::TimeZone;
-use telemetry::log::read_zone;
+use logging::read_zone;
 
 const SYSTEM_ZONE: &str = "/etc/localtime";
 

@@ -20,7 +20,7 @@ use net::tls::{Algorithms, Version};
 use process::signals::{End, Hangups, Signals, signalled};
 use process::{descriptors, notify, print};
 use proxies::httpproxy;
-use telemetry::{log, profiles, trace};
+use telemetry::{profiles, trace};
 use tokio::sync::{Notify, oneshot};
 
 use crate::library::StartError;
@@ -36,7 +36,7 @@ const EXIT_USAGE: u8 = 2;
 
 /// Runs the server with these arguments (without the program name), and returns the exit code.
 pub fn main(words: Vec<OsString>) -> ExitCode {
-    log::start();
+    logging::start();
     let arguments = match to_utf8(words) {
         Ok(arguments) => arguments,
         Err(reason) => {
@@ -51,7 +51,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
     let code = match config::from_command_line(&arguments, &environment) {
         Ok(Outcome::Serve(config, notices)) => {
             log_notices(&notices);
-            match log::configure(&config.log) {
+            match logging::configure(&config.log) {
                 Ok(()) => {
                     startup::log_warnings(&config);
                     run(*config)
@@ -71,7 +71,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
             print(&mut stderr(), &format!("{reason}\n"));
             ExitCode::FAILURE
         }
-        Err((Refusal::Syntax(reason), _)) => {
+        Err((reason @ (Refusal::Syntax(_) | Refusal::UnknownFlag(_)), _)) => {
             // On a terminal, the full usage would push the error out of sight.
             let help = match stderr().is_terminal() {
                 true => format!("Run `{} --help` for all flags and commands.\n", program()),
@@ -85,7 +85,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
             log_refusal(&refusal)
         }
     };
-    log::flush();
+    logging::flush();
     code
 }
 
@@ -111,26 +111,32 @@ fn version() -> String {
 pub(crate) fn log_notices(notices: &[Notice]) {
     for notice in notices {
         match notice {
-            Notice::Used { name, value } => log::info("recognized and used environment variable")
-                .field("variable-name", name)
-                .field("variable-value", value)
-                .emit(),
-            Notice::Unrecognized(variable) => log::warn("unrecognized environment variable")
+            Notice::Used { name, value } => {
+                logging::info("recognized and used environment variable")
+                    .field("variable-name", name)
+                    .field("variable-value", value)
+                    .emit()
+            }
+            Notice::Unrecognized(variable) => logging::warn("unrecognized environment variable")
                 .field("environment-variable", variable)
                 .emit(),
-            Notice::Special { name, value } => log::warn("cannot set special environment variable")
-                .field("key", name)
-                .field("value", value)
-                .emit(),
-            Notice::Loaded { path } => log::info(LOADED).field("path", path).emit(),
+            Notice::Special { name, value } => {
+                logging::warn("cannot set special environment variable")
+                    .field("key", name)
+                    .field("value", value)
+                    .emit()
+            }
+            Notice::Loaded { path } => logging::info(LOADED).field("path", path).emit(),
             Notice::IgnoredKeys { path, keys } => {
-                log::warn("ignoring keys of the configuration file that have no effect")
+                logging::warn("ignoring keys of the configuration file that have no effect")
                     .field("path", path)
                     .field("keys", keys)
                     .emit();
             }
-            Notice::Info(line) => log::info(line).emit(),
-            Notice::Warning(line) => log::warn(line).emit(),
+            Notice::Info(line) => logging::info(line).emit(),
+            Notice::Warning(line)
+            | Notice::Misspelled { line, .. }
+            | Notice::Outdated { line, .. } => logging::warn(line).emit(),
         }
     }
 }
@@ -139,12 +145,12 @@ fn log_refusal(refusal: &Refusal) -> ExitCode {
     let reason = refusal.to_string();
     match refusal {
         Refusal::Shadowed(variable) => {
-            log::fatal(&reason).field("environment-variable", variable).emit();
+            logging::fatal(&reason).field("environment-variable", variable).emit();
         }
         _ => {
-            log::warn("failed to verify flags").field("error", &reason).emit();
+            logging::warn("failed to verify flags").field("error", &reason).emit();
             if reason == config::ADVERTISE_MISSING {
-                log::warn("advertise client URLs are not set").field("error", &reason).emit();
+                logging::warn("advertise client URLs are not set").field("error", &reason).emit();
             }
         }
     }
@@ -168,7 +174,7 @@ fn program() -> String {
 /// Follows the log of a failure with one plain line if a person is watching. Output to a pipe or a
 /// file stays pure JSON.
 fn explain(headline: &str, cause: &str, remedy: &str) -> ExitCode {
-    log::flush();
+    logging::flush();
     if stderr().is_terminal() {
         let cause = cause.trim_end_matches(['.', ':', ' ']).replace('\n', " ");
         print(&mut stderr(), &format!("{}: {headline}: {cause}. {remedy}\n", program()));
@@ -179,7 +185,7 @@ fn explain(headline: &str, cause: &str, remedy: &str) -> ExitCode {
 /// Runs a member with this configuration until it exits.
 fn run(mut config: Config) -> ExitCode {
     let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    log::info("Running: ").field("args", &shown_words(words)).emit();
+    logging::info("Running: ").field("args", &shown_words(words)).emit();
     startup::log_derived(&config.derive(), &config);
     descriptors::raise_limit();
     // Start the heap profile before loading the data, which takes most of a member's memory.
@@ -207,7 +213,7 @@ fn run(mut config: Config) -> ExitCode {
         Ok(End::Signal(number)) => end_by_signal(number),
         Ok(End::Removed | End::Proxy) => ExitCode::SUCCESS,
         Ok(End::Fatal(line)) => {
-            log::fatal("the member cannot go on").field("error", &line).emit();
+            logging::fatal("the member cannot go on").field("error", &line).emit();
             explain("stopped", &line, "Remove the cause, and then restart the member.")
         }
         Err(error) => fail(&error, &config),
@@ -219,7 +225,7 @@ fn run(mut config: Config) -> ExitCode {
 fn fail(error: &StartError, config: &Config) -> ExitCode {
     let is_discovery = matches!(error, StartError::Discovery(_));
     let message = if is_discovery { "discovery failed" } else { "failed to start" };
-    log::fatal(message).text("error", error).emit();
+    logging::fatal(message).text("error", error).emit();
     explain("cannot start", &error.to_string(), remedy(error, config))
 }
 
@@ -245,7 +251,7 @@ fn remedy(error: &StartError, config: &Config) -> &'static str {
 /// Exits by the signal, as if no handler were installed. PID 1 in a container cannot be killed that
 /// way, so it exits with code 0.
 fn end_by_signal(number: i32) -> ExitCode {
-    log::flush();
+    logging::flush();
     if std::process::id() != 1 {
         // Returns only when the signal cannot terminate the process.
         drop(signal_hook::low_level::emulate_default_handler(number));
@@ -296,7 +302,7 @@ async fn serve(config: &mut Config) -> Result<End, StartError> {
                 Some(_stop) => first_signal = Some(signalled(number, name)),
                 // A process group and a wrapper script may both deliver the same signal.
                 None if is_ready.load(Ordering::Relaxed) => {
-                    log::info("already shutting down").field("signal", name).emit();
+                    logging::info("already shutting down").field("signal", name).emit();
                 }
                 None => return Ok(End::Signal(number)),
             },

@@ -23,7 +23,7 @@ impl DamageReporter {
     /// The status for a failed read or read-only transaction.
     pub(crate) fn status(&self, error: impl Into<TxnError>) -> Status {
         match error.into() {
-            TxnError::Refused(error) => error.into(),
+            TxnError::Refused(error) => Rejected::from(error).into(),
             TxnError::Read(error) => self.rejected(error).into(),
         }
     }

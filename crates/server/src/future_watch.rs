@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
+use logging::Throttle;
 use proto::etcdserverpb::WatchRequest;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use telemetry::log::{self, Throttle};
 use tokio::sync::Semaphore;
 
 use crate::api::Api;
@@ -50,7 +50,7 @@ pub(crate) fn check(api: &Arc<Api>, request: &WatchRequest, client: &net::Remote
         drop(slot);
         let current = api.store.revision().get();
         if is_confirmed && seen > current && api.future_watches.log_throttle.is_due(WARNING) {
-            log::warn(WARNING)
+            logging::warn(WARNING)
                 .text("remote-addr", &client)
                 .field("start-revision", &start)
                 .field("current-revision", &current)

@@ -15,8 +15,8 @@
 //!
 //! *Invariants.* This crate adds no semantics. `node` and `store` decide what a request does.
 //!
-//! *Absent.* Flags are in `config`. Ports, TLS and signals are in `process`. Logs, metrics and
-//! traces are in `telemetry`.
+//! *Absent.* Flags are in `config`. Ports, TLS and signals are in `process`. The log is in
+//! `logging`, and metrics and traces are in `telemetry`.
 
 mod acceptor;
 mod advertised;
@@ -59,6 +59,6 @@ pub use command::main;
 pub use config::{AutoJoin, ClusterState, Config, Discovery, Tls};
 pub use http::is_probe;
 pub use library::{Handle, ServeError, Server, StartError};
+pub use logging::{Level as LogLevel, forward_log, set_level as set_log_level};
 pub use net::Url;
 pub use node::Priority;
-pub use telemetry::log::{Level as LogLevel, set_level as set_log_level};

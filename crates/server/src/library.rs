@@ -164,6 +164,7 @@ impl Handle {
             drop(stop);
             // `Reporter` has recorded a panic as the result.
             drop(thread.join());
+            logging::flush();
         }
     }
 }

@@ -28,7 +28,6 @@ use node::requests::{Code, Rejected};
 use parking_lot::Mutex;
 use peer::client::{KNOWS_V2, MARKED, Versions};
 use proto::etcdserverpb::{DowngradeVersionTestRequest, InternalRaftRequest};
-use telemetry::log;
 use tokio::sync::watch;
 
 use crate::core::Core;
@@ -220,9 +219,9 @@ impl Native {
                 return false;
             }
             match &readiness {
-                Readiness::Ready => log::info("the v2 API is served").emit(),
+                Readiness::Ready => logging::info("the v2 API is served").emit(),
                 Readiness::Unavailable(why) => {
-                    log::warn("the v2 API is not served").field("error", why).emit()
+                    logging::warn("the v2 API is not served").field("error", why).emit()
                 }
                 Readiness::Pending => {}
             }
@@ -303,7 +302,7 @@ fn check_versions(id: MemberId, versions: Option<&Versions>) -> Result<(), NotRe
 
 /// Marks the directories of all members, so that etcd does not open them.
 async fn mark(core: &Core) -> Result<(), String> {
-    log::warn(
+    logging::warn(
         "marking the data directories of all members for the first write to the v2 API: etcd will \
          not open them, or their snapshots, until `quorate utl native-exit` has been run",
     )

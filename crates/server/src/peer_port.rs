@@ -36,7 +36,6 @@ use parking_lot::Mutex;
 use peer::client::{JOIN_STATUS_PATH, RENEWAL_PATH};
 use peer::{BoxFuture, ConnectionTimeouts, Transport, WriteDeadline};
 use process::Acceptor;
-use telemetry::log;
 use tokio::sync::{Notify, oneshot};
 
 use crate::api::Api;
@@ -253,6 +252,6 @@ type Body = Either<peer::Body, grpc::Body>;
 /// Logs that the peer ports are being served.
 pub(crate) fn log_serving(addresses: &[String]) {
     for address in addresses {
-        log::info("serving peer traffic").field("address", address).emit();
+        logging::info("serving peer traffic").field("address", address).emit();
     }
 }

@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
+use base::Retention;
 use config::{Config, Reloaded};
-use node::requests::compactor::Retention;
+use logging::Level;
 use store::Shared;
-use telemetry::log::{self, Level};
 use telemetry::trace::slow::Thresholds;
 use tokio::sync::{Notify, watch};
 
@@ -89,7 +89,7 @@ pub(crate) async fn follow(
     loop {
         requested.notified().await;
         if running.config_file.is_empty() {
-            log::info("received SIGHUP; there is no configuration file to read again").emit();
+            logging::info("received SIGHUP; there is no configuration file to read again").emit();
             continue;
         }
         let asked = running.clone();
@@ -103,12 +103,12 @@ pub(crate) async fn follow(
                 store.set_quota(running.quota());
                 log_changes(&running, &reloaded);
             }
-            Err(reason) => {
-                log::warn("failed to reload the configuration file; keeping the previous settings")
-                    .field("path", &running.config_file)
-                    .field("error", &reason)
-                    .emit()
-            }
+            Err(reason) => logging::warn(
+                "failed to reload the configuration file; keeping the previous settings",
+            )
+            .field("path", &running.config_file)
+            .field("error", &reason)
+            .emit(),
         }
     }
 }
@@ -120,27 +120,27 @@ fn log_changes(running: &Config, reloaded: &Reloaded) {
     let level = Level::parse(&running.log.level);
     let lines = || {
         for change in &reloaded.live {
-            log::info("configuration changed")
+            logging::info("configuration changed")
                 .field("key", &change.key)
                 .field("from", &change.from)
                 .field("to", &change.to)
                 .emit();
         }
         for key in &reloaded.at_restart {
-            log::warn("configuration will change with the next start").field("key", key).emit();
+            logging::warn("configuration will change with the next start").field("key", key).emit();
         }
-        log::info("read the configuration file again")
+        logging::info("read the configuration file again")
             .field("path", &running.config_file)
             .field("changed", &reloaded.live.len())
             .field("with-next-start", &reloaded.at_restart.len())
             .emit();
     };
-    let is_quieter = level.is_some_and(log::is_enabled);
+    let is_quieter = level.is_some_and(logging::is_enabled);
     if is_quieter {
         lines();
     }
     if let Some(level) = level {
-        log::set_level(level);
+        logging::set_level(level);
     }
     if !is_quieter {
         lines();

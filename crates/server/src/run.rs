@@ -21,16 +21,15 @@ use base::Clock;
 use config::Config;
 use discovery::bootstrap::Bootstrapped;
 use discovery::{NotJoined, bootstrap, old_peers};
-use member::clock::SystemClock;
 use member::{Member, MemberConfig, Network};
 use net::{Executors, Gate, Gates, Listener};
+use platform::clock::SystemClock;
 use process::directory;
 use process::ports::{self, Bound, Port, PortError};
 use process::tls::{Endpoint, Tls};
 use storage::datadir::DataDir;
 use storage::disk::Real;
 use storage::{bolt, wal};
-use telemetry::log;
 use telemetry::metrics::{Measured, Metrics};
 use telemetry::observer::Reporter;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -426,8 +425,8 @@ impl Running {
             return end;
         }
         if let Ended::Removed = end {
-            log::warn("server error").field("error", REMOVED).emit();
-            log::warn("data-dir used by this member must be removed").emit();
+            logging::warn("server error").field("error", REMOVED).emit();
+            logging::warn("data-dir used by this member must be removed").emit();
         }
         startup::log_closing(config, "closing etcd server");
         if control.is_abrupt.load(Ordering::Acquire) {
@@ -455,7 +454,7 @@ impl Running {
         if config.enable_v2 {
             crate::v2::warn_if_open(&self.api);
         }
-        log::info("ready to serve client requests").emit();
+        logging::info("ready to serve client requests").emit();
         for (listener, port) in self.clients.drain(..) {
             startup::log_serving(&listener, port);
             self.acceptor.accept(listener, port);

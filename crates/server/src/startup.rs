@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use base::Retention;
 use base::etcd::VERSION;
 use base::limits;
 use config::{Config, DEFAULT_NAME, Derived, ProxyMode};
@@ -11,13 +12,11 @@ use discovery::bootstrap::Bootstrapped;
 use member::{Member, MemberConfig, Network};
 use net::{Listener, Url};
 use node::CommitPace;
-use node::requests::compactor::Retention;
 use peer::{ConnectionTimeouts, Dial};
 use process::ports::Port;
 use storage::datadir::DataDir;
 use storage::disk::Real;
 use storage::{bolt, wal};
-use telemetry::log;
 use tokio::runtime::Handle;
 use worker::bootstrap::FileOptions;
 
@@ -63,10 +62,10 @@ pub(crate) fn is_for_proxy(config: &Config) -> Result<bool, StartError> {
         (_, true) => ("server has already been initialized", "proxy"),
         _ => ("Initialize and start etcd server", "empty"),
     };
-    log::info(msg).field("data-dir", root).field("dir-type", kind).emit();
+    logging::info(msg).field("data-dir", root).field("dir-type", kind).emit();
     let is_asked = config.proxy.mode != ProxyMode::Off;
     if is_asked && has_member_data {
-        log::warn("--proxy has no effect: the data directory belongs to a member")
+        logging::warn("--proxy has no effect: the data directory belongs to a member")
             .field("data-dir", root)
             .emit();
     }
@@ -85,7 +84,7 @@ fn children(root: &str) -> Result<(bool, bool), String> {
         match name.to_str() {
             Some("member") => is_member = true,
             Some("proxy") => is_proxy = true,
-            _ => log::warn("found invalid file under data directory")
+            _ => logging::warn("found invalid file under data directory")
                 .field("filename", &name.to_string_lossy())
                 .field("data-dir", root)
                 .emit(),
@@ -195,28 +194,30 @@ pub(crate) fn log_derived(derived: &Derived, config: &Config) {
     match &derived.host {
         Ok(None) => {}
         Ok(Some(host)) => {
-            log::info("detected default host for advertise").text("host", host).emit();
+            logging::info("detected default host for advertise").text("host", host).emit();
         }
         Err(error) => {
-            log::info("failed to detect default host").field("error", error).emit();
+            logging::info("failed to detect default host").field("error", error).emit();
         }
     }
     if derived.data_dir {
-        log::warn("'data-dir' was empty; using default").field("data-dir", &config.data_dir).emit();
+        logging::warn("'data-dir' was empty; using default")
+            .field("data-dir", &config.data_dir)
+            .emit();
     }
 }
 
 /// Logs that the member has opened its directory.
 pub(crate) fn log_started(config: &Config, member: &Member) {
     let version = member.store().cluster_version();
-    log::info("starting etcd server")
+    logging::info("starting etcd server")
         .text("local-member-id", &member.id())
         .field("local-server-version", VERSION)
         .text("cluster-id", &member.cluster_id())
         .field("cluster-version", version.as_deref().unwrap_or("to_be_decided"))
         .emit();
     if member.store().members().is_empty() {
-        log::info("waiting for the leader of the cluster that this member was added to")
+        logging::info("waiting for the leader of the cluster that this member was added to")
             .field("name", &config.name)
             .emit();
     }
@@ -235,7 +236,7 @@ pub(crate) fn log_start(config: &Config, directory: &DataDir, is_initialized: bo
     let quota = config
         .quota()
         .map_or(config.quota_backend_bytes, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
-    log::info("starting an etcd server")
+    logging::info("starting an etcd server")
         .field("etcd-version", VERSION)
         .field("quorate-version", env!("CARGO_PKG_VERSION"))
         .field("go-os", platform::go_os())
@@ -278,7 +279,7 @@ pub(crate) fn log_start(config: &Config, directory: &DataDir, is_initialized: bo
         .field("v2-deprecation", "write-only")
         .emit();
     if let Some(bytes) = memory::limit(config) {
-        log::info("memory is limited").field("limit-bytes", &bytes).emit();
+        logging::info("memory is limited").field("limit-bytes", &bytes).emit();
     }
     log_unusual(config);
 }
@@ -286,28 +287,31 @@ pub(crate) fn log_start(config: &Config, directory: &DataDir, is_initialized: bo
 /// Warns about values that are valid but probably not intended.
 fn log_unusual(config: &Config) {
     if config.max_request_bytes > REQUEST_SUGGESTED_MAX {
-        log::warn("exceeded recommended request limit")
+        logging::warn("exceeded recommended request limit")
             .field("max-request-bytes", &config.max_request_bytes)
             .field("recommended-request-bytes", &REQUEST_SUGGESTED_MAX)
             .emit();
     }
     if config.quota().is_some_and(|quota| quota > QUOTA_SUGGESTED_MAX) {
-        log::warn("quota exceeds the maximum value")
+        logging::warn("quota exceeds the maximum value")
             .field("quota-size-bytes", &config.quota_backend_bytes)
             .field("quota-maximum-size-bytes", &QUOTA_SUGGESTED_MAX)
             .emit();
     }
     if (1..MEMORY_PLAUSIBLE_MIN).contains(&config.memory_limit) {
-        log::warn("--memory-limit is very low; a number without a unit means bytes, not megabytes")
-            .field("limit-bytes", &config.memory_limit)
-            .field("example", "--memory-limit=512MiB")
-            .emit();
+        logging::warn(
+            "--memory-limit is very low; a number without a unit means bytes, not megabytes",
+        )
+        .field("limit-bytes", &config.memory_limit)
+        .field("example", "--memory-limit=512MiB")
+        .emit();
     }
     if config.unsafe_no_fsync {
-        log::warn("--unsafe-no-fsync: acknowledged writes are lost when the machine fails").emit();
+        logging::warn("--unsafe-no-fsync: acknowledged writes are lost when the machine fails")
+            .emit();
     }
     if config.bootstrap_defrag_threshold_megabytes > 0 {
-        log::info("Skipping defragmentation").emit();
+        logging::info("Skipping defragmentation").emit();
     }
 }
 
@@ -325,7 +329,7 @@ fn build_hint() -> Option<&'static str> {
 /// Logs warnings about the configuration.
 pub(crate) fn log_warnings(config: &Config) {
     if let Some(text) = build_hint() {
-        log::info(text).emit();
+        logging::info(text).emit();
     }
     for (flag, msg) in [
         (
@@ -339,7 +343,7 @@ pub(crate) fn log_warnings(config: &Config) {
         ),
     ] {
         if config.given.contains(flag) && !(flag == "v2-deprecation" && config.drops_v2_data) {
-            log::warn(msg).emit();
+            logging::warn(msg).emit();
         }
     }
     if config.gate(config::Gate::LeaseCheckpoint)
@@ -347,23 +351,26 @@ pub(crate) fn log_warnings(config: &Config) {
     {
         let msg = "Detected that checkpointing is enabled without persistence. Consider enabling \
                    feature gate LeaseCheckpointPersist";
-        log::warn(msg).emit();
+        logging::warn(msg).emit();
     }
     for (gate, why) in config.gates_without_effect() {
-        log::info("feature gate is without effect").field("gate", &gate).field("why", why).emit();
+        logging::info("feature gate is without effect")
+            .field("gate", &gate)
+            .field("why", why)
+            .emit();
     }
     for (flag, why) in config.flags_without_effect() {
-        log::info("flag is without effect").field("flag", flag).field("why", why).emit();
+        logging::info("flag is without effect").field("flag", flag).field("why", why).emit();
     }
     if config.listen_client_http_urls.is_empty() {
         let msg = "Running http and grpc server on single port. This is not recommended for \
                    production.";
-        log::warn(msg).emit();
+        logging::warn(msg).emit();
     }
     if config.name == DEFAULT_NAME {
         let msg = "it isn't recommended to use default name, please set a value for --name. Note \
                    that etcd might run into issue when multiple members have the same default name";
-        log::warn(msg).field("name", &config.name).emit();
+        logging::warn(msg).field("name", &config.name).emit();
     }
 }
 
@@ -371,7 +378,7 @@ pub(crate) fn log_warnings(config: &Config) {
 pub(crate) fn log_published(config: &Config, member: &Member) {
     let urls: Vec<_> = config.advertise_client_urls.iter().map(Url::to_string).collect();
     let attributes = format!("{{Name:{} ClientURLs:[{}]}}", config.name, urls.join(" "));
-    log::info("published local member to cluster through raft")
+    logging::info("published local member to cluster through raft")
         .text("local-member-id", &member.id())
         .field("local-member-attributes", &attributes)
         .text("cluster-id", &member.cluster_id())
@@ -386,7 +393,7 @@ pub(crate) fn log_serving(listener: &Listener, port: Port) {
         Port::Http => "http",
         _ => "grpc+http",
     };
-    log::info(match listener.is_tls() {
+    logging::info(match listener.is_tls() {
         true => "serving client traffic securely",
         false => "serving client traffic insecurely; this is strongly discouraged!",
     })
@@ -397,7 +404,7 @@ pub(crate) fn log_serving(listener: &Listener, port: Port) {
 
 /// Logs `msg`, which announces the start or the end of a shutdown, with etcd's fields.
 pub(crate) fn log_closing(config: &Config, msg: &str) {
-    log::info(msg)
+    logging::info(msg)
         .field("name", &config.name)
         .field("data-dir", &config.data_dir)
         .texts("advertise-peer-urls", &config.initial_advertise_peer_urls)

@@ -7,7 +7,6 @@
 
 use std::time::Duration;
 
-use telemetry::log;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -108,10 +107,10 @@ pub(crate) async fn run(phase: &watch::Sender<Phase>, connections: Connections, 
 
     phase.send_replace(Phase::Aborting);
     if timeout(ABORT_TIME, all_closed.recv()).await.is_err() {
-        log::warn("closing client connections whose requests did not finish in time").emit();
+        logging::warn("closing client connections whose requests did not finish in time").emit();
     }
     if timeout(KEY_REMOVAL_MAX, api.guarded_keys.closed()).await.is_err() {
-        log::warn("the keys of some lock waiters remain until their leases expire").emit();
+        logging::warn("the keys of some lock waiters remain until their leases expire").emit();
     }
     member.stop().await;
 }

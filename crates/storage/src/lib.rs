@@ -14,5 +14,6 @@ pub mod bolt;
 mod crc;
 pub mod datadir;
 pub mod disk;
+pub mod record;
 pub mod snap;
 pub mod wal;

@@ -24,6 +24,7 @@ pub mod mvcc;
 mod native;
 mod operation;
 pub mod quota;
+mod rejected;
 mod restore;
 pub mod schema;
 mod shared;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use base::{LeaseId, LogIndex, MemberId, Revision, Term};
 use member::Observer;
@@ -17,7 +17,6 @@ use worker::Saved;
 use worker::bootstrap::{Forced, Identity};
 use worker::pump::Report;
 
-use crate::log;
 use crate::metrics::Metrics;
 use crate::trace::{changes, slow};
 
@@ -44,7 +43,7 @@ type Position = (LogIndex, Term, Revision);
 impl Observer for Reporter {
     fn wal_synced(&self, took: Duration) {
         if took > SLOW_DISK {
-            log::warn("slow fdatasync")
+            logging::warn("slow fdatasync")
                 .duration("took", took)
                 .duration("expected-duration", SLOW_DISK)
                 .emit();
@@ -77,7 +76,7 @@ impl Observer for Reporter {
     }
 
     fn snapshot_recorded(&self, index: LogIndex) {
-        log::info("saved snapshot to disk").field("snapshot-index", &index.get()).emit();
+        logging::info("saved snapshot to disk").field("snapshot-index", &index.get()).emit();
     }
 
     fn database_received(&self, took: Duration) {
@@ -91,24 +90,26 @@ impl Observer for Reporter {
     fn report(&self, report: Report) {
         match report {
             Report::LeaderChanged(MemberId::NONE, term) => {
-                log::info("lost leader").field("term", &term.get()).emit();
+                logging::info("lost leader").field("term", &term.get()).emit();
             }
             Report::LeaderChanged(leader, term) => {
                 self.metrics.leader_changes.increment();
-                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+                let now = platform::clock::since_epoch();
                 self.metrics.leader_since_ms.store(now.as_millis() as u64, Ordering::Relaxed);
-                log::info("elected leader")
+                logging::info("elected leader")
                     .text("leader", &leader)
                     .field("term", &term.get())
                     .emit();
             }
             Report::LeaderSuspected(leader) => {
-                log::info("the leader refuses connections; an election starts if a quorum agrees")
-                    .text("leader", &leader)
-                    .emit();
+                logging::info(
+                    "the leader refuses connections; an election starts if a quorum agrees",
+                )
+                .text("leader", &leader)
+                .emit();
             }
             Report::Transferring(to, cause) => report_transfer(&self.metrics, to, cause),
-            Report::ChangeDropped(dropped) => log::warn(
+            Report::ChangeDropped(dropped) => logging::warn(
                 "dropped a membership change that another member proposed: members of etcd \
                  would crash when they apply it, and again at every restart",
             )
@@ -116,12 +117,13 @@ impl Observer for Reporter {
             .field("error", &dropped.reason)
             .emit(),
             Report::Line(line) => {
-                let level = if line.is_warning { log::Level::Warn } else { log::Level::Info };
-                log::named("raft", level, &line.text).emit();
+                let level =
+                    if line.is_warning { logging::Level::Warn } else { logging::Level::Info };
+                logging::named("raft", level, &line.text).emit();
             }
             Report::LogLost(lost) => {
                 self.metrics.logs_lost.increment();
-                log::warn("a member's log lacks entries that it has acknowledged")
+                logging::warn("a member's log lacks entries that it has acknowledged")
                     .text("remote-peer-id", &lost.member)
                     .field("acknowledged", &lost.acknowledged.get())
                     .field("last", &lost.last.get())
@@ -137,12 +139,12 @@ impl Observer for Reporter {
             Report::LeaseExpired(lease) => (self.on_lease_expiry)(lease),
             Report::Damaged(what) => {
                 self.metrics.damages.increment();
-                log::error("the database is damaged; requesting a copy from another member")
+                logging::error("the database is damaged; requesting a copy from another member")
                     .field("damage", &what)
                     .emit();
             }
             Report::Repaired(index) => {
-                log::info("replaced the damaged database by that of another member")
+                logging::info("replaced the damaged database by that of another member")
                     .field("consistent-index", &index.get())
                     .emit();
             }
@@ -151,7 +153,7 @@ impl Observer for Reporter {
 
     fn heartbeats_late(&self, count: u64, exceeded: Duration) {
         self.metrics.heartbeats_late.add(count);
-        log::warn(
+        logging::warn(
             "leader failed to send out heartbeat on time; leader is overloaded likely from \
              slow disk",
         )
@@ -161,25 +163,25 @@ impl Observer for Reporter {
 
     fn compaction_finished(&self, revision: i64, took: Duration) {
         self.metrics.compacted(took);
-        log::info("finished scheduled compaction")
+        logging::info("finished scheduled compaction")
             .field("compact-revision", &revision)
             .duration("took", took)
             .emit();
     }
 
     fn meta_page_damaged(&self, what: &str) {
-        log::warn("one meta page of the database is invalid; using the other one")
+        logging::warn("one meta page of the database is invalid; using the other one")
             .field("damage", what)
             .emit();
     }
 
     fn wal_repaired(&self, what: &str) {
-        log::warn("repaired the end of the write-ahead log").field("repair", what).emit();
+        logging::warn("repaired the end of the write-ahead log").field("repair", what).emit();
     }
 
     fn installing(&self, index: u64, term: u64) {
         self.metrics.installing.increment();
-        log::info("applying snapshot")
+        logging::info("applying snapshot")
             .field("incoming-leader-snapshot-index", &index)
             .field("incoming-leader-snapshot-term", &term)
             .emit();
@@ -188,8 +190,8 @@ impl Observer for Reporter {
     fn installed(&self, index: u64, term: u64, took: Duration) {
         self.metrics.installing.decrement();
         self.rights.send_replace(());
-        log::info("applySnapshot: opened snapshot backend").emit();
-        log::info("applied snapshot")
+        logging::info("applySnapshot: opened snapshot backend").emit();
+        logging::info("applied snapshot")
             .field("incoming-leader-snapshot-index", &index)
             .field("incoming-leader-snapshot-term", &term)
             .duration("took", took)
@@ -197,20 +199,20 @@ impl Observer for Reporter {
     }
 
     fn recovered(&self, before: u64, snapshot: u64) {
-        log::info("Recovering from snapshot backend")
+        logging::info("Recovering from snapshot backend")
             .field("consistent-index", &before)
             .field("snapshot-index", &snapshot)
             .emit();
     }
 
     fn v2_keys_imported(&self, what: Census) {
-        log::info("imported the v2 keys from the data directory of an older etcd")
+        logging::info("imported the v2 keys from the data directory of an older etcd")
             .text("what", &what)
             .emit();
     }
 
     fn dropping_v2(&self, what: Census) {
-        log::warn("deleting the v2 keys of an older etcd, as --v2-deprecation requires")
+        logging::warn("deleting the v2 keys of an older etcd, as --v2-deprecation requires")
             .text("what", &what)
             .emit();
     }
@@ -218,12 +220,12 @@ impl Observer for Reporter {
     fn forced(&self, identity: Identity, what: Forced) {
         let Forced { commit_in_log, commit, discarded } = what;
         if discarded > 0 {
-            log::info("discarding uncommitted WAL entries")
+            logging::info("discarding uncommitted WAL entries")
                 .field("commit-index-from-wal", &commit_in_log.get())
                 .field("number-of-discarded-entries", &discarded)
                 .emit();
         }
-        log::info("forcing restart member")
+        logging::info("forcing restart member")
             .text("cluster-id", &identity.cluster)
             .text("local-member-id", &identity.member)
             .field("wal-commit-index", &commit_in_log.get())
@@ -232,8 +234,8 @@ impl Observer for Reporter {
     }
 
     fn peer_event(&self, event: &Event) {
-        let line = log::line(level(event.level), event.message);
-        let add = |line: log::Line, (name, value): &(&'static str, Value)| match value {
+        let line = logging::line(level(event.level), event.message);
+        let add = |line: logging::Line, (name, value): &(&'static str, Value)| match value {
             Value::Text(text) => line.field(name, text),
             Value::Texts(texts) => line.field(name, texts),
             Value::Number(number) => line.field(name, number),
@@ -244,7 +246,7 @@ impl Observer for Reporter {
     }
 
     fn messages_dropped(&self, count: u64) {
-        log::warn(
+        logging::warn(
             "dropped internal Raft message since receiving buffer is full (overloaded network)",
         )
         .field("dropped-messages", &count)
@@ -252,16 +254,16 @@ impl Observer for Reporter {
     }
 
     fn wants_peer_events(&self, of: peer::Level) -> bool {
-        log::is_enabled(level(of))
+        logging::is_enabled(level(of))
     }
 }
 
-fn level(of: peer::Level) -> log::Level {
+fn level(of: peer::Level) -> logging::Level {
     match of {
-        peer::Level::Debug => log::Level::Debug,
-        peer::Level::Info => log::Level::Info,
-        peer::Level::Warn => log::Level::Warn,
-        peer::Level::Error => log::Level::Error,
+        peer::Level::Debug => logging::Level::Debug,
+        peer::Level::Info => logging::Level::Info,
+        peer::Level::Warn => logging::Level::Warn,
+        peer::Level::Error => logging::Level::Error,
     }
 }
 
@@ -269,28 +271,28 @@ fn level(of: peer::Level) -> log::Level {
 fn report_transfer(metrics: &Metrics, to: MemberId, cause: Cause) {
     let line = match cause {
         Cause::Operator => return,
-        Cause::Stop => log::info("this member is stopping; transferring leadership"),
-        Cause::Removal => log::info("this member is being removed; transferring leadership"),
-        Cause::Damage => log::warn("the database is damaged; transferring leadership"),
+        Cause::Stop => logging::info("this member is stopping; transferring leadership"),
+        Cause::Removal => logging::info("this member is being removed; transferring leadership"),
+        Cause::Damage => logging::warn("the database is damaged; transferring leadership"),
         Cause::Stall => {
             metrics.disk_stalls.increment();
-            log::warn("the disk has stalled for an election timeout; transferring leadership")
+            logging::warn("the disk has stalled for an election timeout; transferring leadership")
         }
         Cause::Reach(here, there) => {
             metrics.relocations.increment();
-            log::warn("another member reaches more voters; transferring leadership")
+            logging::warn("another member reaches more voters; transferring leadership")
                 .field("voters-reached", &here)
                 .field("voters-reached-there", &there)
         }
         Cause::Latency(here, there) => {
             metrics.relocations.increment();
-            log::warn("this leader's network links are slow; transferring leadership")
+            logging::warn("this leader's network links are slow; transferring leadership")
                 .duration("quorum-round-trip", here)
                 .duration("quorum-round-trip-there", there)
         }
         Cause::Priority(here, there) => {
             metrics.priority_transfers.increment();
-            log::info("another member has a higher priority; transferring leadership")
+            logging::info("another member has a higher priority; transferring leadership")
                 .text("leader-priority", &here)
                 .text("leader-priority-there", &there)
         }

@@ -12,10 +12,10 @@ use std::time::Instant;
 use base::go;
 use cli::command::{Call, Command};
 use cli::failure::Outcome;
+use logging::Level;
 use storage::bolt::View;
 use storage::datadir::DataDir;
 use storage::disk::{Disk as _, Real};
-use telemetry::log::{self, Level};
 
 use crate::files::{check_exists, copy_access, damage, io_failure, open_to_write, share_sums};
 use crate::{fail, spinner};
@@ -48,7 +48,7 @@ fn defragment(call: &Call, dir: &DataDir) -> Outcome {
     let database = open_to_write(call, dir).map_err(fail)?;
     let before = database.view();
     let (old_size, old_used) = (before.size_bytes(), before.in_use_bytes());
-    log::tool(Level::Info, "defragmenting")
+    logging::tool(Level::Info, "defragmenting")
         .text("path", &path.display())
         .field("current-db-size-bytes", &old_size)
         .field("current-db-size", &go::human_bytes(old_size))
@@ -69,7 +69,7 @@ fn defragment(call: &Call, dir: &DataDir) -> Outcome {
         open_to_write(call, dir).and_then(|mut database| database.write_again()).map_err(fail)?;
         share_sums(dir);
     }
-    log::tool(Level::Info, "finished defragmenting directory")
+    logging::tool(Level::Info, "finished defragmenting directory")
         .text("path", &path.display())
         .field("current-db-size-bytes-diff", &size.wrapping_sub(old_size).cast_signed())
         .field("current-db-size-bytes", &size)

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use base::go;
 use cli::command::{Arg, Call};
 use cli::failure::{Failure, Outcome};
+use logging::Level;
 use storage::bolt::{self, Database, View};
 use storage::datadir::DataDir;
 use storage::disk::{Disk, Real};
 use store::{Member, schema};
-use telemetry::log::{self, Level};
 
 use crate::{fail, spinner};
 
@@ -70,8 +70,10 @@ pub(super) fn open_copy(path: &Path, original: &Path) -> Outcome<View> {
 /// Logs a warning if a meta page is damaged, because the last commit may then be missing.
 fn warn_of_meta(view: &View) {
     if let Some(damage) = view.damaged_meta() {
-        let line =
-            log::tool(Level::Warn, "one meta page of the database is invalid; using the other one");
+        let line = logging::tool(
+            Level::Warn,
+            "one meta page of the database is invalid; using the other one",
+        );
         line.field("damage", damage).emit();
     }
 }

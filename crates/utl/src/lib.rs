@@ -99,16 +99,17 @@ static ROOT: Command = Command {
 
 /// Runs the command line `args` (without the program name) and returns the exit code.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    tool::exit(args, |line| tool::dispatch(&ROOT, line).map_err(with_hint))
+    tool::exit(args, |line| {
+        let unknown = cli::command::find(&ROOT, line.clone()).err().unwrap_or_default();
+        tool::dispatch(&ROOT, line).map_err(|failure| with_hint(failure, &unknown))
+    })
 }
 
 /// Suggests the full command if the user has left out `snapshot` before one of its subcommands.
-fn with_hint(mut failure: Failure) -> Failure {
-    for Command { name, .. } in snapshot::SNAPSHOT.commands {
-        if failure.reason().starts_with(&format!("unknown command \"{name}\"")) {
-            let tool = tool::name(&ROOT);
-            failure.text += &format!("Hint: did you mean \"{tool} snapshot {name}\"?\n");
-        }
+fn with_hint(mut failure: Failure, unknown: &[u8]) -> Failure {
+    if let Some(it) = snapshot::SNAPSHOT.commands.iter().find(|it| it.name.as_bytes() == unknown) {
+        let (tool, name) = (tool::name(&ROOT), it.name);
+        failure.text += &format!("Hint: did you mean \"{tool} snapshot {name}\"?\n");
     }
     failure
 }

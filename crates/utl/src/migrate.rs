@@ -14,6 +14,7 @@ use bytes::Bytes;
 use cli::command::{Call, Command};
 use cli::failure::Outcome;
 use cli::flag::Flag;
+use logging::Level;
 use proto::etcdserverpb::InternalRaftRequest;
 use proto::raftpb::EntryType;
 use storage::bolt::{Batch, Database};
@@ -21,7 +22,6 @@ use storage::datadir::DataDir;
 use storage::disk::Real;
 use storage::wal;
 use store::{Version, schema};
-use telemetry::log::{self, Level};
 
 use crate::files::{check_exists, damage, meta_number, open_to_write, share_sums};
 use crate::{bad_args, fail, spinner};
@@ -96,15 +96,15 @@ fn migrate(call: &Call) -> Outcome {
     let current = detect(&database).inspect_err(|_| {
         let message = "failed to detect storage version. Please make sure you are using data dir \
                        from etcd v3.5 and older";
-        log::tool(Level::Error, message).emit();
+        logging::tool(Level::Error, message).emit();
     })?;
     if current == target {
-        let line = log::tool(Level::Info, "storage version up-to-date");
+        let line = logging::tool(Level::Info, "storage version up-to-date");
         line.field("storage-version", &current.short()).emit();
         return Ok(());
     }
     let needed = needed_by_log(dir.wal()).inspect_err(|failure| {
-        log::tool(Level::Error, "Failed to finalize config")
+        logging::tool(Level::Error, "Failed to finalize config")
             .field("error", failure.reason())
             .emit();
     })?;
@@ -112,18 +112,18 @@ fn migrate(call: &Call) -> Outcome {
         Ok(steps) => {
             set_version(&mut database, &dir, target)?;
             for step in steps {
-                let line = log::tool(Level::Info, "updated storage version");
+                let line = logging::tool(Level::Info, "updated storage version");
                 line.field("new-storage-version", &step.full()).emit();
             }
         }
         Err(reason) if call.values.bool("force") => {
-            let line = log::tool(Level::Info, "normal migrate failed, trying with force");
+            let line = logging::tool(Level::Info, "normal migrate failed, trying with force");
             line.field("error", &reason).emit();
             set_version(&mut database, &dir, target)?;
             if target < FIRST_RECORDED {
-                log::tool(Level::Warn, "forcefully cleared storage version").emit();
+                logging::tool(Level::Warn, "forcefully cleared storage version").emit();
             } else {
-                let line = log::tool(Level::Warn, "forcefully set storage version");
+                let line = logging::tool(Level::Warn, "forcefully set storage version");
                 line.field("storage-version", &target.short()).emit();
             }
         }
@@ -162,7 +162,7 @@ fn needed_by_log(dir: &Path) -> Outcome<Option<StorageVersion>> {
         if !is_gone || attempt == READS_MAX {
             return Err(fail(format!("failed to get the lastest snapshot: {error}")));
         }
-        log::tool(Level::Warn, "retrying WAL snapshot scan after transient file removal")
+        logging::tool(Level::Warn, "retrying WAL snapshot scan after transient file removal")
             .text("wal-dir", &dir.display())
             .field("attempt", &attempt)
             .field("max-attempts", &READS_MAX)
@@ -198,7 +198,7 @@ fn plan(
     needed: Option<StorageVersion>,
 ) -> Result<Vec<StorageVersion>, String> {
     if current.0 != target.0 {
-        log::tool(Level::Error, "Changing major storage version is not supported")
+        logging::tool(Level::Error, "Changing major storage version is not supported")
             .field("storage-version", &current.full())
             .field("target-storage-version", &target.full())
             .emit();

@@ -9,12 +9,9 @@ use std::io;
 
 use node::join::Record;
 use storage::datadir::DataDir;
-use storage::disk::{self, Disk};
+use storage::disk::Disk;
 
 use crate::bootstrap::{StartError, directory};
-
-/// The size limit of the file, which is enough for thousands of founders.
-const BYTES_MAX: u64 = 64 << 10;
 
 const NAME: &str = "auto-join";
 
@@ -22,10 +19,7 @@ const NAME: &str = "auto-join";
 pub fn read(disk: &dyn Disk, dir: &DataDir) -> Result<Record, StartError> {
     let path = dir.member().join(NAME);
     let read = || {
-        let Some(bytes) = disk::read_small(disk, &path, BYTES_MAX)? else {
-            return Ok(Record::default());
-        };
-        serde_json::from_slice(&bytes).map_err(|error| {
+        storage::record::read(disk, &path)?.map_err(|error| {
             io::Error::other(format!("the file is damaged ({error}); remove it and start again"))
         })
     };
@@ -35,8 +29,8 @@ pub fn read(disk: &dyn Disk, dir: &DataDir) -> Result<Record, StartError> {
 /// Stores the record durably. Creates the data directory if necessary.
 pub fn write(disk: &dyn Disk, dir: &DataDir, record: &Record) -> Result<(), StartError> {
     dir.create(disk).map_err(directory(dir.root(), "create the data directory"))?;
-    let write = || disk::replace(disk, &dir.member(), NAME, &serde_json::to_vec(record)?);
-    write().map_err(directory(&dir.member().join(NAME), "write"))
+    storage::record::write(disk, &dir.member(), NAME, record)
+        .map_err(directory(&dir.member().join(NAME), "write"))
 }
 
 /// Erases the nonce, and returns the remaining record. Call this at every start, once the WAL is

@@ -26,8 +26,6 @@ pub(crate) use watch::WATCH;
 pub(crate) use watch_get::WATCH_GET;
 pub(crate) use watch_latency::WATCH_LATENCY;
 
-use std::time::SystemTime;
-
 use base::Rng;
 use cli::failure::{Outcome, fail};
 use cli::flag::{Flag, Kind, Values};
@@ -54,7 +52,7 @@ pub(crate) const fn int(name: &'static str, default: &'static str, usage: &'stat
 
 /// A random number generator that is seeded from the clock.
 fn rng() -> Rng {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let now = platform::clock::since_epoch();
     Rng::new(now.as_nanos() as u64)
 }
 

@@ -16,7 +16,7 @@ mod report;
 
 use std::pin::pin;
 use std::rc::Rc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use base::Rng;
 use base::go;
@@ -151,7 +151,7 @@ struct Puts {
 
 impl Puts {
     fn new(prefix: &str, key_bytes: usize, value_bytes: usize) -> Puts {
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let now = platform::clock::since_epoch();
         let seed = now.as_nanos() as u64 ^ u64::from(std::process::id()) << 32;
         let (prefix, value) = (prefix.as_bytes().to_vec(), Bytes::from(vec![0; value_bytes]));
         Puts { prefix, key_bytes, value, random: Rng::new(seed) }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+pub(super) use proto::metrics::Page;
 use rpc::{Target, TlsOptions};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -33,9 +34,6 @@ impl Latency {
     }
 }
 
-/// A response in the text format of Prometheus.
-pub(super) struct Page(pub(super) String);
-
 /// Fetches the metrics within the command timeout. `None` if the endpoint does not serve them.
 pub(super) async fn fetch(settings: &Settings, endpoint: &str) -> Option<Page> {
     fetch_within(&settings.tls, endpoint, settings.command_timeout).await
@@ -64,53 +62,33 @@ pub(super) async fn fetch_within(
     tokio::time::timeout(time_max, exchange).await.ok()?
 }
 
-impl Page {
-    /// The value of a metric that has no labels.
-    pub(super) fn number(&self, name: &str) -> Option<f64> {
-        self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+/// The mean duration of the log syncs since `earlier`, or since the start if there were none.
+pub(super) fn disk_latency(page: &Page, earlier: &Page) -> Option<Latency> {
+    let totals = |page: &Page| {
+        page.number(&format!("{WAL_SYNC}_sum")).zip(page.number(&format!("{WAL_SYNC}_count")))
+    };
+    let ((sum, count), (earlier_sum, earlier_count)) = (totals(page)?, totals(earlier)?);
+    match count > earlier_count {
+        true => Latency::new((sum - earlier_sum) / (count - earlier_count), true),
+        false => Latency::new(sum / count, false),
     }
+}
 
-    /// The label values and sample values of a metric whose only label is `label`.
-    pub(super) fn series(&self, name: &str, label: &str) -> Vec<(&str, f64)> {
-        let prefix = format!("{name}{{{label}=\"");
-        let samples =
-            self.0.lines().filter_map(|line| line.strip_prefix(&prefix)?.split_once("\"} "));
-        samples.filter_map(|(label, value)| Some((label, value.parse().ok()?))).collect()
+/// The round-trip times to other members: the latest ones if there are any, or else the means.
+pub(super) fn round_trips(page: &Page) -> Vec<(u64, Latency)> {
+    let entry = |id: &str, seconds, is_recent| {
+        u64::from_str_radix(id, 16).ok().zip(Latency::new(seconds, is_recent))
+    };
+    let latest = page.series(LATEST_ROUND_TRIP, "To");
+    if !latest.is_empty() {
+        return latest.into_iter().filter_map(|(id, took)| entry(id, took, true)).collect();
     }
-
-    /// The text of a metric that carries its information in a label.
-    pub(super) fn label(&self, name: &str, label: &str) -> Option<&str> {
-        self.series(name, label).first().map(|(text, _)| *text)
-    }
-
-    /// The mean duration of the log syncs since `earlier`, or since the start if there were none.
-    pub(super) fn disk_latency(&self, earlier: &Page) -> Option<Latency> {
-        let totals = |page: &Page| {
-            page.number(&format!("{WAL_SYNC}_sum")).zip(page.number(&format!("{WAL_SYNC}_count")))
-        };
-        let ((sum, count), (earlier_sum, earlier_count)) = (totals(self)?, totals(earlier)?);
-        match count > earlier_count {
-            true => Latency::new((sum - earlier_sum) / (count - earlier_count), true),
-            false => Latency::new(sum / count, false),
-        }
-    }
-
-    /// The round-trip times to other members: the latest ones if there are any, or else the means.
-    pub(super) fn round_trips(&self) -> Vec<(u64, Latency)> {
-        let entry = |id: &str, seconds, is_recent| {
-            u64::from_str_radix(id, 16).ok().zip(Latency::new(seconds, is_recent))
-        };
-        let latest = self.series(LATEST_ROUND_TRIP, "To");
-        if !latest.is_empty() {
-            return latest.into_iter().filter_map(|(id, took)| entry(id, took, true)).collect();
-        }
-        let counts = self.series(&format!("{ROUND_TRIPS}_count"), "To");
-        let mean = |(id, sum): (&str, f64)| {
-            let (_, count) = counts.iter().find(|(counted, _)| *counted == id)?;
-            entry(id, sum / count, false)
-        };
-        self.series(&format!("{ROUND_TRIPS}_sum"), "To").into_iter().filter_map(mean).collect()
-    }
+    let counts = page.series(&format!("{ROUND_TRIPS}_count"), "To");
+    let mean = |(id, sum): (&str, f64)| {
+        let (_, count) = counts.iter().find(|(counted, _)| *counted == id)?;
+        entry(id, sum / count, false)
+    };
+    page.series(&format!("{ROUND_TRIPS}_sum"), "To").into_iter().filter_map(mean).collect()
 }
 
 #[cfg(test)]
@@ -124,12 +102,12 @@ mod tests {
     #[test]
     fn disk_latency_is_recent_only_if_there_were_syncs() {
         let page = |sum, count| Page(format!("{WAL_SYNC}_sum {sum}\n{WAL_SYNC}_count {count}\n"));
-        assert_eq!(page("2", 1002).disk_latency(&page("1", 1000)), Some(millis(500, true)));
-        assert_eq!(page("1", 1000).disk_latency(&page("1", 1000)), Some(millis(1, false)));
-        assert_eq!(page("0", 0).disk_latency(&page("0", 0)), None);
-        assert_eq!(page("+Inf", 1).disk_latency(&page("0", 0)), None);
+        assert_eq!(disk_latency(&page("2", 1002), &page("1", 1000)), Some(millis(500, true)));
+        assert_eq!(disk_latency(&page("1", 1000), &page("1", 1000)), Some(millis(1, false)));
+        assert_eq!(disk_latency(&page("0", 0), &page("0", 0)), None);
+        assert_eq!(disk_latency(&page("+Inf", 1), &page("0", 0)), None);
         let missing = Page("HTTP/1.0 404 Not Found\r\n\r\n".to_owned());
-        assert_eq!(missing.disk_latency(&missing), None);
+        assert_eq!(disk_latency(&missing, &missing), None);
     }
 
     #[test]
@@ -138,8 +116,8 @@ mod tests {
             "{ROUND_TRIPS}_sum{{To=\"a\"}} 0.5\n{ROUND_TRIPS}_count{{To=\"a\"}} 2\n\
              {ROUND_TRIPS}_sum{{To=\"b\"}} 0\n{ROUND_TRIPS}_count{{To=\"b\"}} 2\n"
         );
-        assert_eq!(Page(etcd.clone()).round_trips(), [(10, millis(250, false))]);
+        assert_eq!(round_trips(&Page(etcd.clone())), [(10, millis(250, false))]);
         let quorate = Page(format!("{etcd}{LATEST_ROUND_TRIP}{{To=\"a\"}} 2e-03\n"));
-        assert_eq!(quorate.round_trips(), [(10, millis(2, true))]);
+        assert_eq!(round_trips(&quorate), [(10, millis(2, true))]);
     }
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use proto::etcdserverpb::{AlarmMember, AlarmType, StatusResponse};
 use proto::quorate::v1::{BackupState, Counters};
 use rpc::TlsOptions;
-use telemetry::metrics::counters_of;
 
 use super::backup::Reported;
 use super::metrics::{self, Page};
@@ -40,7 +39,7 @@ impl MemberMetrics {
             is_quorate: page.label("quorate_leader_priority", "priority").is_some(),
             has_leader: page.number("etcd_server_has_leader").is_some_and(|value| value > 0.0),
             quota: page.number("etcd_server_quota_backend_bytes").unwrap_or_default() as i64,
-            counters: counters_of(&|name| page.number(name).unwrap_or_default()),
+            counters: page.counters(),
             backup: Reported::from_metrics(page).map(Reported::into_state),
         })
     }

@@ -7,7 +7,6 @@ use base::go::error_text;
 use config::{AutoJoin, Config, Tls};
 use net::Url;
 use rpc::Credentials;
-use telemetry::log;
 
 /// How well a connection is protected, in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +51,7 @@ impl Password {
         let (flags, client_tls) = (config.auto_join.clone(), config.client_tls.clone());
         let password = Self { flags, client_tls, required: clients.max(peers) };
         if let Err(error) = password.read() {
-            log::warn("--auto-join cannot log in").field("error", &error).emit();
+            logging::warn("--auto-join cannot log in").field("error", &error).emit();
         }
         password
     }
@@ -63,10 +62,9 @@ impl Password {
         if path.is_empty() {
             return Ok(self.flags.password.clone());
         }
-        let text = std::fs::read_to_string(path).map_err(|error| {
+        platform::file::read_password(path).map_err(|error| {
             format!("cannot read --auto-join-password-file {path}: {}", error_text(&error))
-        })?;
-        Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+        })
     }
 
     /// The credentials for `url`, or the reason why there are none.

@@ -16,8 +16,8 @@ use store::Response;
 use worker::Saved;
 use worker::bootstrap::{FileOptions, InitialMember, StartError};
 
-use member::clock::SystemClock;
 use member::{Beginning, Member, MemberConfig, Observer};
+use platform::clock::SystemClock;
 
 struct NoObserver;
 

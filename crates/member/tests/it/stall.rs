@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::Clock;
-use member::clock::SystemClock;
 use parking_lot::{Condvar, Mutex};
+use platform::clock::SystemClock;
 use storage::disk::{Disk, File, Lock, Open, SimDisk};
 
 use crate::member::{block_on, put, start_on};

@@ -12,7 +12,6 @@
 
 mod health;
 mod policy;
-mod priority;
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -25,9 +24,9 @@ use raft::Raft;
 
 use crate::input::HealthReport;
 use crate::node::NodeConfig;
+pub use base::Priority;
 use health::{Candidate, Health};
 pub use policy::Cause;
-pub use priority::Priority;
 
 /// The longest transfer, in election timeouts. Writes wait during a transfer.
 const TRANSFER_TIMEOUTS_MAX: u32 = 6;

@@ -11,7 +11,7 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
-use super::error::Rejected;
+use super::Rejected;
 
 /// Validates a range request.
 pub fn check_range(request: &RangeRequest) -> Result<(), Rejected> {

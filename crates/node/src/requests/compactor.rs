@@ -13,22 +13,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use base::{Moment, Revision};
+use base::{Moment, Retention, Revision};
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// How often the current revision is sampled per compaction interval.
 const SAMPLES_PER_INTERVAL: u32 = 10;
 /// How often compaction is considered in revision mode.
 const REVISION_INTERVAL: Duration = Duration::from_secs(5 * 60);
-
-/// How much history automatic compaction retains.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Retention {
-    /// Retain the revisions written within this period.
-    Period(Duration),
-    /// Retain this number of revisions.
-    Revisions(i64),
-}
 
 /// Schedules automatic compactions.
 #[derive(Debug, Clone)]

@@ -25,7 +25,7 @@ use proto::raftpb::{ConfChange, ConfChangeType};
 use serde::Deserialize;
 use store::Member;
 
-use super::error::Rejected;
+use super::Rejected;
 
 /// How long a member must have been connected without a break to count as connected.
 pub const HEALTH_INTERVAL: Duration = Duration::from_secs(5);

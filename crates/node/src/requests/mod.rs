@@ -1,4 +1,4 @@
-//! The semantics of requests before and after consensus: validation, errors, watch streams and
+//! The semantics of requests before and after consensus: validation, watch streams and
 //! keepalives.
 //!
 //! The front ends (gRPC, gateway, simulator) only decode requests, call these modules, and encode
@@ -9,7 +9,6 @@
 pub mod check;
 pub mod compactor;
 pub mod corrupt;
-pub mod error;
 pub mod lease;
 pub mod membership;
 pub mod plan;
@@ -17,4 +16,5 @@ pub mod reclaim;
 pub mod versions;
 pub mod watch;
 
-pub use error::{Code, Rejected};
+pub use base::grpc::Code;
+pub use proto::Rejected;

@@ -13,7 +13,7 @@ use base::limits::PEER_VERSION_MIN;
 use store::{Downgrade, Version};
 use thiserror::Error;
 
-use super::error::Rejected;
+use super::Rejected;
 
 /// The cluster version until the versions of all members are known.
 const LOWEST: (u64, u64) = (3, 0);

@@ -15,9 +15,6 @@ use crate::release::Line;
 use crate::report::{Report, Topic};
 use invocation::Invocation;
 
-/// The prefix of the parser's error for an unknown flag, which is followed by the flag's name.
-const UNKNOWN_FLAG: &str = "flag provided but not defined: -";
-
 /// The flags that etcd 3.4 renamed, with their variables and their current names.
 const RENAMED_IN_34: [(&str, &str, &str); 2] = [
     ("ca-file", "ETCD_CA_FILE", "trusted-ca-file"),
@@ -49,8 +46,8 @@ pub(crate) struct Settings {
     /// Whether `--enable-v2` is on the command line, where etcd 3.6 and later would reject it.
     pub(crate) has_v2_flag: bool,
     old_cas: Vec<OldCa>,
-    /// The parser's warnings about variables and file keys that etcd 3.7 has removed.
-    removed: Vec<String>,
+    /// The variables and file keys that etcd 3.7 has removed, by flag name, with their warnings.
+    removed: Vec<(&'static str, String)>,
 }
 
 /// A variable or file key that sets a trusted CA by its old name, which Quorate ignores.
@@ -64,9 +61,9 @@ impl Settings {
     /// Reports the variables and file keys that etcd 3.7 ignores, but Quorate applies. Call this if
     /// the member runs that release.
     pub(crate) fn check_removed(&self, report: &mut Report) {
-        for line in &self.removed {
+        for (flag, line) in &self.removed {
             let message = format!("etcd 3.7 ignores this setting, but Quorate applies it: {line}");
-            if line.contains("skip-client-san-verification") {
+            if flag.ends_with("skip-client-san-verification") {
                 let remedy = "It turns a certificate check off. Remove it, and restart etcd.";
                 report.blocked(Topic::Tls, message, remedy);
             } else {
@@ -231,10 +228,13 @@ pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Setti
     };
     let findings_before = report.findings.len();
     let mut old_cas = Vec::new();
-    let mut config = parse(&mut invocation, &mut old_cas, report)?;
-    // Only the warning about a flag begins with its name; the others begin with their source.
-    let is_removed = |line: &String| line.contains("deprecated in v3.6") && !line.starts_with("--");
-    let removed = report.findings.iter().map(|it| it.message.clone()).filter(is_removed).collect();
+    let (mut config, notices) = parse(&mut invocation, report)?;
+    let removed = notices.iter().filter_map(|notice| match notice {
+        Notice::Outdated { flag, line, is_revived: true } => Some((*flag, line.clone())),
+        _ => None,
+    });
+    let removed = removed.collect();
+    notices.into_iter().for_each(|notice| add_notice(notice, &mut old_cas, report));
     if let Err(why) = config.retention() {
         report.blocked(Topic::Settings, why, "Correct the setting.");
     }
@@ -272,46 +272,27 @@ fn check_log_files(config: &Config, invocation: &Invocation, report: &mut Report
     }
 }
 
-/// The remedy for an error of the parser. Older releases accept the values named here.
-fn remedy_for(refusal: &str) -> &'static str {
-    if refusal.contains("\"not-yet\"") {
-        "Remove --v2-deprecation; not-yet is the default of etcd 3.5, and later releases refuse it."
-    } else if refusal.contains("undefined auto-compaction-mode") {
-        "Remove the empty auto-compaction-mode, or set it to periodic."
-    } else {
-        "Correct the setting, and check again."
-    }
-}
-
 /// Runs the server's parser. An unknown flag is reported and dropped, so that one run lists all.
-fn parse(
-    invocation: &mut Invocation,
-    old_cas: &mut Vec<OldCa>,
-    report: &mut Report,
-) -> Option<Config> {
+fn parse(invocation: &mut Invocation, report: &mut Report) -> Option<(Config, Vec<Notice>)> {
     if let Err(why) = invocation.translate_config_file() {
         report.unchecked(Topic::Settings, why, "Name the file with --config-file instead.");
         return None;
     }
     loop {
         let refusal = match config::from_command_line(&invocation.flags, &invocation.variables) {
-            Ok(config::Outcome::Serve(config, notices)) => {
-                notices.into_iter().for_each(|notice| add_notice(notice, old_cas, report));
-                return Some(*config);
-            }
+            Ok(config::Outcome::Serve(config, notices)) => return Some((*config, notices)),
             Ok(_) => {
                 let message = "the flags ask for the help or the version, not for a member";
                 report.unchecked(Topic::Settings, message, "Name the flags that start the member.");
                 return None;
             }
             Err((Refusal::Shadowed(name), _)) => {
-                format!("{name} and its flag are both set; remove one")
+                Refusal::Config(format!("{name} and its flag are both set; remove one"))
             }
-            Err((refusal, _)) => refusal.to_string(),
+            Err((refusal, _)) => refusal,
         };
-        let unknown = refusal.strip_prefix(UNKNOWN_FLAG).and_then(|rest| rest.lines().next());
-        let Some(name) = unknown else {
-            report.refused(Topic::Settings, &refusal, remedy_for(&refusal));
+        let Refusal::UnknownFlag(name) = &refusal else {
+            report.refused(Topic::Settings, refusal, "Correct or remove it, and check again.");
             return None;
         };
         let remedy = match RENAMED_IN_34.iter().find(|(old, ..)| *old == name) {
@@ -325,24 +306,22 @@ fn parse(
     }
 }
 
-/// The remedy for a warning of the parser. Most name a flag that etcd has renamed or removed.
-fn remedy_for_warning(line: &str) -> &'static str {
-    let mistakes = ["did you mean", "contains no settings", "etcd 3.7 ignores", "is ignored"];
-    if mistakes.iter().any(|words| line.contains(words)) {
-        "Remove or correct the setting, unless you intend this."
-    } else {
-        "Quorate accepts this setting. Change it only after the migration, because an older etcd \
-         may not start with the new name."
-    }
-}
-
 /// Reports a notice of the parser, or adds it to `old_cas`.
 fn add_notice(notice: Notice, old_cas: &mut Vec<OldCa>, report: &mut Report) {
     let remedy = "Remove or correct it.";
     match notice {
         // The parser's guess at what was meant is wrong for these variables.
-        Notice::Warning(line) if RENAMED_IN_34.iter().any(|(_, old, _)| line.starts_with(old)) => {}
-        Notice::Warning(line) => report.warning(Topic::Settings, &line, remedy_for_warning(&line)),
+        Notice::Misspelled { name, .. } if RENAMED_IN_34.iter().any(|(_, old, _)| *old == name) => {
+        }
+        Notice::Warning(line) | Notice::Misspelled { line, .. } => {
+            let remedy = "Remove or correct the setting, unless you intend this.";
+            report.warning(Topic::Settings, line, remedy);
+        }
+        Notice::Outdated { line, .. } => {
+            let remedy = "Quorate accepts this setting. Change it only after the migration, \
+                          because an older etcd may not start with the new name.";
+            report.warning(Topic::Settings, line, remedy);
+        }
         Notice::IgnoredKeys { path, keys } => {
             let message = format!("{path}: Quorate ignores the keys {}", keys.join(", "));
             report.warning(Topic::Settings, message, "Remove or correct them.");

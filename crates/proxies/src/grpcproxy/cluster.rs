@@ -21,7 +21,6 @@ use proto::etcdserverpb as pb;
 use proto::mvccpb::event::EventType;
 use proto::mvccpb::{Event, KeyValue};
 use serde::{Deserialize, Serialize};
-use telemetry::log;
 use tokio::time::{sleep, timeout};
 
 use super::body::Body;
@@ -115,16 +114,17 @@ async fn stay_registered(proxy: Arc<Proxy>, prefix: String, ttl: i64) {
     loop {
         match register(&proxy, &prefix, ttl).await {
             Ok(lease) => {
-                log::info("registered session with lease")
+                logging::info("registered session with lease")
                     .field("addr", &proxy.advertised)
                     .field("lease-ttl", &ttl)
                     .emit();
                 renew(&proxy, lease, ttl).await;
-                log::warn("session expired; possible network partition or server restart").emit();
-                log::warn("creating a new session to rejoin").emit();
+                logging::warn("session expired; possible network partition or server restart")
+                    .emit();
+                logging::warn("creating a new session to rejoin").emit();
             }
             Err(status) => {
-                log::warn("failed to create a session").field("error", &*status.message).emit();
+                logging::warn("failed to create a session").field("error", &*status.message).emit();
             }
         }
         sleep(PAUSE).await;
@@ -171,7 +171,7 @@ async fn renew(proxy: &Proxy, lease: i64, ttl: i64) {
 async fn follow_registered(proxy: Arc<Proxy>, prefix: String) {
     loop {
         if let Err(status) = read_registered(&proxy, &prefix).await {
-            log::warn("failed to establish endpoint watch")
+            logging::warn("failed to establish endpoint watch")
                 .field("prefix", &prefix)
                 .field("error", &*status.message)
                 .emit();
@@ -221,7 +221,7 @@ async fn follow_cluster(proxy: Arc<Proxy>, interval: Duration) {
         sleep(interval).await;
         let synced = timeout(SYNC_MAX, sync_endpoints(&proxy)).await;
         if let Err(reason) = synced.unwrap_or_else(|_| Err("context deadline exceeded".into())) {
-            log::warn("Auto sync endpoints failed.").field("error", &reason).emit();
+            logging::warn("Auto sync endpoints failed.").field("error", &reason).emit();
         }
     }
 }
@@ -240,10 +240,10 @@ async fn sync_endpoints(proxy: &Proxy) -> Result<(), String> {
     }
     let changes = proxy.upstream.set_endpoints(&urls).map_err(|error| error.to_string())?;
     for endpoint in &changes.added {
-        log::info("auto-sync added an endpoint").field("endpoint", endpoint).emit();
+        logging::info("auto-sync added an endpoint").field("endpoint", endpoint).emit();
     }
     for endpoint in &changes.removed {
-        log::info("auto-sync removed an endpoint").field("endpoint", endpoint).emit();
+        logging::info("auto-sync removed an endpoint").field("endpoint", endpoint).emit();
     }
     Ok(())
 }

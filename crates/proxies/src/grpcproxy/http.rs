@@ -13,7 +13,7 @@ use http_body_util::{BodyExt as _, Limited};
 use node::requests::{Code, Rejected};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest};
-use telemetry::{log, profiles};
+use telemetry::profiles;
 use tokio::sync::mpsc;
 
 use super::Proxy;
@@ -45,7 +45,7 @@ pub(super) async fn serve(
     let Some(path) = grpc::plain::Path::of(request.uri()) else { return response::bad_path() };
     match path.route.as_str() {
         "/health" | "/proxy/health" if !is_get => {
-            let line = log::warn("/health error");
+            let line = logging::warn("/health error");
             line.field("status-code", &StatusCode::METHOD_NOT_ALLOWED.as_u16()).emit();
             response::method_not_allowed("GET")
         }
@@ -56,7 +56,7 @@ pub(super) async fn serve(
             match member.fetch("/metrics", METRICS_MAX, METRICS_BYTES_MAX).await {
                 Ok(text) => response::with_type(METRICS, text),
                 Err(reason) => {
-                    log::warn("failed to fetch the metrics of a member")
+                    logging::warn("failed to fetch the metrics of a member")
                         .field("error", &reason)
                         .emit();
                     response::error(StatusCode::INTERNAL_SERVER_ERROR, "Internal server error")

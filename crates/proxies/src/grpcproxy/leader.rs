@@ -22,7 +22,6 @@ use http::{HeaderMap, HeaderValue};
 use node::requests::{Code, Rejected};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{TxnRequest, WatchCreateRequest, WatchRequest};
-use telemetry::log;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
@@ -104,7 +103,7 @@ pub(super) async fn end_stranded_calls(proxy: Arc<Proxy>) {
             let Err(status) = open(&proxy, &member).await else { continue };
             let is_current = Arc::ptr_eq(&member, &proxy.upstream.current().member);
             if is_out_of_service(&status) && member.has_calls() && !is_current {
-                log::warn("cancelling the calls to a member that is out of service")
+                logging::warn("cancelling the calls to a member that is out of service")
                     .field("endpoint", &member.target.endpoint)
                     .field("reason", &*status.message)
                     .emit();

@@ -40,7 +40,6 @@ use std::sync::Arc;
 use net::{Listener, Url};
 use parking_lot::Mutex;
 use process::{descriptors, notify};
-use telemetry::log;
 
 use crate::accept::{acceptor, listen};
 use crate::tcpproxy::discover::endpoints;
@@ -83,9 +82,9 @@ struct Proxy {
 
 /// Runs the proxy until a signal ends the process.
 pub fn run(settings: &Settings) -> ExitCode {
-    log::start();
+    logging::start();
     if settings.debug {
-        log::set_level(log::Level::Debug);
+        logging::set_level(logging::Level::Debug);
     }
     if let Err(line) = settings.check() {
         process::print(&mut io::stderr(), &format!("{line}\n"));
@@ -97,7 +96,7 @@ pub fn run(settings: &Settings) -> ExitCode {
         Ok(runtime) => runtime.block_on(serve(settings)),
         Err(error) => error.to_string(),
     };
-    log::flush();
+    logging::flush();
     if !line.is_empty() {
         process::print(&mut io::stderr(), &format!("{line}\n"));
     }
@@ -119,7 +118,7 @@ async fn start(settings: &Settings, secured: Option<Secured>) -> Result<String, 
         None => listener,
     };
     let address = &settings.listen_addr;
-    log::info("listening for gRPC proxy client requests").field("address", address).emit();
+    logging::info("listening for gRPC proxy client requests").field("address", address).emit();
     let proxy = Arc::new(connect(settings, secured.as_ref()).await?);
     tokio::spawn(leader::follow(Arc::clone(&proxy)));
     tokio::spawn(stall::leave_stalled_members(Arc::clone(&proxy)));
@@ -127,7 +126,7 @@ async fn start(settings: &Settings, secured: Option<Secured>) -> Result<String, 
     cluster::start(&proxy, settings);
     let service = Arc::new(Service::new(proxy, settings));
     let metrics = metrics_listener(settings, secured.as_ref())?;
-    log::info("started gRPC proxy").field("address", address).emit();
+    logging::info("started gRPC proxy").field("address", address).emit();
     notify::ready();
     let available = net::descriptors::available().saturating_sub(DESCRIPTORS_RESERVED);
     let for_members = (available / MEMBERS_SHARE_DIVISOR).min(member::CONNECTIONS_MAX);
@@ -148,8 +147,10 @@ async fn start(settings: &Settings, secured: Option<Secured>) -> Result<String, 
 /// Resolves the members' endpoints and builds the shared state of the proxy.
 async fn connect(settings: &Settings, secured: Option<&Secured>) -> Result<Proxy, String> {
     if !settings.leasing_prefix.is_empty() {
-        log::warn("--experimental-leasing-prefix has no effect: all reads are sent to the members")
-            .emit();
+        logging::warn(
+            "--experimental-leasing-prefix has no effect: all reads are sent to the members",
+        )
+        .emit();
     }
     let found = endpoints(&settings.discovery).await.map_err(|line| line.trim_end().to_owned())?;
     let found = if found.is_empty() { settings.endpoints.clone() } else { found };
@@ -166,7 +167,9 @@ async fn connect(settings: &Settings, secured: Option<&Secured>) -> Result<Proxy
             ..TlsOptions::default()
         };
         let settings = Settings { member_tls, ..settings.clone() };
-        log::info("create proxy client").field("grpcProxyAdvertiseClientURL", advertised).emit();
+        logging::info("create proxy client")
+            .field("grpcProxyAdvertiseClientURL", advertised)
+            .emit();
         Upstream::new(&settings, std::slice::from_ref(advertised))
     });
     Ok(Proxy {
@@ -195,7 +198,7 @@ fn metrics_listener(
     }
     let Ok(url) = Url::parse(text) else {
         // etcd prints this message without a newline, so flush the log first.
-        log::flush();
+        logging::flush();
         process::print(&mut io::stderr(), &format!("cannot parse {text:?}"));
         return Err(String::new());
     };
@@ -214,6 +217,6 @@ fn metrics_listener(
             ));
         }
     };
-    log::info("gRPC proxy listening for metrics").field("address", text).emit();
+    logging::info("gRPC proxy listening for metrics").field("address", text).emit();
     Ok(Some(listener))
 }

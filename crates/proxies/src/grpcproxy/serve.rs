@@ -18,7 +18,6 @@ use http::{HeaderMap, Response, header};
 use net::Stream;
 use node::requests::{Code, Rejected};
 use peer::BoxFuture;
-use telemetry::log;
 
 use super::body::Body;
 use super::route::{Rare, Route, route};
@@ -108,7 +107,7 @@ async fn grpc(proxy: Arc<Proxy>, request: grpc::Request) -> Response<Body> {
     };
     let code = result.as_ref().map_or_else(Status::number, |_| 0);
     if let Some(started) = started {
-        log::info("answered a call")
+        logging::info("answered a call")
             .field("grpc.service", method.info().service)
             .field("grpc.method", method.info().name)
             .field("grpc.code", Code::ALL.get(code).unwrap_or(&Code::Unknown).name())

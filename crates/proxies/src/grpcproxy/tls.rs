@@ -9,7 +9,6 @@ use base::time::Timestamp;
 use net::tls::{HANDSHAKES_MAX, SelfMade, Server, Settings as Files, TlsError, common_name};
 use process::tls;
 use rpc::TlsOptions;
-use telemetry::log;
 
 use super::settings::Settings;
 
@@ -54,7 +53,7 @@ pub(super) fn prepare(settings: &Settings) -> Result<Option<Secured>, Refused> {
     };
     let algorithms = tls::algorithms(&flags.cipher_suites, &flags.min_version, &flags.max_version)
         .map_err(dated)?;
-    log::info("gRPC proxy server TLS").field("tls-info", &tls::shown(&files)).emit();
+    logging::info("gRPC proxy server TLS").field("tls-info", &tls::shown(&files)).emit();
     if files.is_empty() {
         let text = format!(
             "cannot listen on TLS for {}: KeyFile and CertFile are not presented",
@@ -79,7 +78,7 @@ pub(super) fn check_client(flags: &TlsOptions) -> Result<(), String> {
         }
     }
     if *trusts_any_server {
-        log::warn(
+        logging::warn(
             "--insecure-skip-tls-verify was given, this grpc proxy process skips authentication of \
              etcd server TLS certificates. This option should be enabled only for testing \
              purposes.",
@@ -93,7 +92,7 @@ pub(super) fn check_client(flags: &TlsOptions) -> Result<(), String> {
             trusted_ca_file: cacert.clone(),
             ..Files::default()
         };
-        log::info("gRPC proxy client TLS").field("tls-info", &tls::shown(&files)).emit();
+        logging::info("gRPC proxy client TLS").field("tls-info", &tls::shown(&files)).emit();
     }
     Ok(())
 }
@@ -103,11 +102,11 @@ impl Refused {
     pub(super) fn report(self) -> String {
         match self {
             Self::Dated(reason) => {
-                let date = log::local_time(Timestamp::now()).strftime("%Y/%m/%d %H:%M:%S");
+                let date = logging::local_time(Timestamp::now()).strftime("%Y/%m/%d %H:%M:%S");
                 format!("{date} {reason}")
             }
             Self::Fatal(reason) => {
-                log::fatal("failed to create TLS listener").field("error", &reason).emit();
+                logging::fatal("failed to create TLS listener").field("error", &reason).emit();
                 String::new()
             }
         }

@@ -27,7 +27,6 @@ use node::requests::Code;
 use parking_lot::Mutex;
 use prost::Message;
 use rpc::{EndpointError, root_cause};
-use telemetry::log;
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::member::{ConnectError, Connection, Dialer, Member, Priority, request};
@@ -227,7 +226,7 @@ impl Upstream {
         // Rate-limit this line: while all members are down, the proxy fails over continuously.
         if members.last_logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL_MIN) {
             members.last_logged = Some(Instant::now());
-            log::warn("switching to another member")
+            logging::warn("switching to another member")
                 .field("from", &from.member.target.endpoint)
                 .field("to", &to.target.endpoint)
                 .field("reason", reason)

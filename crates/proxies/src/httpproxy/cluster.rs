@@ -9,8 +9,8 @@
 //!
 //! *Contract.* `startProxy` in `etcdmain/etcd.go` of etcd v3.4.
 
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write as _};
+use std::fs::{self, DirBuilder};
+use std::io::{self};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
@@ -22,7 +22,6 @@ use net::Url;
 use peer::Client;
 use peer::client::MEMBERS_TIMEOUT;
 use serde::{Deserialize, Serialize};
-use telemetry::log;
 
 use crate::tcpproxy::{is_own, resolve};
 
@@ -57,7 +56,7 @@ impl Cluster {
         let peers = match stored {
             None => {
                 let peers = named(config).await?;
-                log::info("proxy using peer URLS").texts("peer-urls", &peers).emit();
+                logging::info("proxy using peer URLS").texts("peer-urls", &peers).emit();
                 peers
             }
             Some(stored) => {
@@ -65,14 +64,14 @@ impl Cluster {
                     format!("{shown}: {reason}; remove the file to take the members from the flags")
                 })?;
                 if config.discovers() {
-                    log::warn(
+                    logging::warn(
                         "discovery token ignored since the proxy has already been initialized; \
                          valid cluster file found",
                     )
                     .field("cluster-file", &shown)
                     .emit();
                 }
-                log::info("proxy using peer URLS from cluster file")
+                logging::info("proxy using peer URLS from cluster file")
                     .texts("peer-urls", &peers)
                     .field("cluster-file", &shown)
                     .emit();
@@ -91,7 +90,7 @@ impl Cluster {
         self.is_known = cluster.is_some();
         let Some(cluster) = cluster else {
             if logs_failures {
-                log::warn("failed to get cluster from remote peers")
+                logging::warn("failed to get cluster from remote peers")
                     .texts("peer-urls", &self.peers)
                     .emit();
             }
@@ -99,13 +98,16 @@ impl Cluster {
         };
         let peers = sorted(cluster.members.iter().flat_map(|member| &member.peer_urls));
         if peers != self.peers {
-            log::info("updated peer URLS").texts("from", &self.peers).texts("to", &peers).emit();
+            logging::info("updated peer URLS")
+                .texts("from", &self.peers)
+                .texts("to", &peers)
+                .emit();
             (self.peers, self.is_stored) = (peers, false);
         }
         if !self.is_stored {
             match store(&self.file, &self.peers) {
                 Ok(()) => self.is_stored = true,
-                Err(error) => log::warn("failed to write cluster file")
+                Err(error) => logging::warn("failed to write cluster file")
                     .field("cluster-file", &self.file.display().to_string())
                     .field("error", &error_text(&error))
                     .emit(),
@@ -114,7 +116,7 @@ impl Cluster {
         let mut urls = sorted(cluster.members.iter().flat_map(|member| &member.client_urls));
         for url in std::mem::take(&mut urls) {
             if is_own_url(&url, own).await {
-                log::warn("a member advertises an address that leads back to this proxy")
+                logging::warn("a member advertises an address that leads back to this proxy")
                     .text("endpoint", &url)
                     .emit();
             } else {
@@ -167,13 +169,7 @@ fn store(file: &Path, peers: &[Url]) -> io::Result<()> {
     let text = serde_json::to_string(&File { peer_urls: Some(urls) })?;
     let directory = file.parent().unwrap_or(Path::new("."));
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    let new = file.with_extension("bak");
-    let mut options = OpenOptions::new();
-    let mut written = options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    written.write_all(text.as_bytes())?;
-    written.sync_all()?;
-    fs::rename(&new, file)?;
-    fs::File::open(directory)?.sync_all()
+    platform::file::replace(file, text.as_bytes(), 0o600)
 }
 
 /// Whether a URL points to a port on which this proxy listens.

@@ -12,7 +12,6 @@ use base::Rng;
 use discovery::upstream::{Protocol, Timeouts, Upstream};
 use net::{Dialer, Url};
 use parking_lot::Mutex;
-use telemetry::log;
 
 use super::shared_body::SharedBody;
 
@@ -101,7 +100,7 @@ impl Endpoints {
         }
         *known = next;
         if had_none && !known.is_empty() {
-            log::info("endpoints found").texts("endpoints", urls).emit();
+            logging::info("endpoints found").texts("endpoints", urls).emit();
         }
     }
 
@@ -110,7 +109,7 @@ impl Endpoints {
         let until = Instant::now() + self.failure_wait;
         let is_new = endpoint.failed_until.lock().replace(until).is_none_or(|old| old < until);
         if is_new {
-            log::warn("marked endpoint unavailable")
+            logging::warn("marked endpoint unavailable")
                 .text("endpoint", endpoint.url())
                 .duration("failure-wait", self.failure_wait)
                 .field("error", reason)

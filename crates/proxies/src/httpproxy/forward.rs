@@ -17,7 +17,6 @@ use http_body_util::Either;
 use hyper::body::Incoming;
 use net::RemoteAddress;
 use node::requests::Code;
-use telemetry::log;
 use telemetry::metrics::{Dropped, ProxyMetrics};
 
 use super::endpoints::{Endpoint, Endpoints};
@@ -110,7 +109,7 @@ pub(super) async fn forward(
                 }
                 metrics.dropped(&head.method, Dropped::NotSent);
                 let reason = upstream::reason(&error);
-                log::warn("failed to direct request")
+                logging::warn("failed to direct request")
                     .text("endpoint", endpoint.url())
                     .field("error", &reason)
                     .emit();

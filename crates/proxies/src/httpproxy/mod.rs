@@ -39,7 +39,6 @@ use process::ports::Port;
 use process::signals::{End, Hangups, Signals, signalled};
 use process::tls::Tls;
 use process::{Access, notify, ports};
-use telemetry::log;
 use telemetry::metrics::ProxyMetrics;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -90,7 +89,7 @@ async fn serve(config: &mut Config) -> Result<End, String> {
     let mut signals = Signals::new().map_err(|error| error.to_string())?;
     // The proxy has nothing to reload, but an unhandled SIGHUP would kill the process.
     let _hangups = Hangups::listen().map_err(|error| error.to_string())?;
-    log::info("v2 API proxy starting").emit();
+    logging::info("v2 API proxy starting").emit();
     let gates = Gates::from_descriptor_limit().map_err(|error| error.to_string())?;
     let tls = Tls::prepare(config, &gates)?;
     let listeners = ports::clients(config, &tls)?;
@@ -108,7 +107,7 @@ async fn serve(config: &mut Config) -> Result<End, String> {
     let mut accepting = JoinSet::new();
     for (listener, port) in listeners {
         let scheme = if listener.is_tls() { "https" } else { "http" };
-        log::info("v2 proxy started listening on client requests")
+        logging::info("v2 proxy started listening on client requests")
             .field("host", &format!("{scheme}://{}", listener.address()))
             .emit();
         let (acceptor, proxy, open) = (acceptor.clone(), Arc::clone(&proxy), open.clone());

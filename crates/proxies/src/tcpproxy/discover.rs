@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use base::go::error_text;
 use net::dns::{RESOLV_CONF, Resolver, Settings as Names};
-use telemetry::log;
 
 use super::connect;
 use super::remotes::Remote;
@@ -50,12 +49,13 @@ pub(crate) async fn remotes(domain: &Domain) -> Result<Vec<Found>, String> {
         })
         .collect();
     let urls: Vec<_> = found.iter().map(|(scheme, one)| url(scheme, &one.address)).collect();
-    let with_fields = |line: log::Line| line.field("srv-server", domain).field("endpoints", &urls);
-    with_fields(log::info("discovered cluster from SRV")).emit();
+    let with_fields =
+        |line: logging::Line| line.field("srv-server", domain).field("endpoints", &urls);
+    with_fields(logging::info("discovered cluster from SRV")).emit();
     if *is_trusted {
         return Ok(found);
     }
-    with_fields(log::info("validating discovered SRV endpoints")).emit();
+    with_fields(logging::info("validating discovered SRV endpoints")).emit();
     let (mut valid, mut reasons) = (Vec::new(), Vec::new());
     for (scheme, remote) in found {
         let endpoint = url(scheme, &remote.address);
@@ -71,10 +71,11 @@ pub(crate) async fn remotes(domain: &Domain) -> Result<Vec<Found>, String> {
         }
     }
     let urls: Vec<_> = valid.iter().map(|(scheme, remote)| url(scheme, &remote.address)).collect();
-    let with_fields = |line: log::Line| line.field("srv-server", domain).field("endpoints", &urls);
+    let with_fields =
+        |line: logging::Line| line.field("srv-server", domain).field("endpoints", &urls);
     match &reasons[..] {
-        [] => with_fields(log::info("using validated discovered SRV endpoints")).emit(),
-        _ => with_fields(log::warn("failed to validate discovered endpoints"))
+        [] => with_fields(logging::info("using validated discovered SRV endpoints")).emit(),
+        _ => with_fields(logging::warn("failed to validate discovered endpoints"))
             .field("error", &reasons.join(","))
             .emit(),
     }

@@ -31,7 +31,6 @@ use config::shown_words;
 use net::tls::{Algorithms, HANDSHAKES_MAX, Server, Settings as Files};
 use net::{Listener, Stream};
 use process::{descriptors, notify, tls};
-use telemetry::log;
 use tokio::net::TcpStream;
 
 use crate::accept;
@@ -89,16 +88,16 @@ enum Failure {
 
 /// Runs the gateway until a signal ends the process.
 pub fn run(settings: &Settings) -> ExitCode {
-    log::start();
+    logging::start();
     let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    log::info("Running: ").field("args", &shown_words(words)).emit();
+    logging::info("Running: ").field("args", &shown_words(words)).emit();
     descriptors::raise_limit();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let Err(ended) = match runtime {
         Ok(runtime) => runtime.block_on(serve(settings)),
         Err(error) => Err(Failure::Err(format!("{error}\n"))),
     };
-    log::flush();
+    logging::flush();
     match ended {
         Failure::Out(line) => process::print(&mut io::stdout(), &line),
         Failure::Err(line) => process::print(&mut io::stderr(), &line),
@@ -114,13 +113,13 @@ async fn serve(settings: &Settings) -> Result<Infallible, Failure> {
     let acceptor = accept::acceptor(limit / DESCRIPTORS_EACH).map_err(fatal)?;
     notify::ready();
     let addresses: Vec<_> = remotes.iter().map(|remote| remote.address.clone()).collect();
-    log::info("ready to proxy client requests").texts("endpoints", &addresses).emit();
+    logging::info("ready to proxy client requests").texts("endpoints", &addresses).emit();
     let remotes = Arc::new(Remotes::new(remotes, settings.retry_delay));
     tokio::spawn(Arc::clone(&remotes).reactivate());
     let serve = move |client, _, _| async move { forward(client, &remotes).await };
     loop {
         let error = acceptor.run(&listener, serve.clone()).await;
-        log::warn("failed to accept a connection").field("error", &error_text(&error)).emit();
+        logging::warn("failed to accept a connection").field("error", &error_text(&error)).emit();
         tokio::time::sleep(ACCEPT_PAUSE).await;
     }
 }

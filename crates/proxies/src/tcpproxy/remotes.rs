@@ -12,7 +12,6 @@ use base::Rng;
 use base::go::error_text;
 use base::url::split_host_port;
 use parking_lot::Mutex;
-use telemetry::log;
 
 use super::connect;
 
@@ -97,7 +96,7 @@ impl Remotes {
     /// Marks an endpoint as inactive until a periodic probe succeeds.
     pub(super) fn failed(&self, remote: &Remote, error: &io::Error) {
         if !remote.has_failed.swap(true, Ordering::Relaxed) {
-            log::warn("deactivated endpoint")
+            logging::warn("deactivated endpoint")
                 .field("address", &remote.address)
                 .duration("interval", self.retry_delay)
                 .field("error", &error_text(error))
@@ -114,12 +113,12 @@ impl Remotes {
                 match connect(address).await {
                     Ok(_) => {
                         remote.has_failed.store(false, Ordering::Relaxed);
-                        log::info("activated").field("address", address).emit();
+                        logging::info("activated").field("address", address).emit();
                     }
                     Err(error) => {
                         let msg =
                             "failed to activate endpoint (stay inactive for another interval)";
-                        log::warn(msg)
+                        logging::warn(msg)
                             .field("address", address)
                             .duration("interval", self.retry_delay)
                             .field("error", &error_text(&error))

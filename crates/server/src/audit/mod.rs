@@ -27,8 +27,8 @@ use base::LeaseId;
 use bytes::Bytes;
 use config::Config;
 use grpc::method::Method;
+use logging::{Entry, Level, Output, Overflow, Sink, Throttle};
 use node::requests::{Code, Rejected};
-use telemetry::log::{self, Entry, Level, Output, Overflow, Sink, Throttle};
 
 use policy::{Detail, Policy};
 
@@ -69,7 +69,7 @@ impl Auditor {
             "" => Policy::default(),
             path => Policy::read(path).map_err(|why| refuse("--audit-policy", &why))?,
         };
-        let sink = log::rotated(&config.log, &config.audit_log_path)
+        let sink = logging::rotated(&config.log, &config.audit_log_path)
             .map_err(|why| refuse("--audit-log-path", &why))?;
         let overflow = if config.audit_strict { Overflow::Retain } else { Overflow::Drop };
         let sink = Box::new(ReportingSink { sink, throttle: Throttle::default() });
@@ -164,7 +164,7 @@ impl ReportingSink {
     fn report(&self, error: &io::Error) {
         let error = base::go::error_text(error);
         if self.throttle.is_due(&error) {
-            log::error("cannot write the audit log").field("error", &error).emit();
+            logging::error("cannot write the audit log").field("error", &error).emit();
         }
     }
 }
@@ -186,5 +186,5 @@ fn missing(count: u64) -> Entry {
 }
 
 fn log_lost(count: u64) {
-    log::warn("audit lines were lost").field("count", &count).emit();
+    logging::warn("audit lines were lost").field("count", &count).emit();
 }

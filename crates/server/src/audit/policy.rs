@@ -9,7 +9,6 @@
 use base::key::prefix_end;
 use config::rule_file::{Node, RuleFile, Users};
 use grpc::method::METHODS;
-use telemetry::log;
 
 use super::record::{Access, Name, Record, Source, Target};
 
@@ -54,7 +53,7 @@ impl Policy {
         let file = RuleFile::read(path)?;
         let policy = Self::parse(&file)?;
         for warning in file.take_warnings() {
-            log::warn("possible mistake in the audit policy").field("detail", &warning).emit();
+            logging::warn("possible mistake in the audit policy").field("detail", &warning).emit();
         }
         Ok(policy)
     }

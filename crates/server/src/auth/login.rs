@@ -8,7 +8,6 @@ use proto::etcdserverpb::{
 };
 use store::auth::{AuthAnswer, password};
 use store::{ApplyError, Response};
-use telemetry::log;
 
 use super::{Authenticator, Tokens, passwords, unknown};
 use crate::core::Core;
@@ -126,7 +125,7 @@ impl Authenticator {
                 _ => revision,
             };
             if checked != newest {
-                log::info("revision when password checked became stale; retrying").emit();
+                logging::info("revision when password checked became stale; retrying").emit();
                 continue;
             }
             let token = match &self.tokens {
@@ -157,7 +156,7 @@ impl Authenticator {
         };
         checked.map_err(|error| {
             if error != ApplyError::AuthNotEnabled {
-                let line = log::warn("invalid authentication was requested")
+                let line = logging::warn("invalid authentication was requested")
                     .field("user", name)
                     .text("error", &error);
                 self.log_throttled(line, name);

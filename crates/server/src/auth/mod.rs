@@ -27,10 +27,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use config::Config;
+use logging::Throttle;
 use net::RemoteAddress;
 use node::requests::{Code, Rejected};
 use store::auth::{Identity, Right};
-use telemetry::log::{self, Throttle};
 
 use crate::core::Core;
 use learner::LearnerLogins;
@@ -87,7 +87,7 @@ impl Authenticator {
         let (kind, options) = config.auth_token.split_once(',').unwrap_or((&config.auth_token, ""));
         let tokens = match kind {
             "simple" => {
-                log::warn("simple token is not cryptographically signed").emit();
+                logging::warn("simple token is not cryptographically signed").emit();
                 Tokens::Simple
             }
             "jwt" => Tokens::Signed(Signed::start(options)?),
@@ -119,7 +119,7 @@ impl Authenticator {
     }
 
     /// Logs a rejection at most once a minute for each value of `what`.
-    fn log_throttled(&self, line: log::Line, what: &str) {
+    fn log_throttled(&self, line: logging::Line, what: &str) {
         if self.log_throttle.is_due(what) {
             line.emit();
         }
@@ -146,7 +146,7 @@ impl Authenticator {
             RemoteAddress::Tcp(address) => address.ip().to_string(),
             other => other.to_string(),
         };
-        self.log_throttled(log::warn("invalid auth token").text("remote-addr", address), &host);
+        self.log_throttled(logging::warn("invalid auth token").text("remote-addr", address), &host);
         Err(Rejected::InvalidAuthToken)
     }
 
@@ -188,7 +188,7 @@ impl Authenticator {
     pub(crate) fn log_refusal(&self, auth_info: &AuthInfo, need: &str, error: &Rejected) {
         // Throttle by user and kind of permission, not by key.
         let what = format!("{} {}", auth_info.user, need.split(' ').next().unwrap_or_default());
-        let line = log::warn("request refused")
+        let line = logging::warn("request refused")
             .field("user-name", &*auth_info.user)
             .field("needs", need)
             .text("error", error);

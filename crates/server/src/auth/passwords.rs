@@ -19,7 +19,6 @@ use node::requests::Rejected;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use store::auth::password;
-use telemetry::log;
 use tokio::sync::Semaphore;
 
 use super::unknown;
@@ -66,7 +65,7 @@ impl Passwords {
         let cost = if allowed.contains(&cost) {
             cost as u32
         } else {
-            log::warn("use default bcrypt cost instead of the invalid given cost")
+            logging::warn("use default bcrypt cost instead of the invalid given cost")
                 .field("min-cost", &password::COST_MIN)
                 .field("max-cost", &password::COST_MAX)
                 .field("default-cost", &password::COST_DEFAULT)

@@ -9,7 +9,6 @@ use std::time::Duration;
 use config::parse_duration;
 use jwt::{Claims, Error, Keys, Method};
 use parking_lot::RwLock;
-use telemetry::log;
 
 use super::AuthInfo;
 use crate::tasks;
@@ -56,7 +55,7 @@ impl Options {
         };
         let unknown: Vec<_> = given.into_keys().collect();
         if !unknown.is_empty() {
-            log::warn("unknown JWT options").texts("keys", &unknown).emit();
+            logging::warn("unknown JWT options").texts("keys", &unknown).emit();
         }
         let found = Method::find(&method);
         let expected = "expected HS, RS, PS or ES followed by 256, 384 or 512, or EdDSA";
@@ -157,9 +156,9 @@ impl Signed {
         match self.options.read() {
             Ok(keys) => {
                 self.adopt(keys);
-                log::info("read the keys of tokens again").texts("files", &files).emit();
+                logging::info("read the keys of tokens again").texts("files", &files).emit();
             }
-            Err(why) => log::warn("failed to reload the JWT keys; keeping the previous keys")
+            Err(why) => logging::warn("failed to reload the JWT keys; keeping the previous keys")
                 .texts("files", &files)
                 .field("error", &why)
                 .emit(),

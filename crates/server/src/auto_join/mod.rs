@@ -27,7 +27,6 @@ use node::join::{Joiner, Outcome, Record, Request, Settings, Status, Step, Surve
 use process::tls::Tls;
 use storage::datadir::DataDir;
 use storage::disk::{Disk, Real};
-use telemetry::log;
 use worker::bootstrap::{Identity, StartError as OpenError};
 use worker::join_record;
 
@@ -111,7 +110,8 @@ impl AutoJoin {
             "auto-join: waiting to found or join the cluster",
             settings.election_timeout,
         );
-        log::info("auto-join: the data directory is empty, so this member asks the others").emit();
+        logging::info("auto-join: the data directory is empty, so this member asks the others")
+            .emit();
         loop {
             let outcome = match step {
                 Step::Store(record) => {
@@ -133,13 +133,15 @@ impl AutoJoin {
                     Outcome::Done
                 }
                 Step::Found => {
-                    log::info("auto-join: founding a new cluster, because all members were empty")
-                        .field("initial-cluster", &config.initial_cluster)
-                        .emit();
+                    logging::info(
+                        "auto-join: founding a new cluster, because all members were empty",
+                    )
+                    .field("initial-cluster", &config.initial_cluster)
+                    .emit();
                     return Ok(bootstrap::as_founder(config, &listed));
                 }
                 Step::Join(member, membership) => {
-                    log::info("auto-join: joined the cluster as a learner")
+                    logging::info("auto-join: joined the cluster as a learner")
                         .text("local-member-id", &member)
                         .text("cluster-id", &membership.cluster)
                         .emit();
@@ -168,7 +170,7 @@ impl AutoJoin {
                 return checked.map_or_else(Outcome::Failed, |()| outcome);
             }
             (Outcome::Done, Request::Remove(id)) => {
-                log::warn("auto-join: removed the former member with this member's peer URLs")
+                logging::warn("auto-join: removed the former member with this member's peer URLs")
                     .text("removed-member-id", &id)
                     .emit();
             }

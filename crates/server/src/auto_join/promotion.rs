@@ -5,9 +5,8 @@ use std::time::Duration;
 use base::Clock;
 use discovery::auto_join::Admin;
 use member::Member;
-use member::clock::SystemClock;
 use node::join::Promotion;
-use telemetry::log;
+use platform::clock::SystemClock;
 use tokio::time::timeout;
 
 use super::wait_log::WaitLog;
@@ -51,7 +50,7 @@ pub(super) async fn run(member: Member, mut admin: Admin, election_timeout: Dura
         requests = requests.wrapping_add(1);
         match admin.promote(endpoint, member.id()).await {
             Ok(()) => {
-                log::info("auto-join: this member was promoted to a voter")
+                logging::info("auto-join: this member was promoted to a voter")
                     .text("local-member-id", &member.id())
                     .emit();
                 return;

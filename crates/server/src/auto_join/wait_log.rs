@@ -3,8 +3,6 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-use telemetry::log;
-
 /// The minimum time before a different reason is logged, in election timeouts.
 const CHANGE_TIMEOUTS: u32 = 5;
 
@@ -34,7 +32,7 @@ impl WaitLog {
         });
         if is_due {
             let waited = Duration::from_secs(self.began.elapsed().as_secs());
-            log::warn(self.msg).field("reason", &reason).duration("waited", waited).emit();
+            logging::warn(self.msg).field("reason", &reason).duration("waited", waited).emit();
             self.last = Some((reason, Instant::now()));
         }
     }

@@ -15,7 +15,7 @@ pub(super) fn recipients(flag: Option<&str>) -> Result<Vec<Recipient>, String> {
         let found = if is_key || item.starts_with("age1") && !item.contains(['.', '/']) {
             age::parse_recipients(item).map_err(|error| error.to_string())
         } else {
-            read(item, age::parse_recipients)
+            age::read_key_file(item, age::parse_recipients)
         };
         recipients.extend(found.map_err(failed)?);
     }
@@ -37,13 +37,8 @@ pub(super) fn identities(path: &str, recipients: &[Recipient]) -> Result<Vec<Ide
                     --backup-identity-file; or run `quorate backup verify` on another machine"
             .to_owned());
     }
-    read(path, age::parse_identities).map_err(|what| format!("--backup-identity-file: {what}"))
-}
-
-fn read<T>(path: &str, parse: fn(&str) -> Result<T, age::KeyError>) -> Result<T, String> {
-    let text = std::fs::File::open(path).and_then(age::read_key_file);
-    let text = text.map_err(|error| format!("cannot read {path}: {error}"))?;
-    parse(&text).map_err(|error| format!("{path}: {error}"))
+    age::read_key_file(path, age::parse_identities)
+        .map_err(|what| format!("--backup-identity-file: {what}"))
 }
 
 #[cfg(test)]

@@ -26,7 +26,6 @@ use member::Member;
 use net::Url;
 use storage::datadir::DataDir;
 use storage::disk::Real;
-use telemetry::log;
 use tokio::task::JoinSet;
 
 use crate::tasks::Ticker;
@@ -70,7 +69,7 @@ pub(crate) fn prepare(
     let flags = &config.backup;
     if flags.to.is_empty() {
         if *flags != config::Backup::default() {
-            log::warn(match config.config_file.as_str() {
+            logging::warn(match config.config_file.as_str() {
                 "" => "backup: the --backup flags have no effect without --backup-to",
                 _ => "backup: no backup is made, because the configuration file has no backup-to",
             })
@@ -129,7 +128,7 @@ impl Service {
     pub(crate) async fn finish(&self) {
         self.backup.stop();
         if tokio::time::timeout(FINISH_WAIT_MAX, self.threads.finish()).await.is_err() {
-            log::warn("backup: stopping before the last changes were uploaded").emit();
+            logging::warn("backup: stopping before the last changes were uploaded").emit();
         }
         self.source.release();
     }

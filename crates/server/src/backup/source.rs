@@ -9,7 +9,6 @@ use base::{ClusterId, LogIndex, MemberId};
 use member::Member;
 use parking_lot::Mutex;
 use storage::datadir::DataDir;
-use telemetry::log;
 use tokio::runtime::Handle;
 
 /// How long a worker waits for the leader to confirm the commit index.
@@ -69,41 +68,46 @@ impl Source for MemberSource {
 
     fn event(&self, event: Event) {
         let line = match event {
-            Event::Connected => log::info("backup: connected to the store"),
+            Event::Connected => logging::info("backup: connected to the store"),
             Event::Began { timeline, parent } => {
                 let message = "backup: started a timeline";
                 // Another cluster writes to the old timeline, which an operator must know.
                 let has_diverged = parent.as_ref().is_some_and(|it| it.reason == "diverged");
-                let line = if has_diverged { log::warn(message) } else { log::info(message) };
+                let line =
+                    if has_diverged { logging::warn(message) } else { logging::info(message) };
                 line.text("timeline", &timeline).field("parent", &parent)
             }
-            Event::Resumed(timeline, index) => log::info("backup: continuing the upload")
+            Event::Resumed(timeline, index) => logging::info("backup: continuing the upload")
                 .text("timeline", &timeline)
                 .field("after-index", &index.get()),
             Event::StandingBy(uploader) => {
-                log::info("backup: another member uploads now").text("member-id", &uploader)
+                logging::info("backup: another member uploads now").text("member-id", &uploader)
             }
-            Event::Gap(first, last) => log::warn("backup: the log has a gap; taking a new base")
-                .field("first-index", &first.get())
-                .field("last-index", &last.get()),
+            Event::Gap(first, last) => {
+                logging::warn("backup: the log has a gap; taking a new base")
+                    .field("first-index", &first.get())
+                    .field("last-index", &last.get())
+            }
             Event::ObjectsLost(timeline) => {
-                log::warn("backup: objects are missing from the store; taking a new base")
+                logging::warn("backup: objects are missing from the store; taking a new base")
                     .text("timeline", &timeline)
             }
-            Event::BaseUploaded(base, size) => log::info("backup: uploaded a base")
+            Event::BaseUploaded(base, size) => logging::info("backup: uploaded a base")
                 .field("index", &base.at.index.get())
                 .field("revision", &base.revision.get())
                 .field("bytes", &size)
                 .field("encrypted", &base.is_encrypted),
-            Event::Pruned(count) => log::debug("backup: deleted objects").field("count", &count),
-            Event::Verified(verified) => log::info("backup: verified")
+            Event::Pruned(count) => {
+                logging::debug("backup: deleted objects").field("count", &count)
+            }
+            Event::Verified(verified) => logging::info("backup: verified")
                 .field("revision", &verified.revision.get())
                 .field("hash-revision", &verified.hash.map(|hash| hash.revision.get())),
-            Event::Failed(activity, error) => log::error("backup: failed")
+            Event::Failed(activity, error) => logging::error("backup: failed")
                 .field("activity", activity.name())
                 .field("error", &error),
             Event::Recovered(activity) => {
-                log::info("backup: works again").field("activity", activity.name())
+                logging::info("backup: works again").field("activity", activity.name())
             }
         };
         line.emit();

@@ -7,7 +7,6 @@ use node::requests::{Rejected, versions};
 use proto::etcdserverpb::InternalRaftRequest;
 use proto::membershippb::DowngradeInfoSetRequest;
 use store::Version;
-use telemetry::log;
 
 use crate::core::Core;
 
@@ -39,7 +38,7 @@ pub(crate) async fn enable(core: &Core, target: &str) -> Result<(), Rejected> {
     };
     let begun = begun.await;
     if let Err(error) = &begun {
-        log::warn("reject downgrade request").text("error", error).emit();
+        logging::warn("reject downgrade request").text("error", error).emit();
     }
     begun
 }
@@ -55,7 +54,7 @@ pub(crate) async fn cancel(core: &Core) {
         set(core, None).await
     };
     if let Err(error) = ended.await {
-        log::warn("failed to cancel downgrade").text("error", &error).emit();
+        logging::warn("failed to cancel downgrade").text("error", &error).emit();
     }
 }
 

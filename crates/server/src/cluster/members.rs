@@ -7,7 +7,6 @@ use node::requests::Rejected;
 use node::requests::membership::{self, Sight};
 use proto::raftpb::ConfChange;
 use store::Member;
-use telemetry::log;
 use tokio::time::Instant;
 
 use super::{RETRY_INTERVAL, client, leader_urls, wait_applied};
@@ -47,7 +46,7 @@ fn log_refused(
             ),
             _ => format!("rejecting member {what} request; not enough healthy members"),
         };
-        log::warn(&msg)
+        logging::warn(&msg)
             .text("local-member-id", &core.member.id())
             .text("requested-member-id", &id)
             .text("error", error)
@@ -61,7 +60,7 @@ async fn propose(core: &Core, change: ConfChange) -> Changed {
     let (kind, id) = (kind.to_owned(), MemberId(change.node_id()));
     let changed = core.member.propose_conf_change(change).await;
     if changed.is_ok() {
-        log::info("applied a configuration change through raft")
+        logging::info("applied a configuration change through raft")
             .text("local-member-id", &core.member.id())
             .field("raft-conf-change", &format!("ConfChange{kind}"))
             .text("raft-conf-change-node-id", &id)
@@ -143,7 +142,7 @@ pub(crate) async fn check_promotion(core: &Core, id: MemberId) -> Result<(), Rej
     let leader = progress.of(progress.leader).unwrap_or_default();
     let ready = membership::is_learner_ready(leader, progress.of(id));
     if ready == Err(Rejected::LearnerNotReady) {
-        log::error("rejecting promote learner: learner is not ready")
+        logging::error("rejecting promote learner: learner is not ready")
             .text("requested-member-id", &id)
             .field("learner-match", &progress.of(id).unwrap_or_default().get())
             .field("leader-match", &leader.get())

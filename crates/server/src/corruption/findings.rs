@@ -1,9 +1,9 @@
 //! Logs the findings of a hash comparison between members.
 
 use base::MemberId;
+use logging::Line;
 use node::requests::corrupt::{Finding, PeerHash};
 use store::HashKv;
-use telemetry::log::{self, Line};
 
 fn with_own_hash(line: Line, own: MemberId, hash: HashKv, peer: MemberId) -> Line {
     line.text("local-member-id", &own)
@@ -21,7 +21,7 @@ pub(super) fn log_all(own: MemberId, hash: HashKv, findings: &[Finding]) {
 }
 
 fn line(own: MemberId, hash: HashKv, finding: &Finding) -> Line {
-    let (warn, info) = (log::warn, log::info);
+    let (warn, info) = (logging::warn, logging::info);
     // Adds the hashes of this member and of a peer to a log line.
     let with_both = |line, peer, peer_hash: &PeerHash| {
         with_own_hash(line, own, hash, peer)
@@ -65,7 +65,7 @@ fn line(own: MemberId, hash: HashKv, finding: &Finding) -> Line {
             .field("reason", reason),
         Finding::Minority(minority, members, has_majority) => {
             let members: Vec<_> = members.iter().map(MemberId::to_string).collect();
-            leader(log::error("Detected compaction hash mismatch"), own, hash)
+            leader(logging::error("Detected compaction hash mismatch"), own, hash)
                 .field("peer-hash", minority)
                 .field("peer-ids", &members.join(", "))
                 .field("quorum-exist", has_majority)
@@ -73,7 +73,7 @@ fn line(own: MemberId, hash: HashKv, finding: &Finding) -> Line {
         Finding::NoMajority => {
             let msg = "Detected compaction hash mismatch but cannot identify the corrupted \
                        members, so intentionally set the memberID as 0";
-            leader(log::error(msg), own, hash)
+            leader(logging::error(msg), own, hash)
         }
         Finding::Incomplete(checked, all) => {
             let msg = "skipped revision in compaction hash check; was not able to check all peers";

@@ -28,7 +28,6 @@ use peer::client::HashError;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
 use store::HashKv;
-use telemetry::log;
 
 use crate::core::Core;
 use crate::tasks::Ticker;
@@ -105,7 +104,7 @@ async fn ask(
                 });
             }
             Err(error) => {
-                log::warn("failed hash kv request")
+                logging::warn("failed hash kv request")
                     .text("local-member-id", &core.member.id())
                     .field("requested-revision", &at.get())
                     .text("remote-peer-endpoint", url)
@@ -127,7 +126,7 @@ async fn ask(
 /// process exit.
 pub(crate) async fn check_before_serving(core: &Arc<Core>) -> Result<(), String> {
     let own = core.member.id();
-    log::info("starting initial corruption check")
+    logging::info("starting initial corruption check")
         .text("local-member-id", &own)
         .duration("timeout", core.options.request_timeout)
         .emit();
@@ -139,10 +138,10 @@ pub(crate) async fn check_before_serving(core: &Arc<Core>) -> Result<(), String>
     findings::log_all(own, hash, &found);
     if is_corrupt {
         let line = format!("{own} found data inconsistency with peers");
-        log::error("checkInitialHashKV failed").field("error", &line).emit();
+        logging::error("checkInitialHashKV failed").field("error", &line).emit();
         return Err(line);
     }
-    log::info("initial corruption checking passed; no corruption")
+    logging::info("initial corruption checking passed; no corruption")
         .text("local-member-id", &own)
         .emit();
     Ok(())
@@ -150,7 +149,7 @@ pub(crate) async fn check_before_serving(core: &Arc<Core>) -> Result<(), String>
 
 /// While this member leads, periodically compares all members at the current revision.
 async fn check_periodically(core: Arc<Core>, interval: Duration) {
-    log::info("enabled corruption checking")
+    logging::info("enabled corruption checking")
         .text("local-member-id", &core.member.id())
         .duration("interval", interval)
         .emit();
@@ -158,7 +157,7 @@ async fn check_periodically(core: Arc<Core>, interval: Duration) {
     loop {
         ticker.tick().await;
         if let Err(error) = check_now(&core).await {
-            log::warn("failed to check hash KV").text("error", &error).emit();
+            logging::warn("failed to check hash KV").text("error", &error).emit();
         }
     }
 }
@@ -175,7 +174,9 @@ async fn check_now(core: &Arc<Core>) -> Result<(), Rejected> {
         raise(core, member);
     }
     let checked = peers.iter().filter(|peer| peer.answer.is_ok()).count();
-    log::info("finished peer corruption check").field("number-of-peers-checked", &checked).emit();
+    logging::info("finished peer corruption check")
+        .field("number-of-peers-checked", &checked)
+        .emit();
     Ok(())
 }
 
@@ -187,7 +188,7 @@ async fn check_compactions(core: Arc<Core>, interval: Duration) {
     loop {
         ticker.tick().await;
         let own = core.member.id();
-        log::info("starting compact hash check")
+        logging::info("starting compact hash check")
             .text("local-member-id", &own)
             .duration("timeout", core.options.request_timeout)
             .emit();
@@ -207,7 +208,7 @@ async fn check_compactions(core: Arc<Core>, interval: Duration) {
                 break;
             }
         }
-        log::info("finished compaction hash check")
+        logging::info("finished compaction hash check")
             .field("number-of-hashes-checked", &checked)
             .emit();
     }
@@ -224,7 +225,7 @@ fn raise(core: &Arc<Core>, member: MemberId) {
     tokio::spawn(async move {
         let request = InternalRaftRequest { alarm: Some(alarm), ..Default::default() };
         if let Err(error) = core.propose(request).await {
-            log::warn("failed to raise the alarm CORRUPT")
+            logging::warn("failed to raise the alarm CORRUPT")
                 .text("member-id", &member)
                 .text("error", &error)
                 .emit();

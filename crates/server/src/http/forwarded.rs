@@ -19,7 +19,6 @@ use proto::etcdserverpb::{
 use proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use store::auth::need::Judge;
 use store::{ApplyError, Shared};
-use telemetry::log;
 
 use super::peer::{CLUSTER_ID, PROTOBUF, member_list, refused_promotion, with_cluster_id};
 use crate::audit::{self, Name, Outcome};
@@ -198,7 +197,7 @@ async fn hash_kv(api: Permit, at: Revision) -> PlainResponse {
     let (hash, revision) = match crate::corruption::hash(&api.core, at).await {
         Ok(hashed) => hashed,
         Err(refused) => {
-            log::warn("failed to get hashKV")
+            logging::warn("failed to get hashKV")
                 .field("requested-revision", &at.get())
                 .text("error", &refused)
                 .emit();
@@ -240,7 +239,7 @@ async fn promote(call: Call<'_>, path: &str) -> PlainResponse {
     match promoted {
         Ok(members) => member_list(&members),
         Err(error) => {
-            log::warn("failed to promote a member")
+            logging::warn("failed to promote a member")
                 .text("member-id", &id)
                 .text("error", &error)
                 .emit();

@@ -16,7 +16,6 @@ use grpc::plain::{Query, response};
 use http::{Response, StatusCode};
 use node::requests::Rejected;
 use proto::etcdserverpb::{AlarmType, RangeRequest};
-use telemetry::log;
 
 use crate::api::Api;
 
@@ -187,7 +186,7 @@ pub(super) async fn check(api: &Arc<Api>, path: &str, query: &Query) -> Response
         }
     }
     if !is_ok {
-        log::error("Health check error")
+        logging::error("Health check error")
             .field("path", path)
             .field("reason", &lines)
             .field("status-code", &503)

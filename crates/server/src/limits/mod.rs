@@ -27,11 +27,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::Config;
+use logging::Throttle;
 use node::requests::plan::{RateClass, Request};
 use node::requests::{Code, Rejected};
 use parking_lot::RwLock;
 use store::auth::Need;
-use telemetry::log::{self, Throttle};
 use telemetry::metrics::Counter;
 
 use crate::core::Core;
@@ -106,7 +106,7 @@ impl Limits {
         }
         self.refused.increment();
         if self.log_throttle.is_due(user) {
-            log::warn("too many requests").field("user-name", &**user).emit();
+            logging::warn("too many requests").field("user-name", &**user).emit();
         }
         account.delay_refusal().await;
         Err(Rejected::TooManyRequests)
@@ -153,7 +153,7 @@ impl Limits {
             let Refusal::Full { prefix, limit } = refusal else { return Rejected::Timeout };
             self.refused.increment();
             if self.log_throttle.is_due(&prefix) {
-                log::warn("rejected a write that exceeds a prefix limit")
+                logging::warn("rejected a write that exceeds a prefix limit")
                     .field("prefix", &prefix)
                     .emit();
             }
@@ -198,9 +198,9 @@ pub(crate) fn start(limits: &Arc<Limits>, core: &Arc<Core>) {
         match Rules::read(&limits.path) {
             Ok(rules) => {
                 limits.adopt(rules, &core);
-                log::info("read the limits again").field("path", &limits.path).emit();
+                logging::info("read the limits again").field("path", &limits.path).emit();
             }
-            Err(why) => log::warn("failed to reload the limits; keeping the previous limits")
+            Err(why) => logging::warn("failed to reload the limits; keeping the previous limits")
                 .field("error", &why)
                 .emit(),
         }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use config::rule_file::{Node, RuleFile, Users};
-use telemetry::log;
 
 use super::rate::Rates;
 
@@ -38,7 +37,7 @@ impl Rules {
         let file = RuleFile::read(path)?;
         let rules = Self::parse(&file)?;
         for warning in file.take_warnings() {
-            log::warn("possible mistake in the limits file").field("detail", &warning).emit();
+            logging::warn("possible mistake in the limits file").field("detail", &warning).emit();
         }
         Ok(rules)
     }

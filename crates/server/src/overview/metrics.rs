@@ -5,30 +5,8 @@
 use base::{ClusterId, MemberId};
 use node::requests::Rejected;
 use proto::etcdserverpb::{ResponseHeader, StatusResponse};
+use proto::metrics::Page;
 use proto::quorate::v1::MemberState;
-use telemetry::metrics::counters_of;
-
-/// The samples of a response in the text format of Prometheus, without the buckets of histograms
-/// and the series of gRPC methods, which are most of the response.
-struct Samples<'a>(Vec<&'a str>);
-
-impl<'a> Samples<'a> {
-    fn of(text: &'a str) -> Self {
-        let is_used = |line: &&str| line.starts_with("etcd_") && !line.contains("_bucket{");
-        Self(text.lines().filter(is_used).collect())
-    }
-
-    /// The value of a metric without labels, or 0 if it is missing.
-    fn number(&self, name: &str) -> f64 {
-        let value = |line: &&str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
-        self.0.iter().find_map(value).unwrap_or_default()
-    }
-
-    /// The value of the only label of a metric.
-    fn label(&self, name: &str) -> Option<&'a str> {
-        self.0.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix('{')?.split('"').nth(1))
-    }
-}
 
 /// Returns `None` unless these are the metrics of member `id`. They tell only whether a follower
 /// has a leader, so that leader is assumed to be `known_leader`.
@@ -38,11 +16,13 @@ pub(super) fn state(
     id: MemberId,
     known_leader: MemberId,
 ) -> Option<MemberState> {
-    let samples = Samples::of(text);
-    if samples.label("etcd_server_id")? != id.to_string() {
+    // Histogram buckets and the series of gRPC methods are most of the text, and are not needed.
+    let is_used = |line: &&str| line.starts_with("etcd_") && !line.contains("_bucket{");
+    let page = Page(text.split_inclusive('\n').filter(is_used).collect());
+    if page.label("etcd_server_id", "server_id")? != id.to_string() {
         return None;
     }
-    let integer = |name| samples.number(name) as i64;
+    let integer = |name| page.number(name).unwrap_or_default() as i64;
     let has_leader = integer("etcd_server_has_leader") > 0;
     let leader = match integer("etcd_server_is_leader") > 0 {
         true => id,
@@ -53,13 +33,13 @@ pub(super) fn state(
     let (cluster_id, member_id) = (cluster.get(), id.get());
     let status = StatusResponse {
         header: Some(ResponseHeader { cluster_id, member_id, revision, raft_term: 0 }),
-        version: samples.label("etcd_server_version")?.to_owned(),
+        version: page.label("etcd_server_version", "server_version")?.to_owned(),
         db_size: integer("etcd_mvcc_db_total_size_in_bytes"),
         db_size_in_use: integer("etcd_mvcc_db_total_size_in_use_in_bytes"),
         db_size_quota: integer("etcd_server_quota_backend_bytes"),
         leader: leader.get(),
-        raft_index: samples.number("etcd_server_proposals_committed_total") as u64,
-        raft_applied_index: samples.number("etcd_server_proposals_applied_total") as u64,
+        raft_index: integer("etcd_server_proposals_committed_total") as u64,
+        raft_applied_index: integer("etcd_server_proposals_applied_total") as u64,
         errors: (!has_leader).then(|| Rejected::NoLeader.to_string()).into_iter().collect(),
         is_learner: integer("etcd_server_is_learner") > 0,
         ..StatusResponse::default()
@@ -70,7 +50,7 @@ pub(super) fn state(
         status: Some(status),
         is_reachable: true,
         quorate_version: if is_quorate { "unknown".to_owned() } else { String::new() },
-        counters: Some(counters_of(&|name| samples.number(name))),
+        counters: Some(page.counters()),
         ..MemberState::default()
     })
 }

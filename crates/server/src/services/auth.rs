@@ -4,6 +4,7 @@ use bytes::Bytes;
 use grpc::method::Method;
 use grpc::{EncodedResponse, Status};
 use peer::BoxFuture;
+use proto::Rejected;
 use proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthRoleDeleteRequest,
     AuthRoleGetRequest, AuthRoleGetResponse, AuthRoleGrantPermissionRequest, AuthRoleListRequest,
@@ -81,7 +82,8 @@ async fn read(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status
         }
         Method::UserGet => {
             let (permit, AuthUserGetRequest { name }) = call.ready(message).await?;
-            let roles = permit.store.auth().read(|auth| auth.roles_of(&name))?;
+            let roles =
+                permit.store.auth().read(|auth| auth.roles_of(&name)).map_err(Rejected::from)?;
             EncodedResponse::of(&AuthUserGetResponse { header: Some(permit.header()), roles })
         }
         Method::UserList => {
@@ -91,7 +93,11 @@ async fn read(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status
         }
         Method::RoleGet => {
             let (permit, AuthRoleGetRequest { role }) = call.ready(message).await?;
-            let perm = permit.store.auth().read(|auth| auth.permissions_of(&role))?;
+            let perm = permit
+                .store
+                .auth()
+                .read(|auth| auth.permissions_of(&role))
+                .map_err(Rejected::from)?;
             EncodedResponse::of(&AuthRoleGetResponse { header: Some(permit.header()), perm })
         }
         Method::RoleList => {

@@ -13,7 +13,6 @@ use proto::etcdserverpb::{
     DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
     MoveLeaderResponse, StatusRequest, StatusResponse,
 };
-use telemetry::log;
 
 use super::Admitted;
 use super::range::with_newest_view;
@@ -82,7 +81,7 @@ pub(super) async fn defragment(
 
 async fn shrink(api: &Api) -> Result<(), Rejected> {
     let line = |msg: &str| {
-        log::info(msg)
+        logging::info(msg)
             .field("current-db-size-bytes", &api.store.db_size())
             .field("current-db-size-in-use-bytes", &api.store.db_size_in_use())
     };
@@ -135,7 +134,7 @@ pub(super) async fn move_leader(
     }
     let (own, began) = (api.member.id(), Instant::now());
     let line = |msg: &str| {
-        log::info(msg)
+        logging::info(msg)
             .text("local-member-id", &own)
             .text("current-leader-member-id", &own)
             .text("transferee-member-id", &target)

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use node::requests::compactor::Compactor;
 use proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
-use telemetry::log;
 
 use super::Ticker;
 use crate::core::Core;
@@ -41,16 +40,16 @@ async fn compact_periodically(core: &Core, mut compactor: Compactor) {
         let due = compactor.tick(core.now(), core.store.revision());
         let Some(at) = due.filter(|_| core.member.is_leader()) else { continue };
         let compaction = CompactionRequest { revision: at.get(), physical: false };
-        log::info("starting auto compaction").field("revision", &at.get()).emit();
+        logging::info("starting auto compaction").field("revision", &at.get()).emit();
         let request =
             InternalRaftRequest { compaction: Some(compaction), ..InternalRaftRequest::default() };
         match core.propose(request).await {
             Ok(_) | Err(node::requests::Rejected::Compacted) => {
                 compactor.done(at, core.now());
-                log::info("completed auto compaction").field("revision", &at.get()).emit();
+                logging::info("completed auto compaction").field("revision", &at.get()).emit();
             }
             Err(error) => {
-                log::warn("failed auto compaction")
+                logging::warn("failed auto compaction")
                     .field("revision", &at.get())
                     .text("error", &error)
                     .emit();

@@ -17,7 +17,6 @@ use member::Member;
 use net::Url;
 use node::HealthReport;
 use peer::client::Cluster;
-use telemetry::log;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -49,16 +48,18 @@ pub(super) async fn shorten_first_election(member: Member, config: Config) {
     };
     let ticks = config.election_ticks();
     if !config.initial_election_tick_advance {
-        log::info("skipping initial election tick advance").field("election-ticks", &ticks).emit();
+        logging::info("skipping initial election tick advance")
+            .field("election-ticks", &ticks)
+            .emit();
         return;
     }
-    log::info("starting initial election tick advance").field("election-ticks", &ticks).emit();
+    logging::info("starting initial election tick advance").field("election-ticks", &ticks).emit();
     let until = Instant::now() + CONNECTED_WAIT_MAX;
     while Instant::now() < until {
         tokio::time::sleep(CONNECTED_POLL).await;
         let active = transport.active_peers();
         if active > 1 {
-            log::info("initialized peer connections; fast-forwarding election ticks")
+            logging::info("initialized peer connections; fast-forwarding election ticks")
                 .text("local-member-id", &member.id())
                 .field("forward-ticks", &ticks.saturating_sub(2))
                 .field("election-ticks", &ticks)

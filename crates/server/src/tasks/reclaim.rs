@@ -9,7 +9,6 @@ use std::{fs, io};
 use base::Revision;
 use node::requests::Rejected;
 use node::requests::reclaim::{INTERVAL, QuotaAlarm, Reclaimer, Space, Step};
-use telemetry::log;
 
 use super::Ticker;
 use crate::core::Core;
@@ -40,7 +39,7 @@ pub(crate) async fn run(core: Arc<Core>, file: PathBuf) {
             // Another member with an active alarm has already compacted.
             Err(Rejected::Compacted) => {}
             Err(error) => {
-                log::warn("failed to reclaim space")
+                logging::warn("failed to reclaim space")
                     .text("step", &name(step))
                     .text("error", &error)
                     .emit();
@@ -62,13 +61,13 @@ fn update(core: &Core, alarm: &mut QuotaAlarm, file: &Path) -> Option<Space> {
 
 fn save(file: &Path, raised_at: Option<Revision>) {
     let saved = match raised_at {
-        Some(revision) => fs::write(file, format!("{}\n", revision.get())),
+        Some(revision) => platform::file::replace(file, format!("{revision}\n").as_bytes(), 0o600),
         None => fs::remove_file(file),
     };
     if let Err(error) = saved
         && error.kind() != io::ErrorKind::NotFound
     {
-        log::warn("failed to record the state of the NOSPACE alarm")
+        logging::warn("failed to record the state of the NOSPACE alarm")
             .text("path", &file.display())
             .text("error", &error)
             .emit();
@@ -84,10 +83,12 @@ fn name(step: Step) -> &'static str {
 
 fn log_done(core: &Core, step: Step) {
     match step {
-        Step::Compact(at) => log::warn("compacted history, because deleted keys filled the quota")
-            .field("revision", &at.get())
-            .emit(),
-        Step::Disarm => log::info("disarmed the NOSPACE alarm: there is space again")
+        Step::Compact(at) => {
+            logging::warn("compacted history, because deleted keys filled the quota")
+                .field("revision", &at.get())
+                .emit()
+        }
+        Step::Disarm => logging::info("disarmed the NOSPACE alarm: there is space again")
             .field("used-bytes", &core.store.used_bytes())
             .field("quota-bytes", &core.store.quota())
             .emit(),

@@ -9,7 +9,6 @@ use http::{HeaderMap, HeaderValue, header};
 use node::requests::Rejected;
 use peer::BoxFuture;
 use serde::de::DeserializeOwned;
-use telemetry::log;
 
 use super::auth::{GUEST, ROOT, Role, User};
 use crate::api::Api;
@@ -52,7 +51,7 @@ pub(super) fn is_enabled(api: &Api) -> bool {
 /// Logs a warning if the v3 API requires a login and the v2 API does not.
 pub(crate) fn warn_if_open(api: &Api) {
     if api.store.auth().is_enabled() && !is_enabled(api) {
-        log::warn(
+        logging::warn(
             "the v2 API is open to everybody, because its users are not those of v3: enable its \
              authentication too, or start without --enable-v2",
         )

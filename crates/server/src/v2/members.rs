@@ -122,7 +122,7 @@ fn refusal(api: &Api, error: Rejected, id: MemberId) -> Refusal {
         }
         Rejected::MemberNotFound => (StatusCode::NOT_FOUND, format!("No such member: {id}")),
         error => {
-            telemetry::log::warn("a membership change through the v2 API failed")
+            logging::warn("a membership change through the v2 API failed")
                 .text("error", &error)
                 .emit();
             (StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error".to_owned())

@@ -76,28 +76,6 @@ pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// Reads the first `bytes_max` bytes of a small file. Returns `None` if the file does not exist.
-pub fn read_small(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
-    if !disk.exists(path)? {
-        return Ok(None);
-    }
-    let file = disk.open(path, Open::Read)?;
-    let mut bytes = vec![0; file.len()?.min(bytes_max) as usize];
-    file.read_exact_at(&mut bytes, 0)?;
-    Ok(Some(bytes))
-}
-
-/// Replaces the file `name` in `dir` atomically and durably.
-pub fn replace(disk: &dyn Disk, dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let path = dir.join(name);
-    let temporary = with_suffix(&path, ".tmp");
-    let file = disk.open(&temporary, Open::Truncate)?;
-    file.write_all_at(bytes, 0)?;
-    file.sync_data()?;
-    disk.rename(&temporary, &path)?;
-    disk.sync_dir(dir)
-}
-
 /// Whether a write failed because the disk is full or the user's disk quota is exceeded.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)

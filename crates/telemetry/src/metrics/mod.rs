@@ -14,7 +14,6 @@
 //! *Contract.* Names, labels and buckets match etcd v3.7. Metrics that only Quorate has begin with
 //! `quorate_`.
 
-mod counters;
 mod declare;
 mod disk;
 pub mod families;
@@ -45,7 +44,6 @@ use declare::declare_metrics;
 use text::Render as _;
 use versions::Versions;
 
-pub use counters::counters_of;
 pub use disk::Measured;
 pub use number::{Counter, Gauge, Histogram, Outcomes};
 pub use proxy::{Dropped, ProxyMetrics};
@@ -442,7 +440,7 @@ impl Metrics {
         };
         self.health_failures.increment();
         let body = response::health(false, &reason);
-        crate::log::warn("/health error").field("output", &body).field("status-code", &503).emit();
+        logging::warn("/health error").field("output", &body).field("status-code", &503).emit();
         response::error(StatusCode::SERVICE_UNAVAILABLE, &body)
     }
 

@@ -1,6 +1,6 @@
 //! Reads the resource usage of this process from `/proc`.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use platform::read_proc;
 use rustix::param::{clock_ticks_per_second, page_size};
@@ -53,7 +53,7 @@ impl Process {
 fn boot_time() -> Option<f64> {
     let uptime = read_proc("uptime").ok()?;
     let uptime: f64 = uptime.split_whitespace().next()?.parse().ok()?;
-    Some(SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs_f64() - uptime)
+    Some(platform::clock::since_epoch().as_secs_f64() - uptime)
 }
 
 /// Returns the bytes received and sent in the network namespace, including the traffic of other

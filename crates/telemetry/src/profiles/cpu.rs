@@ -14,7 +14,6 @@ use tokio::sync::Semaphore;
 use super::flame::Graph;
 use super::profile::{Builder, Symbol};
 use super::{Error, OCTETS, SVG, attachment, blocking};
-use crate::log;
 
 /// Samples per second of CPU time. It is 99 rather than 100 so that sampling does not run in
 /// lockstep with periodic tasks.
@@ -103,7 +102,7 @@ async fn take<T: Send + 'static>(
 ) -> Result<T, Error> {
     let seconds = seconds(query)?;
     let _permit = PERMIT.try_acquire().map_err(|_| Error::CpuBusy)?;
-    log::info("taking a CPU profile").field("seconds", &seconds).emit();
+    logging::info("taking a CPU profile").field("seconds", &seconds).emit();
     let recording = blocking(Recording::begin).await?;
     tokio::time::sleep(Duration::from_secs(seconds)).await;
     blocking(move || recording.end().map(convert)).await

@@ -26,7 +26,6 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::profile::{Builder, Kind, Symbol};
 use super::{Error, OCTETS, allocator, attachment, blocking};
-use crate::log;
 
 /// The average number of allocated bytes between two samples, the same as in Go.
 const SAMPLE_BYTES: f64 = 524_288.0;
@@ -60,7 +59,7 @@ static PERMIT: Semaphore = Semaphore::const_new(1);
 /// Starts sampling allocations, if the allocator supports it.
 pub fn begin() {
     if let Err(error) = allocator::begin() {
-        log::warn("failed to enable heap profiling").text("error", &error).emit();
+        logging::warn("failed to enable heap profiling").text("error", &error).emit();
     }
 }
 

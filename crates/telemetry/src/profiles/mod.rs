@@ -90,7 +90,7 @@ impl Error {
             Self::TooLong => StatusCode::BAD_REQUEST,
             Self::Stopping => StatusCode::SERVICE_UNAVAILABLE,
             _ => {
-                crate::log::warn(log_message).text("error", self).emit();
+                logging::warn(log_message).text("error", self).emit();
                 StatusCode::INTERNAL_SERVER_ERROR
             }
         };

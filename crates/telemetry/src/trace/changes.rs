@@ -7,8 +7,6 @@ use proto::authpb::permission::Type;
 use proto::etcdserverpb::InternalRaftRequest;
 use proto::raftpb::Entry;
 
-use crate::log;
-
 /// Logs an applied entry that changed users or roles.
 pub fn log(entry: &Entry) {
     let data = entry.data.clone().unwrap_or_default();
@@ -19,14 +17,14 @@ pub fn log(entry: &Entry) {
     }
 }
 
-fn line(request: &InternalRaftRequest) -> Option<log::Line> {
-    let of_user = |msg: &str, name: &str| log::info(msg).field("user-name", name);
-    let of_role = |msg: &str, name: &str| log::info(msg).field("role-name", name);
+fn line(request: &InternalRaftRequest) -> Option<logging::Line> {
+    let of_user = |msg: &str, name: &str| logging::info(msg).field("user-name", name);
+    let of_role = |msg: &str, name: &str| logging::info(msg).field("role-name", name);
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     Some(if request.auth_enable.is_some() {
-        log::info("enabled authentication")
+        logging::info("enabled authentication")
     } else if request.auth_disable.is_some() {
-        log::info("disabled authentication")
+        logging::info("disabled authentication")
     } else if let Some(change) = &request.auth_user_add {
         of_user("added a user", &change.name)
     } else if let Some(change) = &request.auth_user_delete {

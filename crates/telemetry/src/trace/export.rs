@@ -25,8 +25,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tonic::transport::Endpoint;
 
-use super::{Settings, retry};
-use crate::log;
+use super::{Tracing, retry};
 
 /// The maximum number of spans in the queue, and in one batch.
 const SPANS_MAX: usize = 2_048;
@@ -85,7 +84,7 @@ pub(super) fn attribute(key: &str, value: Value) -> KeyValue {
 
 impl Exporter {
     /// Spawns the task that exports the spans.
-    pub(super) fn start(tracing: &Settings) -> Self {
+    pub(super) fn start(tracing: &Tracing) -> Self {
         let (messages, waiting) = mpsc::channel(SPANS_MAX);
         let lost = Arc::<Mutex<u64>>::default();
         let (shutdown, ending) = watch::channel(false);
@@ -206,7 +205,7 @@ impl Sender {
                 if rejected > 0 {
                     self.log_lost(&format!("the collector rejected some spans: {error_message}"));
                 } else if !error_message.is_empty() && self.may_log() {
-                    log::warn("the trace collector returned a warning")
+                    logging::warn("the trace collector returned a warning")
                         .field("warning", &error_message)
                         .emit();
                 } else if is_lost {
@@ -266,7 +265,7 @@ impl Sender {
             return;
         }
         let count = std::mem::take(&mut *self.lost.lock());
-        log::warn("spans were not sent to the trace collector")
+        logging::warn("spans were not sent to the trace collector")
             .field("count", &count)
             .field("error", reason)
             .emit();

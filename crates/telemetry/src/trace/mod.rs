@@ -31,38 +31,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::log;
+use config::Tracing;
 use export::Exporter;
-
-/// The sampling rate that samples every request.
-const RATE_MAX: i64 = 1_000_000;
-
-/// The values of the distributed tracing flags.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Settings {
-    /// Whether spans are exported.
-    pub enabled: bool,
-    /// The `host:port` of the OTLP collector.
-    pub address: String,
-    /// The `service.name` attribute of the exported spans.
-    pub service_name: String,
-    /// The `service.instance.id` attribute, which identifies this member.
-    pub instance_id: String,
-    /// The number of requests to sample per million.
-    pub sampling_rate: i64,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            enabled: false,
-            address: "localhost:4317".to_owned(),
-            service_name: "etcd".to_owned(),
-            instance_id: String::new(),
-            sampling_rate: 0,
-        }
-    }
-}
 
 /// Samples requests and exports their spans. It exists only if tracing is enabled.
 struct Tracer {
@@ -76,27 +46,13 @@ struct Tracer {
 
 static TRACER: OnceLock<Tracer> = OnceLock::new();
 
-/// Validates the tracing settings. The errors have the same text as etcd's, including its typo.
-pub fn check(tracing: &Settings) -> Result<(), String> {
-    let refused =
-        |reason: String| Err(format!("distributed tracing configurition is not valid: ({reason})"));
-    match tracing.sampling_rate {
-        _ if !tracing.enabled => Ok(()),
-        ..0 => refused("tracing sampling rate must be positive".to_owned()),
-        rate if rate > RATE_MAX => {
-            refused(format!("tracing sampling rate must be less than {RATE_MAX}"))
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Starts exporting spans if tracing is enabled. Call this on the runtime that should run the
 /// exporter.
-pub fn start(tracing: &Settings) {
+pub fn start(tracing: &Tracing) {
     if !tracing.enabled {
         return;
     }
-    log::debug("distributed tracing enabled")
+    logging::debug("distributed tracing enabled")
         .field("address", &tracing.address)
         .field("service-name", &tracing.service_name)
         .field("service-instance-id", &tracing.instance_id)
@@ -114,9 +70,9 @@ pub async fn stop() {
 }
 
 impl Tracer {
-    fn new(tracing: &Settings) -> Self {
-        let rate = u128::from(tracing.sampling_rate.clamp(0, RATE_MAX).unsigned_abs());
-        let threshold = (rate << 63) / u128::from(RATE_MAX.unsigned_abs());
+    fn new(tracing: &Tracing) -> Self {
+        let rate = u128::from(tracing.sampling_rate.clamp(0, Tracing::RATE_MAX).unsigned_abs());
+        let threshold = (rate << 63) / u128::from(Tracing::RATE_MAX.unsigned_abs());
         Self {
             threshold: u64::try_from(threshold).unwrap_or(u64::MAX),
             random: RandomState::new(),
@@ -150,28 +106,10 @@ impl Tracer {
 mod tests {
     use super::*;
 
-    fn tracing(enabled: bool, sampling_rate: i64) -> Settings {
-        Settings { enabled, sampling_rate, ..Settings::default() }
-    }
-
-    #[test]
-    fn an_invalid_rate_is_rejected_with_etcds_error() {
-        assert_eq!(check(&tracing(false, -1)), Ok(()));
-        assert_eq!(check(&tracing(true, 0)), Ok(()));
-        assert_eq!(check(&tracing(true, 1_000_000)), Ok(()));
-        let refusal = |reason: &str| {
-            Err(format!("distributed tracing configurition is not valid: ({reason})"))
-        };
-        let negative = refusal("tracing sampling rate must be positive");
-        assert_eq!(check(&tracing(true, -1)), negative);
-        let high = refusal("tracing sampling rate must be less than 1000000");
-        assert_eq!(check(&tracing(true, 1_000_001)), high);
-    }
-
     #[tokio::test]
     async fn the_sampling_rate_is_per_million() {
         for (rate, from, to) in [(0, 0, 0), (1_000_000, 10_000, 10_000), (500_000, 4_500, 5_500)] {
-            let tracer = Tracer::new(&tracing(true, rate));
+            let tracer = Tracer::new(&Tracing { sampling_rate: rate, ..Tracing::default() });
             let sampled = (0..10_000).filter(|_| tracer.is_sampled(tracer.trace_id())).count();
             assert!((from..=to).contains(&sampled), "{sampled} at {rate}");
         }

@@ -20,8 +20,8 @@ use store::{Applied, Response};
 
 use super::text;
 use super::timing::Timing;
-use crate::log::{self, Level, Line};
 use crate::metrics::Metrics;
+use logging::{Level, Line};
 
 /// The durations above which a request is logged as slow.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ impl Thresholds {
     /// logged.
     pub fn is_slow(&self, took: Duration) -> bool {
         took > Duration::from_nanos(self.request_ns.load(Ordering::Relaxed))
-            || log::is_enabled(Level::Debug)
+            || logging::is_enabled(Level::Debug)
     }
 }
 
@@ -56,7 +56,7 @@ const APPLY: &str = "apply request took too long";
 
 /// Starts the log line for a slow apply.
 fn apply(took: Duration, expected: Duration, prefix: &str, request: &str, response: &str) -> Line {
-    log::warn(APPLY)
+    logging::warn(APPLY)
         .duration("took", took)
         .duration("expected-duration", expected)
         .field("prefix", prefix)
@@ -172,8 +172,8 @@ impl Request<'_> {
             response: (-1, -1),
             content: String::new(),
         });
-        let level = if log::is_enabled(Level::Debug) { Level::Debug } else { Level::Warn };
-        let line = log::line(level, "request stats")
+        let level = if logging::is_enabled(Level::Debug) { Level::Debug } else { Level::Warn };
+        let line = logging::line(level, "request stats")
             .time("start time", SystemTime::now() - self.took)
             .duration("time spent", self.took)
             .text("remote", self.remote)

@@ -2,7 +2,7 @@
 //!
 //! *Contract.* The span names, attributes and events that etcd v3.7 exports.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use base::grpc::Code;
 use bytes::Bytes;
@@ -187,7 +187,7 @@ impl Drop for SampledCall {
 /// Converts a monotonic instant to wall-clock nanoseconds since the Unix epoch.
 fn nanos(at: Instant) -> u64 {
     let ago: Duration = at.elapsed();
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let since = platform::clock::since_epoch();
     u64::try_from(since.saturating_sub(ago).as_nanos()).unwrap_or(u64::MAX)
 }
 

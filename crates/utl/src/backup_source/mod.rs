@@ -14,14 +14,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::member::clock::SystemClock;
 use backup::{Archive, Progress, RestoreError, Restored, Scratch, Target, Timeline};
-use base::go;
 use bucket::{Access, Location};
 use cli::bar::{Bar, Unit};
 use cli::failure::{Outcome, bad_args, fail};
 use cli::flag::{Flag, Kind, Values};
 use cli::output::report;
+use platform::clock::SystemClock;
 use storage::disk::Real;
 
 pub use lineage::Lineage;
@@ -184,8 +183,6 @@ fn read_identities(file: &str) -> Outcome<Vec<age::Identity>> {
     if file.to_ascii_uppercase().contains("AGE-SECRET-KEY-") {
         return Err(bad_args("--identity takes a file name; save the secret key in a file"));
     }
-    let text = std::fs::File::open(file)
-        .and_then(age::read_key_file)
-        .map_err(|error| fail(format!("--identity {file}: {}", go::error_text(&error))))?;
-    age::parse_identities(&text).map_err(|error| fail(format!("--identity {file}: {error}")))
+    age::read_key_file(file, age::parse_identities)
+        .map_err(|error| fail(format!("--identity {error}")))
 }

@@ -1,4 +1,4 @@
-//! The scratch directory into which a command restores a backup that it only reads.
+//! The scratch directory into which a command restores a database.
 //!
 //! *Invariants.* Only the user can enter the directory, because it holds decrypted data. It is
 //! removed when the command ends, also by an error, SIGHUP, SIGINT or SIGTERM.
@@ -11,7 +11,6 @@ use base::go;
 use cli::cleanup::Cleanup;
 use cli::failure::{Outcome, fail};
 use cli::flag::{Flag, Values};
-use tempfile::TempDir;
 
 /// The flag that names the parent of a [`ScratchDir`].
 pub const SCRATCH_DIR: Flag = Flag::text(
@@ -22,7 +21,7 @@ pub const SCRATCH_DIR: Flag = Flag::text(
 
 /// A private directory that is removed when it is dropped.
 pub struct ScratchDir {
-    directory: TempDir,
+    path: PathBuf,
     _cleanup: Cleanup,
 }
 
@@ -42,11 +41,22 @@ impl ScratchDir {
                 "cannot create a directory in {parent}: {error}; name another with --scratch-dir"
             ))
         })?;
-        Ok(Self { _cleanup: Cleanup::of(directory.path())?, directory })
+        Self::adopt(directory.keep())
+    }
+
+    /// Takes over a private directory that no other process uses.
+    pub fn adopt(path: PathBuf) -> Outcome<Self> {
+        Ok(Self { _cleanup: Cleanup::of(&path)?, path })
     }
 
     /// The path for a database.
     pub fn file(&self) -> PathBuf {
-        self.directory.path().join("db")
+        self.path.join("db")
+    }
+}
+
+impl Drop for ScratchDir {
+    fn drop(&mut self) {
+        let _remaining = std::fs::remove_dir_all(&self.path);
     }
 }

@@ -31,7 +31,6 @@ pub(super) mod tests;
 
 use std::collections::BTreeSet;
 use std::path::{Path, absolute};
-use std::time::SystemTime;
 
 use backup::record::{self, Record};
 use base::go;
@@ -297,7 +296,7 @@ fn new_cluster(call: &Call, sources: &[Source]) -> Outcome<Cluster> {
     let old = sources.iter().find_map(|source| source.identity).map(|(_, cluster)| cluster);
     let token = match values.text("initial-cluster-token") {
         "" => {
-            let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+            let now = platform::clock::since_epoch();
             format!("rescued-{}-{:x}", old.unwrap_or_default(), now.as_nanos())
         }
         given => given.to_owned(),

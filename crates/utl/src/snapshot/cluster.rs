@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::go;
 use base::{ClusterId, MemberId};
+use logging::Level;
 use net::{Url, places};
 use store::Member;
 use store::identity::{cluster_id, member_id};
-use telemetry::log::{self, Level};
 
 /// The members of a new cluster, and the ID of the member that is being restored.
 #[derive(Debug)]
@@ -103,7 +103,7 @@ fn initial_members(text: &str) -> Result<BTreeMap<String, Vec<Url>>, String> {
 
 /// Logs the address that a URL resolved to.
 fn log_resolved(url: &Url, address: &str) {
-    log::tool(Level::Info, "resolved URL Host")
+    logging::tool(Level::Info, "resolved URL Host")
         .text("url", url)
         .field("host", url.authority())
         .field("resolved-addr", address)

@@ -28,6 +28,7 @@ use cli::bar::{Bar, Unit};
 use cli::command::{Call, Command};
 use cli::failure::Outcome;
 use cli::flag::{Flag, Kind};
+use logging::Level;
 use prost::Message as _;
 use proto::etcdserverpb::Metadata;
 use proto::raftpb::{self, ConfState, HardState};
@@ -40,7 +41,6 @@ use storage::snap::{Document, DocumentMember, Snapshots, document};
 use storage::wal::{self, Wal};
 use store::identity::{FIRST_TERM, first_entries};
 use store::{RevKey, Version, schema};
-use telemetry::log::{self, Level};
 
 use super::bump;
 use super::cluster::Cluster;
@@ -189,7 +189,7 @@ impl Restore<'_> {
 
     #[track_caller]
     fn log(&self, message: &str) {
-        log::tool(Level::Info, message)
+        logging::tool(Level::Info, message)
             .text("path", &self.file.display())
             .text("wal-dir", &self.dir.wal().display())
             .text("data-dir", &self.dir.root().display())
@@ -274,7 +274,7 @@ impl Restore<'_> {
                  {major}.{minor}"
             )));
         }
-        log::tool(Level::Info, "Trimming membership information from the backend...").emit();
+        logging::tool(Level::Info, "Trimming membership information from the backend...").emit();
         let batch = self.cluster.batch(&view, &self.file, bump)?;
         drop(view);
         let write = || Database::open(&Real, path, bolt::Options::default())?.commit(batch);
@@ -298,12 +298,14 @@ impl Cluster {
         if bump > 0 {
             let latest = spinner("Finding the newest revision", || latest(view, file))?;
             let bumped = bump::add(latest, bump)?.0;
-            log::tool(Level::Info, "bumping latest revision")
+            logging::tool(Level::Info, "bumping latest revision")
                 .field("latest-revision", &latest.0)
                 .field("bump-amount", &bump)
                 .field("new-latest-revision", &bumped)
                 .emit();
-            log::tool(Level::Info, "marking revision compacted").field("revision", &bumped).emit();
+            logging::tool(Level::Info, "marking revision compacted")
+                .field("revision", &bumped)
+                .emit();
             bump::write(&mut batch, Revision(bumped));
         }
         for member in &self.members {
@@ -312,7 +314,7 @@ impl Cluster {
             if !self.is_logged {
                 continue;
             }
-            log::tool(Level::Info, "added member")
+            logging::tool(Level::Info, "added member")
                 .text("cluster-id", &self.id)
                 .field("local-member-id", "0")
                 .text("added-peer-id", &member.id)

@@ -12,7 +12,7 @@ use store::auth::need::Judge;
 use store::{ApplyError, Shared};
 
 use super::{RateClass, Request, Standing, Subject, Way, simple_plans};
-use crate::requests::error::Rejected;
+use crate::requests::Rejected;
 use crate::requests::membership;
 
 /// The highest alarm action that etcd knows; it crashes on others.

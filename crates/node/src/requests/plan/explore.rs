@@ -13,7 +13,7 @@ use store::{ApplyError, Shared};
 
 use super::keys::read_way;
 use super::{RateClass, Request, Standing, Way, read};
-use crate::requests::error::Rejected;
+use crate::requests::Rejected;
 
 /// Reports a read of all keys with `prefix`, so that the audit policy's rules for prefixes apply.
 fn reads_prefix(prefix: &[u8], visit: &mut Judge<'_>) -> Result<(), ApplyError> {

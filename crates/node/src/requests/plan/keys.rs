@@ -15,10 +15,10 @@ use store::quota::{LEASE_COST, put_cost, txn_cost};
 use store::{ApplyError, Shared, is_read_only};
 
 use super::{RateClass, Request, Standing, Subject, Way, read, simple_plans};
+use crate::requests::Rejected;
 use crate::requests::check::{
     check_delete_range, check_put, check_range, check_range_stream, check_txn, is_serializable,
 };
-use crate::requests::error::Rejected;
 
 /// The key that a gRPC proxy watches to detect a lost leader. The proxy abandons a member that is
 /// slow to create this watcher.

@@ -31,7 +31,7 @@ use store::auth::need::Judge;
 use store::auth::{Need, Right};
 use store::{ApplyError, Shared};
 
-use super::error::Rejected;
+use super::Rejected;
 pub use entry::Entry;
 pub use keys::{Streamed, WatchedKeys};
 pub use recipes::line_of;

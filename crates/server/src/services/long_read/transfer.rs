@@ -20,7 +20,6 @@ use grpc::blocks::{self, BLOCK_BYTES, BlockSender};
 use grpc::wire::{self, Encoding};
 use grpc::{EncodedResponse, PREFIX, Status};
 use node::requests::{Code, Rejected};
-use telemetry::log;
 use tokio::time::{Instant, timeout};
 
 use super::layout::{Layout, Position};
@@ -80,7 +79,7 @@ impl Transfer {
         if let Err(status) = sent
             && !out.is_closed()
         {
-            log::warn("aborted a long response")
+            logging::warn("aborted a long response")
                 .field("response-bytes", &bytes)
                 .field("error", &*status.message)
                 .emit();

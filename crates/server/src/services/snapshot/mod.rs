@@ -23,7 +23,6 @@ use grpc::{Status, wire};
 use node::requests::Code;
 use proto::etcdserverpb::SnapshotRequest;
 use storage::bolt::Image;
-use telemetry::log;
 use tokio::sync::{mpsc, oneshot};
 
 use super::stream::Stream;
@@ -96,12 +95,12 @@ async fn send_image(api: &Api, stream: &mut Stream) -> Result<(), Status> {
     let image = view.image();
     drop(view);
     let total = image.len();
-    log::info("sending database snapshot to client").field("total-bytes", &total).emit();
+    logging::info("sending database snapshot to client").field("total-bytes", &total).emit();
     copy(Arc::new(image), version, STALL_MAX, api.damage.clone(), &mut Receiver { api, stream })
         .await?;
     unless_stalled(STALL_MAX, stream.output.flush()).await?;
     api.metrics.snapshot_seconds.observe(began.elapsed());
-    log::info("successfully sent database snapshot to client")
+    logging::info("successfully sent database snapshot to client")
         .field("total-bytes", &total)
         .duration("took", began.elapsed())
         .emit();

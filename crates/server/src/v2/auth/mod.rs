@@ -19,7 +19,6 @@ use node::requests::plan::Subject;
 use proto::etcdserverpb::Request as Change;
 use serde::de::DeserializeOwned;
 use store::v2::Code;
-use telemetry::log;
 
 use super::access::{self, Permission};
 use super::keys::change;
@@ -130,13 +129,13 @@ async fn enable(api: &Permit, method: &Method) -> Result<(StatusCode, String), R
                 write(api, "/roles/guest", to_json(&guest), false).await?;
             }
             write(api, "/enabled", "true".to_owned(), true).await?;
-            log::info("enabled auth").field("api", "v2").emit();
+            logging::info("enabled auth").field("api", "v2").emit();
             done
         }
         Method::DELETE if !is_enabled => refused(StatusCode::CONFLICT, "auth: already disabled"),
         Method::DELETE => {
             write(api, "/enabled", "false".to_owned(), true).await?;
-            log::info("disabled auth").field("api", "v2").emit();
+            logging::info("disabled auth").field("api", "v2").emit();
             done
         }
         _ => Ok((StatusCode::OK, format!("{{\"enabled\":{is_enabled}}}\n"))),
@@ -186,7 +185,9 @@ async fn put(api: &Permit, request: Change) -> Result<(), WriteError> {
         Ok(_) => Ok(()),
         Err(Failure::Refused(refused)) => Err(WriteError::Refused(refused.code)),
         Err(Failure::Rejected(error)) => {
-            log::warn("cannot write users and roles of the v2 API").text("error", &error).emit();
+            logging::warn("cannot write users and roles of the v2 API")
+                .text("error", &error)
+                .emit();
             Err(WriteError::Failed)
         }
     }

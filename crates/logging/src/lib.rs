@@ -21,6 +21,7 @@
 //! v3.7, with zap v1.27 and lumberjack v2.2.
 
 mod encode;
+mod facade;
 mod journal;
 mod line;
 mod output;
@@ -35,6 +36,7 @@ mod zone;
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
+pub use facade::forward_log;
 pub use line::{Line, debug, error, fatal, info, line, named, tool, warn};
 pub use output::{Entry, Output, Overflow, flush, start};
 pub use rotation::kind;
@@ -97,6 +99,8 @@ enum Format {
     Console,
     /// The console format of etcdutl, with times in whole seconds of UTC and no stack traces.
     Tool,
+    /// Only the message and the fields, for a logger that adds the time and the level.
+    Message,
 }
 
 impl Format {
@@ -110,11 +114,11 @@ impl Format {
     }
 
     fn current() -> Self {
-        if FORMAT.load(Ordering::Relaxed) == Self::Console as u8 {
-            Self::Console
-        } else {
-            Self::Json
-        }
+        let current = FORMAT.load(Ordering::Relaxed);
+        [Self::Console, Self::Message]
+            .into_iter()
+            .find(|it| *it as u8 == current)
+            .unwrap_or(Self::Json)
     }
 }
 

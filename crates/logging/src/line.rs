@@ -160,11 +160,13 @@ impl Line {
             }
             drop(write!(to, r#""caller":"{file}:{number}","msg":"#));
             encode::put(to, msg, false);
+        } else if format == Format::Message {
+            to.extend_from_slice(msg.as_bytes());
         } else {
             let tab = if logger.is_empty() { "" } else { "\t" };
             drop(write!(to, "{time}\t{level}\t{logger}{tab}{file}:{number}\t{msg}"));
         }
-        if line.level >= Level::Error && format != Format::Tool {
+        if line.level >= Level::Error && matches!(format, Format::Json | Format::Console) {
             let module = file.trim_end_matches(".rs").replace('/', "::");
             line.stack = format!("{module}\n\t{}:{number}", at.file());
         }
@@ -228,7 +230,7 @@ impl Line {
                 }
                 self.bytes.push(b'}');
             }
-            Format::Console | Format::Tool => {
+            Format::Console | Format::Tool | Format::Message => {
                 if self.has_fields {
                     self.bytes.push(b'}');
                 }
@@ -258,7 +260,7 @@ fn frames(printed: &str) -> String {
     let mut function = "";
     for line in printed.lines().map(str::trim) {
         match line.strip_prefix("at ") {
-            Some(at) if at.contains("crates/") && !at.contains("/src/log/") => {
+            Some(at) if at.contains("crates/") && !at.contains("/logging/src/") => {
                 let location = at.rsplit_once(':').map_or(at, |(location, _column)| location);
                 shown.push(format!("{function}\n\t{location}"));
             }
@@ -280,7 +282,7 @@ mod tests {
     fn only_a_panic_outside_a_request_exits_the_process() {
         const IS_CHILD: &str = "QUORATE_TEST_PANICS";
         if std::env::var_os(IS_CHILD).is_some() {
-            crate::log::start();
+            crate::start();
             assert_eq!(net::contain::call(|| panic!("in a request")), None::<()>);
             panic!("elsewhere");
         }
@@ -306,7 +308,7 @@ mod tests {
 
     #[test]
     fn a_stack_has_our_own_frames() {
-        let printed = "   0: server::log::line::panic\n             at ./crates/server/src/log/line.rs:7:5\n   \
+        let printed = "   0: logging::line::panic\n             at ./crates/logging/src/line.rs:7:5\n   \
                        1: server::run::serve\n             at ./crates/server/src/run.rs:30:9\n   \
                        2: core::ops::call\n             at /rustc/x/core/ops.rs:2:1\n   3: _start\n";
         assert_eq!(frames(printed), "server::run::serve\n\t./crates/server/src/run.rs:30");

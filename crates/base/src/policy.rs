@@ -1,8 +1,18 @@
-//! The value of `--leader-priority`.
+//! The policies that flags choose and the core follows.
 
 use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
+use std::time::Duration;
+
+/// How much history automatic compaction retains.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Retention {
+    /// Retain the revisions written within this period.
+    Period(Duration),
+    /// Retain this number of revisions.
+    Revisions(i64),
+}
 
 /// How much a member is preferred as the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -36,7 +36,7 @@ fn filled(line: Line) -> Line {
 fn a_line_is_one_object_in_etcds_order() {
     let text = encoded(Format::Json, Level::Warn, filled);
     assert!(text.starts_with("{\"level\":\"warn\",\"ts\":\"20"), "{text}");
-    let caller = text.find("\"caller\":\"log/tests.rs:").expect("caller");
+    let caller = text.find("\"caller\":\"logging/tests.rs:").expect("caller");
     let expected =
         ",\"msg\":\"a \\\"b\\\"\\n\",\"n\":7,\"urls\":[\"x\",\"y\"],\"took\":\"100ms\"}\n";
     assert!(text.find(expected).expect("fields") > caller);
@@ -49,7 +49,7 @@ fn from_level_error_on_a_line_ends_with_its_stack() {
         let text = encoded(Format::Json, level, filled);
         let value: serde_json::Map<_, _> = serde_json::from_str(&text).expect("json");
         let stack = value["stacktrace"].as_str().expect("text");
-        assert!(stack.starts_with("log::tests\n\tcrates/telemetry/src/log/tests.rs:"), "{stack}");
+        assert!(stack.starts_with("logging::tests\n\tcrates/logging/src/tests.rs:"), "{stack}");
         assert_eq!(value["level"], level.text());
         assert!(text.find(",\"stacktrace\":") > text.find(",\"took\":"), "{text}");
     }
@@ -62,7 +62,7 @@ fn a_console_line_has_its_fields_as_one_object() {
     let text = encoded(Format::Console, Level::Info, filled);
     let parts: Vec<_> = text.trim_end().splitn(4, '\t').collect();
     assert_eq!(parts[1], "info");
-    assert!(parts[2].starts_with("log/tests.rs:"), "{text}");
+    assert!(parts[2].starts_with("logging/tests.rs:"), "{text}");
     assert_eq!(parts[3], "a \"b\"\n\t{\"n\": 7, \"urls\": [\"x\", \"y\"], \"took\": \"100ms\"}");
     let bare = encoded(Format::Console, Level::Info, |line| line);
     assert!(bare.ends_with("\ta \"b\"\n\n"), "{bare}");
@@ -76,7 +76,7 @@ fn a_tool_line_has_no_fractional_seconds_and_no_stack_and_ignores_the_level() {
         let parts: Vec<_> = text.split('\t').collect();
         assert_eq!(parts[0].replace(|c: char| c.is_ascii_digit(), "0"), "0000-00-00T00:00:00Z");
         assert_eq!(parts[1], level.text());
-        assert!(parts[2].starts_with("log/tests.rs:"), "{text}");
+        assert!(parts[2].starts_with("logging/tests.rs:"), "{text}");
         let fields = "{\"n\": 7, \"urls\": [\"x\", \"y\"], \"took\": \"100ms\"}\n";
         assert_eq!(parts[3..], ["added member", fields]);
     }

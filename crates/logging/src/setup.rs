@@ -56,13 +56,20 @@ impl Default for Settings {
     }
 }
 
-/// Validates the logging settings. The errors have the same text as etcd's.
-pub fn check(settings: &Settings) -> Result<(), String> {
+/// Validates the logging settings. An error has the flag's name and etcd's text.
+pub fn check(settings: &Settings) -> Result<(), (&'static str, String)> {
     match settings.logger.as_str() {
         "zap" => {}
-        "capnslog" => return Err("--logger=capnslog is removed in v3.5".to_owned()),
-        other => return Err(format!("unknown logger option {other:?}")),
+        "capnslog" => return Err(("logger", "--logger=capnslog is removed in v3.5".to_owned())),
+        other => return Err(("logger", format!("unknown logger option {other:?}"))),
     }
+    check_outputs(settings).map_err(|reason| ("log-outputs", reason))?;
+    let name = &settings.format;
+    let refusal = || format!("unknown log format: {name}, supported values json, console");
+    Format::parse(name).map(drop).ok_or_else(|| ("log-format", refusal()))
+}
+
+fn check_outputs(settings: &Settings) -> Result<(), String> {
     let outputs = &settings.outputs;
     let has = |wanted: &str| outputs.iter().any(|output| output == wanted);
     if outputs.len() > 1 && has(DEFAULT) {
@@ -71,11 +78,6 @@ pub fn check(settings: &Settings) -> Result<(), String> {
     if settings.is_rotated {
         rules(settings)?;
     }
-    let format = || {
-        let name = &settings.format;
-        let refusal = || format!("unknown log format: {name}, supported values json, console");
-        Format::parse(name).map(|_| ()).ok_or_else(refusal)
-    };
     if has(JOURNAL) && outputs.len() > 1 {
         let shown: Vec<_> = outputs.iter().map(|output| format!("{output:?}")).collect();
         return Err(format!(
@@ -84,7 +86,7 @@ pub fn check(settings: &Settings) -> Result<(), String> {
             shown.join(" ")
         ));
     }
-    format()
+    Ok(())
 }
 
 fn rules(settings: &Settings) -> Result<Rules, String> {

@@ -1,8 +1,13 @@
 //! The real clock, as opposed to the simulator's.
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use base::{Clock, Moment};
+
+/// Reads the wall clock as the time since 1970. A clock before 1970 gives zero.
+pub fn since_epoch() -> Duration {
+    UNIX_EPOCH.elapsed().unwrap_or_default()
+}
 
 /// Provides monotonic time since the clock was created, and the wall-clock time.
 #[derive(Debug)]
@@ -21,7 +26,6 @@ impl Clock for SystemClock {
     }
 
     fn unix_ms(&self) -> u64 {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(since_epoch().as_millis()).unwrap_or(u64::MAX)
     }
 }

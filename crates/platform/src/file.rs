@@ -1,0 +1,68 @@
+//! Reads and writes the small files beside the database: settings, keys and passwords.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+/// The size limit of a password file.
+const PASSWORD_BYTES_MAX: u64 = 64 << 10;
+
+/// Reads a file or a pipe. Fails with [`ErrorKind::FileTooLarge`] beyond `bytes_max`, so that a
+/// mistaken path cannot exhaust the memory.
+pub fn read(path: &str, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if File::open(path)?.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
+        let reason = format!("the file is larger than the limit of {bytes_max} bytes");
+        return Err(io::Error::new(ErrorKind::FileTooLarge, reason));
+    }
+    Ok(bytes)
+}
+
+/// Words an error of [`read`] as Go does.
+pub fn describe(path: &str, error: &io::Error) -> String {
+    let step = match error.kind() {
+        // In Go, opening a directory succeeds and only reading it fails.
+        ErrorKind::IsADirectory => "read ",
+        ErrorKind::FileTooLarge => "",
+        _ => "open ",
+    };
+    format!("{step}{path}: {}", base::go::error_text(error))
+}
+
+/// Reads a password, without the line break that editors and `echo` add.
+pub fn read_password(path: &str) -> io::Result<String> {
+    let text = String::from_utf8(read(path, PASSWORD_BYTES_MAX)?).map_err(io::Error::other)?;
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Replaces a file atomically and durably. The file is newly created with `mode`, so no other
+/// process has it open.
+pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    let new = path.with_added_extension("tmp");
+    // A crashed process may have left this file. If it cannot be removed, the next step fails.
+    let _absent = fs::remove_file(&new);
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(&new, path)?;
+    File::open(path.with_file_name("."))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replaced_file_is_read_up_to_the_limit() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("a.tmp"), "left by a crash").unwrap();
+        let path = dir.path().join("a");
+        replace(&path, b"a b\r\n", 0o600).unwrap();
+        let path = path.to_str().unwrap();
+        assert_eq!(read_password(path).unwrap(), "a b");
+        assert_eq!(read(path, 5).unwrap().len(), 5);
+        assert_eq!(read(path, 4).unwrap_err().kind(), ErrorKind::FileTooLarge);
+        assert_eq!(dir.path().read_dir().unwrap().count(), 1);
+    }
+}
