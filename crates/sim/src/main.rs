@@ -217,9 +217,9 @@ fn scenario(name: &str) -> ExitCode {
     code
 }
 
-/// The number of runs per bug with `--sample`. It is enough to find about half of the bugs.
+/// `--sample` leaves out the bugs that may need more runs than this.
 #[cfg(feature = "mutants")]
-const SAMPLE_SEEDS: u64 = 20;
+const SAMPLE_SEEDS: u64 = 100;
 
 #[cfg(feature = "mutants")]
 fn mutants(is_sample: bool, jobs: usize) -> ExitCode {
@@ -241,14 +241,12 @@ fn mutants(is_sample: bool, jobs: usize) -> ExitCode {
                 };
                 println!("evidence: | {name} | {tried} | {} | {kind} |", one.seeds_max);
             }
-            None if one.is_missed() => println!("{name}: NOT FOUND by {} runs", one.seeds),
-            None => println!("{name}: not found by a sample of {} runs", one.seeds),
+            None => println!("{name}: NOT FOUND by {} runs", one.seeds_max),
         }
     }
     let found = hunted.iter().filter(|one| one.found.is_some()).count();
     println!("evidence: {found} of {} deliberate bugs found", hunted.len());
-    let is_missed = hunted.iter().any(sim::mutants::Hunted::is_missed);
-    if is_missed { ExitCode::from(4) } else { ExitCode::SUCCESS }
+    if found < hunted.len() { ExitCode::from(4) } else { ExitCode::SUCCESS }
 }
 
 #[cfg(not(feature = "mutants"))]

@@ -122,17 +122,8 @@ pub struct Hunted {
     pub mutant: Mutant,
     /// The number of runs within which the bug must be found.
     pub seeds_max: u64,
-    /// The number of runs that this search was allowed.
-    pub seeds: u64,
     /// The seed that found the bug and its failure; `None` if the bug was not found.
     pub found: Option<(u64, Failure)>,
-}
-
-impl Hunted {
-    /// Whether the bug went undetected although it had its full number of runs.
-    pub fn is_missed(&self) -> bool {
-        self.found.is_none() && self.seeds >= self.seeds_max
-    }
 }
 
 /// Runs seeds with a bug until one fails.
@@ -150,13 +141,13 @@ fn scenario_of(mutant: Mutant) -> Option<fn(u64) -> Report> {
     Some(scenario.unwrap_or_else(|| panic!("there is no scenario {name:?}")).run)
 }
 
-/// Searches for every mutant, `jobs` at a time, with its [`EXPECTED`] number of runs but at most
-/// `seeds_max`. The results are in the order of that list.
+/// Searches for the mutants that are [`EXPECTED`] within `seeds_max` runs, `jobs` at a time. The
+/// results are in the order of that list.
 pub fn hunt_all(seeds_max: u64, jobs: usize) -> Vec<Hunted> {
-    runner::each(EXPECTED, jobs, |(mutant, needed)| {
-        let seeds = needed.min(seeds_max);
-        let found = hunt(mutant, FIRST_SEED..FIRST_SEED + seeds);
-        Hunted { mutant, seeds_max: needed, seeds, found }
+    let chosen = Vec::from_iter(EXPECTED.iter().copied().filter(|(_, runs)| *runs <= seeds_max));
+    runner::each(&chosen, jobs, |(mutant, needed)| {
+        let found = hunt(mutant, FIRST_SEED..FIRST_SEED + needed);
+        Hunted { mutant, seeds_max: needed, found }
     })
 }
 
