@@ -20,8 +20,6 @@ const (
 	recoveryLimit = 10 * time.Second
 	// A shorter soak is still filling its caches and its log at the end.
 	levelingMin = 30 * time.Minute
-	// growthShare is how much a gauge may grow from the middle third of a soak to the last one.
-	growthShare = 0.1
 	// Without regular compactions the history would grow by design.
 	soakCompactionInterval = time.Minute
 	mebibyte               = 1 << 20
@@ -30,19 +28,20 @@ const (
 // A gauge is a resource of a member that must level off.
 type gauge struct {
 	name, unit string
-	slack      float64 // growth that is allowed in addition to growthShare
+	slack      float64 // the growth from the middle third of a soak to the last one that counts as noise
 	read       func(*harness.Member) (float64, error)
 }
 
 var gauges = []gauge{
-	{"memory", "MiB", 8, func(m *harness.Member) (float64, error) {
+	// In a soak of two hours the thirds are 40 minutes apart, so this admits 6 MiB an hour.
+	{"memory", "MiB", 4, func(m *harness.Member) (float64, error) {
 		resident, _, err := m.Memory()
 		return float64(resident), err
 	}},
 	{"descriptors", "open", 4, countProcessEntries("fd")},
 	{"threads", "running", 4, countProcessEntries("task")},
-	// The database alternates between empty and full, and the log grows by segments.
-	{"database", "MiB", quotaBytes / mebibyte, sumFileSizes("snap")},
+	// The database has about 2 MiB, except in the few episodes that fill it. The log grows by segments.
+	{"database", "MiB", 1, sumFileSizes("snap")},
 	{"log", "MiB", 64, sumFileSizes("wal")},
 }
 
@@ -94,7 +93,7 @@ func (s series) median(from, to time.Duration) (float64, bool) {
 func (g gauge) levelsOff(s series, duration time.Duration) (middle, last float64, ok bool) {
 	middle, hasMiddle := s.median(duration/3, 2*duration/3)
 	last, hasLast := s.median(2*duration/3, duration)
-	return middle, last, hasMiddle && hasLast && last <= middle*(1+growthShare)+g.slack
+	return middle, last, hasMiddle && hasLast && last <= middle+g.slack
 }
 
 // Soak plays drawn episodes on one Quorate cluster, with all settings on, for the given duration. It
@@ -166,9 +165,9 @@ func (r *run) reportGauges(t *testing.T, samples [][]series, duration time.Durat
 		text := fmt.Sprintf("%s (%s), medians of the middle and the last third:", g.name, g.unit)
 		for j, m := range r.Members {
 			middle, last, ok := g.levelsOff(samples[i][j], duration)
-			text += fmt.Sprintf(" %s %.0f and %.0f;", m.Name, middle, last)
+			text += fmt.Sprintf(" %s %.1f and %.1f;", m.Name, middle, last)
 			if !ok && duration >= levelingMin {
-				t.Errorf("%s of %s did not level off: %.0f, then %.0f %s", g.name, m.Name, middle, last, g.unit)
+				t.Errorf("%s of %s did not level off: %.1f, then %.1f %s", g.name, m.Name, middle, last, g.unit)
 			}
 		}
 		t.Logf("evidence: %s", text[:len(text)-1])

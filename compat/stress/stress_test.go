@@ -159,24 +159,31 @@ func TestHistoryChecks(t *testing.T) {
 	}
 }
 
-func TestLevelingOff(t *testing.T) {
+func TestSoakTellsGrowthFromNoise(t *testing.T) {
 	const minutes = 120
+	memory, descriptors, database := gauges[0], gauges[1], gauges[3]
 	for name, c := range map[string]struct {
+		gauge    gauge
 		value    func(minute int) int
 		expected bool
 	}{
-		"warm-up": {func(minute int) int { return 30 + 3*min(minute, 30) }, true},
-		"bursts":  {func(minute int) int { return 50 + minute%10/9*minute*5 }, true},
-		"leak":    {func(minute int) int { return 50 + minute/2 }, false},
+		"warm-up":                           {memory, func(minute int) int { return 30 + 3*min(minute, 30) }, true},
+		"bursts":                            {memory, func(minute int) int { return 50 + minute%10/9*minute*5 }, true},
+		"noise":                             {memory, func(minute int) int { return 80 + minute*7%11 }, true},
+		"10 MiB an hour":                    {memory, func(minute int) int { return 80 + minute/6 }, false},
+		"10 MiB an hour, large and noisy":   {memory, func(minute int) int { return 500 + minute/6 + minute*7%11 }, false},
+		"10 descriptors an hour":            {descriptors, func(minute int) int { return 60 + minute/6 }, false},
+		"database that is sometimes full":   {database, func(minute int) int { return 2 + minute%10/9*22 }, true},
+		"database that gains 3 MiB an hour": {database, func(minute int) int { return 2 + minute/20 }, false},
 	} {
 		var s series
 		for minute := range minutes {
 			s = append(s, sample{time.Duration(minute) * time.Minute, float64(c.value(minute))})
 		}
-		if middle, last, ok := gauges[0].levelsOff(s, minutes*time.Minute); ok != c.expected {
+		if middle, last, ok := c.gauge.levelsOff(s, minutes*time.Minute); ok != c.expected {
 			t.Errorf("%s: medians %v and %v, levels off: %v", name, middle, last, ok)
 		}
-		if err := xml.Unmarshal([]byte(plot(gauges[0], []series{s}, minutes*time.Minute)), &struct{}{}); err != nil {
+		if err := xml.Unmarshal([]byte(plot(c.gauge, []series{s}, minutes*time.Minute)), &struct{}{}); err != nil {
 			t.Errorf("%s: the plot is not XML: %v", name, err)
 		}
 	}
