@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding/gzip"
 	"google.golang.org/grpc/metadata"
 
 	"quorate/compat/internal/apicase"
@@ -119,9 +120,9 @@ func init() {
 		}},
 		apicase.Case{Name: "gzip", Run: func(c *apicase.C) {
 			p, err := c.KV.Put(c.Ctx, &pb.PutRequest{Key: []byte("a"), Value: make([]byte, 10000)},
-				grpc.UseCompressor("gzip"))
+				grpc.UseCompressor(gzip.Name))
 			c.Answer("put", p, err)
-			q, err := c.KV.Range(c.Ctx, &pb.RangeRequest{Key: []byte("a")}, grpc.UseCompressor("gzip"))
+			q, err := c.KV.Range(c.Ctx, &pb.RangeRequest{Key: []byte("a")}, grpc.UseCompressor(gzip.Name))
 			c.Answer("range", q, err)
 		}},
 		apicase.Case{Name: "content types", Run: func(c *apicase.C) {

@@ -123,7 +123,7 @@ func locked(t *testing.T, first harness.Kind) {
 			t.Fatalf("%s serves from the live directory of %s", kind, first)
 		}
 		if kind == harness.Ours && !fixture.RealTwice() {
-			fixture.ExpectRefusal(t, second, "lock")
+			fixture.ExpectRefusal(t, second, "in use by another process")
 		}
 		second.Kill()
 		put("during")
