@@ -80,6 +80,7 @@ prefixes:
 			t.Fatal(err)
 		}
 		defer client.Close()
+		stalls := harness.WatchStalls(t)
 		session, err := concurrency.NewSession(client, concurrency.WithTTL(4))
 		if err != nil {
 			t.Fatal(err)
@@ -99,7 +100,7 @@ prefixes:
 		time.Sleep(5 * time.Second)
 		select {
 		case <-session.Done():
-			harness.Timing(t).Errorf("the lease has expired")
+			stalls.Timing().Errorf("the lease has expired")
 		default:
 		}
 		took := time.Since(begun).Seconds()

@@ -91,6 +91,7 @@ func checkLeaseAndUser(t *testing.T, client *clientv3.Client, id clientv3.LeaseI
 // All members are killed under load and lose their disks. A new cluster is restored from the backup.
 func TestBackupRestoresClusterAfterLossOfAllDisks(t *testing.T) {
 	harness.Parallel(t)
+	stalls := harness.WatchStalls(t)
 	s := newBackupSite(t)
 	c, client := s.launch(3, "--bcrypt-cost=4")
 	lease := addLeaseAndUser(t, client)
@@ -129,7 +130,7 @@ func TestBackupRestoresClusterAfterLossOfAllDisks(t *testing.T) {
 			t.Errorf("%s is lost, but a later write is restored", first.key)
 		}
 		if age > backupLossMax {
-			harness.Timing(t).Errorf("%s is lost, although it was acknowledged %v before the kill", first.key, age)
+			stalls.Timing().Errorf("%s is lost, although it was acknowledged %v before the kill", first.key, age)
 		}
 	}
 	last, next := writes[len(writes)-1].revision, putRevision(t, client, "after", "v")

@@ -117,6 +117,7 @@ func (c balancedClient) renewsAfter(revision int64) bool {
 // lose its lease or its watch. The member is a follower, because a new leader would extend all leases.
 func TestPlannedStopBehindLoadBalancers(t *testing.T) {
 	harness.Parallel(t)
+	stalls := harness.WatchStalls(t)
 	certificates, flags := testcert.ForUsers(t)
 	c := harness.NewCluster(t, false, clusters.Mix("QQQ").Kinds())
 	var addresses []string
@@ -153,7 +154,7 @@ func TestPlannedStopBehindLoadBalancers(t *testing.T) {
 		if lost > 0 {
 			reporter := testing.TB(t)
 			if b.hasDefaultTimings { // these leave a margin of only half a second
-				reporter = harness.Timing(t)
+				reporter = stalls.Timing()
 			}
 			reporter.Errorf("%s: %d of %d leases were lost", b.name, lost, len(clients[b]))
 		}

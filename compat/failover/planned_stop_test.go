@@ -108,6 +108,7 @@ func TestPlannedStopResumesQuietWatchers(t *testing.T) {
 // member. No write fails, and quiet watchers survive although their last responses are compacted.
 func TestPlannedStopBehindTheProxy(t *testing.T) {
 	harness.Parallel(t)
+	stalls := harness.WatchStalls(t)
 	c := launchRestartCluster(t, "QQQ", 0)
 	p := fixture.StartProxy(t, fixture.ServerBinaries(t)[1], harness.Endpoints(c.Members))
 	client := expect.ResultOf(clientv3.New(clientv3.Config{Endpoints: []string{p.Address}, Logger: zap.NewNop()}))(t)
@@ -124,7 +125,7 @@ func TestPlannedStopBehindTheProxy(t *testing.T) {
 	stop := repeatInParallel(restartWriters, func() bool {
 		response, err := client.Put(ctx, "other", "")
 		if err != nil {
-			harness.Timing(t).Errorf("a write failed: %v", err)
+			stalls.Timing().Errorf("a write failed: %v", err)
 			return false
 		}
 		revision.Store(response.Header.Revision)
@@ -146,7 +147,7 @@ func TestPlannedStopBehindTheProxy(t *testing.T) {
 	expect.ResultOf(client.Put(ctx, "key", ""))(t)
 	for _, watcher := range quiet {
 		if notifications, err := untilEvent(t, watcher); notifications != 0 || err != nil {
-			harness.Timing(t).Fatalf("a quiet watcher got %d notifications and the error %v", notifications, err)
+			stalls.Timing().Fatalf("a quiet watcher got %d notifications and the error %v", notifications, err)
 		}
 	}
 }
@@ -157,6 +158,7 @@ func TestPlannedStopLetsALockWaiterFinish(t *testing.T) {
 	for _, kind := range slowTestKinds() {
 		t.Run(kind.String(), func(t *testing.T) {
 			harness.Parallel(t)
+			stalls := harness.WatchStalls(t)
 			c := harness.LaunchCluster(t, false, []harness.Kind{kind})
 			client := c.Client()
 			lock := func(ttl int64) error {
@@ -177,7 +179,7 @@ func TestPlannedStopLetsALockWaiterFinish(t *testing.T) {
 			})
 			harness.MustStop(t, c.Members[0])
 			if err := <-granted; err != nil {
-				harness.Timing(t).Errorf("the waiter did not get the lock: %v", err)
+				stalls.Timing().Errorf("the waiter did not get the lock: %v", err)
 			}
 		})
 	}
@@ -216,6 +218,7 @@ func TestPlannedStopRemovesTheKeysOfWaiters(t *testing.T) {
 // TestPlannedStopFailsNoLeaseRequest stops the leader while single renewals and TTL queries go to all members.
 func TestPlannedStopFailsNoLeaseRequest(t *testing.T) {
 	harness.Parallel(t)
+	stalls := harness.WatchStalls(t)
 	// The links are delayed, so that forwarded requests are in flight at the stop.
 	c := launchRestartCluster(t, "QQQ", 5*time.Millisecond)
 	client := c.Client()
@@ -238,7 +241,7 @@ func TestPlannedStopFailsNoLeaseRequest(t *testing.T) {
 		if err := renewAndQuery(); errors.Is(err, rpctypes.ErrLeaseNotFound) {
 			t.Error("a live lease was not found")
 		} else if err != nil {
-			harness.Timing(t).Errorf("a lease request failed: %v", err)
+			stalls.Timing().Errorf("a lease request failed: %v", err)
 		}
 		rounds.Add(1)
 		return true

@@ -296,6 +296,7 @@ func walContains(t *testing.T, m *harness.Member, text string) bool {
 // alone must not depose the leader; when the leader is gone for both, they must elect.
 func TestRestartElectionNeedsAQuorumOfWitnesses(t *testing.T) {
 	harness.Parallel(t)
+	stalls := harness.WatchStalls(t)
 	const followersTimeout = 50 * time.Second
 	c := harness.NewCluster(t, true, clusters.Mix("QQQ").Kinds())
 	leader, followers := c.Members[0], c.Members[1:]
@@ -320,14 +321,14 @@ func TestRestartElectionNeedsAQuorumOfWitnesses(t *testing.T) {
 	fixture.WriteThrough(t, followers[0])
 	c.Settle()
 	if now := termOf(followers[0]); now != term {
-		harness.Timing(t).Fatalf("the term has grown from %d to %d, although a quorum had a leader", term, now)
+		stalls.Timing().Fatalf("the term has grown from %d to %d, although a quorum had a leader", term, now)
 	}
 
 	c.Net.Refuse(leader)
 	leader.Kill()
 	for deadline := time.Now().Add(followersTimeout / 2); harness.FindLeader(followers) == nil; {
 		if time.Now().After(deadline) {
-			harness.Timing(t).Fatalf("the followers wait for their election timeout")
+			t.Fatal("the followers wait for their election timeout")
 		}
 		time.Sleep(20 * time.Millisecond)
 	}

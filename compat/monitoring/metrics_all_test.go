@@ -349,6 +349,7 @@ func TestMetricsFamiliesAndValuesMatchEtcd(t *testing.T) {
 	harness.Parallel(t)
 	for _, detail := range []string{"basic", "extensive"} {
 		t.Run(detail, func(t *testing.T) {
+			stalls := harness.WatchStalls(t)
 			p := fixture.LaunchPair(t, "--metrics="+detail)
 			output := fixture.Both(func(kind harness.Kind) string {
 				output := apicase.Run(apicase.Case{Run: exercise}, p[kind])
@@ -359,7 +360,8 @@ func TestMetricsFamiliesAndValuesMatchEtcd(t *testing.T) {
 				t.Errorf("etcd:\n%s\nquorate:\n%s", output[0], output[1])
 			}
 			expireLease(t, p)
-			compareValues(harness.Timing(t), settledFamilies(t, p))
+			values := settledFamilies(t, p)
+			compareValues(stalls.Timing(), values)
 			raiseAndDisarm(t, p)
 			seen := settledFamilies(t, p)
 			compareFamilies(t, seen[harness.Real], seen[harness.Ours], true)
