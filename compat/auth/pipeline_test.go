@@ -224,7 +224,8 @@ func (f *testbed) readAudit(isWanted func(observe.AuditRecord) bool) (line obser
 	return line
 }
 
-var chargedSample = regexp.MustCompile(`(?m)^quorate_user_requests_total\{user="(.*)"\} (\d+)$`)
+// chargedSample begins with a literal, which makes the search in a page of metrics many times faster.
+var chargedSample = regexp.MustCompile(`quorate_user_requests_total\{user="(.*)"\} (\d+)\n`)
 
 func (f *testbed) charged() map[string]int {
 	response, err := http.Get(f.member.ClientURL() + "/metrics")

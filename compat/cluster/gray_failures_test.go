@@ -107,7 +107,11 @@ func stalledFollower(t *testing.T, m clusters.Mix) {
 		}
 		trouble.begin()
 		begun := time.Now()
-		times := writeLarge(t, c, leader, time.Duration(seconds)*time.Second)
+		duration := time.Duration(seconds) * time.Second
+		if trouble.name == "well" && !harness.Full() {
+			duration = time.Second
+		}
+		times := writeLarge(t, c, leader, duration)
 		took := time.Since(begun)
 		_, peak, err := leader.Memory()
 		if err != nil {

@@ -26,9 +26,10 @@ const GiveUpAfter = 20 * time.Second
 // Load simulates an application. It writes, reads and watches through one Go client, retries failed requests, and
 // records the responses. Whatever happens to the members, the application must notice only delays.
 type Load struct {
-	Pace    time.Duration // the pause between two requests of one worker
-	Attempt time.Duration // the timeout of one attempt
-	GiveUp  time.Duration // the timeout of one request, including its retries
+	Pace     time.Duration // the pause between two requests of one worker
+	IdlePace time.Duration // if longer, replaces Pace from busySpan after the last WaitFor
+	Attempt  time.Duration // the timeout of one attempt
+	GiveUp   time.Duration // the timeout of one request, including its retries
 
 	client *clientv3.Client
 	stop   context.CancelFunc
@@ -36,6 +37,7 @@ type Load struct {
 
 	acknowledged, reads, retries atomic.Int64
 	lastAck                      atomic.Int64 // the time of the last acknowledged write, in ns since the start
+	lastWait                     atomic.Int64 // the time at which WaitFor last waited, in ns since the start
 	started                      time.Time
 	from                         int64 // the first revision watched
 
@@ -93,11 +95,22 @@ func (l *Load) SinceAck() time.Duration {
 func (l *Load) WaitFor(n int64, timeout time.Duration) error {
 	goal := l.acknowledged.Load() + n
 	for deadline := time.Now().Add(timeout); l.acknowledged.Load() < goal; time.Sleep(2 * time.Millisecond) {
+		l.lastWait.Store(int64(time.Since(l.started)))
 		if time.Now().After(deadline) {
 			return fmt.Errorf("%d of %d writes in %s", n-(goal-l.acknowledged.Load()), n, timeout)
 		}
 	}
 	return nil
+}
+
+// busySpan keeps the load at its full pace for the fault that usually follows a WaitFor.
+const busySpan = 500 * time.Millisecond
+
+func (l *Load) pause() time.Duration {
+	if time.Since(l.started)-time.Duration(l.lastWait.Load()) < busySpan {
+		return l.Pace
+	}
+	return max(l.Pace, l.IdlePace)
 }
 
 func (l *Load) problem(format string, args ...any) {
@@ -273,7 +286,7 @@ func (l *Load) work(ctx context.Context, id int, r *rand.Rand) {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(l.Pace):
+		case <-time.After(l.pause()):
 		}
 	}
 }

@@ -13,8 +13,8 @@ import (
 // Most tests wait most of the time, but some keep a core busy. So a few slots are always available, and the others only
 // while the machine has spare CPU time.
 const (
-	baseSlotsPerCore = 2
-	slotsPerCoreMax  = 7
+	baseSlotsPerCore = 3
+	slotsPerCoreMax  = 6
 	spareShareMin    = 0.35
 	spareWindow      = 250 * time.Millisecond
 )

@@ -53,7 +53,8 @@ func BuildPrograms() error {
 			return err
 		}
 	}
-	return nil
+	// Go builds this tool on its first use.
+	return run(Root(), "go", "tool", "-n", "pprof")
 }
 
 // buildEtcd builds etcd, etcdctl and etcdutl, and returns their directory.

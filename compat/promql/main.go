@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -129,37 +130,27 @@ func alerts(path string) error {
 
 // judge evaluates a rule after each scrape, as Prometheus does, and honours the rule's `for` duration.
 func judge(engine *promql.Engine, samples memory, rule rulefmt.Rule, scrapes []Scrape) ([]Firing, error) {
+	vectors, err := evaluate(engine, samples, rule.Expr, scrapes)
+	if err != nil {
+		return nil, err
+	}
 	pending, firing := map[uint64]float64{}, map[uint64]Firing{}
 	for _, scrape := range scrapes {
-		at := time.UnixMilli(int64(scrape.Seconds * 1000))
-		query, err := engine.NewInstantQuery(context.Background(), samples, nil, rule.Expr, at)
-		if err != nil {
-			return nil, err
-		}
-		result := query.Exec(context.Background())
-		if result.Err != nil {
-			return nil, result.Err
-		}
-		vector, err := result.Vector()
-		if err != nil {
-			return nil, err
-		}
 		active := map[uint64]float64{}
-		for _, sample := range vector {
-			key := sample.Metric.Hash()
+		for _, metric := range vectors[scrape.time().UnixMilli()] {
+			key := metric.Hash()
 			since, known := pending[key]
 			if !known {
 				since = scrape.Seconds
 			}
 			active[key] = since
 			if _, is := firing[key]; !is && scrape.Seconds-since >= time.Duration(rule.For).Seconds() {
-				told := sample.Metric.Map()
+				told := metric.Map()
 				delete(told, model.MetricNameLabel)
 				firing[key] = Firing{rule.Alert, told, scrape.Seconds}
 			}
 		}
 		pending = active
-		query.Close()
 	}
 	var all []Firing
 	for _, one := range firing {
@@ -167,6 +158,36 @@ func judge(engine *promql.Engine, samples memory, rule rulefmt.Rule, scrapes []S
 	}
 	slices.SortFunc(all, func(a, b Firing) int { return strings.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
 	return all, nil
+}
+
+func (s Scrape) time() time.Time { return time.UnixMilli(int64(s.Seconds * 1000)) }
+
+// evaluate returns the series that an expression yields at each scrape, by the time in milliseconds. One range query
+// gives the same result as an instant query for each scrape, and is much faster.
+func evaluate(engine *promql.Engine, samples memory, expression string, scrapes []Scrape) (map[int64][]labels.Labels, error) {
+	if len(scrapes) < 2 {
+		return nil, fmt.Errorf("got %d scrapes; expected at least two", len(scrapes))
+	}
+	first, last := scrapes[0].time(), scrapes[len(scrapes)-1].time()
+	step := scrapes[1].time().Sub(first)
+	for i, scrape := range scrapes {
+		if scrape.time().Sub(first) != time.Duration(i)*step {
+			return nil, fmt.Errorf("scrape %d does not keep the interval of %s", i, step)
+		}
+	}
+	query, err := engine.NewRangeQuery(context.Background(), samples, nil, expression, first, last, step)
+	if err != nil {
+		return nil, err
+	}
+	defer query.Close()
+	matrix, err := query.Exec(context.Background()).Matrix()
+	vectors := map[int64][]labels.Labels{}
+	for _, series := range matrix {
+		for _, point := range series.Floats {
+			vectors[point.T] = append(vectors[point.T], series.Metric)
+		}
+	}
+	return vectors, err
 }
 
 // memory holds samples by their labels.
@@ -231,18 +252,14 @@ func (m memory) add(line, instance, job string, at int64, now map[uint64]bool) e
 	if space < 0 {
 		return fmt.Errorf("no sample: %q", line)
 	}
-	metric, err := parse.ParseMetric(line[:space])
+	metric, err := labelsOf(line[:space], instance, job)
 	if err != nil {
 		return fmt.Errorf("%q: %w", line, err)
 	}
-	var value float64
-	if _, err := fmt.Sscan(line[space+1:], &value); err != nil {
+	value, err := strconv.ParseFloat(line[space+1:], 64)
+	if err != nil {
 		return fmt.Errorf("%q: %w", line, err)
 	}
-	builder := labels.NewBuilder(metric)
-	builder.Set("instance", instance)
-	builder.Set("job", job)
-	metric = builder.Labels()
 	key := metric.Hash()
 	if m[key] == nil {
 		m[key] = &series{labels: metric}
@@ -250,6 +267,21 @@ func (m memory) add(line, instance, job string, at int64, now map[uint64]bool) e
 	m[key].samples = append(m[key].samples, point{at, value})
 	now[key] = true
 	return nil
+}
+
+// parsedLabels caches labelsOf, because every scrape repeats the same series.
+var parsedLabels = map[[3]string]labels.Labels{}
+
+func labelsOf(series, instance, job string) (labels.Labels, error) {
+	key := [3]string{series, instance, job}
+	if known, ok := parsedLabels[key]; ok {
+		return known, nil
+	}
+	metric, err := parse.ParseMetric(series)
+	if err == nil {
+		parsedLabels[key] = labels.NewBuilder(metric).Set("instance", instance).Set("job", job).Labels()
+	}
+	return parsedLabels[key], err
 }
 
 // Querier implements storage.Queryable, so that the engine can query the samples.

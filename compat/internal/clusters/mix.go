@@ -61,7 +61,7 @@ func EachMix(t *testing.T, run func(*testing.T, Mix), mixes ...Mix) {
 	}
 }
 
-// StartPatientLoad is like startLoad, but retries each request for the given time.
+// StartPatientLoad starts a load on the running members, which retries each request for the given time.
 func StartPatientLoad(t *testing.T, c *harness.Cluster, workers int, seed int64, giveUp time.Duration) *harness.Load {
 	t.Helper()
 	l, err := harness.NewLoad(harness.Endpoints(c.Running()))
@@ -69,6 +69,10 @@ func StartPatientLoad(t *testing.T, c *harness.Cluster, workers int, seed int64,
 		t.Fatal(err)
 	}
 	l.GiveUp = giveUp
+	if !harness.Full() {
+		// Leave the CPU to other tests while this one waits for the members' timers.
+		l.IdlePace = 40 * time.Millisecond
+	}
 	l.Start(workers, seed)
 	return l
 }
