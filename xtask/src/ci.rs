@@ -51,7 +51,7 @@ const INTERLEAVE: [&str; 5] =
 const PARTS: [(&str, &[&str]); 3] = [
     ("source", &["source"]),
     ("rust", &["build", "test", "fuzz", "sockets", "sim", "count"]),
-    ("etcd", &["build", "compat", "web", "package", "chart"]),
+    ("etcd", &["npm", "build", "compat", "web", "package", "chart"]),
 ];
 
 /// Runs the steps of one of the [`PARTS`], or all steps.
@@ -64,12 +64,14 @@ pub(crate) fn run(root: &Path, part: Option<&str>) -> Result<()> {
     let includes = |step: &str| chosen.is_none_or(|(_, steps)| steps.contains(&step));
     let go_builds = Background::new(root.join("target/go-builds.log"));
     let release_builds = Background::new(root.join("target/release-builds.log"));
+    let web_builds = Background::new(root.join("target/web-builds.log"));
     let lint = Background::new(root.join("target/lint.log"));
     if includes("compat") && has_go(root) {
         go_builds.start(root.join("compat"), comparison::preparation(root))?;
     }
-    let steps: [Step<'_>; 12] = [
+    let steps: [Step<'_>; 13] = [
         ("source", &lint::check_source),
+        ("npm", &|root| web::prepare(root, &web_builds)),
         ("build", &build),
         ("test", &|root| test(root, &release_builds)),
         ("fuzz", &fuzz),
@@ -77,7 +79,7 @@ pub(crate) fn run(root: &Path, part: Option<&str>) -> Result<()> {
         ("sim", &|root| sim(root, &release_builds)),
         ("count", &count_instructions),
         ("compat", &|root| compat(root, &go_builds, includes("lint").then_some(&lint))),
-        ("web", &web::run),
+        ("web", &|root| web::run(root, &web_builds)),
         ("package", &packaging::run),
         ("chart", &chart::run),
         ("lint", &|_| lint.wait().map(|()| Outcome::Done(Counts::default()))),
@@ -204,16 +206,19 @@ fn build_simulator() -> Job {
 }
 
 /// Tests thread interleavings, which the single-threaded simulator cannot. Then runs random
-/// simulations from fresh seeds, and checks that a sample of the deliberate bugs is found. The
+/// simulations from fresh seeds, and checks that the quick deliberate bugs are all found. The
 /// scenarios run as ordinary tests.
 fn sim(root: &Path, release_builds: &Background) -> Result<Outcome> {
     let mut counts = Job::cargo(&[&["test"], &INTERLEAVE[..]].concat()).run(root)?;
     release_builds.wait()?;
     let simulator = root.join("target/release/sim");
+    // These runs are too few to judge the coverage of rare events, which the nightly proofs do.
+    let first = 1000 * u64::from(comparison::seed()?.parse::<u32>()?);
+    let seeds = |count: u64| format!("{first}..{}", first + count);
     let commands: [&[&str]; 4] = [
         &["--for", SIM_TIME, "-j", "2"],
-        &["--auto-join", "--seeds", "1..201", "-j", "2"],
-        &["--backup", "--seeds", "1..41", "-j", "2"],
+        &["--auto-join", "--seeds", &seeds(180), "-j", "2"],
+        &["--backup", "--seeds", &seeds(40), "-j", "2"],
         &["mutants", "--sample", "-j", "2"],
     ];
     for words in commands {

@@ -10,7 +10,7 @@ runs:
     - uses: actions/setup-go@v5
       with:
         go-version-file: compat/go.mod
-        cache-dependency-path: compat/go.sum
+        cache-dependency-path: compat/**/go.sum
     - uses: Swatinem/rust-cache@v2
       with:
         shared-key: ${{ inputs.cache-key }}

@@ -129,7 +129,10 @@ export const binaries = {
     required("ETCD_BIN", [join(ROOT, "compat/bin/etcd")], "run `go run ./cmd/prepare` in compat/"),
   chromium: () => {
     const directories = (process.env.PATH ?? "").split(delimiter);
-    const candidates = directories.map((directory) => join(directory, "chromium"));
+    // The headless shell has the same engine, and needs less CPU time.
+    const candidates = ["chromium-headless-shell", "chromium"].flatMap((name) =>
+      directories.map((directory) => join(directory, name)),
+    );
     return required("CHROMIUM_BIN", candidates, "install chromium");
   },
 };

@@ -21,13 +21,19 @@ const TIMEOUT: &str = "-timeout=20m";
 
 /// How many packages, and how many tests of each, compete for the slots of `harness.Parallel`.
 /// Those slots limit the load.
-const PARALLEL: [&str; 2] = ["-p=4", "-parallel=14"];
+const PARALLEL: [&str; 2] = ["-p=4", "-parallel=12"];
+
+/// All packages, beginning with those that have a test that waits for a minute.
+const PACKAGES: [&str; 3] = ["./monitoring", "./transport", "./..."];
 
 /// Leaves out the measurements that have no threshold. `cargo xtask prove` runs them.
 const SKIP: &str = "-skip=^TestMeasure";
 
 /// The build tags of the tests that are not part of the comparison, but are vetted with it.
 const ALL_TAGS: &str = "-tags=chart,emulated,full,packaging,soak";
+
+/// The build tags of the tests that later steps run.
+const CI_TAGS: &str = "-tags=chart,packaging";
 
 /// If more tests than this miss a timing expectation, the run fails without reruns.
 const RERUN_TESTS_MAX: usize = 5;
@@ -66,7 +72,7 @@ pub(super) fn preparation(root: &Path) -> Vec<Job> {
         Job::new("go", &["build", "-o", &prepare, "./cmd/prepare"]),
         Job::new(&prepare, &[]),
         // This compiles the tests without linking them. The empty format prints nothing.
-        Job::new("go", &["list", "-export", "-test", "-f", "{{/* */}}", "./..."]),
+        Job::new("go", &["list", "-export", "-test", CI_TAGS, "-f", "{{/* */}}", "./..."]),
         Job::new("go", &["vet", ALL_TAGS, "./..."]),
     ]
 }
@@ -84,7 +90,7 @@ pub(super) fn run(root: &Path) -> Result<Counts> {
             .env("COMPAT_SEED", &seed)
     };
     let path = root.join("target/compat.log");
-    let first = go_test(&[PARALLEL, [SKIP, "./..."]].concat())
+    let first = go_test(&[&PARALLEL[..], &[SKIP], &PACKAGES].concat())
         .env("COMPAT_DEFER_TIMING", "1")
         .quietly(&path);
     let (status, mut counts) = first.run_to_any_end(&module)?;
@@ -107,7 +113,7 @@ pub(super) fn run(root: &Path) -> Result<Counts> {
 }
 
 /// Returns the value of `COMPAT_SEED`, or else a seed derived from the clock.
-fn seed() -> Result<String> {
+pub(super) fn seed() -> Result<String> {
     if let Ok(seed) = std::env::var("COMPAT_SEED") {
         return Ok(seed);
     }

@@ -52,6 +52,10 @@ fn features(root: &Path) -> Result<Outcome> {
 
 /// Checks the format and the rules of `tidy`. This takes seconds, so CI does it first.
 pub(super) fn check_source(root: &Path) -> Result<Outcome> {
+    // `.ci/run` has run this step before it installed the tools.
+    if std::env::var_os("CI_SOURCE_CHECKED").is_some() {
+        return Ok(Outcome::Done(Counts::default()));
+    }
     let counts = Job::cargo(&["fmt", "--all", "--", "--check"]).run(root)?;
     tidy::run(root)?;
     Ok(Outcome::Done(counts))

@@ -32,7 +32,9 @@ pub(super) fn run(root: &Path) -> Result<Outcome> {
 /// Runs a package of `compat/` as root, with the build tag of the same name.
 pub(super) fn test_artifacts(root: &Path, package: &str) -> Result<Counts> {
     let (tags, exec) = (format!("-tags={package}"), format!("-exec=../../{AS_ROOT}"));
-    let words = ["test", "-v", "-count=1", "-parallel=4", &tags, &exec, &format!("./{package}")];
+    let path = format!("./{package}");
+    // The comparison step has vetted these packages.
+    let words = ["test", "-v", "-vet=off", "-count=1", "-parallel=4", &tags, &exec, &path];
     let counts = Job::new("go", &words)
         .env("QUORATE_ARTIFACTS", &root.join(release::ARTIFACTS).to_string_lossy())
         .quietly(&root.join(format!("target/{package}.log")))

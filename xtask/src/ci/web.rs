@@ -9,24 +9,53 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 use super::Outcome;
+use super::background::Background;
 use crate::job::{Counts, Job};
 
 /// The contents of a build by file name.
 type Files = BTreeMap<String, Vec<u8>>;
 
-/// Runs the step. The comparison step has built etcd before.
-pub(super) fn run(root: &Path) -> Result<Outcome> {
-    let web = root.join("web");
-    if !Job::new("npm", &["--version"]).is_possible(&web) {
+/// The directory for the build that is compared with the committed one.
+const FRESH_BUILD: &str = "target/web-dist";
+
+/// The programs that the browser tests look for.
+const BROWSERS: [&str; 2] = ["chromium-headless-shell", "chromium"];
+
+fn has_npm(root: &Path) -> bool {
+    Job::new("npm", &["--version"]).is_possible(root)
+}
+
+/// Installs the dependencies, and starts to lint and build the source.
+pub(super) fn prepare(root: &Path, builds: &Background) -> Result<Outcome> {
+    if !has_npm(root) {
         return Ok(Outcome::Skipped("Node.js with npm is not installed"));
     }
-    Job::new("npm", &["ci", "--ignore-scripts"]).run(&web)?;
-    Job::new("npm", &["run", "lint"]).run(&web)?;
+    let fresh = root.join(FRESH_BUILD);
+    if fresh.exists() {
+        std::fs::remove_dir_all(&fresh)?;
+    }
+    // At the lowest priority, the downloads could time out.
+    Job::new("npm", &["ci", "--ignore-scripts"]).run(&root.join("web"))?;
+    let jobs = vec![
+        Job::new("npm", &["run", "lint"]),
+        Job::new("npm", &["run", "build", "--", "--out", &fresh.to_string_lossy()]),
+    ];
+    builds.start(root.join("web"), jobs)?;
+    Ok(Outcome::Done(Counts::default()))
+}
+
+/// Runs the step after [`prepare`]. The comparison step has built etcd before.
+pub(super) fn run(root: &Path, builds: &Background) -> Result<Outcome> {
+    let web = root.join("web");
+    if !has_npm(root) {
+        return Ok(Outcome::Skipped("Node.js with npm is not installed"));
+    }
+    builds.wait()?;
     let mut counts = test(Job::new("npm", &["test"]), &web)?;
     check_build(root)?;
 
-    let chromium = std::env::var("CHROMIUM_BIN").unwrap_or_else(|_| "chromium".to_owned());
-    if !Job::new(&chromium, &["--version"]).is_possible(root) {
+    let is_installed = |browser| Job::new(browser, &["--version"]).is_possible(root);
+    if std::env::var_os("CHROMIUM_BIN").is_none() && !BROWSERS.into_iter().any(is_installed) {
         return Ok(Outcome::Skipped("Chromium is not installed"));
     }
     let etcd = root.join("compat/bin/etcd");
@@ -49,12 +78,7 @@ fn test(job: Job, web: &Path) -> Result<Counts> {
 }
 
 fn check_build(root: &Path) -> Result<()> {
-    let fresh = root.join("target/web-dist");
-    if fresh.exists() {
-        std::fs::remove_dir_all(&fresh)?;
-    }
-    let words = ["run", "build", "--", "--out", &fresh.to_string_lossy()];
-    Job::new("npm", &words).run(&root.join("web"))?;
+    let fresh = root.join(FRESH_BUILD);
     let (committed, fresh) = (read_files(&root.join("web/dist"))?, read_files(&fresh)?);
     let stale = differences(&committed, &fresh);
     ensure!(
