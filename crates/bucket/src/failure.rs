@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::io;
-use std::iter::successors;
 
 use backup::{BucketError, Cause};
 use base::go::error_text;
@@ -43,17 +42,9 @@ impl Failure {
     }
 }
 
-/// Iterates over an error and its sources.
-pub(crate) fn chain<'a>(
-    error: &'a (dyn Error + 'static),
-) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
-    successors(Some(error), |error| (*error).source())
-}
-
 /// The text of the innermost source of an error.
 pub(crate) fn root_text(error: &(dyn Error + 'static)) -> String {
-    let root = chain(error).last().unwrap_or(error);
-    shorten(&root.downcast_ref().map_or_else(|| root.to_string(), error_text))
+    shorten(&net::http1::reason(error))
 }
 
 /// Reduces a text from a server or a library to its first line, without markup, and bounds it.

@@ -18,19 +18,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use cli::command::Arg;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1;
 use hyper::{Method, header};
-use hyper_util::rt::TokioIo;
+use net::Dialer;
 use net::dns::LookupError;
+use net::http1::{self, Connection, FullResponse};
 use net::url::{Parts, Scheme, Url};
-use net::{Dialer, Forwarder};
 use store::v2::clean_path;
 
 use super::error::Error;
 
 /// The maximum size of a response, which exceeds any v2 store that etcd can hold in memory.
-const RESPONSE_BYTES_MAX: usize = 1 << 30;
+const RESPONSE_BYTES_MAX: u64 = 1 << 30;
 
 /// The address of a member or a proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -163,7 +161,7 @@ impl Sender {
             ));
         }
         let begin = self.begin(endpoint, request);
-        let response = match self.header_timeout.filter(|_| !request.is_wait()) {
+        let (_connection, response) = match self.header_timeout.filter(|_| !request.is_wait()) {
             None => begin.await?,
             Some(header_timeout) => {
                 let started = Instant::now();
@@ -177,16 +175,14 @@ impl Sender {
                 })??
             }
         };
-        let text = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
-        let index = text("x-etcd-index").and_then(|value| value.parse().ok()).unwrap_or(0);
-        let location = text("location").map(str::to_owned);
-        let status = response.status().as_u16();
-        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| match error.downcast::<hyper::Error>() {
-            Ok(_) => Error::Other("unexpected EOF".to_owned()),
-            Err(_) => Error::Other("the response exceeds the limit of 1 GiB".to_owned()),
+        let response = FullResponse::read(response, RESPONSE_BYTES_MAX).await;
+        let response = response.map_err(|error| match error {
+            http1::Error::Broken(_) => Error::Other("unexpected EOF".to_owned()),
+            _ => Error::Other("the response exceeds the limit of 1 GiB".to_owned()),
         })?;
-        Ok(Response { status, body: body.to_bytes(), index, location })
+        let index = response.header("x-etcd-index").and_then(|it| it.parse().ok()).unwrap_or(0);
+        let location = response.header("location").map(str::to_owned);
+        Ok(Response { status: response.status, body: response.body, index, location })
     }
 
     /// Connects, sends the request and waits for the response headers.
@@ -194,33 +190,21 @@ impl Sender {
         &self,
         endpoint: &Endpoint,
         request: &Request,
-    ) -> Result<hyper::Response<hyper::body::Incoming>, Error> {
+    ) -> Result<(Connection, hyper::Response<hyper::body::Incoming>), Error> {
         let url = endpoint.dialled()?;
         let dialled = match self.dialer.dial(&url, self.connect_timeout).await {
             Ok(dialled) => dialled,
             Err(error) => return Err(dial_error(&url, &error).await),
         };
-        let encoded = self.encode(endpoint, request, dialled.forwarder.as_ref())?;
-        let stream = TokioIo::new(dialled.stream);
-        let (mut sender, connection) = http1::handshake(stream).await.map_err(|e| broken(&e))?;
-        // The connection's task ends with the response, or when the process exits.
-        tokio::task::spawn_local(connection);
-        sender.send_request(encoded).await.map_err(|error| broken(&error))
+        let mut connection = Connection::open(dialled, &url).await.map_err(broken)?;
+        let response = connection.send(self.encode(endpoint, request)?).await.map_err(broken)?;
+        Ok((connection, response))
     }
 
-    fn encode(
-        &self,
-        endpoint: &Endpoint,
-        request: &Request,
-        forwarder: Option<&Forwarder>,
-    ) -> Result<hyper::Request<Full<Bytes>>, Error> {
-        let target =
-            if forwarder.is_some() { endpoint.url(request) } else { endpoint.target(request) };
-        let host = if endpoint.scheme.starts_with("unix") { "localhost" } else { &endpoint.host };
+    fn encode(&self, endpoint: &Endpoint, request: &Request) -> Result<http1::Request, Error> {
         let mut builder = hyper::Request::builder()
             .method(&request.method)
-            .uri(target)
-            .header(header::HOST, host)
+            .uri(endpoint.target(request))
             .header(header::USER_AGENT, concat!("quorate/", env!("CARGO_PKG_VERSION")));
         if let Some(kind) = request.kind {
             builder = builder.header(header::CONTENT_TYPE, kind);
@@ -229,22 +213,19 @@ impl Sender {
             let value = format!("Basic {}", STANDARD.encode(credentials));
             builder = builder.header(header::AUTHORIZATION, value);
         }
-        if let Some(value) = forwarder.and_then(|forwarder| forwarder.authorization.as_ref()) {
-            builder = builder.header(header::PROXY_AUTHORIZATION, value);
-        }
-        let body = Full::new(Bytes::from(request.body.clone().unwrap_or_default()));
+        let body = http1::full(Bytes::from(request.body.clone().unwrap_or_default()));
         builder.body(body).map_err(|error| Error::Other(error.to_string()))
     }
 }
 
 /// Describes a connection that failed before the response arrived, with Go's error text.
-fn broken(error: &hyper::Error) -> Error {
+fn broken(error: hyper::Error) -> Error {
     if error.is_parse() {
         let text = "net/http: HTTP/1.x transport connection broken: malformed HTTP response; write \
                     https:// where the port has TLS";
         return Error::Other(text.to_owned());
     }
-    let cause = std::error::Error::source(error).and_then(|error| error.downcast_ref());
+    let cause = std::error::Error::source(&error).and_then(|error| error.downcast_ref());
     match cause {
         Some(error) => Error::Connection(format!("read tcp: read: {}", go::error_text(error))),
         None => Error::Other("EOF".to_owned()),

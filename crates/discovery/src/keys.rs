@@ -9,13 +9,10 @@
 use std::time::Duration;
 
 use base::url::{Parts, Scheme, Url};
-use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt as _, Full, Limited};
 use net::Dialer;
+use net::http1::{self, Connection, FullResponse};
 use serde::Deserialize;
-
-use crate::upstream::{self, Protocol, Timeouts, Upstream};
 
 /// The timeouts for a whole request and for opening a connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,7 +22,7 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 const WATCH_MAX: Duration = Duration::from_secs(360);
 
 /// The maximum size of a response. It is enough for a thousand members with several URLs each.
-const RESPONSE_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: u64 = 4 << 20;
 
 /// The maximum number of redirects that one request follows.
 const REDIRECTS_MAX: usize = 10;
@@ -93,7 +90,7 @@ struct Refusal {
 /// A client for the keys below one discovery URL.
 pub(crate) struct Keys {
     dialer: Dialer,
-    server: Upstream<Full<Bytes>>,
+    server: Url,
     /// The path of the discovery URL, still percent-encoded.
     path: String,
 }
@@ -101,12 +98,12 @@ pub(crate) struct Keys {
 impl Keys {
     pub(crate) fn new(url: &str, dialer: Dialer) -> Result<Self, Failure> {
         let (server, path) = split_url(url)?;
-        Ok(Self { server: connect(&dialer, server), dialer, path })
+        Ok(Self { server, dialer, path })
     }
 
     /// The URL of the server, without a path.
     pub(crate) fn server(&self) -> String {
-        self.server.url().to_string()
+        self.server.to_string()
     }
 
     /// The full path of the key `below`. An empty `below` means the discovery URL itself.
@@ -166,48 +163,43 @@ impl Keys {
         mut target: String,
         body: String,
     ) -> Result<(Node, u64), Failure> {
-        let mut elsewhere: Option<Upstream<Full<Bytes>>> = None;
+        let mut server = self.server.clone();
         for _ in 0..=REDIRECTS_MAX {
-            let server = elsewhere.as_ref().unwrap_or(&self.server);
             let uri: Uri = target.parse().map_err(|_| unreadable(&target))?;
-            let mut request = Request::new(Full::from(body.clone()));
+            let mut request = Request::new(http1::full(body.clone().into()));
             *request.method_mut() = method.clone();
             *request.uri_mut() = uri;
             if !body.is_empty() {
                 request.headers_mut().insert(header::CONTENT_TYPE, FORM);
             }
-            let response = server.send(request).await.map_err(|error| {
-                let address = server.url().authority();
-                Failure::Unavailable(format!("dial {address}: {}", upstream::reason(&error)))
-            })?;
-            let (head, body) = response.into_parts();
-            if head.status.is_redirection() {
-                let location = head.headers.get(header::LOCATION).and_then(|to| to.to_str().ok());
-                let Some(location) = location else {
+            let failed = |error: &(dyn std::error::Error + 'static)| {
+                let reason = http1::reason(error);
+                Failure::Unavailable(format!("dial {}: {reason}", server.authority()))
+            };
+            let dialled = self.dialer.dial(&server, DIAL_TIMEOUT).await.map_err(|e| failed(&e))?;
+            let mut connection =
+                Connection::open(dialled, &server).await.map_err(|e| failed(&e))?;
+            let response = connection.send(request).await.map_err(|e| failed(&e))?;
+            let status = response.status();
+            let response =
+                FullResponse::read(response, RESPONSE_BYTES_MAX).await.map_err(|error| {
+                    Failure::Unavailable(format!("cannot read the response body: {error}"))
+                })?;
+            if status.is_redirection() {
+                let Some(location) = response.header("location") else {
                     return Err(refused("client: Location header not set"));
                 };
                 if !location.starts_with('/') {
-                    let (next, _) = split_url(location)?;
-                    elsewhere = Some(connect(&self.dialer, next));
+                    (server, _) = split_url(location)?;
                 }
                 target = path_and_query(location);
                 continue;
             }
-            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|error| {
-                Failure::Unavailable(format!("cannot read the response body: {error}"))
-            })?;
-            let index = head.headers.get("x-etcd-index").and_then(|index| index.to_str().ok());
-            let index = index.and_then(|index| index.parse().ok()).unwrap_or(0);
-            let node = read(head.status, &body.to_bytes(), &server.url().to_string())?;
-            return Ok((node, index));
+            let index = response.header("x-etcd-index").and_then(|it| it.parse().ok()).unwrap_or(0);
+            return Ok((read(status, &response.body, &server.to_string())?, index));
         }
         Err(refused("client: too many redirects"))
     }
-}
-
-fn connect(dialer: &Dialer, url: Url) -> Upstream<Full<Bytes>> {
-    let timeouts = Timeouts { dial: Some(DIAL_TIMEOUT), ..Timeouts::default() };
-    Upstream::new(dialer.clone(), url, timeouts, Protocol::Http1)
 }
 
 /// An error that the client itself detects, and that therefore has no v2 error code.

@@ -25,7 +25,6 @@ pub mod peers;
 mod registry;
 mod service;
 mod srv;
-pub mod upstream;
 mod url;
 
 use std::path::Path;

@@ -42,5 +42,5 @@ pub use item::Item;
 pub use request::{BY_GATEWAY, CLIENT_API_VERSION, Request};
 pub use response::{CONTENT_TYPE, GRPC_ENCODING, blocking, failure, success};
 pub use source::Source;
-pub use status::{Status, ok_trailers};
+pub use status::{Interruption, Status, ok_trailers};
 pub use wire::PREFIX;

@@ -22,12 +22,32 @@ pub struct Status {
     pub code: Code,
     /// The error message, which clients may match on.
     pub message: Cow<'static, str>,
+    /// Set if a proxy in this process has made the status, and not the member. It is never sent.
+    pub interruption: Option<Interruption>,
+}
+
+/// Why a proxy got no status from its member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Interruption {
+    /// No member has received the call.
+    Unsent,
+    /// The connection broke during the call.
+    Lost,
+    /// The member did not answer in time.
+    Unanswered,
+    /// The proxy has moved to another member.
+    Moved,
 }
 
 impl Status {
     /// Creates a status with this code and message.
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
-        Self { code, message: message.into() }
+        Self { code, message: message.into(), interruption: None }
+    }
+
+    /// Creates the status of an interrupted call. Its code, `Unavailable`, makes clients retry.
+    pub fn interrupted(cause: Interruption, message: impl Into<Cow<'static, str>>) -> Self {
+        Self { interruption: Some(cause), ..Self::new(Code::Unavailable, message) }
     }
 
     /// Parses the status in headers or trailers. Returns `None` if they have no status.
@@ -91,7 +111,7 @@ pub fn ok_trailers() -> HeaderMap {
 impl From<Rejected> for Status {
     fn from(rejected: Rejected) -> Self {
         let (code, message) = rejected.status();
-        Self { code, message }
+        Self::new(code, message)
     }
 }
 

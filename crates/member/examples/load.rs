@@ -21,7 +21,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use member::{Beginning, Member, MemberConfig, Network, Observer};
 use net::{Dialled, Executors, Url};
-use peer::{BoxFuture, Dial, Transport, WriteDeadline};
+use peer::{BoxFuture, Dial, Transport};
 use platform::clock::SystemClock;
 use proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 use storage::datadir::DataDir;
@@ -58,7 +58,7 @@ impl Dial for PlainDial {
 
 async fn serve(stream: TcpStream, transport: Transport) {
     stream.set_nodelay(true).expect("a socket");
-    let io = TokioIo::new(WriteDeadline::with_limit(stream, Duration::from_secs(5)));
+    let io = TokioIo::new(net::Timeouts::of_writes(Duration::from_secs(5)).apply(stream));
     let service = service_fn(move |request| {
         let transport = transport.clone();
         async move { Ok::<_, Infallible>(transport.serve(request).await) }

@@ -5,12 +5,12 @@
 //!   tcp, unix                                  a connection stays on its executor for life
 //!                                                └─ Accepted::open: TLS, if configured
 //!
-//!  Dialer ── proxy, if any ── race of the host's addresses ──► TLS, if the URL requires it
+//!  Dialer ── proxy, if any ── race of the host's addresses ──► TLS, if the URL requires it ──► http1
 //!
 //!  dns: resolves names and SRV records; places: compares two lists of URLs by their addresses
 //! ```
 //!
-//! *Absent.* The protocols that run on a connection; they are in the `server` and `peer` crates.
+//! *Absent.* HTTP servers and gRPC, which are in the crates `grpc` and `rpc`.
 
 pub mod contain;
 pub mod descriptors;
@@ -18,9 +18,11 @@ mod dial;
 pub mod dns;
 mod executors;
 mod gate;
+pub mod http1;
 mod listener;
 pub mod places;
 mod stream;
+mod timeouts;
 pub mod tls;
 mod wakes;
 
@@ -31,5 +33,6 @@ pub use executors::{Executor, Executors, cores};
 pub use gate::{Gate, GatePermit, Lender};
 pub use listener::{Accepted, BindError, BindOptions, Listener};
 pub use stream::{RemoteAddress, Stream};
+pub use timeouts::{Timed, Timeouts};
 pub use tls::RemoteIdentity;
 pub use wakes::{TaskWaker, Wakes, is_on_executor};

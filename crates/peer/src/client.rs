@@ -18,6 +18,7 @@ use base::{ClusterId, LeaseId, MemberId, Revision};
 use bytes::Bytes;
 use http::{Method, StatusCode, header};
 use net::Url;
+use net::http1::FullResponse;
 use prost::Message as _;
 use proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
@@ -27,7 +28,7 @@ use serde::{Deserialize, Deserializer};
 use thiserror::Error;
 
 pub use crate::call::CallError;
-use crate::call::{Call, Caller, FullResponse, OutBody};
+use crate::call::{Call, Caller};
 use crate::codec;
 use crate::dial::Dial;
 use crate::limits;
@@ -280,7 +281,7 @@ impl Client {
         within: Duration,
     ) -> Result<Vec<Member>, PromoteError> {
         let path = format!("/members/promote/{}", id.get());
-        let mut call = Call::new(Method::POST, path, None, OutBody::of(Bytes::new()));
+        let mut call = Call::new(Method::POST, path, None, Bytes::new());
         if let Some(token) = token {
             call = call.header(header::AUTHORIZATION, token);
         }
@@ -338,7 +339,7 @@ impl Client {
             revision => format!("{{\"revision\":{revision}}}"),
         };
         let kind = Some("application/json");
-        let call = Call::new(Method::GET, "/members/hashkv", kind, OutBody::of(body.into()))
+        let call = Call::new(Method::GET, "/members/hashkv", kind, body.into())
             .header(CLUSTER_ID, &cluster.to_string());
         let response = self.0.request(url, call, limits::RESPONSE_BYTES_MAX, within).await;
         let response = response.map_err(ClientError::from)?;
@@ -389,7 +390,7 @@ impl Client {
         request: Vec<u8>,
         within: Duration,
     ) -> Result<Bytes, LeaseError> {
-        let call = Call::post(path, "application/protobuf", OutBody::of(request.into()));
+        let call = Call::post(path, "application/protobuf", request.into());
         let response = self.0.request(url, call, limits::LEASE_RESPONSE_BYTES_MAX, within).await;
         let response = response.map_err(|error| LeaseError::Other(error.into()))?;
         match response.status {

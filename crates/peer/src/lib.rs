@@ -52,7 +52,7 @@ mod writer;
 
 pub use client::Client;
 pub use core::is_proposal;
-pub use dial::{BoxFuture, Dial, WriteDeadline};
+pub use dial::{BoxFuture, Dial};
 pub use event::{Event, Level, Value};
 pub use handler::{Handler, ReceiveError, SnapshotReader};
 pub use serve::Body;

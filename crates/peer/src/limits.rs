@@ -134,9 +134,6 @@ pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum size of an error response's body.
 pub(crate) const ERROR_BODY_BYTES_MAX: u64 = 64 * 1024;
 
-/// The maximum size of a response's headers.
-pub(crate) const RESPONSE_HEADERS_BYTES_MAX: usize = 64 * 1024;
-
 /// The maximum size of a lease response, which may list keys (etcd: `maxLeaseHTTPResponseSize`).
 pub const LEASE_RESPONSE_BYTES_MAX: u64 = 100 * 1024 * 1024;
 

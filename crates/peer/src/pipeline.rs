@@ -10,7 +10,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use net::Url;
+use net::http1::{Connection, FullResponse};
 use parking_lot::Mutex;
 use prost::Message as _;
 use proto::raftpb::Message;
@@ -18,7 +20,7 @@ use thiserror::Error;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-use crate::call::{Call, CallError, FullResponse, IdleConnection, OutBody};
+use crate::call::{Call, CallError, IdleConnection};
 use crate::core::{is_proposal, kind_name};
 use crate::event::{Event, Level};
 use crate::limits;
@@ -174,28 +176,21 @@ impl Pipeline {
         may_repeat: bool,
         idle: &mut IdleConnection,
     ) -> Result<(), PostError> {
-        let call = || {
-            let body = OutBody::of(message.clone());
-            self.link.core.local.add_identity(Call::post("/raft", "application/protobuf", body))
+        let call = Call::post("/raft", "application/protobuf", message);
+        let (call, within) = (&self.link.core.local.add_identity(call), limits::POST_TIMEOUT);
+        let send = |mut connection: Connection| async move {
+            let exchange = connection.request(call.clone().into(), limits::ERROR_BODY_BYTES_MAX);
+            let response =
+                timeout(within, exchange).await.or(Err(CallError::Timeout(within)))??;
+            Ok::<_, CallError>((connection, response))
         };
-        let within = limits::POST_TIMEOUT;
-        if let Some(mut connection) = idle.take(&url) {
-            let exchange = connection.request(call(), limits::ERROR_BODY_BYTES_MAX);
-            match timeout(within, exchange).await.unwrap_or(Err(CallError::Timeout(within))) {
-                Ok(response) => {
-                    idle.put(connection, &url);
-                    return post_result(&self.link, &response);
-                }
-                // The message may have arrived although the response did not.
-                Err(error) if !may_repeat => return Err(error.into()),
-                // The member may have closed the idle connection, so retry on a new one.
-                Err(_) => {}
-            }
-        }
-        let mut connection = self.link.core.caller.connect(&url).await?;
-        let exchange = connection.request(call(), limits::ERROR_BODY_BYTES_MAX);
-        let response =
-            timeout(within, exchange).await.map_err(|_| CallError::Timeout(within))??;
+        let (connection, response) = match OptionFuture::from(idle.take(&url).map(send)).await {
+            Some(Ok(answered)) => answered,
+            // The message may have arrived although the response did not.
+            Some(Err(error)) if !may_repeat => return Err(error.into()),
+            // There was no idle connection, or the member may have closed it.
+            _ => send(self.link.core.caller.connect(&url).await?).await?,
+        };
         idle.put(connection, &url);
         post_result(&self.link, &response)
     }

@@ -12,12 +12,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use net::http1::{Connection, Error, FullResponse};
 use net::{Gate, GatePermit, Lender, Url};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::call::{Call, CallError, Caller, Connection, FullResponse};
+use crate::call::{Call, CallError, Caller};
 use crate::dial::Dial;
 use crate::limits;
 
@@ -94,10 +95,10 @@ impl AddressPool {
         call: Call,
         max: u64,
     ) -> Result<FullResponse, CallError> {
-        let Some(copy) = call.retry() else { return self.send(pooled, call, max).await };
+        let copy = call.clone();
         let retry =
             |slot| async move { self.send(self.dial(caller, slot).await?, copy, max).await };
-        let mut first = Box::pin(pooled.connection.request(call, max));
+        let mut first = Box::pin(pooled.connection.request(call.into(), max));
         let outcome = timeout(caller.dial_timeout, &mut first).await;
         // Without a free slot, the new connection replaces the slow one.
         if outcome.is_err()
@@ -113,11 +114,11 @@ impl AddressPool {
         }
         drop(first);
         match outcome {
-            Ok(Err(CallError::Http(_))) | Err(_) => {
+            Ok(Err(Error::Broken(_))) | Err(_) => {
                 drop(pooled.connection);
                 retry(pooled.slot).await
             }
-            Ok(result) => result.inspect(|_| self.put(pooled)),
+            Ok(result) => Ok(result.inspect(|_| self.put(pooled))?),
         }
     }
 
@@ -127,7 +128,7 @@ impl AddressPool {
         call: Call,
         max: u64,
     ) -> Result<FullResponse, CallError> {
-        pooled.connection.request(call, max).await.inspect(|_| self.put(pooled))
+        Ok(pooled.connection.request(call.into(), max).await.inspect(|_| self.put(pooled))?)
     }
 
     /// Opens a connection in a separate task, which pools it if this future has been dropped.

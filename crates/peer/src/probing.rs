@@ -10,10 +10,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use base::time::{self, Timestamp};
+use net::http1::FullResponse;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::call::{Call, CallError, FullResponse};
+use crate::call::{Call, CallError};
 use crate::event::Event;
 use crate::limits;
 use crate::status::Link;
@@ -107,7 +108,7 @@ impl Prober {
             let mut connection = self.link.core.caller.connect(&url).await?;
             let started = Instant::now();
             let response =
-                connection.request(Call::get(PATH), limits::ERROR_BODY_BYTES_MAX).await?;
+                connection.request(Call::get(PATH).into(), limits::ERROR_BODY_BYTES_MAX).await?;
             Ok::<_, CallError>((response, started.elapsed()))
         };
         let within = limits::PROBE_TIMEOUT;

@@ -8,11 +8,12 @@ use base::MemberId;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use net::Url;
+use net::http1::{Connection, FullResponse};
 use proto::raftpb::Message;
 use thiserror::Error;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::call::{Call, CallError, Connection, FullResponse, body_error, collect};
+use crate::call::{Call, CallError, body_error};
 use crate::codec::{AppDecoder, DecodeError, MessageDecoder, is_link_heartbeat};
 use crate::event::{Event, Level};
 use crate::limits;
@@ -175,21 +176,21 @@ impl Reader {
         let call = local.add_identity(call).header(RAFT_TO, &self.link.id.to_string());
         let mut connection = self.link.core.caller.connect(&url).await?;
         let within = self.link.core.timeouts.read();
-        let response = timeout(within, connection.send(call)).await;
-        let (head, body) = response.map_err(|_| CallError::Timeout(within))??.into_parts();
-        let version = head.headers.get(SERVER_VERSION).and_then(|text| text.to_str().ok());
+        let response = timeout(within, connection.send(call.into())).await;
+        let response = response.or(Err(CallError::Timeout(within)))?.map_err(CallError::from)?;
+        let version = response.headers().get(SERVER_VERSION).and_then(|text| text.to_str().ok());
         // A malformed version, which would crash etcd, counts as a version without streams.
         let serves = Version::of_header(version)
             .is_some_and(|version| version.serves_streams(local.version));
         if !serves {
             return Err(DialError::Unsupported);
         }
-        if head.status.as_u16() == 200 {
-            return Ok((connection, body));
+        if response.status() == 200 {
+            return Ok((connection, response.into_body()));
         }
-        let text = collect(body, limits::ERROR_BODY_BYTES_MAX);
-        let body = timeout(within, text).await.map_err(|_| CallError::Timeout(within))??;
-        let response = FullResponse { status: head.status.as_u16(), headers: head.headers, body };
+        let read =
+            timeout(within, FullResponse::read(response, limits::ERROR_BODY_BYTES_MAX)).await;
+        let response = read.or(Err(CallError::Timeout(within)))?.map_err(CallError::from)?;
         Err(self.dial_error(&response))
     }
 
@@ -234,7 +235,7 @@ impl Reader {
             let frame = match unless_dead(&self.link, self.kind, &mut timer, body.frame()).await {
                 None => return ReadError::Timeout,
                 Some(None) => return ReadError::End,
-                Some(Some(Err(error))) => return ReadError::Network(body_error(&error)),
+                Some(Some(Err(error))) => return ReadError::Network(body_error(error)),
                 Some(Some(Ok(frame))) => frame,
             };
             let Ok(data) = frame.into_data() else { continue };

@@ -81,7 +81,8 @@ impl Transport {
     }
 
     /// Serves a request whose path [`Self::serves`] accepts. The connection must speak HTTP/1.1 and
-    /// be wrapped in a [`crate::WriteDeadline`].
+    /// have a write timeout ([`net::Timeouts`]), and no read timeout, because the client of a
+    /// stream sends nothing after its request.
     pub async fn serve(&self, request: Request<Incoming>) -> Response<Body> {
         let (allowed, headers): (_, &[HeaderName]) = match request.uri().path() {
             probing::PATH => {

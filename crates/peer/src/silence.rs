@@ -78,7 +78,7 @@ async fn wait_until_overdue(link: &Link, kind: StreamKind) {
 async fn responds(link: &Link) -> bool {
     let probe = |url| async move {
         let mut connection = link.core.caller.connect(&url).await.map_err(drop)?;
-        let response = connection.send(Call::get(crate::probing::PATH));
+        let response = connection.send(Call::get(crate::probing::PATH).into());
         timeout(link.core.timeouts.read(), response).await.map_err(drop)?.map_err(drop)
     };
     link.with_url((), probe).await.is_ok()

@@ -52,7 +52,7 @@ pub(crate) async fn next_data(body: &mut Incoming, limit: Duration) -> Option<io
         let frame = match timeout(limit, body.frame()).await {
             Err(_) => return Some(Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout"))),
             Ok(None) => return None,
-            Ok(Some(Err(error))) => return Some(Err(body_error(&error))),
+            Ok(Some(Err(error))) => return Some(Err(body_error(error))),
             Ok(Some(Ok(frame))) => frame,
         };
         // Trailers are ignored.

@@ -16,13 +16,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::go::human_bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
+use futures_util::{TryStreamExt as _, stream};
 use net::Url;
+use net::http1::{self, Connection, FullResponse, Request};
 use proto::raftpb::Message;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::call::{Call, CallError, Connection, FullResponse, OutBody};
+use crate::call::{Call, CallError};
 use crate::codec::MessageEncoder;
 use crate::event::Event;
 use crate::handler::SnapshotReader;
@@ -102,19 +104,22 @@ async fn post(
     database: Box<dyn SnapshotReader>,
 ) -> Result<(), PostError> {
     let mut connection = link.core.caller.connect(&url).await?;
-    let (body, progress) = open(&message, database);
-    let call = Call::post("/raft/snapshot", "application/octet-stream", body);
-    let call = link.core.local.add_identity(call);
-    post_result(link, &await_response(&mut connection, call, &progress).await?)
+    let call = Call::post("/raft/snapshot", "application/octet-stream", Bytes::new());
+    let (request, progress) = open(link.core.local.add_identity(call), &message, database);
+    post_result(link, &await_response(&mut connection, request, &progress).await?)
 }
 
-/// Starts a thread that reads the database, and returns the request body that it feeds.
-fn open(message: &Message, mut database: Box<dyn SnapshotReader>) -> (OutBody, Progress) {
+/// Starts a thread that reads the database, and returns the request whose body it feeds.
+fn open(
+    call: Call,
+    message: &Message,
+    mut database: Box<dyn SnapshotReader>,
+) -> (Request, Progress) {
     let mut first = BytesMut::new();
     MessageEncoder.encode(message, &mut first);
     let size = database.size();
     let left = first.len() as u64 + size;
-    let (send, pieces) = mpsc::channel(limits::SNAPSHOT_PIECES_MAX);
+    let (send, mut pieces) = mpsc::channel(limits::SNAPSHOT_PIECES_MAX);
     let taken = Arc::new(AtomicU64::new(0));
     // The thread exits when the body is dropped or the whole database is read.
     drop(tokio::task::spawn_blocking(move || {
@@ -135,20 +140,24 @@ fn open(message: &Message, mut database: Box<dyn SnapshotReader>) -> (OutBody, P
         }
     }));
     let progress = Progress { taken: Arc::clone(&taken), size: left };
-    (OutBody::Pieces { left, pieces, taken }, progress)
+    let pieces =
+        stream::poll_fn(move |context| pieces.poll_recv(context)).inspect_ok(move |piece| {
+            taken.fetch_add(piece.len() as u64, Ordering::Relaxed);
+        });
+    (http1::streamed(Request::from(call).into_parts().0, left, pieces), progress)
 }
 
 /// Waits for the response, and fails if the receiver stops reading or takes too long to save.
 async fn await_response(
     connection: &mut Connection,
-    call: Call,
+    request: Request,
     progress: &Progress,
 ) -> Result<FullResponse, PostError> {
-    let mut exchange = std::pin::pin!(connection.request(call, limits::ERROR_BODY_BYTES_MAX));
+    let mut exchange = std::pin::pin!(connection.request(request, limits::ERROR_BODY_BYTES_MAX));
     let (mut seen, mut since) = (0, Instant::now());
     loop {
         tokio::select! {
-            response = &mut exchange => return Ok(response?),
+            response = &mut exchange => return Ok(response.map_err(CallError::from)?),
             () = sleep(limits::SNAPSHOT_PROGRESS_INTERVAL) => {}
         }
         let taken = progress.taken.load(Ordering::Relaxed);

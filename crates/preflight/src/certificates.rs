@@ -70,20 +70,6 @@ pub(crate) fn plain_dialer() -> Option<Dialer> {
     Some(Dialer::new(Arc::new(client.ok()?), None))
 }
 
-/// A dialer for HTTP/1 requests to client ports, with etcdctl's TLS flags.
-pub(crate) fn http_dialer(options: &TlsOptions) -> Result<Dialer, String> {
-    let settings = tls::Settings {
-        cert_file: options.cert.clone(),
-        key_file: options.key.clone(),
-        trusted_ca_file: options.cacert.clone(),
-        trusts_any_server: options.insecure_skip_tls_verify,
-        ..tls::Settings::default()
-    };
-    let algorithms = Algorithms::new(&[], None, None).map_err(|error| error.to_string())?;
-    let client = new_client(&settings, &algorithms).map_err(|error| error.to_string())?;
-    Ok(Dialer::new(Arc::new(client), None))
-}
-
 /// Adds the usual cause to a handshake error that does not name it.
 pub(crate) fn explain(error: &str) -> String {
     match error.contains("BadSignature") {

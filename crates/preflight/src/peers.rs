@@ -68,7 +68,7 @@ fn is_rejection(error: &ClientError) -> bool {
         ClientError::Call(CallError::Dial { source, .. }) => {
             matches!(source.kind(), InvalidData | UnexpectedEof | ConnectionReset | BrokenPipe)
         }
-        ClientError::Call(CallError::Http(_)) => true,
+        ClientError::Call(CallError::Http(net::http1::Error::Broken(_))) => true,
         _ => false,
     }
 }

@@ -6,10 +6,8 @@ use std::io;
 
 use base::MemberId;
 use ctl::Connection;
-use net::Url;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use net::{Dialled, Url, http1};
 
-use crate::certificates::http_dialer;
 use crate::directory::Member;
 use crate::procedure::Observed;
 use crate::release::FIRST_WITHOUT_V2;
@@ -145,10 +143,10 @@ async fn serves_v2(urls: &[Url], connection: &Connection) -> Result<bool, String
     for url in urls {
         let asked = tokio::time::timeout(connection.command_timeout, status(url, connection));
         failure = match asked.await {
-            Ok(Ok(code)) => match code.as_str() {
-                "404" => return Ok(false),
+            Ok(Ok(code)) => match code {
+                404 => return Ok(false),
                 // The v2 API has its own users, and may refuse a guest.
-                "200" | "401" => return Ok(true),
+                200 | 401 => return Ok(true),
                 _ => format!("{url}: unexpected HTTP status {code}"),
             },
             Ok(Err(error)) => format!("{url}: {error}"),
@@ -159,19 +157,10 @@ async fn serves_v2(urls: &[Url], connection: &Connection) -> Result<bool, String
 }
 
 /// The status code of `GET /v2/keys`, which a member answers without its log.
-async fn status(url: &Url, connection: &Connection) -> io::Result<String> {
-    let tls = &connection.tls;
-    let dialer = url.scheme().is_tls().then(|| http_dialer(tls)).transpose();
-    let dialer = dialer.map_err(io::Error::other)?;
-    let name = Some(tls.server_name.as_str()).filter(|name| !name.is_empty());
-    let mut stream = net::connect(dialer.as_ref(), url, name).await?;
-    let host = if url.scheme().is_unix() { "localhost" } else { url.authority() };
-    let request = format!("GET /v2/keys HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    stream.flush().await?;
-    let mut start = [0; "HTTP/1.1 200".len()];
-    stream.read_exact(&mut start).await?;
-    let code = start.strip_prefix(b"HTTP/1.1 ").or_else(|| start.strip_prefix(b"HTTP/1.0 "));
-    let code = code.ok_or_else(|| io::Error::other("the response is not HTTP/1"))?;
-    Ok(code.escape_ascii().to_string())
+async fn status(url: &Url, connection: &Connection) -> io::Result<u16> {
+    let dialer = url.scheme().is_tls().then(|| connection.tls.http1_dialer()).transpose();
+    let stream = net::connect(dialer.map_err(io::Error::other)?.as_ref(), url, None).await?;
+    let opened = http1::Connection::open(Dialled { stream, forwarder: None }, url).await;
+    let response = opened.map_err(io::Error::other)?.send(http1::get("/v2/keys")).await;
+    Ok(response.map_err(|error| io::Error::other(http1::reason(&error)))?.status().as_u16())
 }

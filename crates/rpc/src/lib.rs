@@ -25,6 +25,7 @@ pub use client::{Client, Responses};
 #[cfg(feature = "connect")]
 pub use connect::{
     connection::{ConnectError, Connection, Http2, ResponseBody, Unanswered, http2, root_cause},
+    link::Link,
     pool::Pool,
     target::{EndpointError, Target, TlsOptions},
 };

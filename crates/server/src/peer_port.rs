@@ -34,7 +34,7 @@ use net::{GatePermit, Gates, Listener, RemoteAddress, Stream};
 use node::join::Status;
 use parking_lot::Mutex;
 use peer::client::{JOIN_STATUS_PATH, RENEWAL_PATH};
-use peer::{BoxFuture, ConnectionTimeouts, Transport, WriteDeadline};
+use peer::{BoxFuture, ConnectionTimeouts, Transport};
 use process::Acceptor;
 use tokio::sync::{Notify, oneshot};
 
@@ -138,7 +138,7 @@ impl PeerPort {
                 Ok::<_, Infallible>(response)
             }
         });
-        let io = TokioIo::new(WriteDeadline::with_limit(&mut stream, self.timeouts.write()));
+        let io = TokioIo::new(net::Timeouts::of_writes(self.timeouts.write()).apply(&mut stream));
         let mut builder = http1::Builder::new();
         builder
             .timer(TokioTimer::new())

@@ -7,7 +7,7 @@
 //! 3. Only the content of an object is streamed. Other responses are read completely, so that a cut
 //!    one is repeated too.
 
-mod connection;
+mod progress;
 mod refusal;
 mod retry;
 mod xml;
@@ -23,6 +23,7 @@ use futures_util::{Stream, TryStreamExt};
 use http::{Method, StatusCode};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
+use net::http1::{Connection, Pool};
 use net::{Dialer, Proxies, Scheme, Url, tls};
 use object_store::ClientOptions;
 use object_store::client::{
@@ -33,11 +34,16 @@ use object_store::client::{
 pub(crate) use self::refusal::of_deletion;
 pub(crate) use self::retry::{Policy, Retry};
 
-use self::connection::{Connection, Pool};
 use crate::failure::Failure;
 
 /// The maximum size of a response that is not an object. A page of a listing has about 1 MB.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
+
+/// The maximum number of idle connections.
+const IDLE_MAX: usize = 24;
+
+/// An idle connection expires after this time. Stores close theirs after about 20 seconds.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The connect timeout for a metadata service. It is on the same machine, if there is one.
 const METADATA_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -57,7 +63,7 @@ pub(crate) struct Client {
     policy: Policy,
     direct: Dialer,
     proxied: Dialer,
-    pool: Pool,
+    pool: Arc<Pool>,
     /// Whether a server has ever responded. Until then, a refused connection is likely a typo.
     has_responded: Arc<AtomicBool>,
 }
@@ -66,7 +72,8 @@ impl Client {
     pub(crate) fn new(role: Role, policy: Policy, tls: Arc<tls::Client>) -> Self {
         let direct = Dialer::new(tls, None);
         let proxied = direct.clone().with_proxies(Proxies::of_environment());
-        Self { role, policy, direct, proxied, pool: Pool::default(), has_responded: Arc::default() }
+        let pool = Pool::new(IDLE_MAX, IDLE_TIMEOUT);
+        Self { role, policy, direct, proxied, pool, has_responded: Arc::default() }
     }
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
@@ -74,7 +81,7 @@ impl Client {
         let mut retry = Retry::new(self.policy);
         loop {
             let result = match self.connection_to(&url).await {
-                Ok(connection) => self.exchange(connection, &request, retry.count()).await,
+                Ok(connection) => self.exchange(connection, &url, &request, retry.count()).await,
                 Err(error) => {
                     let failure = refusal::of_connect(&url, &error);
                     if self.is_metadata(&url) {
@@ -99,22 +106,36 @@ impl Client {
     }
 
     async fn connection_to(&self, url: &Url) -> std::io::Result<Connection> {
-        // A proxy would reach the metadata service of its own machine.
-        if self.is_metadata(url) {
-            return self.pool.take(url, &self.direct, METADATA_CONNECT_TIMEOUT).await;
+        if let Some(idle) = self.pool.take(url) {
+            return Ok(idle);
         }
-        self.pool.take(url, &self.proxied, self.policy.connect_timeout).await
+        let (dialer, limit) = match self.is_metadata(url) {
+            // A proxy would reach the metadata service of its own machine.
+            true => (&self.direct, METADATA_CONNECT_TIMEOUT),
+            false => (&self.proxied, self.policy.connect_timeout),
+        };
+        // The dialer applies `limit` to TCP only. A proxy and TLS get the same time again.
+        let dialled = tokio::time::timeout(2 * limit, dialer.dial(url, limit)).await??;
+        Connection::open(dialled, url).await.map_err(std::io::Error::other)
     }
 
     async fn exchange(
         &self,
         connection: Connection,
+        url: &Url,
         request: &HttpRequest,
         retries: u32,
     ) -> Result<HttpResponse, Failure> {
-        let is_metadata = self.is_metadata(connection.url());
+        let is_metadata = self.is_metadata(url);
         let silence = self.policy.silence(request, retries);
-        let (head, body) = connection.send(request.clone(), silence).await?;
+        let (head, body) = progress::send(
+            Arc::clone(&self.pool),
+            connection,
+            url.clone(),
+            request.clone(),
+            silence,
+        )
+        .await?;
         self.has_responded.store(true, Ordering::Relaxed);
         let mut query = request.uri().query().unwrap_or_default().split('&');
         let is_listing = query.any(|pair| ["list-type=2", "comp=list"].contains(&pair));

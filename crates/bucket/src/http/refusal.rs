@@ -8,6 +8,7 @@ use backup::Cause;
 use base::go::error_text;
 use http::response::Parts;
 use net::Url;
+use net::tls::HandshakeError;
 
 use super::xml::element;
 use crate::failure::{Failure, root_text, shorten};
@@ -66,12 +67,12 @@ const TEMPORARY_CODES: [&str; 8] = [
 
 pub(super) fn of_connect(url: &Url, error: &io::Error) -> Failure {
     let (server, text) = (url.authority(), shorten(&error_text(error)));
-    if text.contains("x509") {
+    if let Some(HandshakeError::Certificate(_)) = HandshakeError::of(error) {
         Failure::refused(format!(
             "the TLS certificate of {server} is not trusted ({text}); check the host name, or \
              add ca-file=FILE to the URL"
         ))
-    } else if text.contains("not look like a TLS handshake") {
+    } else if let Some(HandshakeError::NotTls(_)) = HandshakeError::of(error) {
         Failure::refused(format!("{server} does not speak TLS; write the endpoint with http://"))
     } else {
         Failure::unavailable(format!(

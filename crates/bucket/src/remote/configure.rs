@@ -20,7 +20,7 @@ use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{CredentialProvider, ObjectStore, RetryConfig};
 
 use crate::Location;
-use crate::failure::{Failure, chain, root_text};
+use crate::failure::{Failure, root_text};
 use crate::http::{Client, Policy, Role};
 use crate::location::{Service, endpoint, is_name};
 
@@ -259,7 +259,7 @@ struct Explained<T> {
 
 impl<T> Explained<T> {
     fn explain(&self, error: &object_store::Error) -> object_store::Error {
-        let failure = chain(error).find_map(|source| source.downcast_ref::<Failure>());
+        let failure = net::http1::causes(error).find_map(|source| source.downcast_ref::<Failure>());
         let text = failure.map_or_else(|| root_text(error), |failure| failure.reason.clone());
         let cause = failure.map(|failure| failure.cause);
         // The remedy of the inner failure is about a store, so it is replaced.

@@ -19,7 +19,7 @@ use object_store::{ObjectMeta, ObjectStore};
 use self::configure::Stores;
 use self::download::Download;
 use self::prefetch::Prefetch;
-use crate::failure::{Failure, chain, root_text};
+use crate::failure::{Failure, root_text};
 use crate::http::{self, Policy};
 use crate::location::Service;
 use crate::runtime::Runtime;
@@ -163,10 +163,12 @@ async fn delete(store: Arc<dyn ObjectStore>, paths: Vec<Path>) -> Result<(), Fai
 
 /// Finds the failure of the HTTP client in an error of the library, or describes the library's own.
 fn explain(error: object_store::Error) -> Failure {
-    if let Some(failure) = chain(&error).find_map(|source| source.downcast_ref::<Failure>()) {
+    if let Some(failure) =
+        net::http1::causes(&error).find_map(|source| source.downcast_ref::<Failure>())
+    {
         return failure.clone();
     }
-    let root = chain(&error).last().map(ToString::to_string).unwrap_or_default();
+    let root = net::http1::causes(&error).last().map(ToString::to_string).unwrap_or_default();
     http::of_deletion(&root).unwrap_or_else(|| {
         let text = root_text(&error);
         Failure::refused(format!("the response is not valid ({text}); check the endpoint"))

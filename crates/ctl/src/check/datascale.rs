@@ -1,16 +1,14 @@
 //! `check datascale`: measures how much memory a member needs for a number of keys.
 
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use base::go;
 use cli::command::{Call, Command};
 use cli::failure::{Failure, Outcome};
 use cli::flag::Flag;
-use net::tls::{Algorithms, Client, Report, TlsError};
-use net::{Dialer, Url};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use net::Url;
+use net::http1::{self, Connection, reason};
 use tokio::sync::mpsc;
 
 use super::{
@@ -144,41 +142,21 @@ async fn fetch(endpoint: &str, tls: &TlsOptions) -> Result<String, String> {
         |reason: String| format!("fetch error: Get {}: {reason}", go::quote(page.as_bytes()));
     let url = Url::parse(&base).map_err(|error| failed(error.to_string()))?;
     let dialer =
-        metrics_dialer(tls).map_err(|error| format!("client certificate error: {error}"))?;
+        tls.http1_dialer().map_err(|error| format!("client certificate error: {error}"))?;
     let host = url.authority();
     let fetch = async {
         let dialled = dialer.dial(&url, METRICS_TIME_MAX).await.map_err(|error| {
             let connecting = if error.raw_os_error().is_some() { "connect: " } else { "" };
             failed(format!("dial tcp {host}: {connecting}{}", go::error_text(&error)))
         })?;
-        let mut stream = dialled.stream;
-        // An HTTP/1.0 response is not chunked and ends when the connection closes.
-        let request = format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n");
-        let mut page = Vec::new();
-        stream.write_all(request.as_bytes()).await.map_err(|e| failed(go::error_text(&e)))?;
-        let mut stream = stream.take(METRICS_BYTES_MAX);
-        stream.read_to_end(&mut page).await.map_err(|e| failed(go::error_text(&e)))?;
-        Ok(String::from_utf8_lossy(&page).into_owned())
+        let mut connection =
+            Connection::open(dialled, &url).await.map_err(|e| failed(reason(&e)))?;
+        let page = connection.request(http1::get("/metrics"), METRICS_BYTES_MAX).await;
+        Ok(page.map_err(|error| failed(reason(&error)))?.text())
     };
     tokio::time::timeout(METRICS_TIME_MAX, fetch)
         .await
         .unwrap_or_else(|_| Err(failed("context deadline exceeded".to_owned())))
-}
-
-/// Builds the dialer for `/metrics`, with the same certificates as the gRPC connections.
-pub(crate) fn metrics_dialer(tls: &TlsOptions) -> Result<Dialer, TlsError> {
-    let report: Report = Arc::new(|_| ());
-    let settings = net::tls::Settings {
-        cert_file: tls.cert.clone(),
-        key_file: tls.key.clone(),
-        trusted_ca_file: tls.cacert.clone(),
-        server_name: tls.server_name.clone(),
-        trusts_any_server: tls.insecure_skip_tls_verify,
-        ..net::tls::Settings::default()
-    };
-    let client =
-        Client::new(&settings, &Algorithms::new(&[], None, None)?, &["http/1.1"], &report)?;
-    Ok(Dialer::new(Arc::new(client), None))
 }
 
 fn find_resident(page: &str) -> Result<f64, String> {

@@ -30,8 +30,6 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-pub(crate) use datascale::metrics_dialer;
-
 use super::client::{Client, RequestError, bounded};
 use super::global::Settings;
 use super::range::every_key;

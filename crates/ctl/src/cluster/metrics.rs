@@ -4,9 +4,7 @@ use std::time::Duration;
 
 pub(super) use proto::metrics::Page;
 use rpc::{Target, TlsOptions};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::check::metrics_dialer;
 use crate::global::Settings;
 
 /// The size limit of the response.
@@ -46,18 +44,14 @@ pub(super) async fn fetch_within(
     time_max: Duration,
 ) -> Option<Page> {
     let dialer = match tls.dialer(&[endpoint.to_owned()]).ok()? {
-        Some(_) => Some(metrics_dialer(tls).ok()?),
+        Some(_) => Some(tls.http1_dialer().ok()?),
         None => None,
     };
     let target = Target::new(endpoint, dialer);
     let exchange = async {
-        let mut stream = target.connect().await.ok()?;
-        // An HTTP/1.0 response is not chunked and ends when the connection closes.
-        let request = format!("GET /metrics HTTP/1.0\r\nHost: {}\r\n\r\n", target.authority());
-        stream.write_all(request.as_bytes()).await.ok()?;
-        let mut page = String::new();
-        stream.take(PAGE_BYTES_MAX).read_to_string(&mut page).await.ok()?;
-        Some(Page(page))
+        let mut connection = target.connect_http1().await.ok()?;
+        let page = connection.request(net::http1::get("/metrics"), PAGE_BYTES_MAX).await.ok()?;
+        Some(Page(page.text()))
     };
     tokio::time::timeout(time_max, exchange).await.ok()?
 }

@@ -76,15 +76,6 @@ impl Dialer {
         Self { proxies: Arc::new(proxies), ..self }
     }
 
-    /// The proxy that would forward plain requests to `url`, if there is one.
-    pub fn forwarder(&self, url: &Url) -> Option<Forwarder> {
-        if url.scheme().is_unix() || url.scheme().is_tls() {
-            return None;
-        }
-        let proxy = self.proxies.of(false, url.dialled().authority())?;
-        (proxy.kind != Kind::Socks).then(|| proxy.forwarder())
-    }
-
     /// Opens a connection to `url` for HTTP requests. `reach` is the connect timeout; the name
     /// lookup and the TLS handshake have separate timeouts.
     pub async fn dial(&self, url: &Url, reach: Duration) -> io::Result<Dialled> {

@@ -13,7 +13,7 @@ use super::authority::{Authority, Derived};
 use super::certificate::Purpose;
 use super::keys::{Keys, Side};
 use super::names::Algorithms;
-use super::refused::reworded;
+use super::refused::{HandshakeError, reworded};
 use super::trust::Trust;
 use super::verifier::{Allowed, Servers};
 use super::{HANDSHAKE_TIMEOUT, Report, Settings, TlsError};
@@ -106,7 +106,7 @@ impl Client {
         let name = name.strip_suffix('.').unwrap_or(name);
         let name = ServerName::try_from(name.to_owned()).map_err(|_| {
             let text = format!("tls: {name:?} is not a valid host name or IP address");
-            io::Error::new(io::ErrorKind::InvalidInput, text)
+            io::Error::new(io::ErrorKind::InvalidInput, HandshakeError::Other(text))
         })?;
         let config = self.config().map_err(io::Error::other)?;
         let handshake = TlsConnector::from(config).connect(name, stream);

@@ -50,7 +50,7 @@ use thiserror::Error;
 
 pub use client::Client;
 pub use names::{Algorithms, Version, check_ciphers};
-pub use refused::{Refused, RemoteIdentity};
+pub use refused::{HandshakeError, Refused, RemoteIdentity};
 pub use self_made::SelfMade;
 pub use server::Server;
 

@@ -114,12 +114,36 @@ fn cause(error: &Error) -> Option<(&str, Option<&[String]>)> {
     Some((text, rest.get(1..)))
 }
 
-/// Rewrites the error of a client-side handshake in Go's wording.
-pub(super) fn reworded(error: io::Error) -> io::Error {
-    match inner(&error) {
-        Some(inner) => io::Error::new(error.kind(), go_text(inner)),
-        None => error,
+/// Why a client's handshake failed, in Go's wording. It is the payload of an [`io::Error`].
+#[derive(Debug, thiserror::Error)]
+pub enum HandshakeError {
+    /// The server's certificate is not accepted.
+    #[error("{0}")]
+    Certificate(String),
+    /// The server does not speak TLS.
+    #[error("{0}")]
+    NotTls(String),
+    /// The server has rejected the client, or the two have no parameters in common.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl HandshakeError {
+    /// The cause of a failed dial, if TLS itself failed and not the connection below it.
+    pub fn of(error: &io::Error) -> Option<&Self> {
+        error.get_ref()?.downcast_ref()
     }
+}
+
+/// Replaces an error of rustls by a [`HandshakeError`].
+pub(super) fn reworded(error: io::Error) -> io::Error {
+    let Some(inner) = inner(&error) else { return error };
+    let variant = match inner {
+        Error::InvalidCertificate(_) => HandshakeError::Certificate,
+        Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType) => HandshakeError::NotTls,
+        _ => HandshakeError::Other,
+    };
+    io::Error::new(error.kind(), variant(go_text(inner)))
 }
 
 /// Returns Go's text for a rustls error, if Go has an equivalent error.

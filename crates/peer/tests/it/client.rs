@@ -207,7 +207,10 @@ async fn failed_requests_return_errors() {
     let long = limits::RESPONSE_BYTES_MAX as usize + 1;
     let (client, url, _canned) = client_of(response("200 OK", "", &"x".repeat(long))).await;
     let error = client.version(&url, WITHIN).await.expect_err("too much");
-    assert!(matches!(error, ClientError::Call(CallError::TooLong(_))), "{error}");
+    assert!(
+        matches!(error, ClientError::Call(CallError::Http(net::http1::Error::TooLong(_)))),
+        "{error}"
+    );
     // The URL needs TLS, which this dialer does not support.
     let url = Url::parse("https://127.0.0.1:1").expect("valid");
     let error = client.version(&url, WITHIN).await.expect_err("no TLS");

@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use peer::{
     BoxFuture, ConnectionTimeouts, Event, Handler, ReceiveError, SnapshotBody, Transport,
-    TransportConfig, Version, WriteDeadline,
+    TransportConfig, Version,
 };
 use proto::raftpb::Message;
 use tokio::net::{TcpListener, TcpStream};
@@ -232,7 +232,7 @@ async fn accept(listener: TcpListener, transport: Transport) {
 
 async fn serve(stream: TcpStream, transport: Transport) {
     let limit = Duration::from_millis(500);
-    let io = TokioIo::new(WriteDeadline::with_limit(stream, limit));
+    let io = TokioIo::new(net::Timeouts::of_writes(limit).apply(stream));
     let service = service_fn(move |request| {
         let transport = transport.clone();
         async move { Ok::<_, std::convert::Infallible>(transport.serve(request).await) }

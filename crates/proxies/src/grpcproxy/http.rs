@@ -9,7 +9,6 @@ use bytes::Bytes;
 use grpc::plain::response;
 use grpc::{Source, Status, method, wire};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt as _, Limited};
 use node::requests::{Code, Rejected};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest};
@@ -29,7 +28,7 @@ const WATCH_MAX: Duration = Duration::from_secs(3);
 const METRICS_MAX: Duration = Duration::from_secs(30);
 
 /// The maximum size of a member's metrics page.
-const METRICS_BYTES_MAX: usize = 64 << 20;
+const METRICS_BYTES_MAX: u64 = 64 << 20;
 
 const METRICS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4");
 const PROXY_METRICS: HeaderValue =
@@ -118,13 +117,4 @@ async fn probe(proxy: &Proxy) -> Result<(), String> {
         Ok(Some(_)) => Ok(()),
         _ => Err("WATCH TIMEOUT".to_owned()),
     }
-}
-
-/// Reads a whole response body, and fails if it exceeds `bytes_max`.
-pub(super) async fn collect_body(
-    body: impl http_body::Body<Error = hyper::Error>,
-    bytes_max: usize,
-) -> Result<Bytes, String> {
-    let gathered = Limited::new(body, bytes_max).collect().await;
-    gathered.map(http_body_util::Collected::to_bytes).map_err(|error| error.to_string())
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use grpc::method::Method;
-use grpc::{Status, wire};
+use grpc::{Interruption, Status, wire};
 use http::{HeaderMap, HeaderValue};
 use node::requests::{Code, Rejected};
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -75,7 +75,7 @@ pub(super) async fn follow(proxy: Arc<Proxy>) {
             }
             Err(status) => status,
         };
-        if status.message == UNRESPONSIVE {
+        if status.interruption == Some(Interruption::Unanswered) {
             current.member.retire_connections();
         }
         if is_out_of_service(&status) {
@@ -177,7 +177,7 @@ async fn probe(proxy: &Proxy, member: &Member) -> Result<(), Status> {
 }
 
 fn unresponsive() -> Status {
-    Status::new(Code::Unavailable, UNRESPONSIVE)
+    Status::interrupted(Interruption::Unanswered, UNRESPONSIVE)
 }
 
 /// For a call with the `hasleader` header, returns a future that resolves when the leader is lost,

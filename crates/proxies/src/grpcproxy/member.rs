@@ -10,20 +10,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::go::error_text;
 use bytes::Bytes;
 use grpc::method::Method;
-use grpc::{Source, Status};
+use grpc::{Interruption, Source, Status};
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderValue, Request, Uri, header};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use http::{HeaderMap, Request};
+use net::http1::{self, FullResponse, reason};
 use node::requests::Code;
 use parking_lot::Mutex;
-use rpc::{EndpointError, Http2, Target, TlsOptions, root_cause};
+use rpc::{EndpointError, Http2, Target, TlsOptions};
 use tokio::time::timeout;
 
-use super::http::collect_body;
 use super::settings::Settings;
 
 /// The maximum number of connections to one member.
@@ -43,9 +40,6 @@ const CONNECTION_WINDOW: u32 = i32::MAX as u32;
 
 /// The maximum number of bytes of one request that are buffered for sending.
 const SEND_BUFFER: usize = 512 * 1024;
-
-/// The prefix of the error message for a call that no member has received.
-pub(super) const UNREACHABLE: &str = "last connection error";
 
 /// A connection to a member.
 pub(super) type Connection = rpc::Connection<Source>;
@@ -82,8 +76,8 @@ impl From<ConnectError> for Status {
     fn from(error: ConnectError) -> Self {
         match error {
             ConnectError::Unreachable(reason) => {
-                let text = format!("{UNREACHABLE}: connection error: desc = \"{reason}\"");
-                Self::new(Code::Unavailable, text)
+                let text = format!("last connection error: connection error: desc = \"{reason}\"");
+                Self::interrupted(Interruption::Unsent, text)
             }
             ConnectError::Full => {
                 let text = "grpc-proxy: too many streams to the member; raise its \
@@ -207,28 +201,19 @@ impl Member {
         &self,
         path: &'static str,
         within: Duration,
-        bytes_max: usize,
+        bytes_max: u64,
     ) -> Result<Bytes, String> {
-        let mut request = Request::new(Source::Unary(Bytes::new()));
-        *request.uri_mut() = Uri::from_static(path);
         let fetched = async {
-            if self.target.is_secure() {
+            let response = if self.target.is_secure() {
                 let connection = self.connect(Priority::High).await;
                 let connection = connection.map_err(|error| Status::from(error).message)?;
-                let response = connection.send(request).await;
-                let response = response.map_err(|failed| root_cause(&failed.error).to_string())?;
-                return collect_body(response.into_body(), bytes_max).await;
-            }
-            let host = HeaderValue::from_str(self.target.authority());
-            request.headers_mut().insert(header::HOST, host.map_err(|e| e.to_string())?);
-            let stream = self.target.connect().await.map_err(|error| error_text(&error))?;
-            let opened = http1::handshake(TokioIo::new(stream)).await;
-            let (mut sender, connection) = opened.map_err(|error| error.to_string())?;
-            // A connection error also fails the response, so the task's result can be ignored.
-            tokio::spawn(connection);
-            let response = sender.send_request(request).await;
-            let response = response.map_err(|error| root_cause(&error).to_string())?;
-            collect_body(response.into_body(), bytes_max).await
+                let sent = connection.send(http1::get(path).map(|_| Source::Unary(Bytes::new())));
+                FullResponse::read(sent.await.map_err(|it| reason(&it.error))?, bytes_max).await
+            } else {
+                let mut connection = self.target.connect_http1().await.map_err(|e| reason(&e))?;
+                connection.request(http1::get(path), bytes_max).await
+            };
+            response.map(|response| response.body).map_err(|error| reason(&error))
         };
         let timed_out = |_| format!("the request to {} timed out", self.target.endpoint);
         timeout(within, fetched).await.map_err(timed_out)?

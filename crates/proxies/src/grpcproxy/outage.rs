@@ -5,11 +5,8 @@
 
 use std::time::Duration;
 
-use grpc::Status;
 use grpc::method::Method;
-use node::requests::Code;
-
-use super::member::UNREACHABLE;
+use grpc::{Interruption, Status};
 
 /// The first pause between two attempts. It doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -45,5 +42,5 @@ const fn waits(method: Method) -> bool {
 
 /// Whether a call has failed before it reached a member.
 pub(super) fn is_unsent(status: &Status) -> bool {
-    status.code == Code::Unavailable && status.message.starts_with(UNREACHABLE)
+    status.interruption == Some(Interruption::Unsent)
 }

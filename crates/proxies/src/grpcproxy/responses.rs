@@ -4,7 +4,7 @@
 //! without messages.
 
 use bytes::{Bytes, BytesMut};
-use grpc::{PREFIX, Status};
+use grpc::{Interruption, PREFIX, Status};
 use http::Response;
 use http_body_util::BodyExt as _;
 use node::requests::Code;
@@ -156,7 +156,7 @@ pub(super) fn decode<M: Message + Default>(framed: &Bytes) -> Result<M, Status> 
 /// The status for a call whose connection to the member broke.
 pub(super) fn lost(reason: &(impl ToString + ?Sized)) -> Status {
     let text = format!("error reading from server: {}", reason.to_string());
-    Status::new(Code::Unavailable, text)
+    Status::interrupted(Interruption::Lost, text)
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use grpc::method::Method;
-use grpc::{Source, Status, wire};
+use grpc::{Interruption, Source, Status, wire};
 use http::{HeaderMap, HeaderValue, header};
 use node::requests::Code;
 use parking_lot::Mutex;
@@ -83,7 +83,7 @@ impl Moved {
             let due = *self.due.get_or_insert(Instant::now() + self.grace);
             tokio::time::sleep_until(due.into()).await;
         }
-        Status::new(Code::Unavailable, MOVED)
+        Status::interrupted(Interruption::Moved, MOVED)
     }
 }
 
@@ -457,12 +457,12 @@ pub(super) fn is_learner(status: &Status) -> bool {
 
 /// Whether a stream ended because the proxy moved to another member.
 pub(super) fn is_moved(status: &Status) -> bool {
-    status.message == MOVED
+    status.interruption == Some(Interruption::Moved)
 }
 
 /// Whether the connection to the member was lost during a call.
 pub(super) fn is_lost(status: &Status) -> bool {
-    status.code == Code::Unavailable && status.message.starts_with("error reading from server")
+    status.interruption == Some(Interruption::Lost)
 }
 
 /// The base headers for calls that the proxy makes on its own behalf.

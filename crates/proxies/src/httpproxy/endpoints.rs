@@ -9,48 +9,26 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::Rng;
-use discovery::upstream::{Protocol, Timeouts, Upstream};
-use net::{Dialer, Url};
+use net::Url;
 use parking_lot::Mutex;
 
-use super::shared_body::SharedBody;
+use super::upstream::{Dialers, Upstream};
 
-/// The dialers and timeouts for connections to members.
-pub(super) struct Dialers {
-    pub http1: Dialer,
-    pub http2: Dialer,
-    pub timeouts: Timeouts,
-}
-
-/// A member's client URL, with a connection pool for each HTTP version.
+/// A member's client URL, with its connections.
 pub(super) struct Endpoint {
-    http1: Upstream<SharedBody>,
-    http2: Upstream<SharedBody>,
+    pub upstream: Upstream,
     /// After a failure, the endpoint is skipped until this time.
     failed_until: Mutex<Option<Instant>>,
 }
 
 impl Endpoint {
     fn new(url: &Url, dialers: &Dialers) -> Self {
-        let upstream = |dialer: &Dialer, protocol| {
-            Upstream::new(dialer.clone(), url.clone(), dialers.timeouts, protocol)
-        };
-        Self {
-            http1: upstream(&dialers.http1, Protocol::Http1),
-            http2: upstream(&dialers.http2, Protocol::Http2),
-            failed_until: Mutex::new(None),
-        }
+        let upstream = Upstream::new(url.clone(), dialers.clone());
+        Self { upstream, failed_until: Mutex::new(None) }
     }
 
     pub(super) fn url(&self) -> &Url {
-        self.http1.url()
-    }
-
-    pub(super) fn for_protocol(&self, protocol: Protocol) -> &Upstream<SharedBody> {
-        match protocol {
-            Protocol::Http1 => &self.http1,
-            Protocol::Http2 => &self.http2,
-        }
+        &self.upstream.url
     }
 
     fn is_available(&self, now: Instant) -> bool {

@@ -5,26 +5,25 @@
 //!
 //! *Contract.* `proxy/httpproxy/reverse.go` of etcd v3.4. Unlike etcd, this also forwards gRPC.
 
-use std::sync::Arc;
 use std::time::Instant;
 
-use discovery::upstream::{self, Protocol};
 use grpc::plain::response;
 use grpc::{Source, Status};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use http_body_util::Either;
-use hyper::body::Incoming;
 use net::RemoteAddress;
+use net::http1::PooledBody;
 use node::requests::Code;
 use telemetry::metrics::{Dropped, ProxyMetrics};
 
-use super::endpoints::{Endpoint, Endpoints};
+use super::endpoints::Endpoints;
 use super::headers::{add_client, disown_certificate, drop_single_hop};
 use super::shared_body::SharedBody;
+use super::upstream::Failure;
 
 /// A response whose body comes either from the proxy itself or from a member.
-pub(super) type ProxyResponse = Response<Either<grpc::Body, Incoming>>;
+pub(super) type ProxyResponse = Response<Either<grpc::Body, PooledBody>>;
 
 /// The gRPC methods that `--proxy=readonly` allows.
 const READING: [&str; 12] = [
@@ -62,9 +61,9 @@ pub(super) fn refuse_write<B>(request: &Request<B>) -> Option<ProxyResponse> {
 }
 
 /// Builds the proxy's own error response: a gRPC status for gRPC calls, and JSON otherwise.
-fn failure(protocol: Protocol, code: StatusCode, what: &str) -> ProxyResponse {
+fn failure(protocol: Version, code: StatusCode, what: &str) -> ProxyResponse {
     let message = format!("httpproxy: {what}");
-    if protocol == Protocol::Http2 {
+    if protocol == Version::HTTP_2 {
         return own(grpc::failure(&Status::new(Code::Unavailable, message)));
     }
     own(response::json(code, serde_json::json!({ "message": message }).to_string()))
@@ -77,7 +76,7 @@ pub(super) async fn forward(
     request: Request<Source>,
     peer: RemoteAddress,
 ) -> ProxyResponse {
-    let protocol = if is_grpc(&request) { Protocol::Http2 } else { Protocol::Http1 };
+    let protocol = if is_grpc(&request) { Version::HTTP_2 } else { Version::HTTP_11 };
     let (mut head, body) = request.into_parts();
     metrics.requested(&head.method);
     let started = Instant::now();
@@ -96,7 +95,7 @@ pub(super) async fn forward(
     }
     let shared = SharedBody::new(body);
     for endpoint in &available {
-        match ask(endpoint, protocol, &head, &shared).await {
+        match endpoint.upstream.send(Request::from_parts(head.clone(), shared.clone())).await {
             Ok(response) => {
                 metrics.handled(&head.method, response.status(), started.elapsed());
                 return returned(response);
@@ -108,14 +107,14 @@ pub(super) async fn forward(
                     return failure(protocol, StatusCode::INTERNAL_SERVER_ERROR, &message);
                 }
                 metrics.dropped(&head.method, Dropped::NotSent);
-                let reason = upstream::reason(&error);
+                let reason = error.to_string();
                 logging::warn("failed to direct request")
                     .text("endpoint", endpoint.url())
                     .field("error", &reason)
                     .emit();
                 endpoints.failed(endpoint, &reason);
                 let only_reads = [Method::GET, Method::HEAD].contains(&head.method);
-                if !error.is_connect() && (!only_reads || shared.is_started()) {
+                if matches!(error, Failure::Broken(_)) && (!only_reads || shared.is_started()) {
                     break;
                 }
             }
@@ -127,12 +126,13 @@ pub(super) async fn forward(
 }
 
 /// Prepares the headers for the next hop.
-fn prepare(head: &mut Parts, protocol: Protocol, peer: RemoteAddress) -> Result<(), ()> {
+fn prepare(head: &mut Parts, protocol: Version, peer: RemoteAddress) -> Result<(), ()> {
     drop_single_hop(&mut head.headers);
+    head.extensions.clear();
     // The proxy sends the body without waiting for `100 Continue`.
     head.headers.remove(header::EXPECT);
     match protocol {
-        Protocol::Http1 => {
+        Version::HTTP_11 => {
             // HTTP/2 requests, such as a browser's, have no `Host` header, but HTTP/1 needs one.
             if let (None, Some(host)) = (head.headers.get(header::HOST), head.uri.authority())
                 && let Ok(host) = HeaderValue::from_str(host.as_str())
@@ -141,7 +141,7 @@ fn prepare(head: &mut Parts, protocol: Protocol, peer: RemoteAddress) -> Result<
             }
             head.version = Version::HTTP_11;
         }
-        Protocol::Http2 => {
+        _ => {
             head.headers.remove(header::HOST);
             // gRPC requires `TE: trailers` on every hop.
             head.headers.insert(header::TE, HeaderValue::from_static("trailers"));
@@ -150,22 +150,8 @@ fn prepare(head: &mut Parts, protocol: Protocol, peer: RemoteAddress) -> Result<
     add_client(&mut head.headers, peer)
 }
 
-async fn ask(
-    endpoint: &Arc<Endpoint>,
-    protocol: Protocol,
-    head: &Parts,
-    shared: &SharedBody,
-) -> Result<Response<Incoming>, hyper_util::client::legacy::Error> {
-    let mut request = Request::new(shared.clone());
-    *request.method_mut() = head.method.clone();
-    *request.uri_mut() = head.uri.clone();
-    *request.version_mut() = head.version;
-    *request.headers_mut() = head.headers.clone();
-    endpoint.for_protocol(protocol).send(request).await
-}
-
 /// Prepares a member's response for the client by removing its hop-by-hop headers.
-fn returned(response: Response<Incoming>) -> ProxyResponse {
+fn returned(response: Response<PooledBody>) -> ProxyResponse {
     let (mut head, body) = response.into_parts();
     drop_single_hop(&mut head.headers);
     let mut forwarded = Response::new(Either::Right(body));

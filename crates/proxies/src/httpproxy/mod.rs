@@ -21,6 +21,7 @@ mod endpoints;
 mod forward;
 mod headers;
 mod shared_body;
+mod upstream;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -28,11 +29,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::{Config, ProxyMode};
-use discovery::upstream::Timeouts;
 use grpc::Source;
 use grpc::connection::{self, Dialect, Limits};
 use grpc::plain::response;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
+use net::Timeouts;
 use net::{Gates, RemoteAddress, Stream};
 use peer::Client;
 use process::ports::Port;
@@ -45,8 +46,9 @@ use tokio::task::JoinSet;
 
 use crate::accept::acceptor;
 use cluster::Cluster;
-use endpoints::{Dialers, Endpoints};
+use endpoints::Endpoints;
 use forward::{ProxyResponse, is_grpc, own};
+use upstream::Dialers;
 
 /// The path that lists the endpoints of the proxy.
 const OWN_CONFIG: &str = "/v2/config/local/proxy";
@@ -180,13 +182,11 @@ impl Proxy {
     fn new(config: &Config, tls: &Tls, stopping: watch::Receiver<bool>) -> Result<Self, String> {
         let asked = &config.proxy;
         let limit = |millis: u64| (millis > 0).then(|| Duration::from_millis(millis));
-        let timeouts = Timeouts {
-            dial: limit(asked.dial_timeout_ms),
-            write: limit(asked.write_timeout_ms),
-            read: limit(asked.read_timeout_ms),
-        };
+        let timeouts =
+            Timeouts { write: limit(asked.write_timeout_ms), read: limit(asked.read_timeout_ms) };
         let http1 = tls.dial_clients(&["http/1.1"])?;
-        let dialers = Dialers { http1, http2: tls.dial_clients(&["h2"])?, timeouts };
+        let dial_timeout = limit(asked.dial_timeout_ms);
+        let dialers = Dialers { http1, http2: tls.dial_clients(&["h2"])?, dial_timeout, timeouts };
         Ok(Self {
             endpoints: Endpoints::new(dialers, Duration::from_millis(asked.failure_wait_ms)),
             metrics: ProxyMetrics::default(),

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use grpc::Source;
 use grpc::source::Reset;
 use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 
 /// A request body whose clones all read from the same source.
@@ -24,6 +25,10 @@ struct State {
 impl SharedBody {
     pub(super) fn new(body: Source) -> Self {
         Self(Arc::new(Mutex::new(State { body, is_started: false, failure: None })))
+    }
+
+    pub(super) fn into_http1(self) -> net::http1::Body {
+        self.map_err(Into::into).boxed_unsync()
     }
 
     /// Whether any part of the body has been read.

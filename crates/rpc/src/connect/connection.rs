@@ -18,7 +18,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use net::Stream;
+use net::{Stream, Timed};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -123,7 +123,7 @@ impl<B: Body<Data = Bytes, Error: Into<StdError>> + Send + Unpin + 'static> Conn
                 false => ConnectError::PlainHandshake(cause),
             }
         };
-        let stream = target.connect().await.map_err(ConnectError::Dial)?;
+        let stream = target.timeouts.apply(target.connect().await.map_err(ConnectError::Dial)?);
         let ((close, closed), (first_read, has_read)) = (mpsc::channel(1), oneshot::channel());
         let socket = TokioIo::new(Socket { stream, closed, first_read: Some(first_read) });
         let (sender, mut driver) = options.handshake(socket).await.map_err(|e| failed(Some(e)))?;
@@ -245,14 +245,14 @@ impl<B> Body for ResponseBody<B> {
 /// A socket that signals its first read, and that its [`Connection`] can close. hyper itself keeps
 /// a connection open for as long as it has streams.
 struct Socket {
-    stream: Stream,
+    stream: Timed<Stream>,
     closed: mpsc::Receiver<()>,
     first_read: Option<oneshot::Sender<()>>,
 }
 
 impl Socket {
     /// Returns the stream unless the socket was closed. Closing it wakes the calling task.
-    fn stream(&mut self, context: &mut Context<'_>) -> io::Result<Pin<&mut Stream>> {
+    fn stream(&mut self, context: &mut Context<'_>) -> io::Result<Pin<&mut Timed<Stream>>> {
         if self.closed.poll_recv(context).is_pending() {
             return Ok(Pin::new(&mut self.stream));
         }

@@ -13,8 +13,9 @@ use std::task::{Context, Poll};
 
 use base::url::Parts;
 use hyper_util::rt::TokioIo;
+use net::http1;
 use net::tls::{Algorithms, Client, Report, Settings, TlsError};
-use net::{Dialer, Proxies, Scheme, Stream, Url, UrlError};
+use net::{Dialer, Dialled, Proxies, Scheme, Stream, Timeouts, Url, UrlError};
 use tonic::codegen::http::Uri;
 use tonic::codegen::http::uri::{Authority, InvalidUri};
 use tonic::codegen::{BoxFuture, Service};
@@ -59,17 +60,27 @@ impl TlsOptions {
         !self.insecure_transport || given.iter().any(|text| !text.is_empty())
     }
 
-    fn load(&self, trusts_any_server: bool, report: &Report) -> Result<Dialer, TlsError> {
-        let settings = Settings {
-            cert_file: self.cert.clone(),
-            key_file: self.key.clone(),
-            trusted_ca_file: self.cacert.clone(),
-            trusts_any_server,
-            ..Settings::default()
-        };
-        let client = Client::new(&settings, &Algorithms::new(&[], None, None)?, &["h2"], report)?;
-        Ok(Dialer::new(Arc::new(client), None).with_proxies(Proxies::of_environment()))
+    /// Returns a dialer for HTTP/1.1 requests to client ports. It uses no proxy.
+    pub fn http1_dialer(&self) -> Result<Dialer, TlsError> {
+        let server_name = self.server_name.clone();
+        let settings = Settings { server_name, ..self.settings(self.insecure_skip_tls_verify) };
+        new_dialer(&settings, "http/1.1", &(Arc::new(drop) as Report))
     }
+
+    fn load(&self, trusts_any_server: bool, report: &Report) -> Result<Dialer, TlsError> {
+        let dialer = new_dialer(&self.settings(trusts_any_server), "h2", report)?;
+        Ok(dialer.with_proxies(Proxies::of_environment()))
+    }
+
+    fn settings(&self, trusts_any_server: bool) -> Settings {
+        let Self { cert: cert_file, key: key_file, cacert: trusted_ca_file, .. } = self.clone();
+        Settings { cert_file, key_file, trusted_ca_file, trusts_any_server, ..Settings::default() }
+    }
+}
+
+fn new_dialer(settings: &Settings, protocol: &str, report: &Report) -> Result<Dialer, TlsError> {
+    let client = Client::new(settings, &Algorithms::new(&[], None, None)?, &[protocol], report)?;
+    Ok(Dialer::new(Arc::new(client), None))
 }
 
 /// Whether the endpoint's scheme requires or forbids TLS. `None` leaves the choice to the flags.
@@ -113,6 +124,7 @@ pub struct Target {
     /// The name that the server's certificate must have. `None` selects the URL's host.
     host: Option<String>,
     dialer: Option<Dialer>,
+    pub(super) timeouts: Timeouts,
 }
 
 impl Target {
@@ -132,7 +144,13 @@ impl Target {
             let scheme = if dialer.is_some() { Scheme::Https } else { Scheme::Http };
             (Url::of_address(scheme, &address).map(|url| url.dialled().into_owned()), None)
         };
-        Target { endpoint: endpoint.to_owned(), url, host, dialer }
+        Target { endpoint: endpoint.to_owned(), url, host, dialer, timeouts: Timeouts::default() }
+    }
+
+    /// The target at a member's URL. `dialer` is used if the scheme requires TLS.
+    pub fn of_url(url: &Url, dialer: &Dialer, timeouts: Timeouts) -> Target {
+        let dialer = url.scheme().is_tls().then(|| dialer.clone());
+        Target { endpoint: url.to_string(), url: Some(url.clone()), host: None, dialer, timeouts }
     }
 
     /// Parses a URL, whose scheme decides on TLS, or `host:port`, for which `tls` decides. `report`
@@ -150,7 +168,7 @@ impl Target {
         };
         let load = || tls.load(tls.insecure_skip_tls_verify, report);
         let dialer = url.scheme().is_tls().then(load).transpose()?;
-        let target = Target { endpoint: endpoint.to_owned(), url: Some(url), host: None, dialer };
+        let target = Target { url: Some(url), host: None, ..Target::new(endpoint, dialer) };
         Authority::try_from(target.authority())
             .map_err(|error| EndpointError::Host(endpoint.to_owned(), error))?;
         Ok(target)
@@ -158,9 +176,17 @@ impl Target {
 
     /// Opens a socket and performs the TLS handshake, if any. The caller sets the timeout.
     pub async fn connect(&self) -> io::Result<Stream> {
-        let invalid = || io::Error::other("invalid endpoint; expected host:port or a URL");
-        let url = self.url.as_ref().ok_or_else(invalid)?;
-        net::connect(self.dialer.as_ref(), url, self.host.as_deref()).await
+        net::connect(self.dialer.as_ref(), self.valid_url()?, self.host.as_deref()).await
+    }
+
+    /// Opens an HTTP/1.1 connection. With TLS, the dialer must be [`TlsOptions::http1_dialer`].
+    pub async fn connect_http1(&self) -> io::Result<http1::Connection> {
+        let dialled = Dialled { stream: self.connect().await?, forwarder: None };
+        http1::Connection::open(dialled, self.valid_url()?).await.map_err(io::Error::other)
+    }
+
+    fn valid_url(&self) -> io::Result<&Url> {
+        self.url().ok_or_else(|| io::Error::other("invalid endpoint; expected host:port or a URL"))
     }
 
     /// The address that is dialed, or `None` if the endpoint is invalid.
