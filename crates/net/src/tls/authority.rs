@@ -1,13 +1,12 @@
 //! Loads the trusted certificate authorities (CAs) from a configured file or from the system.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, OnceLock};
 
-use rustls::pki_types::{CertificateDer, UnixTime};
+use parking_lot::Mutex;
+use rustls::pki_types::CertificateDer;
 
-use super::certificate::Purpose;
 use super::file::{self, Reloaded};
-use super::names::Algorithms;
 use super::trust::Trust;
 use super::{Note, Report, TlsError, pem};
 
@@ -29,99 +28,56 @@ const MACHINE_DIRECTORIES: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
 /// The maximum number of files that are read from the CA directories.
 const MACHINE_ENTRIES_MAX: usize = 10_000;
 
-/// The trusted CAs. They are reloaded when their file changes.
-pub(super) struct Authority {
-    source: Source,
-    purpose: Purpose,
-    algorithms: Algorithms,
-    /// The current bundle and the trust store built from it; `None` before the first use.
-    now: Mutex<Option<(Arc<Bundle>, Arc<Trust>)>>,
-    report: Report,
-}
-
-enum Source {
-    File(String, Reloaded<Bundle>),
-    Machine,
+/// The trusted CAs.
+pub(super) enum Authority {
+    /// The system's CAs, which are read at their first use.
+    Machine(OnceLock<Arc<Trust>>),
+    /// A file, which is reloaded when it changes.
+    File { path: String, file: Reloaded<Trust>, last_valid: Mutex<Arc<Trust>>, report: Report },
 }
 
 impl Authority {
     /// Reads the CA file. If `path` is empty, the system's CAs are trusted.
-    pub(super) fn open(
-        path: &str,
-        purpose: Purpose,
-        algorithms: &Algorithms,
-        report: Report,
-    ) -> Result<Self, TlsError> {
-        let algorithms = algorithms.clone();
-        let authority =
-            |source| Self { source, purpose, algorithms, now: Mutex::new(None), report };
+    pub(super) fn open(path: &str, report: &Report) -> Result<Self, TlsError> {
         if path.is_empty() {
-            return Ok(authority(Source::Machine));
+            return Ok(Self::Machine(OnceLock::new()));
         }
-        let reloaded = Reloaded::new(vec![path.to_owned()], |contents| parse(&contents.concat()));
-        if reloaded.read().value?.is_empty() {
-            return Err(TlsError(format!("{path}: the file contains no certificate")));
-        }
-        let authority = authority(Source::File(path.to_owned(), reloaded));
-        authority.current();
-        Ok(authority)
+        let empty = TlsError(format!("{path}: the file contains no certificate"));
+        let file = Reloaded::new(vec![path.to_owned()], move |contents| {
+            let bundle = pem::certificates(&contents.concat());
+            let bundle = bundle.map_err(|()| TlsError::malformed_certificate())?;
+            if bundle.is_empty() { Err(empty.clone()) } else { Ok(Trust::new(&bundle)) }
+        });
+        let last_valid = Mutex::new(file.read().value?);
+        Ok(Self::File { path: path.to_owned(), file, last_valid, report: Arc::clone(report) })
     }
 
-    /// Returns the current trust store. If the file has become unreadable or empty, the previous
-    /// CAs remain trusted.
+    /// Returns the current CAs. While the file is unreadable or empty, as it is during a rewrite,
+    /// the previous CAs remain trusted.
     pub(super) fn current(&self) -> Arc<Trust> {
-        let mut now = self.now.lock().unwrap_or_else(PoisonError::into_inner);
-        let bundle = match &self.source {
-            Source::Machine => now.is_none().then(|| Arc::new(machine_bundle())),
-            Source::File(path, reloaded) => {
-                let read = reloaded.read();
-                let had_some = now.as_ref().is_some_and(|(before, _)| !before.is_empty());
-                let value = match read.value {
-                    // The file is being rewritten or was emptied. Using an empty bundle would
-                    // reject all connections.
-                    Ok(bundle) if bundle.is_empty() && had_some => {
-                        Err(TlsError("the file contains no certificate".to_owned()))
-                    }
-                    value => value,
-                };
-                if let (Err(error), true) = (&value, read.has_changed) {
-                    (self.report)(Note {
+        match self {
+            Self::Machine(trust) => Arc::clone(trust.get_or_init(machine_trust)),
+            Self::File { path, file, last_valid, report } => {
+                let (mut trust, read) = (last_valid.lock(), file.read());
+                match read.value {
+                    Ok(valid) => *trust = valid,
+                    Err(error) if read.has_changed => report(Note {
                         msg: "failed to reload trusted CA file; keeping the previous certificates",
-                        fields: vec![("trusted-ca-file", path.clone()), ("error", error.0.clone())],
-                    });
+                        fields: vec![("trusted-ca-file", path.clone()), ("error", error.0)],
+                    }),
+                    Err(_) => {}
                 }
-                value.ok()
+                Arc::clone(&trust)
             }
-        };
-        let time = UnixTime::now();
-        let bundle = match (bundle, now.as_ref()) {
-            // If the file became invalid before this first read, no CA is trusted.
-            (found, None) => found.unwrap_or_default(),
-            (found, Some((before, trust))) => {
-                let is_same = found
-                    .as_ref()
-                    .is_none_or(|found| Arc::ptr_eq(found, before) || found == before);
-                if is_same && !trust.is_stale(time) {
-                    return Arc::clone(trust);
-                }
-                found.unwrap_or_else(|| Arc::clone(before))
-            }
-        };
-        let trust = Trust::new(&bundle, self.purpose, self.algorithms.clone(), time);
-        let trust = Arc::new(trust);
-        *now = Some((bundle, Arc::clone(&trust)));
-        trust
+        }
     }
-}
-
-fn parse(pem: &[u8]) -> Result<Bundle, TlsError> {
-    pem::certificates(pem).map_err(|()| TlsError::malformed_certificate())
 }
 
 /// Loads the system's CAs. The bundle is empty if the system has no CA files.
-fn machine_bundle() -> Bundle {
+fn machine_trust() -> Arc<Trust> {
     let given = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-    read_machine(given("SSL_CERT_FILE").as_deref(), given("SSL_CERT_DIR").as_deref())
+    let bundle = read_machine(given("SSL_CERT_FILE").as_deref(), given("SSL_CERT_DIR").as_deref());
+    Arc::new(Trust::new(&bundle))
 }
 
 /// Loads the first readable bundle file, and every file in the CA directories.
@@ -141,37 +97,6 @@ fn read_machine(file: Option<&str>, directories: Option<&str>) -> Bundle {
         bundle.extend(new.filter(|der| known.insert(der.to_vec())));
     }
     bundle
-}
-
-/// Caches a value that is built from the trust store, and rebuilds it when the store changes.
-pub(super) struct Derived<T>(Mutex<Option<Cached<T>>>);
-
-struct Cached<T> {
-    trust: Option<Arc<Trust>>,
-    value: Arc<T>,
-}
-
-impl<T> Derived<T> {
-    pub(super) fn new() -> Self {
-        Self(Mutex::new(None))
-    }
-
-    /// Returns the cached value for `trust`, or builds it with `make`.
-    pub(super) fn get<E>(
-        &self,
-        trust: Option<Arc<Trust>>,
-        make: impl FnOnce(Option<&Arc<Trust>>) -> Result<T, E>,
-    ) -> Result<Arc<T>, E> {
-        let mut made = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(made) = made.as_ref()
-            && made.trust.as_ref().map(Arc::as_ptr) == trust.as_ref().map(Arc::as_ptr)
-        {
-            return Ok(Arc::clone(&made.value));
-        }
-        let value = Arc::new(make(trust.as_ref())?);
-        *made = Some(Cached { trust, value: Arc::clone(&value) });
-        Ok(value)
-    }
 }
 
 #[cfg(test)]
@@ -201,27 +126,5 @@ mod tests {
         let found = read_machine(file.to_str(), Some(&directories));
         assert_eq!(found, [&one, &two, &three].map(|made| made.der().clone()));
         assert!(read_machine(Some("/nonexistent"), Some("/nonexistent")).is_empty());
-    }
-
-    /// A machine may boot with a wrong clock that is corrected later.
-    #[test]
-    fn a_bundle_is_judged_anew_when_the_clock_is_set_right() {
-        let root = tempfile::tempdir().unwrap();
-        let file = root.path().join("bundle.pem");
-        let made = CertificateParams::new(vec!["one".to_owned()]).unwrap();
-        let made = made.self_signed(&KeyPair::generate().unwrap()).unwrap();
-        std::fs::write(&file, made.pem()).unwrap();
-        let algorithms = Algorithms::new(&[], None, None).unwrap();
-        let path = file.to_str().unwrap();
-        let report: Report = Arc::new(|_| {});
-        let authority = Authority::open(path, Purpose::Client, &algorithms, report).unwrap();
-        let today = authority.current();
-        assert!(Arc::ptr_eq(&today, &authority.current()), "nothing has changed");
-        // Pretend that the same file was loaded in a year in which the certificate has expired.
-        let bundle = vec![made.der().clone()];
-        let year_5000 = UnixTime::since_unix_epoch(std::time::Duration::from_secs(95_617_584_000));
-        let wrong = Arc::new(Trust::new(&bundle, Purpose::Client, algorithms, year_5000));
-        *authority.now.lock().unwrap() = Some((Arc::new(bundle), Arc::clone(&wrong)));
-        assert!(!Arc::ptr_eq(&wrong, &authority.current()), "it was left out as expired");
     }
 }

@@ -2,6 +2,11 @@
 
 use std::net::IpAddr;
 
+use rustls::pki_types::SignatureVerificationAlgorithm;
+use webpki::{
+    Error, ExtendedKeyUsageValidator, KeyPurposeIdIter, KeyUsage, RequiredEkuNotFoundContext,
+};
+use x509_parser::asn1_rs::Any;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::oid_registry::{
@@ -9,7 +14,6 @@ use x509_parser::oid_registry::{
     OID_X509_EXT_NAME_CONSTRAINTS, OID_X509_EXT_SUBJECT_ALT_NAME, Oid,
 };
 use x509_parser::prelude::FromDer as _;
-use x509_parser::x509::X509Version;
 
 /// The extensions that restrict how a certificate may be used.
 const RESTRICTING_EXTENSIONS: [Oid<'static>; 5] = [
@@ -27,47 +31,52 @@ pub(super) enum Purpose {
     Server,
 }
 
+impl Purpose {
+    /// Fails unless the certificate lists this purpose, the purpose `any`, or no purposes.
+    pub(super) fn check(self, certificate: &X509Certificate<'_>) -> Result<(), Error> {
+        let listed = certificate.extended_key_usage().or(Err(Error::BadDer))?.map(|it| it.value);
+        let context = RequiredEkuNotFoundContext { required: self.usage(), present: vec![] };
+        match (self, listed) {
+            (_, None) => Ok(()),
+            (Self::Client, Some(listed)) if listed.any || listed.client_auth => Ok(()),
+            (Self::Server, Some(listed)) if listed.any || listed.server_auth => Ok(()),
+            _ => Err(Error::RequiredEkuNotFoundContext(context)),
+        }
+    }
+
+    fn usage(self) -> KeyUsage {
+        if self == Self::Client { KeyUsage::client_auth() } else { KeyUsage::server_auth() }
+    }
+}
+
+/// The rule of [`Purpose::check`] for webpki, whose own rule does not know `any`.
+impl ExtendedKeyUsageValidator for Purpose {
+    fn validate(&self, listed: KeyPurposeIdIter<'_, '_>) -> Result<(), Error> {
+        const ANY: [usize; 5] = [2, 5, 29, 37, 0];
+        match self.usage().validate(listed) {
+            Err(Error::RequiredEkuNotFoundContext(it)) if it.present.contains(&ANY.into()) => {
+                Ok(())
+            }
+            verdict => verdict,
+        }
+    }
+}
+
 /// Parses a certificate, and rejects trailing bytes.
 pub(super) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
     let (rest, certificate) = X509Certificate::from_der(der).ok()?;
     rest.is_empty().then_some(certificate)
 }
 
-/// Whether the certificate allows `purpose`. A certificate that lists no purposes allows all.
-pub(super) fn is_for(certificate: &X509Certificate<'_>, purpose: Purpose) -> bool {
-    match certificate.extended_key_usage() {
-        Ok(None) => true,
-        Ok(Some(usage)) => {
-            let usage = usage.value;
-            usage.any
-                || match purpose {
-                    Purpose::Client => usage.client_auth,
-                    Purpose::Server => usage.server_auth,
-                }
-        }
-        Err(_) => false,
-    }
-}
-
-/// Whether the certificate may sign other certificates. X.509 version 1 cannot forbid that.
-pub(super) fn can_issue(certificate: &X509Certificate<'_>) -> bool {
-    let is_authority = match certificate.basic_constraints() {
-        Ok(Some(constraints)) => constraints.value.ca,
-        Ok(None) => certificate.version() != X509Version::V3,
-        Err(_) => false,
-    };
-    let may_sign = match certificate.key_usage() {
-        Ok(Some(usage)) => usage.value.key_cert_sign(),
-        Ok(None) => true,
-        Err(_) => false,
-    };
-    is_authority && may_sign
-}
-
-/// Whether the certificate may sign only leaf certificates, not intermediate CAs.
-pub(super) fn signs_only_leaves(certificate: &X509Certificate<'_>) -> bool {
-    let constraints = certificate.basic_constraints().ok().flatten();
-    constraints.is_some_and(|constraints| constraints.value.path_len_constraint == Some(0))
+/// Whether the certificate's key made this signature, by one of these algorithms.
+pub(super) fn has_signed(
+    certificate: &X509Certificate<'_>,
+    mut algorithms: impl Iterator<Item = &'static &'static dyn SignatureVerificationAlgorithm>,
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
+    webpki::RawPublicKeyEntity::try_from(&certificate.public_key().raw.into())
+        .is_ok_and(|key| algorithms.any(|it| key.verify_signature(*it, message, signature).is_ok()))
 }
 
 /// Whether all restricting extensions can be parsed. An unparsable extension would be treated as
@@ -88,47 +97,18 @@ pub(super) fn is_readable(certificate: &X509Certificate<'_>) -> bool {
         })
 }
 
-/// Whether the certificate restricts the names in the certificates that it signs.
-pub(super) fn is_constrained(certificate: &X509Certificate<'_>) -> bool {
-    !matches!(certificate.name_constraints(), Ok(None))
-}
-
 /// Whether the certificate has a critical extension that this module does not handle.
 pub(super) fn has_unknown_critical_extension(certificate: &X509Certificate<'_>) -> bool {
-    let is_known = |parsed: &ParsedExtension<'_>| {
-        matches!(
-            parsed,
-            ParsedExtension::KeyUsage(_)
-                | ParsedExtension::BasicConstraints(_)
-                | ParsedExtension::SubjectAlternativeName(_)
-                | ParsedExtension::ExtendedKeyUsage(_)
-                | ParsedExtension::NameConstraints(_)
-                | ParsedExtension::CertificatePolicies(_)
-        )
-    };
-    certificate
-        .extensions()
-        .iter()
-        .any(|extension| extension.critical && !is_known(extension.parsed_extension()))
+    let critical = certificate.extensions().iter().filter(|it| it.critical);
+    let mut others = critical.filter(|it| !RESTRICTING_EXTENSIONS.contains(&it.oid));
+    others.any(|it| !matches!(it.parsed_extension(), ParsedExtension::CertificatePolicies(_)))
 }
 
 /// Splits off the leading DER sequence. Returns its contents and the remaining bytes.
 pub(super) fn sequence(der: &[u8]) -> Option<(&[u8], &[u8])> {
     const SEQUENCE: u8 = 0x30;
-    let (&[tag, first], rest) = der.split_first_chunk::<2>()?;
-    if tag != SEQUENCE {
-        return None;
-    }
-    let (length, rest) = if first < 0x80 {
-        (usize::from(first), rest)
-    } else {
-        let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-        if digits.is_empty() || digits.len() > 4 {
-            return None;
-        }
-        (digits.iter().fold(0, |length, digit| length << 8 | usize::from(*digit)), rest)
-    };
-    rest.split_at_checked(length)
+    let (rest, any) = Any::from_der(der).ok()?;
+    (der.first() == Some(&SEQUENCE)).then_some((any.data, rest))
 }
 
 /// The names and addresses that a certificate was issued for.

@@ -9,13 +9,11 @@ use rustls::pki_types::ServerName;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::authority::{Authority, Derived};
-use super::certificate::Purpose;
+use super::authority::Authority;
 use super::keys::{Keys, Side};
 use super::names::Algorithms;
 use super::refused::{HandshakeError, reworded};
-use super::trust::Trust;
-use super::verifier::{Allowed, Servers};
+use super::verifier::Verifier;
 use super::{HANDSHAKE_TIMEOUT, Report, Settings, TlsError};
 use crate::stream::Stream;
 
@@ -25,11 +23,10 @@ pub struct Client {
     keys: Option<Arc<Keys>>,
     /// The trusted CAs, or `None` if every server is trusted.
     authority: Option<Authority>,
-    allowed: Allowed,
+    verifier: Verifier,
     server_name: String,
     algorithms: Algorithms,
     protocols: Vec<Vec<u8>>,
-    config: Derived<ClientConfig>,
 }
 
 impl std::fmt::Debug for Client {
@@ -61,43 +58,31 @@ impl Client {
                 cert => open((cert, &settings.client_key_file), Side::Client)?,
             }));
         }
-        let authority = (!settings.trusts_any_server).then(|| {
-            let file = &settings.trusted_ca_file;
-            Authority::open(file, Purpose::Server, algorithms, Arc::clone(report))
-        });
+        let authority = (!settings.trusts_any_server)
+            .then(|| Authority::open(&settings.trusted_ca_file, report));
         Ok(Self {
             keys,
             authority: authority.transpose()?,
-            allowed: Allowed::of(settings),
+            verifier: Verifier::new(settings, algorithms),
             server_name: settings.server_name.clone(),
             algorithms: algorithms.clone(),
             protocols: protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect(),
-            config: Derived::new(),
         })
     }
 
     fn config(&self) -> Result<Arc<ClientConfig>, rustls::Error> {
-        let trust = self.authority.as_ref().map(Authority::current);
-        self.config.get(trust, |trust| self.make_config(trust))
-    }
-
-    fn make_config(&self, trust: Option<&Arc<Trust>>) -> Result<ClientConfig, rustls::Error> {
-        let verifier = Servers {
-            trust: trust.cloned(),
-            allowed: self.allowed.clone(),
-            algorithms: self.algorithms.clone(),
-        };
+        let verifier = self.verifier.trusting(self.authority.as_ref().map(Authority::current));
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.algorithms.provider))
             .with_protocol_versions(&self.algorithms.versions)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
+            .with_custom_certificate_verifier(verifier);
         let mut config = match &self.keys {
             None => builder.with_no_client_auth(),
             Some(keys) => builder.with_client_cert_resolver(Arc::clone(keys) as _),
         };
         config.alpn_protocols.clone_from(&self.protocols);
         config.resumption = Resumption::disabled();
-        Ok(config)
+        Ok(Arc::new(config))
     }
 
     /// Performs the handshake, with a timeout, with the server that was dialled as `host`.

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{ALL_CIPHER_SUITES, default_provider};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
 use super::TlsError;
@@ -125,11 +125,6 @@ impl Algorithms {
             )));
         }
         Ok(Self { provider: Arc::new(provider), versions })
-    }
-
-    /// The supported signature algorithms.
-    pub(super) fn signatures(&self) -> WebPkiSupportedAlgorithms {
-        self.provider.signature_verification_algorithms
     }
 }
 

@@ -10,7 +10,7 @@ use base::time::from_unix;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
 
-use super::certificate::Subject;
+use super::certificate::{Purpose, Subject};
 
 /// The verified identity at the other end of a connection with TLS.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -79,26 +79,34 @@ pub(super) fn refusal(text: impl Into<String>, subject: Option<Subject>) -> Erro
     Error::InvalidCertificate(CertificateError::NotValidForNameContext { expected, presented })
 }
 
-/// Converts an error in a server's certificate, so that the server receives `bad certificate`, the
-/// only alert that Go sends for it.
-pub(super) fn of_server(error: Error) -> Error {
-    refusal(go_text(&error), None)
-}
-
-/// Converts an error in a client's certificate. Go sends specific alerts for an unknown CA and for
-/// a certificate outside its validity period, and `bad certificate` otherwise.
-pub(super) fn of_client(error: Error) -> Error {
-    use CertificateError as C;
-    match &error {
-        Error::InvalidCertificate(
-            C::UnknownIssuer
-            | C::Expired
-            | C::ExpiredContext { .. }
-            | C::NotValidYet
-            | C::NotValidYetContext { .. }
-            | C::NotValidForNameContext { .. },
-        ) => error,
-        _ => refusal(go_text(&error), None),
+/// Converts the rejection of a chain. Go tells a client about an unknown CA and about a certificate
+/// outside its validity period. In all other cases it sends the alert `bad certificate`.
+pub(super) fn of_chain(error: &webpki::Error, purpose: Purpose) -> Error {
+    use {CertificateError as C, webpki::Error as W};
+    let bad = |why| refusal(format!("tls: failed to verify certificate: x509: {why}"), None);
+    let specific = |error: C| match purpose {
+        Purpose::Client => error.into(),
+        Purpose::Server => refusal(go_text(&error.into()), None),
+    };
+    match *error {
+        W::CertExpired { time, not_after } => specific(C::ExpiredContext { time, not_after }),
+        W::CertNotValidYet { time, not_before } => {
+            specific(C::NotValidYetContext { time, not_before })
+        }
+        W::InvalidCertValidity => specific(C::Expired),
+        W::BadDer | W::BadDerTime | W::TrailingData(_) => bad("malformed certificate"),
+        W::UnsupportedCriticalExtension => bad("unhandled critical extension"),
+        W::RequiredEkuNotFoundContext(_) | W::EmptyEkuExtension => {
+            bad("certificate specifies an incompatible key usage")
+        }
+        W::NameConstraintViolation => {
+            bad("a root or intermediate certificate is not authorized to sign for this name")
+        }
+        W::UnsupportedSignatureAlgorithmContext(_) => {
+            bad("cannot verify signature: insecure or unknown algorithm, such as SHA-1")
+        }
+        // This includes a wrong signature, which another CA with the same name may have made.
+        _ => specific(C::UnknownIssuer),
     }
 }
 
@@ -192,15 +200,6 @@ fn certificate_text(error: &CertificateError) -> String {
         }
         CertificateError::UnknownIssuer => {
             "x509: certificate signed by unknown authority".to_owned()
-        }
-        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "x509: certificate specifies an incompatible key usage".to_owned()
-        }
-        CertificateError::UnhandledCriticalExtension => {
-            "x509: unhandled critical extension".to_owned()
-        }
-        CertificateError::UnsupportedSignatureAlgorithmContext { .. } => {
-            "x509: cannot verify signature: insecure or unknown algorithm, such as SHA-1".to_owned()
         }
         other => format!("x509: {other}"),
     }

@@ -8,15 +8,14 @@ use rustls::server::{Acceptor, NoServerSessionStorage};
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 
-use super::authority::{Authority, Derived};
-use super::certificate::{self, Purpose, Subject};
+use super::authority::Authority;
+use super::certificate::{self, Subject};
 use super::handshakes::Handshakes;
 use super::keys::{Keys, Side};
 use super::names::Algorithms;
 use super::refused::{Refused, RemoteIdentity};
 use super::revoked::Revoked;
-use super::trust::Trust;
-use super::verifier::{Allowed, Clients};
+use super::verifier::Verifier;
 use super::{HANDSHAKE_TIMEOUT, Report, Settings, TlsError, san};
 use crate::stream::{RemoteAddress, Stream};
 
@@ -29,11 +28,10 @@ pub struct Server {
     /// The trusted CAs, or `None` if clients need no certificate.
     authority: Option<Authority>,
     revoked: Option<Arc<Revoked>>,
-    allowed: Allowed,
+    verifier: Verifier,
     checks_client_address: bool,
     algorithms: Algorithms,
     protocols: Vec<Vec<u8>>,
-    config: Derived<ServerConfig>,
     handshakes: Handshakes,
     grace_period: Option<Duration>,
     pub(super) handshake_timeout: Duration,
@@ -64,20 +62,18 @@ impl Server {
             // Validate the client certificate now, because the member will need it to dial.
             open((&settings.client_cert_file, &settings.client_key_file), Side::Client)?;
         }
-        let authority = settings.demands_certificates().then(|| {
-            let file = &settings.trusted_ca_file;
-            Authority::open(file, Purpose::Client, algorithms, Arc::clone(report))
-        });
+        let authority = settings
+            .demands_certificates()
+            .then(|| Authority::open(&settings.trusted_ca_file, report));
         let server = Self {
             keys: Arc::new(keys),
             authority: authority.transpose()?,
             revoked: (!settings.crl_file.is_empty())
                 .then(|| Arc::new(Revoked::of(&settings.crl_file))),
-            allowed: Allowed::of(settings),
+            verifier: Verifier::new(settings, algorithms),
             checks_client_address: settings.checks_client_address,
             algorithms: algorithms.clone(),
             protocols: protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect(),
-            config: Derived::new(),
             handshakes: Handshakes::new(handshakes_max),
             grace_period: None,
             handshake_timeout: HANDSHAKE_TIMEOUT,
@@ -88,27 +84,18 @@ impl Server {
 
     /// Returns the rustls configuration for a new connection.
     fn config(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        let trust = self.authority.as_ref().map(Authority::current);
-        let made = self.config.get(trust, |trust| self.make_config(trust));
-        made.map_err(|error| TlsError(format!("tls: {error}")))
-    }
-
-    fn make_config(&self, trust: Option<&Arc<Trust>>) -> Result<ServerConfig, rustls::Error> {
         let builder = ServerConfig::builder_with_provider(Arc::clone(&self.algorithms.provider))
-            .with_protocol_versions(&self.algorithms.versions)?;
-        let builder = match trust {
+            .with_protocol_versions(&self.algorithms.versions)
+            .map_err(|error| TlsError(format!("tls: {error}")))?;
+        let builder = match self.authority.as_ref().map(Authority::current) {
             None => builder.with_no_client_auth(),
-            Some(trust) => builder.with_client_cert_verifier(Arc::new(Clients::new(
-                Arc::clone(trust),
-                self.allowed.clone(),
-                self.algorithms.clone(),
-            ))),
+            trust => builder.with_client_cert_verifier(self.verifier.trusting(trust)),
         };
         let mut config = builder.with_cert_resolver(Arc::clone(&self.keys) as _);
         config.alpn_protocols.clone_from(&self.protocols);
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        Ok(config)
+        Ok(Arc::new(config))
     }
 
     /// Lets the oldest handshake continue for this long after a new handshake has taken its slot.

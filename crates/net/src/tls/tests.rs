@@ -12,9 +12,10 @@ use rcgen::{
     BasicConstraints, CertifiedIssuer, CustomExtension, ExtendedKeyUsagePurpose, GeneralSubtree,
     IsCa, KeyUsagePurpose, NameConstraints, SanType, date_time_ymd,
 };
+use rustls::pki_types::UnixTime;
 
 use super::certificate::Purpose;
-use super::trust::Trust;
+use super::trust::{Rules, Trust};
 use super::*;
 use fixture::{Pki, any, authority, authority_params, handshake, handshake_from, key, leaf};
 
@@ -356,9 +357,8 @@ fn all_authorities_of_the_bundle_are_named_to_clients() {
     let params = [short, expired, authority_params("root")];
     let roots = params.map(|params| params.self_signed(&key()).expect("an authority"));
     let bundle = roots.each_ref().map(|root| root.der().clone());
-    let now = rustls::pki_types::UnixTime::now();
-    let trust = Trust::new(&bundle, Purpose::Client, any(), now);
-    let names: Vec<_> = trust.subjects().iter().map(|name| name.as_ref().to_vec()).collect();
+    let trust = Trust::new(&bundle);
+    let names: Vec<_> = trust.subjects.iter().map(|name| name.as_ref().to_vec()).collect();
     let subjects = bundle.each_ref().map(|der| {
         let root = certificate::parse(der).expect("an authority");
         root.subject().as_raw().to_vec()
@@ -368,12 +368,7 @@ fn all_authorities_of_the_bundle_are_named_to_clients() {
 
 /// A machine may boot with a wrong clock that is corrected later.
 #[test]
-fn authorities_are_looked_at_anew_when_the_clock_is_set_back() {
-    use rustls::pki_types::UnixTime;
-
-    use super::certificate::Purpose;
-    use super::trust::Trust;
-
+fn an_authority_is_judged_by_the_time_of_each_handshake() {
     let at = |year: i64| {
         let years = Duration::from_secs(u64::try_from(year - 1970).unwrap() * 31_557_600);
         UnixTime::since_unix_epoch(years)
@@ -381,11 +376,14 @@ fn authorities_are_looked_at_anew_when_the_clock_is_set_back() {
     let mut params = authority_params("until 2040");
     params.not_before = date_time_ymd(2020, 1, 1);
     params.not_after = date_time_ymd(2040, 1, 1);
-    let root = params.self_signed(&key()).unwrap().der().clone();
-    let algorithms = Algorithms::new(&[], None, None).unwrap();
-    let trust =
-        |now| Trust::new(std::slice::from_ref(&root), Purpose::Client, algorithms.clone(), now);
-    assert!(trust(at(2042)).is_stale(at(2026)), "it was left out as expired");
-    assert!(!trust(at(2026)).is_stale(at(2030)));
-    assert!(trust(at(2026)).is_stale(at(2041)) && trust(at(2026)).is_stale(at(2019)));
+    let root = rcgen::CertifiedIssuer::self_signed(params, key()).unwrap();
+    let signed = leaf().signed_by(&key(), &root).unwrap();
+    let trust = Trust::new(&[root.der().clone()]);
+    let is_trusted = |year| trust.verify(signed.der(), &[], for_clients(at(year))).is_ok();
+    assert_eq!([2042, 2026, 2019, 2030].map(is_trusted), [false, true, false, true]);
+}
+
+fn for_clients(now: UnixTime) -> Rules {
+    let signatures = any().provider.signature_verification_algorithms.all;
+    Rules { purpose: Purpose::Client, signatures, now }
 }

@@ -1,45 +1,61 @@
-//! The verifiers that rustls calls in a handshake.
+//! The verifier that rustls calls in a handshake, for clients and for servers.
 
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved,
-    SignatureScheme,
-};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use super::Settings;
-use super::certificate::{self, Subject};
+use super::certificate::{self, Purpose, Subject};
 use super::names::Algorithms;
-use super::refused::{of_client, of_server, refusal};
-use super::trust::{self, Trust};
+use super::refused::{of_chain, refusal};
+use super::trust::{Rules, Trust};
 
-/// The allow lists for a certificate's common name and host names.
+/// Verifies the other end's certificate.
 #[derive(Debug, Clone)]
-pub(super) struct Allowed {
-    common_names: Vec<String>,
-    hostnames: Vec<String>,
+pub(super) struct Verifier {
+    /// The trusted CAs. If `None`, every server is accepted, and no client.
+    trust: Option<Arc<Trust>>,
+    allowed_cns: Vec<String>,
+    allowed_hostnames: Vec<String>,
+    signatures: WebPkiSupportedAlgorithms,
 }
 
-impl Allowed {
-    pub(super) fn of(settings: &Settings) -> Self {
-        Self {
-            common_names: settings.allowed_cns.clone(),
-            hostnames: settings.allowed_hostnames.clone(),
-        }
+impl Verifier {
+    pub(super) fn new(settings: &Settings, algorithms: &Algorithms) -> Self {
+        let Settings { allowed_cns, allowed_hostnames, .. } = settings.clone();
+        let signatures = algorithms.provider.signature_verification_algorithms;
+        Self { trust: None, allowed_cns, allowed_hostnames, signatures }
     }
 
-    fn check(&self, leaf: &CertificateDer<'_>) -> Result<(), Error> {
-        if self.common_names.is_empty() && self.hostnames.is_empty() {
-            return Ok(());
+    /// A copy for one handshake.
+    pub(super) fn trusting(&self, trust: Option<Arc<Trust>>) -> Arc<Self> {
+        Arc::new(Self { trust, ..self.clone() })
+    }
+
+    /// Verifies the server `host`, or a client if there is no host.
+    fn verify(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        host: Option<&str>,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let trust = self.trust.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+        let purpose = if host.is_some() { Purpose::Server } else { Purpose::Client };
+        let rules = Rules { purpose, signatures: self.signatures.all, now };
+        trust.verify(leaf, intermediates, rules).map_err(|error| of_chain(&error, purpose))?;
+        let subject = Subject::of(&certificate::parse(leaf).ok_or(CertificateError::BadEncoding)?);
+        if let Some(host) = host.filter(|host| !subject.covers(host)) {
+            let why = subject.mismatch(host);
+            return Err(refusal(format!("tls: failed to verify certificate: {why}"), None));
         }
-        let parsed = certificate::parse(leaf)
-            .ok_or(Error::InvalidCertificate(CertificateError::BadEncoding))?;
-        let subject = Subject::of(&parsed);
-        let is_allowed = self.common_names.contains(&subject.common_name)
-            || self.hostnames.iter().any(|host| subject.covers(host));
+        let is_allowed = self.allowed_cns.is_empty() && self.allowed_hostnames.is_empty()
+            || self.allowed_cns.contains(&subject.common_name)
+            || self.allowed_hostnames.iter().any(|host| subject.covers(host));
         match is_allowed {
             true => Ok(()),
             false => Err(refusal("client certificate authentication failed", Some(subject))),
@@ -47,161 +63,73 @@ impl Allowed {
     }
 }
 
-/// Verifies clients.
-#[derive(Debug)]
-pub(super) struct Clients {
-    trust: Arc<Trust>,
-    allowed: Allowed,
-    algorithms: Algorithms,
-    authorities: Vec<DistinguishedName>,
+/// The methods of both traits that check that the other end owns its certificate's private key.
+/// They give webpki only the public key, because it cannot parse every certificate that Go accepts.
+macro_rules! signature_methods {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            der: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            let leaf = certificate::parse(der).ok_or(CertificateError::BadEncoding)?;
+            let named = self.signatures.mapping.iter().filter(|(it, _)| *it == signed.scheme);
+            let algorithms = named.flat_map(|(_, algorithms)| *algorithms);
+            match certificate::has_signed(&leaf, algorithms, message, signed.signature()) {
+                true => Ok(HandshakeSignatureValid::assertion()),
+                false => Err(CertificateError::BadSignature.into()),
+            }
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            der: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            let leaf = certificate::parse(der).ok_or(CertificateError::BadEncoding)?;
+            let key = leaf.public_key().raw.into();
+            verify_tls13_signature_with_raw_key(message, &key, signed, &self.signatures)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.signatures.supported_schemes()
+        }
+    };
 }
 
-impl Clients {
-    pub(super) fn new(trust: Arc<Trust>, allowed: Allowed, algorithms: Algorithms) -> Self {
-        let authorities = trust.subjects();
-        Self { trust, allowed, algorithms, authorities }
-    }
-}
-
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.authorities
+        self.trust.as_ref().map_or(&[], |trust| &trust.subjects)
     }
 
     fn verify_client_cert(
         &self,
-        end_entity: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.trust.verify(end_entity, intermediates, now).map_err(of_client)?;
-        self.allowed.check(end_entity)?;
-        Ok(ClientCertVerified::assertion())
+        self.verify(leaf, intermediates, None, now).map(|()| ClientCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_signature(&self.algorithms, message, cert, dss, false)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_signature(&self.algorithms, message, cert, dss, true)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.signatures().supported_schemes()
-    }
+    signature_methods!();
 }
 
-/// Verifies servers.
-#[derive(Debug)]
-pub(super) struct Servers {
-    /// The trusted CAs. If `None`, every server is accepted.
-    pub(super) trust: Option<Arc<Trust>>,
-    pub(super) allowed: Allowed,
-    pub(super) algorithms: Algorithms,
-}
-
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        end_entity: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server_name: &ServerName<'_>,
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if let Some(trust) = &self.trust {
-            trust.verify(end_entity, intermediates, now).map_err(of_server)?;
-            let host = server_name.to_str();
-            let subject = certificate::parse(end_entity).map(|parsed| Subject::of(&parsed));
-            let subject = subject.unwrap_or_default();
-            if !subject.covers(&host) {
-                let why = subject.mismatch(&host);
-                return Err(refusal(format!("tls: failed to verify certificate: {why}"), None));
-            }
-            self.allowed.check(end_entity)?;
+        if self.trust.is_some() {
+            self.verify(leaf, intermediates, Some(&server_name.to_str()), now)?;
         }
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_signature(&self.algorithms, message, cert, dss, false)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_signature(&self.algorithms, message, cert, dss, true)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.signatures().supported_schemes()
-    }
-}
-
-/// Checks that the remote end owns the certificate's private key. The functions of rustls cannot be
-/// used, because they reject X.509 version 1.
-fn verify_signature(
-    algorithms: &Algorithms,
-    message: &[u8],
-    certificate: &CertificateDer<'_>,
-    signed: &DigitallySignedStruct,
-    is_tls13: bool,
-) -> Result<HandshakeSignatureValid, Error> {
-    let parsed = certificate::parse(certificate)
-        .ok_or(Error::InvalidCertificate(CertificateError::BadEncoding))?;
-    let signatures = algorithms.signatures();
-    let unoffered = Error::PeerMisbehaved(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme);
-    if is_tls13 && !is_of_tls13(signed.scheme) {
-        return Err(unoffered);
-    }
-    let mapped = signatures.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
-    let Some((_, candidates)) = mapped else { return Err(unoffered) };
-    // In TLS 1.3 a scheme means only its first algorithm; in TLS 1.2 it may mean several.
-    let count = if is_tls13 { 1 } else { candidates.len() };
-    let is_signed = candidates
-        .iter()
-        .take(count)
-        .any(|known| trust::is_signed_by_key(&parsed, *known, message, signed.signature()));
-    match is_signed {
-        true => Ok(HandshakeSignatureValid::assertion()),
-        false => Err(Error::InvalidCertificate(CertificateError::BadSignature)),
-    }
-}
-
-/// Whether TLS 1.3 allows this signature scheme. It forbids RSA without PSS.
-fn is_of_tls13(scheme: SignatureScheme) -> bool {
-    use SignatureScheme as S;
-    matches!(
-        scheme,
-        S::ECDSA_NISTP256_SHA256
-            | S::ECDSA_NISTP384_SHA384
-            | S::ECDSA_NISTP521_SHA512
-            | S::RSA_PSS_SHA256
-            | S::RSA_PSS_SHA384
-            | S::RSA_PSS_SHA512
-            | S::ED25519
-            | S::ED448
-            | S::ML_DSA_44
-            | S::ML_DSA_65
-            | S::ML_DSA_87
-    )
+    signature_methods!();
 }

@@ -4,17 +4,17 @@
 use fuzz::{Verdict, fuzz, mutate};
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::super::certificate::{self, Purpose, Subject};
+use super::super::certificate::{self, Subject};
 use super::super::revoked;
 use super::super::trust::Trust;
-use super::fixture::{Pki, any, authority, key, leaf};
+use super::fixture::{Pki, authority, key, leaf};
 
 #[test]
 fn nothing_but_the_certificate_that_was_signed_is_believed() {
     let root = authority("root");
     let signed = leaf().signed_by(&key(), &root).expect("a certificate").der().to_vec();
-    let now = UnixTime::now();
-    let trust = Trust::new(&[root.der().clone()], Purpose::Client, any(), now);
+    let rules = super::for_clients(UnixTime::now());
+    let trust = Trust::new(&[root.der().clone()]);
     fuzz("certificates", |u| {
         let mut der = signed.clone();
         if !u.ratio(1_u8, 8)? {
@@ -27,7 +27,7 @@ fn nothing_but_the_certificate_that_was_signed_is_believed() {
         }
         let leaf = CertificateDer::from(der.as_slice());
         let others = [root.der().clone(), leaf.clone()];
-        let verdict = Verdict::of(&trust.verify(&leaf, &others, now));
+        let verdict = Verdict::of(&trust.verify(&leaf, &others, rules));
         // Only the signed part must be unchanged; the envelope has several valid encodings.
         let is_same = contents(&der) == contents(&signed);
         assert!(verdict == Verdict::Refused || is_same, "{der:02x?}");
@@ -44,7 +44,7 @@ fn contents(der: &[u8]) -> Option<&[u8]> {
 fn an_almost_valid_authority_is_not_trusted() {
     let root = authority("root");
     let signed = leaf().signed_by(&key(), &root).expect("a certificate").der().clone();
-    let now = UnixTime::now();
+    let rules = super::for_clients(UnixTime::now());
     fuzz("authorities", |u| {
         let mut der = authority("other").der().to_vec();
         if u.arbitrary()? {
@@ -53,8 +53,8 @@ fn an_almost_valid_authority_is_not_trusted() {
                 mutate(u, &mut der)?;
             }
         }
-        let trust = Trust::new(&[der.into()], Purpose::Client, any(), now);
-        Ok(Verdict::of(&trust.verify(&signed, &[], now)))
+        let trust = Trust::new(&[der.into()]);
+        Ok(Verdict::of(&trust.verify(&signed, &[], rules)))
     });
 }
 

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
 use super::super::keys::{Keys, Side};
-use super::super::verifier::{Allowed, Servers};
+use super::super::verifier::Verifier;
 use super::super::*;
 use super::fixture::{Pki, any, handshake, leaf};
 use crate::stream::{RemoteAddress, Stream};
@@ -25,7 +25,7 @@ async fn a_client_shows_its_certificate_each_time_whatever_it_remembers() {
     .map(Arc::new);
     for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
         let server = pki.server(&settings).expect("settings");
-        let verifier = Servers { trust: None, allowed: Allowed::of(&settings), algorithms: any() };
+        let verifier = Verifier::new(&settings, &any());
         let config = rustls::ClientConfig::builder_with_provider(any().provider)
             .with_protocol_versions(&[version])
             .expect("a version")
@@ -66,7 +66,7 @@ async fn a_certificate_without_its_key_is_worth_nothing() {
     let key = any().provider.key_provider.load_private_key(key).expect("a key");
     let stolen = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key)));
     for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
-        let verifier = Servers { trust: None, allowed: Allowed::of(&settings), algorithms: any() };
+        let verifier = Verifier::new(&settings, &any());
         let builder = rustls::ClientConfig::builder_with_provider(any().provider)
             .with_protocol_versions(&[version])
             .expect("a version");
