@@ -50,16 +50,17 @@ pub async fn addresses(authority: &str) -> io::Result<Vec<SocketAddr>> {
     let Some((host, Ok(port))) = named.map(|(host, port)| (host, port.parse())) else {
         return Ok(lookup_host(authority).await?.collect());
     };
-    let wanted = host.trim_end_matches('.').to_owned();
-    let (found, resolver) =
-        read_files(move |address, name| name.eq_ignore_ascii_case(&wanted).then_some(address))
-            .await?;
-    if !found.is_empty() {
-        return Ok(sorted(&found, port));
-    }
-    // Boxing keeps the large state of a lookup out of the future of every caller.
-    let look_up = || from_dns_or_system(&resolver, host, port).boxed();
-    join_lookup(authority).get_or_init(look_up).await.clone().map_err(io::Error::other)
+    let look_up = async {
+        let wanted = host.trim_end_matches('.').to_owned();
+        let pick = move |address, name: &str| name.eq_ignore_ascii_case(&wanted).then_some(address);
+        let (found, resolver) = read_files(pick).await?;
+        io::Result::Ok(match found.is_empty() {
+            // Boxing keeps the large state of a lookup out of the future of every caller.
+            true => from_dns_or_system(&resolver, host, port).boxed().await,
+            false => Ok(sorted(&found, port)),
+        })
+    };
+    join_lookup(authority).get_or_try_init(|| look_up).await?.clone().map_err(io::Error::other)
 }
 
 /// Like [`addresses`], but blocks the calling thread, which may or may not belong to a runtime.
