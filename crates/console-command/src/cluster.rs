@@ -1,11 +1,14 @@
 //! Sends requests to the cluster, with failover and login.
 //!
+//! [`Retry`] decides what is sent again, as it does for `ctl`. The connections are [`Link`]s,
+//! because a pool spreads requests over all members, so a page could go back to an older state.
+//!
 //! *Invariants.*
 //! 1. Requests stay with one endpoint until it fails. A request tries each endpoint at most once.
 //! 2. A request that may write is sent again only if it certainly had no effect: no connection was
 //!    open, its token was outdated, or a learner has rejected it.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::error::Error as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -15,13 +18,13 @@ use bytes::Bytes;
 use cli::failure::{self, Failure, Outcome};
 use explore::Pending;
 use parking_lot::Mutex;
-use rpc::status::{LEARNER, OUTDATED_TOKEN, USER_EMPTY};
-use rpc::{Client, ConnectError, EncodedRequest, Login, Method, Unary};
+use rpc::status::{OUTDATED_TOKEN, Retry, USER_EMPTY};
+use rpc::{Client, ConnectError, EncodedRequest, Link, Login, Method, Target, Unary};
 use tokio::time::{Instant, timeout};
+use tonic::Status;
+use tonic::body::Body;
 use tonic::metadata::{Ascii, MetadataValue};
-use tonic::{Code, Status};
 
-use crate::links::{Connection, Links};
 use crate::settings::Settings;
 
 /// The most logins for one request. A change of permissions may outdate a new token at once.
@@ -30,9 +33,15 @@ const LOGINS_MAX: usize = 3;
 /// The most logins of the browser whose user names are remembered.
 const BROWSER_LOGINS_MAX: usize = 64;
 
-/// The end of the error for a login that got no answer.
-pub(crate) const LOGIN_NEEDS_QUORUM: &str =
-    "a login needs a quorum, so the cluster probably has none";
+/// The most endpoints that are remembered. Members come and go while the console runs.
+const LINKS_MAX: usize = 256;
+
+/// The source of the error for a login that got no answer.
+#[derive(Debug, thiserror::Error)]
+#[error("a login needs a quorum, so the cluster probably has none")]
+struct LoginNeedsQuorum;
+
+type Connection = Arc<rpc::Connection<Body>>;
 
 /// An auth token of the cluster.
 pub(crate) type Token = MetadataValue<Ascii>;
@@ -58,7 +67,7 @@ pub(crate) enum Identity {
 /// The state that all requests share.
 struct Shared {
     settings: Settings,
-    links: Links,
+    links: Mutex<HashMap<String, Arc<Link<Body>>>>,
     login: Option<Login>,
     has_logged_in: AtomicBool,
     /// The user of each token that the browser has obtained, oldest first.
@@ -129,11 +138,27 @@ impl Cluster {
         logins.push_back((token, user));
     }
 
+    async fn open(&self, endpoint: &str) -> Result<Connection, ConnectError> {
+        let link = {
+            let mut links = self.shared.links.lock();
+            if links.len() >= LINKS_MAX && !links.contains_key(endpoint) {
+                links.clear();
+            }
+            Arc::clone(links.entry(endpoint.to_owned()).or_default())
+        };
+        let Settings { tls, http2, dial_timeout, .. } = self.settings();
+        let target = || match tls.dialer(&[endpoint.to_owned()]) {
+            Ok(dialer) => Ok(Target::new(endpoint, dialer)),
+            Err(error) => Err(ConnectError::Handshake(error.to_string())),
+        };
+        link.open(target, http2, *dial_timeout).await
+    }
+
     /// Succeeds if any endpoint accepts a connection. Otherwise returns the error of each.
     pub(crate) async fn reach(&self) -> Result<(), Vec<(&str, ConnectError)>> {
         let mut causes = Vec::new();
         for (index, endpoint) in self.endpoints.all.iter().enumerate() {
-            match self.shared.links.open(self.settings(), endpoint).await {
+            match self.open(endpoint).await {
                 Ok(_) => {
                     self.endpoints.preferred.store(index, Relaxed);
                     return Ok(());
@@ -172,7 +197,7 @@ impl Cluster {
         let (mut causes, mut last) = (Vec::new(), None);
         for index in (first..all.len()).chain(0..first) {
             let endpoint = all[index].as_str();
-            let connection = match self.shared.links.open(self.settings(), endpoint).await {
+            let connection = match self.open(endpoint).await {
                 Ok(connection) => connection,
                 Err(error) => {
                     causes.push((endpoint, error));
@@ -183,19 +208,19 @@ impl Cluster {
             let sent = self.logged_in(&connection, &attempt, &is_logging_in);
             let sent = timeout(self.time_max, sent).await;
             match sent.unwrap_or_else(|_| Err(self.timed_out(&connection, endpoint))) {
-                Err(status) if status.message() == LEARNER => last = Some(status),
+                Err(status) if Retry::of(&status, None) == Retry::Elsewhere => last = Some(status),
                 Err(status) if is_temporary(&status) => {
                     preferred.store((index + 1) % all.len(), Relaxed);
                     let cause = status.message();
-                    let text = if is_logging_in.load(Relaxed) {
-                        format!("cannot log in: {cause}; {LOGIN_NEEDS_QUORUM}")
+                    last = Some(Status::unavailable(cause));
+                    if is_logging_in.load(Relaxed) {
+                        let text = format!("cannot log in: {cause}; {LoginNeedsQuorum}");
+                        last.insert(Status::unavailable(text))
+                            .set_source(Arc::new(LoginNeedsQuorum));
                     } else if effect == Effect::MayWrite {
                         let text = format!("{cause}; the change may or may not have been made");
                         return Err(Status::unavailable(text));
-                    } else {
-                        cause.to_owned()
-                    };
-                    last = Some(Status::unavailable(text));
+                    }
                     // After two timeouts, the cluster probably has no quorum.
                     if started.elapsed() >= self.time_max.saturating_mul(2) {
                         break;
@@ -246,8 +271,9 @@ impl Cluster {
                 logins += 1;
             }
             let answer = attempt(login.authorize(client.clone())).await;
-            needs_login = answer.as_ref().is_err_and(|status| lacks_login(status.message()));
-            if !needs_login || !login.is_renewable() || logins == LOGINS_MAX {
+            needs_login =
+                answer.as_ref().is_err_and(|it| Retry::of(it, Some(login)) == Retry::AfterLogin);
+            if !needs_login || logins == LOGINS_MAX {
                 return answer;
             }
         }
@@ -302,10 +328,13 @@ pub(crate) fn lacks_login(text: &str) -> bool {
     OUTDATED_TOKEN.iter().chain(&[USER_EMPTY]).any(|known| text.ends_with(known))
 }
 
-/// Whether another member, or a later attempt, may succeed. Only a transport error has a source.
+/// Whether another member, or a later attempt, may succeed. A member's own error has no source.
 pub(crate) fn is_temporary(status: &Status) -> bool {
-    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
-        || status.source().is_some()
+    Retry::of(status, None) == Retry::IfRepeatable || status.source().is_some()
+}
+
+pub(crate) fn is_unanswered_login(status: &Status) -> bool {
+    status.source().is_some_and(|source| source.is::<LoginNeedsQuorum>())
 }
 
 /// Names each endpoint with the reason why it accepted no connection.
@@ -315,11 +344,7 @@ pub(crate) fn unreached(causes: &[(&str, ConnectError)]) -> String {
 }
 
 fn remedy(causes: &[(&str, ConnectError)]) -> &'static str {
-    let is_about_tls = |cause: &ConnectError| match cause {
-        ConnectError::Handshake(_) | ConnectError::PlainHandshake(_) => true,
-        _ => ["tls", "certificate"].iter().any(|word| cause.to_string().contains(word)),
-    };
-    if causes.iter().any(|(_, cause)| is_about_tls(cause)) {
+    if causes.iter().any(|(_, cause)| cause.is_about_tls()) {
         "check the scheme in --endpoints, and --cacert, --cert and --key"
     } else {
         "name a running member in --endpoints"

@@ -4,7 +4,7 @@
 //!  browser ─► listen ─► site ─┬─► webapp (files)
 //!                             ├─► session
 //!                             └─► api ─┬─► overview ─┐
-//!                                      ├─► explore ──┼─► cluster ─► links ─► members
+//!                                      ├─► explore ──┼─► cluster ─► members
 //!                                      └─────────────┘
 //! ```
 //!
@@ -17,7 +17,6 @@
 
 mod api;
 mod cluster;
-mod links;
 mod listen;
 mod overview;
 mod session;

@@ -45,7 +45,7 @@ impl Overview {
             answer => answer,
         };
         let mut overview = match answer {
-            Err(status) if status.message().ends_with(cluster::LOGIN_NEEDS_QUORUM) => {
+            Err(status) if cluster::is_unanswered_login(&status) => {
                 let (cause, known) = (status.message(), describe_without_login(cluster).await);
                 return Err(Status::unavailable(format!(
                     "{cause}. According to /metrics, {known}"

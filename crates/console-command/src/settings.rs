@@ -40,11 +40,7 @@ impl Settings {
             return Err(bad_args("--command-timeout must be more than 0"));
         }
         tls.dialer(&endpoints).map_err(bad_args)?;
-        // As in etcdctl, an empty user name or password means no login.
-        let credentials = credentials.filter(|credentials| match credentials {
-            Credentials::Password { user, password } => !user.is_empty() && !password.is_empty(),
-            Credentials::Token(_) => true,
-        });
+        let credentials = credentials.filter(Credentials::is_complete);
         let limit = |name| usize::try_from(values.int(name)).ok().filter(|given| *given > 0);
         let ping_interval = Some(values.duration("keepalive-time")).filter(|it| !it.is_zero());
         Ok(Self {

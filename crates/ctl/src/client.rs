@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cli::failure::{self, Failure, Outcome};
-use rpc::status::{LEARNER, OUTDATED_TOKEN, USER_EMPTY, client_text, grpc_text};
+use rpc::status::{Retry, client_text, grpc_text};
 use rpc::{
     BidirectionalStreaming, ConnectError, Credentials, EncodedRequest, Login, Method, Pool,
     Responses, ServerStreaming, Target, Unary,
@@ -41,9 +41,6 @@ const LOGIN_INTERVAL: Duration = Duration::from_millis(100);
 const SEND_BYTES_MAX: usize = 2 << 20;
 /// The default size limit of a response; `--max-recv-bytes` overrides it.
 const RECEIVE_BYTES_MAX: usize = i32::MAX as usize;
-
-/// The status codes of temporary errors. A member without a leader may return any of them.
-const TEMPORARY: [Code; 3] = [Code::Unavailable, Code::DeadlineExceeded, Code::Cancelled];
 
 /// The reason why a request failed.
 #[derive(Debug)]
@@ -207,11 +204,7 @@ impl Client {
             .with_metadata("client-api-version", MetadataValue::from_static("3.7"))
             .with_request_bytes_max(settings.send_bytes_max.unwrap_or(SEND_BYTES_MAX))
             .with_response_bytes_max(settings.receive_bytes_max.unwrap_or(RECEIVE_BYTES_MAX));
-        // etcd's client does not log in if the user name or the password is empty.
-        let credentials = settings.credentials.clone().filter(|credentials| match credentials {
-            Credentials::Password { user, password } => !user.is_empty() && !password.is_empty(),
-            Credentials::Token(_) => true,
-        });
+        let credentials = settings.credentials.clone().filter(Credentials::is_complete);
         let (login, dial_timeout) = (credentials.map(Login::new), settings.dial_timeout);
         Ok(Client { pool, rpc, endpoints: endpoints.len(), login, dial_timeout, deadline })
     }
@@ -307,12 +300,13 @@ impl Client {
                 Err(RequestError::Status(status)) if attempt < ATTEMPTS_MAX => status,
                 result => return result,
             };
-            if self.needs_new_token(&error) {
-                self.log_in().await?;
-            } else if !(is_repeatable && TEMPORARY.contains(&error.code())
-                || error.message() == LEARNER && self.endpoints > 1)
-            {
-                return Err(RequestError::Status(error));
+            match Retry::of(&error, self.login.as_ref()) {
+                Retry::AfterLogin => self.log_in().await?,
+                Retry::Elsewhere if self.endpoints > 1 => {}
+                // Learners of older releases use this code, for which the Go client repeats reads.
+                Retry::Elsewhere if is_repeatable && error.code() == Code::Unavailable => {}
+                Retry::IfRepeatable if is_repeatable => {}
+                _ => return Err(RequestError::Status(error)),
             }
             if attempt % majority == 0 {
                 let pause = async {
@@ -323,16 +317,6 @@ impl Client {
             }
         }
         Err(RequestError::Deadline)
-    }
-
-    /// Whether a retry with a new token may succeed. A client that authenticates by certificate has
-    /// no token, but is also rejected after a change of users or roles, and only needs to retry.
-    fn needs_new_token(&self, status: &Status) -> bool {
-        let is_outdated = OUTDATED_TOKEN.contains(&status.message());
-        match &self.login {
-            Some(login) => login.is_renewable() && (is_outdated || status.message() == USER_EMPTY),
-            None => is_outdated,
-        }
     }
 
     /// Runs one attempt of a request. After a timeout, reports why no member could be reached.

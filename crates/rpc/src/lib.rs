@@ -9,7 +9,7 @@
 //! [`Client`] runs over a tonic channel, so applications that use `recipes` build no TLS stack.
 //!
 //! *Absent.* The message types, which are in crate `proto`. Servers, which are in crate `grpc`.
-//! Retry policies, because each caller knows which of its requests are safe to repeat.
+//! Retry loops, because each caller knows which of its requests are safe to repeat.
 
 mod client;
 #[cfg(feature = "connect")]

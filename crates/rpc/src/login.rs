@@ -25,6 +25,13 @@ pub enum Credentials {
     },
 }
 
+impl Credentials {
+    /// False if the user name or the password is empty. etcd's client then does not log in.
+    pub fn is_complete(&self) -> bool {
+        !matches!(self, Self::Password { user, password } if user.is_empty() || password.is_empty())
+    }
+}
+
 /// A user's credentials and current auth token.
 pub struct Login {
     credentials: Credentials,

@@ -72,6 +72,19 @@ pub enum ConnectError {
     Timeout,
 }
 
+impl ConnectError {
+    /// Whether the port is open, and the TLS settings of the two ends probably do not match.
+    pub fn is_about_tls(&self) -> bool {
+        match self {
+            Self::Dial(error) => {
+                net::tls::HandshakeError::of(error).is_some()
+                    || error.kind() == io::ErrorKind::UnexpectedEof
+            }
+            other => !matches!(other, Self::Timeout),
+        }
+    }
+}
+
 /// An open connection that sends request bodies of type `B`. Dropping it closes the socket.
 pub struct Connection<B> {
     sender: SendRequest<B>,
