@@ -11,3 +11,4 @@ mod queues;
 mod restarts;
 mod rights;
 mod services;
+mod tls;

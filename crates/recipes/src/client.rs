@@ -5,7 +5,7 @@
 //! write may have been applied, the caller gets [`Error::Unclear`]. Writes that must be applied
 //! exactly once go through [`Session::write`](crate::Session::write).
 //!
-//! *Absent.* Choosing a member: tonic's load balancer does that. A member without a leader rejects
+//! *Absent.* Choosing a member: the transport does that. A member without a leader rejects
 //! a request immediately, and the request is retried.
 
 use std::fmt;
@@ -103,10 +103,14 @@ impl Client {
         Ok(Client::over(channel))
     }
 
-    /// Creates a client over an existing channel. Use this for TLS, or to share a channel with
+    /// Creates a client over an existing channel. Use this to share a channel with
     /// another library. Give the channel the window [`limits::CONNECTION_WINDOW`].
     pub fn over(channel: Channel) -> Client {
-        let rpc = rpc::Client::new(channel).with_response_bytes_max(limits::RESPONSE_BYTES_MAX);
+        Client::of(rpc::Client::new(channel))
+    }
+
+    pub(crate) fn of(rpc: rpc::Client) -> Client {
+        let rpc = rpc.with_response_bytes_max(limits::RESPONSE_BYTES_MAX);
         Client { rpc, login: None, patience: limits::PATIENCE }
     }
 
@@ -283,7 +287,8 @@ fn endpoint(text: &str) -> Result<Endpoint> {
     let endpoint = Endpoint::from_shared(url)
         .map_err(|error| Error::Invalid(format!("endpoint {text:?}: {error}")))?;
     if endpoint.uri().scheme_str() != Some("http") {
-        let text = format!("endpoint {text:?}: the scheme must be http; for TLS, use Client::over");
+        let text =
+            format!("endpoint {text:?}: the scheme must be http; for TLS, use Client::secure");
         return Err(Error::Invalid(text));
     }
     if endpoint.uri().host().is_none_or(str::is_empty) {

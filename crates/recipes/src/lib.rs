@@ -39,6 +39,8 @@ mod queue;
 mod rwlock;
 mod session;
 pub mod stm;
+#[cfg(feature = "tls")]
+mod tls;
 mod topic;
 mod txn;
 mod watch;
@@ -58,5 +60,7 @@ pub use lock::{Lock, Locked};
 pub use queue::{PriorityQueue, Queue};
 pub use rwlock::{Reading, RwLock, Writing};
 pub use session::Session;
+#[cfg(feature = "tls")]
+pub use tls::Tls;
 pub use topic::{Received, Subscriber, Topic};
 pub use txn::{Committed, Condition, Txn};

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The feature `connect` adds endpoints, TLS, connections and a pool with failover. Without it, a
-//! [`Client`] runs over a tonic channel, so applications that use `recipes` build no TLS stack.
+//! [`Client`] runs over a tonic channel, so `recipes` builds a TLS stack only on request.
 //!
 //! *Absent.* The message types, which are in crate `proto`. Servers, which are in crate `grpc`.
 //! Retry loops, because each caller knows which of its requests are safe to repeat.

@@ -1,6 +1,7 @@
 //! Helpers for all examples: argument parsing, connecting, and reading lines from stdin.
 #![allow(dead_code, reason = "not every example needs everything")]
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -16,26 +17,35 @@ pub(crate) fn arguments(
     usage: &str,
     count: RangeInclusive<usize>,
 ) -> Result<(Client, Vec<String>)> {
-    let mut endpoints = std::env::var("ETCDCTL_ENDPOINTS").ok();
-    let (mut words, mut user) = (Vec::new(), None);
+    let (mut words, mut flags) = (Vec::new(), BTreeMap::new());
     let mut rest = std::env::args().skip(1);
     while let Some(word) = rest.next() {
-        if word == "--endpoints" {
-            endpoints = rest.next();
-        } else if let Some(list) = word.strip_prefix("--endpoints=") {
-            endpoints = Some(list.to_owned());
-        } else if word == "--user" {
-            user = rest.next();
-        } else {
-            words.push(word);
+        match word.split_once('=') {
+            _ if !word.starts_with("--") => words.push(word),
+            Some((name, value)) => drop(flags.insert(name.to_owned(), value.to_owned())),
+            None => drop(flags.insert(word, rest.next().unwrap_or_default())),
         }
     }
-    if !count.contains(&words.len()) || words.iter().any(|word| word.starts_with("--")) {
+    let [endpoints, user, ca, cert, key] =
+        ["--endpoints", "--user", "--cacert", "--cert", "--key"].map(|name| flags.remove(name));
+    if !count.contains(&words.len()) || !flags.is_empty() {
         eprintln!("usage: {usage} [--endpoints HOST:PORT,...] [--user NAME:PASSWORD]");
+        eprintln!("       [--cacert FILE] [--cert FILE --key FILE]");
         std::process::exit(2);
     }
+    let endpoints = endpoints.or_else(|| std::env::var("ETCDCTL_ENDPOINTS").ok());
     let endpoints = endpoints.unwrap_or_else(|| "127.0.0.1:2379".to_owned());
-    let client = Client::new(endpoints.split(','))?;
+    let client = match [ca, cert, key] {
+        [None, None, None] if !endpoints.contains("https://") => Client::new(endpoints.split(','))?,
+        #[cfg(feature = "tls")]
+        files => {
+            let [ca, cert, key] = files.map(Option::unwrap_or_default);
+            let tls = recipes::Tls::new().with_ca(ca).with_certificate(cert, key);
+            Client::secure(endpoints.split(','), &tls)?
+        }
+        #[cfg(not(feature = "tls"))]
+        _ => Err(recipes::Error::Invalid("for TLS, pass `--features tls` to cargo".to_owned()))?,
+    };
     let client = match user.as_deref().and_then(|user| user.split_once(':')) {
         Some((name, password)) => client.with_user(name, password),
         None => client,

@@ -14,7 +14,7 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -76,6 +76,24 @@ impl Pool {
         })
     }
 
+    /// Like [`Pool::client`], but a request waits at most `time_max` for a first ready connection.
+    /// It then fails with a [`tonic::ConnectError`] that has the cause for each endpoint.
+    pub fn client_with_timeout(self: Arc<Self>, time_max: Duration) -> Client {
+        Client::over(move |request| {
+            let (pool, mut states) = (Arc::clone(&self), self.shared.states.subscribe());
+            Box::pin(async move {
+                let ready = states
+                    .wait_for(|all| all.iter().flatten().flatten().any(|it| it.takes_calls()));
+                if timeout(time_max, ready).await.is_err() {
+                    let causes = pool.shared.last_errors().into_iter();
+                    let causes: String = causes.map(|(to, why)| format!("; {to}: {why}")).collect();
+                    Err(tonic::ConnectError(format!("no member is connected{causes}").into()))?;
+                }
+                Ok(pool.shared.send(request).await?)
+            })
+        })
+    }
+
     /// Passes each endpoint's last connection error to `report`, unless one was ever reached.
     pub fn report_unreached(&self) {
         self.shared.report_unreached();
@@ -112,9 +130,10 @@ impl Shared {
     }
 
     fn connect_errors(&self) -> Vec<(&str, Arc<ConnectError>)> {
-        if self.has_connected.load(Ordering::Relaxed) {
-            return Vec::new();
-        }
+        if self.has_connected.load(Ordering::Relaxed) { Vec::new() } else { self.last_errors() }
+    }
+
+    fn last_errors(&self) -> Vec<(&str, Arc<ConnectError>)> {
         let states = self.states.borrow();
         let all = self.targets.iter().zip(states.iter());
         all.filter_map(|(target, state)| Some((&*target.endpoint, state.clone()?.err()?))).collect()
@@ -176,7 +195,6 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
     use tokio::sync::Notify;
-    use tokio::time::timeout;
     use tonic::codegen::Bytes;
 
     use super::*;
