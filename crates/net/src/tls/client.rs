@@ -20,7 +20,7 @@ use crate::stream::Stream;
 /// Performs TLS handshakes with servers, and rejects servers that are not trusted.
 pub struct Client {
     /// The client certificate, or `None` if there is no certificate to present.
-    keys: Option<Arc<Keys>>,
+    keys: Option<Keys>,
     /// The trusted CAs, or `None` if every server is trusted.
     authority: Option<Authority>,
     verifier: Verifier,
@@ -53,10 +53,10 @@ impl Client {
             let own = (settings.cert_file.as_str(), settings.key_file.as_str());
             // Validate the server certificate even if a separate client certificate is used.
             let presented = open(own, Side::Client)?;
-            keys = Some(Arc::new(match settings.client_cert_file.as_str() {
+            keys = Some(match settings.client_cert_file.as_str() {
                 "" => presented,
                 cert => open((cert, &settings.client_key_file), Side::Client)?,
-            }));
+            });
         }
         let authority = (!settings.trusts_any_server)
             .then(|| Authority::open(&settings.trusted_ca_file, report));
@@ -76,9 +76,9 @@ impl Client {
             .with_protocol_versions(&self.algorithms.versions)?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
-        let mut config = match &self.keys {
+        let mut config = match self.keys.as_ref().and_then(|keys| keys.current().ok()) {
             None => builder.with_no_client_auth(),
-            Some(keys) => builder.with_client_cert_resolver(Arc::clone(keys) as _),
+            Some(keys) => builder.with_client_cert_resolver(keys),
         };
         config.alpn_protocols.clone_from(&self.protocols);
         config.resumption = Resumption::disabled();

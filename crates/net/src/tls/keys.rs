@@ -1,14 +1,11 @@
 //! Loads and reloads the certificate and private key that are presented in a handshake.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
-use rustls::SignatureScheme;
-use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, ResolvesServerCert};
-use rustls::sign::CertifiedKey;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::file::Reloaded;
 use super::{Note, Report, TlsError, certificate, pem};
@@ -22,13 +19,11 @@ pub(super) enum Side {
 
 /// A certificate and its key.
 pub(super) struct Keys {
-    files: Reloaded<CertifiedKey>,
+    files: Reloaded<SingleCertAndKey>,
     cert_file: String,
     key_file: String,
     side: Side,
     report: Report,
-    /// The most recent error from loading the files.
-    failure: Mutex<String>,
 }
 
 impl Keys {
@@ -41,22 +36,21 @@ impl Keys {
     ) -> Result<Self, TlsError> {
         let paths = vec![cert_file.to_owned(), key_file.to_owned()];
         let files = Reloaded::new(paths, move |contents| match contents {
-            [certificate, key] => pair(certificate, key, &provider),
+            [certificate, key] => pair(certificate, key, &provider).map(Into::into),
             _ => unreachable!("two files are read"),
         });
         files.read().value?;
         let (cert_file, key_file) = (cert_file.to_owned(), key_file.to_owned());
-        Ok(Self { files, cert_file, key_file, side, report, failure: Mutex::default() })
+        Ok(Self { files, cert_file, key_file, side, report })
     }
 
     /// Returns the current certificate and key. Each new load error is reported once.
-    pub(super) fn current(&self) -> Result<Arc<CertifiedKey>, TlsError> {
+    pub(super) fn current(&self) -> Result<Arc<SingleCertAndKey>, TlsError> {
         let read = self.files.read();
-        if let Err(error) = &read.value {
-            *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = error.to_string();
-        }
         if let (Err(error), true) = (&read.value, read.has_changed) {
-            let is_missing = error.0.ends_with("no such file or directory");
+            let is_missing = [&self.cert_file, &self.key_file]
+                .iter()
+                .any(|path| matches!(std::fs::exists(path), Ok(false)));
             let msg = match (self.side, is_missing) {
                 (Side::Server, true) => "failed to find peer cert files",
                 (Side::Server, false) => "failed to create peer certificate",
@@ -74,36 +68,11 @@ impl Keys {
         }
         read.value
     }
-
-    /// Returns the most recent error from loading the files.
-    pub(super) fn failure(&self) -> String {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
 }
 
 impl std::fmt::Debug for Keys {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Keys").field("cert_file", &self.cert_file).finish_non_exhaustive()
-    }
-}
-
-impl ResolvesServerCert for Keys {
-    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.current().ok()
-    }
-}
-
-impl ResolvesClientCert for Keys {
-    fn resolve(
-        &self,
-        _authorities: &[&[u8]],
-        _schemes: &[SignatureScheme],
-    ) -> Option<Arc<CertifiedKey>> {
-        self.current().ok()
-    }
-
-    fn has_certs(&self) -> bool {
-        true
     }
 }
 

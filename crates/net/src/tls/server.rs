@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ServerConfig;
-use rustls::server::{Acceptor, NoServerSessionStorage};
+use rustls::server::{Acceptor, NoServerSessionStorage, ResolvesServerCertUsingSni};
+use rustls::sign::SingleCertAndKey;
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 
@@ -19,12 +20,9 @@ use super::verifier::Verifier;
 use super::{HANDSHAKE_TIMEOUT, Report, Settings, TlsError, san};
 use crate::stream::{RemoteAddress, Stream};
 
-/// The error text of rustls when the server's own certificate cannot be loaded.
-const NOTHING_PRESENTED: &str = "no server certificate chain resolved";
-
 /// Performs TLS handshakes with clients, and rejects clients that fail the configured checks.
 pub struct Server {
-    keys: Arc<Keys>,
+    keys: Keys,
     /// The trusted CAs, or `None` if clients need no certificate.
     authority: Option<Authority>,
     revoked: Option<Arc<Revoked>>,
@@ -66,7 +64,7 @@ impl Server {
             .demands_certificates()
             .then(|| Authority::open(&settings.trusted_ca_file, report));
         let server = Self {
-            keys: Arc::new(keys),
+            keys,
             authority: authority.transpose()?,
             revoked: (!settings.crl_file.is_empty())
                 .then(|| Arc::new(Revoked::of(&settings.crl_file))),
@@ -78,12 +76,12 @@ impl Server {
             grace_period: None,
             handshake_timeout: HANDSHAKE_TIMEOUT,
         };
-        server.config()?;
+        server.config(None)?;
         Ok(server)
     }
 
     /// Returns the rustls configuration for a new connection.
-    fn config(&self) -> Result<Arc<ServerConfig>, TlsError> {
+    fn config(&self, keys: Option<Arc<SingleCertAndKey>>) -> Result<Arc<ServerConfig>, TlsError> {
         let builder = ServerConfig::builder_with_provider(Arc::clone(&self.algorithms.provider))
             .with_protocol_versions(&self.algorithms.versions)
             .map_err(|error| TlsError(format!("tls: {error}")))?;
@@ -91,7 +89,11 @@ impl Server {
             None => builder.with_no_client_auth(),
             trust => builder.with_client_cert_verifier(self.verifier.trusting(trust)),
         };
-        let mut config = builder.with_cert_resolver(Arc::clone(&self.keys) as _);
+        let mut config = builder.with_cert_resolver(match keys {
+            Some(keys) => keys,
+            // An empty resolver ends the handshake with an alert.
+            None => Arc::new(ResolvesServerCertUsingSni::new()),
+        });
         config.alpn_protocols.clone_from(&self.protocols);
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
@@ -137,15 +139,12 @@ impl Server {
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let server_name = start.client_hello().server_name().unwrap_or_default().to_owned();
         let named = |refused| Refused { server_name: server_name.clone(), ..refused };
-        let config = self.config().map_err(|error| named(Refused::new(error.to_string())))?;
-        match start.into_stream(config).await {
-            Ok(stream) => Ok((stream, server_name)),
-            Err(error) => {
-                let refused = Refused::from(error);
-                let is_ours = refused.text.ends_with(NOTHING_PRESENTED);
-                Err(named(if is_ours { Refused::new(self.keys.failure()) } else { refused }))
-            }
-        }
+        let keys = self.keys.current();
+        let config =
+            self.config(keys.clone().ok()).map_err(|error| named(Refused::new(error.0)))?;
+        let stream = start.into_stream(config).await;
+        keys.map_err(|error| named(Refused::new(error.0)))?;
+        Ok((stream.map_err(|error| named(error.into()))?, server_name))
     }
 
     /// Checks the client's address and the revocation list, after the chain has been verified.

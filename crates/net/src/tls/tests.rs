@@ -376,7 +376,7 @@ fn an_authority_is_judged_by_the_time_of_each_handshake() {
     let mut params = authority_params("until 2040");
     params.not_before = date_time_ymd(2020, 1, 1);
     params.not_after = date_time_ymd(2040, 1, 1);
-    let root = rcgen::CertifiedIssuer::self_signed(params, key()).unwrap();
+    let root = CertifiedIssuer::self_signed(params, key()).unwrap();
     let signed = leaf().signed_by(&key(), &root).unwrap();
     let trust = Trust::new(&[root.der().clone()]);
     let is_trusted = |year| trust.verify(signed.der(), &[], for_clients(at(year))).is_ok();
