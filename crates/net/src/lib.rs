@@ -5,7 +5,7 @@
 //!   tcp, unix                                  a connection stays on its executor for life
 //!                                                └─ Accepted::open: TLS, if configured
 //!
-//!  Dialer ── proxy, if any ── race of the host's addresses ──► TLS, if the URL requires it ──► http1
+//!  Dialer ── proxy, if any ── race of the host's addresses ──► TLS, if required ──► http1
 //!
 //!  dns: resolves names and SRV records; places: compares two lists of URLs by their addresses
 //! ```

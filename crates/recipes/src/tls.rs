@@ -28,7 +28,7 @@ impl Tls {
 }
 
 impl Client {
-    /// Like [`Client::new`], with TLS. The endpoints are `host:port` or `https` URLs, and the client
+    /// Like [`Client::new`], with TLS. The endpoints are `host:port` or `https` URLs. The client
     /// connects to them in the background. Needs the feature `tls`.
     pub fn secure(
         endpoints: impl IntoIterator<Item = impl AsRef<str>>,

@@ -48,9 +48,9 @@ async fn a_body_that_ends_early_fails_its_request() {
 }
 
 #[tokio::test]
-async fn a_connection_is_kept_only_after_a_complete_exchange_and_if_there_is_room() {
+async fn a_connection_is_pooled_only_after_a_complete_exchange_and_if_there_is_room() {
     let chunked = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n";
-    for (response, unsent_bytes, room, is_kept) in [
+    for (response, unsent_bytes, room, is_pooled) in [
         (OK, 0, 1, true),
         (chunked, 0, 1, true),
         ("HTTP/1.1 204 No Content\r\n\r\n", 0, 1, true),
@@ -64,7 +64,7 @@ async fn a_connection_is_kept_only_after_a_complete_exchange_and_if_there_is_roo
         let sent = pool.send(connection, streamed(get("/").into_parts().0, unsent_bytes, stalled));
         let (sent, _) = tokio::join!(sent, answer(&mut server, response));
         drop(FullResponse::read(sent.unwrap(), 2).await);
-        assert_eq!(pool.take(&url).is_some(), is_kept, "{response}");
+        assert_eq!(pool.take(&url).is_some(), is_pooled, "{response}");
         assert_eq!(server.read(&mut [0]).await.unwrap(), 0, "a dropped connection is closed");
     }
 }
