@@ -105,9 +105,13 @@ mod tests {
     fn endpoints(wait: Duration) -> Endpoints {
         let algorithms = Algorithms::new(&[], None, None).unwrap();
         let client = Client::new(&Settings::default(), &algorithms, &[], &process::tls::report());
-        let dialer = Dialer::new(Arc::new(client.unwrap()), None);
-        let dialers =
-            Dialers { http1: dialer.clone(), http2: dialer, timeouts: Timeouts::default() };
+        let dialer = net::Dialer::new(Arc::new(client.unwrap()), None);
+        let dialers = Dialers {
+            http1: dialer.clone(),
+            http2: dialer,
+            dial_timeout: None,
+            timeouts: net::Timeouts::default(),
+        };
         Endpoints::new(dialers, wait)
     }
 
