@@ -5,9 +5,9 @@ use base::key::prefix_end;
 use prost::Message;
 use proto::authpb::{Permission, permission::Type};
 use proto::etcdserverpb as pb;
+use proto::json as schema;
 
 use super::fields::Fields;
-use super::json::{Object, texts, with_header};
 
 /// A response that an `auth`, `user` or `role` command prints.
 pub(crate) enum AuthOutput {
@@ -44,23 +44,15 @@ impl AuthOutput {
         }
     }
 
-    pub(super) fn json(&self) -> Object {
+    /// The descriptor of the message that [`AuthOutput::protobuf`] encodes.
+    pub(super) fn descriptor(&self) -> &'static schema::Message {
         match self {
-            AuthOutput::Status(response) => with_header(response.header.as_ref())
-                .when("enabled", response.enabled)
-                .nonzero("authRevision", response.auth_revision),
-            AuthOutput::Done { header, .. } => with_header(header.as_ref()),
-            AuthOutput::User { response, .. } => {
-                with_header(response.header.as_ref()).list("roles", texts(&response.roles))
-            }
-            AuthOutput::Users(response) => {
-                with_header(response.header.as_ref()).list("users", texts(&response.users))
-            }
-            AuthOutput::Role { response, .. } => with_header(response.header.as_ref())
-                .list("perm", response.perm.iter().map(permission)),
-            AuthOutput::Roles(response) => {
-                with_header(response.header.as_ref()).list("roles", texts(&response.roles))
-            }
+            AuthOutput::Status(_) => &schema::ETCDSERVERPB_AUTHSTATUSRESPONSE,
+            AuthOutput::Done { .. } => &schema::ETCDSERVERPB_AUTHUSERADDRESPONSE,
+            AuthOutput::User { .. } => &schema::ETCDSERVERPB_AUTHUSERGETRESPONSE,
+            AuthOutput::Users(_) => &schema::ETCDSERVERPB_AUTHUSERLISTRESPONSE,
+            AuthOutput::Role { .. } => &schema::ETCDSERVERPB_AUTHROLEGETRESPONSE,
+            AuthOutput::Roles(_) => &schema::ETCDSERVERPB_AUTHROLELISTRESPONSE,
         }
     }
 
@@ -111,14 +103,6 @@ impl AuthOutput {
             AuthOutput::Role { name, response } => role(name, &response.perm),
         }
     }
-}
-
-fn permission(perm: &Permission) -> String {
-    Object::new()
-        .nonzero("permType", perm.perm_type)
-        .some_bytes("key", &perm.key)
-        .some_bytes("range_end", &perm.range_end)
-        .end()
 }
 
 fn type_name(perm: &Permission) -> String {

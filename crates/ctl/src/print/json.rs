@@ -7,25 +7,28 @@ use std::fmt::Write as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use prost::Message;
+use prost::encoding::decode_varint;
 use proto::etcdserverpb as pb;
-use proto::etcdserverpb::response_op::Response;
-use proto::mvccpb;
+use proto::json::{self as schema, Kind};
 
 use super::{Health, Output};
 
 pub(super) fn render(output: &Output, hex: bool) -> Vec<u8> {
     let mut out = match output {
-        Output::Del(response) => del(response),
-        Output::Get(response) => range(response),
-        Output::Put(response) => put(response),
-        Output::Txn(response) => txn(response),
+        Output::Del(response) => message(&schema::ETCDSERVERPB_DELETERANGERESPONSE, response),
+        Output::Get(response) => message(&schema::ETCDSERVERPB_RANGERESPONSE, response),
+        Output::Put(response) => message(&schema::ETCDSERVERPB_PUTRESPONSE, response),
+        Output::Txn(response) => message(&schema::ETCDSERVERPB_TXNRESPONSE, response),
         Output::Watch(response) => watch(response),
         Output::Grant(response) => header_fields(response.header.as_ref())
             .plain("ID", response.id)
             .plain("TTL", response.ttl)
             .text("Error", &response.error)
             .end(),
-        Output::Revoke { response, .. } => with_header(response.header.as_ref()).end(),
+        Output::Revoke { response, .. } => {
+            message(&schema::ETCDSERVERPB_LEASEREVOKERESPONSE, response)
+        }
         Output::KeepAlive(response) => header_fields(response.header.as_ref())
             .plain("ID", response.id)
             .plain("TTL", response.ttl)
@@ -51,18 +54,18 @@ pub(super) fn render(output: &Output, hex: bool) -> Vec<u8> {
         }
         Output::LeaderMoved { .. } => Object::new().end(),
         Output::Downgrade { response, .. } => {
-            with_header(response.header.as_ref()).nonempty("version", &response.version).end()
+            message(&schema::ETCDSERVERPB_DOWNGRADERESPONSE, response)
         }
-        Output::Alarms(response) => with_header(response.header.as_ref())
-            .list("alarms", response.alarms.iter().map(alarm))
-            .end(),
-        Output::Auth(output) => output.json().end(),
+        Output::Alarms(response) => message(&schema::ETCDSERVERPB_ALARMRESPONSE, response),
+        Output::Auth(output) => Object::new().fields(output.descriptor(), &output.protobuf()).end(),
         Output::Health(list) => array_or_null(list.iter().map(health)),
         Output::Status(list) => array_or_null(list.iter().map(|(endpoint, response)| {
-            Object::new().text("Endpoint", endpoint).raw("Status", &status(response)).end()
+            let status = message(&schema::ETCDSERVERPB_STATUSRESPONSE, response);
+            Object::new().text("Endpoint", endpoint).raw("Status", &status).end()
         })),
         Output::HashKv(list) => array_or_null(list.iter().map(|(endpoint, response)| {
-            Object::new().text("Endpoint", endpoint).raw("HashKV", &hash_kv(response)).end()
+            let hash = message(&schema::ETCDSERVERPB_HASHKVRESPONSE, response);
+            Object::new().text("Endpoint", endpoint).raw("HashKV", &hash).end()
         })),
     };
     out.push('\n');
@@ -70,10 +73,10 @@ pub(super) fn render(output: &Output, hex: bool) -> Vec<u8> {
 }
 
 /// A JSON object under construction.
-pub(super) struct Object(String);
+struct Object(String);
 
 impl Object {
-    pub(super) fn new() -> Object {
+    fn new() -> Object {
         Object(String::from("{"))
     }
 
@@ -84,7 +87,7 @@ impl Object {
     }
 
     fn text(self, name: &str, value: &str) -> Object {
-        self.raw(name, &string(value))
+        self.raw(name, &string(value.as_bytes()))
     }
 
     /// Adds a number or a boolean.
@@ -94,21 +97,8 @@ impl Object {
 
     // The following methods omit a field whose value is zero or empty, like Go's `omitempty`.
 
-    pub(super) fn nonzero(self, name: &str, value: impl Into<i128>) -> Object {
-        let value = value.into();
-        if value == 0 { self } else { self.plain(name, value) }
-    }
-
-    pub(super) fn when(self, name: &str, value: bool) -> Object {
-        if value { self.plain(name, value) } else { self }
-    }
-
     fn nonempty(self, name: &str, value: &str) -> Object {
         if value.is_empty() { self } else { self.text(name, value) }
-    }
-
-    pub(super) fn some_bytes(self, name: &str, value: &[u8]) -> Object {
-        if value.is_empty() { self } else { self.raw(name, &bytes(value)) }
     }
 
     fn some(self, name: &str, value: Option<String>) -> Object {
@@ -118,11 +108,23 @@ impl Object {
         }
     }
 
-    pub(super) fn list(self, name: &str, values: impl ExactSizeIterator<Item = String>) -> Object {
-        if values.len() == 0 { self } else { self.raw(name, &array(values)) }
+    /// Adds the fields of a message that prost has encoded, which has omitted the zero fields.
+    fn fields(mut self, descriptor: &schema::Message, mut encoded: &[u8]) -> Object {
+        let mut found = vec![Vec::new(); descriptor.fields.len()];
+        while let Ok(tag) = decode_varint(&mut encoded) {
+            let at = descriptor.fields.iter().position(|field| u64::from(field.number) == tag >> 3);
+            let at = at.expect("a struct and its descriptor are generated from the same file");
+            found[at].push(next_value(descriptor.fields[at].kind, &mut encoded));
+        }
+        for (field, mut values) in descriptor.fields.iter().zip(found) {
+            let is_list = field.is_repeated && !values.is_empty();
+            let value = if is_list { Some(array(values.into_iter())) } else { values.pop() };
+            self = self.some(field.name, value);
+        }
+        self
     }
 
-    pub(super) fn end(mut self) -> String {
+    fn end(mut self) -> String {
         self.0.push('}');
         self.0
     }
@@ -141,93 +143,47 @@ fn bytes(value: &[u8]) -> String {
     format!("\"{}\"", STANDARD.encode(value))
 }
 
-fn string(value: &str) -> String {
+fn string(value: &[u8]) -> String {
     let mut out = String::new();
     base::go::json_string(&mut out, value);
     out
 }
 
-pub(super) fn texts(values: &[String]) -> impl ExactSizeIterator<Item = String> {
-    values.iter().map(|value| string(value))
-}
-
 /// An object that starts with the fields of `header`, without nesting them.
 fn header_fields(header: Option<&pb::ResponseHeader>) -> Object {
     let header = header.copied().unwrap_or_default();
-    Object::new()
-        .nonzero("cluster_id", header.cluster_id)
-        .nonzero("member_id", header.member_id)
-        .nonzero("revision", header.revision)
-        .nonzero("raft_term", header.raft_term)
+    Object::new().fields(&schema::ETCDSERVERPB_RESPONSEHEADER, &header.encode_to_vec())
 }
 
-pub(super) fn with_header(from: Option<&pb::ResponseHeader>) -> Object {
-    Object::new().some("header", from.map(|_| header_fields(from).end()))
+/// Formats a message as Go formats the struct that is generated for it.
+fn message(descriptor: &schema::Message, value: &impl Message) -> String {
+    Object::new().fields(descriptor, &value.encode_to_vec()).end()
 }
 
-fn pair(pair: &mvccpb::KeyValue) -> String {
-    Object::new()
-        .some_bytes("key", &pair.key)
-        .nonzero("create_revision", pair.create_revision)
-        .nonzero("mod_revision", pair.mod_revision)
-        .nonzero("version", pair.version)
-        .some_bytes("value", &pair.value)
-        .nonzero("lease", pair.lease)
-        .end()
-}
-
-fn range(response: &pb::RangeResponse) -> String {
-    with_header(response.header.as_ref())
-        .list("kvs", response.kvs.iter().map(pair))
-        .when("more", response.more)
-        .nonzero("count", response.count)
-        .end()
-}
-
-fn put(response: &pb::PutResponse) -> String {
-    with_header(response.header.as_ref()).some("prev_kv", response.prev_kv.as_ref().map(pair)).end()
-}
-
-fn del(response: &pb::DeleteRangeResponse) -> String {
-    with_header(response.header.as_ref())
-        .nonzero("deleted", response.deleted)
-        .list("prev_kvs", response.prev_kvs.iter().map(pair))
-        .end()
-}
-
-fn txn(response: &pb::TxnResponse) -> String {
-    let operation = |operation: &pb::ResponseOp| {
-        let object = Object::new();
-        let inner = match &operation.response {
-            Some(Response::ResponseRange(response)) => {
-                object.raw("response_range", &range(response))
-            }
-            Some(Response::ResponsePut(response)) => object.raw("response_put", &put(response)),
-            Some(Response::ResponseDeleteRange(response)) => {
-                object.raw("response_delete_range", &del(response))
-            }
-            Some(Response::ResponseTxn(response)) => object.raw("response_txn", &txn(response)),
-            None => object,
-        };
-        Object::new().raw("Response", &inner.end()).end()
-    };
-    with_header(response.header.as_ref())
-        .when("succeeded", response.succeeded)
-        .list("responses", response.responses.iter().map(operation))
-        .end()
+/// Consumes and formats the value of a field. No printed message has a packed list of numbers.
+fn next_value(kind: Kind, rest: &mut &[u8]) -> String {
+    // This is either the value or the length of the value.
+    let number = decode_varint(rest).expect("prost has encoded the field");
+    let mut body = || rest.split_off(..number as usize).expect("prost has encoded the field");
+    match kind {
+        Kind::Bool => (number != 0).to_string(),
+        Kind::Int64 | Kind::Enum(_) => number.cast_signed().to_string(),
+        Kind::Uint32 | Kind::Uint64 => number.to_string(),
+        Kind::String => string(body()),
+        Kind::Bytes => bytes(body()),
+        // Go holds the member of a oneof in a struct of its own.
+        Kind::Message(inner) if inner.name == schema::ETCDSERVERPB_RESPONSEOP.name => {
+            Object::new().raw("Response", &Object::new().fields(inner, body()).end()).end()
+        }
+        Kind::Message(inner) => Object::new().fields(inner, body()).end(),
+    }
 }
 
 fn watch(response: &pb::WatchResponse) -> String {
-    let event = |event: &mvccpb::Event| {
-        Object::new()
-            .nonzero("type", event.r#type)
-            .some("kv", event.kv.as_ref().map(pair))
-            .some("prev_kv", event.prev_kv.as_ref().map(pair))
-            .end()
-    };
+    let events = response.events.iter().map(|event| message(&schema::MVCCPB_EVENT, event));
     Object::new()
         .raw("Header", &header_fields(response.header.as_ref()).end())
-        .raw("Events", &array_or_null(response.events.iter().map(event)))
+        .raw("Events", &array_or_null(events))
         .plain("CompactRevision", response.compact_revision)
         .plain("Canceled", response.canceled)
         .plain("Created", response.created)
@@ -236,44 +192,29 @@ fn watch(response: &pb::WatchResponse) -> String {
 }
 
 fn members(
-    from: Option<pb::ResponseHeader>,
+    header: Option<pb::ResponseHeader>,
     added: Option<&pb::Member>,
     members: &[pb::Member],
     hex: bool,
 ) -> String {
-    let member = |member: &pb::Member| {
-        let object = Object::new();
-        let object = if hex {
-            object.text("ID", &format!("{:x}", member.id))
-        } else {
-            object.nonzero("ID", member.id)
-        };
-        object
-            .nonempty("name", &member.name)
-            .list("peerURLs", texts(&member.peer_ur_ls))
-            .list("clientURLs", texts(&member.client_ur_ls))
-            .when("isLearner", member.is_learner)
-            .end()
-    };
-    let added = added.map(member);
-    let members = members.iter().map(member);
-    if hex {
-        let header = from.unwrap_or_default();
-        let header = Object::new()
-            .text("cluster_id", &format!("{:x}", header.cluster_id))
-            .text("member_id", &format!("{:x}", header.member_id))
-            .nonzero("revision", header.revision)
-            .nonzero("raft_term", header.raft_term)
-            .end();
-        let object = Object::new().raw("header", &header).some("member", added);
-        object.raw("members", &array(members)).end()
-    } else {
-        with_header(from.as_ref()).some("member", added).list("members", members).end()
+    if !hex {
+        // The other responses with members differ from this one only in having no added member.
+        let all = pb::MemberAddResponse { header, member: added.cloned(), members: members.into() };
+        return message(&schema::ETCDSERVERPB_MEMBERADDRESPONSE, &all);
     }
-}
-
-fn alarm(alarm: &pb::AlarmMember) -> String {
-    Object::new().nonzero("memberID", alarm.member_id).nonzero("alarm", alarm.alarm).end()
+    let member = |member: &pb::Member| {
+        let rest = pb::Member { id: 0, ..member.clone() }.encode_to_vec();
+        let object = Object::new().text("ID", &format!("{:x}", member.id));
+        object.fields(&schema::ETCDSERVERPB_MEMBER, &rest).end()
+    };
+    let header = header.unwrap_or_default();
+    let rest = pb::ResponseHeader { cluster_id: 0, member_id: 0, ..header }.encode_to_vec();
+    let header = Object::new()
+        .text("cluster_id", &format!("{:x}", header.cluster_id))
+        .text("member_id", &format!("{:x}", header.member_id))
+        .fields(&schema::ETCDSERVERPB_RESPONSEHEADER, &rest);
+    let object = Object::new().raw("header", &header.end()).some("member", added.map(member));
+    object.raw("members", &array(members.iter().map(member))).end()
 }
 
 fn health(health: &Health) -> String {
@@ -282,36 +223,5 @@ fn health(health: &Health) -> String {
         .plain("health", health.error.is_empty())
         .text("took", &health.took())
         .nonempty("error", &health.error)
-        .end()
-}
-
-fn status(response: &pb::StatusResponse) -> String {
-    let downgrade = |info: &pb::DowngradeInfo| {
-        Object::new()
-            .when("enabled", info.enabled)
-            .nonempty("targetVersion", &info.target_version)
-            .end()
-    };
-    with_header(response.header.as_ref())
-        .nonempty("version", &response.version)
-        .nonzero("dbSize", response.db_size)
-        .nonzero("leader", response.leader)
-        .nonzero("raftIndex", response.raft_index)
-        .nonzero("raftTerm", response.raft_term)
-        .nonzero("raftAppliedIndex", response.raft_applied_index)
-        .list("errors", texts(&response.errors))
-        .nonzero("dbSizeInUse", response.db_size_in_use)
-        .when("isLearner", response.is_learner)
-        .nonempty("storageVersion", &response.storage_version)
-        .nonzero("dbSizeQuota", response.db_size_quota)
-        .some("downgradeInfo", response.downgrade_info.as_ref().map(downgrade))
-        .end()
-}
-
-fn hash_kv(response: &pb::HashKvResponse) -> String {
-    with_header(response.header.as_ref())
-        .nonzero("hash", response.hash)
-        .nonzero("compact_revision", response.compact_revision)
-        .nonzero("hash_revision", response.hash_revision)
         .end()
 }
