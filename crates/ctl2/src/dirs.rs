@@ -4,7 +4,6 @@ use cli::failure::Outcome;
 
 use super::client::Client;
 use super::command::{Call, Command};
-use super::keys::Write;
 use super::write::TTL;
 
 pub(super) static MKDIR: Command =
@@ -28,9 +27,7 @@ pub(super) static UPDATEDIR: Command =
 
 async fn write(call: &Call, prev_exist: Option<bool>) -> Outcome {
     let mut client = Client::connect(call).await?;
-    let key = call.key()?;
-    let write = Write { ttl: call.values.int("ttl"), prev_exist, ..Write::default() };
-    let response = client.set(key, &write).await?;
+    let response = client.set(call.key()?, None, prev_exist, &call.values).await?;
     match call.output().as_str() {
         "simple" => Ok(()),
         format => response.print(format),

@@ -11,7 +11,6 @@ use cli::failure::Outcome;
 use super::client::Client;
 use super::command::{Call, Command};
 use super::error::{bad_args, plain};
-use super::keys::Watcher;
 use super::node::Response;
 use super::watch::{AFTER_INDEX, RECURSIVE, until_interrupted};
 
@@ -44,18 +43,14 @@ async fn run(call: &Call) -> Outcome {
     let (key, program) = split(&call.args, call.separated)
         .ok_or_else(|| bad_args("key and command to exec required"))?;
     let after = call.values.int("after-index").try_into().unwrap_or(0);
-    let mut watcher = Watcher::new(key, call.values.bool("recursive"), after);
-    until_interrupted(async {
-        loop {
-            let change = watcher.next(&mut client).await?;
-            if change.node.dir {
-                super::report(format!("Ignored dir {} change", change.node.key));
-                continue;
-            }
-            start(program, &change)?;
+    let handle = |change: &Response| -> Outcome<bool> {
+        match change.node.dir {
+            true => super::report(format!("Ignored dir {} change", change.node.key)),
+            false => start(program, change)?,
         }
-    })
-    .await
+        Ok(true)
+    };
+    until_interrupted(client.watch(key, call.values.bool("recursive"), after, &handle)).await
 }
 
 /// Starts the program without waiting for it to exit.

@@ -3,6 +3,7 @@
 //! *Contract.* `client/keys.go` of etcd v3.4.
 
 use cli::command::Arg;
+use cli::failure::Outcome;
 use hyper::Method;
 
 use super::client::Client;
@@ -26,48 +27,12 @@ fn boolean(value: bool) -> Arg {
     value.to_string().into_bytes()
 }
 
-/// The value, the TTL and the preconditions of a write.
-#[derive(Default)]
-pub(super) struct Write {
-    /// The new value, or `None` to write a directory.
-    pub(super) value: Option<Arg>,
-    /// The TTL in seconds; zero or less means that the key does not expire.
-    pub(super) ttl: i64,
-    /// The value that the key must have now; empty means any value.
-    pub(super) prev_value: Arg,
-    /// The modified index that the key must have now; zero means any index.
-    pub(super) prev_index: u64,
-    pub(super) prev_exist: Option<bool>,
-}
-
-impl Write {
-    fn form(&self) -> Arg {
-        let mut form = Vec::new();
-        if self.ttl > 0 {
-            form.push(("ttl", self.ttl.to_string().into_bytes()));
-        }
-        form.extend(self.value.clone().map(|value| ("value", value)));
-        http::form(&form).into_bytes()
-    }
-
-    fn query(&self) -> Vec<(&'static str, Arg)> {
-        let mut query = Vec::new();
-        if self.value.is_none() {
-            query.push(("dir", boolean(true)));
-        }
-        if let Some(exists) = self.prev_exist {
-            query.push(("prevExist", boolean(exists)));
-        }
-        query.extend(conditions(self.prev_index, &self.prev_value));
-        query
-    }
-}
-
-/// The query parameters that make a change conditional on the key's index or value.
-fn conditions(index: u64, value: &[u8]) -> Vec<(&'static str, Arg)> {
+/// The query parameters that make a change conditional on the key's index or value. Zero and
+/// the empty value match every key.
+fn conditions(index: i64, value: &[u8]) -> Vec<(&'static str, Arg)> {
     let mut query = Vec::new();
     if index != 0 {
-        query.push(("prevIndex", index.to_string().into_bytes()));
+        query.push(("prevIndex", index.cast_unsigned().to_string().into_bytes()));
     }
     if !value.is_empty() {
         query.push(("prevValue", value.to_vec()));
@@ -75,41 +40,33 @@ fn conditions(index: u64, value: &[u8]) -> Vec<(&'static str, Arg)> {
     query
 }
 
-/// The options and the preconditions of a deletion.
-pub(super) struct Delete {
-    pub(super) is_dir: bool,
-    pub(super) is_recursive: bool,
-    pub(super) prev_value: Arg,
-    pub(super) prev_index: u64,
-}
-
 impl Client {
-    pub(super) async fn set(&mut self, key: &[u8], write: &Write) -> Result<Response, Error> {
-        let request = Request {
-            query: write.query(),
-            kind: Some(FORM),
-            body: Some(write.form()),
-            ..Request::new(Method::PUT, path(key))
-        };
-        let response = match write.prev_exist {
-            Some(false) => self.send_once(&request).await?,
-            _ => self.send(&request).await?,
-        };
-        read(response)
-    }
-
-    /// Creates a key in `dir` with a generated name that sorts after all earlier generated names.
-    pub(super) async fn create_in_order(
+    /// Writes `value`, or a directory if it is `None`, with the TTL and the conditions in `flags`.
+    /// A flag that the command lacks reads as not given.
+    pub(super) async fn set(
         &mut self,
-        dir: &[u8],
-        write: &Write,
+        key: &[u8],
+        value: Option<Arg>,
+        prev_exist: Option<bool>,
+        flags: &Values,
     ) -> Result<Response, Error> {
-        let request = Request {
-            kind: Some(FORM),
-            body: Some(write.form()),
-            ..Request::new(Method::POST, path(dir))
-        };
-        read(self.send(&request).await?)
+        let mut query = Vec::new();
+        query.extend(value.is_none().then(|| ("dir", boolean(true))));
+        query.extend(prev_exist.map(|exists| ("prevExist", boolean(exists))));
+        query.extend(conditions(flags.int("swap-with-index"), flags.bytes("swap-with-value")));
+        let (mut form, ttl) = (Vec::new(), flags.int("ttl"));
+        form.extend((ttl > 0).then(|| ("ttl", ttl.to_string().into_bytes())));
+        form.extend(value.map(|value| ("value", value)));
+        let body = Some(http::form(&form).into_bytes());
+        let put = Request { method: Method::PUT, path: path(key), query, kind: Some(FORM), body };
+        read(if flags.bool("in-order") {
+            // The member generates a name in this directory that sorts after all earlier ones.
+            self.send(&Request { method: Method::POST, query: Vec::new(), ..put }).await?
+        } else if prev_exist == Some(false) {
+            self.send_once(&put).await?
+        } else {
+            self.send(&put).await?
+        })
     }
 
     /// Reads a key or a directory, with the options of `get` and `ls` in `flags`.
@@ -122,52 +79,50 @@ impl Client {
         read(self.send(&Request { query, ..Request::new(Method::GET, path(key)) }).await?)
     }
 
-    pub(super) async fn delete(&mut self, key: &[u8], delete: &Delete) -> Result<Response, Error> {
+    /// Deletes a key or a directory, with the options and the conditions of `rm` in `flags`.
+    pub(super) async fn delete(
+        &mut self,
+        key: &[u8],
+        is_dir: bool,
+        flags: &Values,
+    ) -> Result<Response, Error> {
         let mut query = Vec::new();
-        if delete.is_dir {
-            query.push(("dir", boolean(true)));
-        }
-        query.extend(conditions(delete.prev_index, &delete.prev_value));
-        if delete.is_recursive {
-            query.push(("recursive", boolean(true)));
-        }
+        query.extend((is_dir || flags.bool("dir")).then(|| ("dir", boolean(true))));
+        query.extend(conditions(flags.int("with-index"), flags.bytes("with-value")));
+        query.extend(flags.bool("recursive").then(|| ("recursive", boolean(true))));
         let request =
             Request { query, kind: Some(FORM), ..Request::new(Method::DELETE, path(key)) };
         read(self.send_once(&request).await?)
     }
-}
 
-/// Long-polls for the changes of a key, one change per request.
-pub(super) struct Watcher {
-    key: Arg,
-    is_recursive: bool,
-    /// The index of the next change to wait for; zero means the next change that happens.
-    index: u64,
-}
-
-impl Watcher {
-    pub(super) fn new(key: &[u8], is_recursive: bool, after: u64) -> Self {
-        let index = if after == 0 { 0 } else { after.wrapping_add(1) };
-        Self { key: key.to_vec(), is_recursive, index }
-    }
-
-    pub(super) async fn next(&mut self, client: &mut Client) -> Result<Response, Error> {
-        client.remove_timeout();
+    /// Long-polls for the changes after the index `after`, or for new changes if it is zero. Passes
+    /// each change to `handle`, which returns whether to wait for another one.
+    pub(super) async fn watch(
+        &mut self,
+        key: &[u8],
+        is_recursive: bool,
+        after: u64,
+        handle: &dyn Fn(&Response) -> Outcome<bool>,
+    ) -> Outcome {
+        self.remove_timeout();
+        let mut index = if after == 0 { 0 } else { after.wrapping_add(1) };
         loop {
             let query = vec![
-                ("recursive", boolean(self.is_recursive)),
+                ("recursive", boolean(is_recursive)),
                 ("wait", boolean(true)),
-                ("waitIndex", self.index.to_string().into_bytes()),
+                ("waitIndex", index.to_string().into_bytes()),
             ];
-            let request = Request { query, ..Request::new(Method::GET, path(&self.key)) };
-            let response = client.send(&request).await?;
+            let request = Request { query, ..Request::new(Method::GET, path(key)) };
+            let response = self.send(&request).await?;
             // An empty body means that the member ended the wait without a change, so poll again.
             if response.status == 200 && response.body.is_empty() {
                 continue;
             }
-            let response = read(response)?;
-            self.index = response.node.modified_index + 1;
-            return Ok(response);
+            let change = read(response)?;
+            index = change.node.modified_index + 1;
+            if !handle(&change)? {
+                return Ok(());
+            }
         }
     }
 }

@@ -4,7 +4,6 @@ use cli::failure::Outcome;
 
 use super::client::Client;
 use super::command::{Call, Command, Flag};
-use super::keys::Delete;
 
 pub(super) static RM: Command =
     Command::new("rm", "Delete a key or a directory", "<key>", |call| {
@@ -25,14 +24,7 @@ pub(super) static RMDIR: Command =
 
 async fn remove(call: &Call, is_dir: bool) -> Outcome {
     let mut client = Client::connect(call).await?;
-    let key = call.key()?;
-    let delete = Delete {
-        is_dir: is_dir || call.values.bool("dir"),
-        is_recursive: call.values.bool("recursive"),
-        prev_value: call.values.bytes("with-value").to_vec(),
-        prev_index: call.values.int("with-index").cast_unsigned(),
-    };
-    let response = client.delete(key, &delete).await?;
+    let response = client.delete(call.key()?, is_dir, &call.values).await?;
     match call.output().as_str() {
         "simple" if response.node.dir => Ok(()),
         format => response.print(format),

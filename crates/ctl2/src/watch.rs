@@ -5,7 +5,7 @@ use cli::output::print;
 
 use super::client::Client;
 use super::command::{Call, Command, Flag};
-use super::keys::Watcher;
+use super::node::Response;
 
 pub(super) const AFTER_INDEX: Flag =
     Flag::int(&["after-index"], "Start with the first change after this index");
@@ -28,23 +28,17 @@ async fn run(call: &Call) -> Outcome {
     let key = call.key()?;
     let is_recursive = call.values.bool("recursive");
     let after = call.values.int("after-index").cast_unsigned();
-    let mut watcher = Watcher::new(key, is_recursive, after);
-    until_interrupted(async {
-        loop {
-            let change = watcher.next(&mut client).await?;
-            if change.node.dir {
-                continue;
-            }
-            if is_recursive {
-                print(format!("[{}] {}\n", change.action, change.node.key).as_bytes())?;
-            }
-            change.print(&call.output())?;
-            if !call.values.bool("forever") {
-                return Ok(());
-            }
+    let show = |change: &Response| -> Outcome<bool> {
+        if change.node.dir {
+            return Ok(true);
         }
-    })
-    .await
+        if is_recursive {
+            print(format!("[{}] {}\n", change.action, change.node.key).as_bytes())?;
+        }
+        change.print(&call.output())?;
+        Ok(call.values.bool("forever"))
+    };
+    until_interrupted(client.watch(key, is_recursive, after, &show)).await
 }
 
 /// Runs `work` until it finishes or the user presses Ctrl-C, which counts as success.

@@ -5,7 +5,6 @@ use cli::failure::Outcome;
 use super::client::Client;
 use super::command::{Call, Command, Flag};
 use super::error::bad_args;
-use super::keys::Write;
 
 /// The `--ttl` flag of all commands that create or update a key.
 pub(super) const TTL: Flag = Flag::int(&["ttl"], "Expire after this many seconds; 0 means never");
@@ -46,22 +45,11 @@ pub(super) static UPDATE: Command = Command::new(
 .with_flags(&[TTL])
 .with_example("{tool} update /config/mode slow");
 
-/// Writes the second argument, or else stdin. A flag that the command lacks reads as not given.
+/// Writes the second argument, or else stdin.
 async fn write(call: &Call, prev_exist: Option<bool>) -> Outcome {
     let mut client = Client::connect(call).await?;
     let key = call.key()?;
     let value = call.args.get(1).cloned().or_else(cli::output::read_stdin);
-    let write = Write {
-        value: Some(value.ok_or_else(|| bad_args("value required"))?),
-        ttl: call.values.int("ttl"),
-        prev_value: call.values.bytes("swap-with-value").to_vec(),
-        prev_index: call.values.int("swap-with-index").cast_unsigned(),
-        prev_exist,
-    };
-    let response = if call.values.bool("in-order") {
-        client.create_in_order(key, &write).await?
-    } else {
-        client.set(key, &write).await?
-    };
-    response.print(&call.output())
+    let value = value.ok_or_else(|| bad_args("value required"))?;
+    client.set(key, Some(value), prev_exist, &call.values).await?.print(&call.output())
 }
