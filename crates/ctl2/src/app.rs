@@ -1,4 +1,4 @@
-//! Finds the command that a command line names, or the help that it asks for.
+//! Runs the command that a command line names, or prints the help that it asks for.
 //!
 //! *Contract.* `App.Run`, `App.RunAsSubcommand` and `Command.Run` of urfave/cli v1.22.9. A usage
 //! error is printed on stdout before the help, and again on stderr.
@@ -7,7 +7,7 @@ use cli::command::Arg;
 use cli::failure::{self, Failure, Outcome};
 use cli::output::print;
 
-use super::command::{self, Action, Call, Command, Flag, HELP, Run, Values};
+use super::command::{self, Action, Call, Command, Flag, HELP, Values};
 use super::{COMMANDS, FLAGS, VERSION, help};
 
 /// etcd's name of the tool, which `--version` always prints.
@@ -30,15 +30,6 @@ static HELP_COMMAND: Command = Command {
     action: Action::Help,
 };
 
-/// The action that a command line asks for.
-pub(super) enum Meaning {
-    Call(Run, Box<Call>),
-    /// Help or version text to print on stdout.
-    Shown(String),
-    /// A word that names no command.
-    Unknown(Arg),
-}
-
 /// One level of the command tree: the top-level commands, or the subcommands of a group.
 struct Level<'a> {
     /// The words that precede this level's commands, such as `etcdctl member`.
@@ -46,25 +37,25 @@ struct Level<'a> {
     commands: &'a [&'static Command],
     /// The text that `help` without an argument prints at this level.
     help: String,
+    /// Recognizes the commands of the v3 API, whose error gets a hint.
+    is_v3_command: fn(&str) -> bool,
 }
 
 impl Level<'_> {
-    fn find(&self, word: &[u8]) -> Option<&'static Command> {
+    fn find(&self, word: &[u8]) -> Outcome<&'static Command> {
         let is_help = help::HELP_NAMES.iter().any(|name| name.as_bytes() == word);
         let found = self.commands.iter().find(|command| command.name.as_bytes() == word);
-        found.copied().or(is_help.then_some(&HELP_COMMAND))
+        let found = found.copied().or(is_help.then_some(&HELP_COMMAND));
+        found.ok_or_else(|| unknown(word, self.is_v3_command))
     }
 
     fn name_of(&self, command: &Command) -> String {
         format!("{} {}", self.name, command.name)
     }
 
-    /// The help of the command that `word` names.
-    fn topic(&self, word: &Arg) -> Meaning {
-        match self.find(word) {
-            Some(command) => Meaning::Shown(help::command(&self.name_of(command), command)),
-            None => Meaning::Unknown(word.clone()),
-        }
+    /// The help of a command of this level.
+    fn help_of(&self, command: &Command) -> String {
+        help::command(&self.name_of(command), command)
     }
 }
 
@@ -74,7 +65,7 @@ pub(super) fn tool_name() -> &'static str {
 }
 
 /// The failure for an unknown command, with a hint if the command belongs to the v3 API.
-pub(super) fn unknown(word: &[u8], is_v3_command: fn(&str) -> bool) -> Failure {
+fn unknown(word: &[u8], is_v3_command: fn(&str) -> bool) -> Failure {
     let word = String::from_utf8_lossy(word);
     // etcdctl gives no hint when a user types a v3 command out of habit.
     let advice = if is_v3_command(&word) {
@@ -108,65 +99,61 @@ fn leading_flags(
     }
 }
 
-/// Parses the command line that follows the tool's name.
-pub(super) fn interpret(line: Vec<Arg>) -> Outcome<Meaning> {
+/// Runs the command line that follows the tool's name.
+pub(super) fn run(line: Vec<Arg>, is_v3_command: fn(&str) -> bool) -> Outcome {
     let flags: Vec<&'static Flag> = FLAGS.iter().chain([&HELP, &VERSION_FLAG]).collect();
     let listed: Vec<&Command> = COMMANDS.iter().copied().chain([&HELP_COMMAND]).collect();
     let help = help::app(tool_name(), USAGE, &listed, &flags);
     let (values, args) = leading_flags(&flags, line, &help, "\n")?;
     if values.bool("help") {
-        return Ok(Meaning::Shown(help));
+        return print(help.as_bytes());
     }
     if values.bool("version") {
-        return Ok(Meaning::Shown(format!("{TOOL} version: {VERSION}\nAPI version: 2\n")));
+        return print(format!("{TOOL} version: {VERSION}\nAPI version: 2\n").as_bytes());
     }
-    let level = Level { name: tool_name().to_owned(), commands: COMMANDS, help };
-    if args.is_empty() { Ok(Meaning::Shown(level.help)) } else { enter(&level, args, values) }
+    let level = Level { name: tool_name().to_owned(), commands: COMMANDS, help, is_v3_command };
+    if args.is_empty() { print(level.help.as_bytes()) } else { enter(&level, args, values) }
 }
 
-/// Finds the command that the first word of `line` names, and parses the words that follow.
-fn enter(level: &Level<'_>, mut line: Vec<Arg>, global: Values) -> Outcome<Meaning> {
+/// Runs the command that the first word of `line` names, with the words that follow.
+fn enter(level: &Level<'_>, mut line: Vec<Arg>, global: Values) -> Outcome {
     let word = line.remove(0);
-    let Some(command) = level.find(&word) else { return Ok(Meaning::Unknown(word)) };
+    let command = level.find(&word)?;
     if let Action::Group(commands) = command.action {
-        return group(&level.name_of(command), command, commands, line, global);
+        return group(level, command, commands, line, global);
     }
     let flags: Vec<&'static Flag> = command.flags.iter().chain([&HELP]).collect();
     let (line, separated) = command::reorder(&flags, line);
     let mut values = Values::default();
     let args = command::parse(&flags, line, &mut values);
-    let help = help::command(&level.name_of(command), command);
+    let help = level.help_of(command);
     let args = args.and_then(|args| values.conflict(&flags).map_or(Ok(args), Err));
     let args = args
         .map_err(|reason| usage_error(&format!("Incorrect Usage: {reason}\n\n"), &help, &reason))?;
     if values.bool("help") {
-        return Ok(Meaning::Shown(help));
+        return print(help.as_bytes());
     }
-    match command.action {
-        Action::Run(run) => {
-            Ok(Meaning::Call(run, Box::new(Call { global, values, args, separated })))
-        }
-        _ => match args.first() {
-            Some(word) => Ok(level.topic(word)),
-            None => Ok(Meaning::Shown(level.help.clone())),
-        },
+    match (&command.action, args.first()) {
+        (Action::Run(run), _) => cli::tool::perform(run(&Call { global, values, args, separated })),
+        (_, Some(word)) => print(level.help_of(level.find(word)?).as_bytes()),
+        (_, None) => print(level.help.as_bytes()),
     }
 }
 
-/// Parses the words that follow the name of a group, and finds the subcommand.
+/// Parses the words that follow the name of a group, and runs the subcommand.
 fn group(
-    name: &str,
+    parent: &Level<'_>,
     command: &Command,
     commands: &'static [&'static Command],
     line: Vec<Arg>,
     global: Values,
-) -> Outcome<Meaning> {
-    let flags = [&HELP];
-    let help = help::group(name, command.summary, commands, &flags);
+) -> Outcome {
+    let (name, flags) = (parent.name_of(command), [&HELP]);
+    let help = help::group(&name, command.summary, commands, &flags);
     let (values, args) = leading_flags(&flags, line, &help, "\n\n")?;
     if args.is_empty() || values.bool("help") {
-        return Ok(Meaning::Shown(help));
+        return print(help.as_bytes());
     }
-    let help = help::app(name, command.summary, commands, &flags);
-    enter(&Level { name: name.to_owned(), commands, help }, args, global)
+    let help = help::app(&name, command.summary, commands, &flags);
+    enter(&Level { name, commands, help, is_v3_command: parent.is_v3_command }, args, global)
 }

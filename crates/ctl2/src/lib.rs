@@ -40,9 +40,7 @@ mod write;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use cli::command::Arg;
-use cli::failure::Outcome;
-use cli::output::{self, report};
+use cli::output::report;
 use cli::tool;
 
 use command::{Command, Flag, Kind};
@@ -115,13 +113,5 @@ static COMMANDS: &[&Command] = &[
 /// Runs the command that `args` name, and returns the exit code. `args` excludes the program's
 /// name. `is_v3_command` recognizes the commands of the v3 API, whose error gets a hint.
 pub fn main(args: impl Iterator<Item = OsString>, is_v3_command: fn(&str) -> bool) -> ExitCode {
-    tool::exit(args, |line| dispatch(line, is_v3_command))
-}
-
-fn dispatch(line: Vec<Arg>, is_v3_command: fn(&str) -> bool) -> Outcome {
-    match app::interpret(line)? {
-        app::Meaning::Shown(text) => output::print(text.as_bytes()),
-        app::Meaning::Unknown(word) => Err(app::unknown(&word, is_v3_command)),
-        app::Meaning::Call(run, call) => tool::perform(run(&call)),
-    }
+    tool::exit(args, |line| app::run(line, is_v3_command))
 }
