@@ -12,8 +12,8 @@ use net::http1::{self, Connection, reason};
 use tokio::sync::mpsc;
 
 use super::{
-    AUTO_COMPACT, AUTO_DEFRAG, CLEANUP_TIME_MAX, INTERRUPTED, Load, Puts, begin, bounded,
-    compact_and_defragment, connect_all, fail, failed, print_line, remove, report_errors,
+    AUTO_COMPACT, AUTO_DEFRAG, CLEANUP_TIME_MAX, INTERRUPTED, Puts, begin, bounded,
+    compact_and_defragment, connect_all, fail, failed, plan, print_line, remove, report_errors,
     wait_for_load, work,
 };
 use crate::global;
@@ -54,18 +54,12 @@ pub(super) static DATASCALE: Command = Command {
     ..Command::EMPTY
 };
 
-/// The number of keys and the number of clients for a load size.
-fn plan(load: Load) -> (u64, usize) {
-    match load {
-        Load::Small => (10_000, 50),
-        Load::Medium => (100_000, 200),
-        Load::Large => (1_000_000, 500),
-        Load::ExtraLarge => (3_000_000, 1000),
-    }
-}
+/// The number of keys and the number of clients for each load size.
+const PLANS: [(u64, usize); 4] =
+    [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)];
 
 async fn run(call: &mut Call) -> Outcome {
-    let (keys, clients) = plan(Load::of(call)?);
+    let (keys, clients) = plan(call, PLANS)?;
     let prefix = call.values.text("prefix").to_owned();
     let settings = Rc::new(global::settings(call)?);
     let first = begin(&settings, &prefix, None, "").await?;
@@ -190,7 +184,6 @@ mod tests {
 
     #[test]
     fn loads_are_those_of_etcd() {
-        let all = [Load::Small, Load::Medium, Load::Large, Load::ExtraLarge].map(plan);
-        assert_eq!(all, [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)]);
+        assert_eq!(PLANS, [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)]);
     }
 }

@@ -56,27 +56,14 @@ const AUTO_COMPACT: Flag =
     Flag::bool("auto-compact", "Afterwards, compact the entire history up to the test's end");
 const AUTO_DEFRAG: Flag = Flag::bool("auto-defrag", "Afterwards, defragment each endpoint");
 
-/// The size of the load, from `--load`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Load {
-    Small,
-    Medium,
-    Large,
-    ExtraLarge,
-}
-
-impl Load {
-    fn of(call: &Call) -> Outcome<Load> {
-        Ok(match call.values.text("load") {
-            "s" | "small" => Load::Small,
-            "m" | "medium" => Load::Medium,
-            "l" | "large" => Load::Large,
-            "xl" | "xLarge" => Load::ExtraLarge,
-            other => {
-                let reason = format!("unknown load option {other}");
-                return Err(Failure::new(failure::BAD_FEATURE, reason));
-            }
-        })
+/// Selects by `--load` among the plans for a small, a medium, a large and an extra large load.
+fn plan(call: &Call, [small, medium, large, extra]: [(u64, usize); 4]) -> Outcome<(u64, usize)> {
+    match call.values.text("load") {
+        "s" | "small" => Ok(small),
+        "m" | "medium" => Ok(medium),
+        "l" | "large" => Ok(large),
+        "xl" | "xLarge" => Ok(extra),
+        other => Err(Failure::new(failure::BAD_FEATURE, format!("unknown load option {other}"))),
     }
 }
 
@@ -114,7 +101,9 @@ async fn connect_all(
     clients: usize,
     deadline: Option<Instant>,
 ) -> Outcome<Vec<Rc<Client>>> {
-    allow_many_files();
+    // Large loads need more than the usual 1024 descriptors. If the limit cannot be raised, the
+    // connections report the lack of descriptors later.
+    let _ = platform::raise_descriptor_limit();
     let mut connecting = Vec::with_capacity(clients);
     for index in 0..clients {
         let settings = Rc::clone(settings);
@@ -130,13 +119,6 @@ async fn connect_all(
         connected.push(Rc::new(client.await.map_err(fail)??));
     }
     Ok(connected)
-}
-
-/// Raises the soft limit on open files to the hard limit, because large loads need more than the
-/// usual 1024 descriptors.
-fn allow_many_files() {
-    // If the limit cannot be raised, the connections report the lack of descriptors later.
-    let _ = platform::raise_descriptor_limit();
 }
 
 /// Generates put requests with random keys.

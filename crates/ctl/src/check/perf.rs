@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::report::Report;
 use super::{
-    AUTO_COMPACT, AUTO_DEFRAG, CLEANUP_TIME_MAX, INTERRUPTED, Load, Puts, begin, bounded,
-    compact_and_defragment, connect_all, failed, print_line, remove, report_errors, wait_for_load,
-    work,
+    AUTO_COMPACT, AUTO_DEFRAG, CLEANUP_TIME_MAX, INTERRUPTED, Puts, begin, bounded,
+    compact_and_defragment, connect_all, failed, plan, print_line, remove, report_errors,
+    wait_for_load, work,
 };
 use crate::client::Client;
 use crate::global;
@@ -50,18 +50,11 @@ pub(super) static PERF: Command = Command {
     ..Command::EMPTY
 };
 
-/// The puts per second and the number of clients for a load size.
-fn plan(load: Load) -> (u64, usize) {
-    match load {
-        Load::Small => (150, 50),
-        Load::Medium => (1000, 200),
-        Load::Large => (8000, 500),
-        Load::ExtraLarge => (15_000, 1000),
-    }
-}
+/// The puts per second and the number of clients for each load size.
+const PLANS: [(u64, usize); 4] = [(150, 50), (1000, 200), (8000, 500), (15_000, 1000)];
 
 async fn run(call: &mut Call) -> Outcome {
-    let (rate, clients) = plan(Load::of(call)?);
+    let (rate, clients) = plan(call, PLANS)?;
     let prefix = call.values.text("prefix").to_owned();
     let settings = Rc::new(global::settings(call)?);
     let deadline = Instant::now() + Duration::from_secs(SECONDS);
@@ -184,7 +177,6 @@ mod tests {
 
     #[test]
     fn loads_are_those_of_etcd() {
-        let all = [Load::Small, Load::Medium, Load::Large, Load::ExtraLarge].map(plan);
-        assert_eq!(all, [(150, 50), (1000, 200), (8000, 500), (15_000, 1000)]);
+        assert_eq!(PLANS, [(150, 50), (1000, 200), (8000, 500), (15_000, 1000)]);
     }
 }
