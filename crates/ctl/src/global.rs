@@ -221,17 +221,22 @@ pub(super) fn take_environment(call: &mut Call) -> Outcome {
 
 fn credentials(call: &Call) -> Outcome<Option<Credentials>> {
     let token = call.values.text("auth-jwt-token");
-    let (user, password) = (call.values.text("user"), call.values.text("password"));
     if !token.is_empty() {
         return Ok(Some(Credentials::Token(token.to_owned())));
     }
+    login(call.values.text("user"), call.values.text("password"), "Password: ")
+}
+
+/// The login for `user`, if one is given. Without `password`, the password follows a colon in
+/// `user`, or is read after `prompt`.
+pub(crate) fn login(user: &str, password: &str, prompt: &str) -> Outcome<Option<Credentials>> {
     if user.is_empty() {
         return Ok(None);
     }
     let (user, password) = match (password.is_empty(), user.split_once(':')) {
         (false, _) => (user, password),
         (true, Some(pair)) => pair,
-        (true, None) => (user, &*password::prompt("Password: ")?),
+        (true, None) => (user, &*password::prompt(prompt)?),
     };
     Ok(Some(Credentials::Password { user: user.to_owned(), password: password.to_owned() }))
 }

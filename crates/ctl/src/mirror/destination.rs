@@ -1,31 +1,16 @@
 //! The flags for the connection to the destination.
 
 use cli::command::Call;
-use cli::failure::{self, Failure, Outcome};
-use cli::password;
+use cli::failure::{Outcome, bad_args};
 
-use crate::global::{Credentials, Settings};
+use crate::global::{self, Credentials};
 use rpc::TlsOptions;
 
-/// How the destination is reached.
-pub(super) struct Destination {
-    endpoint: String,
-    credentials: Option<Credentials>,
-    tls: TlsOptions,
-}
-
 /// Reads the flags, and the files that they name.
-pub(super) fn read(call: &Call, endpoint: String) -> Outcome<Destination> {
+pub(super) fn read(call: &Call, endpoint: &str) -> Outcome<(Option<Credentials>, TlsOptions)> {
     let values = &call.values;
     let (user, password) = (values.text("dest-user"), values.text("dest-password"));
-    let credentials = match (user.is_empty(), password.is_empty(), user.split_once(':')) {
-        (true, ..) => None,
-        (false, false, _) => Some((user, password.to_owned())),
-        (false, true, Some((user, password))) => Some((user, password.to_owned())),
-        (false, true, None) => Some((user, password::prompt("Destination Password: ")?)),
-    };
-    let credentials = credentials
-        .map(|(user, password)| Credentials::Password { user: user.to_owned(), password });
+    let credentials = global::login(user, password, "Destination Password: ")?;
     let tls = TlsOptions {
         cert: values.text("dest-cert").to_owned(),
         key: values.text("dest-key").to_owned(),
@@ -37,23 +22,9 @@ pub(super) fn read(call: &Call, endpoint: String) -> Outcome<Destination> {
     if tls.cert.is_empty() != tls.key.is_empty() {
         let (key, cert) = (&tls.key, &tls.cert);
         let reason = format!("KeyFile and CertFile must both be present[key: {key}, cert: {cert}]");
-        return Err(Failure::new(failure::BAD_ARGS, reason));
+        return Err(bad_args(reason));
     }
     // Broken files are reported before anything is sent to the source.
-    tls.dialer(std::slice::from_ref(&endpoint))
-        .map_err(|error| Failure::new(failure::BAD_ARGS, error))?;
-    Ok(Destination { endpoint, credentials, tls })
-}
-
-impl Destination {
-    /// The source's settings with the destination's endpoint, credentials and TLS options.
-    pub(super) fn settings(self, source: &Settings) -> Settings {
-        Settings {
-            endpoints: vec![self.endpoint],
-            credentials: self.credentials,
-            tls: self.tls,
-            is_destination: true,
-            ..source.clone()
-        }
-    }
+    tls.dialer(&[endpoint.to_owned()]).map_err(bad_args)?;
+    Ok((credentials, tls))
 }

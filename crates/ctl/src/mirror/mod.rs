@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use base::go;
 use cli::command::{Call, Command, Group};
-use cli::failure::{self, Failure, Outcome};
+use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::{Flag, Kind};
 use proto::etcdserverpb as pb;
 use rpc::status::COMPACTED;
@@ -96,12 +96,9 @@ pub(crate) static MAKE_MIRROR: Command = Command {
 };
 
 async fn run(call: &mut Call) -> Outcome {
-    let bad_args = |reason| Failure::new(failure::BAD_ARGS, reason);
-    let [endpoint] = call.args.as_slice() else {
-        return Err(bad_args("make-mirror takes one destination argument"));
-    };
+    let [endpoint] = call.exactly("make-mirror takes one destination argument")?;
     let endpoint = String::from_utf8_lossy(endpoint).into_owned();
-    let destination = destination::read(call, endpoint)?;
+    let (credentials, tls) = destination::read(call, &endpoint)?;
     let source = global::settings(call)?;
     let values = &call.values;
     let given = values.text("dest-prefix");
@@ -119,8 +116,11 @@ async fn run(call: &mut Call) -> Outcome {
              `--no-dest-prefix`",
         ));
     }
+    let endpoints = vec![endpoint];
+    let destination =
+        Settings { endpoints, credentials, tls, is_destination: true, ..source.clone() };
     let mirror = Mirror {
-        destination: destination.settings(&source),
+        destination,
         source,
         map,
         // As in etcdctl, zero means no limit.
