@@ -35,25 +35,23 @@ pub(super) async fn replay(
         let pair = event.kv.unwrap_or_default();
         let full = operations.len() >= mirror.operations_max;
         if !operations.is_empty() && (pair.mod_revision > revision || full) {
-            let done = operations.len();
-            commit(destination, std::mem::take(&mut operations)).await?;
-            mirror.count(done);
+            commit(mirror, destination, std::mem::take(&mut operations)).await?;
         }
         revision = pair.mod_revision;
         let key = mirror.map.apply(&pair.key);
         operations.push(if deleted { delete(key) } else { put(key, pair.value) });
     }
-    let done = operations.len();
-    commit(destination, operations).await?;
-    mirror.count(done);
-    Ok(())
+    commit(mirror, destination, operations).await
 }
 
-/// Commits operations in one transaction, or in as few as the destination's own limits allow.
+/// Commits operations in one transaction, or in as few as the destination's own limits allow,
+/// and counts them.
 pub(super) async fn commit(
+    mirror: &Mirror,
     destination: &Client,
     operations: Vec<pb::RequestOp>,
 ) -> Result<(), RequestError> {
+    let count = operations.len();
     let mut groups = VecDeque::from([operations]);
     while let Some(mut group) = groups.pop_front() {
         if group.is_empty() {
@@ -70,6 +68,7 @@ pub(super) async fn commit(
             Err(error) => return Err(error),
         }
     }
+    mirror.count(count);
     Ok(())
 }
 

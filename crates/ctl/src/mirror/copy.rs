@@ -81,7 +81,7 @@ async fn equalize(
 ) -> Result<u64, Interrupt> {
     let from = |error| Interrupt::of(SOURCE, error);
     let to = |error| Interrupt::of(DESTINATION, error);
-    let mut batch = Batch::new(mirror, ours.client);
+    let mut batch = Batch { mirror, destination: ours.client, operations: Vec::new(), bytes: 0 };
     let mut extra = 0;
     loop {
         let pair = theirs.peek().await.map_err(from)?;
@@ -167,11 +167,7 @@ struct Batch<'a> {
     bytes: usize,
 }
 
-impl<'a> Batch<'a> {
-    fn new(mirror: &'a Mirror, destination: &'a Client) -> Batch<'a> {
-        Batch { mirror, destination, operations: Vec::new(), bytes: 0 }
-    }
-
+impl Batch<'_> {
     async fn add(&mut self, operation: pb::RequestOp, bytes: usize) -> Result<(), RequestError> {
         let most = BATCH_OPERATIONS_MAX.min(self.mirror.operations_max);
         if self.operations.len() >= most || self.bytes + bytes > BATCH_BYTES {
@@ -183,11 +179,8 @@ impl<'a> Batch<'a> {
     }
 
     async fn flush(&mut self) -> Result<(), RequestError> {
-        let done = self.operations.len();
-        commit(self.destination, std::mem::take(&mut self.operations)).await?;
         self.bytes = 0;
-        self.mirror.count(done);
-        Ok(())
+        commit(self.mirror, self.destination, std::mem::take(&mut self.operations)).await
     }
 }
 
