@@ -4,10 +4,10 @@
 //! probe, and has then served a linearizable read. A read alone proves too little: it needs no
 //! disk, so it succeeds in an idle cluster whose disks have all stalled.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use proto::etcdserverpb as pb;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::backup::Reported;
@@ -98,12 +98,28 @@ pub(super) fn has_same_members(list: &[pb::Member], probed: &[Probed]) -> bool {
     list.len() == probed.len() && probed.iter().all(|it| list.contains(&it.member))
 }
 
+/// Probes all members concurrently. `source` is the member that sent the list, and the endpoint
+/// that reached it, which may be a tunnel or a load balancer rather than an advertised URL.
+pub(super) async fn all(
+    settings: &Settings,
+    members: Vec<pb::Member>,
+    source: Option<(u64, &str)>,
+) -> Vec<Probed> {
+    let mut tasks = JoinSet::new();
+    for member in members {
+        let mut endpoints = member.client_ur_ls.clone();
+        if let Some((_, endpoint)) = source.filter(|(id, _)| *id == member.id)
+            && !endpoints.iter().any(|url| url == endpoint)
+        {
+            endpoints.insert(0, endpoint.to_owned());
+        }
+        tasks.spawn_local(probe(settings.clone(), member, endpoints));
+    }
+    tasks.join_all().await
+}
+
 /// Probes a member at the first of its `endpoints` that answers.
-pub(super) async fn member(
-    settings: Rc<Settings>,
-    member: pb::Member,
-    endpoints: Vec<String>,
-) -> Probed {
+async fn probe(settings: Settings, member: pb::Member, endpoints: Vec<String>) -> Probed {
     let mut probed = Probed { member, ..Probed::default() };
     for endpoint in endpoints.iter().take(ENDPOINTS_MAX) {
         let asked = ask(&settings, endpoint, &mut probed).await;

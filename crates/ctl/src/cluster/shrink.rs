@@ -7,14 +7,12 @@
 //! 3. Learners and unhealthy voters go first, and the leader hands over before it goes.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::slice;
 
 use cli::command::{Call, Command, utf8};
 use cli::failure::{Outcome, bad_args};
 use net::Url;
 use proto::etcdserverpb as pb;
-use tokio::task::JoinSet;
 
 use super::probe::{self, Probed, has_same_members};
 use super::summary::state;
@@ -116,7 +114,8 @@ async fn advance(
     }
     matched.extend(leaving.iter().filter(is_listed).cloned());
 
-    let probed = probe_all(settings, listed).await;
+    let mut probed = probe::all(settings, listed, None).await;
+    probed.sort_by_key(|it| it.member.id);
     let mut current = probed.iter().filter_map(|it| it.confirmed.as_ref());
     if current.any(|list| !has_same_members(list, &probed)) {
         return Err(Obstacle::Temporary("the list of members is changing".to_owned()));
@@ -138,19 +137,6 @@ async fn advance(
         }
         Err(obstacle) => Err(obstacle),
     }
-}
-
-/// Probes all members at their advertised URLs, and returns them in the order of their IDs.
-async fn probe_all(settings: &Settings, members: Vec<pb::Member>) -> Vec<Probed> {
-    let settings = Rc::new(settings.clone());
-    let mut tasks = JoinSet::new();
-    for member in members {
-        let endpoints = member.client_ur_ls.clone();
-        tasks.spawn_local(probe::member(Rc::clone(&settings), member, endpoints));
-    }
-    let mut probed = tasks.join_all().await;
-    probed.sort_by_key(|it| it.member.id);
-    probed
 }
 
 /// Names a member that is not healthy, with the cause.

@@ -17,7 +17,7 @@ use rpc::status::{LEARNER, USER_EMPTY};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::probe::{self, Probed, has_same_members};
+use super::probe::{self, has_same_members};
 use super::summary::Summary;
 use super::{diagnosis, render};
 use crate::client::Client;
@@ -50,13 +50,13 @@ async fn run(call: &mut Call) -> Outcome {
         }
     };
     let (endpoint, list) = first_member_list(&settings).await?;
-    let source = list.header.unwrap_or_default().member_id;
-    let mut probed = probe_all(&settings, list.members, (source, &endpoint)).await;
+    let source = Some((list.header.unwrap_or_default().member_id, endpoint.as_str()));
+    let mut probed = probe::all(&settings, list.members, source).await;
     // The first list is outdated if it came from a member that is cut off from the others.
     if let Some(current) = probed.iter().find_map(|it| it.confirmed.clone())
         && !has_same_members(&current, &probed)
     {
-        probed = probe_all(&settings, current, (source, &endpoint)).await;
+        probed = probe::all(&settings, current, source).await;
     }
     let summary = Summary::of(probed);
     print(render(&summary).as_bytes())?;
@@ -113,22 +113,4 @@ async fn member_list(
         Err(error) => error.to_string(),
     };
     Err(format!("{endpoint}: {reason}"))
-}
-
-/// Probes all members. `source` is the member that sent the list, and the endpoint that reached it,
-/// which may be a tunnel or a load balancer rather than an advertised URL.
-async fn probe_all(
-    settings: &Rc<Settings>,
-    members: Vec<pb::Member>,
-    source: (u64, &str),
-) -> Vec<Probed> {
-    let mut tasks = JoinSet::new();
-    for member in members {
-        let mut endpoints = member.client_ur_ls.clone();
-        if member.id == source.0 && !endpoints.iter().any(|url| url == source.1) {
-            endpoints.insert(0, source.1.to_owned());
-        }
-        tasks.spawn_local(probe::member(Rc::clone(settings), member, endpoints));
-    }
-    tasks.join_all().await
 }
