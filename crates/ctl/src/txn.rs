@@ -168,10 +168,9 @@ fn comparison(line: &[u8]) -> Outcome<pb::Compare> {
     let malformed = |why: String| invalid(format!("malformed comparison: {shown}{why}"));
     let open = line.iter().position(|b| *b == b'(').ok_or_else(|| malformed(String::new()))?;
     let target = String::from_utf8_lossy(&line[..open]).into_owned();
-    let Parts { key, operator, value } = Parts::scan(&line[open + 1..]);
-    let Some(value) = value else {
-        let key = go::quote(&key.unwrap_or_default());
-        let operator = operator.unwrap_or_default();
+    let (mut key, mut operator) = (Vec::new(), String::new());
+    let Some(value) = scan(&line[open + 1..], &mut key, &mut operator) else {
+        let key = go::quote(&key);
         return Err(malformed(format!("; got {target}({key}) {operator} \"\"")));
     };
     let number = |base| {
@@ -186,7 +185,6 @@ fn comparison(line: &[u8]) -> Outcome<pb::Compare> {
         "lease" => (CompareTarget::Lease, TargetUnion::Lease(number(16)?)),
         _ => return Err(malformed(format!(" (unknown target {target})"))),
     };
-    let operator = operator.unwrap_or_default();
     let result = match operator.as_str() {
         "=" => CompareResult::Equal,
         "!=" => CompareResult::NotEqual,
@@ -197,41 +195,23 @@ fn comparison(line: &[u8]) -> Outcome<pb::Compare> {
     Ok(pb::Compare {
         result: result as i32,
         target: target as i32,
-        key: key.unwrap_or_default().into(),
+        key: key.into(),
         range_end: Default::default(),
         target_union: Some(union),
     })
 }
 
-/// The parts of a comparison, as Go's `Sscanf("%q) %s %q")` finds them. Scanning stops at the first
-/// missing part.
-#[derive(Default)]
-struct Parts {
-    key: Option<Arg>,
-    operator: Option<String>,
-    value: Option<Arg>,
-}
-
-impl Parts {
-    fn scan(text: &[u8]) -> Parts {
-        let mut parts = Parts::default();
-        let text = text.trim_ascii_start();
-        let Ok((key, taken)) = go::scan_quoted(text) else { return parts };
-        parts.key = Some(key);
-        let Some(text) = text[taken..].strip_prefix(b")") else { return parts };
-        let spaced = text.trim_ascii_start();
-        if spaced.len() == text.len() {
-            return parts;
-        }
-        let text = spaced;
-        let end = text.iter().position(u8::is_ascii_whitespace).unwrap_or(text.len());
-        if end == 0 {
-            return parts;
-        }
-        parts.operator = Some(String::from_utf8_lossy(&text[..end]).into_owned());
-        parts.value = go::scan_quoted(text[end..].trim_ascii_start()).ok().map(|(value, _)| value);
-        parts
-    }
+/// Finds the parts of a comparison as Go's `Sscanf("%q) %s %q")` does, and returns the value.
+/// Scanning stops at the first missing part; `key` and `operator` receive the parts before it.
+fn scan(text: &[u8], key: &mut Arg, operator: &mut String) -> Option<Arg> {
+    let text = text.trim_ascii_start();
+    let (found, taken) = go::scan_quoted(text).ok()?;
+    *key = found;
+    let text = text[taken..].strip_prefix(b")")?;
+    let text = text.first()?.is_ascii_whitespace().then(|| text.trim_ascii_start())?;
+    let end = text.iter().position(u8::is_ascii_whitespace).unwrap_or(text.len());
+    *operator = String::from_utf8_lossy(&text[..end]).into_owned();
+    go::scan_quoted(text[end..].trim_ascii_start()).ok().map(|(value, _)| value)
 }
 
 #[cfg(test)]
