@@ -1,6 +1,6 @@
 //! `auth`: enables, disables and shows authentication.
 
-use cli::command::{Arg, Call, Command, Group};
+use cli::command::{Arg, Call, Command, Group, utf8};
 use cli::failure::Outcome;
 use proto::etcdserverpb as pb;
 
@@ -86,6 +86,14 @@ async fn status(call: &mut Call) -> Outcome {
     // etcd's client does not retry this request, although it is read-only.
     let response = client.send(&rpc::auth::AUTH_STATUS, &request).await?;
     global::printer(call).print(&Output::Auth(AuthOutput::Status(response)))
+}
+
+/// The name of a user or a role, which must be the only argument. `kind` is `user` or `role`.
+pub(super) fn name(call: &Call, kind: &str) -> Outcome<String> {
+    let command = call.command.name;
+    let [name] =
+        call.exactly(format!("{kind} {command} command requires {kind} name as its argument"))?;
+    utf8(name)
 }
 
 /// Prints the confirmation of a changed user or role. The response consists only of `header`.

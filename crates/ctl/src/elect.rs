@@ -123,7 +123,9 @@ async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome 
     let mut shown = 0;
     let mut show_once = |header, leader: KeyValue| {
         let is_new = std::mem::replace(&mut shown, leader.mod_revision) != leader.mod_revision;
-        if is_new { show(printer, header, leader) } else { Ok(()) }
+        let (header, kvs) = (Some(header), vec![leader]);
+        let response = pb::RangeResponse { header, kvs, ..Default::default() };
+        if is_new { printer.print(&Output::Get(response)) } else { Ok(()) }
     };
     loop {
         let response = client.send_repeatable(&rpc::kv::RANGE, &first_created(prefix)).await;
@@ -158,15 +160,6 @@ async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome 
             }
         }
     }
-}
-
-fn show(printer: &Printer, header: pb::ResponseHeader, leader: KeyValue) -> Outcome {
-    let kvs = vec![leader];
-    printer.print(&Output::Get(pb::RangeResponse {
-        header: Some(header),
-        kvs,
-        ..Default::default()
-    }))
 }
 
 /// Waits for a candidate to enter an empty queue.

@@ -59,14 +59,14 @@ enum Skip {
 pub struct Applied {
     total: usize,
     /// The number of changes that the cluster has confirmed.
-    done: usize,
+    pub(crate) done: usize,
     skipped: Vec<(Bytes, Skip)>,
     /// The error that has ended the run early.
     error: Option<String>,
     /// The keys that may or may not have been changed, all or none of them.
     unknown: Vec<Bytes>,
     /// The error in printing the result.
-    unprinted: Option<Failure>,
+    pub(crate) unprinted: Option<Failure>,
 }
 
 /// Asks on the terminal whether to make the previewed changes, and fails unless the user agrees.
@@ -200,7 +200,7 @@ fn transaction(writes: impl Iterator<Item = Outcome<Write>>) -> Outcome<TxnReque
 impl Applied {
     /// Prints the result, with keys as `show` formats them. Fails unless all changes were made.
     pub fn conclude(mut self, show: impl Fn(&[u8]) -> String) -> Outcome {
-        self.record(self.print(show));
+        self.unprinted = self.print(show).err();
         self.outcome()
     }
 
@@ -222,19 +222,9 @@ impl Applied {
         print_line(format!("Made {} of {} changes.", self.done, self.total))
     }
 
-    /// Records whether the result could be printed.
-    pub(crate) fn record(&mut self, printed: Outcome) {
-        self.unprinted = printed.err();
-    }
-
     /// Whether there was an error, as opposed to keys that were skipped.
     pub(crate) fn has_failed(&self) -> bool {
         self.error.is_some() || self.unprinted.is_some()
-    }
-
-    /// The number of changes that the cluster has confirmed.
-    pub(crate) fn done(&self) -> usize {
-        self.done
     }
 
     /// Fails unless all changes were made.

@@ -9,7 +9,7 @@ use cli::flag::{Flag, Values};
 use proto::authpb::{Permission, permission};
 use proto::etcdserverpb as pb;
 
-use super::auth::confirm;
+use super::auth::{confirm, name};
 use super::global;
 use super::print::{AuthOutput, Output};
 
@@ -83,14 +83,6 @@ static REVOKE_PERMISSION: Command = Command {
     ..Command::EMPTY
 };
 
-/// The role name, which must be the only argument.
-fn name(call: &Call) -> Outcome<String> {
-    let command = call.command.name;
-    let [name] =
-        call.exactly(format!("role {command} command requires role name as its argument"))?;
-    utf8(name)
-}
-
 /// The key range of a permission. `ends` holds the arguments after the key.
 fn range(values: &Values, key: &Arg, ends: &[Arg]) -> Outcome<(Arg, Arg)> {
     let (prefix, from_key) = (values.bool("prefix"), values.bool("from-key"));
@@ -115,7 +107,7 @@ fn range(values: &Values, key: &Arg, ends: &[Arg]) -> Outcome<(Arg, Arg)> {
 }
 
 async fn add(call: &mut Call) -> Outcome {
-    let name = name(call)?;
+    let name = name(call, "role")?;
     let client = global::connect_unbounded(call).await?;
     let request = pb::AuthRoleAddRequest { name };
     let header = client.send(&rpc::auth::ROLE_ADD, &request).await?.header;
@@ -123,7 +115,7 @@ async fn add(call: &mut Call) -> Outcome {
 }
 
 async fn delete(call: &mut Call) -> Outcome {
-    let role = name(call)?;
+    let role = name(call, "role")?;
     let client = global::connect_unbounded(call).await?;
     let request = pb::AuthRoleDeleteRequest { role };
     let header = client.send(&rpc::auth::ROLE_DELETE, &request).await?.header;
@@ -131,7 +123,7 @@ async fn delete(call: &mut Call) -> Outcome {
 }
 
 async fn get(call: &mut Call) -> Outcome {
-    let role = name(call)?;
+    let role = name(call, "role")?;
     let client = global::connect_unbounded(call).await?;
     let request = pb::AuthRoleGetRequest { role };
     let response = client.send_repeatable(&rpc::auth::ROLE_GET, &request).await?;

@@ -8,7 +8,7 @@ use cli::flag::Flag;
 use proto::authpb::UserAddOptions;
 use proto::etcdserverpb as pb;
 
-use super::auth::confirm;
+use super::auth::{confirm, name};
 use super::global;
 use super::print::{AuthOutput, Output, print};
 use super::{common_passwords, secret};
@@ -95,14 +95,6 @@ static REVOKE_ROLE: Command = Command {
     ..Command::EMPTY
 };
 
-/// The user name, which must be the only argument.
-fn name(call: &Call) -> Outcome<String> {
-    let command = call.command.name;
-    let [name] =
-        call.exactly(format!("user {command} command requires user name as its argument"))?;
-    utf8(name)
-}
-
 /// The two arguments: a user name and a role name. `reason` is the error for any other number.
 fn pair(call: &Call, reason: &str) -> Outcome<(String, String)> {
     let [user, role] = call.exactly(reason)?;
@@ -123,7 +115,7 @@ fn warn(user: &str, password: &str) {
 
 /// Builds the request of `user add`. The password flags take precedence over `name:password`.
 fn new_user(call: &Call) -> Outcome<pb::AuthUserAddRequest> {
-    let name = name(call)?;
+    let name = name(call, "user")?;
     let given = call.values.text("new-user-password");
     let no_password = call.values.bool("no-password");
     let (name, password) = if no_password {
@@ -153,7 +145,7 @@ async fn add(call: &mut Call) -> Outcome {
 }
 
 async fn delete(call: &mut Call) -> Outcome {
-    let name = name(call)?;
+    let name = name(call, "user")?;
     let client = global::connect_unbounded(call).await?;
     let request = pb::AuthUserDeleteRequest { name };
     let header = client.send(&rpc::auth::USER_DELETE, &request).await?.header;
@@ -161,7 +153,7 @@ async fn delete(call: &mut Call) -> Outcome {
 }
 
 async fn get(call: &mut Call) -> Outcome {
-    let name = name(call)?;
+    let name = name(call, "user")?;
     let client = global::connect_unbounded(call).await?;
     let request = pb::AuthUserGetRequest { name };
     let response = client.send_repeatable(&rpc::auth::USER_GET, &request).await?;
@@ -190,7 +182,7 @@ async fn list(call: &mut Call) -> Outcome {
 }
 
 async fn passwd(call: &mut Call) -> Outcome {
-    let name = name(call)?;
+    let name = name(call, "user")?;
     let password = new_password(call, &name)?;
     let client = global::connect_unbounded(call).await?;
     let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };

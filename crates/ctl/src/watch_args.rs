@@ -106,7 +106,6 @@ impl Plan {
         let range_end = match self.keys.as_slice() {
             [_, _] if prefix => return Err(EXCLUSIVE),
             [_, end] => end.clone(),
-            _ if prefix && key.is_empty() => vec![0],
             _ if prefix => prefix_end(key),
             _ => Vec::new(),
         };

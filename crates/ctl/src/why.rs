@@ -14,6 +14,7 @@ use proto::etcdserverpb as pb;
 
 use super::global;
 use super::print::print;
+use super::unattended::ROOT;
 
 pub(super) static WHY: Command = Command {
     name: "why",
@@ -26,8 +27,6 @@ pub(super) static WHY: Command = Command {
     run: Some(|call| Box::pin(why(call))),
     ..Command::EMPTY
 };
-
-const ROOT: &str = "root";
 
 /// The name of a role, and one of the role's permissions.
 type Granted = (String, Permission);

@@ -6,12 +6,12 @@ use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use proto::mvccpb::Event;
-use proto::mvccpb::event::EventType;
 use proto::quorate::v1::{HistoryRequest, ListRequest};
 use rpc::status::COMPACTED;
 use serde_json::{Value, json};
 
 use super::{CONSISTENCY, Context, JsonList, QUOTED, diff, encoded, failed, text};
+use crate::session::is_deletion;
 
 pub(crate) static HISTORY: Command = Command {
     name: "history",
@@ -113,10 +113,6 @@ async fn no_history(
         message += "\nHint: this is a directory, and history takes one key; list the keys with ls.";
     }
     super::nothing(&message, &request.key)
-}
-
-fn is_deletion(event: &Event) -> bool {
-    event.r#type == EventType::Delete as i32
 }
 
 /// Describes `event`. `older` is the change before it, if that is still stored.

@@ -130,10 +130,10 @@ async fn import(call: &mut Call) -> Outcome<Option<Applied>> {
     };
     let mut applied = guarded::apply(&cluster, &changes, write).await;
     let printed = match is_json {
-        true => cli::output::print_line(import.json(applied.done())),
+        true => cli::output::print_line(import.json(applied.done)),
         false => applied.print(show),
     };
-    applied.record(printed);
+    applied.unprinted = printed.err();
     Ok(Some(applied))
 }
 
