@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use cli::command::Command;
-use cli::flag::{Flag, Kind};
+use cli::flag::Flag;
 use proxies::tcpproxy::{Settings, Tls};
 
 use crate::proxy;
@@ -35,7 +35,7 @@ static START: Command = Command {
         proxy::SRV,
         proxy::SRV_NAME,
         proxy::SRV_INSECURE,
-        Flag::new("retry-delay", Kind::Duration, "1m0s", "How often failed endpoints are probed"),
+        Flag::duration("retry-delay", "1m0s", "How often failed endpoints are probed"),
         Flag::text("trusted-ca-file", "", "Has no effect; accepted for compatibility with etcd"),
         // etcd's gateway lacks these flags, because it always leaves TLS to the members.
         Flag::text("cert-file", "", "Certificate for terminating TLS; members get plain traffic"),

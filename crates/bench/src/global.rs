@@ -21,9 +21,8 @@ const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 
 /// The flags that every command accepts.
 pub(crate) static FLAGS: [Flag; 16] = [
-    Flag::new(
+    Flag::duration(
         "auto-sync-interval",
-        Kind::Duration,
         "0",
         "If not 0, load all voting members that the first endpoint lists at the start",
     ),
@@ -31,7 +30,7 @@ pub(crate) static FLAGS: [Flag; 16] = [
     Flag::text("cert", "", "PEM file with the client certificate"),
     Flag::new("clients", Kind::Uint, "1", "Concurrent clients, each with one request in flight"),
     Flag::new("conns", Kind::Uint, "1", "Connections to each endpoint, shared by the clients"),
-    Flag::new("dial-timeout", Kind::Duration, "0", "How long to wait for a connection; 0 is 10s"),
+    Flag::duration("dial-timeout", "0", "How long to wait for a connection; 0 is 10s"),
     Flag::new("endpoints", Kind::Words, "127.0.0.1:2379", "Members to load, separated by commas"),
     Flag::bool("insecure-skip-tls-verify", "Accept any server certificate (insecure)"),
     Flag::bool("json", "Print all measurements as one JSON object"),

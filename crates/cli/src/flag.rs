@@ -138,6 +138,11 @@ impl Flag {
         Flag::new(name, Kind::Text, default, usage)
     }
 
+    /// A duration flag.
+    pub const fn duration(name: &'static str, default: &'static str, usage: &'static str) -> Flag {
+        Flag::new(name, Kind::Duration, default, usage)
+    }
+
     /// Replaces the default value.
     pub const fn or(mut self, default: &'static str) -> Flag {
         self.default = default;

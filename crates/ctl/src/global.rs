@@ -24,14 +24,13 @@ pub(crate) static FLAGS: [Flag; 21] = [
     Flag::text("auth-jwt-token", "", "Authenticate with this JSON Web Token instead of --user"),
     Flag::text("cacert", "", "Trust servers whose certificate is signed by a CA in this file"),
     Flag::text("cert", "", "File with the TLS client certificate"),
-    Flag::new(
+    Flag::duration(
         "command-timeout",
-        Kind::Duration,
         "5s",
         "Time limit of a command that does not wait for events",
     ),
     Flag::bool("debug", "Print the value of every global flag to stderr"),
-    Flag::new("dial-timeout", Kind::Duration, "2s", "Time limit for connecting and logging in"),
+    Flag::duration("dial-timeout", "2s", "Time limit for connecting and logging in"),
     Flag::text("discovery-srv", "", "Find the endpoints in the SRV records of this domain")
         .short('d'),
     Flag::text("discovery-srv-name", "", "Suffix of the service name for --discovery-srv"),
@@ -49,15 +48,9 @@ pub(crate) static FLAGS: [Flag; 21] = [
         "true",
         "Connect without TLS unless the endpoint or a certificate flag asks for it",
     ),
-    Flag::new(
-        "keepalive-time",
-        Kind::Duration,
-        "2s",
-        "Interval between pings; at least 10s is used",
-    ),
-    Flag::new(
+    Flag::duration("keepalive-time", "2s", "Interval between pings; at least 10s is used"),
+    Flag::duration(
         "keepalive-timeout",
-        Kind::Duration,
         "6s",
         "Close a connection if a ping gets no answer within this time",
     ),

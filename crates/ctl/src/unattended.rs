@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cli::command::Call;
 use cli::failure::{Outcome, bad_args, fail};
-use cli::flag::{Flag, Kind};
+use cli::flag::Flag;
 use cli::output::report;
 use rpc::Credentials;
 use rpc::status::{LEARNER, USER_EMPTY};
@@ -23,7 +23,7 @@ pub(crate) const PASSWORD_FILE: Flag =
     Flag::text("password-file", "", "File with the password of the user root");
 
 pub(crate) const WAIT: Flag =
-    Flag::new("wait", Kind::Duration, "2m0s", "How long to retry while the cluster is not ready");
+    Flag::duration("wait", "2m0s", "How long to retry while the cluster is not ready");
 
 const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use base::{Rng, go};
 use cli::command::{Call, Command};
 use cli::failure::Outcome;
-use cli::flag::{Flag, Kind};
+use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 use tonic::Status;
 
@@ -28,9 +28,8 @@ pub(crate) static PUT: Command = Command {
         TOTAL,
         KEY_SPACE,
         SEQUENTIAL,
-        Flag::new(
+        Flag::duration(
             "compact-interval",
-            Kind::Duration,
             "0",
             "Compact this often during the run; leave at 0 if the server compacts by itself",
         ),

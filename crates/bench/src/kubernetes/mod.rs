@@ -22,7 +22,7 @@ use std::time::Instant;
 use base::key::prefix_end;
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, fail};
-use cli::flag::{Flag, Kind};
+use cli::flag::Flag;
 use cli::output::print;
 use proto::etcdserverpb as pb;
 use tonic::Status;
@@ -54,7 +54,7 @@ are under /quorate-bench/kubernetes/ and are deleted at the end. Quorate only.",
         int("pod-size", "4096", "Size of each pod object in bytes"),
         int("api-servers", "2", "Number of API servers, each of which watches every resource"),
         Flag::bool("only-renewals", "Send only node lease renewals"),
-        Flag::new("duration", Kind::Duration, "30s", "How long to send requests"),
+        Flag::duration("duration", "30s", "How long to send requests"),
         Flag::int(
             "rate",
             "Lease renewals a second, with latency measured from when each request is due; a real \

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cli::command::{Call, Command, Group};
 use cli::failure::{Outcome, bad_args};
-use cli::flag::{Flag, Kind};
+use cli::flag::Flag;
 use proto::quorate::v1::{SlowRequest, TopRequest, TopResponse, Traffic};
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ pub(crate) static TOP: Command = Command {
     flags: &[
         Flag::int("count", "Exit after this many intervals; 0 means never").short('n'),
         Flag::int("depth", "Group keys by this many levels below the prefix").or("2"),
-        Flag::new("interval", Kind::Duration, "2s", "Time between reports"),
+        Flag::duration("interval", "2s", "Time between reports"),
         Flag::int("limit", "Most rows in each table").or("10"),
         QUOTED,
         SEPARATOR,

@@ -77,12 +77,8 @@ pub(crate) static MAKE_MIRROR: Command = Command {
         Flag::text("dest-cert", "", "Client certificate file for the destination"),
         Flag::text("dest-key", "", "Private key file for --dest-cert"),
         Flag::text("dest-cacert", "", "CA file that verifies the destination's certificate"),
-        Flag::new(
-            "dest-insecure-transport",
-            Kind::Bool,
-            "true",
-            "Allow a connection to the destination without TLS",
-        ),
+        Flag::bool("dest-insecure-transport", "Allow a connection to the destination without TLS")
+            .or("true"),
         Flag::text(
             "dest-user",
             "",
