@@ -119,12 +119,12 @@ pub(super) fn complete(
         Ok(Some(_)) if !last.starts_with(b"-") => &args[..args.len() - 1],
         _ => &args[..],
     };
-    let all: Vec<_> = position.inherited_flags.iter().chain(&position.own).copied().collect();
-    let (values, positional) = parse_flags(&all, args.to_vec()).map_err(|reason| {
-        format!("Error while parsing flags from args {}: {reason}", list(args))
-    })?;
+    let (values, positional) =
+        parse_flags(&position.accepted, args.to_vec()).map_err(|reason| {
+            format!("Error while parsing flags from args {}: {reason}", list(args))
+        })?;
     // Detect whether `--` has already ended the flags: a second `--` is then a positional argument.
-    let more = parse_flags(&all, [args, &[b"--".to_vec()]].concat());
+    let more = parse_flags(&position.accepted, [args, &[b"--".to_vec()]].concat());
     let flags_end = more.is_ok_and(|(_, more)| more.len() > positional.len());
     let value = match value {
         Ok(value) => value,
@@ -180,10 +180,8 @@ fn starts(word: &str, with: &[u8]) -> bool {
 /// The command that a partial command line has reached, and the flags that it accepts.
 struct Position {
     path: Vec<&'static Command>,
-    /// The flags inherited from parent commands, sorted by name.
-    inherited_flags: Vec<&'static Flag>,
-    /// The command's own flags, sorted by name.
-    own: Vec<&'static Flag>,
+    /// The inherited flags and then the command's own flags, each sorted by name.
+    accepted: Vec<&'static Flag>,
 }
 
 impl Position {
@@ -192,7 +190,7 @@ impl Position {
         own.push(&HELP);
         inherited_flags.sort_by_key(|flag| flag.name);
         own.sort_by_key(|flag| flag.name);
-        Position { path, inherited_flags, own }
+        Position { path, accepted: [inherited_flags, own].concat() }
     }
 
     fn command(&self) -> &'static Command {
@@ -215,8 +213,7 @@ impl Position {
         if name.is_empty() {
             return Ok(None);
         }
-        let mut all = self.own.iter().chain(&self.inherited_flags);
-        let found = all.find(|flag| match name {
+        let found = self.accepted.iter().rfind(|flag| match name {
             [short] => flag.short == Some(char::from(*short)),
             name => flag.name.as_bytes() == name,
         });
@@ -242,7 +239,7 @@ impl Position {
                     || (self.path.len() == 1 && flag.name == HELP.name))
         };
         let mut words = Vec::new();
-        for flag in self.inherited_flags.iter().chain(&self.own) {
+        for flag in &self.accepted {
             if hidden(flag) || flag.usage == HIDDEN || !wanted(flag) {
                 continue;
             }
