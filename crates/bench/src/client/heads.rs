@@ -48,10 +48,9 @@ pub(crate) struct Heads {
     /// The fields that every request has.
     common: Vec<(Name, String)>,
     methods: Vec<Method>,
-    /// The number of fields added to the server's dynamic table.
+    /// The number of fields added to the server's dynamic table: the first request's path, then the
+    /// common fields, and then the other paths.
     indexed: usize,
-    /// The insertion order of the first common field in the dynamic table, once it is there.
-    common_at: Option<usize>,
     /// Whether the dynamic table is too small, so that every field is sent as a literal.
     is_literal: bool,
 }
@@ -85,7 +84,6 @@ impl Heads {
             common,
             methods: paths.iter().map(method).collect(),
             indexed: 0,
-            common_at: None,
             is_literal: false,
         };
         heads.limit(TABLE_BYTES);
@@ -120,25 +118,19 @@ impl Heads {
         let at = self.indexed;
         // Adding the path has shifted the indexes of the other fields by one.
         self.indexed += usize::from(!self.is_literal);
-        match self.common_at {
-            Some(first) => {
-                for index in 0..self.common.len() {
-                    out.push(self.number(first + index));
-                }
+        if at == 0 {
+            for (name, value) in &self.common {
+                self.literal(name, value, out);
             }
-            None => {
-                for (name, value) in &self.common {
-                    self.literal(name, value, out);
-                }
-            }
+        } else {
+            out.extend((1..=self.common.len()).map(|at| self.number(at)));
         }
         if self.is_literal {
             self.methods[method].list = out[start..].to_vec();
             return;
         }
         self.methods[method].at = Some(at);
-        if self.common_at.is_none() {
-            self.common_at = Some(self.indexed);
+        if at == 0 {
             self.indexed += self.common.len();
         }
         self.renumber();
@@ -147,11 +139,10 @@ impl Heads {
     /// Rebuilds the cached blocks, because each new table entry shifts the indexes of the older
     /// ones.
     fn renumber(&mut self) {
-        let first = self.common_at.unwrap_or(0);
         for index in 0..self.methods.len() {
             if let Some(at) = self.methods[index].at {
                 let mut list = vec![POST, self.scheme, self.number(at)];
-                list.extend((0..self.common.len()).map(|index| self.number(first + index)));
+                list.extend((1..=self.common.len()).map(|at| self.number(at)));
                 self.methods[index].list = list;
             }
         }
