@@ -18,7 +18,8 @@ pub enum Item {
 }
 
 impl Item {
-    pub(crate) fn into_frame(self) -> Frame<Bytes> {
+    /// Converts a message to a data frame, and a status to trailers.
+    pub fn into_frame(self) -> Frame<Bytes> {
         let mut trailers = HeaderMap::new();
         match self {
             Self::Message(bytes) => return Frame::data(bytes),

@@ -14,7 +14,7 @@ pub const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
 
 /// Builds the response for a call that has not failed so far. The body carries the final status.
-pub fn success(body: Body, encoding: Encoding) -> Response<Body> {
+pub fn success<B>(body: B, encoding: Encoding) -> Response<B> {
     let mut response = Response::new(body);
     *response.headers_mut() = HeaderMap::with_capacity(2);
     response.headers_mut().insert(header::CONTENT_TYPE, CONTENT_TYPE);

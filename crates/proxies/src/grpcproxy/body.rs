@@ -4,7 +4,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use http::HeaderMap;
 use http_body::{Frame, SizeHint};
 
 use super::member::ResponseBody;
@@ -18,12 +17,6 @@ pub(super) enum Body {
     Member(Option<Bytes>, ResponseBody),
     /// A stream of messages that a task of the proxy produces.
     Queue(Queue),
-}
-
-impl From<grpc::Body> for Body {
-    fn from(body: grpc::Body) -> Self {
-        Self::Own(body)
-    }
 }
 
 impl http_body::Body for Body {
@@ -45,9 +38,7 @@ impl http_body::Body for Body {
                     Ok(frame.unwrap_or_else(|error| {
                         // The connection to the member broke. Report it as grpc-go would.
                         *this = Self::Own(grpc::Body::Empty);
-                        let mut trailers = HeaderMap::with_capacity(2);
-                        lost(&error).put(&mut trailers);
-                        Frame::trailers(trailers)
+                        grpc::Item::End(Err(lost(&error))).into_frame()
                     }))
                 }))
             }

@@ -32,7 +32,7 @@ pub(super) async fn passthrough(
         return Ok(relay(responses, Ok));
     }
     let (_, rest) = responses.into_rest();
-    Ok(grpc::success(grpc::Body::Empty, Encoding::Identity).map(|_| Body::Member(None, rest)))
+    Ok(grpc::success(Body::Member(None, rest), Encoding::Identity))
 }
 
 /// Reads the single request message of a unary or server-streaming call.
@@ -149,5 +149,5 @@ fn relay(
 
 /// Builds a response that streams the messages of `queue`.
 pub(super) fn stream(queue: sender::Queue) -> Response<Body> {
-    grpc::success(grpc::Body::Empty, Encoding::Identity).map(|_| Body::Queue(queue))
+    grpc::success(Body::Queue(queue), Encoding::Identity)
 }

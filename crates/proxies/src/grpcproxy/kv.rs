@@ -24,7 +24,7 @@ use super::cache::{Cache, ENTRY_BYTES_MAX, Range};
 use super::caller::Caller;
 use super::forward::{self, messages, unary_response};
 use super::namespace::{Namespace, NamespacedRequest, NamespacedResponse};
-use super::responses::{decode, revision};
+use super::responses::revision;
 
 /// Serves a `Range` request, from the cache if possible.
 pub(super) async fn range(
@@ -59,50 +59,31 @@ pub(super) async fn range(
         proxy.cache.reset(read.revision);
     }
     proxy.cache.sent(&range, read.revision);
-    match read.content {
-        Content::Complete(response) => {
-            if is_cacheable {
-                proxy.cache.insert(&range, message, response.clone(), read.revision, started);
-            }
-            Ok(unary_response(response))
-        }
-        Content::Streamed(body) => {
-            Ok(grpc::success(grpc::Body::Empty, Encoding::Identity).map(|_| body))
-        }
+    if is_cacheable && let Body::Own(grpc::Body::Message(response)) = &read.body {
+        proxy.cache.insert(&range, message, response.clone(), read.revision, started);
     }
+    Ok(grpc::success(read.body, Encoding::Identity))
 }
 
 /// The response of a member to a read.
 struct Read {
     revision: i64,
-    content: Content,
-}
-
-enum Content {
-    Complete(Bytes),
-    /// A response that is too large to buffer, and is forwarded as it arrives.
-    Streamed(Body),
+    /// A response that is too large to buffer is forwarded as it arrives.
+    body: Body,
 }
 
 async fn read(proxy: &Proxy, headers: &HeaderMap, framed_request: Bytes) -> Result<Read, Status> {
     let mut responses =
         proxy.upstream.ask_framed(Method::Range, headers, framed_request, true).await?;
-    if proxy.namespace.is_none() {
-        if !responses.is_short(ENTRY_BYTES_MAX).await? {
-            let (held, rest) = responses.into_rest();
-            let revision = revision(&held);
-            return Ok(Read {
-                revision,
-                content: Content::Streamed(Body::Member(Some(held), rest)),
-            });
-        }
-        let response = responses.only().await?;
-        return Ok(Read { revision: revision(&response), content: Content::Complete(response) });
+    if proxy.namespace.is_none() && !responses.is_short(ENTRY_BYTES_MAX).await? {
+        let (held, rest) = responses.into_rest();
+        return Ok(Read { revision: revision(&held), body: Body::Member(Some(held), rest) });
     }
-    let mut response: RangeResponse = decode(&responses.only().await?)?;
-    response.leave(&proxy.namespace);
-    let revision = response.header.map_or(0, |header| header.revision);
-    Ok(Read { revision, content: Content::Complete(wire::frame(&response)) })
+    let mut response = responses.only().await?;
+    if !proxy.namespace.is_none() {
+        response = forward::leave::<RangeResponse>(&response, &proxy.namespace)?;
+    }
+    Ok(Read { revision: revision(&response), body: Body::Own(grpc::Body::Message(response)) })
 }
 
 /// A request that may change keys.

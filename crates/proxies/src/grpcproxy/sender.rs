@@ -13,8 +13,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
-use grpc::{Status, ok_trailers};
-use http::HeaderMap;
+use grpc::Status;
 use http_body::Frame;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
@@ -170,15 +169,7 @@ impl Queue {
             Item::Message(first, _permit) => first,
             Item::End(ended) => {
                 self.items.close();
-                let trailers = ended.map_or_else(
-                    |status| {
-                        let mut trailers = HeaderMap::with_capacity(2);
-                        status.put(&mut trailers);
-                        trailers
-                    },
-                    |()| ok_trailers(),
-                );
-                return Poll::Ready(Some(Frame::trailers(trailers)));
+                return Poll::Ready(Some(grpc::Item::End(ended).into_frame()));
             }
         };
         if !first.tail.is_empty() {
@@ -225,7 +216,7 @@ mod tests {
         sender.put(message, permit).map_err(|Disconnected| Refused::Disconnected)
     }
 
-    async fn frame(queue: &mut Queue) -> Option<Result<Bytes, HeaderMap>> {
+    async fn frame(queue: &mut Queue) -> Option<Result<Bytes, http::HeaderMap>> {
         let frame = poll_fn(|context| queue.poll_frame(context)).await?;
         Some(frame.into_data().map_err(|frame| frame.into_trailers().unwrap()))
     }
@@ -242,7 +233,7 @@ mod tests {
         assert_eq!(frame(&mut queue).await.unwrap().unwrap().len(), 7);
         assert_eq!(frame(&mut queue).await.unwrap().unwrap(), "head");
         assert_eq!(frame(&mut queue).await.unwrap().unwrap(), "tail");
-        assert_eq!(frame(&mut queue).await.unwrap().unwrap_err(), ok_trailers());
+        assert_eq!(frame(&mut queue).await.unwrap().unwrap_err(), grpc::ok_trailers());
         assert_eq!(offer(&sender, message(1)), Err(Refused::Disconnected));
     }
 
