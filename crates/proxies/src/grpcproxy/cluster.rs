@@ -136,7 +136,7 @@ async fn register(proxy: &Proxy, prefix: &str, ttl: i64) -> Result<i64, Status> 
     let (upstream, headers) = (&proxy.upstream, upstream::headers());
     let grant = pb::LeaseGrantRequest { ttl, id: 0 };
     let granted: pb::LeaseGrantResponse =
-        upstream.ask(Method::LeaseGrant, &headers, &grant, true).await?;
+        upstream.ask(Method::LeaseGrant, &headers, &grant).await?;
     let update = Update::of(platform::host_name(), &proxy.advertised);
     let mut put = pb::PutRequest {
         key: format!("{prefix}/{}", proxy.advertised).into(),
@@ -145,7 +145,7 @@ async fn register(proxy: &Proxy, prefix: &str, ttl: i64) -> Result<i64, Status> 
         ..pb::PutRequest::default()
     };
     put.enter(&proxy.namespace)?;
-    upstream.ask::<pb::PutResponse>(Method::Put, &headers, &put, true).await?;
+    upstream.ask::<pb::PutResponse>(Method::Put, &headers, &put).await?;
     Ok(granted.id)
 }
 
@@ -158,7 +158,7 @@ async fn renew(proxy: &Proxy, lease: i64, ttl: i64) {
         sleep(lifetime / RENEWALS).await;
         let asked = Instant::now();
         // `LeaseKeepAlive` is a streaming method, but one request gets exactly one response.
-        let response = proxy.upstream.ask(Method::LeaseKeepAlive, &headers, &request, true);
+        let response = proxy.upstream.ask(Method::LeaseKeepAlive, &headers, &request);
         match timeout(lifetime, response).await {
             Ok(Ok(pb::LeaseKeepAliveResponse { ttl: 1.., .. })) => renewed = asked,
             Ok(Ok(_)) => return,
@@ -187,8 +187,7 @@ async fn read_registered(proxy: &Arc<Proxy>, prefix: &str) -> Result<(), Status>
     let mut read = pb::RangeRequest { key, range_end, limit, ..pb::RangeRequest::default() };
     read.enter(&proxy.namespace)?;
     let headers = upstream::headers();
-    let mut found: pb::RangeResponse =
-        proxy.upstream.ask(Method::Range, &headers, &read, true).await?;
+    let mut found: pb::RangeResponse = proxy.upstream.ask(Method::Range, &headers, &read).await?;
     found.leave(&proxy.namespace);
     *proxy.registered.lock() = found.kvs.iter().filter_map(entry).collect();
     let next = found.header.unwrap_or_default().revision + 1;
@@ -229,7 +228,7 @@ async fn follow_cluster(proxy: Arc<Proxy>, interval: Duration) {
 /// Replaces the endpoints by the client URLs of the voting members, and logs what has changed.
 async fn sync_endpoints(proxy: &Proxy) -> Result<(), String> {
     let (headers, request) = (upstream::headers(), pb::MemberListRequest::default());
-    let response = proxy.upstream.ask(Method::MemberList, &headers, &request, true).await;
+    let response = proxy.upstream.ask(Method::MemberList, &headers, &request).await;
     let response: pb::MemberListResponse = response.map_err(|status| status.message)?;
     let members = response.members.into_iter();
     let voters = members.filter(|member| !member.name.is_empty() && !member.is_learner);

@@ -25,8 +25,7 @@ pub(super) async fn passthrough(
 ) -> Result<Response<Body>, Status> {
     // Buffer the request, so that it can be resent if a learner rejects it.
     let message = only_message(method, &mut headers, body).await?;
-    let responses =
-        proxy.upstream.ask_framed(method, &headers, wire::framed(&message), false).await?;
+    let responses = proxy.upstream.ask_framed(method, &headers, wire::framed(&message)).await?;
     if upstream::is_long_lived(method) {
         // Relay whole messages, so that a failover never cuts a message in half.
         return Ok(relay(responses, Ok));
@@ -113,7 +112,7 @@ pub(super) async fn namespaced(
     }
     let message = only_message(method, &mut headers, body).await?;
     let asked = (translation.enter)(&message, &proxy.namespace)?;
-    let responses = proxy.upstream.ask_framed(method, &headers, asked, false).await?;
+    let responses = proxy.upstream.ask_framed(method, &headers, asked).await?;
     if method.info().kind == Kind::Unary {
         return Ok(unary_response((translation.leave)(
             &responses.only().await?,

@@ -77,7 +77,7 @@ async fn read(proxy: &Proxy, upstream: &Upstream) -> Result<(), String> {
     let request =
         RangeRequest { key: Bytes::from_static(super::leader::KEY), ..RangeRequest::default() };
     let headers = upstream::headers();
-    let asked = upstream.ask::<RangeResponse>(method::Method::Range, &headers, &request, true);
+    let asked = upstream.ask::<RangeResponse>(method::Method::Range, &headers, &request);
     let reason = match tokio::time::timeout(READ_MAX, asked).await {
         Err(_) => "context deadline exceeded".to_owned(),
         Ok(Ok(_)) => return Ok(()),

@@ -73,8 +73,7 @@ struct Read {
 }
 
 async fn read(proxy: &Proxy, headers: &HeaderMap, framed_request: Bytes) -> Result<Read, Status> {
-    let mut responses =
-        proxy.upstream.ask_framed(Method::Range, headers, framed_request, true).await?;
+    let mut responses = proxy.upstream.ask_framed(Method::Range, headers, framed_request).await?;
     if proxy.namespace.is_none() && !responses.is_short(ENTRY_BYTES_MAX).await? {
         let (held, rest) = responses.into_rest();
         return Ok(Read { revision: revision(&held), body: Body::Member(Some(held), rest) });
@@ -185,7 +184,7 @@ pub(super) async fn write(
     }
     let Prepared { ranges, framed } = (kind.prepare)(&message, &proxy.namespace)?;
     let mut invalidation = InvalidateOnDrop { cache: &proxy.cache, ranges, revision: None };
-    let responses = proxy.upstream.ask_framed(method, &headers, framed, false).await?;
+    let responses = proxy.upstream.ask_framed(method, &headers, framed).await?;
     let mut framed_response = responses.only().await?;
     invalidation.revision = Some(revision(&framed_response));
     if !proxy.namespace.is_none() {

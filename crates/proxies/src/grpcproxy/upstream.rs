@@ -52,9 +52,6 @@ const SLOW_CALL: Duration = Duration::from_millis(250);
 /// The error message that ends streams at a failover. Its code, `Unavailable`, makes clients retry.
 const MOVED: &str = "grpc-proxy: the proxy has moved to another member";
 
-const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
-const TRAILERS: HeaderValue = HeaderValue::from_static("trailers");
-
 /// The member that currently receives all calls.
 #[derive(Clone)]
 pub(super) struct Current {
@@ -363,9 +360,8 @@ impl Upstream {
         method: Method,
         headers: &HeaderMap,
         framed: Bytes,
-        is_read: bool,
     ) -> Result<Responses, Status> {
-        let send = || self.send_framed(method, headers, framed.clone(), is_read);
+        let send = || self.send_framed(method, headers, framed.clone(), method == Method::Range);
         super::outage::wait_for_member(method, send).await
     }
 
@@ -391,15 +387,15 @@ impl Upstream {
         }
     }
 
-    /// Sends a request that the proxy has built itself, and decodes the response.
+    /// Sends a request that the proxy has built itself, and decodes the response. The request is
+    /// resent when the connection breaks.
     pub(super) async fn ask<A: Message + Default>(
         &self,
         method: Method,
         headers: &HeaderMap,
         request: &impl Message,
-        is_read: bool,
     ) -> Result<A, Status> {
-        let responses = self.send_framed(method, headers, wire::frame(request), is_read).await?;
+        let responses = self.send_framed(method, headers, wire::frame(request), true).await?;
         decode(&responses.only().await?)
     }
 
@@ -468,7 +464,7 @@ pub(super) fn is_lost(status: &Status) -> bool {
 /// The base headers for calls that the proxy makes on its own behalf.
 pub(super) fn headers() -> HeaderMap {
     let mut headers = HeaderMap::with_capacity(4);
-    headers.insert(header::CONTENT_TYPE, CONTENT_TYPE);
-    headers.insert(header::TE, TRAILERS);
+    headers.insert(header::CONTENT_TYPE, grpc::CONTENT_TYPE);
+    headers.insert(header::TE, HeaderValue::from_static("trailers"));
     headers
 }

@@ -287,7 +287,7 @@ impl Client {
         let request = TxnRequest { failure, ..TxnRequest::default() };
         let headers = self.caller.headers();
         let response: TxnResponse =
-            self.proxy.upstream.ask(Method::Txn, &headers, &request, true).await?;
+            self.proxy.upstream.ask(Method::Txn, &headers, &request).await?;
         let header = response.header.unwrap_or_default();
         *self.header.lock() = header;
         Ok(header)
