@@ -93,7 +93,7 @@ pub fn run(settings: &Settings) -> ExitCode {
     descriptors::raise_limit();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let line = match runtime {
-        Ok(runtime) => runtime.block_on(serve(settings)),
+        Ok(runtime) => runtime.block_on(serve(settings)).unwrap_or_else(|line| line),
         Err(error) => error.to_string(),
     };
     logging::flush();
@@ -103,15 +103,9 @@ pub fn run(settings: &Settings) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Serves clients until a fatal error, and returns the message to print before exiting.
-async fn serve(settings: &Settings) -> String {
-    match tls::prepare(settings) {
-        Ok(secured) => start(settings, secured).await.unwrap_or_else(|line| line),
-        Err(refused) => refused.report(),
-    }
-}
-
-async fn start(settings: &Settings, secured: Option<Secured>) -> Result<String, String> {
+/// Serves clients until a fatal error. Both variants hold the message to print before exiting.
+async fn serve(settings: &Settings) -> Result<String, String> {
+    let secured = tls::prepare(settings)?;
     let listener = listen(&settings.listen_addr)?;
     let listener = match &secured {
         Some(secured) => listener.with_tls(Arc::clone(&secured.server)),

@@ -21,19 +21,10 @@ pub(super) struct Secured {
     pub files: Files,
 }
 
-/// A TLS error that prevents the proxy from starting. Each variant is printed as etcd prints it.
-pub(super) enum Refused {
-    /// Printed after the date and time, like the output of Go's `log` package.
-    Dated(String),
-    /// Logged as a structured line at level `fatal`.
-    Fatal(String),
-}
-
 /// Loads or generates the proxy's certificate. Returns `None` if the flags do not enable TLS.
-pub(super) fn prepare(settings: &Settings) -> Result<Option<Secured>, Refused> {
+pub(super) fn prepare(settings: &Settings) -> Result<Option<Secured>, String> {
     let flags = &settings.client_tls;
     let report = tls::report();
-    let dated = |error: TlsError| Refused::Dated(error.to_string());
     let files = if flags.names_files() {
         Files {
             cert_file: flags.cert_file.clone(),
@@ -59,11 +50,11 @@ pub(super) fn prepare(settings: &Settings) -> Result<Option<Secured>, Refused> {
             "cannot listen on TLS for {}: KeyFile and CertFile are not presented",
             settings.listen_addr
         );
-        return Err(Refused::Fatal(text));
+        return Err(fatal(&text));
     }
     let files = Files { crl_file: flags.crl_file.clone(), ..files };
     let server = Server::new(&files, &algorithms, &PROTOCOLS, HANDSHAKES_MAX, &report);
-    let server = Arc::new(server.map_err(|error| Refused::Fatal(error.to_string()))?);
+    let server = Arc::new(server.map_err(|error| fatal(&error.to_string()))?);
     Ok(Some(Secured { server, files }))
 }
 
@@ -97,18 +88,14 @@ pub(super) fn check_client(flags: &TlsOptions) -> Result<(), String> {
     Ok(())
 }
 
-impl Refused {
-    /// Logs a `Fatal` error, and returns the line to print on stderr, which may be empty.
-    pub(super) fn report(self) -> String {
-        match self {
-            Self::Dated(reason) => {
-                let date = logging::local_time(Timestamp::now()).strftime("%Y/%m/%d %H:%M:%S");
-                format!("{date} {reason}")
-            }
-            Self::Fatal(reason) => {
-                logging::fatal("failed to create TLS listener").field("error", &reason).emit();
-                String::new()
-            }
-        }
-    }
+/// Formats an error as Go's standard logger does, with the date in front.
+fn dated(error: TlsError) -> String {
+    let date = logging::local_time(Timestamp::now()).strftime("%Y/%m/%d %H:%M:%S");
+    format!("{date} {error}")
+}
+
+/// Logs an error at level fatal. Returns an empty line, because nothing is left to print.
+fn fatal(reason: &str) -> String {
+    logging::fatal("failed to create TLS listener").field("error", reason).emit();
+    String::new()
 }
