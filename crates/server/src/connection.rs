@@ -102,36 +102,20 @@ impl Service {
     }
 
     /// Responds to an HTTP/2 request on a port that serves both gRPC and plain HTTP.
-    fn respond(
+    async fn respond(
         &self,
         request: Request,
         origin: &Origin,
         identity: &Option<RemoteIdentity>,
         port: Port,
-    ) -> impl Future<Output = Response<Body>> + Send + use<> {
-        let handler = match port == Port::Client && has_grpc_type(&request) {
-            true => {
-                let request = request.with_decoded_path();
-                Handler::Grpc(crate::services::serve(
-                    self.pipeline.clone(),
-                    origin.clone(),
-                    request,
-                ))
-            }
-            // Boxed, so that this large future does not enlarge the future of every gRPC request.
-            false => {
-                let request = request.into_plain();
-                let site = Arc::clone(&self.site);
-                let (origin, identity) = (origin.clone(), identity.clone());
-                Handler::Plain(Box::pin(respond_plain(site, request, origin, identity, port)))
-            }
-        };
-        async move {
-            match handler {
-                Handler::Grpc(response) => response.await,
-                Handler::Plain(response) => response.await,
-            }
+    ) -> Response<Body> {
+        if port == Port::Client && has_grpc_type(&request) {
+            let request = request.with_decoded_path();
+            return crate::services::serve(self.pipeline.clone(), origin.clone(), request).await;
         }
+        let (site, request) = (Arc::clone(&self.site), request.into_plain());
+        // Boxed, so that this large future does not enlarge the future of every gRPC request.
+        Box::pin(respond_plain(site, request, origin.clone(), identity.clone(), port)).await
     }
 }
 
@@ -151,12 +135,6 @@ async fn respond_plain(
     }
     let offer = if port == Port::Metrics { Offer::Metrics } else { Offer::Client };
     plain::serve(&site, offer, origin, request).await
-}
-
-/// The future of either a gRPC handler or a plain HTTP handler.
-enum Handler<G, P> {
-    Grpc(G),
-    Plain(P),
 }
 
 fn has_grpc_type(request: &Request) -> bool {
