@@ -24,19 +24,11 @@ use crate::pool::Pool;
 /// The number of client messages that may be queued for the call.
 const MESSAGES_AHEAD: usize = 4;
 
-/// The first result of the call, which determines the HTTP status.
-enum Head {
-    /// The call has produced its first message.
-    Message,
-    /// The call has ended without any message.
-    Nothing,
-    Failed(Failure),
-}
-
 /// Sends a stream of responses to a client.
 struct ResponseSender {
     pool: Pool,
-    head: Option<oneshot::Sender<Head>>,
+    /// Takes the first result, which determines the HTTP status. Unused if the call has no message.
+    head: Option<oneshot::Sender<Result<(), Failure>>>,
     pieces: mpsc::Sender<Item>,
     out: Vec<u8>,
     /// The client has received the start of a line, but not its end.
@@ -45,7 +37,7 @@ struct ResponseSender {
 
 impl ResponseSender {
     /// Decides the status line, unless that was done before.
-    fn set_head(&mut self, head: Head) {
+    fn set_head(&mut self, head: Result<(), Failure>) {
         if let Some(sender) = self.head.take() {
             // Sending fails only if the client has disconnected.
             drop(sender.send(head));
@@ -65,7 +57,7 @@ impl ResponseSender {
             self.out.push(b'\n');
         }
         failure.write_line(&mut self.out);
-        self.set_head(Head::Failed(failure));
+        self.set_head(Err(failure));
         self.flush().await;
     }
 }
@@ -118,20 +110,20 @@ pub(super) async fn serve(
     });
     let body = Body::Stream(body);
     match first_head.await {
-        Ok(Head::Message) => {
+        Ok(Ok(())) => {
             let mut response = response::success(body);
             if let Some(method) = grpc::method::Method::find(method.path) {
                 crate::services::mark_if_open_ended(&mut response, method);
             }
             response
         }
-        Ok(Head::Failed(failure)) => {
+        Ok(Err(failure)) => {
             let mut response = Response::new(body);
             *response.status_mut() = failure.http_status();
             response.headers_mut().insert(header::CONTENT_TYPE, grpc::plain::response::JSON);
             response
         }
-        Ok(Head::Nothing) | Err(_) => Response::new(body),
+        Err(_) => Response::new(body),
     }
 }
 
@@ -142,14 +134,10 @@ async fn send(
     deadline: Option<Instant>,
     mut sender: ResponseSender,
 ) {
-    let sent = with_deadline(deadline, send_all(called, method, &mut sender)).await;
-    match sent.unwrap_or(Err(Failure::DEADLINE)) {
-        Ok(()) => sender.set_head(Head::Nothing),
-        Err(failure) => {
-            // An incomplete line cannot be finished, so its unsent part is dropped.
-            sender.out.clear();
-            sender.fail(failure).await;
-        }
+    if let Err(failure) = with_deadline(deadline, send_all(called, method, &mut sender)).await {
+        // An incomplete line cannot be finished, so its unsent part is dropped.
+        sender.out.clear();
+        sender.fail(failure).await;
     }
 }
 
@@ -182,7 +170,7 @@ async fn send_all(
             sender.out.extend_from_slice(b"}\n");
         }
         if is_complete || sender.out.len() >= PIECE_BYTES {
-            sender.set_head(Head::Message);
+            sender.set_head(Ok(()));
             if !sender.flush().await {
                 return Ok(());
             }

@@ -42,8 +42,7 @@ pub(super) async fn serve(
         let conversion = Conversion { pool: pipeline.pool().clone(), messages, writer };
         conversion.fill(&mut out, UNCHUNKED_BYTES_MAX + 1).await
     };
-    let started = with_deadline(deadline, start).await.unwrap_or(Err(Failure::DEADLINE));
-    response::success(match started {
+    response::success(match with_deadline(deadline, start).await {
         Ok(None) if takes_trailers => Body::Trailed(Some(out.into()), HeaderMap::new()),
         Ok(None) => Body::Plain(out.into()),
         Ok(Some(rest)) => rest.into_body(out, deadline),
@@ -84,16 +83,18 @@ pub(super) fn grpc_request(
     grpc::Request { head: Arc::new(head), body }
 }
 
-/// The result of `work`, or `None` when the deadline comes first.
+/// The result of `work`, or a failure when the deadline comes first.
 pub(super) async fn with_deadline<T>(
     deadline: Option<Instant>,
-    work: impl Future<Output = T>,
-) -> Option<T> {
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
     match deadline {
-        None => Some(work.await),
+        None => work.await,
         // Work whose deadline has passed is not started.
-        Some(deadline) if deadline <= Instant::now() => None,
-        Some(deadline) => tokio::time::timeout_at(deadline, work).await.ok(),
+        Some(deadline) if deadline <= Instant::now() => Err(Failure::DEADLINE),
+        Some(deadline) => {
+            tokio::time::timeout_at(deadline, work).await.map_err(|_| Failure::DEADLINE)?
+        }
     }
 }
 
@@ -137,7 +138,7 @@ impl Conversion {
             };
             // The HTTP status has been sent. The unfinished JSON makes parsers fail, and a last
             // line names the cause.
-            if let Err(failure) = sent.unwrap_or(Err(Failure::DEADLINE)) {
+            if let Err(failure) = sent {
                 let mut line = vec![b'\n'];
                 failure.write_line(&mut line);
                 drop(pieces.send(Item::Message(line.into())).await);

@@ -33,12 +33,12 @@ pub(super) async fn serve(
 ) -> Response<Body> {
     let (mut head, mut body) = request.into_parts();
     let response = match admit(pipeline, app, &head, &mut body).await {
-        Admitted::Call(path) => {
+        Ok(path) => {
             head.extensions.remove::<Sockets>();
             let request = Request::from_parts(head, body);
             gateway::serve(pipeline, Target::Path(path), origin, request).await
         }
-        Admitted::Answered(response) => {
+        Err(response) => {
             // A response before the end of the request would reset an HTTP/2 stream.
             body.drain().await;
             *response
@@ -47,20 +47,14 @@ pub(super) async fn serve(
     webapp::secure(response)
 }
 
-/// The result of the console's own checks.
-enum Admitted {
-    /// The gateway serves the request, at this path.
-    Call(String),
-    Answered(Box<Response<Body>>),
-}
-
+/// Runs the console's own checks. Returns the path for the gateway, or the console's own response.
 async fn admit(
     pipeline: &Pipeline,
     app: App,
     head: &request::Parts,
     body: &mut Source,
-) -> Admitted {
-    let answered = |response| Admitted::Answered(Box::new(response));
+) -> Result<String, Box<Response<Body>>> {
+    let answered = |response| Err(Box::new(response));
     let Some(name) = head.uri.path().strip_prefix("/console/") else {
         // The location is relative, so that it is also right behind a proxy that adds a prefix.
         return answered(redirect(StatusCode::TEMPORARY_REDIRECT, &head.method, "console/"));
@@ -77,7 +71,7 @@ async fn admit(
     {
         return answered(failure(&refusal));
     }
-    Admitted::Call(path)
+    Ok(path)
 }
 
 /// Refuses a request that may write. A body that was read is replaced by the checked value.
