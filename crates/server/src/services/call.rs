@@ -12,6 +12,7 @@ use node::requests::plan::{self, Entry, Metadata, Request};
 use node::requests::{Code, Rejected};
 use proto::Shaped;
 use telemetry::metrics::Broken;
+use telemetry::trace::timing::Timing;
 
 use super::stats;
 use crate::audit::{Name, Outcome, Source};
@@ -211,7 +212,7 @@ impl Drop for Call {
         }
         let took = self.began.elapsed();
         if self.method().info().kind == Kind::Unary {
-            stats::report_abandoned(self, took);
+            stats::report_unary(self, None, None, Timing::default());
         }
         // At the deadline, the client's disconnect races with this member's own timeout, as in
         // etcd.

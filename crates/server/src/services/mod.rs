@@ -126,7 +126,8 @@ async fn unary(
     if call.operation.record().is_some() {
         stats::audit_unary(&mut call, &result);
     }
-    stats::report_unary(&call, sampled, &message, &result, timing);
+    stats::report_unary(&call, Some(&message), result.as_ref().ok(), timing);
+    stats::finish_trace(sampled, &message, timing, result.as_ref().map(|_| ()));
     match result {
         Ok(response) => {
             call.sent(response.message_bytes());

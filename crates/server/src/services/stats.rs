@@ -1,8 +1,6 @@
 //! Reports finished calls: writes the audit line, logs slow calls, and emits spans for traced
 //! calls.
 
-use std::time::Duration;
-
 use bytes::{Buf, Bytes};
 use grpc::method::Method;
 use grpc::wire::PREFIX;
@@ -124,68 +122,35 @@ pub(super) fn audit_unary(call: &mut Call, result: &Result<EncodedResponse, Stat
     call.operation.end(&outcome);
 }
 
-/// Logs a finished unary call if it was slow, and finishes its trace.
+/// Reports a finished unary call to `top`, and logs it if it was slow. The message is absent if
+/// the client disconnected or the deadline passed, and the response also if the call failed.
 pub(super) fn report_unary(
     call: &Call,
-    sampled: Option<Box<SampledCall>>,
-    message: &Bytes,
-    result: &Result<EncodedResponse, Status>,
+    message: Option<&Bytes>,
+    response: Option<&EncodedResponse>,
     timing: Timing,
 ) {
-    let took = call.began.elapsed();
-    if call.pipeline().is_observed() {
-        let response_bytes = result.as_ref().map_or(0, EncodedResponse::message_bytes);
-        report_to_top(call, Some(message), took, response_bytes);
+    let (method, took) = (call.method(), call.began.elapsed());
+    // Calls that wait for other clients are not listed among the slowest requests.
+    if call.pipeline().is_observed() && !matches!(method, Method::Lock | Method::Campaign) {
+        let response_bytes = response.map_or(0, EncodedResponse::message_bytes);
+        call.operation.record_duration(&Finished { method, message, took, response_bytes });
     }
     if call.pipeline().options().live.thresholds.is_slow(took) {
-        let result = result
-            .as_ref()
-            .ok()
-            .map(|response| (ResponseCounts::of(response), response.message_bytes()));
-        let counts = result.and_then(|(counts, _)| counts);
-        let count_of = |counts: ResponseCounts| match call.method() {
+        let counts = response.and_then(ResponseCounts::of);
+        let count = counts.map_or(-1, |counts| match method {
             Method::DeleteRange => counts.outcome,
             _ => counts.count,
-        };
-        let request = slow::Request {
-            method: call.method(),
+        });
+        call.pipeline().log_slow(&slow::Request {
+            method,
             remote: call.peer(),
-            message: Some(message),
-            result: result.map(|(counts, bytes)| (counts.map_or(-1, count_of), bytes)),
+            message,
+            result: response.map(|response| (count, response.message_bytes())),
             succeeded: counts.is_some_and(|counts| counts.succeeded()),
             took,
             timing,
-        };
-        call.pipeline().log_slow(&request);
-    }
-    finish_trace(sampled, message, timing, result.as_ref().map(|_| ()));
-}
-
-/// Logs a slow unary call that ended without a response, because the client disconnected or the
-/// deadline passed.
-pub(super) fn report_abandoned(call: &Call, took: Duration) {
-    if call.pipeline().is_observed() {
-        report_to_top(call, None, took, 0);
-    }
-    if call.pipeline().options().live.thresholds.is_slow(took) {
-        let request = slow::Request {
-            method: call.method(),
-            remote: call.peer(),
-            message: None,
-            result: None,
-            succeeded: false,
-            took,
-            timing: Timing::default(),
-        };
-        call.pipeline().log_slow(&request);
-    }
-}
-
-/// Offers a unary call to the lists of the slowest requests, unless it waits for other clients.
-fn report_to_top(call: &Call, message: Option<&Bytes>, took: Duration, response_bytes: usize) {
-    let method = call.method();
-    if !matches!(method, Method::Lock | Method::Campaign) {
-        call.operation.record_duration(&Finished { method, message, took, response_bytes });
+        });
     }
 }
 
