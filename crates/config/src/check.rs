@@ -7,14 +7,14 @@ use std::time::Duration;
 use base::go::format_duration;
 use net::Url;
 
-use super::{Config, Gate, ProxyMode};
+use super::{Config, Gate, ProxyMode, Refusal};
 
 /// The longest election timeout, in milliseconds.
 const ELECTION_MS_MAX: u64 = 50_000;
 
 /// Why a configuration is invalid.
 pub(crate) struct Invalid {
-    /// The setting at fault, if etcd's text for the reason does not name it.
+    /// The setting at fault. It may be absent if etcd's text for the reason names it.
     pub(crate) key: Option<&'static str>,
     pub(crate) reason: String,
 }
@@ -71,7 +71,8 @@ impl Config {
         self.check_times()?;
         self.backup.check()?;
         if self.advertise_client_urls.is_empty() && !self.may_be_proxy() {
-            return Err(super::ADVERTISE_MISSING.to_owned().into());
+            let reason = Refusal::AdvertiseMissing.to_string();
+            return Err(Invalid { key: Some("advertise-client-urls"), reason });
         }
         let modes = "expected periodic or revision";
         match self.auto_compaction_mode.as_str() {

@@ -58,9 +58,6 @@ pub use value::parse_duration;
 
 /// The member name that is used when `--name` is not set.
 pub const DEFAULT_NAME: &str = "default";
-/// etcd's error for a client listener that has no URL to advertise.
-pub const ADVERTISE_MISSING: &str =
-    "--advertise-client-urls is required when --listen-client-urls is set explicitly";
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 const RAFT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -81,6 +81,9 @@ pub enum Refusal {
     /// The settings are invalid or contradict each other. Logged; exit code 1.
     #[error("{0}")]
     Config(String),
+    /// Client URLs are set for listening, but none is advertised. Logged; exit code 1.
+    #[error("--advertise-client-urls is required when --listen-client-urls is set explicitly")]
+    AdvertiseMissing,
     /// An argument is neither a flag nor the value of a flag. Logged; exit code 1.
     #[error("{0}")]
     NotAFlag(String),
@@ -126,7 +129,10 @@ pub fn from_command_line(
             let source = |flag: &str| (!flags.contains(flag)).then(|| variable(flag));
             review_v2_settings(&mut config, source, &mut notices);
             check_log_level(&config).map_err(Refusal::Syntax)?;
-            config.check().map_err(Refusal::Config).map(|()| config)
+            config.validate().map(|()| config).map_err(|invalid| match invalid.key {
+                Some("advertise-client-urls") => Refusal::AdvertiseMissing,
+                _ => Refusal::Config(invalid.reason),
+            })
         })
     } else {
         notices.clear();

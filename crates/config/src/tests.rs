@@ -215,7 +215,6 @@ fn invalid_configurations_are_refused_in_etcds_words() {
             &["--listen-client-urls=http://foo.com:1", "--advertise-client-urls=http://a:1"][..],
             "expected IP in URL for binding (http://foo.com:1)",
         ),
-        (&["--listen-client-urls=http://127.0.0.1:1"], ADVERTISE_MISSING),
         (
             &["--initial-advertise-peer-urls=http://:1"],
             "--initial-advertise-peer-urls \"http://:1\" must be \"host:port\" (unexpected empty host (http://:1))",
@@ -281,6 +280,8 @@ fn invalid_configurations_are_refused_in_etcds_words() {
     ] {
         assert_eq!(read(arguments, &[]).err(), Some(Refusal::Config(expected.to_owned())));
     }
+    let refusal = read(&["--listen-client-urls=http://127.0.0.1:1"], &[]).err();
+    assert_eq!(refusal, Some(Refusal::AdvertiseMissing));
 }
 
 #[test]

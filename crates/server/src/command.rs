@@ -143,26 +143,20 @@ pub(crate) fn log_notices(notices: &[Notice]) {
 
 fn log_refusal(refusal: &Refusal) -> ExitCode {
     let reason = refusal.to_string();
-    match refusal {
-        Refusal::Shadowed(variable) => {
-            logging::fatal(&reason).field("environment-variable", variable).emit();
-        }
-        _ => {
-            logging::warn("failed to verify flags").field("error", &reason).emit();
-            if reason == config::ADVERTISE_MISSING {
-                logging::warn("advertise client URLs are not set").field("error", &reason).emit();
-            }
-        }
-    }
-    let cause = match refusal {
-        Refusal::Shadowed(variable) => format!("{variable} and its flag are both set; remove one"),
-        _ => reason,
-    };
     let remedy = match refusal {
         Refusal::NotAFlag(_) => "The server takes only flags; --help lists them.",
-        _ => StartError::Config(cause.clone()).remedy(),
+        _ => StartError::Config(reason.clone()).remedy(),
     };
-    explain("cannot start", &cause, remedy)
+    if let Refusal::Shadowed(variable) = refusal {
+        logging::fatal(&reason).field("environment-variable", variable).emit();
+        let cause = format!("{variable} and its flag are both set; remove one");
+        return explain("cannot start", &cause, remedy);
+    }
+    logging::warn("failed to verify flags").field("error", &reason).emit();
+    if *refusal == Refusal::AdvertiseMissing {
+        logging::warn("advertise client URLs are not set").field("error", &reason).emit();
+    }
+    explain("cannot start", &reason, remedy)
 }
 
 /// The name by which the binary was called, such as `quorate` or `etcd`.
