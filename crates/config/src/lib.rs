@@ -52,7 +52,7 @@ pub use groups::{AutoJoin, Discovery, Proxy, ProxyMode, Tls};
 pub use help::{flag_listing, usage};
 pub use parse::{Notice, Outcome, Refusal, from_command_line};
 pub use reload::Reloaded;
-pub use secret::{shown_command_line, shown_words};
+pub use secret::shown_command_line;
 pub use tracing::Tracing;
 pub use value::parse_duration;
 

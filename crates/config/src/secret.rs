@@ -39,7 +39,7 @@ pub fn shown_command_line() -> Vec<String> {
 }
 
 /// The arguments of a command line for the log, with secrets replaced by a placeholder.
-pub fn shown_words(words: impl Iterator<Item = String>) -> Vec<String> {
+fn shown_words(words: impl Iterator<Item = String>) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
     // The previous argument, if it was a flag whose value may be the current argument.
     let mut before: Option<String> = None;

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use config::{Config, Notice, Outcome, Refusal, shown_words};
+use config::{Config, Notice, Outcome, Refusal, shown_command_line};
 use net::tls::{Algorithms, Version};
 use process::signals::{End, Hangups, Signals, signalled};
 use process::{descriptors, notify, print};
@@ -178,8 +178,7 @@ fn explain(headline: &str, cause: &str, remedy: &str) -> ExitCode {
 
 /// Runs a member with this configuration until it exits.
 fn run(mut config: Config) -> ExitCode {
-    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    logging::info("Running: ").field("args", &shown_words(words)).emit();
+    logging::info("Running: ").field("args", &shown_command_line()).emit();
     startup::log_derived(&config.derive(), &config);
     descriptors::raise_limit();
     // Start the heap profile before loading the data, which takes most of a member's memory.

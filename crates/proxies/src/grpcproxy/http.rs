@@ -66,7 +66,7 @@ pub(super) async fn serve(
             response::with_type(PROXY_METRICS, proxy.counts.render(proxy.cache.len()))
         }
         path if offers_profiles && profiles::is_profile(path) => {
-            profiles::serve(&request, config::shown_command_line).await
+            profiles::serve(request.uri()).await
         }
         _ => response::not_found(),
     }

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use base::go::error_text;
 use base::url::split_host_port;
-use config::shown_words;
+use config::shown_command_line;
 use net::tls::{Algorithms, HANDSHAKES_MAX, Server, Settings as Files};
 use net::{Listener, Stream};
 use process::{descriptors, notify, tls};
@@ -89,8 +89,7 @@ enum Failure {
 /// Runs the gateway until a signal ends the process.
 pub fn run(settings: &Settings) -> ExitCode {
     logging::start();
-    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    logging::info("Running: ").field("args", &shown_words(words)).emit();
+    logging::info("Running: ").field("args", &shown_command_line()).emit();
     descriptors::raise_limit();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let Err(ended) = match runtime {

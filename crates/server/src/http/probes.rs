@@ -49,7 +49,7 @@ impl Probes {
             "/version" => response::with_type(JSON, version_text(api)),
             "/debug/vars" => vars::variables(api).await,
             _ if api.options.profiles && offer == Offer::Client && profiles::is_profile(path) => {
-                profiles::serve(request, config::shown_command_line).await
+                profiles::serve(request.uri()).await
             }
             _ => response::not_found(),
         }

@@ -25,7 +25,7 @@ mod threads;
 
 use grpc::Body;
 use grpc::plain::{Query, response};
-use http::{HeaderName, HeaderValue, Request, Response, StatusCode, header};
+use http::{HeaderName, HeaderValue, Method, Response, StatusCode, Uri, header};
 
 pub use cpu::Recording;
 pub use heap::{begin as begin_heap_profile, heap, heap_possible};
@@ -110,15 +110,17 @@ pub fn is_profile(path: &str) -> bool {
     path.starts_with(ROOT) || path == ROOT.trim_end_matches('/')
 }
 
-/// Serves a request for a profile. `command_line` returns the arguments without their secrets.
-pub async fn serve<B>(request: &Request<B>, command_line: fn() -> Vec<String>) -> Response<Body> {
-    let Some(name) = request.uri().path().strip_prefix(ROOT) else { return redirect() };
-    let query = Query::of(request.uri().query());
+/// Serves a request for a profile.
+pub async fn serve(uri: &Uri) -> Response<Body> {
+    let Some(name) = uri.path().strip_prefix(ROOT) else {
+        return response::redirect(StatusCode::TEMPORARY_REDIRECT, &Method::GET, ROOT);
+    };
+    let query = Query::of(uri.query());
     let cpu_failed = |error: Error| error.respond("failed to take a CPU profile");
     let heap_failed = |error: Error| error.respond("failed to take a heap profile");
     match name {
         "" => page(&index()),
-        "cmdline" => response::text(StatusCode::OK, command_line().join("\0")),
+        "cmdline" => response::text(StatusCode::OK, config::shown_command_line().join("\0")),
         "profile" => cpu::profile(&query).await.unwrap_or_else(cpu_failed),
         "flamegraph" => cpu::flamegraph(&query).await.unwrap_or_else(cpu_failed),
         "heap" => heap::profile("heap", &query).await.unwrap_or_else(heap_failed),
@@ -139,14 +141,6 @@ pub async fn serve<B>(request: &Request<B>, command_line: fn() -> Vec<String>) -
         }
         _ => failure(StatusCode::NOT_FOUND, "Unknown profile"),
     }
-}
-
-fn redirect() -> Response<Body> {
-    let text = format!("<a href=\"{ROOT}\">Temporary Redirect</a>.\n\n");
-    let mut response = response::with_type(HTML, text);
-    *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
-    response.headers_mut().insert(header::LOCATION, HeaderValue::from_static(ROOT));
-    response
 }
 
 fn page(html: &str) -> Response<Body> {
