@@ -10,8 +10,8 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use grpc::Body;
-use grpc::plain::response;
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
+use grpc::plain::{header_items, response};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use sha2::{Digest as _, Sha256};
 
 /// The name and the content of each file.
@@ -64,7 +64,7 @@ pub(crate) async fn serve(name: &str, request: &HeaderMap) -> Response<Body> {
     let kind = HeaderValue::from_static(content_type(name).unwrap_or("application/octet-stream"));
     let is_current = |tag: &str| tag.trim_start_matches("W/") == prepared.tag;
     let mut response = Response::new(Body::Empty);
-    if items(request, header::IF_NONE_MATCH).any(is_current) {
+    if header_items(request, header::IF_NONE_MATCH).any(is_current) {
         *response.status_mut() = StatusCode::NOT_MODIFIED;
     } else if let Some(gzip) = prepared.gzip.as_ref().filter(|_| accepts_gzip(request)) {
         response = response::with_type(kind, gzip.clone());
@@ -86,14 +86,8 @@ fn content_type(name: &str) -> Option<&'static str> {
     TYPES.iter().find(|(ending, _)| name.ends_with(ending)).map(|(_, kind)| *kind)
 }
 
-/// The comma-separated items of a header.
-fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
-    let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
-    values.flat_map(|value| value.split(',')).map(str::trim)
-}
-
 fn accepts_gzip(headers: &HeaderMap) -> bool {
-    items(headers, header::ACCEPT_ENCODING).any(|item| {
+    header_items(headers, header::ACCEPT_ENCODING).any(|item| {
         let (coding, weight) = item.split_once(';').unwrap_or((item, ""));
         let weight = weight.trim().strip_prefix("q=").and_then(|it| it.parse::<f32>().ok());
         coding.trim().eq_ignore_ascii_case("gzip") && weight.is_none_or(|weight| weight > 0.0)

@@ -27,13 +27,8 @@ const SINGLE_HOP: [HeaderName; 9] = [
 
 /// Removes the hop-by-hop headers, which a proxy must not forward.
 pub(super) fn drop_single_hop(headers: &mut HeaderMap) {
-    let named: Vec<HeaderName> = headers
-        .get_all(header::CONNECTION)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|value| value.split(','))
-        .filter_map(|name| name.trim().parse().ok())
-        .collect();
+    let named = grpc::plain::header_items(headers, header::CONNECTION);
+    let named: Vec<HeaderName> = named.filter_map(|name| name.parse().ok()).collect();
     for name in SINGLE_HOP.iter().chain(&named) {
         headers.remove(name);
     }

@@ -79,12 +79,7 @@ pub(super) fn is_requested(headers: &HeaderMap) -> bool {
 }
 
 fn has_word(headers: &HeaderMap, name: header::HeaderName, word: &str) -> bool {
-    headers
-        .get_all(name)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|value| value.split(','))
-        .any(|given| given.trim().eq_ignore_ascii_case(word))
+    grpc::plain::header_items(headers, name).any(|given| given.eq_ignore_ascii_case(word))
 }
 
 /// Upgrades a connection to a websocket, and serves it.
