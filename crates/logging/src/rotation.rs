@@ -83,26 +83,21 @@ impl Rules {
                      of type {wanted}"
                 ))
             };
-            match (name.as_str(), &value) {
-                (_, Value::Null) => {}
-                ("maxsize" | "maxage" | "maxbackups", Value::Number(number)) => {
-                    let not_an_int =
-                        || type_error(&format!("number {}", spelling(text, number)), "int");
-                    let number = number.as_i64().ok_or_else(not_an_int)?;
-                    match name.as_str() {
-                        "maxsize" => rules.size = number,
-                        "maxage" => rules.age = number,
-                        _ => rules.backups = number,
-                    }
-                }
-                ("localtime", Value::Bool(on)) => rules.is_local_time = *on,
-                ("compress", Value::Bool(on)) => rules.is_compressed = *on,
-                ("filename", Value::String(_)) => {}
-                ("maxsize" | "maxage" | "maxbackups", other) => {
-                    return Err(type_error(kind(other), "int"));
-                }
-                ("localtime" | "compress", other) => return Err(type_error(kind(other), "bool")),
-                ("filename", other) => return Err(type_error(kind(other), "string")),
+            let int = || match &value {
+                Value::Number(number) => number.as_i64().ok_or_else(|| {
+                    type_error(&format!("number {}", spelling(text, number)), "int")
+                }),
+                other => Err(type_error(kind(other), "int")),
+            };
+            let flag = || value.as_bool().ok_or_else(|| type_error(kind(&value), "bool"));
+            match name.as_str() {
+                _ if value.is_null() => {}
+                "maxsize" => rules.size = int()?,
+                "maxage" => rules.age = int()?,
+                "maxbackups" => rules.backups = int()?,
+                "localtime" => rules.is_local_time = flag()?,
+                "compress" => rules.is_compressed = flag()?,
+                "filename" if !value.is_string() => return Err(type_error(kind(&value), "string")),
                 _ => {}
             }
         }
@@ -158,37 +153,24 @@ impl RotatedFile {
 
     /// Returns the file for the next `more` bytes, opening or rotating it first if necessary.
     pub(super) fn ready(&mut self, more: u64) -> io::Result<&mut OpenFile> {
-        let is_replaced = self.open.as_mut().is_some_and(|open| {
-            let is_due = open.checked.elapsed() >= CHECK_INTERVAL;
-            if is_due {
-                open.checked = Instant::now();
+        if let Some(open) = &mut self.open
+            && open.checked.elapsed() >= CHECK_INTERVAL
+        {
+            open.checked = Instant::now();
+            if is_moved(&open.file, &self.path) {
+                self.open = None;
             }
-            is_due && is_moved(&open.file, &self.path)
-        });
-        if is_replaced {
-            self.open = None;
         }
-        let open = match self.open.take() {
-            Some(open) => open,
-            None => {
-                let open = self.append()?;
-                self.clean_up();
-                open
-            }
-        };
+        let mut open = self.open.take().map_or_else(|| self.append(), Ok)?;
         // An empty file is never rotated, so an oversized line gets a file to itself.
         let is_full = open.is_file && open.bytes > 0 && open.bytes + more > self.bytes_max;
-        let open = if is_full {
+        if is_full {
             // Sync before the rename, because `Sink::sync` only covers the current file.
             open.file.sync_data()?;
             drop(open);
             fs::rename(&self.path, self.backup_path()?)?;
-            let open = self.append()?;
-            self.clean_up();
-            open
-        } else {
-            open
-        };
+            open = self.append()?;
+        }
         Ok(self.open.insert(open))
     }
 
@@ -203,6 +185,7 @@ impl RotatedFile {
         if is_file && last_byte(&self.path, bytes).is_some_and(|byte| byte != b'\n') {
             lines.mark_torn();
         }
+        self.clean_up();
         Ok(OpenFile { file, lines, bytes, checked: Instant::now(), is_file })
     }
 

@@ -130,11 +130,7 @@ pub(super) fn open(settings: &Settings, journal: &Path) -> Result<Vec<Box<dyn Si
     if names.contains(&DEV_NULL) && !names.contains(&JOURNAL) {
         names = vec![DEV_NULL];
     }
-    let mut sinks = Vec::new();
-    for name in names {
-        sinks.push(open_one(settings, name, journal)?);
-    }
-    Ok(sinks)
+    names.into_iter().map(|name| open_one(settings, name, journal)).collect()
 }
 
 fn open_one(settings: &Settings, name: &str, journal: &Path) -> Result<Box<dyn Sink>, String> {
