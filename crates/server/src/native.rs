@@ -245,7 +245,8 @@ enum NotReady {
     Permanent(String),
 }
 
-fn connected_since(core: &Core, id: MemberId) -> Option<Instant> {
+/// When the current connection to a member was established.
+pub(crate) fn connected_since(core: &Core, id: MemberId) -> Option<Instant> {
     core.member.transport()?.active_since(id)
 }
 

@@ -24,10 +24,7 @@ fn check(
         return Ok(());
     }
     let members = core.store.members();
-    let connected = |id| {
-        let since = core.member.transport()?.active_since(id)?;
-        Some(since.elapsed())
-    };
+    let connected = |id| crate::native::connected_since(core, id).map(|since| since.elapsed());
     ask(&Sight { members: &members, own: core.member.id(), connected: &connected })
 }
 
@@ -56,13 +53,12 @@ fn log_refused(
 }
 
 async fn propose(core: &Core, change: ConfChange) -> Changed {
-    let kind = change.r#type().as_str_name().trim_start_matches("ConfChange");
-    let (kind, id) = (kind.to_owned(), MemberId(change.node_id()));
+    let (kind, id) = (change.r#type().as_str_name(), MemberId(change.node_id()));
     let changed = core.member.propose_conf_change(change).await;
     if changed.is_ok() {
         logging::info("applied a configuration change through raft")
             .text("local-member-id", &core.member.id())
-            .field("raft-conf-change", &format!("ConfChange{kind}"))
+            .field("raft-conf-change", kind)
             .text("raft-conf-change-node-id", &id)
             .emit();
     }

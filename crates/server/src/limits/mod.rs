@@ -62,6 +62,7 @@ impl Meter {
 }
 
 /// The rules from the limits file, and the current usage under each rule.
+#[derive(Default)]
 pub(crate) struct Limits {
     path: String,
     rules: RwLock<Arc<Rules>>,
@@ -78,14 +79,8 @@ impl Limits {
             return Ok(None);
         }
         let rules = Rules::read(&config.limits).map_err(|why| format!("--limits: {why}"))?;
-        Ok(Some(Self {
-            path: config.limits.clone(),
-            rules: RwLock::new(Arc::new(rules)),
-            accounts: RwLock::default(),
-            stored: Stored::default(),
-            refused: Counter::default(),
-            log_throttle: Throttle::default(),
-        }))
+        let rules = RwLock::new(Arc::new(rules));
+        Ok(Some(Self { path: config.limits.clone(), rules, ..Self::default() }))
     }
 
     /// Applies the user's rate limit to an authorized request of size `bytes`. May delay or reject

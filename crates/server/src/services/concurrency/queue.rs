@@ -71,18 +71,6 @@ impl Queue {
         permit.pool.run(read).await?
     }
 
-    /// Returns the newest key that was created before the revision `created`.
-    fn last_before(
-        &self,
-        api: &Api,
-        view: &View,
-        created: i64,
-    ) -> Result<Option<Predecessor>, Status> {
-        let keys_only = true;
-        let request = RangeRequest { keys_only, ..self.request(SortOrder::Descend, created - 1) };
-        Ok(read_one(api, view, &request)?.map(Predecessor::of))
-    }
-
     fn request(&self, order: SortOrder, max_create_revision: i64) -> RangeRequest {
         RangeRequest {
             key: self.prefix.clone(),
@@ -250,13 +238,10 @@ impl OwnKey {
     /// Returns the key directly ahead of this one. The queue may be long, so the read runs on the
     /// pool and does not block connections.
     async fn ahead(&self, permit: &Permit) -> Result<Option<Predecessor>, Status> {
-        let (reading, own_key) = (Arc::clone(permit), self.clone());
-        permit
-            .pool
-            .run(move || {
-                own_key.queue.last_before(&reading, &reading.store.view(), own_key.created)
-            })
-            .await?
+        let request = self.queue.request(SortOrder::Descend, self.created - 1);
+        let (reading, request) = (Arc::clone(permit), RangeRequest { keys_only: true, ..request });
+        let read = move || read_one(&reading, &reading.store.view(), &request);
+        Ok(permit.pool.run(read).await??.map(Predecessor::of))
     }
 }
 
