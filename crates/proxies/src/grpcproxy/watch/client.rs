@@ -1,6 +1,7 @@
 //! Serves one client's watch stream: handles its requests and tracks its watchers.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,7 +61,7 @@ pub(crate) async fn serve(
     };
     net::contain::spawn(async move {
         let ended = tokio::select! {
-            status = client.serve(messages) => status,
+            served = client.serve(messages) => match served { Err(status) => status },
             status = lost => status,
             Disconnected = client.serve_progress() => Rejected::WatchCanceled.into(),
             () = sender.closed() => Rejected::WatchCanceled.into(),
@@ -127,28 +128,17 @@ struct Client {
 
 impl Client {
     /// Handles the client's requests, and returns the status with which the stream ends.
-    async fn serve(&self, mut messages: Messages) -> Status {
-        loop {
-            let request = match messages.next().await {
-                Ok(Some(message)) => wire::decode_streamed::<WatchRequest>(&message),
-                // The client has stopped sending requests, but still receives events.
-                Ok(None) => std::future::pending().await,
-                Err(status) => Err(status),
-            };
-            let handled = match request.map(|request| request.request_union) {
-                Ok(Some(RequestUnion::CreateRequest(create))) => self.create(create).await,
-                Ok(Some(RequestUnion::CancelRequest(cancel))) => self.cancel(cancel.watch_id).await,
-                Ok(Some(RequestUnion::ProgressRequest(_))) => {
-                    self.progress.notify_one();
-                    Ok(())
-                }
-                Ok(None) => Ok(()),
-                Err(status) => Err(status),
-            };
-            if let Err(status) = handled {
-                return status;
+    async fn serve(&self, mut messages: Messages) -> Result<Infallible, Status> {
+        while let Some(message) = messages.next().await? {
+            match wire::decode_streamed::<WatchRequest>(&message)?.request_union {
+                Some(RequestUnion::CreateRequest(create)) => self.create(create).await?,
+                Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id).await?,
+                Some(RequestUnion::ProgressRequest(_)) => self.progress.notify_one(),
+                None => {}
             }
         }
+        // The client has stopped sending requests, but still receives events.
+        std::future::pending().await
     }
 
     /// Reserves queue capacity for a reply. Replies do not compete with events for capacity.
