@@ -110,34 +110,31 @@ fn version() -> String {
 
 pub(crate) fn log_notices(notices: &[Notice]) {
     for notice in notices {
-        match notice {
+        let line = match notice {
             Notice::Used { name, value } => {
                 logging::info("recognized and used environment variable")
                     .field("variable-name", name)
                     .field("variable-value", value)
-                    .emit()
             }
             Notice::Unrecognized(variable) => logging::warn("unrecognized environment variable")
-                .field("environment-variable", variable)
-                .emit(),
+                .field("environment-variable", variable),
             Notice::Special { name, value } => {
                 logging::warn("cannot set special environment variable")
                     .field("key", name)
                     .field("value", value)
-                    .emit()
             }
-            Notice::Loaded { path } => logging::info(LOADED).field("path", path).emit(),
+            Notice::Loaded { path } => logging::info(LOADED).field("path", path),
             Notice::IgnoredKeys { path, keys } => {
                 logging::warn("ignoring keys of the configuration file that have no effect")
                     .field("path", path)
                     .field("keys", keys)
-                    .emit();
             }
-            Notice::Info(line) => logging::info(line).emit(),
+            Notice::Info(line) => logging::info(line),
             Notice::Warning(line)
             | Notice::Misspelled { line, .. }
-            | Notice::Outdated { line, .. } => logging::warn(line).emit(),
-        }
+            | Notice::Outdated { line, .. } => logging::warn(line),
+        };
+        line.emit();
     }
 }
 

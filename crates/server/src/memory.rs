@@ -300,22 +300,12 @@ impl Memory {
         let used: usize = self.shares.iter().map(Share::used_bytes).sum();
         let used = used + self.store.hub().event_bytes();
         let waiting: f64 = self.shares.iter().map(|share| share.waiting.get() as f64).sum();
-        for (name, help, value) in [
-            ("quorate_memory_limit_bytes", "The memory limit.", limit as f64),
-            (
-                "quorate_memory_budget_bytes",
-                "Bytes available for reads, watchers and snapshots under the memory limit.",
-                self.budget_bytes() as f64,
-            ),
-            (
-                "quorate_memory_budget_used_bytes",
-                "Bytes of the memory budget that are in use.",
-                used as f64,
-            ),
-            ("quorate_memory_waiting_requests", "Reads that wait for memory.", waiting),
-        ] {
-            page.gauge(name, help, value);
-        }
+        page.gauge("quorate_memory_limit_bytes", "The memory limit.", limit as f64);
+        let help = "Bytes available for reads, watchers and snapshots under the memory limit.";
+        page.gauge("quorate_memory_budget_bytes", help, self.budget_bytes() as f64);
+        let help = "Bytes of the memory budget that are in use.";
+        page.gauge("quorate_memory_budget_used_bytes", help, used as f64);
+        page.gauge("quorate_memory_waiting_requests", "Reads that wait for memory.", waiting);
         let help = "Reads refused for lack of memory.";
         page.counter("quorate_memory_refused_total", help, &self.refused);
     }
