@@ -5,8 +5,7 @@
 //! membership [`document`]. Keys and values are in the database, not in these files.
 //!
 //! *Invariants.* When [`Snapshots::save`] returns, the file and its directory entry are durable.
-//! Files are written in place: a torn file fails its checksum and is renamed to `*.broken`, and an
-//! older snapshot is used instead.
+//! Files are written in place: a torn file fails its checksum.
 //!
 //! *Absent.* Parsing the document. Like etcd 3.7, Quorate reads the members from the database.
 //! `store::v2` parses the v2 keys in documents written by etcd before 3.6.
@@ -24,7 +23,7 @@ use prost::Message;
 use proto::{raftpb, snappb, walpb};
 use serde_json::{Map, Value, json};
 
-use crate::disk::{Disk, Open, with_suffix};
+use crate::disk::{Disk, Open};
 use crate::wal::hex;
 
 /// The size limit for reading a snapshot file. The membership is far smaller, but files written by
@@ -41,24 +40,6 @@ pub struct Error {
     pub action: &'static str,
     /// The operating system's error.
     pub source: io::Error,
-}
-
-/// An invalid snapshot file that has been renamed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Broken {
-    /// The new path of the file, which ends in `.broken`.
-    pub path: PathBuf,
-    /// Why the file is invalid.
-    pub reason: String,
-}
-
-/// The result of [`Snapshots::load_newest`].
-#[derive(Debug, Default)]
-pub struct Loaded {
-    /// The newest snapshot that is valid and recorded in the log.
-    pub snapshot: Option<raftpb::Snapshot>,
-    /// Renamed files, to be reported to the operator.
-    pub broken: Vec<Broken>,
 }
 
 /// The `.snap` files of a directory.
@@ -128,37 +109,6 @@ impl Snapshots {
         self.disk.sync_dir(&self.dir)?;
         on_sync();
         Ok(())
-    }
-
-    /// The newest snapshot that is valid and has a record in the log (see
-    /// [`crate::wal::snapshots`]). Newer files that are broken are renamed.
-    pub fn load_newest(&self, recorded: &[walpb::Snapshot]) -> Result<Loaded, Error> {
-        let mut loaded = Loaded::default();
-        for name in self.names(".snap", 2)?.iter().rev() {
-            let path = self.dir.join(name);
-            match self.read(&path)? {
-                Ok(snapshot) => {
-                    let metadata = snapshot.metadata.clone().unwrap_or_default();
-                    let same = |record: &walpb::Snapshot| {
-                        (record.term(), record.index()) == (metadata.term(), metadata.index())
-                    };
-                    if recorded.iter().any(same) {
-                        loaded.snapshot = Some(snapshot);
-                        break;
-                    }
-                }
-                Err(reason) => {
-                    let aside = with_suffix(&path, ".broken");
-                    self.disk.rename(&path, &aside).map_err(|source| Error {
-                        path,
-                        action: "rename",
-                        source,
-                    })?;
-                    loaded.broken.push(Broken { path: aside, reason });
-                }
-            }
-        }
-        Ok(loaded)
     }
 
     /// Reads the snapshot that a WAL record refers to. The inner error says why it is invalid.
@@ -416,20 +366,17 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_recorded_one_is_loaded_and_broken_ones_are_put_aside() {
+    fn a_recorded_snapshot_is_read_unless_it_is_broken_or_missing() {
         let (disk, files) = snapshots();
         for index in [10, 20, 30, 40] {
             files.save(&snapshot(2, index)).unwrap();
         }
         assert_eq!(disk.image(&mut Rng::new(0)), disk.live_image(), "saved is durable");
         disk.corrupt(&files.path(Term(2), LogIndex(30)), 12, 1).unwrap();
-        let loaded = files.load_newest(&[record(2, 10), record(2, 20), record(1, 40)]).unwrap();
-        assert_eq!(loaded.snapshot, Some(snapshot(2, 20)));
-        let aside = "/snap/0000000000000002-000000000000001e.snap.broken";
-        assert_eq!(loaded.broken.len(), 1);
-        assert_eq!(loaded.broken[0].path, Path::new(aside));
-        assert!(loaded.broken[0].reason.starts_with("its checksum is "));
-        assert!(files.load_newest(&[record(2, 30)]).unwrap().snapshot.is_none());
+        assert_eq!(files.read_recorded(&record(2, 20)).unwrap(), Ok(snapshot(2, 20)));
+        let reason = files.read_recorded(&record(2, 30)).unwrap().unwrap_err();
+        assert!(reason.starts_with("its checksum is "));
+        assert!(files.read_recorded(&record(1, 40)).is_err());
     }
 
     #[test]

@@ -73,7 +73,7 @@ fn a_restored_member_has_the_data_and_a_new_cluster() {
     assert!(ids.is_sorted() && ids.len() == 2);
     assert_eq!((complete.hard_state.commit(), complete.hard_state.vote()), (2, ids[0]));
     let files = Snapshots::new(std::sync::Arc::new(Real), &snap);
-    let found = files.load_newest(&records).unwrap().snapshot.unwrap();
+    let found = files.read_recorded(at).unwrap().unwrap();
     let voters = ConfState { voters: ids, ..ConfState::default() };
     assert_eq!(found.metadata.unwrap().conf_state, Some(voters));
     assert!(!data.join("member.tmp").exists());

@@ -600,9 +600,11 @@ pub(crate) fn verify_order(disk: &SimDisk) -> Result<(), String> {
         return Err(format!("not {} (snapshot) <= {index} (database) <= {commit}", at.index()));
     }
     let files = storage::snap::Snapshots::new(shared, dir.snap());
-    let loaded = files.load_newest(&snapshots).map_err(|error| error.to_string())?;
-    let found = loaded.snapshot.and_then(|snapshot| snapshot.metadata);
-    let found = found.map_or(0, |metadata| metadata.index());
+    if at.index() == 0 {
+        return Ok(());
+    }
+    let loaded = files.read_recorded(&at).map_err(|error| error.to_string())??;
+    let found = loaded.metadata.map_or(0, |metadata| metadata.index());
     if found != at.index() {
         return Err(format!("the snapshot at {} has no file, that at {found} has", at.index()));
     }

@@ -1,4 +1,4 @@
-//! Fuzzes snapshot files. An invalid file must be renamed, whatever it contains.
+//! Fuzzes snapshot files. An invalid file must be rejected, whatever it contains.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fuzz::{Verdict, fuzz, mutate};
 use prost::Message as _;
-use proto::{raftpb, snappb, walpb};
+use proto::{raftpb, snappb};
 use storage::disk::{Disk, Open, SimDisk};
 use storage::snap::{Document, DocumentMember, Snapshots, document};
 
@@ -20,20 +20,15 @@ fn snapshot(index: u64) -> raftpb::Snapshot {
     raftpb::Snapshot { data: Some(data), metadata: Some(metadata) }
 }
 
-fn recorded() -> Vec<walpb::Snapshot> {
-    let record = |index| walpb::Snapshot { index: Some(index), term: Some(2), conf_state: None };
-    [10, 20].map(record).to_vec()
-}
-
 /// Creates two snapshot files and overwrites the newer file with `newer`.
-fn files(newer: &[u8]) -> (SimDisk, Snapshots) {
+fn files(newer: &[u8]) -> Snapshots {
     let disk = SimDisk::new(0);
     disk.create_dir_all(Path::new(DIR)).unwrap();
     let files = Snapshots::new(Arc::new(disk.clone()), DIR);
     files.save(&snapshot(10)).unwrap();
     let path = files.save(&snapshot(20)).unwrap();
     disk.open(&path, Open::Truncate).unwrap().write_all_at(newer, 0).unwrap();
-    (disk, files)
+    files
 }
 
 fn enveloped(data: Vec<u8>) -> Vec<u8> {
@@ -41,27 +36,21 @@ fn enveloped(data: Vec<u8>) -> Vec<u8> {
     snappb::Snapshot { crc, data: Some(Bytes::from(data)) }.encode_to_vec()
 }
 
-/// Loads the newest snapshot. A damaged file must be renamed once and the older file used.
+/// Reads both files, and returns the newest valid snapshot.
 fn load(newer: &[u8]) -> (Verdict, raftpb::Snapshot) {
-    let (disk, files) = files(newer);
-    let loaded = files.load_newest(&recorded()).unwrap();
-    let index = |found: &raftpb::Snapshot| found.metadata.as_ref().unwrap().index();
-    let found = loaded.snapshot.as_ref().map(index);
-    assert!(matches!(found, Some(10 | 20)), "{found:?}");
-    for broken in &loaded.broken {
-        assert!(disk.exists(&broken.path).unwrap(), "the operator finds it");
-        assert!(broken.path.to_string_lossy().ends_with("14.snap.broken"));
-        assert!(!broken.reason.is_empty() && !broken.reason.contains('\n'));
-        assert_eq!(found, Some(10));
+    let all = files(newer).read_all().unwrap();
+    assert_eq!(all[0].1, Ok(snapshot(10)));
+    match &all[1].1 {
+        Ok(found) => (Verdict::Taken, found.clone()),
+        Err(reason) => {
+            assert!(!reason.is_empty() && !reason.contains('\n'));
+            (Verdict::Refused, snapshot(10))
+        }
     }
-    let again = files.load_newest(&recorded()).unwrap();
-    assert_eq!((&again.snapshot, again.broken), (&loaded.snapshot, vec![]));
-    let verdict = if loaded.broken.is_empty() { Verdict::Taken } else { Verdict::Refused };
-    (verdict, loaded.snapshot.unwrap())
 }
 
 #[test]
-fn damaged_snapshot_files_are_put_aside() {
+fn damaged_snapshot_files_are_rejected() {
     let inner = snapshot(20).encode_to_vec();
     let complete = enveloped(inner.clone());
     assert_eq!(load(&complete).0, Verdict::Taken);

@@ -86,9 +86,8 @@ fn the_snapshot_of_real_etcd_is_loaded() {
     let (disk, dir) = fixture();
     let recorded = wal::snapshots(&disk, dir.wal()).unwrap();
     let files = Snapshots::new(Arc::new(disk), dir.snap());
-    let loaded = files.load_newest(&recorded).unwrap();
-    assert!(loaded.broken.is_empty());
-    let metadata = loaded.snapshot.unwrap().metadata.unwrap();
+    let loaded = files.read_recorded(recorded.last().unwrap()).unwrap();
+    let metadata = loaded.unwrap().metadata.unwrap();
     assert_eq!((metadata.index(), metadata.term()), (11, 2));
     assert_eq!(metadata.conf_state.unwrap().voters, [MEMBER]);
 }
