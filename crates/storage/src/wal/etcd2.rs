@@ -9,14 +9,13 @@
 //! *Contract.* `wal/{encoder,decoder}.go` of etcd v2.3, and how those of v3.7 read what that wrote.
 
 use std::io;
-use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::error::{Context, Error};
 use super::record::{self, ALIGNMENT, Kind, LENGTH_BYTES};
 use super::segment::{self, SPARES, Segment};
-use crate::disk::{Disk, File, Lock, Open};
+use crate::disk::{Disk, File, Open};
 
 /// How many frames are examined to detect the etcd 2 format. At least one should need padding.
 const PROBED_FRAMES_MAX: usize = 64;
@@ -39,50 +38,6 @@ pub(super) fn converted(file: &dyn File) -> io::Result<Option<Arc<[u8]>>> {
     let mut bytes = vec![0; len as usize];
     file.read_exact_at(&mut bytes, 0)?;
     Ok(convert(&bytes).map(Arc::from))
-}
-
-/// A converted segment, exposed as a read-only in-memory file.
-pub(super) struct Converted(pub(super) Arc<[u8]>);
-
-fn read_only<T>() -> io::Result<T> {
-    Err(io::ErrorKind::ReadOnlyFilesystem.into())
-}
-
-impl File for Converted {
-    fn len(&self) -> io::Result<u64> {
-        Ok(self.0.len() as u64)
-    }
-
-    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        let start = usize::try_from(offset).unwrap_or(usize::MAX);
-        let found = self.0.get(start..).and_then(|rest| rest.get(..buffer.len()));
-        buffer.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
-        Ok(())
-    }
-
-    fn unwritten(&self, _: u64) -> io::Result<Range<u64>> {
-        self.len().map(|len| len..len)
-    }
-
-    fn write_all_at(&self, _: &[u8], _: u64) -> io::Result<()> {
-        read_only()
-    }
-
-    fn set_len(&self, _: u64) -> io::Result<()> {
-        read_only()
-    }
-
-    fn allocate(&self, _: u64) -> io::Result<()> {
-        read_only()
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        read_only()
-    }
-
-    fn try_lock(&self, _: Lock) -> io::Result<()> {
-        read_only()
-    }
 }
 
 /// Whether the segment has the etcd 2 format: an early record needs padding but has none.

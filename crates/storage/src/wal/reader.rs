@@ -19,7 +19,6 @@ use std::sync::Arc;
 
 use base::mutant::{Mutant, is_on};
 
-use super::etcd2::Converted;
 use super::record::{
     self, HEADER_BYTES_MAX, HEADER_READ_MAX, Head, Kind, LENGTH_BYTES, Malformed, Record,
 };
@@ -90,11 +89,12 @@ enum Sizes {
 
 impl Reader {
     pub(super) fn new(segment: &Segment) -> io::Result<Self> {
-        let file = match &segment.converted {
-            Some(bytes) => Arc::new(Converted(Arc::clone(bytes))) as Arc<dyn File>,
-            None => Arc::clone(&segment.file),
+        let (len, buffer) = match &segment.converted {
+            // The buffer holds all of a converted segment, so its file is never read.
+            Some(bytes) => (bytes.len() as u64, bytes.to_vec()),
+            None => (segment.file.len()?, Vec::new()),
         };
-        Ok(Self { len: file.len()?, file, position: 0, buffer: Vec::new(), buffer_start: 0 })
+        Ok(Self { file: Arc::clone(&segment.file), len, position: 0, buffer, buffer_start: 0 })
     }
 
     /// Continues at `offset`, which an earlier reader of this segment has reached.
@@ -280,7 +280,9 @@ impl Reader {
     /// because the kernel's read-ahead makes holes in the page cache look like data.
     fn written(&self, start: u64, end: u64) -> io::Result<Vec<Range<u64>>> {
         let (mut stretches, mut at) = (Vec::new(), start);
-        while end - at > CHUNK_BYTES && stretches.len() < STRETCHES_MAX {
+        // The holes of a converted segment's file say nothing about the buffer.
+        let is_buffered = self.buffer.len() as u64 == self.len;
+        while !is_buffered && end - at > CHUNK_BYTES && stretches.len() < STRETCHES_MAX {
             let hole = self.file.unwritten(at)?;
             let (from, to) = (hole.start.clamp(at, end), hole.end.clamp(at, end));
             if from == to {
