@@ -22,7 +22,7 @@ use super::reader::{Frame, Reader};
 use super::record::Kind;
 use super::replay::Located;
 use super::segment::{self, Name};
-use crate::disk::Disk;
+use crate::disk::{Disk, Open};
 
 /// A position in the WAL of a running member.
 #[derive(Clone)]
@@ -67,11 +67,9 @@ impl Cursor {
         assert!(upto <= applied.0, "only applied entries can be read");
         while !self.tail.pass_on(upto, visit) {
             let Some((name, offset)) = self.next.clone() else { break };
-            let opened = segment::open_to_read(&*self.disk, &self.dir, std::slice::from_ref(&name));
-            let segment = match opened.map(|mut segments| segments.pop()) {
-                Ok(Some(segment)) => segment,
-                Err(error) if !is_missing(&error) => return Err(error),
-                _ => break,
+            let segment = match segment::open(&*self.disk, &self.dir, &name, Open::Read) {
+                Err(error) if is_missing(&error) => break,
+                opened => opened?,
             };
             let path = &segment.path;
             let mut reader = Reader::new(&segment).context("read", path)?.starting_at(offset);

@@ -6,17 +6,17 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use base::{LogIndex, Term};
+use base::LogIndex;
 use bytes::Bytes;
 use proto::{raftpb, walpb};
 
-use super::error::{Context, Error};
+use super::error::Error;
 use super::etcd2;
 use super::record::Encoder;
 use super::replay::{self, Collector, Tail};
 use super::segment::{self, Segment};
 use super::{Opened, Options, Wal, repair};
-use crate::disk::Disk;
+use crate::disk::{Disk, Open};
 
 /// A WAL that is locked and has been read, but is not yet open for appends.
 pub struct Locked {
@@ -32,15 +32,8 @@ pub struct Locked {
 impl Locked {
     /// Locks and reads the segments in `dir` that hold the records after the snapshot `at`.
     pub fn read(disk: Arc<dyn Disk>, dir: &Path, at: &walpb::Snapshot) -> Result<Self, Error> {
-        let (index, term) = (LogIndex(at.index()), Term(at.term()));
-        let names = segment::list(&*disk, dir).context("list", dir)?;
-        let names = segment::needed(names, dir, index)?;
-        let segments = segment::open_to_write(&*disk, dir, &names)?;
-        let mut read = Collector::new(at);
-        let end = replay::walk(dir, &segments, |located| read.take(located))?;
-        if !read.start_found {
-            return Err(Error::SnapshotNotFound { dir: dir.to_owned(), index, term });
-        }
+        let index = LogIndex(at.index());
+        let (segments, read, end) = replay::collect(&*disk, dir, at, Open::Write)?;
         let Some(tail) = segments.last() else {
             return Err(Error::NoSegment { dir: dir.to_owned(), index });
         };

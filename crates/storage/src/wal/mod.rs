@@ -41,8 +41,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base::LogIndex;
 use base::mutant::{Mutant, is_on};
-use base::{LogIndex, Term};
 use bytes::Bytes;
 use proto::{raftpb, walpb};
 
@@ -56,7 +56,6 @@ pub use survey::{Salvaged, Survey, Surveyed, salvage, survey};
 use crate::disk::{Disk, File, Lock, Open, with_suffix};
 use error::Context;
 use record::{Encoder, Kind};
-use replay::Collector;
 use segment::{Name, Segment};
 
 /// The size at which etcd starts a new segment.
@@ -131,7 +130,7 @@ pub fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<walpb::Snapshot>, Er
     let names = segment::list(disk, dir).context("list", dir)?;
     segment::check_sequence(&names, dir)?;
     let (mut found, mut state) = (Vec::new(), raftpb::HardState::default());
-    replay::walk(dir, &segment::open_to_read(disk, dir, &names)?, |located| {
+    replay::walk(dir, &segment::open_all(disk, dir, &names, Open::Read)?, |located| {
         match located.record.kind {
             Kind::Snapshot => found.push(located.snapshot()?),
             Kind::State => state = located.state(&state)?,
@@ -154,13 +153,9 @@ pub fn lock_to_read(disk: &dyn Disk, dir: &Path) -> Result<ReadLocks, Error> {
     let names = segment::list(disk, dir).context("list", dir)?;
     let mut locked = Vec::new();
     for name in &names {
-        let Ok(mut opened) = segment::open_to_read(disk, dir, std::slice::from_ref(name)) else {
-            continue;
-        };
-        for segment in &opened {
-            segment::take_lock(&*segment.file, &segment.path, Lock::OfdShared)?;
-        }
-        locked.append(&mut opened);
+        let Ok(segment) = segment::open(disk, dir, name, Open::Read) else { continue };
+        segment::take_lock(&*segment.file, &segment.path, Lock::OfdShared)?;
+        locked.push(segment);
     }
     Ok(ReadLocks { _segments: locked })
 }
@@ -173,28 +168,12 @@ pub struct Contents {
     pub hard_state: raftpb::HardState,
     /// The consecutive entries that follow the starting snapshot.
     pub entries: Vec<raftpb::Entry>,
-    /// If the last segment ends in a partial write: its path, the offset, and the symptom.
-    pub torn: Option<(PathBuf, u64, &'static str)>,
 }
 
 /// Reads the same records as [`Wal::open`] without locking or modifying. Ignores a torn end.
 pub fn read(disk: &dyn Disk, dir: &Path, at: &walpb::Snapshot) -> Result<Contents, Error> {
-    let (index, term) = (LogIndex(at.index()), Term(at.term()));
-    let names = segment::list(disk, dir).context("list", dir)?;
-    let names = segment::needed(names, dir, index)?;
-    let segments = segment::open_to_read(disk, dir, &names)?;
-    let mut read = Collector::new(at);
-    let end = replay::walk(dir, &segments, |located| read.take(located))?;
-    if !read.start_found {
-        return Err(Error::SnapshotNotFound { dir: dir.to_owned(), index, term });
-    }
-    let tail = segments.last().map(|segment| segment.path.clone()).unwrap_or_default();
-    Ok(Contents {
-        metadata: end.metadata,
-        hard_state: read.state,
-        entries: read.entries,
-        torn: end.torn.map(|reason| (tail, end.offset, reason)),
-    })
+    let (_, read, end) = replay::collect(disk, dir, at, Open::Read)?;
+    Ok(Contents { metadata: end.metadata, hard_state: read.state, entries: read.entries })
 }
 
 /// Removes the oldest segments until `keep` are left or one is in use, and returns their paths.
@@ -276,10 +255,7 @@ impl Wal {
         if let Some(tail) = self.segments.back_mut() {
             tail.path = tail.name.path(&dir);
         }
-        match dir.parent() {
-            Some(parent) => self.sync_dir(parent),
-            None => Ok(()),
-        }
+        dir.parent().map_or(Ok(()), |parent| self.sync_dir(parent))
     }
 
     /// Opens the WAL in `dir` for appends and returns the records after the snapshot `at`.
@@ -296,12 +272,8 @@ impl Wal {
     /// sync, they may exist only in the page cache, yet raft will treat the entries as stable.
     fn settle(&mut self) -> Result<(), Error> {
         self.sync()?;
-        let dir = self.dir.clone();
-        self.sync_dir(&dir)?;
-        match dir.parent() {
-            Some(parent) => self.sync_dir(parent),
-            None => Ok(()),
-        }
+        self.sync_dir(&self.dir)?;
+        self.dir.parent().map_or(Ok(()), |parent| self.sync_dir(parent))
     }
 
     /// Appends entries and then the hard state. They are durable after the next [`Self::sync`], or
@@ -473,8 +445,7 @@ impl Wal {
         if let Some(tail) = self.segments.back_mut() {
             tail.path = path;
         }
-        let dir = self.dir.clone();
-        self.sync_dir(&dir)
+        self.sync_dir(&self.dir)
     }
 
     /// Preallocates the next segment. A failure is ignored, because the next cut retries and

@@ -18,7 +18,8 @@ use proto::{Shaped, raftpb, walpb};
 use super::error::{Context, Error};
 use super::reader::{Ending, Frame, Reader};
 use super::record::{EntryView, Kind, Record};
-use super::segment::Segment;
+use super::segment::{self, Segment};
+use crate::disk::{Disk, Open};
 
 /// The state at the end of a WAL, which is needed to continue appending.
 pub(super) struct Tail {
@@ -51,7 +52,7 @@ pub(super) fn walk(
     let mut tail = None;
     for (number, segment) in segments.iter().enumerate() {
         let last = number + 1 == segments.len();
-        tail = walk_segment(segment, last, &mut chain, &mut metadata, &mut visit)?;
+        tail = Some(walk_segment(segment, last, &mut chain, &mut metadata, &mut visit)?);
     }
     match (tail, chain, metadata) {
         (Some((offset, torn)), Some(crc), Some(metadata)) => {
@@ -61,6 +62,24 @@ pub(super) fn walk(
     }
 }
 
+/// Opens the segments that follow the snapshot `at`, and collects their records.
+pub(super) fn collect(
+    disk: &dyn Disk,
+    dir: &Path,
+    at: &walpb::Snapshot,
+    how: Open,
+) -> Result<(Vec<Segment>, Collector, Tail), Error> {
+    let (index, term) = (LogIndex(at.index()), Term(at.term()));
+    let names = segment::list(disk, dir).context("list", dir)?;
+    let segments = segment::open_all(disk, dir, &segment::needed(names, dir, index)?, how)?;
+    let mut read = Collector { start: (index, term), ..Collector::default() };
+    let end = walk(dir, &segments, |located| read.take(located))?;
+    if !read.start_found {
+        return Err(Error::SnapshotNotFound { dir: dir.to_owned(), index, term });
+    }
+    Ok((segments, read, end))
+}
+
 /// Visits the records of one segment. Returns its end offset and, if it is torn, the reason.
 pub(super) fn walk_segment(
     segment: &Segment,
@@ -68,7 +87,7 @@ pub(super) fn walk_segment(
     chain: &mut Option<u32>,
     metadata: &mut Option<Bytes>,
     visit: &mut impl FnMut(Located<'_>) -> Result<(), Error>,
-) -> Result<Option<(u64, Option<&'static str>)>, Error> {
+) -> Result<(u64, Option<&'static str>), Error> {
     let path = &segment.path;
     let mut reader = Reader::new(segment).context("read", path)?;
     let mut count = 0_u64;
@@ -112,8 +131,8 @@ pub(super) fn walk_segment(
         None => Ending::Damaged("data follows the end of the records"),
     };
     match ending {
-        Ending::Clean => Ok(Some((offset, None))),
-        Ending::Torn(what) => Ok(Some((offset, Some(what)))),
+        Ending::Clean => Ok((offset, None)),
+        Ending::Torn(what) => Ok((offset, Some(what))),
         Ending::Damaged(what) => Err(Error::corrupt(path, offset, what)),
     }
 }
@@ -171,6 +190,7 @@ impl<'a> Located<'a> {
 }
 
 /// Collects the hard state and entries that [`super::Wal::open`] returns.
+#[derive(Default)]
 pub(super) struct Collector {
     /// The index and term of the starting snapshot. Entries up to this index are skipped.
     start: (LogIndex, Term),
@@ -180,24 +200,13 @@ pub(super) struct Collector {
     /// The index of the last entry or snapshot record written.
     pub(super) last: LogIndex,
     /// Whether the record of the starting snapshot has been seen.
-    pub(super) start_found: bool,
+    start_found: bool,
     /// Whether the latest entry at or below the starting snapshot had its index and term.
     start_is_entry: bool,
 }
 
 impl Collector {
-    pub(super) fn new(start: &walpb::Snapshot) -> Self {
-        Self {
-            start: (LogIndex(start.index()), Term(start.term())),
-            state: raftpb::HardState::default(),
-            entries: Vec::new(),
-            last: LogIndex(0),
-            start_found: false,
-            start_is_entry: false,
-        }
-    }
-
-    pub(super) fn take(&mut self, located: Located<'_>) -> Result<(), Error> {
+    fn take(&mut self, located: Located<'_>) -> Result<(), Error> {
         match located.record.kind {
             Kind::Entry => self.take_entry(&located),
             Kind::State => {

@@ -110,25 +110,18 @@ pub(super) fn remove_spares(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Opens segments for reading only, which needs no lock.
-pub(super) fn open_to_read(
+/// Opens each of the named segments with [`open`].
+pub(super) fn open_all(
     disk: &dyn Disk,
     dir: &Path,
     names: &[Name],
+    how: Open,
 ) -> Result<Vec<Segment>, Error> {
-    names.iter().map(|name| open(disk, dir, name, Open::Read)).collect()
+    names.iter().map(|name| open(disk, dir, name, how)).collect()
 }
 
-/// Opens segments for writing and takes their locks.
-pub(super) fn open_to_write(
-    disk: &dyn Disk,
-    dir: &Path,
-    names: &[Name],
-) -> Result<Vec<Segment>, Error> {
-    names.iter().map(|name| open(disk, dir, name, Open::Write)).collect()
-}
-
-fn open(disk: &dyn Disk, dir: &Path, name: &Name, how: Open) -> Result<Segment, Error> {
+/// Opens a segment. Writing takes its lock; reading needs none.
+pub(super) fn open(disk: &dyn Disk, dir: &Path, name: &Name, how: Open) -> Result<Segment, Error> {
     let path = name.path(dir);
     let file = disk.open(&path, how).context("open", &path)?;
     if how == Open::Write {

@@ -15,7 +15,7 @@ use super::error::{Context, Error};
 use super::record::{EntryView, Kind};
 use super::replay::walk_segment;
 use super::segment::{self, Name};
-use crate::disk::Disk;
+use crate::disk::{Disk, Open};
 
 /// A summary of one segment.
 #[derive(Debug)]
@@ -297,15 +297,14 @@ impl Survey {
         last: bool,
         found: &mut Surveyed,
     ) -> Result<(), Error> {
-        let opened = segment::open_to_read(walk.disk, walk.dir, std::slice::from_ref(name))?;
-        let Some(file) = opened.first() else { return Ok(()) };
+        let file = segment::open(walk.disk, walk.dir, name, Open::Read)?;
         found.bytes = file.file.len().context("get the size of", &file.path)?;
         let Self { metadata, snapshots, hard_state, .. } = self;
         let Walk { chain, on_found, .. } = walk;
         if chain.is_none() {
             on_found(Found::Gap);
         }
-        let end = walk_segment(file, last, chain, metadata, &mut |located| {
+        let (end, torn) = walk_segment(&file, last, chain, metadata, &mut |located| {
             match located.record.kind {
                 Kind::Entry => {
                     let entry = located.entry()?;
@@ -328,8 +327,8 @@ impl Survey {
             found.records += 1;
             Ok(())
         })?;
-        walk.end = end.map_or(0, |(at, _)| at);
-        found.torn = end.and_then(|(at, why)| why.map(|why| (at, why)));
+        walk.end = end;
+        found.torn = torn.map(|why| (end, why));
         Ok(())
     }
 }
