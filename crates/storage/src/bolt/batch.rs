@@ -10,8 +10,6 @@ use bytes::Bytes;
 #[derive(Debug, Default, Clone)]
 pub struct Batch {
     buckets: BTreeMap<Bytes, Rows>,
-    len: usize,
-    bytes: usize,
 }
 
 /// A key and its new value. `None` deletes the key.
@@ -30,10 +28,6 @@ pub(super) struct Rows {
     unordered: BTreeMap<Bytes, Option<Bytes>>,
 }
 
-fn bytes_of(value: Option<&Bytes>) -> usize {
-    value.map_or(0, Bytes::len)
-}
-
 impl Batch {
     /// Creates the bucket unless it exists.
     pub fn create_bucket(&mut self, bucket: &[u8]) {
@@ -47,12 +41,12 @@ impl Batch {
 
     /// Writes a row.
     pub fn put(&mut self, bucket: &[u8], key: Bytes, value: Bytes) {
-        self.set(bucket, key, Some(value));
+        self.rows(bucket).set(key, Some(value));
     }
 
     /// Deletes a row, if there is one.
     pub fn delete(&mut self, bucket: &[u8], key: Bytes) {
-        self.set(bucket, key, None);
+        self.rows(bucket).set(key, None);
     }
 
     fn rows(&mut self, bucket: &[u8]) -> &mut Rows {
@@ -60,38 +54,6 @@ impl Batch {
             self.buckets.insert(Bytes::copy_from_slice(bucket), Rows::default());
         }
         self.buckets.get_mut(bucket).expect("the bucket was inserted above")
-    }
-
-    fn set(&mut self, bucket: &[u8], key: Bytes, value: Option<Bytes>) {
-        let (key_bytes, value_bytes) = (key.len(), bytes_of(value.as_ref()));
-        self.bytes += value_bytes;
-        match self.rows(bucket).set(key, value) {
-            Some(old) => self.bytes -= bytes_of(old.as_ref()),
-            None => {
-                self.len += 1;
-                self.bytes += key_bytes;
-            }
-        }
-    }
-
-    /// The number of changed rows.
-    pub const fn len(&self) -> usize {
-        self.len
-    }
-
-    /// Whether no row is changed. An empty batch may still create buckets.
-    pub const fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
-    /// The total size of all keys and values.
-    pub const fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// The change to a key: `None` if untouched, `Some(None)` if deleted, else the new value.
-    pub fn get(&self, bucket: &[u8], key: &[u8]) -> Option<Option<&Bytes>> {
-        self.buckets.get(bucket)?.get(key)
     }
 
     /// The changes of a bucket in the order of their keys.
@@ -106,22 +68,15 @@ impl Batch {
 }
 
 impl Rows {
-    /// Records a change and returns this batch's previous change to the same key, if any.
-    fn set(&mut self, key: Bytes, value: Option<Bytes>) -> Option<Option<Bytes>> {
+    /// Records a change and discards any earlier change to the same key.
+    fn set(&mut self, key: Bytes, value: Option<Bytes>) {
         if self.ascending.last().is_none_or(|(last, _)| *last < key) {
             self.ascending.push((key, value));
-            return None;
+            return;
         }
         match self.ascending.binary_search_by(|(there, _)| there.cmp(&key)) {
-            Ok(at) => Some(std::mem::replace(&mut self.ascending[at].1, value)),
-            Err(_) => self.unordered.insert(key, value),
-        }
-    }
-
-    fn get(&self, key: &[u8]) -> Option<Option<&Bytes>> {
-        match self.ascending.binary_search_by(|(there, _)| there[..].cmp(key)) {
-            Ok(at) => Some(self.ascending[at].1.as_ref()),
-            Err(_) => self.unordered.get(key).map(Option::as_ref),
+            Ok(at) => self.ascending[at].1 = value,
+            Err(_) => _ = self.unordered.insert(key, value),
         }
     }
 
@@ -168,9 +123,6 @@ mod tests {
                 (b"d", Some(&value("55"))),
             ]
         );
-        assert_eq!((batch.len(), batch.bytes()), (5, 5 + 4));
-        assert_eq!(batch.get(b"x", b"d"), Some(Some(&value("55"))));
-        assert_eq!(batch.get(b"x", b"c"), Some(None));
-        assert_eq!(batch.get(b"x", b"q"), None);
+        assert!(batch.rows_of(b"y").eq([(&value("z"), None)]));
     }
 }

@@ -31,7 +31,7 @@ impl View {
             }
             let mut batch = Batch::default();
             batch.create_bucket(&bucket);
-            let mut before = Bytes::new();
+            let (mut before, mut rows, mut bytes) = (Bytes::new(), 0, 0);
             for row in self.scan(&bucket, &[]) {
                 let (key, value) = row?;
                 // The batch would sort the rows and so hide pages that are out of order.
@@ -41,8 +41,11 @@ impl View {
                     return Err(self.pager().corrupt(0, Fault { at: 0, what }));
                 }
                 before = key.clone();
+                rows += 1;
+                bytes += key.len() + value.len();
                 batch.put(&bucket, key, value);
-                if batch.len() >= ROWS_MAX || batch.bytes() >= BYTES_MAX {
+                if rows >= ROWS_MAX || bytes >= BYTES_MAX {
+                    (rows, bytes) = (0, 0);
                     copy.commit(std::mem::take(&mut batch))?;
                     batch.create_bucket(&bucket);
                 }
