@@ -283,18 +283,14 @@ pub struct Document {
 /// it. This is the data of `.snap` files and of snapshots sent to other members.
 pub fn document(content: &Document) -> Bytes {
     let index = content.index.0;
-    let leaf = |path: &str, value: &str| {
+    let node = |path: &str, value: &str, children: Option<Map<String, Value>>| {
         json!({
             "Path": path, "CreatedIndex": index, "ModifiedIndex": index,
-            "ExpireTime": NEVER, "Value": value, "Children": null,
+            "ExpireTime": NEVER, "Value": value, "Children": children,
         })
     };
-    let directory = |path: &str, children: Map<String, Value>| {
-        json!({
-            "Path": path, "CreatedIndex": index, "ModifiedIndex": index,
-            "ExpireTime": NEVER, "Value": "", "Children": children,
-        })
-    };
+    let leaf = |path: &str, value: &str| node(path, value, None);
+    let directory = |path: &str, children| node(path, "", Some(children));
     let mut members = Map::new();
     for member in &content.members {
         let path = format!("/0/members/{}", member.id);

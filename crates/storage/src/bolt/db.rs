@@ -288,13 +288,9 @@ impl Database {
         let mut writer = Writer::new(&self.pager, &mut self.free, old.high_water);
         let root = match make(&mut writer, &self.view) {
             Ok(Some(root)) => root,
-            Ok(None) => {
+            unchanged => {
                 writer.abort();
-                return Ok(false);
-            }
-            Err(error) => {
-                writer.abort();
-                return Err(error);
+                return unchanged.map(|_| false);
             }
         };
         if let Some((id, pages)) = self.freelist {

@@ -421,13 +421,6 @@ impl Page {
         Self { bytes: Bytes::from_static(&BYTES), kind: Kind::Leaf, count: 0 }
     }
 
-    /// Wraps the output of a [`Builder`] without validating it.
-    fn built(bytes: Vec<u8>) -> Self {
-        let header = Header::read(&bytes);
-        let kind = if header.flags == FLAG_BRANCH { Kind::Branch } else { Kind::Leaf };
-        Self { bytes: Bytes::from(bytes), kind, count: usize::from(header.count) }
-    }
-
     /// Copies the page under a new number, replacing the listed child pointers of a branch.
     pub(super) fn moved(&self, id: PageId, children: &[(usize, PageId)]) -> Self {
         assert!(children.is_empty() || self.kind == Kind::Branch, "leaves have no children");
@@ -560,7 +553,7 @@ impl Builder {
         assert!(self.count == self.capacity, "fewer elements than the page was made for");
         assert!(self.bytes.len() <= self.len, "more bytes than the page was made for");
         self.bytes.resize(self.len, 0);
-        Page::built(self.bytes)
+        Page { bytes: self.bytes.into(), kind: self.kind, count: self.count }
     }
 }
 

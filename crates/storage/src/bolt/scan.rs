@@ -216,10 +216,6 @@ impl Iterator for Scan {
     type Item = Result<(Bytes, Bytes), Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        match self.advance_row() {
-            Ok(true) => Some(Ok(self.row())),
-            Ok(false) => None,
-            Err(error) => Some(Err(error)),
-        }
+        self.advance_row().map(|has_row| has_row.then(|| self.row())).transpose()
     }
 }

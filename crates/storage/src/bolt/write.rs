@@ -146,12 +146,12 @@ impl<'a> Writer<'a> {
             } else if run.is_inline(ops, inline_max) {
                 return Ok(Some(Root::Inline(run.inline(ops))));
             } else if run.len() == 0 {
-                let root = self.build(&Run::new(Kind::Leaf), 0..0, ops)?;
+                let root = self.build(&Run::new(Kind::Leaf), 0..0, ops);
                 return Ok(Some(Root::Page(root.id)));
             } else {
                 let mut above = Run::new(Kind::Branch);
                 above.append = run.append;
-                self.flush(&run, &mut above, ops)?;
+                self.flush(&run, &mut above, ops);
                 run = above;
             }
         }
@@ -247,7 +247,7 @@ impl<'a> Writer<'a> {
     ) -> Result<bool, Error> {
         let Some(pending) = out.pending.take() else { return Ok(false) };
         if !pending.is_underfull(self.pager.page_size) {
-            self.flush(&pending, &mut out.run, ops)?;
+            self.flush(&pending, &mut out.run, ops);
             return Ok(false);
         }
         let sibling = self.take(page.child(index), pending.kind())?;
@@ -260,7 +260,7 @@ impl<'a> Writer<'a> {
         out.pending = Some(match out.pending.take() {
             None => run,
             Some(pending) if pending.bytes() > RUN_PAGES_MAX * self.pager.page_size => {
-                self.flush(&pending, &mut out.run, ops)?;
+                self.flush(&pending, &mut out.run, ops);
                 run
             }
             Some(pending) => self.merge_runs(pending, run, ops)?,
@@ -278,7 +278,7 @@ impl<'a> Writer<'a> {
             let before = self.take(before, pending.kind())?;
             pending = self.merge_runs(before, pending, ops)?;
         }
-        self.put_below(pending, &mut out.run, ops)?;
+        self.put_below(pending, &mut out.run, ops);
         out.run.append = append;
         Ok(())
     }
@@ -314,7 +314,7 @@ impl<'a> Writer<'a> {
                 below
             }
         };
-        self.put_below(below, &mut left, ops)?;
+        self.put_below(below, &mut left, ops);
         left.join(right);
         left.shrunk = true;
         Ok(left)
@@ -322,26 +322,25 @@ impl<'a> Writer<'a> {
 
     /// Writes `run` to pages and adds them to `above`. A branch with a single child and no sibling
     /// is instead stored in `above.below`, to be merged when its parent is merged with a sibling.
-    fn put_below(&mut self, run: Run, above: &mut Run, ops: &[Op<'_>]) -> Result<(), Error> {
+    fn put_below(&mut self, run: Run, above: &mut Run, ops: &[Op<'_>]) {
         if run.below.is_some() || (run.len() > 0 && run.lacks_children()) {
             assert!(above.len() == 0, "an underfull run must have absorbed its siblings");
             above.below = Some(Box::new(run));
-            return Ok(());
+        } else {
+            self.flush(&run, above, ops);
         }
-        self.flush(&run, above, ops)
     }
 
     /// Writes a run to new pages and adds them to the run of their parent.
-    fn flush(&mut self, run: &Run, above: &mut Run, ops: &[Op<'_>]) -> Result<(), Error> {
+    fn flush(&mut self, run: &Run, above: &mut Run, ops: &[Op<'_>]) {
         let mut start = 0;
         for end in run.plan(self.pager.page_size) {
-            above.child(self.build(run, start..end, ops)?);
+            above.child(self.build(run, start..end, ops));
             start = end;
         }
-        Ok(())
     }
 
-    fn build(&mut self, run: &Run, part: Range<usize>, ops: &[Op<'_>]) -> Result<Child, Error> {
+    fn build(&mut self, run: &Run, part: Range<usize>, ops: &[Op<'_>]) -> Child {
         (self.pager.pause)();
         let page_size = self.pager.page_size;
         let pages = run.pages(part.clone(), page_size);
@@ -354,7 +353,7 @@ impl<'a> Writer<'a> {
         let page = builder.finish();
         let key = if page.len() > 0 { page.key(0) } else { Bytes::new() };
         self.built.insert(id.0, page);
-        Ok(Child { key, id })
+        Child { key, id }
     }
 
     fn allocate(&mut self, pages: u64) -> PageId {

@@ -5,7 +5,7 @@
 //! *Contract.* `client/pkg/fileutil` of etcd v3.7: which lock guards which file, and the fallbacks
 //! for file systems without preallocation or open file description locks.
 
-use std::fs::{self, DirBuilder, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, OpenOptions};
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
@@ -168,11 +168,7 @@ fn lock_or_flock(
 }
 
 fn flock(file: &fs::File, shared: bool) -> io::Result<()> {
-    match if shared { file.try_lock_shared() } else { file.try_lock() } {
-        Ok(()) => Ok(()),
-        Err(TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
-        Err(TryLockError::Error(error)) => Err(error),
-    }
+    if shared { Ok(file.try_lock_shared()?) } else { Ok(file.try_lock()?) }
 }
 
 #[cfg(test)]
