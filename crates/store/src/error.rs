@@ -237,6 +237,17 @@ pub enum Fatal {
 }
 
 impl Fatal {
+    /// The message without the recovery advice; see [`bolt::Error::finding`].
+    pub fn finding(&self) -> String {
+        match self {
+            Self::Damaged(Damage::Database(error)) => format!("database: {}", error.finding()),
+            Self::Read { index, source: ReadError::Damaged(Damage::Database(error)) } => {
+                format!("log entry {index}: {}", error.finding())
+            }
+            other => other.to_string(),
+        }
+    }
+
     /// Whether the database is damaged, so that a copy from another member could replace it. An I/O
     /// error does not count as damage.
     pub fn is_damage(&self) -> bool {

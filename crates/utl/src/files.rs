@@ -1,6 +1,5 @@
 //! Opens and reads the files that commands work on, and turns errors into one-line failures.
 
-use std::fmt::Display;
 use std::fs::{File, TryLockError};
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::{MetadataExt as _, chown};
@@ -144,13 +143,6 @@ pub(super) fn members(view: &View, file: &Path) -> impl Iterator<Item = Outcome<
 /// on which other copies of the data exist.
 pub(super) fn damage(error: bolt::Error) -> Failure {
     fail(error.finding())
-}
-
-/// The text of a storage error without its general advice, which a report would otherwise repeat
-/// on every line.
-pub(super) fn without_remedy(error: &impl Display) -> String {
-    let text = error.to_string();
-    text.strip_suffix(&format!("; {}", storage::REMEDY)).unwrap_or(&text).to_owned()
 }
 
 fn with_lock<T>(call: &Call, open: impl Fn() -> Result<T, bolt::Error>) -> Result<T, bolt::Error> {

@@ -22,7 +22,7 @@ pub enum Error {
         source: io::Error,
     },
     /// A segment is damaged in a way that a crash cannot explain.
-    #[error("{}: damaged at byte {offset}: {what}; {}", path.display(), crate::REMEDY)]
+    #[error("{}; {}", self.finding(), crate::REMEDY)]
     Corrupt {
         /// The damaged segment.
         path: PathBuf,
@@ -56,11 +56,7 @@ pub enum Error {
         path: PathBuf,
     },
     /// No segment holds the entries that follow the snapshot.
-    #[error(
-        "{}: no segment holds the entry after snapshot index {index}; {}",
-        dir.display(),
-        crate::REMEDY
-    )]
+    #[error("{}; {}", self.finding(), crate::REMEDY)]
     NoSegment {
         /// The directory of the log.
         dir: PathBuf,
@@ -68,11 +64,7 @@ pub enum Error {
         index: LogIndex,
     },
     /// A segment in the middle is missing.
-    #[error(
-        "{}: a segment is missing before this one, number {expected:016x}; {}",
-        path.display(),
-        crate::REMEDY
-    )]
+    #[error("{}; {}", self.finding(), crate::REMEDY)]
     MissingSegment {
         /// The segment that follows the gap.
         path: PathBuf,
@@ -80,11 +72,7 @@ pub enum Error {
         expected: u64,
     },
     /// The snapshot to start from was never recorded.
-    #[error(
-        "{}: no record of the snapshot at index {index}, term {term}; {}",
-        dir.display(),
-        crate::REMEDY
-    )]
+    #[error("{}; {}", self.finding(), crate::REMEDY)]
     SnapshotNotFound {
         /// The directory of the log.
         dir: PathBuf,
@@ -102,6 +90,26 @@ pub enum Error {
 }
 
 impl Error {
+    /// The message without the recovery advice, for the tools that the advice names.
+    pub fn finding(&self) -> String {
+        let (path, what) = match self {
+            Self::Corrupt { path, offset, what } => {
+                (path, format!("damaged at byte {offset}: {what}"))
+            }
+            Self::NoSegment { dir, index } => {
+                (dir, format!("no segment holds the entry after snapshot index {index}"))
+            }
+            Self::MissingSegment { path, expected } => {
+                (path, format!("a segment is missing before this one, number {expected:016x}"))
+            }
+            Self::SnapshotNotFound { dir, index, term } => {
+                (dir, format!("no record of the snapshot at index {index}, term {term}"))
+            }
+            other => return other.to_string(),
+        };
+        format!("{}: {what}", path.display())
+    }
+
     /// Whether the disk is full.
     pub fn is_no_space(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_full(source))

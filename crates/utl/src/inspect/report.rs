@@ -11,7 +11,6 @@ use storage::disk::Real;
 use storage::snap::Snapshots;
 use storage::wal;
 
-use crate::files::without_remedy;
 use crate::{fail, spinner};
 
 /// Everything that was found in the inspected file or directory.
@@ -147,7 +146,7 @@ impl Report {
                 )));
             }
         }
-        self.damage.extend(survey.damage().map(without_remedy));
+        self.damage.extend(survey.damage().map(wal::Error::finding));
         let mut log = Log {
             path: dir.to_owned(),
             term: survey.hard_state.term(),

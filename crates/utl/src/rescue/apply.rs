@@ -13,7 +13,7 @@ use storage::bolt::{Database, View};
 use store::{Member, Store, StoreOptions};
 
 use crate::fail;
-use crate::files::{damage, without_remedy};
+use crate::files::damage;
 use crate::snapshot::VERSION_MAX;
 
 /// A batch is committed when it reaches this number of changes, or `BYTES_MAX` bytes.
@@ -50,7 +50,7 @@ pub(super) fn apply(
     let mut certain_revision = shared.revision();
     let progress = Bar::delayed("Applying the log", tail.len() as u64, Unit::Pieces);
     for entry in tail {
-        store.apply(entry, now).map_err(|error| fail(without_remedy(&error)))?;
+        store.apply(entry, now).map_err(|error| fail(error.finding()))?;
         progress.add(1);
         if entry.index() <= certain.get() {
             certain_revision = shared.revision();

@@ -18,9 +18,9 @@ use storage::datadir::DataDir;
 use storage::disk::{Disk as _, Real};
 use storage::snap::Snapshots;
 use storage::wal::{self, ReadLocks, Salvaged};
-use store::{Member, Store, Version, history, schema};
+use store::{Damage, Member, OpenError, Store, Version, history, schema};
 
-use crate::files::{damage, members, meta_number, open_to_read, without_remedy};
+use crate::files::{damage, members, meta_number, open_to_read};
 use crate::snapshot::{VERSION_MAX, status, storage_version};
 use crate::{fail, spinner};
 
@@ -163,14 +163,14 @@ impl Source {
     pub(super) fn read_log(&mut self, from: LogIndex) {
         match spinner("Reading the log", || wal::salvage(&Real, self.dir.wal(), from)) {
             Ok(log) => self.log = log,
-            Err(error) => self.damage.push(without_remedy(&error)),
+            Err(error) => self.damage.push(error.finding()),
         }
         let survey = &self.log.survey;
         let wal = self.dir.wal().display();
         if survey.segments.is_empty() {
             self.damage.push(format!("{wal}: there is no log"));
         }
-        self.damage.extend(survey.damage().map(without_remedy));
+        self.damage.extend(survey.damage().map(wal::Error::finding));
         for segment in &survey.segments {
             if let Some((at, why)) = segment.torn {
                 let path = segment.path.display();
@@ -277,8 +277,13 @@ fn read_base(view: View, path: &Path) -> Outcome<Base> {
     }
     status(&view, path)?;
     let keys = spinner("Indexing the keys", || history(view.clone()));
-    let keys = keys.map_err(|error| damage_in(path, &error))?;
-    let index = Store::consistent_index(&view).map_err(|error| damage_in(path, &error))?;
+    let keys = keys.map_err(|error| damage_in(path, error))?;
+    let index = Store::consistent_index(&view).map_err(|error| match error {
+        OpenError::Damaged(Damage::Database(error)) => {
+            fail(format!("{shown}: database: {}", error.finding()))
+        }
+        other => fail(format!("{shown}: {other}")),
+    })?;
     let term = meta_number(&view, schema::TERM)?;
     let members = members(&view, path).collect::<Outcome<_>>()?;
     let mut removed = Vec::new();
@@ -300,8 +305,12 @@ fn read_base(view: View, path: &Path) -> Outcome<Base> {
     })
 }
 
-/// A failure that names the damaged database exactly once.
-fn damage_in(path: &Path, error: &impl std::fmt::Display) -> Failure {
-    let (path, error) = (path.display().to_string(), without_remedy(error));
-    fail(if error.starts_with(&path) { error } else { format!("{path}: {error}") })
+/// Reports damage in the database at `path`, and names that path only once.
+fn damage_in(path: &Path, found: Damage) -> Failure {
+    use bolt::Error::{Corrupt, Io};
+    let Damage::Database(error) = found else {
+        return fail(format!("{}: {found}", path.display()));
+    };
+    let is_named = matches!(&error, Corrupt { file, .. } | Io { file, .. } if file == path);
+    if is_named { damage(error) } else { fail(format!("{}: {}", path.display(), error.finding())) }
 }
