@@ -13,24 +13,18 @@ pub fn next_field<'a>(rest: &mut &'a [u8]) -> Option<(u64, Option<&'a [u8]>)> {
             None
         }
         1 => {
-            take(rest, 8)?;
+            rest.split_off(..8)?;
             None
         }
         2 => {
             let length = usize::try_from(decode_varint(rest).ok()?).ok()?;
-            Some(take(rest, length)?)
+            Some(rest.split_off(..length)?)
         }
         5 => {
-            take(rest, 4)?;
+            rest.split_off(..4)?;
             None
         }
         _ => return None,
     };
     Some((tag >> 3, body))
-}
-
-fn take<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
-    let (head, tail) = rest.split_at_checked(length)?;
-    *rest = tail;
-    Some(head)
 }

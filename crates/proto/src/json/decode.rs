@@ -6,7 +6,7 @@
 
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
-use super::number::{Integer, integer, integer_in_string};
+use super::number::{integer, integer_in_string};
 use super::token::{Token, TokenKind, Tokens};
 use super::{Field, Invalid, Kind, Message, base64};
 
@@ -197,11 +197,11 @@ impl Decoder<'_> {
         };
         let number = match (field.kind, &token.kind) {
             (Kind::Bool, TokenKind::Bool(value)) => Some(u64::from(*value)),
-            (Kind::Int64, _) => integer.and_then(|it| it.as_i64()).map(i64::cast_unsigned),
-            (Kind::Uint64, _) => integer.and_then(|it| it.as_u64()),
-            (Kind::Uint32, _) => {
-                integer.and_then(|it| it.as_u64()).filter(|number| *number <= u64::from(u32::MAX))
+            (Kind::Int64, _) => {
+                integer.and_then(|it| i64::try_from(it).ok()).map(i64::cast_unsigned)
             }
+            (Kind::Uint64, _) => integer.and_then(|it| u64::try_from(it).ok()),
+            (Kind::Uint32, _) => integer.and_then(|it| u32::try_from(it).ok()).map(u64::from),
             (Kind::Enum(names), TokenKind::String(text)) => {
                 match names.values.iter().find(|(_, name)| name == text) {
                     Some((number, _)) => Some(i64::from(*number).cast_unsigned()),
@@ -236,8 +236,7 @@ impl Decoder<'_> {
     }
 }
 
-fn enum_number(integer: Integer) -> Option<u64> {
-    let number = integer.as_i64()?;
+fn enum_number(number: i128) -> Option<u64> {
     i32::try_from(number).ok().map(|number| i64::from(number).cast_unsigned())
 }
 

@@ -4,26 +4,8 @@
 /// instead of expanded.
 const DIGITS_MAX: usize = 20;
 
-/// The digits and the sign of an integer.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Integer {
-    is_negative: bool,
-    digits: String,
-}
-
-impl Integer {
-    pub(super) fn as_i64(&self) -> Option<i64> {
-        let sign = if self.is_negative { "-" } else { "" };
-        format!("{sign}{}", self.digits).parse().ok()
-    }
-
-    pub(super) fn as_u64(&self) -> Option<u64> {
-        if self.is_negative { None } else { self.digits.parse().ok() }
-    }
-}
-
 /// Parses a JSON number that has an integer value. `1.0` and `1e3` are integers, but `1.5` is not.
-pub(super) fn integer(raw: &[u8]) -> Option<Integer> {
+pub(super) fn integer(raw: &[u8]) -> Option<i128> {
     let (is_negative, rest) = match raw.strip_prefix(b"-") {
         Some(rest) => (true, rest),
         None => (false, raw),
@@ -41,7 +23,7 @@ pub(super) fn integer(raw: &[u8]) -> Option<Integer> {
     let zeros = fraction.iter().rev().take_while(|digit| **digit == b'0').count();
     let fraction = &fraction[..fraction.len() - zeros];
     if integral.is_empty() && fraction.is_empty() {
-        return Some(Integer { is_negative: false, digits: "0".to_owned() });
+        return Some(0);
     }
     let exponent = match rest {
         [b'e' | b'E'] | [] => 0,
@@ -63,12 +45,13 @@ pub(super) fn integer(raw: &[u8]) -> Option<Integer> {
         }
         all.truncate(remaining);
     }
-    Some(Integer { is_negative, digits: String::from_utf8(all).ok()? })
+    let magnitude: i128 = std::str::from_utf8(&all).ok()?.parse().ok()?;
+    Some(if is_negative { -magnitude } else { magnitude })
 }
 
 /// Parses the integer at the start of a JSON string, which must not have surrounding whitespace. As
 /// in Go, text after the number is ignored, unless its first character could be part of a number.
-pub(super) fn integer_in_string(text: &str) -> Option<Integer> {
+pub(super) fn integer_in_string(text: &str) -> Option<i128> {
     if text.trim().len() != text.len() {
         return None;
     }
@@ -134,10 +117,17 @@ mod tests {
             ("10e-3", None),
             ("1e-2147483648", None),
         ] {
-            assert_eq!(integer(text.as_bytes()).and_then(|it| it.as_i64()), number, "{text}");
+            assert_eq!(
+                integer(text.as_bytes()).and_then(|it| i64::try_from(it).ok()),
+                number,
+                "{text}"
+            );
         }
-        assert_eq!(integer(b"18446744073709551615").and_then(|it| it.as_u64()), Some(u64::MAX));
-        assert_eq!(integer(b"-1").and_then(|it| it.as_u64()), None);
+        assert_eq!(
+            integer(b"18446744073709551615").and_then(|it| u64::try_from(it).ok()),
+            Some(u64::MAX)
+        );
+        assert_eq!(integer(b"-1").and_then(|it| u64::try_from(it).ok()), None);
     }
 
     #[test]
@@ -161,7 +151,11 @@ mod tests {
             ("abc", None),
             ("null", None),
         ] {
-            assert_eq!(integer_in_string(text).and_then(|it| it.as_i64()), number, "{text:?}");
+            assert_eq!(
+                integer_in_string(text).and_then(|it| i64::try_from(it).ok()),
+                number,
+                "{text:?}"
+            );
         }
     }
 }
