@@ -230,19 +230,15 @@ fn assign_ids<'a>(
     let mut ids = BTreeMap::new();
     for member in &cluster.members {
         let urls = &member.peer_urls;
-        match local.name_of(urls) {
-            Ok(name) => {
-                ids.insert(name, member.id);
-            }
-            Err(reason) => {
-                return Err(format!(
-                    "PeerURLs: no match found for existing member ({}, [{}]), last resolver error \
-                     ({reason})",
-                    member.id,
-                    urls.join(" ")
-                ));
-            }
-        }
+        let name = local.name_of(urls).map_err(|reason| {
+            format!(
+                "PeerURLs: no match found for existing member ({}, [{}]), last resolver error \
+                 ({reason})",
+                member.id,
+                urls.join(" ")
+            )
+        })?;
+        ids.insert(name, member.id);
     }
     Ok(ids)
 }

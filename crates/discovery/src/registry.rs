@@ -304,15 +304,7 @@ fn cluster_of(state: &State) -> Result<InitialCluster, RegistryError> {
 
 /// Joins key segments like Go's `path.Join`, resolving `.`, `..` and repeated slashes.
 pub(crate) fn join_path(parts: &[&str]) -> String {
-    let mut path: Vec<&str> = Vec::new();
-    for word in parts.iter().flat_map(|part| part.split('/')) {
-        match word {
-            "" | "." => {}
-            ".." => drop(path.pop()),
-            word => path.push(word),
-        }
-    }
-    format!("/{}", path.join("/"))
+    String::from_utf8_lossy(&store::v2::clean(parts.join("/").as_bytes())).into_owned()
 }
 
 #[cfg(test)]
