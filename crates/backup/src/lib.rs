@@ -33,7 +33,9 @@ mod write;
 pub use bucket::{Bucket, BucketError, Cause, Object};
 pub use memory::MemoryBucket;
 pub use name::{Base, Hash, Position, Segment, TimelineId};
-pub use read::{Archive, Doubt, Progress, RestoreError, Restored, Scratch, Target, Verified};
+pub use read::{
+    Archive, Doubt, OnProgress, Progress, RestoreError, Restored, Scratch, Target, Verified,
+};
 pub use timeline::{Descriptor, Gap, Listed, Parent, Range, Timeline};
 pub use write::{
     Activity, Backup, Destination, Event, LogReader, Mark, Report, Restorable, Settings, Setup,

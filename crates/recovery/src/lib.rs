@@ -28,15 +28,12 @@ mod verify;
 mod zone;
 
 use std::ffi::OsString;
-use std::fmt::Display;
 use std::process::ExitCode;
 
 use cli::command::{Call, Command, Style};
-use cli::failure::{Outcome, bad_args, fail};
+use cli::failure::{Outcome, bad_args};
 use cli::flag::{Flag, Values};
-use cli::output::print;
 use cli::{completion, tool};
-use serde::Serialize;
 use utl::backup_source::{BACKUP_FROM, EXCLUDE, IDENTITY, TIMELINE};
 
 const WRITE_OUT: Flag = Flag::text("write-out", "simple", "Output format: simple or json")
@@ -105,13 +102,4 @@ fn wants_json(values: &Values) -> Outcome<bool> {
         }
         other => Err(bad_args(format!("{other:?} is not an output format; use simple or json"))),
     }
-}
-
-/// Prints a report as one line of JSON, or as text.
-fn print_report(report: &(impl Serialize + Display), is_json: bool) -> Outcome {
-    let text = match is_json {
-        true => serde_json::to_string(report).map_err(fail)? + "\n",
-        false => report.to_string(),
-    };
-    print(text.as_bytes())
 }

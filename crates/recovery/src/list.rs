@@ -32,7 +32,7 @@ fn run(call: &Call) -> Outcome {
     let shown = source.named()?.map_or(&source.timelines[..], std::slice::from_ref);
     let timelines = shown.iter().map(|timeline| Summary::of(&source.archive, timeline));
     let timelines = timelines.collect::<Outcome<_>>()?;
-    crate::print_report(&Listing { location: &source.location, timelines }, is_json)
+    utl::print_report(&Listing { location: &source.location, timelines }, is_json)
 }
 
 #[derive(Serialize)]

@@ -16,7 +16,7 @@ use cli::flag::{Flag, Values};
 use cli::output;
 use serde::Serialize;
 use storage::disk::Real;
-use utl::backup_source::{OnProgress, SCRATCH_DIR, ScratchDir, Source, format_time, with_progress};
+use utl::backup_source::{SCRATCH_DIR, ScratchDir, Source, format_time, with_progress};
 
 use crate::text::printable;
 
@@ -88,7 +88,7 @@ fn run(call: &Call) -> Outcome {
         report.problems.push(failure.reason().to_owned());
     }
     if is_json || outcome.is_ok() {
-        crate::print_report(&report, is_json)?;
+        utl::print_report(&report, is_json)?;
     }
     let id = outcome?;
     match (report.ok, report.latest_ok) {
@@ -159,9 +159,7 @@ fn verify_base(
     scratch: Scratch<'_>,
 ) -> Result<Verified, RestoreError> {
     let label = format!("Verifying base {} of {}", number + 1, timeline.bases.len().max(1));
-    with_progress(&label, |progress: OnProgress<'_>| {
-        archive.verify_base(timeline, number, scratch, progress)
-    })
+    with_progress(&label, |progress| archive.verify_base(timeline, number, scratch, progress))
 }
 
 /// Tells the cluster the result. Returns false after a warning if that is not possible.

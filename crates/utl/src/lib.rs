@@ -144,8 +144,8 @@ fn wants_json(call: &Call) -> Outcome<bool> {
     }
 }
 
-/// Prints a report as one line of JSON, or as text.
-fn print_report(report: &(impl Serialize + std::fmt::Display), is_json: bool) -> Outcome {
+/// Prints a report as text, or as one line of JSON.
+pub fn print_report(report: &(impl Serialize + std::fmt::Display), is_json: bool) -> Outcome {
     let text = match is_json {
         true => serde_json::to_string(report).map_err(fail)? + "\n",
         false => report.to_string(),

@@ -73,7 +73,7 @@ pub struct Progress {
 }
 
 /// Receives the progress of a restore, and may cancel it.
-type OnProgress<'a> = &'a mut dyn FnMut(Progress) -> ControlFlow<()>;
+pub type OnProgress<'a> = &'a mut dyn FnMut(Progress) -> ControlFlow<()>;
 
 /// The file in which a database is built. An existing file is overwritten.
 #[derive(Clone, Copy)]

@@ -70,7 +70,7 @@ pub trait Disk: Send + Sync {
 }
 
 /// Appends `suffix` to a path, as for the name of a temporary file.
-pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     name.into()

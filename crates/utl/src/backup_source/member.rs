@@ -92,7 +92,7 @@ impl<'a> NewMember<'a> {
 fn cluster(values: &Values, state: &str) -> Outcome<Cluster> {
     let token = format!("{}/{state}", values.text(INITIAL_CLUSTER_TOKEN.name));
     let (name, members) = (values.text(NAME.name), values.text(INITIAL_CLUSTER.name));
-    Cluster::read_with(name, members, &token, values.text(PEER_URLS.name), false).map_err(|reason| {
+    Cluster::read(name, members, &token, values.text(PEER_URLS.name), false).map_err(|reason| {
         fail(format!(
             "{reason}; --initial-cluster must list --name with its --initial-advertise-peer-urls"
         ))

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{Archive, Progress, RestoreError, Restored, Scratch, Target, Timeline};
+use backup::{Archive, OnProgress, Restored, Scratch, Target, Timeline};
 use bucket::{Access, Location};
 use cli::bar::{Bar, Unit};
 use cli::failure::{Outcome, bad_args, fail};
@@ -123,9 +123,8 @@ impl Source {
     /// prints warnings on stderr.
     pub fn restore(&self, timeline: &Timeline, target: Target, file: &Path) -> Outcome<Restored> {
         let scratch = Scratch { disk: &Real, path: file };
-        let restore = |progress: OnProgress<'_>| -> Result<_, RestoreError> {
-            self.archive.restore(timeline, target, scratch, progress)
-        };
+        let restore =
+            |progress: OnProgress<'_>| self.archive.restore(timeline, target, scratch, progress);
         let restored = with_progress("Restoring", restore).map_err(fail)?;
         for error in &restored.damaged {
             report(format!("Warning: {error}; other objects have taken its place"));
@@ -139,9 +138,6 @@ impl Source {
         Ok(restored)
     }
 }
-
-/// Receives the progress of a restore or a verification.
-pub type OnProgress<'a> = &'a mut dyn FnMut(Progress) -> ControlFlow<()>;
 
 /// Runs `step`, and shows the progress that it reports as a labelled bar.
 pub fn with_progress<T>(label: &str, step: impl FnOnce(OnProgress<'_>) -> T) -> T {

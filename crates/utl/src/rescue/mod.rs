@@ -302,7 +302,7 @@ fn new_cluster(call: &Call, sources: &[Source]) -> Outcome<Cluster> {
         given => given.to_owned(),
     };
     let initial: Vec<String> = urls.split(',').map(|url| format!("{name}={url}")).collect();
-    let cluster = Cluster::read(name, &initial.join(","), &token, urls).map_err(fail)?;
+    let cluster = Cluster::read(name, &initial.join(","), &token, urls, true).map_err(fail)?;
     let is_reused = |source: &Source| {
         let own = source.identity.map(|(member, _)| member);
         source.member_ids().chain(own).any(|id| id == cluster.own)

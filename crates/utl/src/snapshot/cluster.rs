@@ -24,18 +24,9 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Parses the flag values and checks that they are consistent with each other.
+    /// Parses the flag values and checks that they are consistent with each other. Logs the
+    /// resolved URLs and the added members only if asked to.
     pub(crate) fn read(
-        name: &str,
-        initial_cluster: &str,
-        token: &str,
-        advertised: &str,
-    ) -> Result<Self, String> {
-        Self::read_with(name, initial_cluster, token, advertised, true)
-    }
-
-    /// Like [`Cluster::read`], but logs the resolved URLs and the added members only if asked to.
-    pub(crate) fn read_with(
         name: &str,
         initial_cluster: &str,
         token: &str,
@@ -115,7 +106,7 @@ mod tests {
     use super::*;
 
     fn read(name: &str, cluster: &str, advertised: &str) -> Result<String, String> {
-        let cluster = Cluster::read(name, cluster, "tok", advertised)?;
+        let cluster = Cluster::read(name, cluster, "tok", advertised, true)?;
         let members: Vec<String> =
             cluster.members.iter().map(|member| format!("{} {}", member.id, member.name)).collect();
         Ok(format!("{} {}: {}", cluster.id, cluster.own, members.join(", ")))

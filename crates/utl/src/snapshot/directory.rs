@@ -20,7 +20,7 @@ use std::path::{self, Path, PathBuf};
 use base::go;
 use cli::failure::Outcome;
 use storage::datadir::{self, DataDir};
-use storage::disk::{Disk as _, Real};
+use storage::disk::{Disk as _, Real, with_suffix};
 use storage::wal;
 
 use crate::fail;
@@ -190,11 +190,7 @@ impl Directory {
     pub fn wal(&self) -> PathBuf {
         match &self.log {
             Log::Inside(rest) => self.member().join(rest),
-            Log::Elsewhere(wal) => {
-                let mut name = wal.as_os_str().to_owned();
-                name.push(".restored");
-                PathBuf::from(name)
-            }
+            Log::Elsewhere(wal) => with_suffix(wal, ".restored"),
         }
     }
 

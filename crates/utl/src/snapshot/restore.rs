@@ -149,13 +149,9 @@ fn run(call: &Call) -> Outcome {
         return Err(bad_args("--mark-compacted required if --revision-bump > 0"));
     }
     let name = values.text("name");
-    let cluster = Cluster::read(
-        name,
-        values.text("initial-cluster"),
-        values.text("initial-cluster-token"),
-        values.text("initial-advertise-peer-urls"),
-    )
-    .map_err(fail)?;
+    let (members, urls) = (values.text(INITIAL_CLUSTER.name), values.text(PEER_URLS.name));
+    let token = values.text(INITIAL_CLUSTER_TOKEN.name);
+    let cluster = Cluster::read(name, members, token, urls, true).map_err(fail)?;
     let root = match values.text("data-dir") {
         "" => &format!("{name}.etcd"),
         given => given,
