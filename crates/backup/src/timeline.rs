@@ -79,11 +79,6 @@ pub struct Gap {
 }
 
 impl Timeline {
-    fn empty(id: TimelineId) -> Self {
-        let (bases, segments, hashes) = Default::default();
-        Self { id, bases, segments, hashes, has_descriptor: false }
-    }
-
     /// Lists one timeline.
     pub(crate) fn list(bucket: &dyn Bucket, id: TimelineId) -> Result<Self, BucketError> {
         Ok(Self::of(id, bucket.list(&id.to_string())?))
@@ -91,7 +86,8 @@ impl Timeline {
 
     /// Builds the timeline `id` from a listing of its directory.
     pub(crate) fn of(id: TimelineId, objects: Vec<Object>) -> Self {
-        let mut timeline = Self::empty(id);
+        let (bases, segments, hashes) = Default::default();
+        let mut timeline = Self { id, bases, segments, hashes, has_descriptor: false };
         for object in objects {
             if let Some(parts) = Segment::parse(id, &object.name) {
                 timeline.segments.push(Listed { parts, object });

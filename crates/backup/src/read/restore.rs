@@ -18,7 +18,7 @@ use super::note::Protection;
 use super::replay::{Batch, Replay};
 use super::{Archive, OnProgress, Progress, Restored, Scratch, Target, base as bases, read_error};
 use crate::bucket::Object;
-use crate::name::{Base, Hash, Position, Segment, TimelineId, Tracker};
+use crate::name::{Base, Hash, Position, Segment, TimelineId};
 use crate::segment::Decoder;
 use crate::timeline::{Listed, Timeline};
 
@@ -283,16 +283,8 @@ impl Run<'_> {
         segment: &Listed<Segment>,
     ) -> Result<(Decoder, Batch), RestoreError> {
         let (name, own) = (&segment.object.name, replay.tracker.position());
-        let (mut decoder, mut batch) =
-            (self.archive.segment(self.timeline.id, segment)?, Batch::default());
-        let mut tracker = Tracker::at(segment.parts.from);
-        while tracker.index() < own.index
-            && let Some(record) =
-                decoder.next().map_err(|what| RestoreError::damaged(name, what))?
-        {
-            batch.take(record).into_iter().for_each(|entry| tracker.advance(entry));
-        }
-        if tracker.position().conflicts_with(own) {
+        let (position, decoder, batch) = self.archive.seek(self.timeline.id, segment, own.index)?;
+        if position.conflicts_with(own) {
             return Err(self.forked(name, own.index));
         }
         Ok((decoder, batch))

@@ -7,7 +7,8 @@ use super::replay::Batch;
 use super::restore::Plan;
 use super::{Archive, OnProgress, Restored, Scratch, Target};
 use crate::bucket::Object;
-use crate::name::{Base, Position, Segment, Tracker};
+use crate::name::{Base, Position, Segment, TimelineId, Tracker};
+use crate::segment::Decoder;
 use crate::timeline::{Listed, Timeline};
 
 impl Archive {
@@ -20,7 +21,7 @@ impl Archive {
     ) -> Result<Option<Position>, RestoreError> {
         let mut result = Ok(None);
         for segment in timeline.segments.iter().filter(|it| it.parts.continues(index)) {
-            result = self.position_in(timeline, segment, index).map(Some);
+            result = self.seek(timeline.id, segment, index).map(|(position, ..)| Some(position));
             if !result.as_ref().is_err_and(RestoreError::is_about_one_object) {
                 break;
             }
@@ -28,13 +29,14 @@ impl Archive {
         result
     }
 
-    fn position_in(
+    /// Reads a segment up to `index`. Returns the position there, and the state to read on with.
+    pub(super) fn seek(
         &self,
-        timeline: &Timeline,
+        timeline: TimelineId,
         segment: &Listed<Segment>,
         index: LogIndex,
-    ) -> Result<Position, RestoreError> {
-        let (mut decoder, mut batch) = (self.segment(timeline.id, segment)?, Batch::default());
+    ) -> Result<(Position, Decoder, Batch), RestoreError> {
+        let (mut decoder, mut batch) = (self.segment(timeline, segment)?, Batch::default());
         let mut tracker = Tracker::at(segment.parts.from);
         let damaged = |what| RestoreError::damaged(&segment.object.name, what);
         while tracker.index() < index
@@ -42,7 +44,7 @@ impl Archive {
         {
             batch.take(record).into_iter().for_each(|entry| tracker.advance(entry));
         }
-        Ok(tracker.position())
+        Ok((tracker.position(), decoder, batch))
     }
 
     /// Like [`Self::restore`], but starts from the database that is already in the scratch file,
