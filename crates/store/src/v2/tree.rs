@@ -161,13 +161,7 @@ impl Tree {
         change: impl FnOnce(&mut Node),
     ) {
         self.forget_expiration(path);
-        let mut node = Arc::make_mut(&mut self.root);
-        for part in path::parts(path) {
-            let Some(next) = node.children_mut().and_then(|children| children.get_mut(part)) else {
-                return;
-            };
-            node = Arc::make_mut(next);
-        }
+        let Some(node) = self.find_mut(path) else { return };
         change(node);
         store(path, node, table);
         if let Some(expiration) = node.expiration {
@@ -178,11 +172,7 @@ impl Tree {
     /// Removes a node and its descendants, and returns the node.
     pub(super) fn remove(&mut self, path: &Bytes, table: &Memtable) -> Option<Arc<Node>> {
         let (directory, name) = path::split(path)?;
-        let mut above = Arc::make_mut(&mut self.root);
-        for part in path::parts(&directory) {
-            above = Arc::make_mut(above.children_mut()?.get_mut(part)?);
-        }
-        let removed = above.children_mut()?.remove(&name)?;
+        let removed = self.find_mut(&directory)?.children_mut()?.remove(&name)?;
         let mut left = vec![(path.clone(), Arc::clone(&removed))];
         while let Some((path, node)) = left.pop() {
             if let Some(expiration) = node.expiration {
@@ -193,6 +183,13 @@ impl Tree {
             table.delete(schema::V2, path);
         }
         Some(removed)
+    }
+
+    /// The node at `path`. Copies the nodes on the way that a reader shares.
+    fn find_mut(&mut self, path: &[u8]) -> Option<&mut Node> {
+        let root = Arc::make_mut(&mut self.root);
+        path::parts(path)
+            .try_fold(root, |node, part| node.children_mut()?.get_mut(part).map(Arc::make_mut))
     }
 
     fn forget_expiration(&mut self, path: &Bytes) {

@@ -152,12 +152,7 @@ impl Watchers {
 
 /// Whether `node` has a descendant at the relative path `path`.
 fn has(node: &Node, path: &[u8]) -> bool {
-    let mut node = Some(node);
-    for part in parts(path) {
-        let children = node.and_then(Node::children);
-        node = children.and_then(|children| children.get(part)).map(|child| &**child);
-    }
-    node.is_some()
+    parts(path).try_fold(node, |node, part| node.children()?.get(part).map(Arc::as_ref)).is_some()
 }
 
 impl Drop for Watchers {

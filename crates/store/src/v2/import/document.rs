@@ -35,7 +35,6 @@ const NEVER: &str = "0001-01-01T00:00:00Z";
 struct Document<'a> {
     #[serde(borrow)]
     root: &'a RawValue,
-    #[serde(default)]
     watcher_hub: Option<WatcherHub>,
     current_index: u64,
 }
@@ -79,7 +78,6 @@ struct Queue {
 struct StoredEvent {
     action: String,
     node: ShownNode,
-    #[serde(default)]
     prev_node: Option<ShownNode>,
     #[serde(default)]
     refresh: bool,
@@ -89,11 +87,9 @@ struct StoredEvent {
 #[serde(rename_all = "camelCase")]
 struct ShownNode {
     key: String,
-    #[serde(default)]
     value: Option<String>,
     #[serde(default)]
     dir: bool,
-    #[serde(default)]
     expiration: Option<String>,
     #[serde(default)]
     ttl: i64,
@@ -132,7 +128,7 @@ pub(super) fn read(
     for event in history.map_or(Ok(Vec::new()), |history| events(history.queue))? {
         state.history.add(&Arc::new(event), table);
     }
-    Ok(members.into_membership())
+    Ok(Membership::from_parts(members.members, members.removed, members.version))
 }
 
 fn parse<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, String> {
@@ -238,15 +234,10 @@ impl Members {
         }
         Ok(())
     }
-
-    fn into_membership(self) -> Membership {
-        Membership::from_parts(self.members, self.removed, self.version)
-    }
 }
 
 #[derive(Deserialize)]
 struct Attributes {
-    #[serde(default)]
     name: Option<String>,
     #[serde(rename = "isLearner", default)]
     is_learner: bool,
