@@ -16,6 +16,7 @@ mod job;
 mod jsontable;
 mod prove;
 mod release;
+mod test_build;
 mod tidy;
 mod upstream;
 
@@ -25,6 +26,7 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 
 const USAGE: &str = "usage: cargo xtask TASK
+  test [ARGUMENTS]     run `cargo test --workspace`, reusing the libraries of the release build
   ci [PART]            run all checks that a change must pass, or a part: source, rust, etcd, lint
   lint                 run the checks that only read the source: format, clippy, docs, licences
   tidy                 check the project's own style rules
@@ -82,6 +84,7 @@ fn run(words: &[&str]) -> Result<()> {
         ["ci"] => ci::run(&root(), None),
         ["lint"] | ["ci", "lint"] => ci::run_lint(&root()),
         ["ci", part] => ci::run(&root(), Some(part)),
+["test", words @ ..] => test_build::cargo(&root(), "test", words)?.run(&root()).map(drop),
         ["tidy"] => tidy::run(&root()),
         ["cluster"] => cluster::run(&root(), "3"),
         ["cluster", members] => cluster::run(&root(), members),

@@ -74,7 +74,7 @@ impl Runtime {
     }
 
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> Task {
-        Task::of(&self.handle.spawn(net::contain::future(work)))
+        Task::of(&self.handle.spawn(net::contain::future(Box::pin(work))))
     }
 
     /// Starts a request without waiting for it.

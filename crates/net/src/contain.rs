@@ -10,6 +10,8 @@ use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::Poll;
 
+use crate::task::Work;
+
 thread_local! {
     static IS_CONTAINED: Cell<bool> = const { Cell::new(false) };
 }
@@ -28,14 +30,13 @@ pub fn call<T>(work: impl FnOnce() -> T) -> Option<T> {
 }
 
 /// Runs `work`. If it panics, it is dropped, which closes the sockets and channels that it owns.
-pub fn future<F: Future<Output = ()>>(work: F) -> impl Future<Output = ()> {
-    let mut work = Box::pin(work);
+pub fn future(mut work: Work) -> impl Future<Output = ()> {
     poll_fn(move |context| call(|| work.as_mut().poll(context)).unwrap_or(Poll::Ready(())))
 }
 
 /// Starts a task that serves one client on the current runtime.
 pub fn spawn(work: impl Future<Output = ()> + Send + 'static) -> tokio::task::JoinHandle<()> {
-    tokio::spawn(future(work))
+    tokio::spawn(future(Box::pin(work)))
 }
 
 #[cfg(test)]

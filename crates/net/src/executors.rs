@@ -32,7 +32,7 @@ impl Executor {
 
     /// Starts `work`, which serves one connection, on this executor. A panic ends only that work.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        drop(self.runtime.spawn(contain::future(work)));
+        drop(self.runtime.spawn(contain::future(Box::pin(work))));
     }
 
     /// Returns how long the probe task of an earlier call has been waiting to run. If no probe is

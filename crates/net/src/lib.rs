@@ -23,9 +23,11 @@ mod listener;
 pub mod places;
 mod stream;
 mod timeouts;
+mod task;
 pub mod tls;
 mod wakes;
 
+pub use task::spawn;
 pub use base::url::{self, Scheme, Url, UrlError};
 pub use descriptors::{Gates, TooFewDescriptors};
 pub use dial::{Dialer, Dialled, Forwarder, Proxies, connect};

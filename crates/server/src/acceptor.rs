@@ -29,7 +29,7 @@ impl Acceptor {
         let serve = move |stream, peer, identity| async move {
             service.serve(stream, (peer, identity), port, guards).await;
         };
-        tokio::spawn(async move {
+        net::spawn(async move {
             let error = tokio::select! {
                 // Accept the waiting connections first, because closing the port resets them.
                 biased;

@@ -233,8 +233,8 @@ impl Native {
 
 /// Starts the tasks that make the v2 API available, and expire its keys.
 pub(crate) fn start(native: &Arc<Native>, core: &Arc<Core>) {
-    tokio::spawn(maintain(Arc::clone(native), Arc::clone(core)));
-    tokio::spawn(expire(Arc::clone(core)));
+    net::spawn(maintain(Arc::clone(native), Arc::clone(core)));
+    net::spawn(expire(Arc::clone(core)));
 }
 
 /// The reason why native requests are unavailable.

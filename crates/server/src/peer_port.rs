@@ -115,7 +115,7 @@ impl PeerPort {
         failed: tokio::sync::mpsc::Sender<String>,
     ) {
         let port = Arc::clone(self);
-        tokio::spawn(async move {
+        net::spawn(async move {
             let error =
                 acceptor.run(&listener, move |stream, peer, _| port.serve(stream, peer)).await;
             // The first failure stops the process, so later failures can be dropped.

@@ -123,7 +123,7 @@ pub(crate) async fn serve(
     let starting = prepared.start(config, &capacities, bootstrapped, &client, &mut control.stop);
     let Some(running) = starting.await? else { return Ok(Ended::Stopped) };
     let store = Arc::clone(&running.api.store);
-    tokio::spawn(reload::follow(Arc::clone(&control.reload), config.clone(), live, store));
+    net::spawn(reload::follow(Arc::clone(&control.reload), config.clone(), live, store));
     (control.report)(Stage::Started(running.started()));
     Ok(running.run(config, control).await)
 }
@@ -303,7 +303,7 @@ impl Prepared {
         }
         if self.is_initialized {
             let failed = self.failed.clone();
-            tokio::spawn(tasks::peers::detect_foreign_cluster(member, config.clone(), failed));
+            net::spawn(tasks::peers::detect_foreign_cluster(member, config.clone(), failed));
         }
         let (guards, client_connections) = stop::track_connections();
         let (gate, executors) = (self.gate, Arc::new(executors));
@@ -459,7 +459,7 @@ impl Running {
             startup::log_serving(&listener, port);
             self.acceptor.accept(listener, port);
         }
-        tokio::spawn(tasks::compaction::run(Arc::clone(&self.api.core)));
+        net::spawn(tasks::compaction::run(Arc::clone(&self.api.core)));
     }
 }
 

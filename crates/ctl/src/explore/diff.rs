@@ -5,7 +5,8 @@
 
 use std::time::{Duration, Instant};
 
-use similar::{Algorithm, ChangeTag};
+use similar::ChangeTag;
+use similar::algorithms::{Capture, Compact, Replace, myers};
 
 use super::text;
 
@@ -37,8 +38,11 @@ pub(super) fn render(old: Option<&[u8]>, new: &[u8]) -> String {
         old_lines.pop();
     }
     let deadline = Some(Instant::now() + SEARCH_TIME);
-    let steps =
-        similar::capture_diff_slices_deadline(Algorithm::Myers, &old_lines, &new_lines, deadline);
+    // Naming the algorithm as a value would compile all of the library's algorithms.
+    let mut steps = Compact::new(Replace::new(Capture::new()), &old_lines, &new_lines);
+    let (old, new) = (0..old_lines.len(), 0..new_lines.len());
+    let Ok(()) = myers::diff_deadline(&mut steps, &old_lines, old, &new_lines, new, deadline);
+    let steps = steps.into_inner().into_inner().into_ops();
     for group in similar::group_diff_ops(steps, CONTEXT_LINES) {
         if let Some(first) = group.first().filter(|first| first.new_range().start > 0) {
             out += &format!("@ line {}\n", first.new_range().start + 1);

@@ -101,12 +101,12 @@ fn member(name: &str, address: &str) -> pb::Member {
 pub(super) fn start(proxy: &Arc<Proxy>, settings: &Settings) {
     if !settings.resolver_prefix.is_empty() {
         let (prefix, ttl) = (settings.resolver_prefix.clone(), settings.resolver_ttl);
-        tokio::spawn(stay_registered(Arc::clone(proxy), prefix.clone(), ttl));
-        tokio::spawn(follow_registered(Arc::clone(proxy), prefix));
+        net::spawn(stay_registered(Arc::clone(proxy), prefix.clone(), ttl));
+        net::spawn(follow_registered(Arc::clone(proxy), prefix));
     }
     if !settings.endpoints_auto_sync_interval.is_zero() {
         let interval = settings.endpoints_auto_sync_interval;
-        tokio::spawn(follow_cluster(Arc::clone(proxy), interval));
+        net::spawn(follow_cluster(Arc::clone(proxy), interval));
     }
 }
 

@@ -135,7 +135,7 @@ fn keeper(proxy: &Arc<Proxy>, caller: &Caller) -> mpsc::Sender<Renewal> {
         moves: 0,
         waited: Duration::ZERO,
     };
-    tokio::spawn(keeper.run());
+    net::spawn(keeper.run());
     sender
 }
 
@@ -272,7 +272,7 @@ impl Keeper {
         self.pending.values_mut().flatten().for_each(|waiter| waiter.is_covered = true);
         let sender = requests.clone();
         // Send from a task: the queue is bounded, and a member may respond only after a request.
-        tokio::spawn(async move {
+        net::spawn(async move {
             for id in pending {
                 if sender.send(request(id)).await.is_err() {
                     return;

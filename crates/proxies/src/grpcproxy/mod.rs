@@ -114,9 +114,9 @@ async fn serve(settings: &Settings) -> Result<String, String> {
     let address = &settings.listen_addr;
     logging::info("listening for gRPC proxy client requests").field("address", address).emit();
     let proxy = Arc::new(connect(settings, secured.as_ref()).await?);
-    tokio::spawn(leader::follow(Arc::clone(&proxy)));
-    tokio::spawn(stall::leave_stalled_members(Arc::clone(&proxy)));
-    tokio::spawn(leader::end_stranded_calls(Arc::clone(&proxy)));
+    net::spawn(leader::follow(Arc::clone(&proxy)));
+    net::spawn(stall::leave_stalled_members(Arc::clone(&proxy)));
+    net::spawn(leader::end_stranded_calls(Arc::clone(&proxy)));
     cluster::start(&proxy, settings);
     let service = Arc::new(Service::new(proxy, settings));
     let metrics = metrics_listener(settings, secured.as_ref())?;

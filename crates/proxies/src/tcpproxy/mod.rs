@@ -114,7 +114,7 @@ async fn serve(settings: &Settings) -> Result<Infallible, Failure> {
     let addresses: Vec<_> = remotes.iter().map(|remote| remote.address.clone()).collect();
     logging::info("ready to proxy client requests").texts("endpoints", &addresses).emit();
     let remotes = Arc::new(Remotes::new(remotes, settings.retry_delay));
-    tokio::spawn(Arc::clone(&remotes).reactivate());
+    net::spawn(Arc::clone(&remotes).reactivate());
     let serve = move |client, _, _| async move { forward(client, &remotes).await };
     loop {
         let error = acceptor.run(&listener, serve.clone()).await;

@@ -90,7 +90,7 @@ impl AutoJoin {
 
     /// Starts the task that has this member promoted if it is a learner.
     pub(crate) fn promote_when_ready(self, member: Member, config: &Config) {
-        tokio::spawn(promotion::run(member, self.admin, election_timeout(config)));
+        net::spawn(promotion::run(member, self.admin, election_timeout(config)));
     }
 
     async fn decide(

@@ -111,8 +111,8 @@ impl Prepared {
         let Self(backup, dir) = self;
         let source = Arc::new(MemberSource::new(member, dir));
         let threads = Threads::start(&backup, &source, config.backup.clone(), Arc::clone(&clock));
-        tokio::spawn(poll_members(member.clone(), Arc::clone(&backup)));
-        tokio::spawn(confirm(member.clone(), Arc::clone(&backup), clock));
+        net::spawn(poll_members(member.clone(), Arc::clone(&backup)));
+        net::spawn(confirm(member.clone(), Arc::clone(&backup), clock));
         let verify_interval = config.backup.verify_interval;
         Service { backup, source, threads, verify_interval }
     }

@@ -39,10 +39,10 @@ const VIEWS_MAX: usize = 10;
 /// Starts the periodic checks that the flags enable.
 pub(crate) fn start(core: &Arc<Core>, config: &Config) {
     if !config.corrupt_check_time.is_zero() {
-        tokio::spawn(check_periodically(Arc::clone(core), config.corrupt_check_time));
+        net::spawn(check_periodically(Arc::clone(core), config.corrupt_check_time));
     }
     if config.gate(config::Gate::CompactHashCheck) {
-        tokio::spawn(check_compactions(Arc::clone(core), config.compact_hash_check_time));
+        net::spawn(check_compactions(Arc::clone(core), config.compact_hash_check_time));
     }
 }
 
@@ -222,7 +222,7 @@ fn raise(core: &Arc<Core>, member: MemberId) {
         alarm: AlarmType::Corrupt.into(),
     };
     let core = Arc::clone(core);
-    tokio::spawn(async move {
+    net::spawn(async move {
         let request = InternalRaftRequest { alarm: Some(alarm), ..Default::default() };
         if let Err(error) = core.propose(request).await {
             logging::warn("failed to raise the alarm CORRUPT")

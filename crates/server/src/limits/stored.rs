@@ -60,7 +60,7 @@ impl Stored {
             let same = before.iter().find(|usage| usage.prefix == *prefix);
             let usage = same.map(Arc::clone).unwrap_or_else(|| {
                 let usage = Arc::new(Usage::new(prefix.clone()));
-                tokio::spawn(counter::run(Arc::downgrade(core), Arc::downgrade(&usage)));
+                net::spawn(counter::run(Arc::downgrade(core), Arc::downgrade(&usage)));
                 usage
             });
             usage.set_limit(*limit);

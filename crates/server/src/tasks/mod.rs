@@ -30,12 +30,12 @@ const LEADING_POLL: Duration = Duration::from_millis(100);
 /// streams that require a leader must be closed.
 pub(crate) fn start(api: &Api, config: &Config, leaderless: watch::Sender<u64>) {
     let (core, member) = (&api.core, &api.member);
-    tokio::spawn(watch_leader(member.clone(), leaderless, core.options.election_timeout));
-    tokio::spawn(peers::shorten_first_election(member.clone(), config.clone()));
-    tokio::spawn(peers::ask_versions(member.clone()));
-    tokio::spawn(peers::ask_health(member.clone()));
+    net::spawn(watch_leader(member.clone(), leaderless, core.options.election_timeout));
+    net::spawn(peers::shorten_first_election(member.clone(), config.clone()));
+    net::spawn(peers::ask_versions(member.clone()));
+    net::spawn(peers::ask_health(member.clone()));
     if config.auto_disarm_nospace {
-        tokio::spawn(reclaim::run(Arc::clone(core), DataDir::new(&config.data_dir).quota_alarm()));
+        net::spawn(reclaim::run(Arc::clone(core), DataDir::new(&config.data_dir).quota_alarm()));
     }
     corruption::start(core, config);
     if let Some(limits) = &api.limits {
@@ -104,7 +104,7 @@ pub(crate) fn on_file_change<T: Send + Sync + 'static>(
         }
         Some(())
     };
-    tokio::spawn(async move {
+    net::spawn(async move {
         let mut ticker = Ticker::every(interval);
         // The closure moves to a blocking thread for each check, and comes back with its state.
         while let Ok(Some(returned)) =

@@ -104,7 +104,7 @@ impl Exporter {
             ending,
             delay: delay.map_or(DELAY, Duration::from_millis),
         };
-        tokio::spawn(sender.run(waiting));
+        net::spawn(sender.run(waiting));
         Self { messages, lost, shutdown }
     }
 

@@ -310,7 +310,7 @@ impl Client {
             },
             _ => follower,
         };
-        tokio::spawn(unsynced::catch_up(proxy, watched, slot, watcher, follower));
+        net::spawn(unsynced::catch_up(proxy, watched, slot, watcher, follower));
         Ok(None)
     }
 

@@ -102,7 +102,7 @@ impl Slot {
             group,
         };
         follower.serve_group();
-        tokio::spawn(run.follow(follower));
+        net::spawn(run.follow(follower));
         Ok(())
     }
 
@@ -299,7 +299,7 @@ impl Run {
         let follower = Box::new(Follower::at(&self.proxy, &self.watched, position).alone());
         let (proxy, watched) = (Arc::clone(&self.proxy), Arc::clone(&self.watched));
         let slot = Arc::clone(&self.slot);
-        tokio::spawn(unsynced::catch_up(proxy, watched, slot, watcher, follower));
+        net::spawn(unsynced::catch_up(proxy, watched, slot, watcher, follower));
     }
 
     /// Dissolves the group: forwards the member's cancellation, or ends the streams with an error.
@@ -313,7 +313,7 @@ impl Run {
             match &ended {
                 Ok(response) => {
                     let position = position.not_before(from);
-                    tokio::spawn(cancellation::forward(watcher, response.clone(), position));
+                    net::spawn(cancellation::forward(watcher, response.clone(), position));
                 }
                 Err(status) => watcher.end_stream(status.clone()),
             }
