@@ -20,11 +20,13 @@ use http::{Method, StatusCode, header};
 use net::Url;
 use net::http1::FullResponse;
 use prost::Message as _;
+pub use proto::Member;
 use proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
-use serde::{Deserialize, Deserializer};
+use proto::or_default;
+use serde::Deserialize;
 use thiserror::Error;
 
 pub use crate::call::CallError;
@@ -124,26 +126,6 @@ pub enum LeaseError {
     /// The request failed for another reason, for example because the member is not the leader.
     #[error("lease: {0}")]
     Other(ClientError),
-}
-
-/// A member as listed by `/members`.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub struct Member {
-    /// The member ID, which never changes.
-    #[serde(deserialize_with = "member_id")]
-    pub id: MemberId,
-    /// The URLs at which other members reach this member.
-    #[serde(rename = "peerURLs", default, deserialize_with = "or_default")]
-    pub peer_urls: Vec<String>,
-    /// Whether the member is a learner.
-    #[serde(rename = "isLearner", default, deserialize_with = "or_default")]
-    pub is_learner: bool,
-    /// The name of the member; empty until it has started.
-    #[serde(default, deserialize_with = "or_default")]
-    pub name: String,
-    /// The URLs at which clients reach this member.
-    #[serde(rename = "clientURLs", default, deserialize_with = "or_default")]
-    pub client_urls: Vec<String>,
 }
 
 /// A cluster as one of its members knows it.
@@ -474,17 +456,4 @@ pub(crate) fn json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, ClientEr
 
 fn unreadable(why: impl fmt::Display) -> LeaseError {
     LeaseError::Other(ClientError::Malformed(why.to_string()))
-}
-
-fn member_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<MemberId, D::Error> {
-    u64::deserialize(deserializer).map(MemberId)
-}
-
-/// Deserializes `null` as the default value, as Go does.
-fn or_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Default + Deserialize<'de>,
-{
-    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }

@@ -14,12 +14,14 @@
 
 mod depth;
 pub mod json;
+mod member;
 pub mod metrics;
 mod rejected;
 mod shape;
 mod wire;
 
 pub use depth::{DepthError, check_nesting};
+pub use member::{Member, or_default};
 pub use rejected::Rejected;
 pub use shape::{DecodeError, GROUPS_MAX, LEVELS_MAX, Shape, Shaped, check_depth, decode};
 pub use wire::next_field;

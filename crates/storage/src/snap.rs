@@ -20,6 +20,7 @@ use std::sync::Arc;
 use base::{LogIndex, MemberId, Term};
 use bytes::Bytes;
 use prost::Message;
+use proto::Member;
 use proto::{raftpb, snappb, walpb};
 use serde_json::{Map, Value, json};
 
@@ -251,28 +252,13 @@ fn parse(bytes: Bytes) -> Result<raftpb::Snapshot, String> {
     Ok(snapshot)
 }
 
-/// A member in the membership document.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct DocumentMember {
-    /// The member's ID.
-    pub id: MemberId,
-    /// The member's name. Empty until the member has published its attributes.
-    pub name: String,
-    /// The member's peer URLs.
-    pub peer_urls: Vec<String>,
-    /// The member's client URLs. Empty until the member has published its attributes.
-    pub client_urls: Vec<String>,
-    /// Whether the member is a non-voting learner.
-    pub is_learner: bool,
-}
-
 /// The cluster membership as of one log index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Document {
     /// The applied index.
     pub index: LogIndex,
     /// The current members of the cluster.
-    pub members: Vec<DocumentMember>,
+    pub members: Vec<Member>,
     /// The IDs of removed members, which must never be reused.
     pub removed: Vec<MemberId>,
     /// The cluster version, once it has been decided.
@@ -327,7 +313,7 @@ pub fn document(content: &Document) -> Bytes {
 /// Go's zero time, which means that a key never expires.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
-fn raft_attributes(member: &DocumentMember) -> Value {
+fn raft_attributes(member: &Member) -> Value {
     let mut value = json!({ "peerURLs": member.peer_urls });
     if member.is_learner {
         value["isLearner"] = Value::Bool(true);
@@ -454,18 +440,18 @@ mod tests {
 
     #[test]
     fn the_document_is_etcds() {
-        let member = DocumentMember {
+        let member = Member {
             id: MemberId(0xab),
             name: "a \"quoted\" name".into(),
             peer_urls: vec!["http://p:1".into()],
             client_urls: vec!["http://c:1".into()],
             is_learner: false,
         };
-        let learner = DocumentMember {
+        let learner = Member {
             id: MemberId(0xcd),
             peer_urls: vec!["http://q:1".into()],
             is_learner: true,
-            ..DocumentMember::default()
+            ..Member::default()
         };
         let content = Document {
             index: LogIndex(9),

@@ -23,7 +23,7 @@ use base::{Clock, LogIndex, MemberId, Moment, RequestId, RequestIds, Revision, T
 use node::{ApplyEffect, ApplyReceipt, Finder, Input, Pending};
 use proto::etcdserverpb::AlarmType;
 use proto::raftpb::{ConfState, Entry, Snapshot};
-use storage::snap::{Document, DocumentMember};
+use storage::snap::Document;
 use store::{Applied, ApplyError, ConfChangeError, Member, Response, Shared, Store, Swept};
 
 use crate::Fatal;
@@ -403,16 +403,9 @@ fn changes_members(receipt: &ApplyReceipt) -> bool {
 
 /// The membership document that a snapshot at `index` stores.
 pub(crate) fn document(shared: &Shared, index: LogIndex) -> Document {
-    let members = shared.members().into_iter().map(|member| DocumentMember {
-        id: member.id,
-        name: member.name,
-        peer_urls: member.peer_urls,
-        client_urls: member.client_urls,
-        is_learner: member.is_learner,
-    });
     Document {
         index,
-        members: members.collect(),
+        members: shared.members(),
         removed: shared.removed_members(),
         cluster_version: shared.cluster_version(),
     }

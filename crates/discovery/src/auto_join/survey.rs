@@ -44,16 +44,9 @@ async fn ask(client: &Client, url: &str, within: Duration) -> Result<Answer, Str
         Status::Empty { .. } => None,
         Status::HasData { .. } => client.members(&url, within).await.ok(),
     };
-    let membership = cluster.map(|cluster| Membership {
-        cluster: cluster.id,
-        members: cluster.members.into_iter().map(from_peer).collect(),
-    });
+    let membership =
+        cluster.map(|cluster| Membership { cluster: cluster.id, members: cluster.members });
     Ok(Answer::Reached { status, membership })
-}
-
-fn from_peer(member: client::Member) -> Member {
-    let client::Member { id, peer_urls, is_learner, name, client_urls } = member;
-    Member { id, peer_urls, is_learner, name, client_urls }
 }
 
 /// Fails if this member cannot work with the versions of the other members. The check precedes the

@@ -104,23 +104,8 @@ fn stamp(path: &str) -> std::io::Result<Stamp> {
 
 /// Reads a whole file, with Go's error texts.
 pub(super) fn contents(path: &str) -> Result<Vec<u8>, TlsError> {
-    let read = || -> std::io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-        Ok(bytes)
-    };
-    match read() {
-        Ok(bytes) if bytes.len() as u64 > FILE_BYTES_MAX => {
-            Err(TlsError(format!("read {path}: more than {FILE_BYTES_MAX} bytes")))
-        }
-        Ok(bytes) => Ok(bytes),
-        Err(error) => {
-            // In Go, opening a directory succeeds and only reading it fails.
-            let at_reading = error.kind() == std::io::ErrorKind::IsADirectory;
-            let step = if at_reading { "read" } else { "open" };
-            Err(TlsError(format!("{step} {path}: {}", error_text(&error))))
-        }
-    }
+    let read = platform::file::read(path, FILE_BYTES_MAX);
+    read.map_err(|error| TlsError(platform::file::describe(path, &error)))
 }
 
 #[cfg(test)]

@@ -108,17 +108,7 @@ impl SelfMade<'_> {
     }
 }
 
-/// Writes a file atomically. The file is newly created, so no other process has it open.
 fn write(path: &Path, contents: &str, mode: u32) -> Result<(), TlsError> {
-    let write = || {
-        let new = path.with_extension("pem.tmp");
-        // A crashed process may have left a temporary file.
-        remove_if_present(&new)?;
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new)?;
-        file.write_all(contents.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&new, path)?;
-        path.parent().map_or(Ok(()), |directory| fs::File::open(directory)?.sync_all())
-    };
-    write().map_err(|error| TlsError(format!("open {}: {}", path.display(), error_text(&error))))
+    platform::file::replace(path, contents.as_bytes(), mode)
+        .map_err(|error| TlsError(format!("open {}: {}", path.display(), error_text(&error))))
 }

@@ -165,7 +165,7 @@ async fn promote_there(permit: &Permit, id: MemberId) -> Changed {
                 }
             }
             match client.promote(&url, id, token, until - Instant::now()).await {
-                Ok(members) => return Ok(members.into_iter().map(from_peer).collect()),
+                Ok(members) => return Ok(members),
                 Err(NotFound) => return Err(Rejected::MemberNotFound),
                 Err(NotLearner) => return Err(Rejected::MemberNotLearner),
                 Err(NotReady) => return Err(Rejected::LearnerNotReady),
@@ -177,9 +177,4 @@ async fn promote_there(permit: &Permit, id: MemberId) -> Changed {
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-}
-
-fn from_peer(member: peer::client::Member) -> Member {
-    let peer::client::Member { id, peer_urls, is_learner, name, client_urls } = member;
-    Member { id, peer_urls, is_learner, name, client_urls }
 }

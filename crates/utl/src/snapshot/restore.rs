@@ -37,7 +37,7 @@ use sha2::{Digest as _, Sha256};
 use storage::bolt::{self, Batch, Database, View};
 use storage::datadir::DataDir;
 use storage::disk::{Disk, Real};
-use storage::snap::{Document, DocumentMember, Snapshots, document};
+use storage::snap::{Document, Snapshots, document};
 use storage::wal::{self, Wal};
 use store::identity::{FIRST_TERM, first_entries};
 use store::{RevKey, Version, schema};
@@ -365,11 +365,11 @@ impl Cluster {
     /// The member list as a v2 store document, which etcd 3.6 reads from the snapshot file at
     /// startup.
     fn document(&self) -> Bytes {
-        let members = self.members.iter().map(|member| DocumentMember {
+        let members = self.members.iter().map(|member| proto::Member {
             id: member.id,
             name: member.name.clone(),
             peer_urls: member.peer_urls.clone(),
-            ..DocumentMember::default()
+            ..proto::Member::default()
         });
         document(&Document {
             index: self.commit(),

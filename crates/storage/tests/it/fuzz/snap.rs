@@ -8,12 +8,12 @@ use fuzz::{Verdict, fuzz, mutate};
 use prost::Message as _;
 use proto::{raftpb, snappb};
 use storage::disk::{Disk, Open, SimDisk};
-use storage::snap::{Document, DocumentMember, Snapshots, document};
+use storage::snap::{Document, Snapshots, document};
 
 const DIR: &str = "/snap";
 
 fn snapshot(index: u64) -> raftpb::Snapshot {
-    let members = vec![DocumentMember { name: "m".to_owned(), ..Default::default() }];
+    let members = vec![proto::Member { name: "m".to_owned(), ..Default::default() }];
     let data = document(&Document { members, ..Default::default() });
     let conf_state = Some(raftpb::ConfState { voters: vec![1, 2, 3], ..Default::default() });
     let metadata = raftpb::SnapshotMetadata { conf_state, index: Some(index), term: Some(2) };
