@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use config::Config;
-use net::tls::{self, Algorithms, Client, Server, TlsError, Version};
+use net::tls::{self, Algorithms, Client, HandshakeError, Server, TlsError, Version};
 use net::{Dialer, RemoteAddress, Stream, Url};
 use process::tls::settings_of;
 use rpc::TlsOptions;
@@ -20,25 +20,10 @@ use crate::settings::Settings;
 const CORRECT_FILE: &str =
     "Correct the path, or replace the file. An RSA key needs at least 2048 bits.";
 
-/// The remedy for a failed handshake.
-pub(crate) fn remedy_for(error: &str) -> &'static str {
-    let has_any = |words: &[&str]| words.iter().any(|word| error.contains(word));
-    if has_any(&["expired", "Expired"]) {
-        "Renew the certificate, or correct the clock."
-    } else if has_any(&["unknown authority", "unknown certificate authority", "UnknownCA"]) {
-        "Add the certificate's CA to the trusted CA file of every member, and restart them."
-    } else if has_any(&["valid for", "any IP SANs", "key usage"]) {
-        "Issue a new certificate that names the host of the URL, and allows the purpose: a peer \
-         certificate needs both serverAuth and clientAuth."
-    } else if has_any(&["authentication failed", "alert", "remote error", "connection closed"]) {
-        "Make the peer certificates match every member's trusted CA, allowed names and address. \
-         The log of the member that refuses has the cause."
-    } else {
-        // Some releases of etcd accept certificates that break these rules.
-        "Issue a new certificate: with subject alternative names, without SHA-1, and with an EC \
-         key or an RSA key of at least 2048 bits."
-    }
-}
+/// The remedy for a failed handshake, whose error says which of these rules is broken.
+pub(crate) const REISSUE: &str = "Use an unexpired certificate from a CA that every member trusts. \
+    It must name the host, allow its purpose (peers: serverAuth and clientAuth), and use neither \
+    SHA-1 nor an RSA key below 2048 bits.";
 
 /// Checks the member's TLS settings, and the client certificate that this command was given.
 /// Returns the dialer with which the member would connect to its peers.
@@ -68,14 +53,6 @@ pub(crate) fn plain_dialer() -> Option<Dialer> {
     let settings = tls::Settings { trusts_any_server: true, ..tls::Settings::default() };
     let client = new_client(&settings, &Algorithms::new(&[], None, None).ok()?);
     Some(Dialer::new(Arc::new(client.ok()?), None))
-}
-
-/// Adds the usual cause to a handshake error that does not name it.
-pub(crate) fn explain(error: &str) -> String {
-    match error.contains("BadSignature") {
-        true => format!("{error}, which usually means an RSA key of fewer than 2048 bits"),
-        false => error.to_owned(),
-    }
 }
 
 fn check_algorithms(config: &Config, report: &mut Report) -> Option<Algorithms> {
@@ -129,7 +106,7 @@ async fn check_client_ports(
         Ok(()) => report.info(Topic::Tls, format!("Quorate accepts the client {}", client.cert)),
         Err(why) => {
             let message = format!("Quorate refuses the client {}: {why}", client.cert);
-            report.refused(Topic::Tls, message, remedy_for(&why));
+            report.refused(Topic::Tls, message, REISSUE);
         }
     }
 }
@@ -160,7 +137,7 @@ async fn check_peer_port(
                 if is_alone {
                     report.warning(Topic::Tls, message, "Replace it before you add a member.");
                 } else {
-                    report.refused(Topic::Tls, message, remedy_for(&why));
+                    report.refused(Topic::Tls, message, REISSUE);
                 }
             }
         }
@@ -226,10 +203,12 @@ async fn handshake(
     );
     // The end that refuses knows the reason, whereas the other end only receives an alert.
     match (connected, accepted) {
-        (Err(error), _) if !error.to_string().starts_with("remote error") => {
-            Err(explain(&error.to_string()))
+        (Err(error), _)
+            if !matches!(HandshakeError::of(&error), Some(HandshakeError::Alert(_))) =>
+        {
+            Err(error.to_string())
         }
-        (_, Err(refused)) => Err(explain(&refused.text)),
+        (_, Err(refused)) => Err(refused.text),
         (connected, Ok(_)) => connected.map(drop).map_err(|error| error.to_string()),
     }
 }

@@ -9,7 +9,7 @@ use net::{Dialer, Url};
 use peer::client::{CallError, ClientError};
 use peer::{Client, Version};
 
-use crate::certificates::{explain, plain_dialer, remedy_for};
+use crate::certificates::{REISSUE, plain_dialer};
 use crate::directory::Member;
 use crate::procedure::Observed;
 use crate::report::{Procedure, Report, Topic};
@@ -49,9 +49,8 @@ pub(crate) async fn check(
                     break;
                 }
                 Err(error) if url.scheme().is_tls() && is_rejection(&error) => {
-                    let error = explain(&error.to_string());
                     let message = format!("Quorate cannot connect to member {id}: {error}");
-                    report.blocked(Topic::Tls, message, remedy_for(&error));
+                    report.blocked(Topic::Tls, message, REISSUE);
                     observed.not_asked.insert(id);
                 }
                 Err(error) => drop(observed.silent_peers.insert(id, error.to_string())),

@@ -252,7 +252,7 @@ pub fn report() -> Report {
 }
 
 fn log_note(note: Note) {
-    let level = if note.msg.starts_with("created ") { Level::Info } else { Level::Warn };
+    let level = if note.is_warning { Level::Warn } else { Level::Info };
     let line = logging::line(level, note.msg);
     note.fields.iter().fold(line, |line, (name, value)| line.field(name, value)).emit();
 }

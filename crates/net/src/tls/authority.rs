@@ -62,6 +62,7 @@ impl Authority {
                 match read.value {
                     Ok(valid) => *trust = valid,
                     Err(error) if read.has_changed => report(Note {
+                        is_warning: true,
                         msg: "failed to reload trusted CA file; keeping the previous certificates",
                         fields: vec![("trusted-ca-file", path.clone()), ("error", error.0)],
                     }),

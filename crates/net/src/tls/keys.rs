@@ -58,6 +58,7 @@ impl Keys {
                 (Side::Client, false) => "failed to create client certificate",
             };
             (self.report)(Note {
+                is_warning: true,
                 msg,
                 fields: vec![
                     ("cert-file", self.cert_file.clone()),

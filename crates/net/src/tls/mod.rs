@@ -81,6 +81,8 @@ pub fn common_name(cert_file: &str) -> Result<String, TlsError> {
 /// A message for the operator, which the caller should log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Note {
+    /// Whether the message is a warning rather than information.
+    pub is_warning: bool,
     /// The log message.
     pub msg: &'static str,
     /// The log fields, as names and values.

@@ -131,7 +131,10 @@ pub enum HandshakeError {
     /// The server does not speak TLS.
     #[error("{0}")]
     NotTls(String),
-    /// The server has rejected the client, or the two have no parameters in common.
+    /// The server has sent an alert. Only the server knows the reason.
+    #[error("{0}")]
+    Alert(String),
+    /// TLS has failed in another way.
     #[error("{0}")]
     Other(String),
 }
@@ -149,6 +152,7 @@ pub(super) fn reworded(error: io::Error) -> io::Error {
     let variant = match inner {
         Error::InvalidCertificate(_) => HandshakeError::Certificate,
         Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType) => HandshakeError::NotTls,
+        Error::AlertReceived(_) => HandshakeError::Alert,
         _ => HandshakeError::Other,
     };
     io::Error::new(error.kind(), variant(go_text(inner)))

@@ -38,7 +38,11 @@ impl SelfMade<'_> {
     pub fn settings(&self, report: &Report) -> Result<Settings, TlsError> {
         if self.years == 0 {
             let error = "selfSignedCertValidity is invalid,it should be greater than 0";
-            report(Note { msg: "cannot generate cert", fields: vec![("error", error.to_owned())] });
+            report(Note {
+                is_warning: true,
+                msg: "cannot generate cert",
+                fields: vec![("error", error.to_owned())],
+            });
             return Err(TlsError(error.to_owned()));
         }
         let path = |name: &str| -> Result<PathBuf, TlsError> {
@@ -66,6 +70,7 @@ impl SelfMade<'_> {
         let end = now + YEAR * years;
         let not_after = Timestamp::try_from(end).unwrap_or_default();
         report(Note {
+            is_warning: true,
             msg: "automatically generate certificates",
             fields: vec![("certificate-validity-bound-not-after", format!("{not_after:.0}"))],
         });
@@ -102,7 +107,11 @@ impl SelfMade<'_> {
         write(key, &pair.serialize_pem(), 0o600)?;
         write(cert, &made.pem(), 0o644)?;
         for (path, msg) in [(cert, "created cert file"), (key, "created key file")] {
-            report(Note { msg, fields: vec![("path", path.display().to_string())] });
+            report(Note {
+                is_warning: false,
+                msg,
+                fields: vec![("path", path.display().to_string())],
+            });
         }
         Ok(())
     }

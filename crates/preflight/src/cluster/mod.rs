@@ -75,9 +75,11 @@ impl Session<'_> {
         let dialer = dialer.map_err(|error| Failure::Denied(error.to_string()))?;
         let (target, timeout) = (Target::new(endpoint, dialer), self.connection.dial_timeout);
         let opened = rpc::Connection::open(&target, &rpc::http2(None, timeout), timeout).await;
-        let (connection, _task) = opened.map_err(|error| match error.to_string() {
-            text if text.contains("tls: ") => Failure::Denied(text),
-            text => Failure::Unreachable(text),
+        let (connection, _task) = opened.map_err(|error| match &error {
+            rpc::ConnectError::Dial(cause) if net::tls::HandshakeError::of(cause).is_some() => {
+                Failure::Denied(error.to_string())
+            }
+            _ => Failure::Unreachable(error.to_string()),
         })?;
         let mut client = connection.into_client();
         if let Some(login) = &self.login {
