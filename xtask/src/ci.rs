@@ -22,8 +22,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 
 use self::background::Background;
-use crate::count;
 use crate::job::{Counts, Job, cargo};
+use crate::{count, test_build};
 
 /// The result of a step that did not fail.
 enum Outcome {
@@ -41,10 +41,8 @@ const FUZZ_SECONDS: &str = "1";
 /// How long the cluster simulation runs.
 const SIM_TIME: &str = "25s";
 
-/// The cargo arguments for the store build in which tests control the order of locks. With
-/// `--workspace`, the dependencies have the same features as in the tests and are not built again.
-const INTERLEAVE: [&str; 5] =
-    ["--workspace", "--features", "store/interleave", "--test", "interleave"];
+/// The cargo arguments for the store build in which tests control the order of locks.
+const INTERLEAVE: [&str; 4] = ["--features", "store/interleave", "--test", "interleave"];
 
 /// The groups of steps that can run alone, for example on separate machines. Together with
 /// `cargo xtask lint` they cover all steps.
@@ -172,21 +170,21 @@ fn tree(root: &Path, words: &[&str]) -> Result<BTreeSet<String>> {
     Ok(text.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect())
 }
 
-/// Runs the Rust tests, and starts the release builds of later steps beside them. Cargo locks each
-/// profile's directory separately, so these builds and the tests do not wait for each other.
+/// Runs the Rust tests, and starts the release builds of later steps beside them.
 fn test(root: &Path, release_builds: &Background) -> Result<Outcome> {
-    let mut jobs = vec![build_simulator()];
+    // Cargo runs one build at a time. The first job makes sure that the tests are built first.
+    let mut jobs = vec![test_build::cargo(root, "test", &["--no-run"])?, build_simulator()];
     if count::obstacle(root)?.is_none() {
         jobs.push(count::build());
     }
     release_builds.start(root.to_owned(), jobs)?;
-    Ok(Outcome::Done(Job::cargo(&["test", "--workspace"]).run(root)?))
+    Ok(Outcome::Done(test_build::cargo(root, "test", &[])?.run(root)?))
 }
 
 /// Runs the fuzz tests that the previous step built, for longer.
 fn fuzz(root: &Path) -> Result<Outcome> {
-    let words = ["test", "--workspace", "fuzz::", "--", "--nocapture", "--test-threads=2"];
-    let job = Job::cargo(&words).env("FUZZ_SECONDS", FUZZ_SECONDS);
+    let words = ["fuzz::", "--", "--nocapture", "--test-threads=2"];
+    let job = test_build::cargo(root, "test", &words)?.env("FUZZ_SECONDS", FUZZ_SECONDS);
     Ok(Outcome::Done(job.run(root)?))
 }
 
@@ -209,7 +207,7 @@ fn build_simulator() -> Job {
 /// simulations from fresh seeds, and checks that the quick deliberate bugs are all found. The
 /// scenarios run as ordinary tests.
 fn sim(root: &Path, release_builds: &Background) -> Result<Outcome> {
-    let mut counts = Job::cargo(&[&["test"], &INTERLEAVE[..]].concat()).run(root)?;
+    let mut counts = test_build::cargo(root, "test", &INTERLEAVE)?.run(root)?;
     release_builds.wait()?;
     let simulator = root.join("target/release/sim");
     // These runs are too few to judge the coverage of rare events, which the nightly proofs do.
@@ -243,7 +241,7 @@ fn has_go(root: &Path) -> bool {
 /// Starts the lint steps at the lowest priority, and runs the comparison with etcd.
 fn compat(root: &Path, go_builds: &Background, lint: Option<&Background>) -> Result<Outcome> {
     // Build the examples now: the comparison needs them, and lint will hold cargo's lock.
-    Job::cargo(&["build", "--workspace", "--examples"]).run(root)?;
+    test_build::cargo(root, "build", &["--examples"])?.run(root)?;
     if let Some(lint) = lint {
         let program = std::env::current_exe()?;
         lint.start(root.to_owned(), vec![Job::new(&program.to_string_lossy(), &["lint"])])?;

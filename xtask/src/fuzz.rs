@@ -12,6 +12,7 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, Result, ensure};
 
 use crate::job::{Counts, Job};
+use crate::test_build;
 
 const TARGETS: [&str; 4] = ["grpc", "gateway", "v2", "peer"];
 
@@ -62,9 +63,13 @@ pub(crate) fn run(root: &Path, seconds: &str, names: &[&str]) -> Result<()> {
 
 /// Runs the short CI version: replays the seeds and mutations of them on the test build.
 pub(crate) fn replay(root: &Path) -> Result<Counts> {
-    Job::cargo(&["build", "--workspace", "--example", "replay"]).run(root)?;
+    test_build::cargo(root, "build", &["--example", "replay"])?.run(root)?;
     let isolated = root.join("fuzzing/isolated");
-    Job::new(&isolated.to_string_lossy(), &["target/debug/examples/replay"]).run(root)?;
+    Job::new(
+        &isolated.to_string_lossy(),
+        &[&test_build::examples(root).join("replay").to_string_lossy()],
+    )
+    .run(root)?;
     Ok(Counts { passed: TARGETS.len(), ..Counts::default() })
 }
 

@@ -85,7 +85,7 @@ pub(super) fn run(root: &Path) -> Result<Counts> {
     let go_test = |words: &[&str]| {
         Job::new("go", &[&["test", "-v", "-vet=off", "-count=1", TIMEOUT], words].concat())
             .env("QUORATE_BIN", &root.join("target/release/quorate").to_string_lossy())
-            .env("COMPAT_RUST_EXAMPLES", &root.join("target/debug/examples").to_string_lossy())
+            .env("COMPAT_RUST_EXAMPLES", &crate::test_build::examples(root).to_string_lossy())
             .env("COMPAT_PREPARED", "1")
             .env("COMPAT_SEED", &seed)
     };

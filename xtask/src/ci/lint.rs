@@ -6,20 +6,21 @@ use anyhow::{Result, ensure};
 
 use super::{INTERLEAVE, Outcome, Step, tree};
 use crate::job::{Counts, Job, cargo};
-use crate::tidy;
+use crate::{test_build, tidy};
 
-pub(super) const STEPS: [Step<'static>; 6] = [
+pub(super) const STEPS: [Step<'static>; 7] = [
     ("source", &check_source),
     ("features", &features),
     ("deny", &deny),
     ("clippy", &clippy),
     ("codegen", &codegen),
     ("doc", &doc),
+    ("book", &book),
 ];
 
 /// The cargo arguments for all packages with their optional tools. Steps that use the same
 /// arguments share their compiled dependencies.
-const WORKSPACE: [&str; 3] = ["--workspace", "--features", "xtask/codegen,fuzzing/targets"];
+const WORKSPACE: [&str; 2] = ["--features", "xtask/codegen,fuzzing/targets"];
 
 /// The arguments for clippy itself.
 const CLIPPY_ARGUMENTS: [&str; 2] = ["-D", "warnings"];
@@ -64,23 +65,23 @@ pub(super) fn check_source(root: &Path) -> Result<Outcome> {
 fn clippy(root: &Path) -> Result<Outcome> {
     let mut counts = Counts::default();
     for targets in [&[&WORKSPACE[..], &["--all-targets"]].concat(), &INTERLEAVE[..]] {
-        let words = [&["clippy"], targets, &["--"], &CLIPPY_ARGUMENTS].concat();
-        counts.add(&Job::cargo(&words).run(root)?);
+        let words = [targets, &["--"], &CLIPPY_ARGUMENTS].concat();
+        counts.add(&test_build::cargo(root, "clippy", &words)?.run(root)?);
     }
     Ok(Outcome::Done(counts))
 }
 
 /// Checks that the generated messages and services match the proto files.
 fn codegen(root: &Path) -> Result<Outcome> {
-    let words = [&["test"], &WORKSPACE[..], &["--bin", "xtask", "codegen::"]].concat();
-    Ok(Outcome::Done(Job::cargo(&words).run(root)?))
+    let words = [&WORKSPACE[..], &["--bin", "xtask", "codegen::"]].concat();
+    Ok(Outcome::Done(test_build::cargo(root, "test", &words)?.run(root)?))
 }
 
 /// Builds the documentation. Rustdoc needs the metadata of every library, and cargo reuses clippy's
 /// if the compiler wrapper and its arguments are the same. Otherwise it checks the libraries again.
 fn doc(root: &Path) -> Result<Outcome> {
     let mut job =
-        Job::cargo(&["doc", "--workspace", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings");
+        test_build::cargo(root, "doc", &["--no-deps"])?.env("RUSTDOCFLAGS", "-D warnings");
     // `cargo clippy` names the driver by its path without symbolic links.
     if let Ok(driver) = Path::new(&cargo()).with_file_name("clippy-driver").canonicalize() {
         let arguments = CLIPPY_ARGUMENTS.join(CLIPPY_TERMINATOR) + CLIPPY_TERMINATOR;
@@ -88,6 +89,14 @@ fn doc(root: &Path) -> Result<Outcome> {
         job = job.env("CLIPPY_ARGS", &arguments);
     }
     Ok(Outcome::Done(job.run(root)?))
+}
+
+/// Builds the manual, and checks its links.
+fn book(root: &Path) -> Result<Outcome> {
+    if !Job::new("mdbook", &["--version"]).is_possible(root) {
+        return Ok(Outcome::Skipped("mdBook is not installed"));
+    }
+    Ok(Outcome::Done(Job::new("python3", &["scripts/book"]).run(root)?))
 }
 
 fn deny(root: &Path) -> Result<Outcome> {
