@@ -139,7 +139,10 @@ impl<'a> Deletes<'a> {
     }
 
     fn append(&mut self, mut other: Self) {
-        self.singles.append(&mut other.singles);
+        merge(&mut self.singles, other.singles);
+        if self.ranges.len() < other.ranges.len() {
+            std::mem::swap(&mut self.ranges, &mut other.ranges);
+        }
         for (first, end) in other.ranges {
             self.add_range(first, end);
         }
@@ -149,6 +152,14 @@ impl<'a> Deletes<'a> {
         let range = self.ranges.range(..=key).next_back();
         self.singles.contains(key) || range.is_some_and(|(_, end)| key < *end)
     }
+}
+
+/// Costs as much as the smaller set, whereas `BTreeSet::append` rebuilds both.
+fn merge<T: Ord>(all: &mut BTreeSet<T>, mut more: BTreeSet<T>) {
+    if all.len() < more.len() {
+        std::mem::swap(all, &mut more);
+    }
+    all.extend(more);
 }
 
 /// Collects the changes of one branch, and fails if a key is changed twice. Deletes may overlap,
@@ -164,12 +175,12 @@ fn changes(ops: &[RequestOp]) -> Result<Changes<'_>, Rejected> {
     }
     for op in ops {
         let Some(Request::RequestTxn(txn)) = &op.request else { continue };
-        let (mut success, mut failure) = (changes(&txn.success)?, changes(&txn.failure)?);
-        success.puts.append(&mut failure.puts);
+        let (mut success, failure) = (changes(&txn.success)?, changes(&txn.failure)?);
+        merge(&mut success.puts, failure.puts);
         if success.puts.iter().any(|key| all.puts.contains(key) || all.deletes.contains(key)) {
             return Err(Rejected::DuplicateKey);
         }
-        all.puts.append(&mut success.puts);
+        merge(&mut all.puts, success.puts);
         all.deletes.append(success.deletes);
         all.deletes.append(failure.deletes);
     }

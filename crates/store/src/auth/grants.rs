@@ -51,12 +51,21 @@ impl Grants {
         &self.read.ranges
     }
 
-    /// Whether the user has `right` for a single key, or for every key of a range.
-    pub(super) fn allow(&self, right: Right, key: &[u8], range_end: &[u8]) -> bool {
-        let granted = match right {
+    fn of(&self, right: Right) -> &Granted {
+        match right {
             Right::Read => &self.read,
             Right::Write => &self.write,
-        };
+        }
+    }
+
+    /// The end of the granted range that contains `key`. An empty end is unbounded.
+    pub(super) fn end_around(&self, right: Right, key: &[u8]) -> Option<&[u8]> {
+        self.of(right).ranges.end_around(key)
+    }
+
+    /// Whether the user has `right` for a single key, or for every key of a range.
+    pub(super) fn allow(&self, right: Right, key: &[u8], range_end: &[u8]) -> bool {
+        let granted = self.of(right);
         if range_end.is_empty() {
             granted.ranges.holds(key)
         } else if is_open(range_end) {

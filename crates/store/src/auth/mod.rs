@@ -278,8 +278,16 @@ impl Auth {
         if self.judge_root(who).is_ok() {
             return Ok(());
         }
-        let keys = lessor.keys(lease).unwrap_or_default();
-        keys.iter().try_for_each(|key| self.judge_keys(who, right, key, &[]))
+        // Skip each granted range as a whole, so that the cost does not grow with the keys.
+        let mut from: &[u8] = &[];
+        while let Some(key) = lessor.first_key(lease, from) {
+            let grants = self.grants(self.key_user(who)?);
+            from = grants.end_around(right, &key).ok_or(ApplyError::PermissionDenied)?;
+            if from.is_empty() {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn grants<'a>(&'a self, user: &'a User) -> &'a Grants {

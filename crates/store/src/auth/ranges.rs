@@ -59,7 +59,13 @@ impl Ranges {
 
     /// Whether `key` lies in one of the ranges.
     pub(super) fn holds(&self, key: &[u8]) -> bool {
-        !key.is_empty() && self.before(key).is_some_and(|(_, end)| is_before(key, end))
+        self.end_around(key).is_some()
+    }
+
+    /// The end of the range that contains `key`.
+    pub(super) fn end_around(&self, key: &[u8]) -> Option<&[u8]> {
+        let (_, end) = self.before(key)?;
+        (!key.is_empty() && is_before(key, end)).then_some(end)
     }
 
     /// Whether the range `key..end` lies entirely within one of the ranges.

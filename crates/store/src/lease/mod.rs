@@ -20,6 +20,7 @@
 mod checkpoint;
 mod state;
 
+use std::ops::Bound;
 use std::time::Duration;
 
 use base::limits::LEASE_TTL_MAX_SECONDS;
@@ -153,6 +154,12 @@ impl Lessor {
     pub fn keys(&self, id: LeaseId) -> Option<Vec<Bytes>> {
         let state = self.state.lock();
         state.leases.get(&id).map(|lease| lease.keys.iter().cloned().collect())
+    }
+
+    /// The first key at or after `from` that is attached to a lease.
+    pub(crate) fn first_key(&self, id: LeaseId, from: &[u8]) -> Option<Bytes> {
+        let range = (Bound::Included(from), Bound::Unbounded);
+        self.state.lock().leases.get(&id)?.keys.range::<[u8], _>(range).next().cloned()
     }
 
     /// Whether the lease exists.

@@ -13,6 +13,7 @@
 //! *Contract.* `server/etcdserver/txn/txn.go` of etcd v3.7.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use base::{LeaseId, Revision};
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -232,16 +233,35 @@ impl Path {
         request: &TxnRequest,
         ranges: &mut u64,
     ) -> Result<(), TxnError> {
-        self.check_after(view, lessor, request, &mut Vec::new(), ranges)
+        let mut reused = BTreeSet::new();
+        self.find_reused(request, &mut reused);
+        self.check_after(view, lessor, request, &mut reused, ranges)
     }
 
-    /// Like [`Self::check`]. `deletes` collects the deletes of the preceding operations.
+    /// Collects the keys whose value or lease a put on the path keeps.
+    fn find_reused<'a>(&self, request: &'a TxnRequest, keys: &mut BTreeSet<&'a [u8]>) {
+        let mut nested = self.nested();
+        for op in self.ops(request) {
+            match &op.request {
+                Some(Request::RequestPut(put)) if reuses(put) => {
+                    keys.insert(&put.key);
+                }
+                Some(Request::RequestTxn(request)) => {
+                    let path = nested.next().expect("the path covers every nested transaction");
+                    path.find_reused(request, keys);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Like [`Self::check`]. Each delete removes its keys from `reused`.
     fn check_after<'a>(
         &self,
         view: &View,
         lessor: &Lessor,
         request: &'a TxnRequest,
-        deletes: &mut Vec<&'a DeleteRangeRequest>,
+        reused: &mut BTreeSet<&'a [u8]>,
         ranges: &mut u64,
     ) -> Result<(), TxnError> {
         let mut nested = self.nested();
@@ -252,13 +272,16 @@ impl Path {
                     let checked = check_put(view, lessor, put);
                     *ranges += ranges_of_check(put, &checked);
                     checked?;
-                    check_not_deleted(put, deletes)?;
+                    // etcd's checks miss this after an unbounded delete, and etcd then panics.
+                    if reuses(put) && !reused.contains(&put.key[..]) {
+                        return Err(ApplyError::KeyNotFound.into());
+                    }
                 }
                 Some(Request::RequestTxn(request)) => {
                     let path = nested.next().expect("the path covers every nested transaction");
-                    path.check_after(view, lessor, request, deletes, ranges)?;
+                    path.check_after(view, lessor, request, reused, ranges)?;
                 }
-                Some(Request::RequestDeleteRange(delete)) => deletes.push(delete),
+                Some(Request::RequestDeleteRange(delete)) => remove_deleted(reused, delete),
                 None => {}
             }
         }
@@ -266,17 +289,19 @@ impl Path {
     }
 }
 
-/// Rejects a put that reuses the value or lease of a key deleted earlier in its transaction. etcd's
-/// checks miss this for an unbounded delete, and etcd then panics mid-transaction.
-fn check_not_deleted(put: &PutRequest, deletes: &[&DeleteRangeRequest]) -> Result<(), ApplyError> {
-    let deleted = |delete: &&DeleteRangeRequest| match End::of(&delete.range_end) {
-        End::Single => put.key == delete.key,
-        end => put.key >= delete.key && end.covers(&put.key),
+/// Whether a put keeps the key's value or lease.
+fn reuses(put: &PutRequest) -> bool {
+    put.ignore_value || put.ignore_lease
+}
+
+fn remove_deleted<'a>(keys: &mut BTreeSet<&'a [u8]>, delete: &'a DeleteRangeRequest) {
+    let is_deleted = |key: &&[u8]| match End::of(&delete.range_end) {
+        End::Single => delete.key == *key,
+        end => end.covers(key),
     };
-    if (put.ignore_value || put.ignore_lease) && deletes.iter().any(deleted) {
-        return Err(ApplyError::KeyNotFound);
+    while let Some(key) = keys.range(&delete.key[..]..).next().copied().filter(is_deleted) {
+        keys.remove(key);
     }
-    Ok(())
 }
 
 fn check_range(view: &View, request: &RangeRequest) -> Result<(), ApplyError> {
@@ -294,7 +319,7 @@ fn check_range(view: &View, request: &RangeRequest) -> Result<(), ApplyError> {
 
 /// Whether a put has to read the key's previous version.
 pub(super) fn wants_previous(put: &PutRequest) -> bool {
-    put.prev_kv || put.ignore_value || put.ignore_lease
+    put.prev_kv || reuses(put)
 }
 
 /// The number of reads that etcd counts for validating a put: none if the lease is missing.
@@ -311,8 +336,7 @@ pub(super) fn check_put(
     if request.lease != 0 && !lessor.exists(LeaseId(request.lease)) {
         return Err(ApplyError::LeaseNotFound);
     }
-    let builds_on = request.ignore_value || request.ignore_lease;
-    if builds_on && view.core.index.read().get(&request.key, view.revision()).is_none() {
+    if reuses(request) && view.core.index.read().get(&request.key, view.revision()).is_none() {
         return Err(ApplyError::KeyNotFound);
     }
     Ok(())
