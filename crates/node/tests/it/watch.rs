@@ -314,6 +314,25 @@ fn a_live_watcher_that_stays_behind_gets_no_large_response() {
 }
 
 #[test]
+fn the_previous_values_of_a_large_deletion_are_not_held_in_memory() {
+    const BYTES_MAX: usize = 4 << 20;
+    let mut member = Member::new();
+    let shared = member.shared();
+    shared.hub().set_event_bytes_max(BYTES_MAX);
+    let value = "x".repeat(100_000);
+    (0..200).for_each(|key| member.txn(vec![put(&format!("k{key:03}"), &value)]));
+    let mut session = session(&shared);
+    let (key, range_end) = ("k".into(), "l".into());
+    session.handle(create(WatchCreateRequest { key, range_end, prev_kv: true, ..<_>::default() }));
+    member.txn(vec![delete("k", "l")]);
+    let responses = drain(&mut session);
+    assert!(shared.hub().event_bytes() <= BYTES_MAX);
+    let events = events(&responses[1]);
+    assert_eq!((responses.len(), events.len()), (2, 200));
+    assert!(events.into_iter().all(|event| event.prev_kv.unwrap().value == value));
+}
+
+#[test]
 fn each_of_many_watchers_receives_only_its_events() {
     const WATCHERS: usize = 10_000;
     let mut member = Member::new();

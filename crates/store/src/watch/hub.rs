@@ -184,15 +184,20 @@ struct Encoder<'a> {
     memory: &'a Arc<EventMemory>,
     plain: Vec<Option<Bytes>>,
     with_previous: Vec<Option<Bytes>>,
+    /// The memory that is left for previous values. The size of the request does not bound them.
+    previous_bytes_left: usize,
 }
 
 impl<'a> Encoder<'a> {
     fn new(view: &'a View, changes: &'a [Change], memory: &'a Arc<EventMemory>) -> Self {
         let none = || vec![None; changes.len()];
-        Self { view, changes, memory, plain: none(), with_previous: none() }
+        let previous_bytes_left =
+            memory.bytes_max.load(Ordering::Relaxed).max(SCARCE_QUEUE_BYTES_MAX);
+        Self { view, changes, memory, plain: none(), with_previous: none(), previous_bytes_left }
     }
 
-    /// Encodes change number `at` once. Returns `None` if its previous row cannot be read.
+    /// Encodes change number `at` once. Returns `None` if its previous row cannot be read, or does
+    /// not fit into memory.
     fn event(&mut self, at: usize, prev_kv: bool) -> Option<Bytes> {
         let cached = if prev_kv { &self.with_previous[at] } else { &self.plain[at] };
         if let Some(event) = cached {
@@ -200,6 +205,8 @@ impl<'a> Encoder<'a> {
         }
         let change = &self.changes[at];
         let previous = if prev_kv { self.previous(change).ok()? } else { None };
+        let previous_bytes = previous.as_ref().map_or(0, Bytes::len);
+        self.previous_bytes_left = self.previous_bytes_left.checked_sub(previous_bytes)?;
         let event = self.memory.hold(encode_event(change, previous.as_ref()));
         let cached = if prev_kv { &mut self.with_previous[at] } else { &mut self.plain[at] };
         *cached = Some(event.clone());
@@ -221,7 +228,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Encodes the matching changes that pass the filter. Returns `None` if a read fails.
+    /// Encodes the matching changes that pass the filter. Returns `None` if one of them fails.
     fn batch(&mut self, matching: &[usize], (filter, prev_kv): Variant) -> Option<Arc<[Bytes]>> {
         let changes = self.changes;
         matching
@@ -301,7 +308,7 @@ impl Hub {
                 let events =
                     variants.entry(variant).or_insert_with(|| encoder.batch(&matching, variant));
                 let Some(events) = events else {
-                    // The stream hits the same damage when it reads history, and reports it.
+                    // The stream reads the history instead, in bounded memory, and reports damage.
                     lagging.push(*id);
                     continue;
                 };
