@@ -391,6 +391,11 @@ impl Store {
         self.swept
     }
 
+    /// The number of rows that a slice of a compaction scans.
+    pub fn slice_rows(&self) -> usize {
+        self.options.compaction_batch.max(1)
+    }
+
     /// The result of the last compaction slice.
     pub fn last_slice(&self) -> Swept {
         self.last_slice
@@ -399,8 +404,8 @@ impl Store {
     /// Runs one bounded slice of the pending compaction, and returns whether work remains. The
     /// removals reach the disk with the next commit.
     pub fn compact_slice(&mut self) -> Result<bool, Fatal> {
+        let batch = self.slice_rows();
         let Some(compaction) = &mut self.removing else { return Ok(false) };
-        let batch = self.options.compaction_batch.max(1);
         let (core, tables) = (&self.core, &self.tables);
         let done = compaction.slice(core, tables, &tables.active, batch)?;
         self.last_slice = compaction.last;

@@ -234,8 +234,22 @@ impl ApplyWorker {
         }
     }
 
-    /// Removes one bounded slice of compacted rows, if a slice is due.
+    /// Removes a slice of compacted rows if one is due, and more while the writes are ahead. A
+    /// pause that the operator has configured is always kept.
     pub fn sweep(&mut self, listener: &mut dyn Listener) -> Result<(), Fatal> {
+        self.sweep_slice(listener)?;
+        while self.pause.is_none()
+            && !self.is_halted()
+            && let Some(sweep) = self.sweep.as_mut().filter(|sweep| sweep.is_behind())
+        {
+            sweep.next = Moment::default();
+            listener.flush();
+            self.sweep_slice(listener)?;
+        }
+        Ok(())
+    }
+
+    fn sweep_slice(&mut self, listener: &mut dyn Listener) -> Result<(), Fatal> {
         if self.is_halted() || (self.sweep.is_none() && !self.is_sweeping()) {
             return Ok(());
         }
@@ -245,7 +259,7 @@ impl ApplyWorker {
         if now < sweep.next {
             return Ok(());
         }
-        if self.store.changes_pending() > sweep::PENDING_MAX {
+        if self.store.changes_pending() > sweep::PENDING_MAX && !sweep.is_behind() {
             sweep.wait(now);
             // Report the pending changes, so that the node schedules a commit.
             listener.input(Input::Applied(self.changed()));
@@ -254,6 +268,7 @@ impl ApplyWorker {
         if let Err(error) = self.store.compact_slice() {
             return self.halt(error.into(), Vec::new(), listener);
         }
+        sweep.count_scanned(self.store.slice_rows());
         let swept = self.clock.now();
         listener.slice_swept(self.store.last_slice(), swept - now);
         let is_reported = sweep.swept(swept, swept - now, self.pause);
@@ -282,6 +297,7 @@ impl ApplyWorker {
         let mut index = LogIndex::default();
         let (mut conf_changes, mut finished) = (Vec::new(), Vec::with_capacity(entries.len()));
         let mut force_snapshot = false;
+        let changes_before = self.store.changes_pending();
         for entry in entries {
             if !is_put(entry) {
                 listener.flush();
@@ -308,6 +324,9 @@ impl ApplyWorker {
         }
         self.note_swept();
         let pending = self.pending();
+        if let Some(sweep) = &mut self.sweep {
+            sweep.count_written(pending.changes.saturating_sub(changes_before));
+        }
         Ok(ApplyReceipt::Entries { index, conf_changes, finished, force_snapshot, pending })
     }
 

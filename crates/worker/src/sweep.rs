@@ -3,7 +3,8 @@
 //!
 //! *Invariants.*
 //! 1. The first slice is due as soon as a compaction begins.
-//! 2. No slice runs while more than [`PENDING_MAX`] changes wait for a commit.
+//! 2. A compaction scans [`ROWS_PER_WRITE`] rows for each row that is written meanwhile, so it ends
+//!    however fast clients write. It yields to them only while it is less than [`DEBT_MAX`] behind.
 //! 3. The node gets a receipt for the last slice, and periodically for earlier slices.
 //!
 //! *Absent.* Choosing the rows to remove, which the store does.
@@ -18,6 +19,12 @@ const PAUSE_FACTOR: u32 = 3;
 /// The number of uncommitted changes above which a compaction waits. It is below the number that
 /// triggers an early commit, so a compaction causes no extra commits that compete with the log.
 pub(crate) const PENDING_MAX: usize = 3_300;
+
+/// A backlog must shrink although a compaction also scans the rows that it keeps.
+const ROWS_PER_WRITE: usize = 4;
+
+/// The number of rows by which a compaction may fall behind the writes.
+const DEBT_MAX: usize = 8_000;
 
 /// How long a compaction waits before it checks again whether the changes are committed.
 const COMMIT_WAIT: Duration = Duration::from_millis(2);
@@ -34,11 +41,26 @@ pub(crate) struct Sweep {
     pub(crate) next: Moment,
     /// When the node last got a receipt.
     reported: Moment,
+    /// The rows that are still to be scanned for the writes since the compaction began.
+    debt: usize,
 }
 
 impl Sweep {
     pub(crate) const fn new(revision: Revision, now: Moment) -> Self {
-        Self { revision, begun: now, next: now, reported: now }
+        Self { revision, begun: now, next: now, reported: now, debt: 0 }
+    }
+
+    pub(crate) fn count_written(&mut self, rows: usize) {
+        self.debt += rows * ROWS_PER_WRITE;
+    }
+
+    pub(crate) fn count_scanned(&mut self, rows: usize) {
+        self.debt = self.debt.saturating_sub(rows);
+    }
+
+    /// Whether the compaction must no longer yield to writes.
+    pub(crate) const fn is_behind(&self) -> bool {
+        self.debt > DEBT_MAX
     }
 
     /// Postpones the next slice, because too many changes wait for a commit.

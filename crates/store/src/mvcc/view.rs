@@ -126,6 +126,11 @@ impl View {
         self.compacted
     }
 
+    /// The number of compacted revisions whose rows are not all removed yet.
+    pub fn compaction_backlog(&self) -> i64 {
+        self.compacted.0.max(0) - self.swept.0.max(0)
+    }
+
     pub(super) fn swept(&self) -> Revision {
         self.swept
     }

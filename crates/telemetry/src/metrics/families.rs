@@ -62,6 +62,9 @@ fn consensus(page: &mut Page, scraped: &Scraped) {
     page.gauge("etcd_server_proposals_pending", help, scraped.member.proposals_pending() as f64);
     let help = "Requests, peer messages and disk receipts queued for the member's main loop.";
     page.gauge("quorate_inbox_depth", help, scraped.member.inbox_depth() as f64);
+    let help = "Compacted revisions whose rows are not all removed yet.";
+    let backlog = scraped.store.view().compaction_backlog();
+    page.gauge("quorate_compaction_backlog_revisions", help, backlog as f64);
     for (reason, count) in &*scraped.metrics.promotions_failed.lock() {
         let help = "Learner promotions that failed, by reason.";
         page.count("etcd_server_learner_promote_failures", help, &[("Reason", reason)], *count);
