@@ -1,6 +1,6 @@
 //! The effects that a node produces, grouped by the worker that executes them.
 
-use base::{LogIndex, RequestId};
+use base::{LogIndex, MemberId, RequestId};
 use proto::raftpb::{Entry, HardState, Message, Snapshot};
 use store::lease::TimeToLive;
 
@@ -37,7 +37,23 @@ pub enum LogEffect {
     Discard(LogIndex),
     /// Delete the oldest log and snapshot files that are no longer needed. The snapshot at this
     /// index is recorded. Newer snapshot files may not be, so they do not count as retained.
-    Purge(LogIndex),
+    ///
+    /// The second field is the index after which other members need the entries, and the size up to
+    /// which the log is kept for them.
+    Purge(LogIndex, Option<(LogIndex, u64)>),
+    /// Read some old entries; the result is [`crate::Input::Read`].
+    Read(LogRead),
+}
+
+/// A request for entries that a member needs, and that are no longer in memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogRead {
+/// The member.
+pub to: MemberId,
+/// The first entry that it needs.
+pub first: LogIndex,
+/// The last entry that may be read. It is applied.
+pub last: raft::Position,
 }
 
 /// An effect for the apply worker, which executes its effects in order.

@@ -31,12 +31,13 @@ pub mod node;
 mod pause;
 mod publication;
 mod reads;
+mod recipients;
 mod report;
 pub mod requests;
 mod state;
 
 pub use commits::CommitPace;
-pub use effect::{ApplyEffect, CommitEffect, Completion, Effects, LogEffect, SendSnapshot};
+pub use effect::{LogRead, ApplyEffect, CommitEffect, Completion, Effects, LogEffect, SendSnapshot};
 pub use input::{
     ApplyReceipt, BOUND_PROPOSAL, CommitReceipt, Finder, HealthReport, Input, LeaseRequest,
     LogReceipt, Pending, Ticket, is_lent,

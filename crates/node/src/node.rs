@@ -311,6 +311,7 @@ impl Node {
             Input::MemberVersions { versions } => self.own_proposals.note_versions(versions),
             Input::Health(report) => self.leadership.note_report(report, self.now),
             Input::Connected => self.speed_up_election(),
+Input::Read { to, first, entries } => self.raft.send_archived(to, first, &entries),
             Input::Logged(receipt) => self.logged(receipt),
             Input::LogProgress => self.log.silent_ticks = 0,
             Input::Applied(receipt) => self.applied(receipt),
@@ -342,7 +343,7 @@ impl Node {
         }
         if self.now >= self.next_purge {
             self.next_purge = self.now + PURGE_INTERVAL;
-            self.effects.log.push(LogEffect::Purge(self.commits.snapshot()));
+            self.purge_files();
         }
         let now = self.now;
         self.proposals.held.expire(now, &mut self.completions);
@@ -350,7 +351,7 @@ impl Node {
         if self.is_damaged() || self.stall() >= request_timeout(self.election()) {
             self.reads.expire_confirmed(now, &mut self.completions);
         }
-        self.snapshots.sending.retain(|_, until| until.is_none_or(|until| until > now));
+        self.snapshots.recipients.tick(&self.raft, now);
         if self.removed.take_if(|since| now >= *since + REMOVED_INTERVAL).is_some() {
             self.completions.push(Completion::Removed);
         }
@@ -451,9 +452,11 @@ impl Node {
         self.rounds.advance(&mut self.raft, self.now);
         let was_unconfirmed = self.pause.holds_proposals();
         self.take_ready();
+self.read_old_entries();
         if was_unconfirmed && !self.pause.holds_proposals() {
             self.release_held();
             self.take_ready();
+self.read_old_entries();
         }
         self.advance_repair();
         self.advance_install();

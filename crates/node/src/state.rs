@@ -11,6 +11,8 @@ use store::lease::{Expired, Lessor};
 pub trait State: Send {
     /// The version of the cluster: `major.minor.patch`.
     fn cluster_version(&self) -> Option<String>;
+    /// The size of the database.
+    fn database_bytes(&self) -> u64;
     /// The downgrade in progress, if any.
     fn downgrade(&self) -> store::Downgrade;
     /// Up to `max` expired leases. A lease is returned again only after a retry interval.
@@ -35,6 +37,8 @@ impl State for Arc<store::Shared> {
     fn cluster_version(&self) -> Option<String> {
         store::Shared::cluster_version(self)
     }
+
+fn database_bytes(&self) -> u64 { self.db_size() }
 
     fn downgrade(&self) -> store::Downgrade {
         store::Shared::downgrade(self)

@@ -4,6 +4,7 @@ use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId, Rng, Term};
 use proto::raftpb::{Entry, HardState, Message, MessageType, Snapshot};
 
+use crate::archive::Archive;
 use crate::config::{Config, ConfigError, Restored};
 use crate::failover::Suspicion;
 use crate::log::{Log, Position, snapshot_position};
@@ -89,6 +90,7 @@ pub struct Raft {
     pub(crate) rng: Rng,
     /// Messages that may be sent at once.
     pub(crate) outbox: Vec<Message>,
+pub(crate) archive: Archive,
     /// Messages that may be sent only when the next write to the log is durable.
     pub(crate) after_append: Vec<Message>,
     /// Entries or a commit index are to be sent with the next ready.
@@ -139,6 +141,7 @@ impl Raft {
             campaign_delay: 0,
             suspicion: None,
             outbox: Vec::new(),
+archive: Archive::default(),
             after_append: Vec::new(),
             append_due: false,
             heartbeat_due: false,
@@ -238,7 +241,7 @@ impl Raft {
 
     /// Drops the applied entries up to `at` from memory.
     pub fn compact(&mut self, at: LogIndex) {
-        self.log.compact(at);
+        self.compact_keeping(at, None);
     }
 
     // ---- ready ----

@@ -35,6 +35,7 @@
 //! its first commit, a leader that steps down drops its waiting reads, and a configuration change
 //! that could not be applied is replaced by an empty entry.
 
+mod archive;
 mod confchange;
 mod config;
 mod core;

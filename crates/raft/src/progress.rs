@@ -166,7 +166,7 @@ impl Progress {
                 }
                 self.is_held = self.inflights.is_full();
             }
-            ProgressState::Probe => self.is_held |= count > 0,
+            ProgressState::Probe => {}
             ProgressState::Snapshot(_) => {
                 unreachable!("an append was sent during a snapshot transfer")
             }

@@ -11,12 +11,17 @@
 use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId, Term};
 use bytes::Bytes;
-use proto::raftpb::{ConfState, Message, MessageType, Snapshot, SnapshotMetadata};
+use prost::Message as _;
+use proto::raftpb::{ConfState, Entry, Message, MessageType, Snapshot, SnapshotMetadata};
 
 use crate::core::{Raft, Role};
 use crate::log::{Position, snapshot_position};
 use crate::message;
 use crate::progress::{Progress, ProgressState};
+
+/// A probe carries no entries if they are larger than this. It is repeated after each heartbeat, so
+/// on a slow link its copies would queue up faster than they arrive.
+const PROBE_BYTES_MAX: usize = 4 << 10;
 
 impl Raft {
     // ---- sending ----
@@ -77,33 +82,40 @@ impl Raft {
     /// Sends one append, or a snapshot if the needed entries are compacted. An append without
     /// entries is sent only if `if_empty` is set. Returns whether anything was sent.
     pub(crate) fn maybe_send_append(&mut self, to: MemberId, if_empty: bool) -> bool {
-        let Some(progress) = self.tracker.progress_mut(to) else { return false };
-        if progress.is_paused() {
-            return false;
-        }
-        let before = LogIndex(progress.next.0 - 1);
-        let Some(before_term) = self.log.term(before) else {
-            return self.maybe_send_snapshot(to);
-        };
-        let entries = if progress.takes_entries() {
-            self.log.entries_after(before, self.config.message_bytes_max)
-        } else {
-            Vec::new()
-        };
-        if entries.is_empty() && !if_empty {
-            return false;
-        }
-        let commit = self.log.committed();
-        progress.sent(entries.len(), commit);
-        self.send(Message {
-            index: Some(before.0),
-            log_term: Some(before_term.0),
-            entries,
-            commit: Some(commit.0),
-            ..message::to(to, MessageType::MsgApp)
-        });
-        true
-    }
+let Some(progress) = self.tracker.progress(to) else { return false };
+if progress.is_paused() { return false; }
+let index = LogIndex(progress.next.0 - 1);
+let Some(term) = self.sendable_term(index) else { return self.maybe_send_snapshot(to) };
+let is_probe = progress.state == ProgressState::Probe;
+let mut entries = Vec::new();
+if index < self.log.base().index {
+    self.want_archived(to);
+} else if progress.takes_entries() {
+    entries = self.log.entries_after(index, self.config.message_bytes_max);
+}
+if entries.is_empty() && !if_empty { return false; }
+if is_probe && entries.iter().map(Entry::encoded_len).sum::<usize>() > PROBE_BYTES_MAX {
+    entries.clear();
+}
+self.send_append(to, Position { index, term }, entries);
+true
+}
+
+pub(crate) fn send_append(&mut self, to: MemberId, before: Position, entries: Vec<Entry>) {
+let Some(progress) = self.tracker.progress_mut(to) else { return };
+let commit = self.log.committed();
+progress.sent(entries.len(), commit);
+// While the member lacks entries, one probe at a time is enough.
+let lacks_entries = before.index < self.log.last().index;
+progress.is_held |= progress.state == ProgressState::Probe && lacks_entries;
+self.send(Message {
+    index: Some(before.index.0),
+    log_term: Some(before.term.0),
+    entries,
+    commit: Some(commit.0),
+    ..message::to(to, MessageType::MsgApp)
+});
+}
 
     /// Sends the newest snapshot, provided that the member was recently active.
     fn maybe_send_snapshot(&mut self, to: MemberId) -> bool {
@@ -165,7 +177,7 @@ impl Raft {
 
     /// Handles the acknowledgement or rejection of an append. The leader acknowledges its own, too.
     pub(crate) fn step_append_response(&mut self, message: &Message, from: MemberId) {
-        let last = self.log.last().index;
+        let (floor, last) = (self.floor(), self.log.last().index);
         let index = LogIndex(message.index());
         let Some(progress) = self.tracker.progress_mut(from) else { return };
         progress.mark_active();
@@ -182,7 +194,7 @@ impl Raft {
             ProgressState::Probe => progress.replicate(),
             ProgressState::Replicate => progress.inflights.free_to(index),
             // The log continues from the member's index, whichever snapshot the member installed.
-            ProgressState::Snapshot(_) if progress.matched >= self.log.base().index => {
+            ProgressState::Snapshot(_) if progress.matched >= floor => {
                 progress.probe();
                 progress.replicate();
             }

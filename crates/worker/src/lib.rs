@@ -29,6 +29,7 @@ mod inspect;
 mod install;
 pub mod join_record;
 mod log;
+mod old_entries;
 mod old_members;
 pub mod pump;
 mod snapshot_file;

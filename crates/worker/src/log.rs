@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use base::mutant::{Mutant, is_on};
 use base::{Clock, LogIndex};
-use node::{LogEffect, LogReceipt};
+use node::{Input, LogEffect, LogReceipt};
 use proto::{raftpb, walpb};
 use storage::disk::Disk;
 use storage::snap::Snapshots;
 use storage::wal::{self, Wal};
 
 use crate::Fatal;
+use crate::old_entries::OldEntries;
 use crate::snapshot_file::{self, Saved};
 
 /// The result of a batch of effects.
@@ -23,6 +24,8 @@ use crate::snapshot_file::{self, Saved};
 pub struct Logged {
     /// The receipts for the node, in the order of the effects.
     pub receipts: Vec<LogReceipt>,
+/// The results of reads, for the node.
+pub read: Vec<Input>,
     /// How long each sync took.
     pub syncs: Vec<Duration>,
     /// Snapshot files that were written.
@@ -42,6 +45,9 @@ pub struct LogWorker {
     segments_max: usize,
     snapshots_max: usize,
     clock: Arc<dyn Clock>,
+old_entries: OldEntries,
+/// The bytes of entries that were appended since the last batch with a read.
+appended: usize,
 }
 
 impl LogWorker {
@@ -57,7 +63,7 @@ impl LogWorker {
     ) -> Self {
         let unbounded = |retained| if retained == 0 { usize::MAX } else { retained };
         let (segments_max, snapshots_max) = (unbounded(retained.0), unbounded(retained.1));
-        Self { wal, snapshots, disk, wal_dir, segments_max, snapshots_max, clock }
+        Self { wal, snapshots, disk, wal_dir, segments_max, snapshots_max, clock, old_entries: OldEntries::default(), appended: 0 }
     }
 
     /// Executes the effects with a single sync for all appends and snapshot records. Saving a
@@ -73,7 +79,7 @@ impl LogWorker {
         // final sync of the batch.
         let mut must_sync = false;
         let mut since_sync = 0;
-        let mut removals = Vec::new();
+        let (mut removals, mut reads) = (Vec::new(), Vec::new());
         for effect in effects {
             match effect {
                 LogEffect::Append { snapshot, entries, hard_state, must_sync: must } => {
@@ -89,7 +95,8 @@ impl LogWorker {
                         must_sync = false;
                     }
                     self.wal.append(&entries, hard_state.as_ref())?;
-                    must_sync |= must;
+                    self.appended += entries.iter().map(|entry| entry.data().len()).sum::<usize>();
+must_sync |= must;
                     logged.receipts.push(LogReceipt::Appended { synced: false });
                 }
                 LogEffect::Sync => {
@@ -110,7 +117,8 @@ impl LogWorker {
                 }
                 LogEffect::Release(index) => removals.push(Removal::Release(index)),
                 LogEffect::Discard(index) => removals.push(Removal::Discard(index)),
-                LogEffect::Purge(recorded) => removals.push(Removal::Purge(recorded)),
+                LogEffect::Purge(recorded, kept) => removals.push(Removal::Purge(recorded, kept)),
+LogEffect::Read(request) => reads.push(request),
             }
         }
         if must_sync {
@@ -120,6 +128,11 @@ impl LogWorker {
                 on_progress();
             }
         }
+if !reads.is_empty() {
+let appended = std::mem::take(&mut self.appended);
+let read = |it| self.old_entries.read(&self.disk, &self.wal_dir, it, appended);
+logged.read.extend(reads.into_iter().map(read));
+}
         for removal in removals {
             self.remove(removal, &mut logged, on_progress)?;
         }
@@ -193,9 +206,14 @@ impl LogWorker {
                 self.snapshots.release_received(index)?
             }
             Removal::Discard(index) => self.snapshots.discard_received(index)?,
-            Removal::Purge(recorded) => {
+            Removal::Purge(recorded, kept) => {
+let mut segments = self.segments_max;
+match kept {
+Some((after, bytes)) => segments = segments.max(self.wal.segments_after(after, bytes)?),
+None => self.old_entries = OldEntries::default(),
+}
                 logged.purged.extend(self.snapshots.purge(self.snapshots_max, recorded)?);
-                wal::purge(&*self.disk, &self.wal_dir, self.segments_max)?
+                wal::purge(&*self.disk, &self.wal_dir, segments)?
             }
         };
         if !removed.is_empty() {
@@ -211,7 +229,7 @@ impl LogWorker {
 enum Removal {
     Release(LogIndex),
     Discard(LogIndex),
-    Purge(LogIndex),
+    Purge(LogIndex, Option<(LogIndex, u64)>),
 }
 
 fn mark_synced(receipts: &mut [LogReceipt]) {

@@ -26,8 +26,8 @@ pub(super) fn run(mut worker: LogWorker, context: &Context) -> Result<(), Fatal>
         for index in logged.recorded {
             observer.snapshot_recorded(index);
         }
-        for receipt in logged.receipts {
-            links.inbox.push(Input::Logged(receipt));
+        for input in logged.receipts.into_iter().map(Input::Logged).chain(logged.read) {
+            links.inbox.push(input);
         }
     }
     worker.close()?;

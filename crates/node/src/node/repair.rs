@@ -112,7 +112,7 @@ impl Node {
     /// Handles a damaged member's request: sends it this member's database after the next commit.
     pub(super) fn lend(&mut self, to: MemberId, least: LogIndex) {
         let is_behind = self.raft.log().applied() < least;
-        let is_in_progress = self.snapshots.sending.get(&to).is_some_and(Option::is_none);
+        let is_in_progress = self.snapshots.recipients.is_sending(to);
         if is_behind || self.is_damaged() || is_in_progress {
             // Ignore the request. The damaged member will ask again, or ask another member.
             return;

@@ -19,9 +19,10 @@ use raft::{ProgressState, snapshot_position};
 
 use super::Node;
 use super::work::Install;
-use crate::effect::{ApplyEffect, LogEffect};
+use crate::effect::{ApplyEffect, LogEffect, LogRead};
 use crate::in_flight::InFlight;
 use crate::input::is_lent;
+use crate::recipients::Recipients;
 
 /// The size limit of the applied entries kept for lagging followers, regardless of their number.
 const CATCHUP_BYTES_MAX: usize = 64 << 20;
@@ -38,13 +39,12 @@ const COMPACT_EVERY: u64 = 100;
 const EXCESS_FRACTION: usize = 16;
 
 /// The hard limit on the size of applied entries kept in memory for a follower that is streaming
-/// entries or receiving a snapshot. Above it the log is compacted anyway, and that follower needs a
-/// new snapshot.
+/// entries. Above it the log is compacted anyway, and that follower needs a snapshot.
 const SENDING_BYTES_MAX: usize = 256 << 20;
 
-/// How long the log is retained after a snapshot was delivered, so that the receiver can install it
-/// and then fetch the entries after it (`releaseDelayAfterSnapshot` in etcd).
-const SENT_INTERVAL: Duration = Duration::from_secs(30);
+/// The WAL keeps twice the size of the database plus this for the recipients of snapshots. Over a
+/// link that is faster than the writes, less than that size is written during a snapshot.
+const KEPT_WAL_BYTES_MIN: u64 = 256 << 20;
 
 /// The snapshots that this member is installing or sending.
 #[derive(Default)]
@@ -60,9 +60,7 @@ pub(super) struct Snapshots {
     pub(super) restored: LogIndex,
     /// The applied index at the last compaction of the in-memory log.
     pub(super) compacted_at: LogIndex,
-    /// The recipients of snapshots: `None` while the transfer runs, and after a successful transfer
-    /// the time until which the log is retained for that member.
-    pub(super) sending: BTreeMap<MemberId, Option<Moment>>,
+pub(super) recipients: Recipients,
 }
 
 impl Node {
@@ -106,12 +104,26 @@ impl Node {
 
     pub(super) fn snapshot_sent(&mut self, member: MemberId, ok: bool) {
         self.raft.report_snapshot(member, ok);
-        if ok {
-            self.snapshots.sending.insert(member, Some(self.now + SENT_INTERVAL));
-        } else {
-            self.snapshots.sending.remove(&member);
-        }
-    }
+self.snapshots.recipients.end(member, ok, self.now);
+}
+
+/// The index after which the recipients of snapshots need the entries.
+fn needed_floor(&self) -> Option<LogIndex> {
+self.snapshots.recipients.floor(&self.raft).filter(|_| self.leads())
+}
+
+pub(super) fn purge_files(&mut self) {
+let bytes_max = KEPT_WAL_BYTES_MIN + 2 * self.state.database_bytes();
+let kept = self.needed_floor().map(|floor| (floor, bytes_max));
+self.effects.log.push(LogEffect::Purge(self.commits.snapshot(), kept));
+}
+
+/// Has the log worker read the entries that raft no longer has in memory.
+pub(super) fn read_old_entries(&mut self) {
+while let Some((to, first)) = self.raft.take_archive_read() {
+self.effects.log.push(LogEffect::Read(LogRead { to, first, last: self.raft.log().base() }));
+}
+}
 
     /// Handles the receipt for a logged snapshot: it may now be installed, and older files
     /// released.
@@ -129,16 +141,14 @@ impl Node {
         }
     }
 
-    /// Queues a snapshot to be sent after the next commit, unless too many are being sent already.
+    /// Queues a snapshot to be sent after the next commit, unless the transfer has to wait.
     pub(super) fn want_snapshot(&mut self, message: Message) {
         let to = MemberId(message.to());
-        let in_progress = self.snapshots.sending.values().filter(|until| until.is_none()).count();
-        let is_sent = self.snapshots.sending.get(&to).is_some_and(Option::is_none);
-        if is_sent || in_progress >= limits::SNAPSHOTS_SENDING_MAX || self.is_stopping() {
+let index = message.snapshot.as_ref().map(snapshot_position).unwrap_or_default().index;
+if self.is_stopping() || !self.snapshots.recipients.begin(to, index, self.now) {
             self.raft.report_snapshot(to, false);
             return;
         }
-        self.snapshots.sending.insert(to, None);
         self.commits.want_snapshot(message);
     }
 
@@ -167,10 +177,6 @@ impl Node {
         if is_early && held <= bytes_max + bytes_max / EXCESS_FRACTION {
             return;
         }
-        if !self.snapshots.sending.is_empty() && held <= SENDING_BYTES_MAX {
-            // The receiver of a snapshot will need the entries after it.
-            return;
-        }
         let mut keep = self.config.catchup_entries;
         if held > bytes_max {
             // The entries are large, so keep only the fraction that fits the size limit.
@@ -178,17 +184,20 @@ impl Node {
             let count = applied.0.saturating_sub(self.raft.log().base().index.0);
             keep = keep.min(count * share / 100);
         }
-        let base = self.raft.log().base().index;
+let (base, floor) = (self.raft.log().base().index, self.needed_floor());
+// A follower that has passed the floor can be served from the WAL.
+let needs_memory = |matched: LogIndex| floor.is_none_or(|it| matched < it);
         if self.leads() && held <= SENDING_BYTES_MAX {
             // Keep what streaming followers still lack, up to `catchup_entries`, even above the
             // size limit. Otherwise they would need a snapshot.
             let followers = self.raft.tracker().members().map(|(_, progress)| progress);
             let receiving = followers.filter(|it| it.state == ProgressState::Replicate);
+let receiving = receiving.filter(|it| needs_memory(it.matched));
             let lag = receiving.map(|it| applied.0.saturating_sub(it.matched.0)).max();
             keep = keep.max(lag.unwrap_or(0).min(self.config.catchup_entries));
         }
         let until = LogIndex(applied.0.saturating_sub(keep).max(1));
-        let needs_them = |matched: LogIndex| (base..until).contains(&matched);
+        let needs_them = |matched: LogIndex| (base..until).contains(&matched) && needs_memory(matched);
         let is_needed = self.raft.tracker().members().any(|(_, other)| needs_them(other.matched));
         if is_early && self.leads() && is_needed {
             // Only the size triggered this compaction, so put it off while any follower, streaming
@@ -196,6 +205,6 @@ impl Node {
             return;
         }
         self.snapshots.compacted_at = applied;
-        self.raft.compact(until);
+        self.raft.compact_keeping(until, floor);
     }
 }

@@ -75,7 +75,7 @@ impl Promises {
             LogEffect::Sync
             | LogEffect::Release(_)
             | LogEffect::Discard(_)
-            | LogEffect::Purge(_) => {}
+            | LogEffect::Purge(..) | LogEffect::Read(_) => {}
         }
     }
 

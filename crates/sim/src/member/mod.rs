@@ -400,11 +400,11 @@ impl Member {
                 LogEffect::Sync | LogEffect::Snapshot(_) | LogEffect::RecordSnapshot(_) => {
                     receipts.next().is_some()
                 }
-                LogEffect::Release(_) | LogEffect::Discard(_) | LogEffect::Purge(_) => continue,
+                LogEffect::Release(_) | LogEffect::Discard(_) | LogEffect::Purge(..) | LogEffect::Read(_) => continue,
             };
             self.outside.shown.push(Shown::Logged(effect, synced));
         }
-        self.inbox.extend(logged.receipts.into_iter().map(Input::Logged));
+        self.inbox.extend(logged.receipts.into_iter().map(Input::Logged).chain(logged.read));
         Ok(())
     }
 

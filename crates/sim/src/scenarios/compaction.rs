@@ -57,24 +57,22 @@ pub(super) const ALL: &[Scenario] = &[
 
 fn keeps_up(seed: u64) -> Report {
     const ROUND: i64 = 20;
-    let mut world = super::quiet(in_slices(seed, 1));
     let put = |key: u8| PutRequest { key: vec![b'k', key].into(), ..Default::default() };
     let success = (0..100).map(|key| RequestOp { request: Some(Request::RequestPut(put(key))) });
     let txn = Call::Txn(TxnRequest { success: success.collect(), ..Default::default() });
-    let mut run = || {
+    let run = |world: &mut World, _: &u64| {
         let leader = world.wait_for_leader()?;
         for _ in 0..6 {
             let sent = Vec::from_iter((0..ROUND).map(|_| world.send_call(leader, txn.clone())));
             sent.into_iter().try_for_each(|it| world.outcome_of(it).map(drop))?;
-            let view = world.member_ref(leader).map(|member| member.shared().view());
+            let view = world.running().next().map(|member| member.shared().view());
             let backlog = view.map_or(0, |view| view.compaction_backlog());
             ensure(backlog <= 3 * ROUND, || format!("{backlog} revisions are not removed"))?;
             world.call_with_retries(&compact(world.revision(leader).get(), false))?;
         }
         world.finish()
     };
-    let result = run();
-    Report::of(world, result)
+each(seed, [1], |founders| in_slices(seed, *founders), run)
 }
 
 fn delete(key: &str) -> Call {

@@ -34,7 +34,38 @@ pub(super) const ALL: &[Scenario] = &[
         issue: None,
         run: change_overtaken,
     },
+    Scenario {
+        name: "one snapshot is enough while clients write",
+        about: "The leader dropped the entries that were written while a member received its \
+                snapshot, and so sent one snapshot after another.",
+        issue: None,
+        run: written_meanwhile,
+    },
 ];
+
+/// The snapshot travels for longer than the leader keeps entries in memory and files on disk.
+fn written_meanwhile(seed: u64) -> Report {
+    once(seed, 3, |world| {
+        let slow = world.lag()?;
+        let leader = world.wait_for_leader()?;
+        world.restore_links();
+        world.delay_snapshots(Duration::from_secs(35));
+        world.until("a snapshot", |world| world.coverage.count(Mark::SnapshotSent) > 0)?;
+        let mut revision = 0;
+        for _ in 0..10 {
+            revision = world.put_many(40, "meanwhile")?;
+            world.run_for(Duration::from_secs(3))?;
+        }
+        let base = world.base(leader);
+        world.until("an install", |world| world.coverage.count(Mark::SnapshotInstalled) > 0)?;
+        ensure(world.base(slow) < base, || "the entries were still in memory".to_owned())?;
+        world.until("catching up", |world| world.running().all(|it| it.shared().revision().get() >= revision))?;
+        let sent = world.coverage.count(Mark::SnapshotSent);
+        ensure(sent == 1, || format!("{sent} snapshots were sent"))?;
+        world.delay_snapshots(Duration::ZERO);
+        world.finish()
+    })
+}
 
 /// Delays the installation of a first snapshot, while a new leader advances and sends a second.
 fn two_snapshots(seed: u64) -> Report {

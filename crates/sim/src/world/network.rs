@@ -50,7 +50,7 @@ impl World {
             Sent::Message(message) => self.send_message(from, to, message, delay),
             Sent::Snapshot(message, file) => {
                 self.coverage.add(Mark::SnapshotSent);
-                let takes = delay + within(&mut self.rng, SNAPSHOT_TIME_MAX);
+                let takes = delay + self.snapshot_delay + within(&mut self.rng, SNAPSHOT_TIME_MAX);
                 let message = Box::new(message);
                 self.agenda.plan(now + takes, Event::Snapshot { from, to, message, file });
             }
@@ -202,6 +202,9 @@ impl World {
     pub fn slow_link(&mut self, from: MemberId, to: MemberId, delay: Duration) {
         self.slow.insert((from, to), delay);
     }
+
+/// Makes each further snapshot travel this much longer, as a large database would.
+pub fn delay_snapshots(&mut self, delay: Duration) { self.snapshot_delay = delay; }
 
     /// Restores all cut and slow links.
     pub fn restore_links(&mut self) {

@@ -484,7 +484,7 @@ impl Member {
         let has = |kind: fn(&LogEffect) -> bool| batch.iter().any(kind);
         let (snapshot, purge) = (
             has(|effect| matches!(effect, LogEffect::RecordSnapshot(_))),
-            has(|effect| matches!(effect, LogEffect::Purge(_))),
+            has(|effect| matches!(effect, LogEffect::Purge(..))),
         );
         let before = self.disk.operations();
         let reports = std::cell::Cell::new(0);

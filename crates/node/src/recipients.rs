@@ -1,0 +1,101 @@
+//! The members that get a snapshot from this member, until they have caught up.
+//!
+//! *Invariant.* The leader keeps the entries after a member's snapshot for as long as that member
+//! responds and needs entries that are only on disk. So one snapshot is enough.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base::{LogIndex, MemberId, Moment, limits};
+use raft::Raft;
+
+/// How long a member is remembered after it has caught up or fallen silent
+/// (`releaseDelayAfterSnapshot` in etcd).
+const RELEASE_DELAY: Duration = Duration::from_secs(30);
+
+/// The pause after a second failed transfer. It doubles with each further failure.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(16);
+
+#[derive(Clone, Copy)]
+enum Stage {
+    Sending,
+    /// The snapshot has arrived. The member was last seen to need old entries at this time.
+    Delivered(Moment),
+    /// The transfer has failed, and may be repeated from this time on.
+    Failed(Moment),
+}
+
+struct Recipient {
+    stage: Stage,
+    /// The snapshot contains at least this entry.
+    index: LogIndex,
+    /// The pause if the transfer fails.
+    pause: Duration,
+}
+
+#[derive(Default)]
+pub(crate) struct Recipients(BTreeMap<MemberId, Recipient>);
+
+impl Recipients {
+    pub(crate) fn is_sending(&self, to: MemberId) -> bool {
+        self.0.get(&to).is_some_and(|it| matches!(it.stage, Stage::Sending))
+    }
+
+    /// Registers a transfer of the state at `index` or later. Returns false if it has to wait.
+    pub(crate) fn begin(&mut self, to: MemberId, index: LogIndex, now: Moment) -> bool {
+        let pause = match self.0.get(&to).map(|it| (it.stage, it.pause)) {
+            None | Some((Stage::Delivered(_), _)) => Duration::ZERO,
+            Some((Stage::Failed(until), pause)) if now >= until => (pause * 2).clamp(PAUSE_MIN, PAUSE_MAX),
+            Some(_) => return false,
+        };
+        if self.0.keys().filter(|id| self.is_sending(**id)).count() >= limits::SNAPSHOTS_SENDING_MAX {
+            return false;
+        }
+        self.0.insert(to, Recipient { stage: Stage::Sending, index, pause });
+        true
+    }
+
+    pub(crate) fn end(&mut self, to: MemberId, ok: bool, now: Moment) {
+        if let Some(it) = self.0.get_mut(&to) {
+            it.stage = if ok { Stage::Delivered(now) } else { Stage::Failed(now + it.pause) };
+        }
+    }
+
+    /// The index after which some member needs all entries.
+    pub(crate) fn floor(&self, raft: &Raft) -> Option<LogIndex> {
+        let served = self.0.iter().filter(|(_, it)| !matches!(it.stage, Stage::Failed(_)));
+        served.filter_map(|(id, it)| Some(raft.tracker().progress(*id)?.matched.max(it.index))).min()
+    }
+
+    pub(crate) fn tick(&mut self, raft: &Raft, now: Moment) {
+        let is_behind = |it: &raft::Progress| it.recent_active && it.matched < raft.log().base().index;
+        self.0.retain(|id, it| match &mut it.stage {
+            Stage::Sending => true,
+            Stage::Delivered(seen) if raft.tracker().progress(*id).is_some_and(is_behind) => {
+                *seen = now;
+                true
+            }
+            Stage::Delivered(since) | Stage::Failed(since) => now < *since + RELEASE_DELAY,
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_transfers_are_repeated_less_and_less_often() {
+        let (mut recipients, to) = (Recipients::default(), MemberId(2));
+        let attempts = (0..60).filter(|second| {
+            let now = Moment::default() + Duration::from_secs(*second);
+            let has_begun = recipients.begin(to, LogIndex(1), now);
+            if has_begun {
+                recipients.end(to, false, now);
+            }
+            has_begun
+        });
+        assert_eq!(Vec::from_iter(attempts), [0, 1, 2, 3, 4, 6, 10, 18, 34, 50]);
+    }
+}

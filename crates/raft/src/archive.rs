@@ -1,0 +1,123 @@
+//! Lets a leader send entries that it has dropped from memory, by asking its caller to read them.
+//!
+//! ```text
+//!   floor              base                last
+//!     │ only on disk     │ in memory         │
+//!     └──────────────────┴───────────────────┘
+//! ```
+//!
+//! *Invariants.*
+//! 1. The terms of all entries from the floor on stay in memory. An entry from disk is sent only if
+//!    it has that term, so by log matching it is the entry that was dropped.
+//! 2. A member has at most one read outstanding.
+
+use std::collections::BTreeSet;
+
+use base::{LogIndex, MemberId, Term};
+use proto::raftpb::Entry;
+
+use crate::core::{Raft, Role};
+use crate::log::{Position, prefix_within};
+use crate::message::{index, term};
+use crate::progress::ProgressState;
+
+/// No more is read for a member that has this many unacknowledged appends. Unlike other appends,
+/// these do not share their memory with the log.
+const INFLIGHT_MAX: usize = 8;
+
+/// What the leader knows about the entries that are only on disk.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Archive {
+    /// The floor, and then the first entry of each later term. Empty if no entries are kept.
+    starts: Vec<Position>,
+    /// The members for which a read is outstanding.
+    reading: BTreeSet<MemberId>,
+    /// The reads that the caller has not taken yet.
+    wanted: Vec<(MemberId, LogIndex)>,
+}
+
+impl Archive {
+    /// Gives up the entries on disk. A member that needs them gets a snapshot.
+    pub(crate) fn clear(&mut self) {
+        self.starts.clear();
+    }
+}
+
+impl Raft {
+    /// Drops the applied entries up to `at` from memory. A leader can still send those after
+    /// `floor`, provided that they were available so far.
+    pub fn compact_keeping(&mut self, at: LogIndex, floor: Option<LogIndex>) {
+        let at = at.min(self.log.applied()).max(self.log.base().index);
+        let floor = floor.map(|floor| floor.max(self.floor()));
+        let mut starts = Vec::new();
+        if let Some(floor) = floor.filter(|floor| *floor < at && self.role == Role::Leader) {
+            let older = self.archive.starts.iter().map(|start| start.index);
+            let later = older.chain((self.log.base().index.0..=at.0).map(LogIndex));
+            let indexes = [floor].into_iter().chain(later.filter(|index| *index > floor));
+            let position = |index| Some(Position { index, term: self.sendable_term(index)? });
+            starts.extend(indexes.filter_map(position));
+            starts.dedup_by_key(|start| start.term);
+        }
+        self.archive.starts = starts;
+        self.log.compact(at);
+    }
+
+    /// The index after which all entries can be sent.
+    pub fn floor(&self) -> LogIndex {
+        self.archive.starts.first().unwrap_or(&self.log.base()).index
+    }
+
+    /// The term of an entry at or after the floor.
+    pub(crate) fn sendable_term(&self, at: LogIndex) -> Option<Term> {
+        if at >= self.log.base().index {
+            return self.log.term(at);
+        }
+        self.archive.starts.iter().rfind(|start| start.index <= at).map(|start| start.term)
+    }
+
+    /// Asks for the next entries of a member, if it can take them.
+    pub(crate) fn want_archived(&mut self, to: MemberId) {
+        if let Some(progress) = self.tracker.progress(to)
+            && progress.state == ProgressState::Replicate
+            && progress.takes_entries()
+            && progress.inflights.count() < INFLIGHT_MAX
+            && self.archive.reading.insert(to)
+        {
+            self.archive.wanted.push((to, progress.next));
+        }
+    }
+
+    /// Takes a request to read entries from this index on. Answer it with [`Self::send_archived`].
+    pub fn take_archive_read(&mut self) -> Option<(MemberId, LogIndex)> {
+        self.archive.wanted.pop()
+    }
+
+    /// Sends the entries that were read from `first` on. If there are none, the disk no longer has
+    /// them, and the member gets a snapshot.
+    pub fn send_archived(&mut self, to: MemberId, first: LogIndex, entries: &[Entry]) {
+        self.archive.reading.remove(&to);
+        if self.role != Role::Leader {
+            return;
+        }
+        let is_expected = |(at, entry): &(u64, &Entry)| {
+            entry.index() == *at && self.sendable_term(index(entry)) == Some(term(entry))
+        };
+        let mut rest = &entries[..(first.0..).zip(entries).take_while(is_expected).count()];
+        if rest.is_empty() && first > self.floor() {
+            self.archive.clear();
+        }
+        // The member's progress may have changed during the read.
+        while let Some(progress) = self.tracker.progress(to)
+            && progress.state == ProgressState::Replicate
+            && progress.takes_entries()
+            && rest.first().map(index) == Some(progress.next)
+            && let index = LogIndex(progress.next.0 - 1)
+            && let Some(term) = self.sendable_term(index)
+        {
+            let entries = prefix_within(rest.iter(), self.config.message_bytes_max);
+            rest = &rest[entries.len()..];
+            self.send_append(to, Position { index, term }, entries);
+        }
+        self.send_appends(to);
+    }
+}
