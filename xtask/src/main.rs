@@ -84,7 +84,7 @@ fn run(words: &[&str]) -> Result<()> {
         ["ci"] => ci::run(&root(), None),
         ["lint"] | ["ci", "lint"] => ci::run_lint(&root()),
         ["ci", part] => ci::run(&root(), Some(part)),
-["test", words @ ..] => test_build::cargo(&root(), "test", words)?.run(&root()).map(drop),
+        ["test", words @ ..] => test_build::cargo(&root(), "test", words)?.run(&root()).map(drop),
         ["tidy"] => tidy::run(&root()),
         ["cluster"] => cluster::run(&root(), "3"),
         ["cluster", members] => cluster::run(&root(), members),

@@ -295,7 +295,7 @@ mod tests {
     fn load(text: &str) -> (Result<Config, Refusal>, Vec<Notice>) {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("etcd.conf.yml");
-        fs::write(&path, text).unwrap();
+        std::fs::write(&path, text).unwrap();
         let mut notices = Vec::new();
         let read = Config::from_file(path.to_str().unwrap(), &mut notices);
         (read, notices)

@@ -48,12 +48,12 @@ pub enum LogEffect {
 /// A request for entries that a member needs, and that are no longer in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogRead {
-/// The member.
-pub to: MemberId,
-/// The first entry that it needs.
-pub first: LogIndex,
-/// The last entry that may be read. It is applied.
-pub last: raft::Position,
+    /// The member.
+    pub to: MemberId,
+    /// The first entry that it needs.
+    pub first: LogIndex,
+    /// The last entry that may be read. It is applied.
+    pub last: raft::Position,
 }
 
 /// An effect for the apply worker, which executes its effects in order.

@@ -179,15 +179,15 @@ pub enum Input {
     Connected,
     /// A receipt from the log worker.
     Logged(LogReceipt),
-/// The result of [`crate::LogEffect::Read`].
-Read {
-/// The member that needs the entries.
-to: MemberId,
-/// The index that was asked for.
-first: LogIndex,
-/// The entries from there on. Empty if the WAL no longer has them.
-entries: Vec<Entry>,
-},
+    /// The result of [`crate::LogEffect::Read`].
+    Read {
+        /// The member that needs the entries.
+        to: MemberId,
+        /// The index that was asked for.
+        first: LogIndex,
+        /// The entries from there on. Empty if the WAL no longer has them.
+        entries: Vec<Entry>,
+    },
     /// The log worker has finished one of several syncs in a batch, so its disk responds.
     LogProgress,
     /// A receipt from the apply worker.

@@ -37,7 +37,9 @@ pub mod requests;
 mod state;
 
 pub use commits::CommitPace;
-pub use effect::{LogRead, ApplyEffect, CommitEffect, Completion, Effects, LogEffect, SendSnapshot};
+pub use effect::{
+    ApplyEffect, CommitEffect, Completion, Effects, LogEffect, LogRead, SendSnapshot,
+};
 pub use input::{
     ApplyReceipt, BOUND_PROPOSAL, CommitReceipt, Finder, HealthReport, Input, LeaseRequest,
     LogReceipt, Pending, Ticket, is_lent,

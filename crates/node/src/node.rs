@@ -41,7 +41,7 @@ use proto::raftpb::{Message, MessageType};
 use raft::{Raft, Role};
 
 use crate::commits::{CommitPace, Commits};
-use crate::effect::{Completion, Effects, LogEffect};
+use crate::effect::{Completion, Effects};
 use crate::held::Proposal;
 use crate::input::{BOUND_PROPOSAL, CommitReceipt, Finder, Input, Ticket};
 use crate::leader::{OwnConfig, OwnProposals};
@@ -311,7 +311,7 @@ impl Node {
             Input::MemberVersions { versions } => self.own_proposals.note_versions(versions),
             Input::Health(report) => self.leadership.note_report(report, self.now),
             Input::Connected => self.speed_up_election(),
-Input::Read { to, first, entries } => self.raft.send_archived(to, first, &entries),
+            Input::Read { to, first, entries } => self.raft.send_archived(to, first, &entries),
             Input::Logged(receipt) => self.logged(receipt),
             Input::LogProgress => self.log.silent_ticks = 0,
             Input::Applied(receipt) => self.applied(receipt),
@@ -452,11 +452,11 @@ Input::Read { to, first, entries } => self.raft.send_archived(to, first, &entrie
         self.rounds.advance(&mut self.raft, self.now);
         let was_unconfirmed = self.pause.holds_proposals();
         self.take_ready();
-self.read_old_entries();
+        self.read_old_entries();
         if was_unconfirmed && !self.pause.holds_proposals() {
             self.release_held();
             self.take_ready();
-self.read_old_entries();
+            self.read_old_entries();
         }
         self.advance_repair();
         self.advance_install();

@@ -46,10 +46,13 @@ impl Recipients {
     pub(crate) fn begin(&mut self, to: MemberId, index: LogIndex, now: Moment) -> bool {
         let pause = match self.0.get(&to).map(|it| (it.stage, it.pause)) {
             None | Some((Stage::Delivered(_), _)) => Duration::ZERO,
-            Some((Stage::Failed(until), pause)) if now >= until => (pause * 2).clamp(PAUSE_MIN, PAUSE_MAX),
+            Some((Stage::Failed(until), pause)) if now >= until => {
+                (pause * 2).clamp(PAUSE_MIN, PAUSE_MAX)
+            }
             Some(_) => return false,
         };
-        if self.0.keys().filter(|id| self.is_sending(**id)).count() >= limits::SNAPSHOTS_SENDING_MAX {
+        if self.0.keys().filter(|id| self.is_sending(**id)).count() >= limits::SNAPSHOTS_SENDING_MAX
+        {
             return false;
         }
         self.0.insert(to, Recipient { stage: Stage::Sending, index, pause });
@@ -65,11 +68,14 @@ impl Recipients {
     /// The index after which some member needs all entries.
     pub(crate) fn floor(&self, raft: &Raft) -> Option<LogIndex> {
         let served = self.0.iter().filter(|(_, it)| !matches!(it.stage, Stage::Failed(_)));
-        served.filter_map(|(id, it)| Some(raft.tracker().progress(*id)?.matched.max(it.index))).min()
+        served
+            .filter_map(|(id, it)| Some(raft.tracker().progress(*id)?.matched.max(it.index)))
+            .min()
     }
 
     pub(crate) fn tick(&mut self, raft: &Raft, now: Moment) {
-        let is_behind = |it: &raft::Progress| it.recent_active && it.matched < raft.log().base().index;
+        let is_behind =
+            |it: &raft::Progress| it.recent_active && it.matched < raft.log().base().index;
         self.0.retain(|id, it| match &mut it.stage {
             Stage::Sending => true,
             Stage::Delivered(seen) if raft.tracker().progress(*id).is_some_and(is_behind) => {

@@ -38,7 +38,9 @@ impl State for Arc<store::Shared> {
         store::Shared::cluster_version(self)
     }
 
-fn database_bytes(&self) -> u64 { self.db_size() }
+    fn database_bytes(&self) -> u64 {
+        self.db_size()
+    }
 
     fn downgrade(&self) -> store::Downgrade {
         store::Shared::downgrade(self)

@@ -90,7 +90,7 @@ pub struct Raft {
     pub(crate) rng: Rng,
     /// Messages that may be sent at once.
     pub(crate) outbox: Vec<Message>,
-pub(crate) archive: Archive,
+    pub(crate) archive: Archive,
     /// Messages that may be sent only when the next write to the log is durable.
     pub(crate) after_append: Vec<Message>,
     /// Entries or a commit index are to be sent with the next ready.
@@ -141,7 +141,7 @@ impl Raft {
             campaign_delay: 0,
             suspicion: None,
             outbox: Vec::new(),
-archive: Archive::default(),
+            archive: Archive::default(),
             after_append: Vec::new(),
             append_due: false,
             heartbeat_due: false,

@@ -143,7 +143,7 @@ impl Raft {
     // ---- roles ----
 
     fn reset(&mut self, term: Term) {
-self.archive.clear();
+        self.archive.clear();
         if self.term != term {
             self.term = term;
             self.vote = MemberId::NONE;

@@ -412,7 +412,10 @@ fn data_bytes(entry: &Entry) -> usize {
 }
 
 /// The longest prefix of `entries` that fits into `max_bytes`, but at least one entry.
-pub(crate) fn prefix_within<'a>(entries: impl Iterator<Item = &'a Entry>, max_bytes: u64) -> Vec<Entry> {
+pub(crate) fn prefix_within<'a>(
+    entries: impl Iterator<Item = &'a Entry>,
+    max_bytes: u64,
+) -> Vec<Entry> {
     let mut bytes = 0;
     let mut is_first = true;
     let fits = |entry: &&Entry| {

@@ -82,40 +82,44 @@ impl Raft {
     /// Sends one append, or a snapshot if the needed entries are compacted. An append without
     /// entries is sent only if `if_empty` is set. Returns whether anything was sent.
     pub(crate) fn maybe_send_append(&mut self, to: MemberId, if_empty: bool) -> bool {
-let Some(progress) = self.tracker.progress(to) else { return false };
-if progress.is_paused() { return false; }
-let index = LogIndex(progress.next.0 - 1);
-let Some(term) = self.sendable_term(index) else { return self.maybe_send_snapshot(to) };
-let is_probe = progress.state == ProgressState::Probe;
-let mut entries = Vec::new();
-if index < self.log.base().index {
-    self.want_archived(to);
-} else if progress.takes_entries() {
-    entries = self.log.entries_after(index, self.config.message_bytes_max);
-}
-if entries.is_empty() && !if_empty { return false; }
-if is_probe && entries.iter().map(Entry::encoded_len).sum::<usize>() > PROBE_BYTES_MAX {
-    entries.clear();
-}
-self.send_append(to, Position { index, term }, entries);
-true
-}
+        let Some(progress) = self.tracker.progress(to) else { return false };
+        if progress.is_paused() {
+            return false;
+        }
+        let index = LogIndex(progress.next.0 - 1);
+        let Some(term) = self.sendable_term(index) else { return self.maybe_send_snapshot(to) };
+        let is_probe = progress.state == ProgressState::Probe;
+        let mut entries = Vec::new();
+        if index < self.log.base().index {
+            self.want_archived(to);
+        } else if progress.takes_entries() {
+            entries = self.log.entries_after(index, self.config.message_bytes_max);
+        }
+        if entries.is_empty() && !if_empty {
+            return false;
+        }
+        if is_probe && entries.iter().map(Entry::encoded_len).sum::<usize>() > PROBE_BYTES_MAX {
+            entries.clear();
+        }
+        self.send_append(to, Position { index, term }, entries);
+        true
+    }
 
-pub(crate) fn send_append(&mut self, to: MemberId, before: Position, entries: Vec<Entry>) {
-let Some(progress) = self.tracker.progress_mut(to) else { return };
-let commit = self.log.committed();
-progress.sent(entries.len(), commit);
-// While the member lacks entries, one probe at a time is enough.
-let lacks_entries = before.index < self.log.last().index;
-progress.is_held |= progress.state == ProgressState::Probe && lacks_entries;
-self.send(Message {
-    index: Some(before.index.0),
-    log_term: Some(before.term.0),
-    entries,
-    commit: Some(commit.0),
-    ..message::to(to, MessageType::MsgApp)
-});
-}
+    pub(crate) fn send_append(&mut self, to: MemberId, before: Position, entries: Vec<Entry>) {
+        let Some(progress) = self.tracker.progress_mut(to) else { return };
+        let commit = self.log.committed();
+        progress.sent(entries.len(), commit);
+        // While the member lacks entries, one probe at a time is enough.
+        let lacks_entries = before.index < self.log.last().index;
+        progress.is_held |= progress.state == ProgressState::Probe && lacks_entries;
+        self.send(Message {
+            index: Some(before.index.0),
+            log_term: Some(before.term.0),
+            entries,
+            commit: Some(commit.0),
+            ..message::to(to, MessageType::MsgApp)
+        });
+    }
 
     /// Sends the newest snapshot, provided that the member was recently active.
     fn maybe_send_snapshot(&mut self, to: MemberId) -> bool {

@@ -24,8 +24,8 @@ use crate::snapshot_file::{self, Saved};
 pub struct Logged {
     /// The receipts for the node, in the order of the effects.
     pub receipts: Vec<LogReceipt>,
-/// The results of reads, for the node.
-pub read: Vec<Input>,
+    /// The results of reads, for the node.
+    pub read: Vec<Input>,
     /// How long each sync took.
     pub syncs: Vec<Duration>,
     /// Snapshot files that were written.
@@ -45,9 +45,9 @@ pub struct LogWorker {
     segments_max: usize,
     snapshots_max: usize,
     clock: Arc<dyn Clock>,
-old_entries: OldEntries,
-/// The bytes of entries that were appended since the last batch with a read.
-appended: usize,
+    old_entries: OldEntries,
+    /// The bytes of entries that were appended since the last batch with a read.
+    appended: usize,
 }
 
 impl LogWorker {
@@ -63,7 +63,17 @@ impl LogWorker {
     ) -> Self {
         let unbounded = |retained| if retained == 0 { usize::MAX } else { retained };
         let (segments_max, snapshots_max) = (unbounded(retained.0), unbounded(retained.1));
-        Self { wal, snapshots, disk, wal_dir, segments_max, snapshots_max, clock, old_entries: OldEntries::default(), appended: 0 }
+        Self {
+            wal,
+            snapshots,
+            disk,
+            wal_dir,
+            segments_max,
+            snapshots_max,
+            clock,
+            old_entries: OldEntries::default(),
+            appended: 0,
+        }
     }
 
     /// Executes the effects with a single sync for all appends and snapshot records. Saving a
@@ -96,7 +106,7 @@ impl LogWorker {
                     }
                     self.wal.append(&entries, hard_state.as_ref())?;
                     self.appended += entries.iter().map(|entry| entry.data().len()).sum::<usize>();
-must_sync |= must;
+                    must_sync |= must;
                     logged.receipts.push(LogReceipt::Appended { synced: false });
                 }
                 LogEffect::Sync => {
@@ -118,7 +128,7 @@ must_sync |= must;
                 LogEffect::Release(index) => removals.push(Removal::Release(index)),
                 LogEffect::Discard(index) => removals.push(Removal::Discard(index)),
                 LogEffect::Purge(recorded, kept) => removals.push(Removal::Purge(recorded, kept)),
-LogEffect::Read(request) => reads.push(request),
+                LogEffect::Read(request) => reads.push(request),
             }
         }
         if must_sync {
@@ -128,11 +138,11 @@ LogEffect::Read(request) => reads.push(request),
                 on_progress();
             }
         }
-if !reads.is_empty() {
-let appended = std::mem::take(&mut self.appended);
-let read = |it| self.old_entries.read(&self.disk, &self.wal_dir, it, appended);
-logged.read.extend(reads.into_iter().map(read));
-}
+        if !reads.is_empty() {
+            let appended = std::mem::take(&mut self.appended);
+            let read = |it| self.old_entries.read(&self.disk, &self.wal_dir, it, appended);
+            logged.read.extend(reads.into_iter().map(read));
+        }
         for removal in removals {
             self.remove(removal, &mut logged, on_progress)?;
         }
@@ -207,11 +217,13 @@ logged.read.extend(reads.into_iter().map(read));
             }
             Removal::Discard(index) => self.snapshots.discard_received(index)?,
             Removal::Purge(recorded, kept) => {
-let mut segments = self.segments_max;
-match kept {
-Some((after, bytes)) => segments = segments.max(self.wal.segments_after(after, bytes)?),
-None => self.old_entries = OldEntries::default(),
-}
+                let mut segments = self.segments_max;
+                match kept {
+                    Some((after, bytes)) => {
+                        segments = segments.max(self.wal.segments_after(after, bytes)?)
+                    }
+                    None => self.old_entries = OldEntries::default(),
+                }
                 logged.purged.extend(self.snapshots.purge(self.snapshots_max, recorded)?);
                 wal::purge(&*self.disk, &self.wal_dir, segments)?
             }

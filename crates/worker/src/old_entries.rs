@@ -22,7 +22,13 @@ pub(crate) struct OldEntries(BTreeMap<MemberId, (LogIndex, Cursor)>);
 
 impl OldEntries {
     /// Reads more than the `appended` bytes since the last read, so that the member gains ground.
-    pub(crate) fn read(&mut self, disk: &Arc<dyn Disk>, dir: &Path, request: LogRead, appended: usize) -> Input {
+    pub(crate) fn read(
+        &mut self,
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        request: LogRead,
+        appended: usize,
+    ) -> Input {
         let LogRead { to, first, last } = request;
         let cursor = match self.0.remove(&to) {
             Some((next, cursor)) if next == first => Ok(cursor),

@@ -152,8 +152,8 @@ async fn ask(settings: &Settings, endpoint: &str, probed: &mut Probed) -> Result
     let is_own = |page: &Page| page.label("etcd_server_id", "server_id") == Some(&id);
     let Some((first, second)) = pages.filter(|(first, _)| is_own(first)) else { return asked };
     let latest = second.as_ref().filter(|page| is_own(page)).unwrap_or(&first);
-    probed.disk = metrics::disk_latency(&latest, &first);
-    probed.round_trips = metrics::round_trips(&latest);
+    probed.disk = metrics::disk_latency(latest, &first);
+    probed.round_trips = metrics::round_trips(latest);
     probed.backup = Reported::from_metrics(latest);
     // A member without this metric is an etcd member, which has the default priority.
     let priority = latest.label("quorate_leader_priority", "priority");

@@ -6,8 +6,7 @@ use std::time::Duration;
 use net::Url;
 use node::join::{Answer, Failure, Membership, Settings, Status};
 use peer::Client;
-use peer::client::{self, ClientError};
-use store::Member;
+use peer::client::ClientError;
 use tokio::task::JoinSet;
 
 use crate::{bootstrap, peers};

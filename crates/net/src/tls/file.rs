@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use super::TlsError;
-use base::go::error_text;
 
 /// The maximum size of a certificate, key or revocation list file.
 const FILE_BYTES_MAX: u64 = 64 << 20;

@@ -1,7 +1,6 @@
 //! Generates the self-signed certificate for `--auto-tls` and `--peer-auto-tls`.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write as _;
+use std::fs::{self};
 use std::net::IpAddr;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf, absolute};

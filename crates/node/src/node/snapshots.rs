@@ -9,11 +9,8 @@
 //! *Contract.* `createMergedSnapshotMessage`, `applySnapshot`, `compactRaftLog` of
 //! `server/etcdserver` of etcd v3.7.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
 use base::mutant::{Mutant, is_on};
-use base::{LogIndex, MemberId, Moment, limits};
+use base::{LogIndex, MemberId};
 use proto::raftpb::Message;
 use raft::{ProgressState, snapshot_position};
 
@@ -60,7 +57,7 @@ pub(super) struct Snapshots {
     pub(super) restored: LogIndex,
     /// The applied index at the last compaction of the in-memory log.
     pub(super) compacted_at: LogIndex,
-pub(super) recipients: Recipients,
+    pub(super) recipients: Recipients,
 }
 
 impl Node {
@@ -104,26 +101,30 @@ impl Node {
 
     pub(super) fn snapshot_sent(&mut self, member: MemberId, ok: bool) {
         self.raft.report_snapshot(member, ok);
-self.snapshots.recipients.end(member, ok, self.now);
-}
+        self.snapshots.recipients.end(member, ok, self.now);
+    }
 
-/// The index after which the recipients of snapshots need the entries.
-fn needed_floor(&self) -> Option<LogIndex> {
-self.snapshots.recipients.floor(&self.raft).filter(|_| self.leads())
-}
+    /// The index after which the recipients of snapshots need the entries.
+    fn needed_floor(&self) -> Option<LogIndex> {
+        self.snapshots.recipients.floor(&self.raft).filter(|_| self.leads())
+    }
 
-pub(super) fn purge_files(&mut self) {
-let bytes_max = KEPT_WAL_BYTES_MIN + 2 * self.state.database_bytes();
-let kept = self.needed_floor().map(|floor| (floor, bytes_max));
-self.effects.log.push(LogEffect::Purge(self.commits.snapshot(), kept));
-}
+    pub(super) fn purge_files(&mut self) {
+        let bytes_max = KEPT_WAL_BYTES_MIN + 2 * self.state.database_bytes();
+        let kept = self.needed_floor().map(|floor| (floor, bytes_max));
+        self.effects.log.push(LogEffect::Purge(self.commits.snapshot(), kept));
+    }
 
-/// Has the log worker read the entries that raft no longer has in memory.
-pub(super) fn read_old_entries(&mut self) {
-while let Some((to, first)) = self.raft.take_archive_read() {
-self.effects.log.push(LogEffect::Read(LogRead { to, first, last: self.raft.log().base() }));
-}
-}
+    /// Has the log worker read the entries that raft no longer has in memory.
+    pub(super) fn read_old_entries(&mut self) {
+        while let Some((to, first)) = self.raft.take_archive_read() {
+            self.effects.log.push(LogEffect::Read(LogRead {
+                to,
+                first,
+                last: self.raft.log().base(),
+            }));
+        }
+    }
 
     /// Handles the receipt for a logged snapshot: it may now be installed, and older files
     /// released.
@@ -144,8 +145,8 @@ self.effects.log.push(LogEffect::Read(LogRead { to, first, last: self.raft.log()
     /// Queues a snapshot to be sent after the next commit, unless the transfer has to wait.
     pub(super) fn want_snapshot(&mut self, message: Message) {
         let to = MemberId(message.to());
-let index = message.snapshot.as_ref().map(snapshot_position).unwrap_or_default().index;
-if self.is_stopping() || !self.snapshots.recipients.begin(to, index, self.now) {
+        let index = message.snapshot.as_ref().map(snapshot_position).unwrap_or_default().index;
+        if self.is_stopping() || !self.snapshots.recipients.begin(to, index, self.now) {
             self.raft.report_snapshot(to, false);
             return;
         }
@@ -184,20 +185,21 @@ if self.is_stopping() || !self.snapshots.recipients.begin(to, index, self.now) {
             let count = applied.0.saturating_sub(self.raft.log().base().index.0);
             keep = keep.min(count * share / 100);
         }
-let (base, floor) = (self.raft.log().base().index, self.needed_floor());
-// A follower that has passed the floor can be served from the WAL.
-let needs_memory = |matched: LogIndex| floor.is_none_or(|it| matched < it);
+        let (base, floor) = (self.raft.log().base().index, self.needed_floor());
+        // A follower that has passed the floor can be served from the WAL.
+        let needs_memory = |matched: LogIndex| floor.is_none_or(|it| matched < it);
         if self.leads() && held <= SENDING_BYTES_MAX {
             // Keep what streaming followers still lack, up to `catchup_entries`, even above the
             // size limit. Otherwise they would need a snapshot.
             let followers = self.raft.tracker().members().map(|(_, progress)| progress);
             let receiving = followers.filter(|it| it.state == ProgressState::Replicate);
-let receiving = receiving.filter(|it| needs_memory(it.matched));
+            let receiving = receiving.filter(|it| needs_memory(it.matched));
             let lag = receiving.map(|it| applied.0.saturating_sub(it.matched.0)).max();
             keep = keep.max(lag.unwrap_or(0).min(self.config.catchup_entries));
         }
         let until = LogIndex(applied.0.saturating_sub(keep).max(1));
-        let needs_them = |matched: LogIndex| (base..until).contains(&matched) && needs_memory(matched);
+        let needs_them =
+            |matched: LogIndex| (base..until).contains(&matched) && needs_memory(matched);
         let is_needed = self.raft.tracker().members().any(|(_, other)| needs_them(other.matched));
         if is_early && self.leads() && is_needed {
             // Only the size triggered this compaction, so put it off while any follower, streaming

@@ -75,7 +75,8 @@ impl Promises {
             LogEffect::Sync
             | LogEffect::Release(_)
             | LogEffect::Discard(_)
-            | LogEffect::Purge(..) | LogEffect::Read(_) => {}
+            | LogEffect::Purge(..)
+            | LogEffect::Read(_) => {}
         }
     }
 

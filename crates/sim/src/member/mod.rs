@@ -400,7 +400,10 @@ impl Member {
                 LogEffect::Sync | LogEffect::Snapshot(_) | LogEffect::RecordSnapshot(_) => {
                     receipts.next().is_some()
                 }
-                LogEffect::Release(_) | LogEffect::Discard(_) | LogEffect::Purge(..) | LogEffect::Read(_) => continue,
+                LogEffect::Release(_)
+                | LogEffect::Discard(_)
+                | LogEffect::Purge(..)
+                | LogEffect::Read(_) => continue,
             };
             self.outside.shown.push(Shown::Logged(effect, synced));
         }

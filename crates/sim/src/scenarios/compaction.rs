@@ -68,11 +68,12 @@ fn keeps_up(seed: u64) -> Report {
             let view = world.running().next().map(|member| member.shared().view());
             let backlog = view.map_or(0, |view| view.compaction_backlog());
             ensure(backlog <= 3 * ROUND, || format!("{backlog} revisions are not removed"))?;
-            world.call_with_retries(&compact(world.revision(leader).get(), false))?;
+            let revision = world.revision(leader).get();
+            world.call_with_retries(&compact(revision, false))?;
         }
         world.finish()
     };
-each(seed, [1], |founders| in_slices(seed, *founders), run)
+    each(seed, [1], |founders| in_slices(seed, *founders), run)
 }
 
 fn delete(key: &str) -> Call {

@@ -59,7 +59,9 @@ fn written_meanwhile(seed: u64) -> Report {
         let base = world.base(leader);
         world.until("an install", |world| world.coverage.count(Mark::SnapshotInstalled) > 0)?;
         ensure(world.base(slow) < base, || "the entries were still in memory".to_owned())?;
-        world.until("catching up", |world| world.running().all(|it| it.shared().revision().get() >= revision))?;
+        world.until("catching up", |world| {
+            world.running().all(|it| it.shared().revision().get() >= revision)
+        })?;
         let sent = world.coverage.count(Mark::SnapshotSent);
         ensure(sent == 1, || format!("{sent} snapshots were sent"))?;
         world.delay_snapshots(Duration::ZERO);

@@ -173,8 +173,8 @@ pub struct World {
     closed_ports: BTreeSet<MemberId>,
     /// The extra delay of slow links, by sender and receiver.
     slow: BTreeMap<(MemberId, MemberId), Duration>,
-/// The additional time that a snapshot travels.
-snapshot_delay: Duration,
+    /// The additional time that a snapshot travels.
+    snapshot_delay: Duration,
     identity: Identity,
     founders: Vec<InitialMember>,
     next_member: u64,
@@ -229,7 +229,8 @@ impl World {
             links: Links::default(),
             cut: BTreeSet::new(),
             closed_ports: BTreeSet::new(),
-            slow: BTreeMap::new(), snapshot_delay: Duration::ZERO,
+            slow: BTreeMap::new(),
+            snapshot_delay: Duration::ZERO,
             identity,
             founders,
             next_member: 1,

@@ -203,8 +203,10 @@ impl World {
         self.slow.insert((from, to), delay);
     }
 
-/// Makes each further snapshot travel this much longer, as a large database would.
-pub fn delay_snapshots(&mut self, delay: Duration) { self.snapshot_delay = delay; }
+    /// Makes each further snapshot travel this much longer, as a large database would.
+    pub fn delay_snapshots(&mut self, delay: Duration) {
+        self.snapshot_delay = delay;
+    }
 
     /// Restores all cut and slow links.
     pub fn restore_links(&mut self) {

@@ -567,7 +567,7 @@ mod tests {
         let bytes = disk.read(&path(1)).unwrap();
         let frames = frames(&bytes);
         let cut = frames[frames.len() - 2];
-        let file = disk.open(&path(1), crate::disk::Open::Write).unwrap();
+        let file = disk.open(&path(1), Open::Write).unwrap();
         file.set_len(cut as u64).unwrap();
         file.set_len(4096 * 2).unwrap();
         drop(file);

@@ -65,7 +65,9 @@ struct Facts {
 }
 
 impl State for ScriptedState {
-fn database_bytes(&self) -> u64 { 1_000 }
+    fn database_bytes(&self) -> u64 {
+        1_000
+    }
 
     fn auth_revision(&self) -> Option<u64> {
         None
@@ -305,7 +307,13 @@ impl Runner {
         }
         Self::show(&effects, &mut out);
         let has_receipt = |effect: &LogEffect| {
-            !matches!(effect, LogEffect::Release(_) | LogEffect::Discard(_) | LogEffect::Purge(..) | LogEffect::Read(_))
+            !matches!(
+                effect,
+                LogEffect::Release(_)
+                    | LogEffect::Discard(_)
+                    | LogEffect::Purge(..)
+                    | LogEffect::Read(_)
+            )
         };
         self.log.extend(effects.log.into_iter().filter(has_receipt));
         self.apply.extend(effects.apply);
@@ -587,12 +595,12 @@ impl Runner {
                 let ok = args.text("ok") != Some("false");
                 self.node()?.handle(Input::SnapshotSent { member, ok });
             }
-"from-wal" => {
-let (first, term) = (args.number("first", 0)?, Some(args.number("term", 1)?));
-let entry = |index| proto::raftpb::Entry { index: Some(index), term, ..<_>::default() };
-let entries = (first..=args.number("last", 0)?).map(entry).collect();
-self.node()?.handle(Input::Read { to: member, first: LogIndex(first), entries });
-}
+            "from-wal" => {
+                let (first, term) = (args.number("first", 0)?, Some(args.number("term", 1)?));
+                let entry = |index| Entry { index: Some(index), term, ..<_>::default() };
+                let entries = (first..=args.number("last", 0)?).map(entry).collect();
+                self.node()?.handle(Input::Read { to: member, first: LogIndex(first), entries });
+            }
             "refused" => self.node()?.handle(Input::Refused { member }),
             "unreachable" => self.node()?.handle(Input::Unreachable { member }),
             "damaged" => {
