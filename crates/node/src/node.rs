@@ -341,6 +341,7 @@ impl Node {
             self.proposals.in_flight.expire(self.now);
             self.leases.expire(self.now, &mut self.completions);
         }
+        self.snapshots.recipients.tick(&self.raft, self.now);
         if self.now >= self.next_purge {
             self.next_purge = self.now + PURGE_INTERVAL;
             self.purge_files();
@@ -351,7 +352,6 @@ impl Node {
         if self.is_damaged() || self.stall() >= request_timeout(self.election()) {
             self.reads.expire_confirmed(now, &mut self.completions);
         }
-        self.snapshots.recipients.tick(&self.raft, now);
         if self.removed.take_if(|since| now >= *since + REMOVED_INTERVAL).is_some() {
             self.completions.push(Completion::Removed);
         }
