@@ -176,6 +176,7 @@ func TestAlertsFireOnTheirFaults(t *testing.T) {
 		"quiet": alertQuiet, "members": alertMembers, "leaders": alertLeaders,
 		"network": alertNetwork, "disk": alertDisk, "space": alertSpace, "snapshot": alertSnapshot,
 		"fragmentation": alertFragmentation, "backup-outage": alertBackupOutage, "backup-damage": alertBackupDamage,
+		"small-disk": alertSmallDisk,
 	}
 	var done atomic.Int32
 	t.Run("faults", func(t *testing.T) {

@@ -15,6 +15,7 @@ use crate::audit::Auditor;
 use crate::auth::Authenticator;
 use crate::backup;
 use crate::core::Core;
+use crate::disk_space::DiskSpace;
 use crate::future_watch::FutureWatches;
 use crate::limits::Limits;
 use crate::memory::Memory;
@@ -56,6 +57,7 @@ pub(crate) struct Api {
     /// The limits on users and prefixes, if `--limits` is set.
     pub(crate) limits: Option<Arc<Limits>>,
     pub(crate) memory: Arc<Memory>,
+    pub(crate) disk_space: Arc<DiskSpace>,
     /// The continuous backup, if `--backup-to` is set.
     pub(crate) backup: Option<Arc<backup::Service>>,
     /// Limits the number of calls that wait for a lock or an election.
@@ -100,13 +102,20 @@ impl Api {
         let (limits, backup) = (limits.map(Arc::new), backup.map(Arc::new));
         let capacities = &core.options.capacities;
         let memory = Arc::new(Memory::new(memory_limit, capacities, Arc::clone(&core.store)));
+        let disk_space = Arc::<DiskSpace>::default();
         let scraped = Arc::new(Scraped {
             member: core.member.clone(),
             store: Arc::clone(&core.store),
             metrics: Arc::clone(&core.metrics),
             are_calls_timed: core.options.are_calls_timed,
             gates: core.options.gates.clone(),
-            others: show_others(auditor.clone(), limits.clone(), memory.clone(), backup.clone()),
+            others: show_others(
+                auditor.clone(),
+                limits.clone(),
+                memory.clone(),
+                disk_space.clone(),
+                backup.clone(),
+            ),
         });
         Self {
             core,
@@ -115,6 +124,7 @@ impl Api {
             auditor,
             limits,
             memory,
+            disk_space,
             backup,
             lock_waiters: Semaphore::new(LOCK_WAITERS_MAX),
             keepalive_streams: tokio::sync::watch::Sender::new(()),
@@ -130,15 +140,17 @@ impl Api {
     }
 }
 
-/// Adds the metrics of the audit log, the limits, the memory budget and the backup to `/metrics`.
+/// Adds the metrics of the audit log, the limits, memory, disks and the backup to `/metrics`.
 fn show_others(
     auditor: Option<Arc<Auditor>>,
     limits: Option<Arc<Limits>>,
     memory: Arc<Memory>,
+    disk_space: Arc<DiskSpace>,
     backup: Option<Arc<backup::Service>>,
 ) -> Box<dyn Fn(&mut Page) + Send + Sync> {
     Box::new(move |page| {
         memory.show(page);
+        disk_space.show(page);
         backup.iter().for_each(|backup| backup.show(page));
         if let Some(auditor) = &auditor {
             let help = "Audit log lines that were lost.";

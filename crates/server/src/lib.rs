@@ -32,6 +32,7 @@ mod connection;
 mod core;
 mod corruption;
 mod damage;
+mod disk_space;
 mod feed;
 mod future_watch;
 mod gateway;

@@ -68,6 +68,14 @@ pub(super) fn disk_latency(page: &Page, earlier: &Page) -> Option<Latency> {
     }
 }
 
+/// The directories that have less free space than the member needs, with the free bytes.
+pub(super) fn low_space(page: &Page) -> Vec<(String, u64)> {
+    let needed = page.series("quorate_disk_needed_bytes", "directory");
+    let mut free = page.series("quorate_disk_free_bytes", "directory");
+    free.retain(|(name, free)| needed.iter().any(|(of, needed)| of == name && free < needed));
+    free.into_iter().map(|(name, free)| (name.to_owned(), free as u64)).collect()
+}
+
 /// The round-trip times to other members: the latest ones if there are any, or else the means.
 pub(super) fn round_trips(page: &Page) -> Vec<(u64, Latency)> {
     let entry = |id: &str, seconds, is_recent| {

@@ -37,6 +37,8 @@ pub(super) struct Probed {
     pub(super) error: Option<String>,
     pub(super) priority: Option<String>,
     pub(super) disk: Option<Latency>,
+    /// The directories whose disks are almost full, with the free bytes.
+    pub(super) low_space: Vec<(String, u64)>,
     /// The round-trip times to other members, by their IDs.
     pub(super) round_trips: Vec<(u64, Latency)>,
     /// `None` unless the member has `--backup-to`.
@@ -153,6 +155,7 @@ async fn ask(settings: &Settings, endpoint: &str, probed: &mut Probed) -> Result
     let Some((first, second)) = pages.filter(|(first, _)| is_own(first)) else { return asked };
     let latest = second.as_ref().filter(|page| is_own(page)).unwrap_or(&first);
     probed.disk = metrics::disk_latency(latest, &first);
+    probed.low_space = metrics::low_space(latest);
     probed.round_trips = metrics::round_trips(latest);
     probed.backup = Reported::from_metrics(latest);
     // A member without this metric is an etcd member, which has the default priority.

@@ -28,6 +28,13 @@ pub(super) fn table(summary: &Summary) -> String {
     for probed in &summary.members {
         let id = probed.member.id;
         lines.extend(probed.error.as_ref().map(|error| format!("Member {id:x}: {}", safe(error))));
+        for (directory, free) in &probed.low_space {
+            let (directory, free) = (safe(directory), free >> 20);
+            lines.push(format!(
+                "Member {id:x}: only {free} MiB are free for its {directory} directory. Enlarge \
+                 the disk, or the member will exit."
+            ));
+        }
     }
     for (id, alarm) in &summary.alarms {
         lines.push(format!("Alarm {} was raised by member {id:x}.", safe(alarm)));

@@ -1,7 +1,6 @@
 //! Caches a value that is parsed from files, and reloads it when the files change.
 
 use std::fs;
-use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};

@@ -2,7 +2,7 @@
 
 use std::fs::{self};
 use std::net::IpAddr;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf, absolute};
 use std::time::{Duration, SystemTime};
 

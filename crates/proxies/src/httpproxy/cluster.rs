@@ -12,7 +12,7 @@
 use std::fs::{self, DirBuilder};
 use std::io::{self};
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use base::go::error_text;

@@ -37,6 +37,8 @@ pub(crate) fn start(api: &Api, config: &Config, leaderless: watch::Sender<u64>) 
     if config.auto_disarm_nospace {
         net::spawn(reclaim::run(Arc::clone(core), DataDir::new(&config.data_dir).quota_alarm()));
     }
+    let directory = crate::startup::directory(config);
+    net::spawn(Arc::clone(&api.disk_space).watch(directory, Arc::clone(&core.store)));
     corruption::start(core, config);
     if let Some(limits) = &api.limits {
         limits::start(limits, core);

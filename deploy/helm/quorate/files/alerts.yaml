@@ -157,6 +157,15 @@ groups:
           summary: "The database of {{ $labels.instance }} of {{ $labels.job }} takes {{ $value | humanizePercentage }} of its quota."
           description: "Writes will be rejected soon. Compact the history and defragment any etcd members, or raise the quota."
 
+      - alert: quorateDiskLowSpace
+        expr: quorate_disk_free_bytes < quorate_disk_needed_bytes
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The {{ $labels.directory }} directory of {{ $labels.instance }} of {{ $labels.job }} has only {{ $value | humanize1024 }}B free."
+          description: "The member exits when the disk is full. Enlarge the disk, or remove other files from it."
+
       - alert: etcdNoSpaceAlarm
         expr: max by (job, server_id) (etcd_debugging_server_alarms{alarm_type="NOSPACE"}) > 0
         labels:

@@ -1,0 +1,33 @@
+package monitoring
+
+import (
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"quorate/compat/harness"
+	"quorate/compat/internal/expect"
+	"quorate/compat/internal/fixture"
+)
+
+// alertSmallDisk checks that the log, `cluster status` and an alert announce a disk that is almost full.
+func alertSmallDisk(t *testing.T) {
+	m := harness.Prepare(t, harness.Ours)
+	m.Dir = filepath.Join(fixture.SmallDisk(t, 300), "member.etcd")
+	t.Cleanup(m.Kill)
+	harness.MustStart(t, m)
+	expect.Eventually(t, "the member warns", func() bool { return strings.Contains(m.Log(), "the disk is almost full") })
+	p := newPrometheus(t, m)
+	p.scrape(8, quickly)
+	p.expect([]string{"quorateDiskLowSpace"})
+
+	binary, err := harness.Ours.Binary()
+	if err != nil {
+		t.Fatal(err)
+	}
+	out, err := exec.Command(binary, "ctl", "--endpoints", m.Endpoint(), "cluster", "status").CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "MiB are free for its data directory") {
+		t.Errorf("cluster status: %v\n%s", err, out)
+	}
+}
