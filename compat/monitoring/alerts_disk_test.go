@@ -22,11 +22,11 @@ func alertSmallDisk(t *testing.T) {
 	p.scrape(8, quickly)
 	p.expect([]string{"quorateDiskLowSpace"})
 
-	binary, err := harness.Ours.Binary()
+	tools, err := harness.LoadTools()
 	if err != nil {
 		t.Fatal(err)
 	}
-	out, err := exec.Command(binary, "ctl", "--endpoints", m.Endpoint(), "cluster", "status").CombinedOutput()
+	out, err := exec.Command(tools.Ours, "ctl", "--endpoints", m.Endpoint(), "cluster", "status").CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "MiB are free for its data directory") {
 		t.Errorf("cluster status: %v\n%s", err, out)
 	}

@@ -335,7 +335,7 @@ fn removed_flags_set_their_replacements() {
     let lines: Vec<_> = notices
         .iter()
         .map(|notice| match notice {
-            Notice::Outdated { line, .. } => line.as_str(),
+            Notice::Warning(line) | Notice::Outdated { line, .. } => line.as_str(),
             other => panic!("{other:?}"),
         })
         .collect();

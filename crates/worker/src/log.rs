@@ -127,7 +127,9 @@ impl LogWorker {
                 }
                 LogEffect::Release(index) => removals.push(Removal::Release(index)),
                 LogEffect::Discard(index) => removals.push(Removal::Discard(index)),
-                LogEffect::Purge(recorded, kept) => removals.push(Removal::Purge(recorded, kept)),
+                LogEffect::Purge(recorded, needed) => {
+                    removals.push(Removal::Purge(recorded, needed))
+                }
                 LogEffect::Read(request) => reads.push(request),
             }
         }
@@ -216,9 +218,9 @@ impl LogWorker {
                 self.snapshots.release_received(index)?
             }
             Removal::Discard(index) => self.snapshots.discard_received(index)?,
-            Removal::Purge(recorded, kept) => {
+            Removal::Purge(recorded, needed) => {
                 let mut segments = self.segments_max;
-                match kept {
+                match needed {
                     Some((after, bytes)) => {
                         segments = segments.max(self.wal.segments_after(after, bytes)?)
                     }

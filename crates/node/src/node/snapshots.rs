@@ -41,7 +41,7 @@ const SENDING_BYTES_MAX: usize = 256 << 20;
 
 /// The WAL keeps twice the size of the database plus this for the recipients of snapshots. Over a
 /// link that is faster than the writes, less than that size is written during a snapshot.
-const KEPT_WAL_BYTES_MIN: u64 = 256 << 20;
+const RETAINED_WAL_BYTES_MIN: u64 = 256 << 20;
 
 /// The snapshots that this member is installing or sending.
 #[derive(Default)]
@@ -110,9 +110,9 @@ impl Node {
     }
 
     pub(super) fn purge_files(&mut self) {
-        let bytes_max = KEPT_WAL_BYTES_MIN + 2 * self.state.database_bytes();
-        let kept = self.needed_floor().map(|floor| (floor, bytes_max));
-        self.effects.log.push(LogEffect::Purge(self.commits.snapshot(), kept));
+        let bytes_max = RETAINED_WAL_BYTES_MIN + 2 * self.state.database_bytes();
+        let retained = self.needed_floor().map(|floor| (floor, bytes_max));
+        self.effects.log.push(LogEffect::Purge(self.commits.snapshot(), retained));
     }
 
     /// Has the log worker read the entries that raft no longer has in memory.
