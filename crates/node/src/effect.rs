@@ -54,6 +54,8 @@ pub struct LogRead {
     pub first: LogIndex,
     /// The last entry that may be read. It is applied.
     pub last: raft::Position,
+    /// The size after which the read ends.
+    pub bytes: usize,
 }
 
 /// An effect for the apply worker, which executes its effects in order.

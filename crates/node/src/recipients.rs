@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{LogIndex, MemberId, Moment, limits};
-use raft::Raft;
+use raft::{ProgressState, Raft};
 
 /// How long a member is remembered after it has caught up or fallen silent
 /// (`releaseDelayAfterSnapshot` in etcd).
@@ -68,9 +68,15 @@ impl Recipients {
     /// The index after which some member needs all entries.
     pub(crate) fn floor(&self, raft: &Raft) -> Option<LogIndex> {
         let served = self.0.iter().filter(|(_, it)| !matches!(it.stage, Stage::Failed(_)));
-        served
-            .filter_map(|(id, it)| Some(raft.tracker().progress(*id)?.matched.max(it.index)))
-            .min()
+        let needs = |(id, it): (&MemberId, &Recipient)| {
+            Some(raft.tracker().progress(*id)?.matched.max(it.index))
+        };
+        let floor = served.filter_map(needs).min()?;
+        // Meanwhile other followers are served from the WAL too, and a recipient may overtake them.
+        let streaming =
+            raft.tracker().members().filter(|(_, it)| it.state == ProgressState::Replicate);
+        let matched = streaming.map(|(_, it)| it.matched).filter(|at| *at >= raft.floor());
+        Some(matched.fold(floor, LogIndex::min))
     }
 
     pub(crate) fn tick(&mut self, raft: &Raft, now: Moment) {

@@ -17,13 +17,10 @@ use base::{LogIndex, MemberId, Term};
 use proto::raftpb::Entry;
 
 use crate::core::{Raft, Role};
+use crate::inflights;
 use crate::log::{Position, prefix_within};
 use crate::message::{index, term};
 use crate::progress::ProgressState;
-
-/// No more is read for a member that has this many unacknowledged appends. Unlike other appends,
-/// these do not share their memory with the log.
-const INFLIGHT_MAX: usize = 8;
 
 /// What the leader knows about the entries that are only on disk.
 #[derive(Debug, Clone, Default)]
@@ -33,7 +30,7 @@ pub(crate) struct Archive {
     /// The members for which a read is outstanding.
     reading: BTreeSet<MemberId>,
     /// The reads that the caller has not taken yet.
-    wanted: Vec<(MemberId, LogIndex)>,
+    wanted: Vec<(MemberId, LogIndex, usize)>,
 }
 
 impl Archive {
@@ -80,15 +77,16 @@ impl Raft {
         if let Some(progress) = self.tracker.progress(to)
             && progress.state == ProgressState::Replicate
             && progress.takes_entries()
-            && progress.inflights.count() < INFLIGHT_MAX
+            && progress.inflights.free_bytes() >= inflights::BYTES_MAX / 4
             && self.archive.reading.insert(to)
         {
-            self.archive.wanted.push((to, progress.next));
+            self.archive.wanted.push((to, progress.next, progress.inflights.free_bytes()));
         }
     }
 
-    /// Takes a request to read entries from this index on. Answer it with [`Self::send_archived`].
-    pub fn take_archive_read(&mut self) -> Option<(MemberId, LogIndex)> {
+    /// Takes a request to read for a member: the first index, and the [`crate::queued_bytes`]
+    /// at which to stop. Answer it with [`Self::send_archived`].
+    pub fn take_archive_read(&mut self) -> Option<(MemberId, LogIndex, usize)> {
         self.archive.wanted.pop()
     }
 

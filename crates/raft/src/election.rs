@@ -79,6 +79,7 @@ impl Raft {
         let is_silent = is_writing && self.is_quorum_in_doubt;
         if self.heartbeat_elapsed >= self.config.heartbeat_ticks && !is_silent {
             self.heartbeat_elapsed = 0;
+            self.tracker.members_mut().for_each(|(_, it)| it.has_checked_for_loss = false);
             self.broadcast_heartbeat();
         }
     }

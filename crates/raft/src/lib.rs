@@ -60,7 +60,7 @@ mod transfer;
 pub use confchange::ConfChangeError;
 pub use config::{Config, ConfigError, ReadMode, Restored};
 pub use core::{Raft, Role, Status};
-pub use inflights::Inflights;
+pub use inflights::{Inflights, queued_bytes};
 pub use log::{Log, Position, snapshot_position};
 pub use log_lines::{LogLine, Lost};
 pub use progress::{Progress, ProgressState};

@@ -54,6 +54,8 @@ pub struct Progress {
     pub(crate) loss_reports: u32,
     /// Whether the member has answered a heartbeat since `loss_reports` was last incremented.
     pub(crate) has_answered_heartbeat: bool,
+    /// Whether the leader has looked for lost appends since the last periodic heartbeat.
+    pub(crate) has_checked_for_loss: bool,
     /// The unacknowledged appends, in the `Replicate` state.
     pub(crate) inflights: Inflights,
 }
@@ -72,6 +74,7 @@ impl Progress {
             is_held: false,
             loss_reports: 0,
             has_answered_heartbeat: false,
+            has_checked_for_loss: false,
             inflights,
         }
     }
@@ -156,12 +159,12 @@ impl Progress {
         self.sent_commit = self.sent_commit.min(LogIndex(next.0 - 1));
     }
 
-    /// Records a sent append with `count` entries and the commit index `commit`.
-    pub(crate) fn sent(&mut self, count: usize, commit: LogIndex) {
+    /// Records a sent append with `count` entries of `bytes`, and the commit index `commit`.
+    pub(crate) fn sent(&mut self, count: usize, bytes: usize, commit: LogIndex) {
         match self.state {
             ProgressState::Replicate => {
                 if count > 0 {
-                    self.inflights.add(LogIndex(self.next.0 + count as u64 - 1));
+                    self.inflights.add(LogIndex(self.next.0 + count as u64 - 1), bytes);
                     self.next.0 += count as u64;
                 }
                 self.is_held = self.inflights.is_full();
@@ -251,9 +254,9 @@ mod tests {
     #[test]
     fn replication_pauses_while_the_window_is_full() {
         let mut progress = progress(ProgressState::Replicate, 0, 1);
-        progress.sent(3, LogIndex(0));
+        progress.sent(3, 1, LogIndex(0));
         assert!(!progress.is_paused());
-        progress.sent(1, LogIndex(0));
+        progress.sent(1, 1, LogIndex(0));
         assert!(progress.is_paused() && !progress.takes_entries());
         assert_eq!(progress.next, LogIndex(5));
         assert!(progress.acknowledged(LogIndex(3)));

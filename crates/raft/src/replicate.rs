@@ -15,6 +15,7 @@ use prost::Message as _;
 use proto::raftpb::{ConfState, Entry, Message, MessageType, Snapshot, SnapshotMetadata};
 
 use crate::core::{Raft, Role};
+use crate::inflights::queued_bytes;
 use crate::log::{Position, snapshot_position};
 use crate::message;
 use crate::progress::{Progress, ProgressState};
@@ -108,7 +109,7 @@ impl Raft {
     pub(crate) fn send_append(&mut self, to: MemberId, before: Position, entries: Vec<Entry>) {
         let Some(progress) = self.tracker.progress_mut(to) else { return };
         let commit = self.log.committed();
-        progress.sent(entries.len(), commit);
+        progress.sent(entries.len(), entries.iter().map(queued_bytes).sum(), commit);
         // While the member lacks entries, one probe at a time is enough.
         let lacks_entries = before.index < self.log.last().index;
         progress.is_held |= progress.state == ProgressState::Probe && lacks_entries;
@@ -247,9 +248,13 @@ impl Raft {
         let last = self.log.last().index;
         let Some(progress) = self.tracker.progress_mut(from) else { return };
         progress.mark_active();
-        progress.is_held = false;
         progress.has_answered_heartbeat = true;
-        if progress.matched < last || progress.state == ProgressState::Probe {
+        // Reads cause heartbeats too. An empty append for each would fill the queue of a slow link.
+        let is_repeated = self.config.gather
+            && progress.inflights.count() > 0
+            && std::mem::replace(&mut progress.has_checked_for_loss, true);
+        progress.is_held &= is_repeated;
+        if !is_repeated && (progress.matched < last || progress.state == ProgressState::Probe) {
             self.maybe_send_append(from, true);
         }
         self.confirm_reads(from, message.context());

@@ -46,8 +46,6 @@ pub struct LogWorker {
     snapshots_max: usize,
     clock: Arc<dyn Clock>,
     old_entries: OldEntries,
-    /// The bytes of entries that were appended since the last batch with a read.
-    appended: usize,
 }
 
 impl LogWorker {
@@ -72,7 +70,6 @@ impl LogWorker {
             snapshots_max,
             clock,
             old_entries: OldEntries::default(),
-            appended: 0,
         }
     }
 
@@ -89,7 +86,7 @@ impl LogWorker {
         // final sync of the batch.
         let mut must_sync = false;
         let mut since_sync = 0;
-        let (mut removals, mut reads) = (Vec::new(), Vec::new());
+        let mut removals = Vec::new();
         for effect in effects {
             match effect {
                 LogEffect::Append { snapshot, entries, hard_state, must_sync: must } => {
@@ -105,7 +102,6 @@ impl LogWorker {
                         must_sync = false;
                     }
                     self.wal.append(&entries, hard_state.as_ref())?;
-                    self.appended += entries.iter().map(|entry| entry.data().len()).sum::<usize>();
                     must_sync |= must;
                     logged.receipts.push(LogReceipt::Appended { synced: false });
                 }
@@ -130,7 +126,9 @@ impl LogWorker {
                 LogEffect::Purge(recorded, needed) => {
                     removals.push(Removal::Purge(recorded, needed))
                 }
-                LogEffect::Read(request) => reads.push(request),
+                LogEffect::Read(request) => {
+                    logged.read.push(self.old_entries.read(&self.disk, &self.wal_dir, request));
+                }
             }
         }
         if must_sync {
@@ -139,11 +137,6 @@ impl LogWorker {
             if !removals.is_empty() {
                 on_progress();
             }
-        }
-        if !reads.is_empty() {
-            let appended = std::mem::take(&mut self.appended);
-            let read = |it| self.old_entries.read(&self.disk, &self.wal_dir, it, appended);
-            logged.read.extend(reads.into_iter().map(read));
         }
         for removal in removals {
             self.remove(removal, &mut logged, on_progress)?;

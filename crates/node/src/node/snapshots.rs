@@ -117,12 +117,9 @@ impl Node {
 
     /// Has the log worker read the entries that raft no longer has in memory.
     pub(super) fn read_old_entries(&mut self) {
-        while let Some((to, first)) = self.raft.take_archive_read() {
-            self.effects.log.push(LogEffect::Read(LogRead {
-                to,
-                first,
-                last: self.raft.log().base(),
-            }));
+        while let Some((to, first, bytes)) = self.raft.take_archive_read() {
+            let last = self.raft.log().base();
+            self.effects.log.push(LogEffect::Read(LogRead { to, first, last, bytes }));
         }
     }
 

@@ -197,12 +197,11 @@ pub fn purge(disk: &dyn Disk, dir: &Path, keep: usize) -> Result<Vec<PathBuf>, E
 }
 
 impl Wal {
-    /// The number of newest segments that hold the entries after `index`, or 0 if they would take
-    /// more than `bytes_max`.
+    /// The number of newest segments that hold the entries after `index`, within `bytes_max`.
     pub fn segments_after(&self, index: LogIndex, bytes_max: u64) -> Result<usize, Error> {
         let names = segment::list(&*self.disk, &self.dir).context("list", &self.dir)?;
         let count = names.len() - names.iter().rposition(|name| name.first <= index).unwrap_or(0);
-        Ok(if count as u64 * self.options.segment_bytes <= bytes_max { count } else { 0 })
+        Ok(count.min(usize::try_from(bytes_max / self.options.segment_bytes).unwrap_or(usize::MAX)))
     }
 
     /// Creates a WAL in `dir` atomically, by building it in `<dir>.tmp` and renaming that.
