@@ -438,7 +438,7 @@ impl WatchStream {
         }
         watcher.was_busy = true;
         let response = Response {
-            events: batch.events.iter().map(|event| Event::Here(event.clone(), None)).collect(),
+            events: batch.events.iter().cloned().map(Event::from).collect(),
             ..Response::new(batch.watch, batch.revision)
         };
         push(&mut self.out, response, watcher.fragment, &self.limits);

@@ -17,8 +17,8 @@ use bytes::Bytes;
 use super::event::{Filter, encode_event};
 use super::intervals::{Interval, Intervals};
 use super::queue::{Batch, Drained, Lagging, Queue, Waiting};
-use crate::ReadError;
-use crate::mvcc::{Change, View};
+use super::stored::{Queued, SMALL_EVENT_BYTES, Stored};
+use crate::mvcc::{Change, RevKey, View};
 use crate::sync::{AtomicUsize, Mutex, Ordering, gap};
 
 /// The parameters of a subscription.
@@ -179,35 +179,36 @@ impl EventMemory {
 
 /// The events of one revision, encoded when a watcher needs them.
 struct Encoder<'a> {
-    view: &'a View,
+    view: &'a Arc<View>,
     changes: &'a [Change],
     memory: &'a Arc<EventMemory>,
-    plain: Vec<Option<Bytes>>,
-    with_previous: Vec<Option<Bytes>>,
-    /// The memory that is left for previous values. The size of the request does not bound them.
-    previous_bytes_left: usize,
+    plain: Vec<Option<Queued>>,
+    with_previous: Vec<Option<Queued>>,
 }
 
 impl<'a> Encoder<'a> {
-    fn new(view: &'a View, changes: &'a [Change], memory: &'a Arc<EventMemory>) -> Self {
+    fn new(view: &'a Arc<View>, changes: &'a [Change], memory: &'a Arc<EventMemory>) -> Self {
         let none = || vec![None; changes.len()];
-        let previous_bytes_left =
-            memory.bytes_max.load(Ordering::Relaxed).max(SCARCE_QUEUE_BYTES_MAX);
-        Self { view, changes, memory, plain: none(), with_previous: none(), previous_bytes_left }
+        Self { view, changes, memory, plain: none(), with_previous: none() }
     }
 
-    /// Encodes change number `at` once. Returns `None` if its previous row cannot be read, or does
-    /// not fit into memory.
-    fn event(&mut self, at: usize, prev_kv: bool) -> Option<Bytes> {
+    /// Encodes change number `at` once. Returns `None` if its previous row cannot be read.
+    fn event(&mut self, at: usize, prev_kv: bool) -> Option<Queued> {
         let cached = if prev_kv { &self.with_previous[at] } else { &self.plain[at] };
         if let Some(event) = cached {
             return Some(event.clone());
         }
         let change = &self.changes[at];
-        let previous = if prev_kv { self.previous(change).ok()? } else { None };
-        let previous_bytes = previous.as_ref().map_or(0, Bytes::len);
-        self.previous_bytes_left = self.previous_bytes_left.checked_sub(previous_bytes)?;
-        let event = self.memory.hold(encode_event(change, previous.as_ref()));
+        let before = if prev_kv { self.previous(change) } else { None };
+        let previous = before.map(|before| self.view.row(before)).transpose().ok()?.flatten();
+        let event = encode_event(change, previous.as_ref());
+        // The size of a request bounds its new values, but not those that it replaces or deletes.
+        let is_large = previous.is_some_and(|row| row.len() > SMALL_EVENT_BYTES);
+        let event = if is_large && self.memory.is_fuller_than(1) {
+            Queued::Stored(Arc::new(Stored::new(self.view, change, before, event.len())))
+        } else {
+            Queued::Here(self.memory.hold(event))
+        };
         let cached = if prev_kv { &mut self.with_previous[at] } else { &mut self.plain[at] };
         *cached = Some(event.clone());
         Some(event)
@@ -215,21 +216,21 @@ impl<'a> Encoder<'a> {
 
     /// The key's row from before the change's revision. If that is compacted, the event is sent
     /// without it, as in etcd.
-    fn previous(&self, change: &Change) -> Result<Option<Bytes>, ReadError> {
-        let Some(previous) = change.previous else { return Ok(None) };
+    fn previous(&self, change: &Change) -> Option<RevKey> {
+        let previous = change.previous?;
         if is_on(Mutant::WatchPreviousIsNew) {
-            return self.view.row(change.at);
+            return Some(change.at);
         }
         if previous.main < change.at.main {
-            self.view.row(previous)
+            Some(previous)
         } else {
             // The same transaction put the key earlier, so find the row from before it.
-            self.view.before(&change.key, change.at.main)
+            self.view.put_before(&change.key, change.at.main)
         }
     }
 
-    /// Encodes the matching changes that pass the filter. Returns `None` if one of them fails.
-    fn batch(&mut self, matching: &[usize], (filter, prev_kv): Variant) -> Option<Arc<[Bytes]>> {
+    /// Encodes the matching changes that pass the filter. Returns `None` if a read fails.
+    fn batch(&mut self, matching: &[usize], (filter, prev_kv): Variant) -> Option<Arc<[Queued]>> {
         let changes = self.changes;
         matching
             .iter()
@@ -299,7 +300,7 @@ impl Hub {
         let mut encoder = Encoder::new(view, changes, &self.memory);
         let mut lagging = Vec::new();
         for (group, matching) in matching {
-            let mut variants: BTreeMap<Variant, Option<Arc<[Bytes]>>> = BTreeMap::new();
+            let mut variants: BTreeMap<Variant, Option<Arc<[Queued]>>> = BTreeMap::new();
             for (id, subscription) in &state.groups[&group].members {
                 if !subscription.wants(revision) {
                     continue;
@@ -308,7 +309,7 @@ impl Hub {
                 let events =
                     variants.entry(variant).or_insert_with(|| encoder.batch(&matching, variant));
                 let Some(events) = events else {
-                    // The stream reads the history instead, in bounded memory, and reports damage.
+                    // The stream hits the same damage when it reads history, and reports it.
                     lagging.push(*id);
                     continue;
                 };

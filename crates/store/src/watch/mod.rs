@@ -24,8 +24,10 @@ mod hub;
 mod intervals;
 mod matcher;
 mod queue;
+mod stored;
 
 pub use event::{Filter, encode_event};
 pub use hub::{Behind, Hub, SubscriptionId, Watched};
 pub use matcher::Matcher;
 pub use queue::{Batch, Drained, Lagging, Queue};
+pub use stored::{Queued, SMALL_EVENT_BYTES, Stored};

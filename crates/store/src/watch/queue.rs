@@ -9,9 +9,9 @@ use std::task::Waker;
 
 use base::mutant::Mutant;
 use base::{Revision, WatchId};
-use bytes::Bytes;
 
 use super::hub::SubscriptionId;
+use super::stored::Queued;
 use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, gap};
 
 /// The most batches that may be queued for a stream (etcd's `chanBufLen`).
@@ -26,8 +26,8 @@ pub struct Batch {
     pub subscription: SubscriptionId,
     /// The revision of the events.
     pub revision: Revision,
-    /// Encoded `mvccpb.Event`s, in order; not empty.
-    pub events: Arc<[Bytes]>,
+    /// The events, in order; not empty.
+    pub events: Arc<[Queued]>,
 }
 
 /// A watcher that the hub has unsubscribed, and that must catch up from history.
@@ -102,7 +102,7 @@ impl Queue {
 
     /// Adds a batch, or returns false when the queue is full or would exceed `bytes_max`.
     pub(super) fn push(&self, batch: Batch, bytes_max: usize) -> bool {
-        let bytes: usize = batch.events.iter().map(Bytes::len).sum();
+        let bytes: usize = batch.events.iter().map(Queued::len).sum();
         let mut state = self.state.lock();
         let waiting = state.drained.batches.len();
         if waiting > 0 && (waiting >= BATCHES_MAX || state.bytes + bytes > bytes_max) {
@@ -143,6 +143,8 @@ mod tests {
     use std::sync::atomic::AtomicUsize;
     use std::task::Wake;
 
+    use bytes::Bytes;
+
     use super::*;
     use crate::watch::{Filter, Hub, Watched};
 
@@ -172,7 +174,7 @@ mod tests {
             watch: WatchId(0),
             subscription: subscription(),
             revision: Revision(2),
-            events: [Bytes::from(vec![0; bytes])].into(),
+            events: [Queued::Here(vec![0; bytes].into())].into(),
         }
     }
 

@@ -12,11 +12,11 @@ use std::sync::Arc;
 
 use base::mutant::{Mutant, is_on};
 use base::{Revision, WatchId};
-use store::watch::{Hub, Matcher, Watched, encode_event};
+use store::watch::{Hub, Matcher, Stored, Watched, encode_event};
 use store::{Change, ReadError, View};
 
 use super::reader::Reader;
-use super::response::{Counted, Event, Response, Stored};
+use super::response::{Counted, Event, Response};
 use super::{State, WatchStream, Watcher, push};
 
 /// Revisions in one response of a watcher that catches up (`watchBatchMaxRevs` of etcd).

@@ -9,17 +9,14 @@ use bytes::{BufMut, Bytes};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use proto::etcdserverpb::{ResponseHeader, WatchResponse};
-use store::watch::{Hub, encode_event};
-use store::{Change, ReadError, RevKey, View};
+use store::ReadError;
+use store::watch::{Hub, Queued, SMALL_EVENT_BYTES, Stored};
 
 /// Field number of `WatchResponse.events`.
 const EVENTS: u32 = 11;
 
 /// The maximum size of the encoded history events that one stream keeps in memory.
 const HELD_BYTES_MAX: usize = 8 << 20;
-
-/// An event up to this size is always kept in memory, since a reference to it would be as large.
-const SMALL_EVENT_BYTES: usize = 256;
 
 /// The maximum encoded size of an event's field number and length.
 const FRAME_BYTES: usize = 12;
@@ -52,42 +49,6 @@ pub enum Event {
     Here(Bytes, Option<Arc<Counted>>),
     /// An event that is read and encoded only when it is sent.
     Stored(Arc<Stored>),
-}
-
-/// A reference to a change, from which its event can be read again.
-#[derive(Debug)]
-pub struct Stored {
-    view: Arc<View>,
-    at: RevKey,
-    /// The row of a delete, which has only the key.
-    deleted: Option<Bytes>,
-    before: Option<RevKey>,
-    len: usize,
-}
-
-impl Stored {
-    /// Refers to `change` in `view`. `before` locates the previous value, and `len` is the size of
-    /// the encoded event.
-    pub(super) fn new(
-        view: &Arc<View>,
-        change: &Change,
-        before: Option<RevKey>,
-        len: usize,
-    ) -> Self {
-        let deleted = change.tombstone.then(|| change.row.clone());
-        Self { view: Arc::clone(view), at: change.at, deleted, before, len }
-    }
-
-    fn load(&self) -> Result<Bytes, ReadError> {
-        let (tombstone, previous) = (self.deleted.is_some(), None);
-        let row = match &self.deleted {
-            Some(row) => row.clone(),
-            None => self.view.existing_row(self.at)?,
-        };
-        let before = self.before.map(|before| self.view.existing_row(before)).transpose()?;
-        let change = Change { at: self.at, tombstone, key: Bytes::new(), row, previous };
-        Ok(encode_event(&change, before.as_ref()))
-    }
 }
 
 /// Counts a group of events against the stream's memory limit, until the last of them is dropped.
@@ -146,6 +107,15 @@ impl Part<'_> {
                 put_events(events, &mut part).map(|()| part.into())
             }
             Self::Long(event) => event.load(),
+        }
+    }
+}
+
+impl From<Queued> for Event {
+    fn from(event: Queued) -> Self {
+        match event {
+            Queued::Here(bytes) => Self::Here(bytes, None),
+            Queued::Stored(stored) => Self::Stored(stored),
         }
     }
 }
