@@ -83,6 +83,7 @@ enum Removal {
 }
 
 struct Physical {
+    at: Revision,
     id: RequestId,
     result: Result<Response, ApplyError>,
     removal: Removal,
@@ -234,12 +235,10 @@ impl ApplyWorker {
         }
     }
 
-    /// Removes a slice of compacted rows if one is due, and more while the writes are ahead. A
-    /// pause that the operator has configured is always kept.
+    /// Removes a slice of compacted rows if one is due, and more while the writes are ahead.
     pub fn sweep(&mut self, listener: &mut dyn Listener) -> Result<(), Fatal> {
         self.sweep_slice(listener)?;
-        while self.pause.is_none()
-            && !self.is_halted()
+        while !self.is_halted()
             && let Some(sweep) = self.sweep.as_mut().filter(|sweep| sweep.is_behind())
         {
             sweep.next = Moment::default();
@@ -334,8 +333,8 @@ impl ApplyWorker {
         let Some(id) = applied.request else { return };
         if applied.physical_compaction {
             listener.removing(id);
-            let removal = Removal::Sweeping;
-            self.physical.push(Physical { id, result: applied.result, removal });
+            let (at, removal) = (self.shared().view().compact_revision(), Removal::Sweeping);
+            self.physical.push(Physical { at, id, result: applied.result, removal });
         } else {
             listener.answer(id, applied.result);
         }
@@ -387,11 +386,9 @@ impl ApplyWorker {
     }
 
     fn note_swept(&mut self) {
-        if self.store.is_compacting() {
-            return;
-        }
         for physical in &mut self.physical {
-            if physical.removal == Removal::Sweeping {
+            let is_done = !self.store.is_compacting() || physical.at <= self.store.swept();
+            if physical.removal == Removal::Sweeping && is_done {
                 physical.removal = Removal::Swept;
             }
         }

@@ -23,6 +23,9 @@ pub(crate) const PENDING_MAX: usize = 3_300;
 /// A backlog must shrink although a compaction also scans the rows that it keeps.
 const ROWS_PER_WRITE: usize = 4;
 
+/// The most rows that one batch of entries has to wait for, even if it deletes a million keys.
+const ROWS_PER_BATCH_MAX: usize = 100_000;
+
 /// The number of rows by which a compaction may fall behind the writes.
 const DEBT_MAX: usize = 8_000;
 
@@ -51,7 +54,7 @@ impl Sweep {
     }
 
     pub(crate) fn count_written(&mut self, rows: usize) {
-        self.debt += rows * ROWS_PER_WRITE;
+        self.debt += (rows * ROWS_PER_WRITE).min(ROWS_PER_BATCH_MAX);
     }
 
     pub(crate) fn count_scanned(&mut self, rows: usize) {
