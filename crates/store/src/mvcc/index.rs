@@ -20,7 +20,7 @@
 use base::mutant::{Mutant, is_on};
 use base::{LeaseId, Revision};
 
-use super::chunk::SLOT_BYTES;
+use super::chunk::{SLOT_BYTES, Totals};
 use super::groups::{Groups, overlapping};
 use super::key_index::{Found, KeyIndex, Retained};
 use super::merge::Merger;
@@ -214,14 +214,14 @@ impl Index {
         });
     }
 
-    /// Calls `show` for the keys in `[from, end)` in order, skipping groups and chunks that have
-    /// not changed since `since`. Stops after `max` steps (keys visited, or groups and chunks
+    /// Calls `show` for the keys in `[from, end)` in order, skipping groups and chunks that
+    /// `skips` rules out. Stops after `max` steps (keys visited, or groups and chunks
     /// skipped) and returns the key at which to continue, unless the range is exhausted.
     pub(super) fn slots(
         &self,
         from: &[u8],
         end: End<'_>,
-        since: Revision,
+        skips: impl Fn(Totals) -> bool,
         max: usize,
         mut show: impl FnMut(&[u8], &KeyIndex) -> bool,
     ) -> Option<Box<[u8]>> {
@@ -233,7 +233,7 @@ impl Index {
             if left == 0 {
                 return Some(lower.into());
             }
-            if group.totals.newest() < since {
+            if skips(group.totals) {
                 left -= 1;
                 continue;
             }
@@ -242,7 +242,7 @@ impl Index {
                     return Some(lower.into());
                 }
                 let slots = chunk.within(from, end, is_inside);
-                if chunk.totals().newest() < since || slots.is_empty() {
+                if skips(chunk.totals()) || slots.is_empty() {
                     left -= 1;
                     continue;
                 }
@@ -322,11 +322,11 @@ pub(crate) fn visit(
             return Err(Compacted);
         }
         let from = next.as_deref().unwrap_or(from);
-        let more =
-            index.slots(from, end, Revision::NEVER, VISIT_MAX, |key, slot| match slot.get(at) {
-                Some(found) => show(key, found),
-                None => true,
-            });
+        let skips = |totals: Totals| totals.live_at(at) == Some(0);
+        let more = index.slots(from, end, skips, VISIT_MAX, |key, slot| match slot.get(at) {
+            Some(found) => show(key, found),
+            None => true,
+        });
         match more {
             Some(key) => next = Some(key),
             None => return Ok(()),
@@ -356,7 +356,8 @@ pub(crate) fn visit_once(
     if at < index.compacted {
         return Err(Compacted);
     }
-    Ok(index.slots(from, end, since, VISIT_MAX, |key, slot| match slot.get(at) {
+    let skips = |totals: Totals| totals.newest() < since || totals.live_at(at) == Some(0);
+    Ok(index.slots(from, end, skips, VISIT_MAX, |key, slot| match slot.get(at) {
         Some(found) => show(key, found),
         None => true,
     }))
@@ -374,12 +375,18 @@ pub(crate) fn visit_retained(
         if Revision(0) < at && at < index.compacted {
             return Err(Compacted);
         }
-        let more = index.slots(&next, End::Unbounded, Revision::NEVER, VISIT_MAX, |_, slot| {
-            if let Some(retained) = slot.retained_by_hash(at) {
-                show(retained);
-            }
-            true
-        });
+        let more = index.slots(
+            &next,
+            End::Unbounded,
+            |_| false,
+            VISIT_MAX,
+            |_, slot| {
+                if let Some(retained) = slot.retained_by_hash(at) {
+                    show(retained);
+                }
+                true
+            },
+        );
         match more {
             Some(key) => next = key,
             None => return Ok(()),

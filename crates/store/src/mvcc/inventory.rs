@@ -102,16 +102,22 @@ impl KeyScan<LiveKey> {
             return Err(ReadError::Compacted);
         }
         let end = End::of(&range_end);
-        let more = index.slots(&from, end, Revision::NEVER, VISIT_MAX, |key, slot| {
-            if self.keys.len() >= BATCH_KEY_BYTES_MAX {
-                self.next = Some(key.into());
-                return false;
-            }
-            if let Some(found) = slot.get(at) {
-                self.push(key, LiveKey::of(key, found));
-            }
-            true
-        });
+        let more = index.slots(
+            &from,
+            end,
+            |_| false,
+            VISIT_MAX,
+            |key, slot| {
+                if self.keys.len() >= BATCH_KEY_BYTES_MAX {
+                    self.next = Some(key.into());
+                    return false;
+                }
+                if let Some(found) = slot.get(at) {
+                    self.push(key, LiveKey::of(key, found));
+                }
+                true
+            },
+        );
         self.next = self.next.take().or(more);
         Ok(())
     }
@@ -126,30 +132,36 @@ impl KeyScan<KeySpace> {
         let newest = RevKey::last_of(at.max(index.compacted()));
         let (mut resumed, mut left) = (self.unfinished.take(), BATCH_REVISIONS_MAX);
         let end = End::of(&range_end);
-        let more = index.slots(&from, end, Revision::NEVER, VISIT_MAX, |key, slot| {
-            // A compaction may have removed the unfinished key.
-            let resumed = resumed.take().filter(|_| *key == *from);
-            let (upto, mut space) = resumed.unwrap_or((newest, KeySpace::default()));
-            let mut stopped = (self.keys.len() >= BATCH_KEY_BYTES_MAX).then_some(upto);
-            slot.changes_before(upto, |change, put| {
-                if stopped.is_some() || left == 0 {
-                    stopped = Some(change);
-                    return false;
+        let more = index.slots(
+            &from,
+            end,
+            |_| false,
+            VISIT_MAX,
+            |key, slot| {
+                // A compaction may have removed the unfinished key.
+                let resumed = resumed.take().filter(|_| *key == *from);
+                let (upto, mut space) = resumed.unwrap_or((newest, KeySpace::default()));
+                let mut stopped = (self.keys.len() >= BATCH_KEY_BYTES_MAX).then_some(upto);
+                slot.changes_before(upto, |change, put| {
+                    if stopped.is_some() || left == 0 {
+                        stopped = Some(change);
+                        return false;
+                    }
+                    left -= 1;
+                    space.add_older(key, put);
+                    true
+                });
+                match stopped {
+                    Some(change) => {
+                        self.next = Some(key.into());
+                        self.unfinished = Some((change, space)).filter(|_| space.has_rows());
+                    }
+                    None if space.has_rows() => self.push(key, space),
+                    None => {}
                 }
-                left -= 1;
-                space.add_older(key, put);
-                true
-            });
-            match stopped {
-                Some(change) => {
-                    self.next = Some(key.into());
-                    self.unfinished = Some((change, space)).filter(|_| space.has_rows());
-                }
-                None if space.has_rows() => self.push(key, space),
-                None => {}
-            }
-            stopped.is_none()
-        });
+                stopped.is_none()
+            },
+        );
         self.next = self.next.take().or(more);
     }
 }

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 use base::Revision;
 
+use super::chunk::Totals;
 use super::index::{End, VISIT_MAX};
 use super::key_index::KeyIndex;
 use super::revision::RevKey;
@@ -117,8 +118,9 @@ impl View {
             if end == End::Single {
                 index.key(&key).into_iter().for_each(|found| search.add(found));
             } else {
-                let before = search.steps;
-                next = index.slots(&key, end, search.from, VISIT_MAX, |_, found| {
+                let (before, since) = (search.steps, search.from);
+                let skips = |totals: Totals| totals.newest() < since;
+                next = index.slots(&key, end, skips, VISIT_MAX, |_, found| {
                     search.add(found);
                     search.beats_scan()
                 });

@@ -139,10 +139,16 @@ fn runs_make_the_index_that_their_rows_make_one_by_one() {
             assert_eq!(index.size(), expected.size());
         }
         let mut keys = Vec::new();
-        index.slots(b"", End::Unbounded, Revision::NEVER, usize::MAX, |key, slot| {
-            keys.push((key.to_vec(), slot.clone()));
-            true
-        });
+        index.slots(
+            b"",
+            End::Unbounded,
+            |_| false,
+            usize::MAX,
+            |key, slot| {
+                keys.push((key.to_vec(), slot.clone()));
+                true
+            },
+        );
         assert!(keys.into_iter().eq(expected.keys));
         assert_eq!(leased, expected.leased);
         // A compaction that drops nothing still verifies all totals.
@@ -215,4 +221,20 @@ fn a_key_with_one_revision_is_cheap() {
         let estimate = size.bytes() * 100 / index.heap_bytes();
         assert!((90..=110).contains(&estimate), "the estimate is {estimate} % of what is used");
     }
+}
+
+#[test]
+fn the_head_of_a_queue_is_found_without_visiting_the_deleted_keys() {
+    let (mut index, count) = (Index::default(), 4 * VISIT_MAX as i64);
+    let at = |main| RevKey::first_of(Revision(main));
+    for number in 1..=count {
+        index.put(&number.to_be_bytes(), at(2 * number), Payload::default());
+        index.delete(&(number - 1).to_be_bytes(), at(2 * number + 1));
+    }
+    let (index, now, mut head) = (RwLock::new(index), Revision(2 * count + 1), Vec::new());
+    let more = visit_once(&index, b"", End::Unbounded, now, Revision::NEVER, |key, _| {
+        head = key.to_vec();
+        false
+    });
+    assert_eq!((more.ok(), head), (Some(None), count.to_be_bytes().to_vec()));
 }
