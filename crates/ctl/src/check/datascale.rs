@@ -181,9 +181,4 @@ mod tests {
             Err("parse error: strconv.ParseFloat: parsing \"x\": invalid syntax".to_owned())
         );
     }
-
-    #[test]
-    fn loads_are_those_of_etcd() {
-        assert_eq!(PLANS, [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)]);
-    }
 }

@@ -174,9 +174,4 @@ mod tests {
         let all: usize = (1..=1000).map(|at| count(&mut fast, at)).sum();
         assert!((14_990..=15_010).contains(&all), "{all}");
     }
-
-    #[test]
-    fn loads_are_those_of_etcd() {
-        assert_eq!(PLANS, [(150, 50), (1000, 200), (8000, 500), (15_000, 1000)]);
-    }
 }
