@@ -202,7 +202,8 @@ func shortLeases(ctx context.Context, t *testing.T, client *clientv3.Client, see
 			if _, err := client.KeepAliveOnce(ctx, granted.ID); err != nil && !expectedError(err) {
 				t.Errorf("keep alive: %v", err)
 			}
-			if p, err := client.TimeToLive(ctx, granted.ID, clientv3.WithAttachedKeys()); err == nil && p.TTL > 2 {
+			// A new leader adds up to two election timeouts.
+			if p, err := client.TimeToLive(ctx, granted.ID, clientv3.WithAttachedKeys()); err == nil && p.TTL > 2+2 {
 				t.Errorf("a lease of 2 s has %d s left", p.TTL)
 			}
 			time.Sleep(time.Duration(r.Intn(200)) * time.Millisecond)

@@ -24,7 +24,12 @@ func TestForwardedWritesOutlastSilentLink(t *testing.T) {
 	for _, members := range []clusters.Mix{"QQQ", "QEE", "EEE"} {
 		t.Run(string(members), func(t *testing.T) {
 			harness.Parallel(t)
-			c := harness.LaunchCluster(t, true, members.Kinds(), "--election-timeout=3000")
+			flags := []string{"--election-timeout=3000"}
+			if members == "QQQ" {
+				// Leadership would move around the link, and a new leader does not get the writes that have timed out.
+				flags = append(flags, "--auto-move-leader=false")
+			}
+			c := harness.LaunchCluster(t, true, members.Kinds(), flags...)
 			leader, follower := c.Members[0], c.Members[1]
 			c.MoveLeader(leader)
 			c.Settle()
