@@ -53,7 +53,7 @@ fn written_meanwhile(seed: u64) -> Report {
         world.until("a snapshot", |world| world.coverage.count(Mark::SnapshotSent) > 0)?;
         let mut revision = 0;
         for _ in 0..10 {
-            revision = world.put_many(40, "meanwhile")?;
+            revision = world.put_many(40, &"x".repeat(1_000))?;
             world.run_for(Duration::from_secs(3))?;
         }
         let base = world.base(leader);
