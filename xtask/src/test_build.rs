@@ -24,7 +24,10 @@ pub(crate) fn examples(root: &Path) -> PathBuf {
 pub(crate) fn cargo(root: &Path, command: &str, words: &[&str]) -> Result<Job> {
     let mut names = vec!["quorate".to_owned(), "fuzzing".to_owned(), "xtask".to_owned()];
     for entry in root.join("crates").read_dir()? {
-        names.push(entry?.file_name().to_string_lossy().into_owned());
+        let entry = entry?;
+        if entry.path().join("Cargo.toml").exists() {
+            names.push(entry.file_name().to_string_lossy().into_owned());
+        }
     }
     let mut settings = "[profile.release.package]\n".to_owned();
     for name in names {
