@@ -1,7 +1,5 @@
 //! Formats the state of a cluster as a table or as JSON.
 
-use std::time::SystemTime;
-
 use base::go;
 use serde_json::{Value, json};
 
@@ -45,7 +43,7 @@ pub(super) fn table(summary: &Summary) -> String {
 }
 
 fn backup(summary: &Summary) -> Option<Backup<'_>> {
-    Backup::of(&summary.members, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
+    Backup::of(&summary.members, platform::clock::since_epoch())
 }
 
 fn row(summary: &Summary, probed: &Probed) -> Vec<String> {
