@@ -20,8 +20,8 @@ use crate::log::{Position, snapshot_position};
 use crate::message;
 use crate::progress::{Progress, ProgressState};
 
-/// A probe carries no entries if they are larger than this. It is repeated after each heartbeat, so
-/// on a slow link its copies would queue up faster than they arrive.
+/// A probe carries no entries if they are larger than this. Probes are repeated after each
+/// heartbeat, so on a slow link large probes would queue up faster than they arrive.
 const PROBE_BYTES_MAX: usize = 4 << 10;
 
 impl Raft {

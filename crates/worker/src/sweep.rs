@@ -20,7 +20,8 @@ const PAUSE_FACTOR: u32 = 3;
 /// triggers an early commit, so a compaction causes no extra commits that compete with the log.
 pub(crate) const PENDING_MAX: usize = 3_300;
 
-/// A backlog must shrink although a compaction also scans the rows that it keeps.
+/// The rows that a compaction scans for each written row. One would not be enough, because a
+/// compaction also scans the rows that it keeps.
 const ROWS_PER_WRITE: usize = 4;
 
 /// The most rows that one batch of entries has to wait for, even if it deletes a million keys.

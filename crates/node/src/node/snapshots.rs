@@ -39,8 +39,8 @@ const EXCESS_FRACTION: usize = 16;
 /// entries. Above it the log is compacted anyway, and that follower needs a snapshot.
 const SENDING_BYTES_MAX: usize = 256 << 20;
 
-/// The WAL keeps twice the size of the database plus this for the recipients of snapshots. Over a
-/// link that is faster than the writes, less than that size is written during a snapshot.
+/// For the recipients of snapshots, the WAL may grow to twice the database size plus this. If the
+/// link is faster than the writes, less than the database size is written during a transfer.
 const RETAINED_WAL_BYTES_MIN: u64 = 256 << 20;
 
 /// The snapshots that this member is installing or sending.

@@ -272,7 +272,8 @@ impl Path {
                     let checked = check_put(view, lessor, put);
                     *ranges += ranges_of_check(put, &checked);
                     checked?;
-                    // etcd's checks miss this after an unbounded delete, and etcd then panics.
+                    // A put cannot keep the value or lease of a key that the transaction has
+                    // deleted. etcd misses this check after an unbounded delete, and panics.
                     if reuses(put) && !reused.contains(&put.key[..]) {
                         return Err(ApplyError::KeyNotFound.into());
                     }
