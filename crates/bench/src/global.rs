@@ -88,6 +88,7 @@ impl Settings {
         if settings.endpoints.is_empty() {
             return Err(fail("--endpoints must name at least one member"));
         }
+        crate::hint::probe(&endpoints[0], &Target::new(&endpoints[0], dialer.clone())).await;
         let user = settings.log_in(values.text("user")).await?;
         let logged_in = |url: &String| Endpoint { user: user.clone(), ..endpoint(url) };
         settings.endpoints = endpoints.iter().map(logged_in).collect();
@@ -160,7 +161,7 @@ impl Settings {
 }
 
 /// Reads `--endpoints` and the TLS flags.
-pub(crate) fn endpoints_and_tls(call: &Call) -> (Vec<String>, TlsOptions) {
+fn endpoints_and_tls(call: &Call) -> (Vec<String>, TlsOptions) {
     let values = &call.values;
     let tls = TlsOptions {
         cert: values.text("cert").to_owned(),

@@ -1,28 +1,27 @@
 //! Finds the remedy for an error whose text does not tell the user what to do.
 
-use cli::command::Call;
-use rpc::status::USER_EMPTY;
+use std::time::Duration;
 
-use crate::global::endpoints_and_tls;
+use rpc::status::USER_EMPTY;
+use rpc::{Connection, Target};
 
 const NO_USER_HINT: &str =
     "Hint: this cluster requires authentication. Log in with --user NAME[:PASSWORD].\n";
 
-/// Parts of the errors for a connection that the server has closed.
-const CLOSED: [&str; 4] =
-    ["error reading from server", "transport error", "connection reset", "broken pipe"];
+/// How long a silent endpoint delays the start of a benchmark.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The `Hint: ` line for the text of an error, if there is one.
-pub(crate) fn of(call: &Call, error: &str) -> Option<String> {
-    let is_unencrypted = || {
-        let (endpoints, tls) = endpoints_and_tls(call);
-        matches!(tls.dialer(&endpoints), Ok(None))
-    };
-    if error.contains(USER_EMPTY) {
-        Some(NO_USER_HINT.to_owned())
-    } else if CLOSED.iter().any(|text| error.contains(text)) && is_unencrypted() {
-        Some(rpc::hint::closed_without_tls("--cacert"))
-    } else {
-        rpc::hint::failed_handshake(error, "--cacert")
+/// The `Hint: ` line for an error of the cluster, if there is one.
+pub(crate) fn of(error: &str) -> Option<&'static str> {
+    error.contains(USER_EMPTY).then_some(NO_USER_HINT)
+}
+
+/// Connects once, and reports on stderr if the TLS flags do not fit the endpoint.
+pub(crate) async fn probe(endpoint: &str, target: &Target) {
+    let options = rpc::http2(None, PROBE_TIMEOUT);
+    if let Err(error) = Connection::<tonic::body::Body>::open(target, &options, PROBE_TIMEOUT).await
+        && let Some(hint) = error.hint("--cacert")
+    {
+        cli::output::report(format!("cannot connect to {endpoint}: {error}\n{}", hint.trim_end()));
     }
 }

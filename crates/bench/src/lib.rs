@@ -74,7 +74,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
         let Some(mut call) = tool::read(&ROOT, line)? else { return Ok(()) };
         let run = call.command.run.expect("a group of commands only shows its help");
         tool::perform(run(&mut call)).map_err(|mut failure| {
-            let hint = hint::of(&call, &failure.text);
+            let hint = hint::of(&failure.text);
             failure.text.extend(hint);
             failure
         })

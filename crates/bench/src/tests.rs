@@ -22,16 +22,3 @@ fn every_command_has_valid_defaults_and_help() {
     }
     visit(&[&ROOT]);
 }
-
-#[test]
-fn connection_errors_get_a_hint_that_fits_the_scheme() {
-    let hint = |scheme: &str, error| {
-        let line = vec![b"put".to_vec(), format!("--endpoints={scheme}://a:1").into_bytes()];
-        hint::of(&tool::resolve(&ROOT, line).unwrap(), error).unwrap_or_default()
-    };
-    assert!(hint("http", "error reading from server: EOF").contains("https://"));
-    assert_eq!(hint("https", "error reading from server: EOF"), "");
-    assert!(hint("https", "first record does not look like a TLS handshake").contains("http://"));
-    assert!(hint("https", "x509: certificate signed by unknown authority").contains("--cacert"));
-    assert_eq!(hint("http", "connection refused"), "");
-}

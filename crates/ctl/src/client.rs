@@ -350,10 +350,7 @@ fn report_unreached(endpoint: &str, error: &ConnectError, cacert: &str) {
     }
     let fields = [("endpoint", endpoint), ("error", &error.to_string())];
     let mut text = log_line("warn", "cannot connect to the endpoint", &fields);
-    text.extend(match error {
-        ConnectError::PlainHandshake(_) => Some(rpc::hint::closed_without_tls(cacert)),
-        _ => rpc::hint::failed_handshake(&error.to_string(), cacert),
-    });
+    text.extend(error.hint(cacert));
     let _ = std::io::stderr().write_all(text.as_bytes());
 }
 

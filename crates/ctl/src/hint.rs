@@ -26,6 +26,6 @@ pub(crate) fn add_for_destination(text: String) -> String {
 }
 
 fn append(text: String, no_user_hint: &str) -> String {
-    let needs_hint = text.contains(USER_EMPTY) && !text.contains("\nHint: ");
+    let needs_hint = text.contains(USER_EMPTY) && !text.contains(NO_DESTINATION_USER_HINT);
     if needs_hint { format!("{text}{no_user_hint}\n") } else { text }
 }

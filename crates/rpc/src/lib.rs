@@ -14,7 +14,6 @@
 mod client;
 #[cfg(feature = "connect")]
 mod connect;
-pub mod hint;
 mod login;
 mod method;
 pub mod status;

@@ -77,7 +77,7 @@ pub(crate) fn show(call: &Call, sections: &[Section]) -> Outcome {
     print_sections(call, sections)?;
     let mut errors = sections.iter().flat_map(|section| section.tally.errors.keys());
     if sections.iter().all(|section| section.tally.latencies.count() == 0)
-        && let Some(hint) = errors.find_map(|error| crate::hint::of(call, error))
+        && let Some(hint) = errors.find_map(|error| crate::hint::of(error))
     {
         cli::output::report(hint.trim_end());
     }

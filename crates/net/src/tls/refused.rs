@@ -123,7 +123,7 @@ fn cause(error: &Error) -> Option<(&str, Option<&[String]>)> {
 }
 
 /// Why a client's handshake failed, in Go's wording. It is the payload of an [`io::Error`].
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandshakeError {
     /// The server's certificate is not accepted.
     #[error("{0}")]
@@ -143,6 +143,11 @@ impl HandshakeError {
     /// The cause of a failed dial, if TLS itself failed and not the connection below it.
     pub fn of(error: &io::Error) -> Option<&Self> {
         error.get_ref()?.downcast_ref()
+    }
+
+    /// Whether no trusted CA has signed the server's certificate.
+    pub fn is_unknown_authority(&self) -> bool {
+        *self == Self::Certificate(go_text(&CertificateError::UnknownIssuer.into()))
     }
 }
 

@@ -18,6 +18,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use net::tls::HandshakeError;
 use net::{Stream, Timed};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
@@ -77,11 +78,31 @@ impl ConnectError {
     pub fn is_about_tls(&self) -> bool {
         match self {
             Self::Dial(error) => {
-                net::tls::HandshakeError::of(error).is_some()
-                    || error.kind() == io::ErrorKind::UnexpectedEof
+                HandshakeError::of(error).is_some() || error.kind() == io::ErrorKind::UnexpectedEof
             }
             other => !matches!(other, Self::Timeout),
         }
+    }
+
+    /// The remedy for a common mistake, as a line. `cacert` is the flag that selects the CAs.
+    pub fn hint(&self, cacert: &str) -> Option<String> {
+        let remedy = match self {
+            Self::PlainHandshake(_) => format!(
+                "the port may require TLS; if so, write the endpoint with https:// and pass \
+                 {cacert}. It may also be a peer port, or a gateway whose members are down"
+            ),
+            Self::Dial(error) => match HandshakeError::of(error)? {
+                HandshakeError::NotTls(_) => {
+                    "the port does not seem to use TLS. Write the endpoint with http://".to_owned()
+                }
+                cause if cause.is_unknown_authority() => {
+                    format!("pass {cacert} with the CA that signed the server's certificate")
+                }
+                _ => return None,
+            },
+            Self::Handshake(_) | Self::Timeout => return None,
+        };
+        Some(format!("Hint: {remedy}.\n"))
     }
 }
 
