@@ -44,3 +44,8 @@ pub use response::{CONTENT_TYPE, GRPC_ENCODING, blocking, failure, success};
 pub use source::Source;
 pub use status::{Interruption, Status, ok_trailers};
 pub use wire::PREFIX;
+
+/// The error of a member that rejects all requests because of `--audit-strict`. Like etcd's errors,
+/// the text is part of the protocol: it makes proxies of every release switch to another member.
+pub const AUDIT_OUTAGE: &str = "etcdserver: the audit log takes no more lines, so --audit-strict \
+                                rejects requests; check the disk that holds --audit-log-path";

@@ -55,9 +55,6 @@ const STRANDED_AFTER: Duration = Duration::from_secs(15);
 /// The logged reason for a failover from a member that does not respond.
 const UNRESPONSIVE: &str = "the member does not answer";
 
-/// How the error of a member begins that rejects all requests because of `--audit-strict`.
-const AUDIT_OUTAGE: &str = "etcdserver: the audit log takes no more lines";
-
 /// Monitors the current member forever, fails over when necessary, and updates `has_leader`.
 pub(super) async fn follow(proxy: Arc<Proxy>) {
     let mut refusals = 0;
@@ -170,7 +167,7 @@ async fn probe(proxy: &Proxy, member: &Member) -> Result<(), Status> {
         async { proxy.upstream.call_at(member, Method::Txn, &headers, body).await?.only().await };
     match timeout(PROBE_TIMEOUT, asked).await {
         Ok(Err(status)) if upstream::is_learner(&status) => Err(status),
-        Ok(Err(status)) if status.message.starts_with(AUDIT_OUTAGE) => Err(status),
+        Ok(Err(status)) if status.message == grpc::AUDIT_OUTAGE => Err(status),
         Ok(_) => Ok(()),
         Err(_) => Err(unresponsive()),
     }

@@ -37,10 +37,6 @@ pub(crate) use record::{Name, Outcome, Record, Source};
 /// How long the process waits at exit for the last lines to be written.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
-/// The error for operations that strict mode rejects.
-const REFUSAL: &str = "etcdserver: the audit log takes no more lines, so --audit-strict rejects \
-                       requests; check the disk that holds --audit-log-path";
-
 /// Writes the audit log.
 pub(crate) struct Auditor {
     policy: Policy,
@@ -91,7 +87,7 @@ impl Auditor {
         if detail == Detail::None {
             return Ok(());
         }
-        let refusal = || Rejected::Other(Code::Unavailable, REFUSAL.to_owned());
+        let refusal = || Rejected::Other(Code::Unavailable, grpc::AUDIT_OUTAGE.to_owned());
         self.check_ready().map_err(|_| refusal())?;
         record.is_approved = true;
         if record.is_write {
@@ -105,7 +101,7 @@ impl Auditor {
 
     /// Fails while the queue of the audit log is full.
     pub(crate) fn check_ready(&self) -> Result<(), &'static str> {
-        if self.output.has_capacity() { Ok(()) } else { Err(REFUSAL) }
+        if self.output.has_capacity() { Ok(()) } else { Err(grpc::AUDIT_OUTAGE) }
     }
 
     /// Logs the outcome of an operation, if the policy requires a line for it.
