@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use super::check::{Invalid, invalid};
 use super::value;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -52,18 +53,17 @@ impl Default for Backup {
 impl Backup {
     /// Rejects times that are too short. A bare number in a configuration file means nanoseconds,
     /// so `backup-retention: 7` would otherwise delete nearly everything.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), Invalid> {
         let times = [
-            ("interval", self.interval, false),
-            ("base-interval", self.base_interval, false),
-            ("retention", self.retention, true),
-            ("verify-interval", self.verify_interval, true),
+            ("backup-interval", self.interval, false),
+            ("backup-base-interval", self.base_interval, false),
+            ("backup-retention", self.retention, true),
+            ("backup-verify-interval", self.verify_interval, true),
         ];
         for (name, time, may_be_zero) in times {
             if time < INTERVAL_MIN && !(may_be_zero && time.is_zero()) {
-                return Err(format!(
-                    "--backup-{name} must be at least 10ms; write it with a unit, such as 1s or 7d"
-                ));
+                let rule = "must be at least 10ms; write it with a unit, such as 1s or 7d";
+                return Err(invalid(&[name], format!("--{name} {rule}")));
             }
         }
         Ok(())
@@ -87,7 +87,7 @@ mod tests {
         assert_eq!(parse_time("7d"), parse_time("168h"));
         assert!(parse_time("7").is_err() && parse_time("d").is_err());
         let with = |retention| Backup { retention, ..Backup::default() }.check();
-        assert_eq!(with(Duration::ZERO), Ok(()));
-        assert!(with(Duration::from_nanos(7)).unwrap_err().starts_with("--backup-retention"));
+        assert!(with(Duration::ZERO).is_ok());
+        assert_eq!(with(Duration::from_nanos(7)).unwrap_err().keys, ["backup-retention"]);
     }
 }

@@ -3,6 +3,7 @@
 //! *Contract.* `Config.Validate` in `server/embed/config.go` of etcd v3.7, and of v3.4 for
 //! `--discovery`.
 
+use super::check::{Invalid, invalid};
 use super::{Config, ProxyMode};
 
 impl Config {
@@ -29,8 +30,13 @@ impl Config {
 
     /// Fails if several ways to find the members are configured, or if one is incomplete.
     pub fn check_bootstrap(&self) -> Result<(), String> {
+        self.validate_bootstrap().map_err(|invalid| invalid.reason)
+    }
+
+    pub(crate) fn validate_bootstrap(&self) -> Result<(), Invalid> {
         if let Some(state) = &self.unknown_state {
-            return Err(format!("unexpected clusterState {state:?}; expected new or existing"));
+            let reason = format!("unexpected clusterState {state:?}; expected new or existing");
+            return Err(invalid(&["initial-cluster-state"], reason));
         }
         let has_url = !self.discovery_url.is_empty();
         let has_endpoints = !self.discovery.endpoints.is_empty();
@@ -42,32 +48,35 @@ impl Config {
         ];
         if ways.into_iter().filter(|is_set| *is_set).count() > 1 {
             let flag = if has_url { "discovery" } else { "discovery-endpoints" };
-            return Err(format!(
+            let reason = format!(
                 "multiple discovery or bootstrap flags are set. Choose one of \
                  \"initial-cluster\", \"{flag}\" or \"discovery-srv\""
-            ));
+            );
+            return Err(invalid(&["initial-cluster", "discovery-srv"], reason));
         }
         let discovery = &self.discovery;
         if discovery.token.is_empty() == has_endpoints {
-            return Err("both --discovery-token and --discovery-endpoints must be set".to_owned());
+            let reason = "both --discovery-token and --discovery-endpoints must be set";
+            return Err(invalid(&["discovery-config"], reason));
         }
         if discovery.endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
-            return Err("--discovery-endpoints must not contain empty endpoints".to_owned());
+            let reason = "--discovery-endpoints must not contain empty endpoints";
+            return Err(invalid(&["discovery-config"], reason));
         }
         self.check_auto_join()
     }
 
-    fn check_auto_join(&self) -> Result<(), String> {
+    fn check_auto_join(&self) -> Result<(), Invalid> {
         let flags = &self.auto_join;
         if flags.is_enabled && (self.discovers() || !self.discovery_srv.is_empty()) {
-            return Err("--auto-join cannot be combined with discovery; list all members in \
-                        --initial-cluster"
-                .to_owned());
+            let reason = "--auto-join cannot be combined with discovery; list all members in \
+                          --initial-cluster";
+            return Err(invalid(&["auto-join"], reason));
         }
         if !flags.password.is_empty() && !flags.password_file.is_empty() {
-            return Err("both --auto-join-password and --auto-join-password-file are set; choose \
-                        one"
-            .to_owned());
+            let reason = "both --auto-join-password and --auto-join-password-file are set; choose \
+                          one";
+            return Err(invalid(&["auto-join-password"], reason));
         }
         Ok(())
     }

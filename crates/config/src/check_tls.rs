@@ -5,7 +5,7 @@
 use net::tls::Version;
 
 use super::Config;
-use super::check::Invalid;
+use super::check::{Invalid, invalid};
 
 impl Config {
     /// Fails if the TLS versions and cipher suites are invalid or contradict each other.
@@ -14,20 +14,18 @@ impl Config {
     }
 
     pub(crate) fn validate_tls(&self) -> Result<(), Invalid> {
-        let invalid = |key, reason| Invalid { key: Some(key), reason };
-        let version = |key, text| Version::parse(text).map_err(|it| invalid(key, it.to_string()));
+        let version = |key, text| Version::parse(text).map_err(|it| invalid(&[key], it));
         let min = version("tls-min-version", &self.tls_min_version)?;
         let max = version("tls-max-version", &self.tls_max_version)?;
         if let (Some(least), Some(most)) = (min, max)
             && least > most
         {
             let reason = format!("min version ({least}) is greater than max version ({most})");
-            return Err(invalid("tls-min-version", reason));
+            return Err(invalid(&["tls-min-version"], reason));
         }
         if min == Some(Version::Tls13) && !self.cipher_suites.is_empty() {
-            let reason =
-                "cipher suites cannot be configured when only TLS1.3 is enabled".to_owned();
-            return Err(invalid("cipher-suites", reason));
+            let reason = "cipher suites cannot be configured when only TLS1.3 is enabled";
+            return Err(invalid(&["cipher-suites"], reason));
         }
         Ok(())
     }

@@ -124,8 +124,9 @@ impl Config {
         review_v2_settings(&mut config, name_key, notices);
         check_log_level(&config)
             .map_err(|reason| Refusal::Syntax(source.locate("log-level", &reason)))?;
-        config.validate().map_err(|Invalid { key, reason }| {
-            source.error(key.unwrap_or_else(|| config.key_named_in(&reason)), reason.clone())
+        config.validate().map_err(|Invalid { keys, reason }| {
+            let line = keys.iter().find_map(|key| source.line_of(key));
+            Refusal::File { path: path.to_owned(), line, reason }
         })?;
         Ok(config)
     }
@@ -136,14 +137,6 @@ impl Config {
             Some(line) => format!("{}:{line}: {reason}", self.config_file),
             None => reason.to_owned(),
         }
-    }
-
-    /// The key that an error message is about; empty if the message mentions no key of the file.
-    fn key_named_in<'a>(&self, message: &'a str) -> &'a str {
-        let words = message.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
-        // Keys without a hyphen, such as `name`, are also ordinary words.
-        let mut names = words.filter(|word| word.contains('-')).map(|word| word.trim_matches('-'));
-        names.find(|name| self.file_values.contains_key(*name)).unwrap_or_default()
     }
 
     /// Parses the values that etcd parses only after all keys have passed the type check.
@@ -441,7 +434,7 @@ mod tests {
             ("tls-min-version: TLS1.3\ntls-max-version: TLS9", "2: unexpected TLS version"),
             ("name: a\nlog-format: text", "2: unknown log format"),
             ("feature-gates: Foo=true", "1: unrecognized feature gate: Foo"),
-            ("discovery-config: {token: a}", "both --discovery-token and --discovery-endpoints"),
+            ("discovery-config: {token: a}", "1: both --discovery-token and --discovery-"),
             ("enable-log-rotation: true", "--log-outputs requires a single file path"),
             (
                 "listen-client-urls: ftp://a:1",

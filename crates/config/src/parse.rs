@@ -129,8 +129,9 @@ pub fn from_command_line(
             let source = |flag: &str| (!flags.contains(flag)).then(|| variable(flag));
             review_v2_settings(&mut config, source, &mut notices);
             check_log_level(&config).map_err(Refusal::Syntax)?;
-            config.validate().map(|()| config).map_err(|invalid| match invalid.key {
-                Some("advertise-client-urls") => Refusal::AdvertiseMissing,
+            let is_unset = config.advertise_client_urls.is_empty();
+            config.validate().map(|()| config).map_err(|invalid| match invalid.keys[..] {
+                ["advertise-client-urls"] if is_unset => Refusal::AdvertiseMissing,
                 _ => Refusal::Config(invalid.reason),
             })
         })
