@@ -91,6 +91,8 @@ fn a_missing_user_gets_a_hint_after_the_error_of_etcd() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let closing = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || listener.incoming().for_each(drop));
+    let bench = run(&["bench", "put", "--total=1", "--endpoints", &closing]);
+    assert!(String::from_utf8(bench.stderr).unwrap().contains("Hint: the port may require TLS"));
     let mut command = quorate(&["ctl", "--endpoints", &server.client]);
     let mut child = command.args(mirror).arg(closing).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
