@@ -36,6 +36,7 @@ var usual = trait{"usual", func(*draft) {}}
 // forms are the traits for which webpki cannot handle a leaf.
 var forms = []trait{
 	{"CA", func(d *draft) { d.IsCA = true }},
+	{"CA with path length 300", func(d *draft) { d.IsCA, d.MaxPathLen = true, 300 }},
 	{"version 1", func(d *draft) { d.isVersion1 = true }},
 	{"unique ID", func(d *draft) { d.hasUniqueID = true }},
 	{"valid since year 1", func(d *draft) { d.NotBefore = time.Time{} }},
@@ -51,7 +52,7 @@ var traits = []trait{
 	{"trusted", func(d *draft) { d.isTrusted = true }},
 	{"renewed", func(d *draft) { d.hasExpiredTwin = true }},
 	{"SHA-1", func(d *draft) { d.SignatureAlgorithm = x509.ECDSAWithSHA1 }},
-	{"no CA", func(d *draft) { d.IsCA = false }},
+	{"no CA", func(d *draft) { d.IsCA, d.MaxPathLen = false, 0 }},
 	{"no basic constraints", func(d *draft) { d.BasicConstraintsValid = false }},
 	{"no key usage", func(d *draft) { d.KeyUsage = 0 }},
 	{"signs no certificates", func(d *draft) { d.KeyUsage = x509.KeyUsageDigitalSignature }},
@@ -142,7 +143,8 @@ func generate(length int, form trait, at int, change trait) chain {
 // isOdd says whether webpki cannot parse the certificate.
 func (d *draft) isOdd() bool {
 	isCritical := func(e pkix.Extension) bool { return e.Critical }
-	return d.isVersion1 || d.hasUniqueID || d.NotBefore.IsZero() || slices.ContainsFunc(d.ExtraExtensions, isCritical)
+	return d.isVersion1 || d.hasUniqueID || d.NotBefore.IsZero() || d.MaxPathLen > 255 && d.BasicConstraintsValid ||
+		slices.ContainsFunc(d.ExtraExtensions, isCritical)
 }
 
 func (d *draft) sign(key *ecdsa.PrivateKey, issuer *draft, issuerKey *ecdsa.PrivateKey) []byte {

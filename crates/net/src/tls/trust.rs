@@ -103,6 +103,10 @@ fn is_unsupported_leaf(error: &Error, leaf: &X509Certificate<'_>) -> bool {
     match error {
         // `openssl req -x509` marks its leaves as CAs.
         Error::CaUsedAsEndEntity => true,
+        // webpki reads a path length as one byte.
+        Error::BadDer => leaf.basic_constraints().is_ok_and(|it| {
+            it.is_some_and(|it| it.value.path_len_constraint > Some(u8::MAX.into()))
+        }),
         Error::UnsupportedCertVersion => leaf.version().0 < 2 && leaf.extensions().is_empty(),
         Error::UnsupportedCriticalExtension => !certificate::has_unknown_critical_extension(leaf),
         // Go programs that set no start of validity get the year 1.
