@@ -4,19 +4,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use logging::Throttle;
 use parking_lot::Mutex;
 use storage::datadir::DataDir;
 use store::Shared;
 use telemetry::metrics::{Kind, Page};
+
+use crate::tasks::Ticker;
 
 /// The free space that the log needs to grow to its usual size. The data directory also needs room
 /// for a second database, because a snapshot from the leader arrives beside the old one.
 const LOG_BYTES: u64 = 512 << 20;
 
 const INTERVAL: Duration = Duration::from_secs(5);
-
-/// The warning is repeated after this many measurements: every five minutes.
-const WARNING_PERIOD: u64 = 60;
 
 struct Space {
     directory: &'static str,
@@ -31,7 +31,7 @@ pub(crate) struct DiskSpace(Mutex<Vec<Space>>);
 impl DiskSpace {
     /// Measures and warns until the member stops.
     pub(crate) async fn watch(self: Arc<Self>, dir: DataDir, store: Arc<Shared>) {
-        let mut times_low = 0_u64;
+        let (mut ticker, throttle) = (Ticker::every(INTERVAL), Throttle::default());
         loop {
             let directories = [
                 ("data", dir.member(), LOG_BYTES + store.db_size()),
@@ -41,17 +41,17 @@ impl DiskSpace {
                 Some(Space { directory, free: platform::free_bytes(&path).ok()?, needed })
             });
             let Ok(all) = grpc::blocking(|| Vec::from_iter(measured)).await else { return };
-            let low = all.iter().find(|space| space.free < space.needed);
-            if let Some(space) = low.filter(|_| times_low.is_multiple_of(WARNING_PERIOD)) {
+            for space in
+                all.iter().filter(|it| it.free < it.needed && throttle.is_due(it.directory))
+            {
                 logging::warn("the disk is almost full; enlarge it, or the member will exit")
                     .field("directory", space.directory)
                     .field("free-bytes", &space.free)
                     .field("needed-bytes", &space.needed)
                     .emit();
             }
-            times_low = if low.is_some() { times_low + 1 } else { 0 };
             *self.0.lock() = all;
-            tokio::time::sleep(INTERVAL).await;
+            ticker.tick().await;
         }
     }
 
