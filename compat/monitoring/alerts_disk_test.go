@@ -30,4 +30,8 @@ func alertSmallDisk(t *testing.T) {
 	if err != nil || !strings.Contains(string(out), "MiB are free for its data directory") {
 		t.Errorf("cluster status: %v\n%s", err, out)
 	}
+	out, err = exec.Command(tools.Ours, "ctl", "--endpoints", m.Endpoint(), "cluster", "status", "-w=json").CombinedOutput()
+	if err != nil || !strings.Contains(string(out), `"lowSpace":[{"directory":"data","freeBytes":`) {
+		t.Errorf("cluster status -w json: %v\n%s", err, out)
+	}
 }

@@ -98,6 +98,7 @@ pub(super) fn safe(text: &str) -> String {
 pub(super) fn json(summary: &Summary) -> String {
     let hex = |id: u64| format!("{id:x}");
     let latency = |it: Latency| json!({ "seconds": it.time.as_secs_f64(), "recent": it.is_recent });
+    let space = |(name, free): &(String, u64)| json!({ "directory": name, "freeBytes": free });
     let member = |probed: &Probed| {
         json!({
             "id": hex(probed.member.id),
@@ -108,6 +109,7 @@ pub(super) fn json(summary: &Summary) -> String {
             "priority": probed.priority,
             "lag": summary.lag(probed),
             "disk": probed.disk.map(latency),
+            "lowSpace": probed.low_space.iter().map(space).collect::<Value>(),
             "network": summary.network(probed).map(latency),
             "error": probed.error,
         })
@@ -196,10 +198,11 @@ mod tests {
 
     #[test]
     fn a_leader_that_serves_no_read_is_no_quorum() {
-        let alone = Probed { confirmed: None, ..voter(1, (1, 7), 60) };
+        let low_space = vec![("wal".to_owned(), 4096)];
+        let alone = Probed { confirmed: None, low_space, ..voter(1, (1, 7), 60) };
         let down = Probed { status: None, confirmed: None, ..voter(2, (1, 7), 0) };
         expect![[r#"
-            {"alarms":[],"backup":null,"hasQuorum":false,"healthyVoters":0,"leader":null,"mayFail":0,"members":[{"disk":null,"error":null,"id":"1","lag":0,"name":"m1","network":null,"priority":null,"role":"voter","state":"not serving","version":"3.7.1"},{"disk":null,"error":null,"id":"2","lag":null,"name":"m2","network":null,"priority":null,"role":"voter","state":"unreachable","version":null}],"voters":2}
+            {"alarms":[],"backup":null,"hasQuorum":false,"healthyVoters":0,"leader":null,"mayFail":0,"members":[{"disk":null,"error":null,"id":"1","lag":0,"lowSpace":[{"directory":"wal","freeBytes":4096}],"name":"m1","network":null,"priority":null,"role":"voter","state":"not serving","version":"3.7.1"},{"disk":null,"error":null,"id":"2","lag":null,"lowSpace":[],"name":"m2","network":null,"priority":null,"role":"voter","state":"unreachable","version":null}],"voters":2}
         "#]].assert_eq(&json(&Summary::of(vec![alone, down])));
     }
 }
