@@ -141,10 +141,12 @@ impl Signed {
         }
         let mut verified = self.verified.write();
         if verified.len() >= VERIFIED_MAX {
-            verified.retain(|_, (_, claims)| claims.expires.is_none_or(|at| now < at));
+            // Waiting for tokens to expire could leave the cache full forever. The tokens that are
+            // still in use return after one more check of their signatures.
+            verified.clear();
         }
         // Cache the token only if the keys were not replaced during the check.
-        if verified.len() < VERIFIED_MAX && Arc::ptr_eq(&keys, &self.keys.read()) {
+        if Arc::ptr_eq(&keys, &self.keys.read()) {
             verified.insert(token.into(), (Arc::clone(&user), claims.clone()));
         }
         auth_info(user, &claims)
@@ -216,5 +218,20 @@ mod tests {
         assert!(signed.check(&token, 100).is_none());
         let missing = Signed::start("sign-method=RS256,priv-key=/nowhere").err().unwrap();
         assert_eq!(missing, "--auth-token: /nowhere: no such file or directory");
+    }
+
+    #[test]
+    fn a_cache_full_of_valid_tokens_admits_a_new_token() {
+        let claims = Claims { user: "ann".to_owned(), revision: 1, expires: None };
+        let entry = |number: usize| (number.to_string().into(), ("ann".into(), claims.clone()));
+        let signed = Signed {
+            options: Options::parse("sign-method=HS256").unwrap(),
+            keys: RwLock::new(Arc::new(Keys::read(Method::Hs256, &[], b"one").unwrap())),
+            verified: RwLock::new((0..VERIFIED_MAX).map(entry).collect()),
+        };
+        let token = signed.sign("bob", 1, 100).unwrap();
+        assert_eq!(&*signed.check(&token, 100).unwrap().user, "bob");
+        let verified = signed.verified.read();
+        assert!(verified.contains_key(token.as_str()) && verified.len() < VERIFIED_MAX);
     }
 }
