@@ -148,11 +148,13 @@ impl Transport {
             return;
         }
         if table.remotes.len() >= limits::REMOTES_MAX {
-            let event = Event::warn("ignored new remote peer; too many are known")
+            // Former members would otherwise keep a new leader out until a restart. Remotes that
+            // still exist are learned again from their next request.
+            table.remotes.clear();
+            let event = Event::warn("forgot the remote peers; too many are known")
                 .text("local-member-id", core.local.id)
                 .text("remote-peer-id", id);
             core.event_throttled(core.local.id, event);
-            return;
         }
         table.remotes.insert(id, Remote::start(core, id, parsed));
         let event = Event::info("added new remote peer")

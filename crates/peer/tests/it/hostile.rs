@@ -157,7 +157,8 @@ async fn messages_that_members_do_not_send_are_dropped() {
 async fn learning_of_members_is_bounded() {
     let one = Member::start(1).await;
     let body = message(MessageType::MsgHeartbeat).encode_to_vec();
-    for id in 0x10..0x10 + limits::REMOTES_MAX + 10 {
+    // The first sender returns after it was forgotten.
+    for id in (0x10..0x10 + limits::REMOTES_MAX + 10).chain([0x10]) {
         let headers = IDENTITY_HEADERS.replace("From: 2", &format!("From: {id:x}"));
         let headers = format!("{headers}X-PeerURLs: http://127.0.0.1:1,nonsense\r\n");
         let response = send(one.address, &request("POST /raft", &headers, &body)).await;
@@ -166,8 +167,8 @@ async fn learning_of_members_is_bounded() {
     one.recorder.look(|seen| {
         let added = "added new remote peer";
         let count = seen.events.iter().filter(|event| event.message == added).count();
-        assert_eq!(count, limits::REMOTES_MAX);
-        assert!(seen.has_event("ignored new remote peer; too many are known"));
+        assert_eq!(count, limits::REMOTES_MAX + 11);
+        assert!(seen.has_event("forgot the remote peers; too many are known"));
         assert!(seen.has_event("ignored an address of a remote peer"));
     });
 }
