@@ -1,6 +1,7 @@
 package proxies
 
 import (
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -36,4 +37,41 @@ func TestGrpcProxyAnswersNoRenewalWithAnEarlierOne(t *testing.T) {
 	if count := observe.Scrape(member)["etcd_debugging_lease_renewed_total"]; count < 3 {
 		t.Errorf("the proxy confirmed 3 renewals, but the member made %v", count)
 	}
+}
+
+// The renewals fill every queue and flow-control window between the proxy and a frozen member. Responses are larger than
+// requests, so the proxy must read them before it can send again.
+func TestGrpcProxyAnswersMoreRenewalsThanItsQueuesHold(t *testing.T) {
+	harness.Parallel(t)
+	const streams, each = 40, 3000
+	member, ctx, must := harness.Launch(t, harness.Ours), proxyContext(t), expect.Succeeds(t)
+	leases := pb.NewLeaseClient(fixture.StartProxy(t, fixture.ServerBinaries(t)[1], []string{member.Endpoint()}).Dial())
+	first := expect.ResultOf(leases.LeaseKeepAlive(ctx))(t)
+	must(nil, first.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+	must(first.Recv())
+
+	fixture.SignalMember(t, member, syscall.SIGSTOP)
+	var sent, answered sync.WaitGroup
+	for stream := range int64(streams) {
+		renewals := expect.ResultOf(leases.LeaseKeepAlive(ctx))(t)
+		sent.Go(func() {
+			for n := range int64(each) {
+				// Recv reports the error of a broken stream.
+				_ = renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1<<62 + stream*each + n})
+			}
+		})
+		answered.Go(func() {
+			for n := range each {
+				if _, err := renewals.Recv(); err != nil {
+					t.Errorf("stream %d ended after %d responses: %v", stream, n, err)
+					return
+				}
+			}
+		})
+	}
+	sent.Wait()
+	// The member stays frozen while the proxy forwards what it has received. A slow machine only makes the test easier.
+	time.Sleep(1500 * time.Millisecond)
+	fixture.SignalMember(t, member, syscall.SIGCONT)
+	answered.Wait()
 }

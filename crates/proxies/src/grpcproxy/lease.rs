@@ -11,8 +11,10 @@
 //! renewal is resent up to [`RESENDS_MAX`] times after errors, and up to [`MOVES_MAX`] times after
 //! failovers. While no member is reachable, it waits up to [`outage::WAIT_MAX`]. 3. A response goes
 //! only to clients that asked before its request was sent, because they count the TTL from then.
+//! 4. Responses are read while a request waits to be sent, because a member whose responses are not
+//! read stops reading requests.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -140,6 +142,8 @@ fn keeper(proxy: &Arc<Proxy>, caller: &Caller) -> mpsc::Sender<Renewal> {
 }
 
 struct Open {
+    /// The pending leases whose requests wait for room in `requests`. New renewals wait meanwhile.
+    unsent: VecDeque<i64>,
     requests: mpsc::Sender<Bytes>,
     responses: Responses,
 }
@@ -171,7 +175,7 @@ impl Keeper {
                 if renewal.is_none() {
                     break;
                 }
-                self.take(renewal).await;
+                self.take(renewal);
                 continue;
             }
             let Some(open) = &mut self.open else {
@@ -180,12 +184,18 @@ impl Keeper {
                 }
                 continue;
             };
+            let unsent = open.unsent.front().copied();
+            let takes_more = unsent.is_none() && !self.renewals.is_closed();
             tokio::select! {
-                renewal = self.renewals.recv(), if !self.renewals.is_closed() => {
-                    self.take(renewal).await;
+                // If the stream has ended, reading the next response reports the error.
+                Some(_) = async { Some(open.requests.send(request(unsent?)).await) } => {
+                    open.unsent.pop_front();
+                }
+                renewal = self.renewals.recv(), if takes_more => {
+                    self.take(renewal);
                 }
                 response = open.responses.next() => match response {
-                    Ok(Some(framed)) => self.answered(&framed).await,
+                    Ok(Some(framed)) => self.answered(&framed),
                     Ok(None) => {
                         let text = "the member closed the lease renewal stream";
                         self.failed(Status::new(Code::Unavailable, text)).await;
@@ -198,25 +208,26 @@ impl Keeper {
     }
 
     /// Adds a waiting client, and sends the renewal unless the lease already has one pending.
-    async fn take(&mut self, renewal: Option<Renewal>) {
+    fn take(&mut self, renewal: Option<Renewal>) {
         let Some(Renewal { id, waiter }) = renewal else { return };
         let waiting = self.pending.entry(id).or_default();
         waiting.push(waiter);
         if waiting.len() == 1 {
-            self.send(id).await;
+            self.send(id);
         }
     }
 
-    /// Sends one renewal for all clients that wait for this lease, if there is a stream.
-    async fn send(&mut self, id: i64) {
-        let (Some(waiting), Some(open)) = (self.pending.get_mut(&id), &self.open) else { return };
+    /// Queues one renewal for all clients that wait for this lease, if there is a stream.
+    fn send(&mut self, id: i64) {
+        let (Some(waiting), Some(open)) = (self.pending.get_mut(&id), &mut self.open) else {
+            return;
+        };
         waiting.iter_mut().for_each(|waiter| waiter.is_covered = true);
-        // If the stream has ended, reading the next response reports the error.
-        let _ended = open.requests.send(request(id)).await;
+        open.unsent.push_back(id);
     }
 
     /// Forwards a member's response to the clients that it covers, and asks again for the others.
-    async fn answered(&mut self, framed: &Bytes) {
+    fn answered(&mut self, framed: &Bytes) {
         (self.resends, self.moves, self.waited) = (0, 0, Duration::ZERO);
         let Ok(response) = decode::<LeaseKeepAliveResponse>(framed) else { return };
         let mut waiting = self.pending.remove(&response.id).unwrap_or_default();
@@ -233,7 +244,7 @@ impl Keeper {
         }
         if !waiting.is_empty() {
             self.pending.insert(response.id, waiting);
-            self.send(response.id).await;
+            self.send(response.id);
         }
     }
 
@@ -283,7 +294,7 @@ impl Keeper {
         let opened = upstream.open_stream(Method::LeaseKeepAlive, &headers, messages);
         let opened = timeout(OPEN_TIMEOUT, opened).await;
         let responses = opened.unwrap_or_else(|_| Err(Rejected::Timeout.into()))?;
-        self.open = Some(Open { requests, responses });
+        self.open = Some(Open { unsent: VecDeque::new(), requests, responses });
         Ok(())
     }
 }
