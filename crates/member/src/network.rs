@@ -121,6 +121,16 @@ pub(super) struct Received {
 }
 
 impl Received {
+    /// Counts the bytes of a message that is about to be queued, unless they do not fit.
+    fn reserve(&self, bytes: usize) -> bool {
+        let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let fits = before == 0 || before.saturating_add(bytes) <= MESSAGES_BYTES_MAX;
+        if !fits {
+            self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        }
+        fits
+    }
+
     /// Releases the bytes of a message that the pump has taken from the inbox.
     pub(super) fn taken(&self, message: &Message) {
         self.bytes.fetch_sub(entry_bytes(message), Ordering::Relaxed);
@@ -160,12 +170,9 @@ impl Handler for Mailbox {
     fn message(&self, message: Message) {
         count_appends(&self.links.received.appends, std::slice::from_ref(&message));
         let (received, entry_bytes) = (&self.links.received, entry_bytes(&message));
-        let before = received.bytes.fetch_add(entry_bytes, Ordering::Relaxed);
-        let fits = before == 0 || before.saturating_add(entry_bytes) <= MESSAGES_BYTES_MAX;
-        if !fits {
+        if !received.reserve(entry_bytes) {
             self.drop_one();
-        }
-        if !fits || !self.offer(Input::Message(Box::new(message))) {
+        } else if !self.offer(Input::Message(Box::new(message))) {
             received.bytes.fetch_sub(entry_bytes, Ordering::Relaxed);
         }
     }
@@ -410,5 +417,33 @@ impl PeerSender {
         let known: Vec<_> = known.cloned().collect();
         members.extend(known);
         transport.set_members(&members);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_are_dropped_until_the_pump_takes_some() {
+        let (received, bytes) = (Received::default(), MESSAGES_BYTES_MAX / 128);
+        let entries = vec![raft::normal_entry(vec![0; bytes].into())];
+        let message = Message { entries, ..Message::default() };
+        assert_eq!((0..200).filter(|_| received.reserve(bytes)).count(), 128);
+        assert!(received.reserve(0), "heartbeats still pass");
+        (0..128).for_each(|_| received.taken(&message));
+        assert!(received.reserve(2 * MESSAGES_BYTES_MAX), "an empty queue takes any size");
+    }
+
+    #[test]
+    fn an_inbox_full_of_requests_has_room_for_messages_and_receipts() {
+        let inbox = crate::Inbox::default();
+        let fill = |max| (0..).take_while(|_| inbox.offer((), max) == Offered::Taken).count();
+        for _round in 0..2 {
+            assert_eq!(fill(INBOX_MAX), INBOX_MAX);
+            assert_eq!(fill(INBOX_MAX + MESSAGES_MAX), MESSAGES_MAX);
+            inbox.push(());
+            assert_eq!(inbox.take(None).unwrap().len(), INBOX_MAX + MESSAGES_MAX + 1);
+        }
     }
 }

@@ -92,4 +92,16 @@ mod tests {
         assert!(logged(62, "a lost leader").is_some() && logged(62, "a lost leader").is_some());
         assert_eq!(logged(200, round[0]).as_deref(), Some(round[0]), "a new incident");
     }
+
+    #[test]
+    fn a_full_table_of_lines_starts_again() {
+        let mut log = PreVoteLog::default();
+        let mut is_logged = |number: usize| {
+            let line =
+                LogLine { is_warning: false, is_election_step: true, text: number.to_string() };
+            log.filter(line, Moment::default()).is_some()
+        };
+        assert!((0..LINES_MAX).all(&mut is_logged));
+        assert_eq!([0, 0].map(is_logged), [true, false]);
+    }
 }

@@ -149,3 +149,28 @@ impl Held {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_queues_take_proposals_again_after_their_timeout() {
+        for (bytes, count) in [(1, HELD_MAX), (HELD_BYTES_MAX / 256, 256)] {
+            let proposal = Proposal::Request(vec![0; bytes].into());
+            let message = Message { entries: vec![proposal.entry()], ..Message::default() };
+            let (mut held, mut forwarded) = (Held::default(), Forwarded::default());
+            for until in [1, 2].map(Moment::from_nanos) {
+                for number in 0..=count {
+                    let is_held = held.push(RequestId(number as u64), proposal.clone(), until);
+                    assert_eq!(is_held, number < count);
+                    forwarded.push(message.clone(), until);
+                }
+                let mut refused = Vec::new();
+                held.expire(until, &mut refused);
+                assert_eq!(refused.len(), count);
+                assert_eq!(forwarded.take(Moment::default()).count(), count);
+            }
+        }
+    }
+}

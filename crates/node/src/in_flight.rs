@@ -79,3 +79,22 @@ impl InFlight {
         taken
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn proposals_beyond_the_bounds_are_not_repeated() {
+        for (bytes, count) in [(1, IN_FLIGHT_MAX), (IN_FLIGHT_BYTES_MAX / 256, 256)] {
+            let proposal = Proposal::Request(vec![0; bytes].into());
+            let mut in_flight = InFlight::default();
+            for term in 1..=2 {
+                for id in (0..=count as u64).map(RequestId) {
+                    in_flight.insert(id, proposal.clone(), Term(term), Moment::default());
+                }
+                assert_eq!(in_flight.take_lost(Term(term + 1)).len(), count);
+            }
+        }
+    }
+}

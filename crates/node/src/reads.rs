@@ -235,3 +235,24 @@ impl Reads {
 fn is_readable(index: LogIndex, applied: LogIndex) -> bool {
     index <= applied || is_on(Mutant::ReadBeforeApplied)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn after_many_retries_only_recent_answers_confirm_a_read() {
+        let mut reads = Reads::new(Arc::new(RequestIds::new(base::MemberId(1), 0)), RETRY);
+        reads.push(Ticket(1));
+        let retry = |_| {
+            reads.leader_changed();
+            reads.ask(Moment::default(), true).unwrap()
+        };
+        let contexts: Vec<_> = (0..=CONTEXTS_MAX).map(retry).collect();
+        for (context, is_confirmed) in contexts.iter().zip([false, true]) {
+            reads.found(context, LogIndex(1));
+            reads.release(LogIndex(1), &mut Vec::new());
+            assert_eq!(reads.is_empty(), is_confirmed);
+        }
+    }
+}

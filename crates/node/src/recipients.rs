@@ -110,4 +110,15 @@ mod tests {
         });
         assert_eq!(Vec::from_iter(attempts), [0, 1, 2, 3, 4, 6, 10, 18, 34, 50]);
     }
+
+    #[test]
+    fn one_transfer_too_many_waits_for_the_end_of_another() {
+        let (mut recipients, now) = (Recipients::default(), Moment::default());
+        let last = limits::SNAPSHOTS_SENDING_MAX as u64 + 1;
+        for id in 1..=last {
+            assert_eq!(recipients.begin(MemberId(id), LogIndex(1), now), id < last);
+        }
+        recipients.end(MemberId(1), false, now);
+        assert!(recipients.begin(MemberId(last), LogIndex(1), now));
+    }
 }

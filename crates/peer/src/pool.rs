@@ -201,3 +201,30 @@ async fn close_expired_periodically(pool: Weak<AddressPool>) {
         pool.close_expired();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct NoDial;
+
+    impl Dial for NoDial {
+        fn dial<'a>(
+            &'a self,
+            _: &'a Url,
+            _: std::time::Duration,
+        ) -> crate::BoxFuture<'a, std::io::Result<net::Dialled>> {
+            Box::pin(std::future::pending())
+        }
+    }
+
+    #[tokio::test]
+    async fn a_full_table_of_addresses_starts_again() {
+        let pool = ConnectionPool::default();
+        let address =
+            |port: usize| pool.address(&Url::parse(&format!("http://m:{port}")).unwrap(), &NoDial);
+        let all: Vec<_> = (1..=limits::ADDRESSES_MAX + 1).map(address).collect();
+        assert_eq!(pool.0.lock().len(), 1);
+        assert!(Arc::ptr_eq(&address(all.len()), all.last().unwrap()));
+    }
+}

@@ -25,7 +25,7 @@ use crate::top::Top;
 
 /// The maximum number of calls that wait for a lock or an election. Each waiter holds a call, a key
 /// and a lease.
-const LOCK_WAITERS_MAX: usize = 65_536;
+const LOCK_WAITERS_MAX: usize = if cfg!(test) { 2 } else { 65_536 };
 
 /// The checks that a request passes before it reaches the core: authentication, audit log, limits.
 pub(crate) struct Guards {
@@ -172,4 +172,50 @@ fn show_others(
             });
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use serde_json::{Value, json};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::task::JoinSet;
+    use tokio::time::timeout;
+
+    use super::LOCK_WAITERS_MAX;
+    use crate::{Config, Server};
+
+    /// Shorter than the lease of a waiter, whose expiry would hide a key that was left behind.
+    const TIMEOUT: Duration = Duration::from_secs(50);
+
+    async fn post(address: String, method: &str, body: String) -> Value {
+        let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
+        let head = format!("POST /v3/lock/{method} HTTP/1.0\r\nContent-Length: {}", body.len());
+        socket.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+        let mut response = String::new();
+        timeout(TIMEOUT, socket.read_to_string(&mut response)).await.unwrap().unwrap();
+        serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
+    }
+
+    #[tokio::test]
+    async fn one_lock_waiter_too_many_is_rejected_and_blocks_no_other() {
+        let directory = tempfile::tempdir().unwrap();
+        crate::set_log_level(crate::LogLevel::Error);
+        let server = Server::start(Config::loopback(directory.path().join("data"))).unwrap();
+        server.wait_ready(TIMEOUT).unwrap();
+        let address = &server.client_addresses()[0];
+        let lock = || post(address.clone(), "lock", json!({ "name": "YQ==" }).to_string());
+        let mut holder = lock().await;
+        for _round in 0..2 {
+            let mut waiters: JoinSet<_> = (0..=LOCK_WAITERS_MAX).map(|_| lock()).collect();
+            let rejected = waiters.join_next().await.unwrap().unwrap();
+            assert_eq!(rejected["message"], "etcdserver: too many requests");
+            while !waiters.is_empty() {
+                post(address.clone(), "unlock", json!({ "key": holder["key"] }).to_string()).await;
+                holder = waiters.join_next().await.unwrap().unwrap();
+                assert!(holder["key"].is_string(), "{holder}");
+            }
+        }
+    }
 }

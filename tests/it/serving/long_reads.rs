@@ -179,7 +179,7 @@ async fn metric(member: &Member, name: &str) -> f64 {
     value.unwrap().parse().unwrap()
 }
 
-async fn wait_for_metric(member: &Member, name: &str, is_reached: impl Fn(f64) -> bool) {
+pub(super) async fn wait_for_metric(member: &Member, name: &str, is_reached: impl Fn(f64) -> bool) {
     finishes(async {
         while !is_reached(metric(member, name).await) {
             tokio::time::sleep(Duration::from_millis(5)).await;

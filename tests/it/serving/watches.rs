@@ -10,6 +10,7 @@ use tokio::net::TcpSocket;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
+use super::long_reads::wait_for_metric;
 use super::{Member, finishes};
 
 fn create(key: &'static str) -> WatchRequest {
@@ -44,6 +45,35 @@ async fn a_watcher_that_is_created_on_a_blocked_stream_is_live() {
             break assert_eq!(event.kv.as_ref().unwrap().mod_revision, written);
         }
     }
+}
+
+#[tokio::test]
+async fn a_blocked_stream_postpones_requests_until_its_client_reads() {
+    const CREATES: i64 = 1_000;
+    let member = Member::start(Capacities::default(), 0);
+    let client = member.connect().await;
+    let endpoint = Channel::from_shared(format!("http://{}", member.address())).unwrap();
+    let channel = endpoint.initial_stream_window_size(65_535).connect().await.unwrap();
+    let watching = rpc::Client::new(channel);
+    let (requests, receiver) = tokio::sync::mpsc::channel(1);
+    requests.send(create("a")).await.unwrap();
+    let opened = watching.streaming(&rpc::watch::WATCH, ReceiverStream::new(receiver));
+    let mut responses = opened.await.unwrap();
+    member.wait_for_metric("etcd_debugging_mvcc_watcher_total 1").await;
+    for _ in 0..20 {
+        client.put("a", vec![b'x'; 500_000]).await;
+    }
+    for _ in 0..CREATES {
+        requests.send(create("b")).await.unwrap();
+    }
+    // 128 responses may wait. A few more may have been sent before the stream was blocked.
+    for _ in 0..3 {
+        client.put("c", Vec::new()).await;
+        let is_at_bound = |watchers| (129.0..500.0).contains(&watchers);
+        wait_for_metric(&member, "etcd_debugging_mvcc_watcher_total", is_at_bound).await;
+    }
+    while finishes(responses.message()).await.unwrap().unwrap().watch_id < CREATES {}
+    member.wait_for_metric("etcd_debugging_mvcc_watcher_total 1001").await;
 }
 
 /// Encodes a short, final websocket frame with an all-zero mask.

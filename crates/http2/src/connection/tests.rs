@@ -424,3 +424,17 @@ fn pings_beside_a_long_response_are_forgiven() {
     }
     assert!(!pair.server.is_over());
 }
+
+#[test]
+fn late_data_for_a_forgotten_stream_does_not_end_the_connection() {
+    let mut pair = Pair::new();
+    let next = 2 * RESET_MAX as u32 + 3;
+    for stream in (1..next).step_by(2) {
+        pair.ask(stream, 0);
+        pair.server.respond(stream, StatusCode::NOT_FOUND, &HeaderMap::new(), true);
+        pair.read();
+    }
+    assert!(!pair.server.reset.contains(&1) && pair.server.reset.contains(&3));
+    pair.send(&frame(Kind::Data, 0, 1, b"late"));
+    pair.ask(next, 0);
+}

@@ -74,7 +74,7 @@ fn start(disk: &Arc<dyn Disk>) -> Result<Member, StartError> {
 
 pub(crate) fn start_on(
     disk: &Arc<dyn Disk>,
-    clock: Arc<SystemClock>,
+    clock: Arc<dyn base::Clock>,
 ) -> Result<Member, StartError> {
     Member::start(config(), Arc::clone(disk), clock, Arc::new(NoObserver))
 }

@@ -1,12 +1,14 @@
-//! Tests that a member reports how long its disk has been stalled.
+//! Tests a member whose disk or pump has stalled.
 
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use base::Clock;
+use base::{Clock, Moment};
+use node::requests::Rejected;
 use parking_lot::{Condvar, Mutex};
 use platform::clock::SystemClock;
 use storage::disk::{Disk, File, Lock, Open, SimDisk};
@@ -132,4 +134,45 @@ fn a_stalled_write_is_reported_and_an_idle_disk_is_not() {
     waits.join().expect("no panic").expect("applied");
     wait_until(|| member.disk_busy(clock.now()).is_zero());
     block_on(member.stop());
+}
+
+/// A clock that blocks the member's threads while the gate is closed.
+struct StallingClock(SystemClock, Gate);
+
+impl Clock for StallingClock {
+    fn now(&self) -> Moment {
+        self.1.pass();
+        self.0.now()
+    }
+    fn unix_ms(&self) -> u64 {
+        self.0.unix_ms()
+    }
+}
+
+#[test]
+fn a_full_inbox_rejects_requests_until_the_pump_runs_again() {
+    let clock = Arc::new(StallingClock(SystemClock::start(), Gate::default()));
+    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
+    let member = start_on(&disk, clock.clone()).expect("a start");
+    block_on(member.published());
+    clock.1.set(true);
+    let mut waiting = Vec::new();
+    let rejected = (0..200_000).find_map(|_| {
+        let mut request = Box::pin(member.progress());
+        if let Poll::Ready(result) = request.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+        {
+            return result.err();
+        }
+        waiting.push(request);
+        None
+    });
+    clock.1.set(false);
+    assert_eq!(rejected, Some(Rejected::TooManyRequests));
+    block_on(async {
+        for request in waiting {
+            request.await.expect("an answer");
+        }
+        member.propose(put("a", "1")).await.expect("applied");
+        member.stop().await;
+    });
 }

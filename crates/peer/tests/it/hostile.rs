@@ -173,15 +173,40 @@ async fn learning_of_members_is_bounded() {
     });
 }
 
-#[tokio::test]
-async fn a_truncated_snapshot_upload_fails() {
-    let one = Member::start(1).await;
+fn snapshot_upload() -> (Message, BytesMut) {
     let metadata = SnapshotMetadata { index: Some(5), term: Some(1), conf_state: None };
     let snapshot = Snapshot { data: None, metadata: Some(metadata) };
     let message = Message { snapshot: Some(snapshot), ..message(MessageType::MsgSnap) };
     let mut body = BytesMut::new();
     MessageEncoder.encode(&message, &mut body);
     body.extend_from_slice(&[7; 100]);
+    (message, body)
+}
+
+#[tokio::test]
+async fn one_snapshot_too_many_is_rejected_until_another_has_ended() {
+    let one = Member::start(1).await;
+    let upload = request("POST /raft/snapshot", IDENTITY_HEADERS, &snapshot_upload().1);
+    let mut stalled = Vec::new();
+    for count in 1..=limits::SNAPSHOTS_RECEIVING_MAX {
+        let mut socket = TcpStream::connect(one.address).await.unwrap();
+        socket.write_all(&upload[..upload.len() - 1]).await.unwrap();
+        stalled.push(socket);
+        let is_start = |event: &&peer::Event| event.message == "receiving database snapshot";
+        one.recorder
+            .until("a start", |seen| seen.events.iter().filter(is_start).count() == count)
+            .await;
+    }
+    assert!(send(one.address, &upload).await.contains("too many snapshots"));
+    stalled.pop();
+    one.recorder.until("the failure", |seen| !seen.snapshots.is_empty()).await;
+    assert_eq!(brief(&send(one.address, &upload).await), "204 ");
+}
+
+#[tokio::test]
+async fn a_truncated_snapshot_upload_fails() {
+    let one = Member::start(1).await;
+    let (message, body) = snapshot_upload();
     let mut bytes = request("POST /raft/snapshot", IDENTITY_HEADERS, &body);
     bytes.truncate(bytes.len() - 1);
     drop(send(one.address, &bytes).await);

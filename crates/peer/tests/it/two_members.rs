@@ -247,6 +247,20 @@ async fn members_move_come_and_go() {
 }
 
 #[tokio::test]
+async fn a_second_snapshot_to_a_member_fails_until_the_first_has_ended() {
+    let (one, two) = pair().await;
+    for round in 1..=2 {
+        for _ in 0..2 {
+            let database = Database { bytes: Bytes::from_static(b"pages"), broken_at: u64::MAX };
+            one.transport.send_snapshot(snapshot(&one, &two), Box::new(database));
+        }
+        one.recorder.until("both ends", |seen| seen.snapshots_sent.len() == 2 * round).await;
+    }
+    let expected = [(two.id, false), (two.id, true)].repeat(2);
+    one.recorder.look(|seen| assert_eq!(seen.snapshots_sent, expected));
+}
+
+#[tokio::test]
 async fn a_snapshot_goes_with_its_database() {
     let (one, two) = pair().await;
     let bytes: Bytes = (0..5_000_000_u32).map(|at| (at % 251) as u8).collect();

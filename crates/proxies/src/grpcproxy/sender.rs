@@ -259,4 +259,15 @@ mod tests {
         assert_eq!(offer(&sender, message(1)), Err(Refused::Disconnected));
         assert_eq!(sender.send(message(1)).await, Err(Disconnected));
     }
+
+    #[tokio::test]
+    async fn replies_wait_until_the_client_reads() {
+        let (sender, mut queue) = queue();
+        for _ in 0..SHORT_MESSAGES_MAX {
+            sender.put(message(1), sender.reserve_short().await.unwrap()).unwrap();
+        }
+        assert_eq!(sender.short_capacity.available_permits(), 0);
+        let (permit, _) = tokio::join!(sender.reserve_short(), frame(&mut queue));
+        assert!(permit.is_ok());
+    }
 }

@@ -169,4 +169,18 @@ mod tests {
         assert_eq!(passwords.checked.lock().len(), 2);
         assert_eq!(passwords.hash("x".repeat(73)).await, Err(unknown(TOO_LONG)));
     }
+
+    #[tokio::test]
+    async fn a_full_queue_rejects_logins_and_a_full_cache_is_halved() {
+        let passwords = Passwords::new(u64::from(password::COST_MIN));
+        let stored = passwords.hash("a".to_owned()).await.unwrap();
+        let check = || passwords.check("a".to_owned(), stored.clone());
+        let others = passwords.waiting.try_acquire_many(WAITING_MAX as u32).unwrap();
+        assert_eq!(check().await, Err(Rejected::TooManyRequests));
+        assert_eq!(passwords.hash("b".to_owned()).await, Err(Rejected::TooManyRequests));
+        drop(others);
+        *passwords.checked.lock() = (0..CACHED_MAX).map(|_| (random(), false)).collect();
+        assert_eq!(check().await, Ok(true));
+        assert_eq!(passwords.checked.lock().len(), CACHED_MAX / 2 + 1);
+    }
 }

@@ -201,3 +201,22 @@ pub(crate) fn start(limits: &Arc<Limits>, core: &Arc<Core>) {
         }
     });
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_table_of_accounts_keeps_only_users_in_debt() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "users: [{users: ['*'], bytesPerSecond: 1}]").unwrap();
+        let rules = Rules::read(file.path().to_str().unwrap()).unwrap();
+        let limits = Limits { rules: RwLock::new(Arc::new(rules)), ..Limits::default() };
+        limits.account(&"busy".into()).unwrap().charge(RateClass::Ordinary, 1_000);
+        let idle = Arc::new(Account::new(rate::Rates::default()));
+        let others = (1..ACCOUNTS_MAX).map(|user| (user.to_string().into(), Arc::clone(&idle)));
+        limits.accounts.write().extend(others);
+        limits.account(&"new".into()).unwrap();
+        assert!(limits.accounts.read().keys().map(|user| &**user).eq(["busy", "new"]));
+    }
+}

@@ -213,6 +213,9 @@ impl Account {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
     use tokio::time::timeout;
 
     use super::*;
@@ -280,5 +283,24 @@ mod tests {
         assert!(account.pace(RateClass::Login, b"", ONE).await);
         account.set(Rates { requests: 100.0, bytes: 0.0 });
         assert!(account.pace(RateClass::Ordinary, b"", ONE).await, "a raised limit holds at once");
+    }
+
+    #[tokio::test]
+    async fn beyond_the_queues_a_request_is_rejected_without_a_delay() {
+        let account = Account::new(Rates::default());
+        let others =
+            vec![Arc::clone(&account.classes[RateClass::Watch as usize].waiting); WAITING_MAX];
+        assert!(!account.pace(RateClass::Watch, b"", ONE).await);
+        assert!(account.pace(RateClass::Lease, b"", ONE).await);
+        drop(others);
+        assert!(account.pace(RateClass::Watch, b"", ONE).await);
+
+        let is_delayed = || {
+            pin!(account.delay_refusal()).poll(&mut Context::from_waker(Waker::noop())).is_pending()
+        };
+        let others = account.slow_refusals.try_acquire_many(SLOW_REFUSALS_MAX as u32).unwrap();
+        assert!(!is_delayed());
+        drop(others);
+        assert!(is_delayed());
     }
 }

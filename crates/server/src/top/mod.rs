@@ -142,8 +142,12 @@ mod tests {
         assert!(!top.is_active());
         let mut all: Vec<_> = (0..VIEWERS_MAX).map(|_| subscribe().unwrap()).collect();
         assert_eq!(subscribe().err().unwrap().code, Code::ResourceExhausted);
+        let ann = || Scope::User("ann".into(), store::auth::Readable::ALL);
+        let admits_user = || top.subscribe(Grouping::of(&TopRequest::default()), ann()).is_ok();
+        all.truncate(RESTRICTED_VIEWERS_MAX);
+        assert!(!admits_user() && subscribe().is_ok());
         all.truncate(1);
-        assert!(top.is_active() && subscribe().is_ok());
+        assert!(top.is_active() && admits_user());
         all.clear();
         assert!(!top.is_active());
     }

@@ -12,7 +12,7 @@ use base::Moment;
 use crate::sync::{AtomicU64, Ordering, RwLock};
 
 /// The most tokens that can exist at once. Each login creates one.
-pub(super) const TOKENS_MAX: usize = 1 << 20;
+pub(super) const TOKENS_MAX: usize = if cfg!(test) { 64 } else { 1 << 20 };
 
 /// The minimum time between two sweeps that remove expired tokens.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
@@ -102,5 +102,17 @@ mod tests {
         tokens.assign("b.4", "bob", at(11));
         tokens.clear();
         assert_eq!(tokens.user("b.4", at(11)), None);
+    }
+
+    #[test]
+    fn endless_logins_evict_only_tokens_that_are_not_in_use() {
+        let tokens = Tokens::new(Duration::from_secs(5));
+        tokens.assign("used", "ann", Moment::default());
+        for number in 0..3 * TOKENS_MAX as u64 {
+            let (token, now) = (number.to_string(), Moment::from_nanos(number));
+            tokens.assign(&token, "bob", now);
+            assert!(tokens.user(&token, now).is_some() && tokens.user("used", now).is_some());
+            assert!(tokens.all.read().tokens.len() <= TOKENS_MAX);
+        }
     }
 }

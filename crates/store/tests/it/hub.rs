@@ -63,3 +63,22 @@ fn history_leaves_half_of_the_memory_to_streams_that_keep_up() {
     drop(held);
     assert_eq!(hub.event_bytes(), 0);
 }
+
+#[test]
+fn one_stream_cannot_take_the_second_half_of_the_memory() {
+    let mut member = Member::new(StoreOptions::default());
+    let shared = member.shared();
+    let (hub, filter) = (shared.hub(), Filter::default());
+    hub.set_event_bytes_max(7 << 20);
+    let watched = Watched { key: "k".into(), range_end: Bytes::new(), filter, prev_kv: false };
+    let put = PutRequest { key: "k".into(), value: vec![0; 100_000].into(), ..<_>::default() };
+    let queue = hub.queue();
+    for _round in 0..2 {
+        hub.subscribe(&queue, WatchId(0), &watched, member.revision().next()).expect("up to date");
+        for _ in 0..45 {
+            member.apply(InternalRaftRequest { put: Some(put.clone()), ..<_>::default() });
+        }
+        let taken = queue.take();
+        assert_eq!((taken.batches.len(), taken.lagging.len()), ((4 << 20) / 100_000, 1));
+    }
+}

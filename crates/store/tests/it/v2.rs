@@ -158,3 +158,19 @@ fn a_stream_that_begins_in_the_past_goes_on_without_a_gap() {
     drop(stream);
     assert_eq!(shared.v2().stats().watchers, 0);
 }
+
+#[test]
+fn a_stream_that_is_not_read_ends_and_resumes_without_a_gap() {
+    let mut member = Member::new(StoreOptions::default());
+    let shared = member.shared();
+    let mut set = || apply(&mut member, request("PUT", "/1/a", "x")).unwrap().unwrap().index();
+    let watch = |since| {
+        shared.v2().watch(b"/1/a", Watched { is_recursive: false, is_stream: true, since }).unwrap()
+    };
+    let read = |stream| Vec::from_iter(std::iter::from_fn(|| Some(next(&stream)?.index())));
+    let stream = watch(set() + 1);
+    let written: Vec<_> = (0..1_010).map(|_| set()).collect();
+    assert_eq!(shared.v2().stats().watchers, 0);
+    assert_eq!(read(stream), written[..1_000]);
+    assert_eq!(read(watch(written[1_000])), written[1_000..]);
+}

@@ -205,6 +205,16 @@ fn show_entry(entry: &Entry) -> String {
     }
 }
 
+/// Replaces a long run of equal lines with one line and their number.
+fn abbreviate(text: &str) -> String {
+    let lines: Vec<_> = text.split_inclusive('\n').collect();
+    let show = |run: &[&str]| match run.len() {
+        ..50 => run.concat(),
+        count => format!("{count} times {}", run[0]),
+    };
+    lines.chunk_by(|one, next| one == next).map(show).collect()
+}
+
 fn show_answer(answer: &Completion) -> String {
     match answer {
         Completion::Refused { id, reason } => {
@@ -493,6 +503,7 @@ impl Runner {
             Some("timeout-now") => MessageType::MsgTimeoutNow,
             Some("vote-resp") => MessageType::MsgVoteResp,
             Some("prop") => MessageType::MsgProp,
+            Some("read") => MessageType::MsgReadIndex,
             Some("read-resp") => MessageType::MsgReadIndexResp,
             Some("snap") => MessageType::MsgSnap,
             Some("snap-status") => MessageType::MsgSnapStatus,
@@ -794,9 +805,15 @@ impl goldenscript::Runner for Runner {
     type Command = Command;
 
     fn run(&mut self, command: &Command, _: &Context) -> Out {
+        // `repeat=n` executes any command n times in one turn.
+        let mut repeated = command.clone();
+        repeated.args.push(Argument::KeyValue("more".into(), "true".into()));
+        for _ in 1..Args(command.args.clone()).number("repeat", 1)? {
+            self.execute(&repeated)?;
+        }
         match self.execute(command) {
             Err(error) => Ok(format!("error: {error}\n")),
-            done => done,
+            Ok(out) => Ok(abbreviate(&out)),
         }
     }
 }
