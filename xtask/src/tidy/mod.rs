@@ -6,6 +6,7 @@
 //! *Absent.* What rustfmt, clippy, rustdoc and cargo-deny check: formatting, the length of
 //! functions, missing documentation, licenses.
 
+mod bounds;
 mod crates;
 mod determinism;
 mod platform;
@@ -81,6 +82,7 @@ fn check(files: &[File], paths: &[String]) -> Vec<Finding> {
         findings.extend(web::check(file));
         findings.extend(text::check_machine_paths(file));
     }
+    findings.extend(bounds::check(files));
     findings.extend(crates::check(files));
     findings.extend(crates::check_reasons(files));
     findings.extend(text::check_protos(files));
