@@ -15,9 +15,9 @@
 
 use std::cmp::Reverse;
 use std::ffi::OsStr;
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter};
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -176,9 +176,10 @@ impl RotatedFile {
 
     fn append(&self) -> io::Result<OpenFile> {
         if let Some(directory) = self.path.parent() {
-            DirBuilder::new().recursive(true).mode(0o755).create(directory)?;
+            platform::owner::create_dir_all(directory, 0o755)?;
         }
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&self.path)?;
+        platform::owner::inherit(&self.path);
         let metadata = file.metadata()?;
         let (bytes, is_file) = (metadata.len(), metadata.is_file() && !is_stream(&self.path));
         let mut lines = Lines::new(file.try_clone()?);

@@ -132,7 +132,11 @@ impl Sink for ReopenedFile {
 }
 
 fn append(path: &Path) -> io::Result<File> {
-    OpenOptions::new().create(true).append(true).open(path)
+    OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(path)
+        .inspect(|_| platform::owner::inherit(path))
 }
 
 /// Returns whether `path` has been deleted or now refers to a different file than `file`.

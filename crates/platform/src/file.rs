@@ -43,6 +43,7 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     // A crashed process may have left this file. If it cannot be removed, the next step fails.
     let _absent = fs::remove_file(&new);
     let mut file = File::options().write(true).create_new(true).mode(mode).open(&new)?;
+    crate::owner::inherit(&new);
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&new, path)?;

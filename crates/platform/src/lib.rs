@@ -19,6 +19,7 @@ pub mod cgroup;
 pub mod clock;
 pub mod file;
 pub mod others;
+pub mod owner;
 
 use std::fs::File;
 use std::io::{self, Read as _};

@@ -1,8 +1,6 @@
 //! Generates the self-signed certificate for `--auto-tls` and `--peer-auto-tls`.
 
-use std::fs::{self};
 use std::net::IpAddr;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf, absolute};
 use std::time::{Duration, SystemTime};
 
@@ -94,7 +92,7 @@ impl SelfMade<'_> {
         }
         let pair = KeyPair::generate_for(&PKCS_ECDSA_P521_SHA512).map_err(failed)?;
         let made = parameters.self_signed(&pair).map_err(failed)?;
-        let directory = fs::DirBuilder::new().recursive(true).mode(0o700).create(self.directory);
+        let directory = platform::owner::create_dir_all(self.directory, 0o700);
         directory.map_err(|error| {
             TlsError(format!("mkdir {}: {}", self.directory.display(), error_text(&error)))
         })?;

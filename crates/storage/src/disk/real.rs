@@ -5,10 +5,10 @@
 //! *Contract.* `client/pkg/fileutil` of etcd v3.7: which lock guards which file, and the fallbacks
 //! for file systems without preallocation or open file description locks.
 
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -34,6 +34,9 @@ impl Disk for Real {
             Open::Truncate => _ = options.write(true).create(true).truncate(true),
         }
         let file = options.open(path)?;
+        if matches!(how, Open::Create | Open::Truncate) {
+            platform::owner::inherit(path);
+        }
         // The kernel lets a directory be opened for reading and even reports a length for it.
         if how == Open::Read && file.metadata()?.is_dir() {
             return Err(io::ErrorKind::IsADirectory.into());
@@ -42,7 +45,7 @@ impl Disk for Real {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path)
+        platform::owner::create_dir_all(path, DIRECTORY_MODE)
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>> {

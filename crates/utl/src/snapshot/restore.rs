@@ -225,6 +225,7 @@ impl Restore<'_> {
         }
         let mut copy =
             File::options().write(true).create_new(true).mode(0o600).open(to).map_err(failed)?;
+        platform::owner::inherit(to);
         let mut left = if has_digest { len - DIGEST_BYTES } else { len };
         let mut hash = Sha256::new();
         let mut buffer = vec![0; COPY_BYTES];
