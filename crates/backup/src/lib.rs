@@ -32,7 +32,7 @@ mod write;
 
 pub use bucket::{Bucket, BucketError, Cause, Object};
 pub use memory::MemoryBucket;
-pub use name::{Base, Hash, Position, Segment, TimelineId};
+pub use name::{Base, Hash, Position, Segment, TimelineId, WRITERS};
 pub use read::{
     Archive, Doubt, OnProgress, Progress, RestoreError, Restored, Scratch, Target, Verified,
 };

@@ -22,7 +22,7 @@ use proto::raftpb::{Entry, EntryType};
 use serde::{Deserialize, Serialize};
 
 /// The directory in which each running member leaves an empty object.
-pub(crate) const WRITERS: &str = "writers";
+pub const WRITERS: &str = "writers";
 
 /// The suffix of an encrypted object.
 const ENCRYPTED: &str = ".age";

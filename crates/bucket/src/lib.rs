@@ -1,7 +1,7 @@
 //! Stores the objects of a backup in S3, Google Cloud Storage, Azure or a directory.
 //!
 //! ```text
-//!  Location ─► open ─┬─► directory: files, on the caller's thread
+//!  Location ─► open ─┬─► directory: files, on a thread for each operation
 //!                    └─► remote ─► runtime ─► object_store ─► http ─► net::Dialer
 //!                        parts,    a thread   signatures,     retries, timeouts,
 //!                        resuming  of its own credentials     explanations
@@ -9,7 +9,7 @@
 //!
 //! *Invariants.*
 //! 1. Every call blocks. Any thread may call or drop a bucket, also inside a tokio runtime.
-//! 2. A timeout measures the time without progress, never the time of a transfer.
+//! 2. Every call has a timeout, which measures the time without progress, not that of a transfer.
 //! 3. An error is one line with the request, the cause and the remedy, and without credentials.
 //!
 //! *Absent.* Conditional writes, object versions, AWS profile files and redirects.

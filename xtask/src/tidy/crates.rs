@@ -22,7 +22,7 @@ const ARROWS: [(&str, &[&str]); 41] = [
     ("backup", &["base", "proto", "storage", "store", "age"]),
     ("net", &["base", "platform"]),
     ("logging", &["base", "platform", "proto", "net"]),
-    ("bucket", &["base", "backup", "net"]),
+    ("bucket", &["base", "platform", "backup", "net"]),
     ("jwt", &[]),
     ("peer", &["base", "proto", "net"]),
     ("rpc", &["base", "proto", "net"]),

@@ -4,15 +4,15 @@ use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use backup::{Bucket, BucketError, Cause};
 
-use super::{assert_fails, check_contract, check_delete, names};
-use crate::directory::{ABANDONED_AFTER, TEMPORARY_PREFIX, explain};
+use super::{assert_fails, check_contract, check_delete, names, pattern, read};
+use crate::directory::files::{ABANDONED_AFTER, TEMPORARY_PREFIX, explain};
 use crate::{Access, Location};
 
 fn open(path: &Path, access: Access) -> Result<Arc<dyn Bucket>, BucketError> {
@@ -99,4 +99,16 @@ fn a_full_disk_and_a_missing_permission_have_a_remedy() {
         let error = explain(kind.into()).during("write", "file:///b", "x");
         assert_fails::<()>(Err(error), Cause::Refused, remedy);
     }
+}
+
+#[test]
+fn what_root_writes_belongs_to_the_user_of_the_members() {
+    let scratch = tempfile::tempdir().unwrap();
+    open(scratch.path(), Access::Member).unwrap().put("writers/w", "".into()).unwrap();
+    let _only_as_root = chown(scratch.path().join("writers"), Some(4321), Some(4321));
+    let (tool, content) = (open(scratch.path(), Access::Tool).unwrap(), pattern(5 << 20));
+    tool.put("notes/a/b", content.clone().into()).unwrap();
+    let owner = |name| fs::metadata(scratch.path().join(name)).unwrap().uid();
+    assert_eq!(["notes", "notes/a", "notes/a/b"].map(owner), [owner("writers"); 3]);
+    assert!(read(&*tool, "notes/a/b").unwrap() == content);
 }
