@@ -37,8 +37,8 @@ use crate::remote::Remote;
 /// Who uses a bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// A member, which has its own backoff. A request is repeated at most twice, and a missing
-    /// directory is created.
+    /// A member, which has its own backoff. A request is repeated at most twice, unless it is a
+    /// part of a large upload. A missing directory is created.
     Member,
     /// A command-line tool. A request is repeated for about a minute, and a missing directory is an
     /// error.

@@ -7,13 +7,17 @@
 //!    that it does not expect.
 
 use std::io;
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinHandle};
 
 use crate::failure::Failure;
+
+/// How long the runtime's thread may be blocked before its requests fail.
+const BLOCKED_MAX: Duration = Duration::from_secs(15);
 
 /// A single-threaded runtime. Its thread ends when this is dropped.
 pub(crate) struct Runtime {
@@ -23,29 +27,46 @@ pub(crate) struct Runtime {
 
 /// A task that is cancelled when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Task(AbortHandle);
+pub(crate) struct Task {
+    abort: AbortHandle,
+    runtime: Handle,
+}
 
 impl Task {
-    pub(crate) fn of<T>(task: &JoinHandle<T>) -> Self {
-        Self(task.abort_handle())
+    /// Waits for a message of the task. Its timeouts need the runtime's thread, which the libraries
+    /// block while they read credentials or CAs. So this fails if that thread stops running tasks.
+    pub(crate) fn receive<T>(&self, messages: &Receiver<T>) -> Result<T, Failure> {
+        let mut probe: Option<JoinHandle<()>> = None;
+        loop {
+            match messages.recv_timeout(BLOCKED_MAX) {
+                Ok(message) => return Ok(message),
+                Err(RecvTimeoutError::Disconnected) => return Err(panicked()),
+                Err(_) if probe.is_some_and(|probe| !probe.is_finished()) => {
+                    return Err(Failure::unavailable(
+                        "reading the credentials or the CAs does not end; check their files",
+                    ));
+                }
+                Err(_) => probe = Some(self.runtime.spawn(async {})),
+            }
+        }
     }
 }
 
 impl Drop for Task {
     fn drop(&mut self) {
-        self.0.abort();
+        self.abort.abort();
     }
 }
 
 /// The result of a request that is running. Dropping it cancels the request.
 pub(crate) struct Pending<T> {
     result: Receiver<Result<T, Failure>>,
-    _task: Task,
+    task: Task,
 }
 
 impl<T> Pending<T> {
     pub(crate) fn wait(self) -> Result<T, Failure> {
-        self.result.recv().unwrap_or_else(|_| Err(panicked()))
+        self.task.receive(&self.result)?
     }
 }
 
@@ -74,7 +95,8 @@ impl Runtime {
     }
 
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> Task {
-        Task::of(&self.handle.spawn(net::contain::future(Box::pin(work))))
+        let abort = self.handle.spawn(net::contain::future(Box::pin(work))).abort_handle();
+        Task { abort, runtime: self.handle.clone() }
     }
 
     /// Starts a request without waiting for it.
@@ -83,7 +105,7 @@ impl Runtime {
         request: impl Future<Output = Result<T, Failure>> + Send + 'static,
     ) -> Pending<T> {
         let (sender, result) = channel();
-        Pending { result, _task: self.spawn(async move { drop(sender.send(request.await)) }) }
+        Pending { result, task: self.spawn(async move { drop(sender.send(request.await)) }) }
     }
 
     pub(crate) fn run<T: Send + 'static>(

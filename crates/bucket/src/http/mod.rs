@@ -32,7 +32,7 @@ use object_store::client::{
 };
 
 pub(crate) use self::refusal::of_deletion;
-pub(crate) use self::retry::{Policy, Retry};
+pub(crate) use self::retry::{PROGRESS_BYTES_MIN, Policy, Retry};
 
 use crate::failure::Failure;
 
@@ -78,7 +78,7 @@ impl Client {
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
         let url = server_of(&request)?;
-        let mut retry = Retry::new(self.policy);
+        let mut retry = Retry::new(self.policy.for_request(&request));
         loop {
             let result = match self.connection_to(&url).await {
                 Ok(connection) => self.exchange(connection, &url, &request, retry.count()).await,

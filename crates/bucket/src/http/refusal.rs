@@ -32,7 +32,9 @@ const CHECKSUM: &str = "the store objects to the checksum or its absence; add ch
 const FULL: &str = "the store is full; free space or raise the bucket's quota";
 
 /// The error codes of S3, Google Cloud Storage and Azure that need no further explanation.
-const CODES: [(&[&str], &str); 9] = [
+const CODES: [(&[&str], &str); 10] = [
+    // The store forgets an upload when it restarts, and when a repeated request has completed it.
+    (&["NoSuchUpload"], "the store has discarded the unfinished upload; check its health"),
     (&["NoSuchBucket", "ContainerNotFound", "InvalidBucketName"], NO_BUCKET),
     (&["InvalidAccessKeyId"], WRONG_KEY),
     (&["SignatureDoesNotMatch"], WRONG_SECRET),
@@ -163,9 +165,7 @@ fn of_code(status: Option<u16>, code: &str, message: &str) -> Failure {
     let status_text = status.map(|status| format!("HTTP {status}")).unwrap_or_default();
     let parts = [status_text, shorten(code), shorten(message)];
     let detail = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ");
-    // The store forgets an upload when it restarts, and when a repeated request has completed it.
     let is_temporary = TEMPORARY_CODES.contains(&code)
-        || code == "NoSuchUpload"
         || matches!(status, Some(200 | 408 | 429 | 500 | 502..=504 | 508..));
     if is_temporary {
         return Failure::unavailable(format!("the store failed ({detail}); check its health"));

@@ -23,10 +23,20 @@ const DRAIN_RATE_MIN: f64 = (256 << 10) as f64;
 /// How long a store may work in silence on a bulk deletion, or on joining the parts of an upload.
 const LONG_WORK: Duration = Duration::from_secs(60);
 
+/// How long a part of an upload is repeated. Credentials are renewed five minutes before they
+/// expire, so the signature of the request stays valid.
+const PART_RETRY_WINDOW: Duration = Duration::from_secs(240);
+const PART_RETRIES_MAX: u32 = 64;
+
+/// A response that delivers fewer bytes than this within its timeout has made no progress.
+pub(crate) const PROGRESS_BYTES_MIN: usize = 4 << 10;
+
 /// The timeouts and the limits on retries.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Policy {
     pub(crate) retries_max: u32,
+    /// The same for a request whose failure would discard the parts that are already uploaded.
+    pub(crate) part_retries_max: u32,
     /// No retry starts later than this after the first failure.
     pub(crate) retry_window: Duration,
     pub(crate) connect_timeout: Duration,
@@ -42,6 +52,7 @@ impl Policy {
         match access {
             Access::Member => Self {
                 retries_max: 2,
+                part_retries_max: PART_RETRIES_MAX,
                 retry_window: seconds(5),
                 connect_timeout: seconds(4),
                 put_silence: seconds(3),
@@ -49,12 +60,27 @@ impl Policy {
             },
             Access::Tool => Self {
                 retries_max: 20,
+                part_retries_max: PART_RETRIES_MAX,
                 retry_window: seconds(50),
                 connect_timeout: seconds(10),
                 put_silence: seconds(10),
                 silence: seconds(15),
             },
         }
+    }
+
+    /// The policy for one request.
+    pub(super) fn for_request(self, request: &HttpRequest) -> Self {
+        let mut query = request.uri().query().unwrap_or_default().split('&');
+        // Azure's requests for parts have `comp=block` and `comp=blocklist`.
+        if query.any(|pair| pair.starts_with("uploadId=") || pair.starts_with("comp=block")) {
+            return Self {
+                retries_max: self.part_retries_max,
+                retry_window: PART_RETRY_WINDOW,
+                ..self
+            };
+        }
+        self
     }
 
     /// How long a request may go without sending or receiving a byte.

@@ -14,8 +14,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::explain;
 use crate::failure::Failure;
-use crate::http::{Policy, Retry};
-use crate::runtime::{Runtime, Task, panicked};
+use crate::http::{PROGRESS_BYTES_MIN, Policy, Retry};
+use crate::runtime::{Runtime, Task};
 
 /// The maximum number of bytes that wait for the reader.
 const READ_AHEAD_BYTES: usize = 4 << 20;
@@ -35,7 +35,7 @@ pub(super) struct Download {
     chunk: Bytes,
     end: Option<Result<(), Failure>>,
     has_failed: Arc<AtomicBool>,
-    _task: Task,
+    task: Task,
 }
 
 impl Download {
@@ -48,12 +48,12 @@ impl Download {
         let (sender, messages) = channel();
         let has_failed = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&has_failed);
-        let _task = runtime.spawn(async move {
+        let task = runtime.spawn(async move {
             let result = transfer(&*store, &path, policy, &sender).await;
             flag.store(result.is_err(), Ordering::Relaxed);
             let _reader_is_gone = sender.send(Message::End(result));
         });
-        Self { messages, chunk: Bytes::new(), end: None, has_failed, _task }
+        Self { messages, chunk: Bytes::new(), end: None, has_failed, task }
     }
 
     /// Whether the reader will meet an error after the bytes that are waiting.
@@ -67,10 +67,10 @@ impl Download {
             if let Some(end) = &self.end {
                 return end.clone();
             }
-            match self.messages.recv() {
+            match self.task.receive(&self.messages) {
                 Ok(Message::Chunk(chunk, _permit)) => self.chunk = chunk,
                 Ok(Message::End(result)) => self.end = Some(result),
-                Err(_) => self.end = Some(Err(panicked())),
+                Err(failure) => self.end = Some(Err(failure)),
             }
         }
         Ok(())
@@ -95,7 +95,7 @@ async fn transfer(
     let mut response = store.get_opts(path, GetOptions::default()).await.map_err(explain)?;
     let (object, mut offset) = (response.meta.clone(), 0);
     loop {
-        let mut chunks = response.into_stream();
+        let (mut chunks, start) = (response.into_stream(), offset);
         let failure = loop {
             let chunk = match chunks.try_next().await {
                 Ok(Some(chunk)) => chunk,
@@ -103,14 +103,16 @@ async fn transfer(
                 Ok(None) => break Failure::unavailable("the response has the wrong length"),
                 Err(error) => break explain(error),
             };
-            // Only attempts without progress count, so a long download survives many cuts.
-            retry = Retry::new(policy);
             offset += chunk.len() as u64;
             let share = chunk.len().clamp(CHUNK_BYTES_MIN, READ_AHEAD_BYTES) as u32;
             let permit = Arc::clone(&window).acquire_many_owned(share).await;
             let permit = permit.expect("the semaphore is never closed");
             let _reader_is_gone = sender.send(Message::Chunk(chunk, permit));
         };
+        // Only attempts without progress count, so a long download survives many cuts.
+        if offset - start >= PROGRESS_BYTES_MIN as u64 {
+            retry = Retry::new(policy);
+        }
         retry.pause(failure).await?;
         let range = (offset > 0).then_some(GetRange::Offset(offset));
         let options = GetOptions { range, ..GetOptions::default() };

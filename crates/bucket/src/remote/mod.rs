@@ -9,12 +9,15 @@ use std::ffi::OsString;
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use backup::{Bucket, BucketError, Cause, Object};
 use bytes::Bytes;
+use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore};
+use tokio::time::timeout;
 
 use self::configure::Stores;
 use self::download::Download;
@@ -27,6 +30,9 @@ use crate::{Location, check_name};
 
 /// The number of objects in one bulk deletion. It is the limit of Azure; that of S3 is higher.
 const DELETE_BATCH: usize = 256;
+
+/// How long a listing may yield no name. It is longer than all retries of one page.
+const LISTING_SILENCE_MAX: Duration = Duration::from_secs(120);
 
 /// An `s3://`, `gs://` or `az://` location.
 pub(crate) struct Remote {
@@ -98,8 +104,9 @@ impl Remote {
                 Some(offset) => store.list_with_offset(Some(&path), offset),
                 None => store.list(Some(&path)),
             };
-            let objects = objects.try_filter_map(|meta| std::future::ready(Ok(object(meta))));
-            objects.try_collect().await.map_err(explain)
+            // Some servers ignore the offset.
+            let is_wanted = |meta: &ObjectMeta| Some(&meta.location) > offset.as_ref();
+            collect(objects, |meta| Some(meta).filter(is_wanted).and_then(&object)).await
         })
     }
 
@@ -141,6 +148,29 @@ impl Remote {
             }
             result => result,
         }
+    }
+}
+
+/// Collects a listing, and fails if its pages never end.
+async fn collect(
+    mut listing: BoxStream<'static, object_store::Result<ObjectMeta>>,
+    convert: impl Fn(ObjectMeta) -> Option<Object>,
+) -> Result<Vec<Object>, Failure> {
+    let endless =
+        || Failure::unavailable("the listing does not end; check the store and any proxy");
+    let (mut objects, mut count, mut earlier) = (Vec::new(), 0_u64, None);
+    loop {
+        let next = timeout(LISTING_SILENCE_MAX, listing.try_next()).await.map_err(|_| endless())?;
+        let Some(meta) = next.map_err(explain)? else { return Ok(objects) };
+        // Brent's algorithm finds a cycle of pages with one remembered name.
+        if earlier.as_ref() == Some(&meta.location) {
+            return Err(endless());
+        }
+        count += 1;
+        if count.is_power_of_two() {
+            earlier = Some(meta.location.clone());
+        }
+        objects.extend(convert(meta));
     }
 }
 
@@ -192,10 +222,7 @@ impl Bucket for Remote {
 
     fn list_after(&self, directory: &str, name: &str) -> Result<Vec<Object>, BucketError> {
         let objects = self.objects(directory, Some(name));
-        let mut objects = objects.map_err(|it| self.error(of_bucket(it), "list", directory))?;
-        // Some servers ignore the offset.
-        objects.retain(|object| object.name.as_str() > name);
-        Ok(objects)
+        objects.map_err(|failure| self.error(of_bucket(failure), "list", directory))
     }
 
     fn put(&self, name: &str, content: Bytes) -> Result<(), BucketError> {

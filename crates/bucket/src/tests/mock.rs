@@ -38,6 +38,8 @@ pub(super) enum Fault {
     Stall(usize),
     /// Transfers both bodies in pieces of 64 KiB, with this pause after each.
     Slow(Duration),
+    /// Sends the response's body byte by byte, with this pause after each.
+    Trickle(Duration),
 }
 
 pub(super) fn error(status: u16, code: &str, message: &str) -> Fault {
@@ -160,6 +162,12 @@ fn serve(mut stream: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
         drop(state);
         let head =
             format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n{headers}\r\n", body.len());
+        if let Fault::Trickle(pause) = fault {
+            stream.write_all(head.as_bytes())?;
+            return body
+                .chunks(1)
+                .try_for_each(|it| stream.write_all(it).map(|()| thread::sleep(pause)));
+        }
         let len = match fault {
             Fault::Cut(len) | Fault::CutAndChange(len) => head.len() + len,
             Fault::Stall(len) => len,

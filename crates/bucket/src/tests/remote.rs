@@ -118,11 +118,13 @@ fn a_failed_upload_is_aborted_and_leaves_no_object() {
     let late = error(200, "InternalError", "");
     for (faults, cause) in [
         (vec![Fault::None, denied], Cause::Refused),
+        (vec![Fault::None, error(404, "NoSuchUpload", "")], Cause::Refused),
         (vec![Fault::None, Fault::None, late.clone(), late.clone(), late], Cause::Unavailable),
     ] {
         let mock = Mock::start();
         mock.script(faults);
-        assert_fails(mock.s3(patient()).put_stream("x", 0, &mut &content[..]), cause, "write");
+        let bucket = mock.s3(Policy { part_retries_max: 2, ..patient() });
+        assert_fails(bucket.put_stream("x", 0, &mut &content[..]), cause, "write");
         assert_eq!(mock.methods().last().unwrap(), "DELETE");
         assert!(mock.state().objects.is_empty());
     }
@@ -134,9 +136,9 @@ fn a_download_resumes_as_long_as_it_makes_progress_on_the_same_object() {
     let bucket = mock.s3(patient());
     let content = pattern(6_000_000);
     mock.state().objects.insert("p/x".to_owned(), content.clone());
-    mock.script([0, 1000, 1000, 1000, 0, 1000].map(Fault::Cut));
+    mock.script([0, 5000, 5000, 5000, 0, 5000].map(Fault::Cut));
     assert!(read(&bucket, "x").unwrap() == content);
-    assert_eq!(mock.state().requests[6].headers["range"], "bytes=4000-");
+    assert_eq!(mock.state().requests[6].headers["range"], "bytes=20000-");
 
     mock.script([1000, 0, 0].map(Fault::Cut));
     assert_fails(read(&bucket, "x"), Cause::Unavailable, "broke");
@@ -231,4 +233,31 @@ fn announced_objects_are_downloaded_ahead_and_a_failure_is_tried_again() {
         assert_eq!(read(&bucket, &number.to_string()).unwrap(), [number]);
     }
     assert_eq!(mock.methods().len(), 21);
+}
+
+#[test]
+fn a_part_is_repeated_more_often_than_other_requests() {
+    let content = pattern(PART);
+    for (mock, bucket, _) in each_service() {
+        // Azure has no request that starts an upload, so there the faults hit the final request.
+        mock.script([vec![Fault::None], vec![error(503, "SlowDown", ""); 3]].concat());
+        bucket.put_stream("x", 0, &mut &content[..]).unwrap();
+        assert!(mock.state().faults.is_empty());
+    }
+}
+
+#[test]
+fn a_trickle_and_a_cycle_of_pages_are_no_progress() {
+    let mock = Mock::start();
+    let silence = Duration::from_millis(100);
+    mock.state().objects.insert("p/x".to_owned(), pattern(1000));
+    mock.script(vec![Fault::Trickle(silence / 5); 9]);
+    let bucket = mock.s3(Policy { silence, ..patient() });
+    assert_fails(read(&bucket, "x"), Cause::Unavailable, "did not respond");
+
+    let page = "<ListBucketResult><Contents><Key>p/x</Key><Size>1</Size>\
+                <LastModified>2023-11-14T22:13:20Z</LastModified></Contents>\
+                <NextContinuationToken>0</NextContinuationToken></ListBucketResult>";
+    mock.script(vec![Fault::Respond(200, "", page.to_owned()); 20]);
+    assert_fails(mock.s3(patient()).list(""), Cause::Unavailable, "does not end");
 }
