@@ -20,7 +20,8 @@ use backup::Cause;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt};
-use http::{Method, StatusCode};
+use http::header::AUTHORIZATION;
+use http::{HeaderValue, Method, StatusCode};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use net::http1::{Connection, Pool};
@@ -66,6 +67,8 @@ pub(crate) struct Client {
     pool: Arc<Pool>,
     /// Whether a server has ever responded. Until then, a refused connection is likely a typo.
     has_responded: Arc<AtomicBool>,
+    /// Replaces an empty `Authorization` header, which is removed if there is no such token.
+    pub(crate) container_token: Option<HeaderValue>,
 }
 
 impl Client {
@@ -73,10 +76,23 @@ impl Client {
         let direct = Dialer::new(tls, None);
         let proxied = direct.clone().with_proxies(Proxies::of_environment());
         let pool = Pool::new(IDLE_MAX, IDLE_TIMEOUT);
-        Self { role, policy, direct, proxied, pool, has_responded: Arc::default() }
+        Self {
+            role,
+            policy,
+            direct,
+            proxied,
+            pool,
+            has_responded: Arc::default(),
+            container_token: None,
+        }
     }
 
-    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
+    async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, Failure> {
+        let headers = request.headers_mut();
+        if headers.get(AUTHORIZATION).is_some_and(HeaderValue::is_empty) {
+            headers.remove(AUTHORIZATION);
+            headers.extend(self.container_token.clone().map(|token| (AUTHORIZATION, token)));
+        }
         let url = server_of(&request)?;
         let mut retry = Retry::new(self.policy.for_request(&request));
         loop {
@@ -164,7 +180,9 @@ fn server_of(request: &HttpRequest) -> Result<Url, Failure> {
         Some("http") => (Scheme::Http, 80),
         _ => (Scheme::Https, 443),
     };
-    let address = uri.host().map(|host| format!("{host}:{}", uri.port_u16().unwrap_or(port)));
+    // The library signs the host in lowercase, so the `Host` header must have that form too.
+    let host = uri.host().map(str::to_ascii_lowercase);
+    let address = host.map(|host| format!("{host}:{}", uri.port_u16().unwrap_or(port)));
     let url = address.and_then(|address| Url::of_address(scheme, &address));
     url.ok_or_else(|| Failure::refused("the server's URL has no valid host; check the endpoint"))
 }

@@ -16,6 +16,7 @@ use crate::location::is_name;
 
 const USE_HTTPS: &str = "the server expects TLS; write the endpoint with https://";
 const NO_BUCKET: &str = "the bucket does not exist; create it, or correct the URL";
+const BAD_BUCKET: &str = "the bucket name is not valid; use lowercase letters, digits and hyphens";
 const WRONG_KEY: &str = "the store does not know the access key; check AWS_ACCESS_KEY_ID";
 const WRONG_SECRET: &str = "the secret does not match the access key; check AWS_SECRET_ACCESS_KEY";
 const WRONG_TOKEN: &str = "the session token is invalid or has expired; renew the credentials";
@@ -29,13 +30,16 @@ const DENIED: &str = "access is denied; allow these credentials to list, read, w
                       below the prefix";
 const CHECKSUM: &str = "the store objects to the checksum or its absence; add checksum=sha256 or \
                         checksum=none to the URL";
+const KMS: &str = "the KMS key cannot be used; check that it is enabled, and allow \
+                   kms:GenerateDataKey and kms:Decrypt on it";
 const FULL: &str = "the store is full; free space or raise the bucket's quota";
 
 /// The error codes of S3, Google Cloud Storage and Azure that need no further explanation.
-const CODES: [(&[&str], &str); 10] = [
+const CODES: [(&[&str], &str); 11] = [
     // The store forgets an upload when it restarts, and when a repeated request has completed it.
     (&["NoSuchUpload"], "the store has discarded the unfinished upload; check its health"),
-    (&["NoSuchBucket", "ContainerNotFound", "InvalidBucketName"], NO_BUCKET),
+    (&["NoSuchBucket", "ContainerNotFound"], NO_BUCKET),
+    (&["InvalidBucketName", "InvalidResourceName"], BAD_BUCKET),
     (&["InvalidAccessKeyId"], WRONG_KEY),
     (&["SignatureDoesNotMatch"], WRONG_SECRET),
     (&["ExpiredToken", "InvalidToken", "InvalidTokenId", "TokenRefreshRequired"], WRONG_TOKEN),
@@ -56,7 +60,8 @@ const CODES: [(&[&str], &str); 10] = [
 ];
 
 /// The codes of temporary failures that may come with a status below 500.
-const TEMPORARY_CODES: [&str; 8] = [
+const TEMPORARY_CODES: [&str; 9] = [
+    "KMS.ThrottlingException",
     "InternalError",
     "SlowDown",
     "ServiceUnavailable",
@@ -176,6 +181,8 @@ fn of_code(status: Option<u16>, code: &str, message: &str) -> Failure {
         CHECKSUM
     } else if mentions(&["object lock", "worm protected", "immutable", "retention", "legal hold"]) {
         LOCKED
+    } else if code.starts_with("KMS.") || mentions(&["kms:"]) {
+        KMS
     } else if status == Some(507) {
         FULL
     } else if status == Some(401) {

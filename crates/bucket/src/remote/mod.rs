@@ -232,7 +232,7 @@ impl Bucket for Remote {
     }
 
     fn put_stream(&self, name: &str, size: u64, content: &mut dyn Read) -> Result<(), BucketError> {
-        let store = &self.stores.main;
+        let store = self.stores.multipart.as_ref().unwrap_or(&self.stores.main);
         self.path(name)
             .and_then(|path| upload::put_stream(&self.runtime, store, path, size, content))
             .map_err(|failure| self.error(failure, "write", name))

@@ -25,6 +25,8 @@ fn each_refusal_is_explained_and_not_repeated() {
         (respond(404, "x-ms-error-code: ContainerNotFound\r\n", ""), "bucket does not exist"),
         (error(403, "InvalidAccessKeyId", ""), "check AWS_ACCESS_KEY_ID"),
         (error(403, "SignatureDoesNotMatch", ""), "check AWS_SECRET_ACCESS_KEY"),
+        (error(400, "InvalidBucketName", ""), "lowercase"),
+        (error(403, "AccessDenied", "No kms:Decrypt."), "allow kms:GenerateDataKey"),
         (error(400, "ExpiredToken", ""), "renew"),
         (error(403, "AccessDenied", "No.\nMore"), "denied (HTTP 403, AccessDenied, No); allow"),
         (error(403, "AccessDenied", "It has an Object Lock."), "object lock"),
@@ -101,6 +103,14 @@ fn invalid_settings_are_refused_without_a_request() {
         ("s3", "AWS_ACCESS_KEY_ID", b"id", "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"),
         ("gs", "GOOGLE_SERVICE_ACCOUNT_KEY", key.as_bytes(), "GOOGLE_APPLICATION_CREDENTIALS"),
         ("az", "AZURE_STORAGE_ACCOUNT_KEY", SECRET.as_bytes(), "add account=NAME"),
+        ("s3", "AWS_CA_BUNDLE", b"/nonexistent", "as AWS_CA_BUNDLE"),
+        ("s3", "AWS_SSE_KMS_KEY_ID", b"k", "set AWS_SERVER_SIDE_ENCRYPTION=aws:kms"),
+        ("s3", "AWS_SSE_CUSTOMER_KEY_BASE64", b"k", "set AWS_SERVER_SIDE_ENCRYPTION=sse-c"),
+        ("s3", "AWS_SERVER_SIDE_ENCRYPTION", b"sse-c", "KEY_BASE64 must be 32 bytes"),
+        ("gs", "GOOGLE_SERVICE_ACCOUNT_KEY", br#"{"type":"external_account"}"#, "external_account"),
+        ("az", "AZURE_STORAGE_CONNECTION_STRING", SECRET.as_bytes(), "without a value"),
+        ("az", "AZURE_STORAGE_CONNECTION_STRING", b"AccountName=a", "needs AccountName and"),
+        ("az", "AZURE_STORAGE_CONNECTION_STRING", b"UseDevelopmentStorage=true", "not supported"),
     ] {
         let variables = [(name, OsString::from_vec(value.to_vec()))];
         assert_fails(open(&mock.url(scheme), patient(), &variables), Cause::Refused, part);
@@ -178,4 +188,6 @@ fn a_certificate_is_trusted_only_through_its_ca() {
     assert_fails(list(url.clone()), Cause::Refused, "add ca-file=FILE");
     assert_fails(list(url.replace("https", "http")), Cause::Refused, "endpoint with https://");
     assert_eq!(list(format!("{url}&ca-file={}", settings.cert_file)), Ok(Vec::new()));
+    let variables = [S3_KEYS[0], S3_KEYS[1], ("AWS_CA_BUNDLE", &settings.cert_file)];
+    assert_eq!(open(&url, patient(), &variables).unwrap().list(""), Ok(Vec::new()));
 }

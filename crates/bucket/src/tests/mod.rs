@@ -5,6 +5,7 @@ mod errors;
 mod fuzz;
 mod location;
 mod mock;
+mod providers;
 mod remote;
 
 use std::io::{self, Read};
