@@ -14,6 +14,16 @@ struct Guarded {
     /// Whether complete listings of a timeline fail.
     refuses_listings: AtomicBool,
     refused_listings: AtomicU64,
+    refuses_deletions: AtomicBool,
+    /// The number of segments in all listings.
+    listed: AtomicU64,
+}
+
+impl Guarded {
+    fn count(&self, objects: &[Object]) {
+        let segments = objects.iter().filter(|it| it.name.contains("/log/")).count();
+        self.listed.fetch_add(segments as u64, Ordering::Relaxed);
+    }
 }
 
 impl Bucket for Guarded {
@@ -22,12 +32,12 @@ impl Bucket for Guarded {
             self.refused_listings.fetch_add(1, Ordering::Relaxed);
             return Err(BucketError { cause: Cause::Refused, message: "refused".to_owned() });
         }
-        self.objects.list(directory)
+        self.objects.list(directory).inspect(|objects| self.count(objects))
     }
 
     fn list_after(&self, directory: &str, name: &str) -> Result<Vec<Object>, BucketError> {
-        self.partial_listings.fetch_add(1, Ordering::Relaxed);
-        self.objects.list_after(directory, name)
+        self.partial_listings.fetch_add(directory.ends_with("/log").into(), Ordering::Relaxed);
+        self.objects.list_after(directory, name).inspect(|objects| self.count(objects))
     }
 
     fn put(&self, name: &str, content: Bytes) -> Result<(), BucketError> {
@@ -47,6 +57,9 @@ impl Bucket for Guarded {
     }
 
     fn delete(&self, names: &[String]) -> Result<(), BucketError> {
+        if self.refuses_deletions.load(Ordering::Relaxed) {
+            return Err(BucketError { cause: Cause::Refused, message: "refused".to_owned() });
+        }
         self.objects.delete(names)
     }
 }
@@ -64,6 +77,8 @@ impl Site {
             partial_listings,
             refuses_listings,
             refused_listings,
+            refuses_deletions: AtomicBool::default(),
+            listed: AtomicU64::default(),
         });
         (self.destination.bucket, self.may_fail) = (guarded.clone(), true);
         guarded
@@ -364,4 +379,40 @@ fn scheduled_verification_reports_a_missing_hash_only_at_the_second_attempt() {
     assert!(matches!(site.verify(member.timeline()), Err(RestoreError::NoHash(_))));
     assert!(attempt().is_empty());
     assert!(matches!(attempt()[..], [Event::Failed(Activity::Verify, _)]));
+}
+
+#[test]
+fn segments_that_cannot_be_deleted_are_not_listed_again() {
+    let mut site = Site::new();
+    site.destination.recipients.clear();
+    let (store, mut member) = (site.guard(), site.member(1, 1, &[]));
+    store.refuses_deletions.store(true, Ordering::Relaxed);
+    let costs = [(); 2].map(|()| {
+        member.run(0..98);
+        store.listed.store(0, Ordering::Relaxed);
+        for refused in [Some("/log/"), None] {
+            *store.refused.lock() = refused;
+            member.run(["a"]);
+        }
+        let status = member.backup.status();
+        assert_eq!((status.lag, status.failing), (Duration::ZERO, vec![Activity::Delete]));
+        store.listed.load(Ordering::Relaxed)
+    });
+    assert!(costs[1] < costs[0] + 20, "{costs:?}");
+    store.refuses_deletions.store(false, Ordering::Relaxed);
+    member.run(0..5);
+    assert_eq!(member.backup.status().failing, []);
+    assert!(site.archive.timeline(member.timeline()).unwrap().segments.len() < 100);
+}
+
+#[test]
+fn a_restart_far_from_the_base_needs_no_new_base() {
+    let mut site = Site { base_interval: Duration::MAX, ..Site::new() };
+    site.destination.recipients.clear();
+    let mut member = site.member(1, 1, &[]);
+    member.run(["a"; 80]);
+    let mut restarted = site.copy(&member, 1, &["a"; 82]);
+    restarted.work();
+    assert_eq!(restarted.backup.status().restorable.unwrap().index, 82);
+    assert_eq!(restarted.count(|event| matches!(event, Event::BaseUploaded(..))), 0);
 }

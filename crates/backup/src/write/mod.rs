@@ -19,6 +19,7 @@ mod marks;
 mod retention;
 mod state;
 mod stream;
+mod tail;
 mod upkeep;
 mod uploader;
 mod verifier;

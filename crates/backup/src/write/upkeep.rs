@@ -13,9 +13,9 @@ use super::base::{advance, hash_of, upload_base};
 use super::destination::Destination;
 use super::retention::Review;
 use super::state::{Activity, Backup, Origin, Restorable, Streaming};
-use super::{Event, Failure, Source, keys, millis};
+use super::{Event, Failure, Source, keys, millis, tail};
 use crate::bucket::{Cause, Object};
-use crate::name::{Note, Segment, WRITERS, parse_writer};
+use crate::name::{Note, Segment, TimelineId, WRITERS, parse_writer};
 use crate::record;
 use crate::timeline::{Listed, Timeline};
 
@@ -53,11 +53,20 @@ pub struct Upkeep {
     /// The other writers' last segments that were found to agree with this member's log.
     compared: BTreeSet<Segment>,
     are_writers_pruned: bool,
-    /// Whether the store has refused the last deletion. Merging would then only add objects.
-    refuses_deletions: bool,
+    /// When pruning was last due.
+    pruned: Option<Moment>,
+    /// The last deletion, if the store has refused it. Merging would then only add objects.
+    refused: Option<Refused>,
     retry_pause: Duration,
     /// The number of the stream during which the last failure occurred, and the end of its pause.
     paused: Option<(u64, Moment)>,
+}
+
+/// One object of a refused deletion. It stays obsolete while no restore announces itself.
+struct Refused {
+    timeline: TimelineId,
+    name: String,
+    notes: Vec<Note>,
 }
 
 impl Upkeep {
@@ -72,7 +81,8 @@ impl Upkeep {
             seen: BTreeSet::new(),
             compared: BTreeSet::new(),
             are_writers_pruned: false,
-            refuses_deletions: false,
+            pruned: None,
+            refused: None,
             retry_pause: RETRY_PAUSE_MIN,
             paused: None,
         }
@@ -81,7 +91,7 @@ impl Upkeep {
     /// Does what is due, and returns the time until the next turn.
     pub fn turn(&mut self) -> Duration {
         let merged = self.backup.state.lock().merged.take();
-        if let Some(merged) = merged.filter(|_| !self.refuses_deletions) {
+        if let Some(merged) = merged.filter(|_| self.refused.is_none()) {
             // A failure is harmless, because the parts stay. The uploader reports an outage.
             let size =
                 self.destination.put_segment(merged.timeline, &merged.segment, &merged.blocks);
@@ -130,7 +140,7 @@ impl Upkeep {
         let is_recent = |(number, at)| number == stream.number && now.since(at) < interval;
         if self.wanted_base.is_none() && !self.reviewed.is_some_and(is_recent) {
             self.reviewed = Some((stream.number, now));
-            self.review(stream)?;
+            self.review(stream, now)?;
         }
         let (Some((_, from)), Some(keys)) = (self.wanted_base, self.source.view()) else {
             return Ok(());
@@ -158,9 +168,10 @@ impl Upkeep {
         Some(*current)
     }
 
-    fn review(&mut self, stream: Streaming) -> Result<(), Failure> {
+    fn review(&mut self, stream: Streaming, now: Moment) -> Result<(), Failure> {
+        let prunes = self.is_pruning_due(now) && !self.is_still_refused(stream.timeline)?;
         let (bucket, id) = (&*self.destination.bucket, stream.timeline);
-        let timeline = Timeline::list(bucket, id)?;
+        let timeline = if prunes { Timeline::list(bucket, id)? } else { self.list_recent(stream)? };
         let listed = bucket.list(&id.notes())?;
         let notes: Vec<Note> = listed.iter().filter_map(|it| Note::parse(id, &it.name)).collect();
         if self.has_diverged(&timeline)? {
@@ -170,7 +181,9 @@ impl Upkeep {
         let failed_ms = self.note_verifications(&notes);
         let (uploaded, range) = (LogIndex(stream.uploaded.index), timeline.ranges().pop());
         let has_base = range.is_some_and(|range| range.last_index >= uploaded);
-        if self.update(stream, |it| it.has_base = has_base).is_some() && !has_base {
+        if self.update(stream, |it| it.has_base = has_base).is_some()
+            && !(has_base && stream.has_base)
+        {
             self.backup.set_restorable(range.map(Restorable::from));
             if stream.has_base {
                 self.backup.state.lock().status.gaps += 1;
@@ -191,8 +204,48 @@ impl Upkeep {
             let hash = hash_of(&self.backup, &keys)?;
             self.update(stream, |it| it.hash = hash);
         }
-        self.prune(&timeline, &notes, &listed);
+        if prunes {
+            self.prune(&timeline, &notes, &listed);
+        }
         Ok(())
+    }
+
+    /// Lists what a restore of the latest state needs.
+    fn list_recent(&self, stream: Streaming) -> Result<Timeline, Failure> {
+        let (bucket, uploaded) = (&*self.destination.bucket, LogIndex(stream.uploaded.index));
+        let recent = tail::from_last_base(bucket, stream.timeline, uploaded)?;
+        // A long segment may begin before the listed ones, so only a full listing proves a loss.
+        if stream.has_base && recent.ranges().pop().is_some_and(|it| it.last_index < uploaded) {
+            return Ok(Timeline::list(bucket, stream.timeline)?);
+        }
+        Ok(recent)
+    }
+
+    /// Pruning lists the entire timeline, so a new stream or a failure never brings it forward.
+    fn is_pruning_due(&mut self, now: Moment) -> bool {
+        let last = self.pruned.get_or_insert(now);
+        let is_due = now.since(*last) >= self.backup.settings.review_interval();
+        if is_due {
+            *last = now;
+        }
+        is_due
+    }
+
+    /// Repeats a refused deletion with one object, which saves listing all that cannot be deleted.
+    fn is_still_refused(&self, id: TimelineId) -> Result<bool, Failure> {
+        let Some(refused) = self.refused.as_ref().filter(|it| it.timeline == id) else {
+            return Ok(false);
+        };
+        let listed = self.destination.bucket.list(&id.notes())?;
+        let mut notes = listed.iter().filter_map(|it| Note::parse(id, &it.name));
+        if notes.any(|it| matches!(it, Note::Restoring { .. }) && !refused.notes.contains(&it)) {
+            return Ok(false);
+        }
+        let Err(error) = self.destination.bucket.delete(std::slice::from_ref(&refused.name)) else {
+            return Ok(false);
+        };
+        self.backup.note(&*self.source, Activity::Delete, Err(error.message));
+        Ok(true)
     }
 
     /// Whether another cluster writes to the timeline, as a clone of this member's disk would.
@@ -272,7 +325,10 @@ impl Upkeep {
             names.extend(old.map(|object| object.name));
         }
         let result = if names.is_empty() { Ok(()) } else { self.destination.bucket.delete(&names) };
-        self.refuses_deletions = result.as_ref().is_err_and(|error| error.cause == Cause::Refused);
+        let is_refused = result.as_ref().is_err_and(|error| error.cause == Cause::Refused);
+        let name = names.first().filter(|_| is_refused).cloned();
+        self.refused =
+            name.map(|name| Refused { timeline: timeline.id, name, notes: notes.to_vec() });
         if result.is_ok() && !names.is_empty() {
             self.source.event(Event::Pruned(names.len()));
         }

@@ -8,8 +8,8 @@
 //!                                                         └─ empty or foreign ───► new timeline
 //! ```
 //!
-//! *Invariants.* After any failure the uploader lists the timeline again, so it needs no knowledge
-//! of which requests took effect.
+//! *Invariants.* After any failure the uploader lists the timeline's end again, so it needs no
+//! knowledge of which requests took effect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use super::keys;
 use super::log_reader::LogReader;
 use super::state::{Activity, Backup, Origin, Restorable, Streaming};
 use super::stream::{Step, Stream};
-use super::{Event, Failure, Source};
+use super::{Event, Failure, Source, tail};
 use crate::name::{TimelineId, WRITERS, writer_name};
 use crate::record::{self, Record};
 use crate::timeline::Timeline;
@@ -321,7 +321,7 @@ impl Uploader {
             self.set_timeline(id, record)?;
             return self.begin(id);
         };
-        let timeline = Timeline::list(&*self.destination.bucket, id)?;
+        let timeline = self.list_end(id)?;
         if self.earlier_timeline.take() == Some(id) && timeline.bases.is_empty() {
             self.source.event(Event::ObjectsLost(id));
         }
@@ -342,15 +342,22 @@ impl Uploader {
             Origin::Foreign => return self.leave_timeline(),
         };
         reader.assume(end.at);
-        let range = timeline.ranges().pop();
-        let has_base = range.is_some_and(|range| range.last_index == end.at.index);
-        self.backup.set_restorable(range.map(Restorable::from));
+        // The first review of the new stream checks the log that was not listed.
+        let known = self.backup.state.lock().status.restorable;
+        let newest = tail::restorable(&timeline, known);
+        let has_base = newest.is_some_and(|newest| newest.index == end.at.index.get());
+        self.backup.set_restorable(newest);
         let (reader, revision) = overtaken.unwrap_or((reader, end.revision));
         let after = self.start(id, reader, revision, has_base);
         if !std::mem::replace(&mut self.is_logged_as_uploading, true) {
             self.source.event(Event::Resumed(id, after));
         }
         Ok(())
+    }
+
+    fn list_end(&self, id: TimelineId) -> Result<Timeline, Failure> {
+        let applied = self.backup.marks.lock().last().unwrap_or_default().index;
+        Ok(tail::from_index(&*self.destination.bucket, id, applied)?)
     }
 
     /// The reader and the revision at the end of the uploaded log, if a base at `end` has overtaken
@@ -386,7 +393,7 @@ impl Uploader {
             return Ok(());
         }
         if let Some(id) = self.record()?.timeline
-            && let Some(end) = Timeline::list(&*self.destination.bucket, id)?.end()
+            && let Some(end) = self.list_end(id)?.end()
         {
             return self.check_encryption(end.is_encrypted);
         }
