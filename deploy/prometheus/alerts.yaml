@@ -245,13 +245,14 @@ groups:
           description: "These changes are lost if all disks fail. Look for 'backup: failed' in the members' logs."
 
       - alert: quorateBackupFailing
-        expr: quorate_backup_failing > 0
+        # A failure may move from member to member with the duty to upload.
+        expr: max by (job, activity) (quorate_backup_failing) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The backup activity {{ $labels.activity }} fails on {{ $labels.instance }} of {{ $labels.job }}."
-          description: "The line 'backup: failed' in the member's log has the cause and the remedy."
+          summary: "The backup activity {{ $labels.activity }} fails in {{ $labels.job }}."
+          description: "quorate ctl cluster status names the member. The line 'backup: failed' in its log has the cause and the remedy."
 
       - alert: quorateBackupVerificationOverdue
         # The first verification begins as soon as there is a base, and has 30 minutes to finish.

@@ -416,3 +416,26 @@ fn a_restart_far_from_the_base_needs_no_new_base() {
     assert_eq!(restarted.backup.status().restorable.unwrap().index, 82);
     assert_eq!(restarted.count(|event| matches!(event, Event::BaseUploaded(..))), 0);
 }
+
+#[test]
+fn a_failed_base_is_reported_until_any_member_has_uploaded_one() {
+    let mut site = Site::new();
+    let leaders_store = site.guard();
+    let mut leader = site.member(1, 1, &["a"]);
+    site.id = MemberId(2);
+    let (store, mut follower) = (site.guard(), site.member(2, 2, &["a"]));
+    work_together(&mut leader, &mut follower);
+    // The note about the keys is the first request of a base.
+    (*leaders_store.refused.lock(), *store.refused.lock()) = (Some("/keys-"), Some("/keys-"));
+    leader.put("b");
+    follower.put("b");
+    (0..3).for_each(|_| work_together(&mut leader, &mut follower));
+    for member in [&leader, &follower] {
+        assert_eq!(member.backup.status().failing, [Activity::Base]);
+        assert_eq!(member.count(|event| matches!(event, Event::Failed(..))), 1);
+    }
+    *store.refused.lock() = None;
+    (0..2).for_each(|_| work_together(&mut leader, &mut follower));
+    assert_eq!(follower.count(|event| matches!(event, Event::BaseUploaded(..))), 1);
+    assert!([leader, follower].iter().all(|member| member.backup.status().failing.is_empty()));
+}

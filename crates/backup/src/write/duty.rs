@@ -32,6 +32,8 @@ pub struct Report {
     pub is_failing: bool,
     /// Whether it uploads the log now.
     pub is_uploading: bool,
+    /// Whether it uploads, but has yet to find or to upload a current base.
+    pub may_lack_base: bool,
     /// Whether it encrypts what it uploads.
     pub is_encrypting: bool,
     /// Whether it has `--backup-verify-interval`.

@@ -24,6 +24,9 @@ use crate::timeline::Range;
 /// After failures for this long, a member lets the others try.
 const FAILING_AFTER: Duration = Duration::from_secs(2);
 
+/// How long a member whose base has failed lets the others try, before it takes its turn again.
+const BASE_HANDOVER: Duration = Duration::from_secs(60);
+
 /// After this long without a confirmation by the leader, that time counts as lag. A member that is
 /// cut off has uploaded all that it knows, and a learner does not notice the loss of its leader.
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(20);
@@ -120,6 +123,10 @@ pub(super) struct State {
     pub(super) probed: Option<Moment>,
     /// When the leader last confirmed that this member is up to date.
     confirmed: Option<Moment>,
+    /// When the upkeep worker last failed.
+    pub(super) upkeep_failed: Moment,
+    /// The number of the stream for which the upkeep worker's last turn has left nothing to do.
+    pub(super) kept_up: Option<u64>,
     pub(super) is_verifier: bool,
     pub(super) is_encrypting: bool,
     /// A merged segment that waits for the upkeep worker.
@@ -191,7 +198,9 @@ impl Backup {
             cluster: cluster.get(),
             writer: state.probed.map(|_| self.writer()),
             applied,
-            is_failing: is_failing(Activity::Upload) || is_failing(Activity::Base),
+            is_failing: is_failing(Activity::Upload)
+                || is_failing(Activity::Base) && now.since(state.upkeep_failed) < BASE_HANDOVER,
+            may_lack_base: state.streaming.is_some_and(|it| state.kept_up != Some(it.number)),
             is_uploading: state.streaming.is_some(),
             is_encrypting: state.is_encrypting,
             can_verify: self.settings.verify_interval.is_some(),

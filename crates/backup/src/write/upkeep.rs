@@ -107,6 +107,8 @@ impl Upkeep {
         self.paused = None;
         let result = self.work(stream);
         self.backup.state.lock().image = None;
+        let is_done = result.is_ok() && self.wanted_base.is_none();
+        self.backup.state.lock().kept_up = is_done.then_some(stream.number);
         match result {
             Ok(()) if self.wanted_base.is_some() => TURN_INTERVAL_MIN,
             Ok(()) => {
@@ -115,6 +117,7 @@ impl Upkeep {
                 interval
             }
             Err(Failure(message)) => {
+                self.backup.state.lock().upkeep_failed = self.backup.clock.now();
                 self.backup.note(&*self.source, Activity::Base, Err(message));
                 (self.reviewed, self.wanted_base) = (None, None);
                 let pause = self.retry_pause;

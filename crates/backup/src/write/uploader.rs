@@ -235,6 +235,11 @@ impl Uploader {
         {
             self.set_timeline(timeline, record)?;
         }
+        // Losing the duty ends no failure. Only the success of the member that has taken over does.
+        if uploading.is_some_and(|report| !report.may_lack_base) {
+            self.backup.forget_failure(Activity::Base);
+            self.backup.forget_failure(Activity::Delete);
+        }
         if let Some(report) = uploading {
             self.backup.set_restorable(report.restorable);
             let status = &mut self.backup.state.lock().status;
@@ -247,15 +252,11 @@ impl Uploader {
 
     fn stand_by(&mut self, uploader: MemberId) -> Result<(), Failure> {
         self.end_stream();
-        self.backup.forget_failure(Activity::Delete);
         if std::mem::take(&mut self.is_logged_as_uploading) {
             self.source.event(Event::StandingBy(uploader));
         }
-        let is_failing = [Activity::Upload, Activity::Base].map(|it| self.backup.is_failing(it));
-        let interval =
-            if is_failing == [false; 2] { PROBE_INTERVAL } else { PROBE_INTERVAL_FAILING };
-        if self.probe_if_older(interval)? {
-            self.backup.forget_failure(Activity::Base);
+        let is_failing = self.backup.is_failing(Activity::Upload);
+        if self.probe_if_older(if is_failing { PROBE_INTERVAL_FAILING } else { PROBE_INTERVAL })? {
             self.succeeded();
         }
         Ok(())
