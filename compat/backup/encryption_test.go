@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/rand"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -88,4 +89,32 @@ func TestBackupOfEtcd(t *testing.T) {
 	if got := servedByEtcd(t, file); got.String() != want.String() {
 		t.Errorf("etcd serves:\n%s\nwant:\n%s", got, want)
 	}
+}
+
+// A running member encrypts to the keys in a replaced file, and verifies with the replaced secret key.
+func TestBackupReloadsKeyFiles(t *testing.T) {
+	harness.Parallel(t)
+	s, dir := newBackupSite(t), t.TempDir()
+	public, secret := filepath.Join(dir, "public"), filepath.Join(dir, "secret")
+	write := func(path, text string) {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	replaceKeys := func() {
+		write(secret, runAge(t, nil, "age-keygen"))
+		write(public, runAge(t, nil, "age-keygen", "-y", secret))
+	}
+	replaceKeys()
+	c, client := s.launch(1, "--backup-encrypt-to="+public, "--backup-identity-file="+secret, "--backup-verify-interval=1s")
+	m := c.Members[0]
+	write(public, "")
+	fixture.WaitForMessage(t, m, "backup: cannot reload a key file; the previous keys stay in use")
+	replaceKeys()
+	awaitBackup(t, "there is a second base", func() bool { return len(s.bucket.List("/base/")) > 1 })
+	revision := putRevision(t, client, "k", "v")
+	awaitBackup(t, "the write is verified", func() bool {
+		return strings.Contains(m.Log(), fmt.Sprintf(`"msg":"backup: verified","revision":%d,`, revision))
+	})
+	s.holds("k", keyValues{"k": "v"}, "--identity", secret)
 }

@@ -439,3 +439,14 @@ fn a_failed_base_is_reported_until_any_member_has_uploaded_one() {
     assert_eq!(follower.count(|event| matches!(event, Event::BaseUploaded(..))), 1);
     assert!([leader, follower].iter().all(|member| member.backup.status().failing.is_empty()));
 }
+
+#[test]
+fn replaced_keys_alone_restore_the_latest_state() {
+    let mut site = Site { base_interval: Duration::MAX, ..Site::new() };
+    let (mut member, new) = (site.member(1, 1, &[]), age::Identity::generate());
+    member.run(0..4);
+    member.workers.0.set_recipients(vec![new.recipient()]);
+    member.run(4..6);
+    site.archive.identities = vec![new];
+    assert_eq!(site.value(member.timeline(), Target::Latest).unwrap(), "5");
+}

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use age::Recipient;
 use base::{Clock, LogIndex, Moment, Term};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -128,7 +129,8 @@ pub(super) struct State {
     /// The number of the stream for which the upkeep worker's last turn has left nothing to do.
     pub(super) kept_up: Option<u64>,
     pub(super) is_verifier: bool,
-    pub(super) is_encrypting: bool,
+    /// The public keys of the uploader. They do not change during a stream.
+    pub(super) recipients: Vec<Recipient>,
     /// A merged segment that waits for the upkeep worker.
     pub(super) merged: Option<Merged>,
     /// The database image that is being uploaded. It is kept here so that a stop can release it.
@@ -202,7 +204,7 @@ impl Backup {
                 || is_failing(Activity::Base) && now.since(state.upkeep_failed) < BASE_HANDOVER,
             may_lack_base: state.streaming.is_some_and(|it| state.kept_up != Some(it.number)),
             is_uploading: state.streaming.is_some(),
-            is_encrypting: state.is_encrypting,
+            is_encrypting: !state.recipients.is_empty(),
             can_verify: self.settings.verify_interval.is_some(),
             timeline: state.status.timeline,
             restorable: state.status.restorable,

@@ -105,6 +105,7 @@ impl Upkeep {
             return interval;
         }
         self.paused = None;
+        self.destination.recipients.clone_from(&self.backup.state.lock().recipients);
         let result = self.work(stream);
         self.backup.state.lock().image = None;
         let is_done = result.is_ok() && self.wanted_base.is_none();

@@ -14,6 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use age::Recipient;
 use base::{LogIndex, MemberId, Moment, Revision, Rng};
 use bytes::Bytes;
 
@@ -75,7 +76,7 @@ pub struct Uploader {
 impl Uploader {
     /// Creates the worker. Start it once the member has published itself to the cluster.
     pub fn new(backup: Arc<Backup>, source: Arc<dyn Source>, destination: Destination) -> Self {
-        backup.state.lock().is_encrypting = destination.is_encrypted();
+        backup.state.lock().recipients.clone_from(&destination.recipients);
         Self {
             rng: Rng::new(backup.seed),
             backup,
@@ -106,6 +107,16 @@ impl Uploader {
                 self.retry_pause = RETRY_PAUSE_MAX.min(2 * pause);
                 pause
             }
+        }
+    }
+
+    /// Encrypts to these keys from now on. A change starts a new stream, whose review takes a new
+    /// base. So no segment after that base has the old keys.
+    pub fn set_recipients(&mut self, recipients: Vec<Recipient>) {
+        if recipients != self.destination.recipients {
+            self.end_stream();
+            self.backup.state.lock().recipients.clone_from(&recipients);
+            self.destination.recipients = recipients;
         }
     }
 

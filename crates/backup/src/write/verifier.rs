@@ -44,6 +44,11 @@ impl Verifier {
         Self { backup, source, archive, not_before: Moment::default(), lacked_hash: false }
     }
 
+    /// Decrypts with these keys from now on.
+    pub fn set_identities(&mut self, identities: Vec<age::Identity>) {
+        self.archive.identities = identities;
+    }
+
     /// Verifies the backup if that is due, and returns the time until the next turn.
     pub fn turn(&mut self) -> Duration {
         let Some(interval) = self.backup.settings.verify_interval else { return TURN_INTERVAL };

@@ -3,12 +3,46 @@
 //! *Invariants.* An error never repeats a key, and a flag that names no key is an error, so that
 //! nothing is uploaded unencrypted by mistake.
 
+use std::time::{Duration, Instant};
+
 use age::{Identity, Recipient};
+
+/// How often key files are read again.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Reads the files that a flag names again and again. While they are unusable, the previous keys
+/// stay in use, as with TLS, and the log has a warning.
+pub(super) struct Reloader {
+    /// `None` if the flag names a pipe, which can be read only once.
+    due: Option<Instant>,
+    error: Option<String>,
+}
+
+impl Reloader {
+    pub(super) fn new(flag: &str) -> Self {
+        let is_pipe = |item: &str| std::fs::metadata(item.trim()).is_ok_and(|it| !it.is_file());
+        Self { due: (!flag.split(',').any(is_pipe)).then(Instant::now), error: None }
+    }
+
+    /// Returns the keys, if reading them was due and has succeeded.
+    pub(super) fn poll<K>(&mut self, read: impl FnOnce() -> Result<K, String>) -> Option<K> {
+        let now = Instant::now();
+        *self.due.as_mut().filter(|due| **due <= now)? = now + RELOAD_INTERVAL;
+        let result = read();
+        let earlier = std::mem::replace(&mut self.error, result.as_ref().err().cloned());
+        if let Some(error) = self.error.as_ref().filter(|_| self.error != earlier) {
+            logging::warn("backup: cannot reload a key file; the previous keys stay in use")
+                .field("error", error)
+                .emit();
+        }
+        result.ok()
+    }
+}
 
 /// Parses `--backup-encrypt-to`: public keys and files with public keys, separated by commas.
 pub(super) fn recipients(flag: Option<&str>) -> Result<Vec<Recipient>, String> {
     let Some(flag) = flag else { return Ok(Vec::new()) };
-    let failed = |what: String| format!("--backup-encrypt-to: {what}; nothing is uploaded");
+    let failed = |what: String| format!("--backup-encrypt-to: {what}");
     let mut recipients = Vec::new();
     for item in flag.split(',').map(str::trim).filter(|item| !item.is_empty()) {
         let is_key = item.contains("AGE-") || item.starts_with("ssh-") || item.contains('\n');
@@ -53,7 +87,9 @@ mod tests {
             ["", " ", ",", "age1wrong", "/no/such/file", "/dev/zero", path, &identity.expose()]
         {
             let error = recipients(Some(flag)).unwrap_err();
-            assert!(!error.contains(&identity.expose()) && error.ends_with("nothing is uploaded"));
+            assert!(
+                !error.contains(&identity.expose()) && error.starts_with("--backup-encrypt-to")
+            );
         }
         std::fs::write(path, format!("# team\r\n{public}\r\n")).unwrap();
         assert_eq!(recipients(Some(&format!("{public}, {path}"))).unwrap().len(), 2);

@@ -96,7 +96,8 @@ impl Threads {
     fn destination(&self) -> Result<Destination, String> {
         let location = Location::parse(&self.flags.to);
         let location = location.map_err(|error| format!("--backup-to: {error}"))?;
-        let recipients = keys::recipients(self.flags.encrypt_to.as_deref())?;
+        let recipients = keys::recipients(self.flags.encrypt_to.as_deref())
+            .map_err(|error| format!("{error}; nothing is uploaded"))?;
         let bucket = bucket::open(&location, Access::Member).map_err(|error| error.message)?;
         Ok(Destination { bucket, recipients })
     }
@@ -112,7 +113,13 @@ impl Threads {
             self.spawn("backup-verify", Activity::Verify, |it| it.verify(destination));
         }
         let mut uploader = Uploader::new(self.backup.clone(), self.source.clone(), destination);
-        while self.sleep(uploader.turn()) {}
+        let flag = self.flags.encrypt_to.as_deref();
+        let mut reloader = keys::Reloader::new(flag.unwrap_or_default());
+        while self.sleep(uploader.turn()) {
+            if let Some(recipients) = reloader.poll(|| keys::recipients(flag)) {
+                uploader.set_recipients(recipients);
+            }
+        }
         uploader.finish();
     }
 
@@ -122,6 +129,11 @@ impl Threads {
         let archive =
             Archive { bucket, identities, excluded: Vec::new(), clock: self.clock.clone() };
         let mut verifier = Verifier::new(self.backup.clone(), self.source.clone(), archive);
-        while self.sleep(verifier.turn()) {}
+        let mut reloader = keys::Reloader::new(&self.flags.identity_file);
+        while self.sleep(verifier.turn()) {
+            if let Some(identities) = reloader.poll(read) {
+                verifier.set_identities(identities);
+            }
+        }
     }
 }
