@@ -172,6 +172,12 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
+        name: "azurite",
+        claim: "A member uploads, resumes and prunes a backup in Azurite, the emulator of Azure \
+                Storage. A key, a connection string and a shared access signature each read it.",
+        commands: &[BUILD, long!("^TestAzuriteHoldsABackup$", &[])],
+    },
+    Proof {
         name: "exploring",
         claim: "Among a million keys, `ls` takes under 10 ms, and `du` and `find` under a second. \
                 The p99 of puts meanwhile is at most x1.5. Also measures ten million keys.",
