@@ -28,7 +28,7 @@ impl Guarded {
 
 impl Bucket for Guarded {
     fn list(&self, directory: &str) -> Result<Vec<Object>, BucketError> {
-        if self.refuses_listings.load(Ordering::Relaxed) && directory != name::WRITERS {
+        if self.refuses_listings.load(Ordering::Relaxed) && directory != WRITERS {
             self.refused_listings.fetch_add(1, Ordering::Relaxed);
             return Err(BucketError { cause: Cause::Refused, message: "refused".to_owned() });
         }

@@ -127,7 +127,7 @@ pub(super) struct State {
     /// When the upkeep worker last failed.
     pub(super) upkeep_failed: Moment,
     /// The number of the stream for which the upkeep worker's last turn has left nothing to do.
-    pub(super) kept_up: Option<u64>,
+    pub(super) maintained: Option<u64>,
     pub(super) is_verifier: bool,
     /// The public keys of the uploader. They do not change during a stream.
     pub(super) recipients: Vec<Recipient>,
@@ -202,7 +202,7 @@ impl Backup {
             applied,
             is_failing: is_failing(Activity::Upload)
                 || is_failing(Activity::Base) && now.since(state.upkeep_failed) < BASE_HANDOVER,
-            may_lack_base: state.streaming.is_some_and(|it| state.kept_up != Some(it.number)),
+            may_lack_base: state.streaming.is_some_and(|it| state.maintained != Some(it.number)),
             is_uploading: state.streaming.is_some(),
             is_encrypting: !state.recipients.is_empty(),
             can_verify: self.settings.verify_interval.is_some(),

@@ -109,7 +109,7 @@ impl Upkeep {
         let result = self.work(stream);
         self.backup.state.lock().image = None;
         let is_done = result.is_ok() && self.wanted_base.is_none();
-        self.backup.state.lock().kept_up = is_done.then_some(stream.number);
+        self.backup.state.lock().maintained = is_done.then_some(stream.number);
         match result {
             Ok(()) if self.wanted_base.is_some() => TURN_INTERVAL_MIN,
             Ok(()) => {
