@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, StatusCode, header};
+use http_body_util::Either;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 
+use super::chunks::{Bypass, OwnChunks};
 use super::half_close::Requests;
 use super::tracked::Unflushed;
 use super::{OpenEnded, Rewound};
@@ -44,13 +46,19 @@ pub async fn serve<F, B>(
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     let (unflushed, requests) = (&Unflushed::default(), Requests::default());
+    let bypass = &Bypass::default();
     let (is_stopping, is_open_ended) = (&AtomicBool::new(false), &AtomicBool::new(false));
     let service = service_fn(|request: Request<Incoming>| {
         let answering = requests.begin(request.method());
         is_open_ended.store(false, Ordering::Relaxed);
         let response = service(request.map(Source::from));
         async move {
-            let mut response = response.await.map(|body| unflushed.body(body, answering));
+            let response = response.await;
+            let response = match response.extensions().get::<OwnChunks>() {
+                Some(OwnChunks) => response.map(|body| Either::Left(bypass.body(body))),
+                None => response.map(Either::Right),
+            };
+            let mut response = response.map(|body| unflushed.body(body, answering));
             let is_marked = response.extensions().get::<OpenEnded>().is_some();
             is_open_ended.store(is_marked, Ordering::Relaxed);
             let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
@@ -64,8 +72,9 @@ pub async fn serve<F, B>(
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
     builder.max_buf_size(HEAD_BYTES_MAX).max_headers(http2::FIELDS_MAX);
-    let stream = TokioIo::new(unflushed.stream(stream.first, stream.stream, requests.end_delay()));
-    let connection = builder.serve_connection(stream, service).with_upgrades();
+    let stream =
+        unflushed.stream(stream.first, stream.stream, requests.end_delay(), bypass.clone());
+    let connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
     let mut connection = pin!(connection);
     let lingering = async {
         let guard = stopping.await;
@@ -133,6 +142,34 @@ mod tests {
         read.expect("a response");
         assert!(response.contains("connection: close\r\n"), "{response}");
         assert!(response.ends_with("hello"), "{response}");
+    }
+
+    #[tokio::test]
+    async fn own_chunks_are_sent_unchanged_and_a_cut_closes_the_connection() {
+        use crate::{Body, Item, Status};
+
+        let (near, mut far) = UnixStream::pair().expect("a pair");
+        far.write_all(b"POST / HTTP/1.1\r\n\r\nPOST /cut HTTP/1.1\r\n\r\n").await.expect("sent");
+        let start = format!("100001\r\n{}", "x".repeat(0x10_0000));
+        let service = |request: Request<Source>| {
+            let (items, body) = tokio::sync::mpsc::channel(2);
+            let last = match request.uri().path() {
+                "/cut" => Item::Cut(Status::new(base::grpc::Code::Unavailable, "stopped")),
+                _ => Item::Message("y\r\n".into()),
+            };
+            for item in [Item::Message(start.clone().into()), last] {
+                items.try_send(item).expect("room");
+            }
+            let response = Response::builder().extension(OwnChunks).body(Body::Stream(body));
+            std::future::ready(response.expect("a response"))
+        };
+        let served = serve(net::Stream::Unix(near).into(), service, std::future::pending::<()>());
+        let mut both = String::new();
+        let ((), read) = tokio::join!(served, far.read_to_string(&mut both));
+        read.expect("two responses");
+        let both = both.replace(&start, "START");
+        assert!(both.contains("\r\n\r\nSTARTy\r\n0\r\n\r\nHTTP/1.1 200"), "{both:.999}");
+        assert!(both.ends_with("\r\n\r\nSTART"), "{both:.999}");
     }
 
     #[tokio::test]

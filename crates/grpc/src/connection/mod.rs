@@ -5,6 +5,7 @@
 //!                                    └─► http1: hyper
 //! ```
 
+mod chunks;
 mod half_close;
 pub mod http1;
 pub mod http2;
@@ -19,6 +20,7 @@ use crate::request::Request;
 use crate::source::Source;
 
 pub use ::http2::Dialect;
+pub use chunks::OwnChunks;
 pub use http1::HEAD_TIMEOUT;
 pub use http2::Limits;
 pub use opening::{Opened, Rewound, open};

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::chunks::Bypass;
 use super::half_close::{Answering, EndDelay};
 
 /// A body yields no more data while this many bytes are unflushed.
@@ -35,8 +36,9 @@ impl Unflushed {
         first: Bytes,
         inner: I,
         end_delay: EndDelay,
+        bypass: Bypass,
     ) -> TrackedStream<I> {
-        TrackedStream { first, inner, unflushed: Arc::clone(&self.0), end_delay }
+        TrackedStream { first, inner, unflushed: Arc::clone(&self.0), end_delay, bypass }
     }
 
     pub(super) fn body<B>(&self, inner: B, answering: Option<Answering>) -> TrackedBody<B> {
@@ -52,6 +54,7 @@ pub(super) struct TrackedStream<I> {
     inner: I,
     unflushed: Arc<AtomicUsize>,
     end_delay: EndDelay,
+    bypass: Bypass,
 }
 
 /// A response body that adds its data to the count of unflushed bytes.
@@ -141,6 +144,8 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for TrackedStream<I> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { inner, bypass, .. } = &mut *self;
+        ready!(bypass.poll_write(Pin::new(inner), context))?;
         ready!(Pin::new(&mut self.inner).poll_flush(context))?;
         if self.unflushed.swap(0, Ordering::Relaxed) >= UNFLUSHED_BYTES_MAX {
             context.waker().wake_by_ref();
@@ -166,8 +171,12 @@ mod tests {
     fn a_body_waits_for_the_flush() {
         let mut context = Context::from_waker(Waker::noop());
         let unflushed = Unflushed::default();
-        let mut stream =
-            unflushed.stream(Bytes::new(), tokio::io::sink(), Requests::default().end_delay());
+        let mut stream = unflushed.stream(
+            Bytes::new(),
+            tokio::io::sink(),
+            Requests::default().end_delay(),
+            Bypass::default(),
+        );
         let [mut first, mut second] = [(); 2]
             .map(|()| unflushed.body(Full::new(Bytes::from(vec![0; UNFLUSHED_BYTES_MAX])), None));
         assert!(Pin::new(&mut first).poll_frame(&mut context).is_ready());

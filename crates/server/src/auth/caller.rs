@@ -21,12 +21,18 @@ struct Connection {
     certificate: Option<Arc<str>>,
     /// The call comes from this member's own gateway, so the certificate is the real client's.
     is_own_gateway: bool,
+    is_chunked: bool,
 }
 
 impl Origin {
     pub(crate) fn new(address: RemoteAddress, identity: Option<&RemoteIdentity>) -> Self {
         let certificate = identity.and_then(|identity| identity.common_name.clone());
-        Self(Arc::new(Connection { address, certificate, is_own_gateway: false }))
+        Self(Arc::new(Connection {
+            address,
+            certificate,
+            is_own_gateway: false,
+            is_chunked: false,
+        }))
     }
 
     /// Returns this origin without its certificate, for a certificate that belongs to a proxy.
@@ -37,6 +43,16 @@ impl Origin {
     /// Returns this origin for a call that this member's gateway makes on the client's behalf.
     pub(crate) fn by_gateway(&self) -> Self {
         Self(Arc::new(Connection { is_own_gateway: true, ..Connection::clone(&self.0) }))
+    }
+
+    /// Returns this origin for a gateway call that is answered over HTTP/1.1.
+    pub(crate) fn chunked(&self) -> Self {
+        Self(Arc::new(Connection { is_chunked: true, ..Connection::clone(&self.0) }))
+    }
+
+    /// Whether each message of a stream is sent as an HTTP chunk, which begins with its length.
+    pub(crate) fn is_chunked(&self) -> bool {
+        self.0.is_chunked
     }
 
     pub(crate) fn address(&self) -> &RemoteAddress {
@@ -64,6 +80,10 @@ impl Caller {
     /// Returns a copy of this caller that is marked as already authenticated as `user`.
     pub(crate) fn admitted_as(&self, user: &Arc<str>) -> Self {
         Self { admitted_user: (!user.is_empty()).then(|| Arc::clone(user)), ..self.clone() }
+    }
+
+    pub(crate) fn origin(&self) -> &Origin {
+        &self.origin
     }
 
     pub(crate) fn admitted_user(&self) -> Option<&Arc<str>> {

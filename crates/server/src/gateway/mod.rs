@@ -25,6 +25,7 @@ mod convert;
 mod fuzz;
 mod headers;
 mod input;
+mod lines;
 mod path;
 mod response;
 mod stream;
@@ -36,7 +37,7 @@ use std::time::Duration;
 use grpc::json::routes;
 use grpc::plain::response::redirect;
 use grpc::{Body, Source};
-use http::{HeaderMap, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, Method, Request, Response, StatusCode, Version, header};
 
 use crate::auth::Origin;
 use crate::pipeline::Pipeline;
@@ -85,7 +86,7 @@ pub(crate) async fn serve(
     };
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
     let host = host.or(request.uri().authority().map(http::uri::Authority::as_str));
-    let head = RequestHead {
+    let mut head = RequestHead {
         method: request.method().clone(),
         path,
         headers: request.headers().clone(),
@@ -97,6 +98,9 @@ pub(crate) async fn serve(
         && websocket::is_requested(request.headers())
     {
         return websocket::upgrade(pipeline, head, request, &sockets);
+    }
+    if request.version() == Version::HTTP_11 {
+        head.origin = head.origin.chunked();
     }
     respond(pipeline, head, request.into_body()).await
 }

@@ -73,6 +73,12 @@ impl Messages {
         Ok(Self { body, data, prefix: [0; PREFIX], prefix_bytes: 0, left: None })
     }
 
+    /// The length of the message to which the last piece belongs.
+    pub(super) fn message_bytes(&self) -> usize {
+        let [_, length @ ..] = self.prefix;
+        u32::from_be_bytes(length) as usize
+    }
+
     /// Waits for the next part of the response. This method is cancel safe.
     pub(super) async fn next(&mut self) -> Part {
         loop {
@@ -90,8 +96,7 @@ impl Messages {
                     self.prefix[self.prefix_bytes] = self.data.get_u8();
                     self.prefix_bytes += 1;
                     if self.prefix_bytes == PREFIX {
-                        let [_, length @ ..] = self.prefix;
-                        self.left = Some(u32::from_be_bytes(length) as usize);
+                        self.left = Some(self.message_bytes());
                         self.prefix_bytes = 0;
                     }
                     continue;

@@ -4,63 +4,25 @@
 //! call. The HTTP status depends on the first line, so the headers wait for that line.
 
 use bytes::Bytes;
+use grpc::connection::OwnChunks;
 use grpc::source::Reset;
 use grpc::wire::framed;
-use grpc::{Body, Item, Source};
+use grpc::{Body, Source};
 use http::{Response, header};
-use proto::json::{self, Form, Method, Values, Writer};
+use proto::json::{self, Method, Values};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::headers::Call;
-use super::input;
-use super::response::{self, Failure, Messages, Part};
+use super::lines::Lines;
+use super::response::{self, Messages};
 use super::unary::{grpc_request, request, with_deadline};
-use super::{PIECE_BYTES, PIECES_AHEAD, convert};
+use super::{PIECES_AHEAD, input};
 use crate::auth::Origin;
 use crate::pipeline::Pipeline;
-use crate::pool::Pool;
 
 /// The number of client messages that may be queued for the call.
 const MESSAGES_AHEAD: usize = 4;
-
-/// Sends a stream of responses to a client.
-struct ResponseSender {
-    pool: Pool,
-    /// Takes the first result, which determines the HTTP status. Unused if the call has no message.
-    head: Option<oneshot::Sender<Result<(), Failure>>>,
-    pieces: mpsc::Sender<Item>,
-    out: Vec<u8>,
-    /// The client has received the start of a line, but not its end.
-    is_line_open: bool,
-}
-
-impl ResponseSender {
-    /// Decides the status line, unless that was done before.
-    fn set_head(&mut self, head: Result<(), Failure>) {
-        if let Some(sender) = self.head.take() {
-            // Sending fails only if the client has disconnected.
-            drop(sender.send(head));
-        }
-    }
-
-    /// Sends the buffered output. Returns false if the client has disconnected.
-    async fn flush(&mut self) -> bool {
-        let piece = Bytes::from(std::mem::take(&mut self.out));
-        self.is_line_open = piece.last().map_or(self.is_line_open, |last| *last != b'\n');
-        piece.is_empty() || self.pieces.send(Item::Message(piece)).await.is_ok()
-    }
-
-    /// Ends the response with an error line.
-    async fn fail(mut self, failure: Failure) {
-        if self.is_line_open {
-            self.out.push(b'\n');
-        }
-        failure.write_line(&mut self.out);
-        self.set_head(Err(failure));
-        self.flush().await;
-    }
-}
 
 /// Serves a streaming call.
 pub(super) async fn serve(
@@ -85,16 +47,10 @@ pub(super) async fn serve(
     };
     let (head, first_head) = oneshot::channel();
     let (pieces, body) = mpsc::channel(PIECES_AHEAD);
-    let sender = ResponseSender {
-        pool: pipeline.pool().clone(),
-        head: Some(head),
-        pieces,
-        out: Vec::new(),
-        is_line_open: false,
-    };
+    let (gone, is_chunked) = (pieces.clone(), origin.is_chunked());
+    let lines = Lines::new(pipeline.pool().clone(), method, is_chunked, head, pieces);
     let called = crate::services::serve(pipeline.clone(), origin, request);
     net::contain::spawn(async move {
-        let gone = sender.pieces.clone();
         let feeding = async {
             if let Some(feeding) = feeding {
                 feeding.await?;
@@ -105,11 +61,11 @@ pub(super) async fn serve(
         tokio::select! {
             _disconnected = feeding => {}
             () = gone.closed() => {}
-            () = Box::pin(send(called, method, deadline, sender)) => {}
+            () = Box::pin(send(called, deadline, lines)) => {}
         }
     });
     let body = Body::Stream(body);
-    match first_head.await {
+    let mut response = match first_head.await {
         Ok(Ok(())) => {
             let mut response = response::success(body);
             if let Some(method) = grpc::method::Method::find(method.path) {
@@ -124,57 +80,22 @@ pub(super) async fn serve(
             response
         }
         Err(_) => Response::new(body),
+    };
+    if is_chunked {
+        response.extensions_mut().insert(OwnChunks);
     }
+    response
 }
 
 /// Sends all responses of the call, followed by an error line if the call fails.
 async fn send(
     called: impl Future<Output = Response<Body>>,
-    method: &'static Method,
     deadline: Option<Instant>,
-    mut sender: ResponseSender,
+    mut lines: Lines,
 ) {
-    if let Err(failure) = with_deadline(deadline, send_all(called, method, &mut sender)).await {
-        // An incomplete line cannot be finished, so its unsent part is dropped.
-        sender.out.clear();
-        sender.fail(failure).await;
-    }
-}
-
-async fn send_all(
-    called: impl Future<Output = Response<Body>>,
-    method: &'static Method,
-    sender: &mut ResponseSender,
-) -> Result<(), Failure> {
-    let mut messages = Messages::of(called.await)?;
-    let mut writer: Option<Writer> = None;
-    loop {
-        let part = messages.next().await;
-        if let Part::End(ended) = part {
-            return ended;
-        }
-        let current = match writer.take() {
-            Some(writer) => writer,
-            None => {
-                sender.out.extend_from_slice(b"{\"result\":");
-                Writer::new(method.response, Form::Html, &mut sender.out)
-            }
-        };
-        let is_complete = matches!(part, Part::MessageEnd);
-        if let Part::Piece(piece) = part {
-            let out = std::mem::take(&mut sender.out);
-            let (current, out) = convert::push(&sender.pool, current, piece, out).await?;
-            (writer, sender.out) = (Some(current), out);
-        } else {
-            current.end(&mut sender.out).map_err(|_| Failure::UNEXPECTED_EOF)?;
-            sender.out.extend_from_slice(b"}\n");
-        }
-        if is_complete || sender.out.len() >= PIECE_BYTES {
-            sender.set_head(Ok(()));
-            if !sender.flush().await {
-                return Ok(());
-            }
-        }
+    let sending = async { lines.send_all(Messages::of(called.await)?).await };
+    if let Err(failure) = with_deadline(deadline, sending).await {
+        lines.fail(failure).await;
     }
 }
 

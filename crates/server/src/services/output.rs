@@ -26,6 +26,8 @@ pub(super) struct Output {
     pipeline: Pipeline,
     wants_leader: bool,
     encoding: Encoding,
+    /// Whether the gateway sends each message as an HTTP chunk.
+    pub(super) is_chunked: bool,
     items: mpsc::Sender<Item>,
     gathered: BytesMut,
     /// Whether only part of the current message has been sent.
@@ -41,6 +43,7 @@ impl Output {
         pipeline: Pipeline,
         wants_leader: bool,
         encoding: Encoding,
+        is_chunked: bool,
     ) -> (Self, mpsc::Receiver<Item>) {
         let (items, receiver) = mpsc::channel(ITEMS_MAX);
         let mut leaderless = pipeline.leaderless();
@@ -50,6 +53,7 @@ impl Output {
             pipeline,
             wants_leader,
             encoding,
+            is_chunked,
             items,
             gathered: BytesMut::new(),
             is_in_message: false,

@@ -9,6 +9,7 @@
 use base::{ClusterId, MemberId, Term};
 use bytes::{Bytes, BytesMut};
 use grpc::Status;
+use grpc::method::Method;
 use grpc::wire::{self, Encoding, PREFIX};
 use node::requests::watch::{Event, Part, Response};
 use tokio::time::{Instant, timeout};
@@ -21,6 +22,12 @@ use crate::memory::Purpose;
 /// The fields of a response header other than the revision.
 pub(super) type Header = (ClusterId, MemberId, Term);
 
+/// Whether a message of this length is sent twice to a gateway that must measure its JSON. The
+/// messages of the gateway's other streams are always complete in memory.
+pub(crate) fn is_sent_twice(method: Method, length: usize) -> bool {
+    method == Method::Watch && length > ITEM_BYTES
+}
+
 /// Adds a response of `length` bytes to the stream. The next flush sends whatever remains of it.
 pub(super) async fn send(
     api: &Api,
@@ -29,6 +36,9 @@ pub(super) async fn send(
     header: Header,
     length: usize,
 ) -> Result<(), Status> {
+    if output.is_chunked && is_sent_twice(Method::Watch, length) {
+        Box::pin(send_long(api, output, length, response.parts(header, ITEM_BYTES))).await?;
+    }
     if length > ITEM_BYTES {
         // Boxed, so that this future does not enlarge the futures of other calls.
         return Box::pin(send_long(api, output, length, response.parts(header, ITEM_BYTES))).await;
