@@ -142,6 +142,14 @@ func TestOldV2KeysDropped(t *testing.T) {
 		t.Errorf("/v2/ does not name the missing flag: %s", answer)
 	}
 	harness.MustStop(t, m)
+	const ignored = "The default value is enforced, ignoring user input."
+	if strings.Contains(m.Log(), ignored) {
+		t.Error("the log says that the flag is ignored, although it deleted keys")
+	}
+	harness.MustStart(t, m)
+	fixture.WaitLogged(t, m, ignored)
+	fixture.WaitLogged(t, harness.Launch(t, harness.Ours, m.Flags...), ignored)
+	harness.MustStop(t, m)
 	m.Flags = []string{"--enable-v2"}
 	harness.MustStart(t, m)
 	if answer := (httpcall.V2Call{Method: "GET", Path: "/v2/keys/"}).Answer(m.ClientURL()); !strings.Contains(answer, `"node":{"dir":true}`) {

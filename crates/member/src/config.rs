@@ -152,6 +152,8 @@ impl MemberConfig {
         }
         if let Some(census) = opened.dropped_v2() {
             observer.dropping_v2(census);
+        } else if self.drops_v2 {
+            observer.no_v2_to_drop();
         }
         if let Some(census) = opened.migrate_v2(clock.now())? {
             observer.v2_keys_imported(census);
@@ -221,6 +223,8 @@ pub trait Observer: Send + Sync {
     fn v2_keys_imported(&self, _what: Census) {}
     /// The v2 keys of an older etcd are about to be deleted.
     fn dropping_v2(&self, _what: Census) {}
+    /// The member was asked to delete the v2 keys of an older etcd, but deletes none.
+    fn no_v2_to_drop(&self) {}
     /// Something happened on the connection to another member.
     fn peer_event(&self, _event: &peer::Event) {}
     /// Messages from other members were dropped; `count` is the total since startup.

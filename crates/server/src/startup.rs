@@ -336,12 +336,9 @@ pub(crate) fn log_warnings(config: &Config) {
             "max-snapshots",
             "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
         ),
-        (
-            "v2-deprecation",
-            "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value \
-             is enforced, ignoring user input.",
-        ),
+        ("v2-deprecation", telemetry::observer::V2_DEPRECATION),
     ] {
+        // With a request to drop v2 keys, the warning waits until the member has found none.
         if config.given.contains(flag) && !(flag == "v2-deprecation" && config.drops_v2_data) {
             logging::warn(msg).emit();
         }

@@ -23,6 +23,10 @@ use crate::trace::{changes, slow};
 /// WAL syncs that take longer than this are logged, as in etcd.
 const SLOW_DISK: Duration = Duration::from_secs(1);
 
+/// etcd's warning that `--v2-deprecation` has no effect.
+pub const V2_DEPRECATION: &str = "--v2-deprecation is deprecated and scheduled for removal in \
+                                  v3.8. The default value is enforced, ignoring user input.";
+
 /// The [`Observer`] of a running member. It logs the member's events and updates the metrics.
 pub struct Reporter {
     /// The metrics to update.
@@ -209,6 +213,10 @@ impl Observer for Reporter {
         logging::info("imported the v2 keys from the data directory of an older etcd")
             .text("what", &what)
             .emit();
+    }
+
+    fn no_v2_to_drop(&self) {
+        logging::warn(V2_DEPRECATION).emit();
     }
 
     fn dropping_v2(&self, what: Census) {
