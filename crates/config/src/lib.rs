@@ -143,6 +143,8 @@ pub struct Config {
     /// The token type: `simple`, or `jwt` followed by its options.
     pub auth_token: String,
     pub bcrypt_cost: u64,
+    /// The file with the root password with which a starting member turns authentication on.
+    pub auth_init_password_file: String,
     /// The TTL of an authentication token, in seconds.
     pub auth_token_ttl: u64,
     pub audit_log_path: String,
@@ -281,6 +283,7 @@ impl Default for Config {
             tls_max_version: String::new(),
             auth_token: "simple".to_owned(),
             bcrypt_cost: 10,
+            auth_init_password_file: String::new(),
             auth_token_ttl: 300,
             audit_log_path: String::new(),
             audit_policy: String::new(),

@@ -10,8 +10,9 @@ const SECRET_WORDS: [&str; 3] = ["PASSWORD", "SECRET", "TOKEN"];
 const SECRET: [&str; 1] = ["DISCOVERY_USER"];
 
 /// Settings that are not secret although their names contain one of those words.
-const NOT_SECRET: [&str; 5] = [
+const NOT_SECRET: [&str; 6] = [
     "INITIAL_CLUSTER_TOKEN",
+    "AUTH_INIT_PASSWORD_FILE",
     "AUTH_TOKEN",
     "AUTH_TOKEN_TTL",
     "DISCOVERY_TOKEN",

@@ -405,7 +405,10 @@ impl Running {
         let mut is_ready = false;
         let end = loop {
             tokio::select! {
-                () = wait_published(&member), if !is_ready => {
+                prepared = prepare_for_clients(&self.api, config), if !is_ready => {
+                    if let Err(line) = prepared {
+                        break Ended::Fatal(line);
+                    }
                     is_ready = true;
                     self.open(config);
                     (control.report)(Stage::Ready);
@@ -461,6 +464,12 @@ impl Running {
         }
         net::spawn(tasks::compaction::run(Arc::clone(&self.api.core)));
     }
+}
+
+/// Waits until the client ports may be opened.
+async fn prepare_for_clients(api: &Api, config: &Config) -> Result<(), String> {
+    wait_published(&api.member).await;
+    api.auth.init(api, &config.auth_init_password_file).await
 }
 
 /// Waits until the cluster knows this member's name and URLs. Also waits briefly for the cluster

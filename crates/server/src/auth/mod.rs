@@ -16,6 +16,7 @@
 //! *Contract.* `AuthInfoFromCtx` and `Authenticate` of `server/etcdserver` of etcd v3.7.
 
 mod caller;
+mod init;
 mod learner;
 mod login;
 mod passwords;

@@ -1,0 +1,85 @@
+//! Turns authentication on at a start, for `--auth-init-password-file`.
+//!
+//! *Invariants.* A member with that flag opens its client ports only after it has seen
+//! authentication on. Its entries name no user, so they have no effect once authentication is on.
+//! Any number of members can therefore propose them, at any time and repeatedly.
+
+use std::time::Duration;
+
+use base::go::error_text;
+use node::requests::Rejected;
+use node::requests::plan::Entry as _;
+use proto::etcdserverpb as pb;
+use store::ApplyError;
+use store::auth::{ROOT, password};
+
+use super::Authenticator;
+use crate::core::Core;
+
+/// The pause between two attempts. Like the wait for a quorum, they go on until the member stops.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+impl Authenticator {
+    /// Returns when authentication is on, or at once if `path` is empty.
+    pub(crate) async fn init(&self, core: &Core, path: &str) -> Result<(), String> {
+        let is_on = || core.store.auth().is_enabled();
+        if path.is_empty() || is_on() {
+            return Ok(());
+        }
+        let failed = |cause: String| {
+            format!("cannot turn authentication on with --auth-init-password-file {path}: {cause}")
+        };
+        let hashed = self.hash_file(path).await;
+        let hashed = hashed.map_err(|cause| failed(cause + "; put the password of root there"))?;
+        while !is_on() {
+            self.check_enable(core).map_err(|error| failed(error.to_string()))?;
+            if let Err(error) = enable(core, &hashed).await
+                && !is_on()
+            {
+                let msg = "failed to turn authentication on; retrying";
+                self.log_throttled(logging::warn(msg).text("error", &error), msg);
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+        logging::info("authentication is now on, as --auth-init-password-file requires").emit();
+        Ok(())
+    }
+
+    async fn hash_file(&self, path: &str) -> Result<String, String> {
+        let clear = platform::file::read_password(path).map_err(|error| error_text(&error))?;
+        if clear.is_empty() {
+            return Err("the file is empty".to_owned());
+        }
+        let hashed = self.passwords.hash(clear).await.map_err(|error| error.to_string())?;
+        Ok(password::encode(&hashed))
+    }
+}
+
+/// Makes the same changes as `ctl auth init`.
+async fn enable(core: &Core, hashed: &str) -> Result<(), Rejected> {
+    let root = || ROOT.to_owned();
+    let user = pb::AuthUserAddRequest {
+        name: root(),
+        hashed_password: hashed.to_owned(),
+        ..Default::default()
+    };
+    let change = pb::AuthUserChangePasswordRequest {
+        name: root(),
+        hashed_password: hashed.to_owned(),
+        ..Default::default()
+    };
+    let already_done = [ApplyError::UserExists, ApplyError::RoleExists].map(Rejected::from);
+    for entry in [
+        user.into_entry(),
+        change.into_entry(),
+        pb::AuthRoleAddRequest { name: root() }.into_entry(),
+        pb::AuthUserGrantRoleRequest { user: root(), role: root() }.into_entry(),
+        pb::AuthEnableRequest {}.into_entry(),
+    ] {
+        match core.propose(entry).await {
+            Err(error) if !already_done.contains(&error) => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}
