@@ -3,10 +3,11 @@ package auth
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/base64"
-	"io"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -32,7 +33,7 @@ import (
 
 // entryPoints makes the cells of TestPipelineChecksEveryEntryPoint. A proxy does not pass on its client's certificate.
 var entryPoints = map[string]func(*testbed) []cell{
-	"gRPC":               func(f *testbed) []cell { return f.v3Cells(f.overGRPC(f.member.Endpoint()), true) },
+	"gRPC":               func(f *testbed) []cell { return f.grpcCells(f.member.Endpoint(), true) },
 	"JSON over HTTP/1.1": func(f *testbed) []cell { return f.v3Cells(f.overJSON(f.member.ClientURL(), 1), true) },
 	"JSON over HTTP/2":   func(f *testbed) []cell { return f.v3Cells(f.overJSON(f.member.ClientURL(), 2), true) },
 	"console":            func(f *testbed) []cell { return f.v3Cells(f.overConsole(), true) },
@@ -43,7 +44,7 @@ var entryPoints = map[string]func(*testbed) []cell{
 		p := fixture.StartProxy(f.t, fixture.ServerBinaries(f.t)[1], []string{f.member.Endpoint()})
 		f.isProbed = true
 		// The proxy answers MemberList itself, as the only member.
-		return slices.DeleteFunc(f.v3Cells(f.overGRPC(p.Address), false), func(c cell) bool {
+		return slices.DeleteFunc(f.grpcCells(p.Address, false), func(c cell) bool {
 			return strings.HasSuffix(c.method, "/MemberList")
 		})
 	},
@@ -56,6 +57,11 @@ var entryPoints = map[string]func(*testbed) []cell{
 // A carrier returns one function for each route that leads to a method.
 type carrier func(principal, protoreflect.MethodDescriptor, proto.Message) []func() string
 
+func (f *testbed) grpcCells(address string, withCertificate bool) []cell {
+	f.isGRPC = true
+	return f.v3Cells(f.overGRPC(address), withCertificate)
+}
+
 func (f *testbed) v3Cells(carry carrier, withCertificate bool) (cells []cell) {
 	// Each request, if permitted, is either harmless or fails for a reason other than permissions.
 	const noLease = 1
@@ -63,6 +69,8 @@ func (f *testbed) v3Cells(carry carrier, withCertificate bool) (cells []cell) {
 		"Authenticate": &pb.AuthenticateRequest{Name: "bob", Password: "bob!"},
 		"UserAdd":      &pb.AuthUserAddRequest{Name: "bob"},
 		"MemberAdd":    &pb.MemberAddRequest{PeerURLs: []string{f.member.PeerURL()}},
+		"MemberUpdate": &pb.MemberUpdateRequest{PeerURLs: []string{f.member.PeerURL()}},
+		"UserGet":      &pb.AuthUserGetRequest{Name: "x"},
 		"Txn": &pb.TxnRequest{Success: []*pb.RequestOp{
 			{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("a")}}}}},
 		"Lock":     &lockpb.LockRequest{Name: []byte("a"), Lease: noLease},
@@ -84,6 +92,11 @@ func (f *testbed) v3Cells(carry carrier, withCertificate bool) (cells []cell) {
 			for _, send := range carry(p, method, request) {
 				c := cell{title: name + ", " + p.kind, send: send, user: p.user, account: p.user,
 					method: string(method.Parent().FullName()) + "/" + string(method.Name()), refusal: p.refusal(needs[name])}
+				// As in etcd, gRPC takes a certificate without a name for a user who has no permissions.
+				if f.isGRPC && p.byCertificate && p.user == "" {
+					c.refusal = map[need]string{needsKey: denied, needsRoot: noUser}[needs[name]]
+				}
+				c.outcome = v3Outcome(name, c.refusal)
 				c.isFree = name == "LeaseKeepAlive" || method.Parent().Name() == "Health"
 				c.disablesUsers = name == "AuthDisable" && c.refusal == ""
 				if name == "Authenticate" {
@@ -103,19 +116,24 @@ func (f *testbed) overGRPC(address string) carrier {
 		f.t.Cleanup(func() { conn.Close() })
 		return conn
 	}
-	plain, secure := dial(address, insecure.NewCredentials()), dial(fixture.LocalAddress(f.secure), credentials.NewTLS(f.tls()))
+	plain, secure := dial(address, insecure.NewCredentials()), map[string]*grpc.ClientConn{}
+	for _, name := range commonNames {
+		secure[name] = dial(fixture.LocalAddress(f.secure), credentials.NewTLS(f.tls(name)))
+	}
 	return func(p principal, method protoreflect.MethodDescriptor, request proto.Message) []func() string {
-		c := &apicase.C{Ctx: f.t.Context(), Conn: plain}
-		if p.byCertificate {
-			c.Conn = secure
-		} else if token := p.token(); token != "" {
-			c.Ctx = fixture.WithToken(c.Ctx, token)
-		}
-		return []func() string{func() string { return "response: " + c.Ask(method, request) }}
+		return []func() string{func() string {
+			c := &apicase.C{Ctx: f.t.Context(), Conn: plain}
+			if p.byCertificate {
+				c.Conn = secure[p.commonName()]
+			} else if token := f.token(p); token != "" {
+				c.Ctx = fixture.WithToken(c.Ctx, token)
+			}
+			return grpcOutcome(c.Ask(method, request))
+		}}
 	}
 }
 
-func (f *testbed) tls() *tls.Config { return f.certs.Config("cn-ann") }
+func (f *testbed) tls(commonName string) *tls.Config { return f.certs.Config("cn-" + commonName) }
 
 // jsonRoutes returns a function for each path of a method.
 func (f *testbed) jsonRoutes(method protoreflect.MethodDescriptor, request proto.Message,
@@ -133,10 +151,14 @@ func (f *testbed) jsonRoutes(method protoreflect.MethodDescriptor, request proto
 
 // httpCaller returns a function that sends a request, and returns the status and the first line.
 func (f *testbed) httpCaller(base string, version int) func(p principal, method, path, authorization string, body []byte) string {
-	transport := &http.Transport{TLSClientConfig: f.tls(), Protocols: new(http.Protocols)}
-	transport.Protocols.SetHTTP1(version == 1)
-	transport.Protocols.SetHTTP2(version == 2)
-	f.t.Cleanup(transport.CloseIdleConnections)
+	transports := map[string]*http.Transport{}
+	for _, name := range commonNames {
+		transport := &http.Transport{TLSClientConfig: f.tls(name), Protocols: new(http.Protocols)}
+		transport.Protocols.SetHTTP1(version == 1)
+		transport.Protocols.SetHTTP2(version == 2)
+		f.t.Cleanup(transport.CloseIdleConnections)
+		transports[name] = transport
+	}
 	return func(p principal, method, path, authorization string, body []byte) string {
 		ctx, cancel := context.WithTimeout(f.t.Context(), time.Minute)
 		defer cancel()
@@ -147,6 +169,7 @@ func (f *testbed) httpCaller(base string, version int) func(p principal, method,
 		}
 		request, err := http.NewRequestWithContext(ctx, method, url+path, bytes.NewReader(body))
 		f.certs.Must(err)
+		request.Header.Set("Accept", "*/*") // Without it, etcd's gateway acts as the user in the server's certificate.
 		if version == 2 && !p.byCertificate {
 			// This header marks the required client certificate as a proxy's, so that it does not identify the caller.
 			request.Header.Set("Grpcgateway-Accept", "*/*")
@@ -158,14 +181,14 @@ func (f *testbed) httpCaller(base string, version int) func(p principal, method,
 		if authorization != "" {
 			request.Header.Set("Authorization", authorization)
 		}
-		response, err := transport.RoundTrip(request)
+		response, err := transports[p.commonName()].RoundTrip(request)
 		f.certs.Must(err)
 		defer response.Body.Close()
 		if response.ProtoMajor != version {
 			f.t.Errorf("%s was served over the wrong protocol, %s", path, response.Proto)
 		}
-		line, _ := bufio.NewReader(io.LimitReader(response.Body, 4096)).ReadString('\n')
-		return response.Status + " " + line
+		line, _ := bufio.NewReader(response.Body).ReadString('\n')
+		return fmt.Sprint(response.StatusCode, " ", strings.TrimSpace(line))
 	}
 }
 
@@ -177,7 +200,8 @@ func (f *testbed) overJSONAt(base, prefix string, version int) carrier {
 	call := f.httpCaller(base, version)
 	return func(p principal, method protoreflect.MethodDescriptor, request proto.Message) []func() string {
 		return f.jsonRoutes(method, request, func(path string, body []byte) string {
-			return call(p, "POST", prefix+path, p.token(), body)
+			status, line, _ := strings.Cut(call(p, "POST", prefix+path, f.token(p), body), " ")
+			return jsonOutcome(status, line)
 		})
 	}
 }
@@ -191,17 +215,17 @@ func (f *testbed) overWebsocket(p principal, method protoreflect.MethodDescripto
 		if p.byCertificate {
 			url = fixture.LocalURL("wss", f.secure)
 		}
-		if token := p.token(); token != "" {
+		if token := f.token(p); token != "" {
 			header.Set("Sec-WebSocket-Protocol", "Bearer, "+token)
 		}
-		conn, _, err := (&websocket.Dialer{TLSClientConfig: f.tls()}).Dial(url+path+"?method=POST", header)
+		conn, _, err := (&websocket.Dialer{TLSClientConfig: f.tls(p.commonName())}).Dial(url+path+"?method=POST", header)
 		f.certs.Must(err)
 		defer conn.Close()
 		f.certs.Must(conn.SetReadDeadline(time.Now().Add(time.Minute)))
 		f.certs.Must(conn.WriteMessage(websocket.TextMessage, body))
 		_, response, err := conn.ReadMessage()
 		f.certs.Must(err)
-		return string(response)
+		return jsonOutcome("", string(response))
 	})
 }
 
@@ -214,7 +238,7 @@ type httpRoute struct {
 var v2Routes = []httpRoute{
 	{"PUT", "/v2/keys/a?value=1", "Put", needsKey}, {"POST", "/v2/keys/ad", "Put", needsKey},
 	{"GET", "/v2/keys/a", "Range", needsKey}, {"GET", "/v2/keys/a?wait=true&waitIndex=1", "Watch", needsKey},
-	{"DELETE", "/v2/keys/a", "DeleteRange", needsKey}, {"GET", "/new", "Put", needsRoot},
+	{"DELETE", "/v2/keys/absent", "DeleteRange", needsKey}, {"GET", "/new", "Put", needsRoot},
 	{"GET", "/v2/machines", "MemberList", needsNothing}, {"GET", "/v2/members", "MemberList", needsNothing},
 	{"GET", "/v2/stats/self", "Status", needsNothing}, {"GET", "/v2/stats/leader", "Status", needsNothing},
 	{"GET", "/v2/stats/store", "Status", needsNothing}, {"GET", "/v2/auth/enable", "AuthStatus", needsNothing},
@@ -243,31 +267,26 @@ func (f *testbed) v2Cells(base string, withCertificate bool) (cells []cell) {
 			if p.byCertificate && !withCertificate {
 				continue
 			}
-			header := p.token() // the v2 API ignores v3 tokens
+			header := f.token(p) // the v2 API ignores v3 tokens
 			if p.user != "" && !p.byCertificate {
 				header = "Basic " + base64.StdEncoding.EncodeToString([]byte(p.user+":"+p.user+"!"))
 			}
 			c := cell{title: route.verb + " " + route.path + ", " + p.kind, method: "v2/" + route.method,
-				user: p.user, account: p.user, send: func() string { return call(p, route.verb, route.path, header, nil) }}
+				user: p.user, account: p.user, send: func() string { return httpOutcome(call(p, route.verb, route.path, header, nil)) }}
+			c.outcome = cmp.Or(permittedErrors[route.verb+" "+route.path], succeeded)
 			if p.refusal(route.need) != "" {
-				c.refusal = deniedV2
+				c.refusal, c.outcome = deniedV2, `401 {"message":"Insufficient credentials"}`
+				if route.need == needsKey || route.path == "/new" {
+					c.outcome = `401 {"errorCode":110,"message":"The request requires user authentication","cause":"Insufficient credentials"}`
+				}
 			} else if strings.HasPrefix(route.path, "/v2/members") && route.need == needsRoot {
 				// The v2 root is an unknown user to the v3 API, and this request also needs the v3 root.
-				c.refusal, c.hidesRefusal = noUser, true
-				send := c.send
-				c.send = func() string { return f.expectStatus(send(), "401") }
+				c.refusal, c.outcome = noUser, `401 {"message":"Insufficient credentials of the v3 API: etcdserver: user name is empty"}`
 			}
 			cells = append(cells, c)
 		}
 	}
 	return cells
-}
-
-func (f *testbed) expectStatus(response, status string) string {
-	if !strings.HasPrefix(response, status) {
-		f.t.Errorf("expected the status %s, got %.200q", status, response)
-	}
-	return response
 }
 
 var peerRoutes = []httpRoute{
@@ -283,15 +302,16 @@ func (f *testbed) peerCells() (cells []cell) {
 				continue // on the peer port, a certificate identifies a member
 			}
 			c := cell{title: route.path + ", " + p.kind, method: "peer/" + route.method, user: p.user, account: p.user,
-				refusal: p.refusal(route.need), hidesRefusal: true, isFree: route.need == needsNothing}
+				refusal: p.refusal(route.need), isFree: route.need == needsNothing}
 			// Neither the member nor the lease exists. As in etcd, a refused promotion is an internal error.
-			status, body := "404", ""
+			c.outcome = cmp.Or(permittedErrors[route.verb+" "+route.path], succeeded)
+			var body []byte
 			if c.refusal != "" {
-				status = "500"
+				c.outcome = `500 {"message":"Internal Server Error"}`
 			} else if route.method == "HashKV" {
-				status, body = "200", "{}"
+				body = []byte("{}")
 			}
-			c.send = func() string { return f.expectStatus(call(p, route.verb, route.path, p.token(), []byte(body)), status) }
+			c.send = func() string { return httpOutcome(call(p, route.verb, route.path, f.token(p), body)) }
 			cells = append(cells, c)
 		}
 	}

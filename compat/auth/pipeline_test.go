@@ -25,13 +25,13 @@ import (
 )
 
 // TestPipelineChecksEveryEntryPoint sends every method through every entry point as every kind of caller, and checks
-// the verdict, the line in the audit log and the account that is charged.
+// the exact code and text, the line in the audit log and the account that is charged.
 func TestPipelineChecksEveryEntryPoint(t *testing.T) {
 	harness.Parallel(t)
 	for name, entry := range entryPoints {
 		t.Run(name, func(t *testing.T) {
 			harness.Parallel(t)
-			f := newTestbed(t)
+			f := newTestbed(t, harness.Ours)
 			cells := entry(f)
 			for _, c := range cells {
 				f.check(c)
@@ -113,7 +113,17 @@ type principal struct {
 var principals = []principal{
 	{kind: "nobody"}, {kind: "without the permission", user: "bob"}, {kind: "with the permission", user: "ann"},
 	{kind: "certificate", user: "ann", byCertificate: true}, {kind: "expired token", isLate: true},
-	{kind: "root", user: "root"},
+	{kind: "certificate without a name", byCertificate: true}, {kind: "root", user: "root"},
+}
+
+var commonNames = []string{"ann", ""}
+
+// commonName returns the name in the certificate that p presents if it uses TLS.
+func (p principal) commonName() string {
+	if p.byCertificate {
+		return p.user
+	}
+	return "ann"
 }
 
 // Refusals, as they appear in responses and in the audit log.
@@ -153,10 +163,10 @@ func refusalIn(text string) string {
 // A cell is one request, together with its expected outcome.
 type cell struct {
 	title         string
-	send          func() string // returns the first response or the error
+	send          func() string // returns the outcome
+	outcome       string        // the exact code and text
 	method, user  string        // as expected in the audit line
 	refusal       string
-	hidesRefusal  bool // the response has only a status code
 	account       string
 	isFree        bool // no account is charged
 	disablesUsers bool
@@ -172,16 +182,22 @@ type testbed struct {
 	audit  *bufio.Reader
 	// charges holds the number of requests charged to each account after the previous cell.
 	charges map[string]int
+	// tokenRevision is the auth revision in tokens. At first, it is so high that no change of the users outdates it.
+	tokenRevision uint64
 	// isProbed is set if a proxy sends anonymous requests of its own: an empty transaction and a watch.
 	isProbed bool
+	isGRPC   bool
 }
 
-func newTestbed(t *testing.T) *testbed {
+func newTestbed(t *testing.T, kind harness.Kind) *testbed {
 	dir := t.TempDir()
 	s, flags := testcert.ForUsers(t)
-	f := &testbed{t: t, certs: s, secure: harness.FreePort()}
-	f.member = harness.Prepare(t, harness.Ours, append(flags, "--enable-v2", "--enable-console", "--audit-log-path="+dir+"/audit",
-		"--limits="+fixture.WriteFile(t, dir+"/limits", `users: [{users: ["*"], requestsPerSecond: 1M}]`),
+	f := &testbed{t: t, certs: s, secure: harness.FreePort(), tokenRevision: 1_000_000}
+	if kind == harness.Ours {
+		flags = append(flags, "--enable-v2", "--enable-console", "--audit-log-path="+dir+"/audit",
+			"--limits="+fixture.WriteFile(t, dir+"/limits", `users: [{users: ["*"], requestsPerSecond: 1M}]`))
+	}
+	f.member = harness.Prepare(t, kind, append(flags,
 		"--auth-token=jwt,sign-method=HS256,priv-key="+fixture.WriteFile(t, dir+"/secret", tokenSecret))...)
 	f.member.Flags = append(f.member.Flags, "--listen-client-urls="+f.member.ClientURL()+","+fixture.LocalURL("https", f.secure))
 	harness.MustStart(t, f.member)
@@ -189,6 +205,9 @@ func newTestbed(t *testing.T) *testbed {
 	f.client.Ctx = t.Context()
 	f.client.Put("a/leader=an observer gets this at once")
 	f.client.Guarded("role grant r rw a b")
+	if kind != harness.Ours {
+		return f
+	}
 	file, err := os.Open(dir + "/audit")
 	s.Must(err)
 	t.Cleanup(func() { file.Close() })
@@ -245,9 +264,8 @@ func (f *testbed) check(c cell) {
 	if !c.isFree {
 		expected[c.account]++
 	}
-	response := c.send()
-	if refusal := refusalIn(response); refusal != c.refusal && !c.hidesRefusal || response == "" {
-		f.t.Errorf("%s: expected the refusal %q, got %.200q", c.title, c.refusal, response)
+	if got := c.send(); got != c.outcome {
+		f.t.Errorf("%s: expected %q, got %.300q", c.title, c.outcome, got)
 	}
 	line := f.readAudit(func(line observe.AuditRecord) bool {
 		isProbe := strings.HasSuffix(line.Method, "/Txn") && len(line.Keys) == 0 ||
@@ -271,9 +289,9 @@ func (f *testbed) check(c cell) {
 
 const tokenSecret = "the secret of the testbed"
 
-// token returns a JWT that no change of the users makes outdated. The token has expired if p.isLate is set, and is
+// token returns a JWT. The token has expired if p.isLate is set, and is
 // empty for an anonymous caller or one with a certificate.
-func (p principal) token() string {
+func (f *testbed) token(p principal) string {
 	if p.byCertificate || p.user == "" && !p.isLate {
 		return ""
 	}
@@ -281,6 +299,6 @@ func (p principal) token() string {
 	if p.isLate {
 		user, expires = "root", time.Now().Add(-time.Hour)
 	}
-	claims := fmt.Sprintf(`{"exp":%d,"revision":1000000,"username":%q}`, expires.Unix(), user)
+	claims := fmt.Sprintf(`{"exp":%d,"revision":%d,"username":%q}`, expires.Unix(), f.tokenRevision, user)
 	return signedToken("HS256", claims, []byte(tokenSecret))
 }

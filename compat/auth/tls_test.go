@@ -66,7 +66,7 @@ func TestCertificatesAsUsers(t *testing.T) {
 			if name == "" {
 				want = "user name is empty"
 			}
-			if kind == harness.Ours {
+			if kind == harness.Ours && name != "" {
 				want = map[string]string{"ann": "header", "root": "header"}[name]
 				if want == "" {
 					want = "permission denied"

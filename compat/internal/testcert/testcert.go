@@ -337,7 +337,7 @@ func Secure(c *harness.Cluster, flags ...string) {
 // that accepts them.
 func ForUsers(t *testing.T) (*Dir, []string) {
 	s := NewDir(t)
-	for _, name := range []string{"ann", "root"} {
+	for _, name := range []string{"ann", "root", ""} {
 		s.Issue("cn-"+name, nil, func(c *x509.Certificate) { c.Subject.CommonName = name })
 	}
 	return s, append(slices.Clone(fixture.CheapBcrypt), "--cert-file="+s.Path("good.pem"), "--key-file="+s.Path("good-key.pem"),

@@ -42,7 +42,13 @@ impl Origin {
 
     /// Returns this origin for a call that this member's gateway makes on the client's behalf.
     pub(crate) fn by_gateway(&self) -> Self {
-        Self(Arc::new(Connection { is_own_gateway: true, ..Connection::clone(&self.0) }))
+        // As in etcd, a JSON client without a common name is anonymous, and so is told to log in.
+        let certificate = self.0.certificate.clone().filter(|name| !name.is_empty());
+        Self(Arc::new(Connection {
+            certificate,
+            is_own_gateway: true,
+            ..Connection::clone(&self.0)
+        }))
     }
 
     /// Returns this origin for a gateway call that is answered over HTTP/1.1.
