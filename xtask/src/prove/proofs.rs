@@ -718,6 +718,12 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
+        name: "clients",
+        claim: "etcd3gw, python-etcd3, Node's etcd3 and jetcd write, read and watch large values. \
+                After a rolling restart, they behave on Quorate as they do on etcd.",
+        commands: &[BUILD, long!("^TestClientLibraries$", &[])],
+    },
+    Proof {
         name: "v2-users",
         claim: "Programs written for the v2 API work with Quorate: python-etcd, and Patroni, \
                 which manages two PostgreSQL servers and fails over when the primary is lost.",
