@@ -4,6 +4,7 @@
 //! build ──> stage ──┬─> archive   one for each architecture
 //!                   ├─> packages  a deb and an rpm for each architecture
 //!                   ├─> SBOM      one for each architecture
+//!                   ├─> chart     one
 //!                   └─> images    two, each with all architectures
 //! ```
 //!
@@ -16,6 +17,7 @@
 mod arch;
 mod archive;
 mod build;
+mod chart;
 mod components;
 mod image;
 mod manual;
@@ -136,6 +138,7 @@ fn package(
     }
     trees.sort_by_key(|staged| staged.arch.name());
     image::build(&trees, &directory("images")?, out)?;
+    chart::build(trees.first().context("there is no binary")?, &directory("chart")?, out)?;
     let names = tool::list(out)?;
     let names = names.iter().filter_map(|path| path.file_name());
     let checksums = tool::output(Command::new("sha256sum").args(names).current_dir(out))?;
