@@ -182,6 +182,7 @@ func TestAPIServerAcceptsTheChart(t *testing.T) {
 	s.checkShrink()
 	s.checkSecurity()
 	s.checkTakeover()
+	s.checkTokensAndPreStop()
 	s.checkExposedTakeover()
 	s.checkUnfinishedRollout()
 	s.checkSelfSignedPeers()

@@ -83,9 +83,10 @@ func TestTakeover(t *testing.T) {
 			must(t, err)
 			r := &release{cluster: newCluster(t)}
 			r.images["etcd"] = program
-			r.helm("install", []string{"testdata/bitnami-layout"})
+			r.secrets["kv-etcd-jwt-token"] = map[string][]byte{"jwt-token.pem": []byte(run(t, "openssl", "genrsa", "-traditional"))}
+			r.helm("install", []string{"testdata/bitnami-layout", "--set", "jwt=true"})
 			// The job turns on authentication in real etcd, as Bitnami's first start does.
-			chart := takeover("auth.existingSecret=" + rootSecret)
+			chart := takeover("auth.existingSecret="+rootSecret, "auth.token.type=jwt")
 			_, err = r.runHooks(render(t, chart), "post-install")
 			must(t, err)
 			r.writer = r.startWriter()
@@ -97,7 +98,13 @@ func TestTakeover(t *testing.T) {
 					must(t, os.Chown(path, 1001, 1001))
 				}
 			}
+			etcd, err := r.writer.connect(r.pods[0], "", "")
+			must(t, err)
+			defer etcd.Close()
+			login, err := etcd.Authenticate(t.Context(), "root", rootPassword)
+			must(t, err)
 			r.helm("upgrade", chart)
+			run(t, packaged+"/etcdctl", "--endpoints", r.pods[0].address+":2379", "--auth-jwt-token", login.Token, "get", "a")
 			r.check("the takeover", -1)
 			r.requireAuthentication()
 			r.loseVolume(0)

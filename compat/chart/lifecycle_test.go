@@ -44,8 +44,13 @@ func install(t *testing.T, order []int, values ...string) *release {
 		}
 		r.createPod(ordinal)
 	}
-	r.helm("install", ours(r.values...))
 	r.writer = r.startWriter()
+	if slices.Contains(values, "auth.existingSecret="+rootSecret) {
+		// No job has run yet.
+		r.awaitReady()
+		r.requireAuthentication()
+	}
+	r.helm("install", ours(r.values...))
 	r.ids = r.writer.check("the first start")
 	return r
 }

@@ -4,7 +4,6 @@ package chart
 
 import (
 	"fmt"
-	"path/filepath"
 	"strings"
 )
 
@@ -230,6 +229,26 @@ func (s *apiServer) checkTakeover() {
 	must(s.t, s.send("GET", secret, nil))
 }
 
+func (s *apiServer) checkTokensAndPreStop() {
+	old := func(value string) { must(s.t, s.deploy("hooked", []string{"testdata/bitnami-layout", "--set", value})) }
+	old("preStop=true")
+	s.refuses("hooked", takeover(), "removeMemberOnContainerTermination=false")
+	old("preStop=false")
+	// This pod is left from before the hook was turned off.
+	must(s.t, s.send("POST", podsPath, `{"metadata": {"name": "hooked-etcd-1"},
+		"spec": {"securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
+		"containers": [{"name": "etcd", "image": "i", "lifecycle": {"preStop": {"exec": {"command": ["prestop.sh"]}}},
+		"securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}}]}}`))
+	s.refuses("hooked", takeover(), "preStop hook")
+	must(s.t, s.send("DELETE", podsPath+"/hooked-etcd-1", nil))
+	s.refuses("hooked", takeover("auth.token.type=jwt"), "add signed tokens")
+	old("jwt=true")
+	s.refuses("hooked", takeover(), "drop signed tokens")
+	must(s.t, s.deploy("hooked", append(takeover("extraArgs={--auth-token,jwt}"), "--dry-run=server")))
+	must(s.t, s.deploy("hooked", takeover("auth.token.type=jwt")))
+	s.refuses("hooked", takeover(), "drop signed tokens")
+}
+
 func (s *apiServer) checkExposedTakeover() {
 	must(s.t, s.deploy("open", []string{"testdata/bitnami-layout", "--set", "exposed=true"}))
 	s.refuses("open", takeover(), "podManagementPolicy cannot change from \"OrderedReady\" to \"Parallel\"; no value")
@@ -270,10 +289,11 @@ func (s *apiServer) checkSelfSignedPeers() {
 
 // checkNewDependency adds the chart to a release that has no members yet.
 func (s *apiServer) checkNewDependency() {
-	parent := s.t.TempDir()
-	write(s.t, filepath.Join(parent, "Chart.yaml"), []byte("{apiVersion: v2, name: parent, version: 1.0.0}"))
-	must(s.t, s.deploy("parent", []string{parent}))
-	must(s.t, s.deploy("parent", ours()))
+	parent := parentChart(s.t)
+	must(s.t, s.deploy("parent", []string{parent, "--set", "etcd.enabled=false"}))
+	must(s.t, s.deploy("parent", []string{parent, "--reset-values"}))
+	must(s.t, s.deploy("parent", []string{parent, "--set", "global.imageRegistry=mirror.example"}))
+	s.refuses("parent", []string{parent, "--set", "etcd.auth.existingSecret="}, "--set etcd.skipCheck.security=4")
 	if s.runsShrinkJob("parent") {
 		s.t.Error("the shrink job would wait for pods that do not exist")
 	}

@@ -1,5 +1,11 @@
 # docs/tasks/helm.md describes the procedures. values.schema.json rejects unknown names.
 
+# A parent chart shares these values with its subcharts.
+global:
+  # Replaces the registry in image.repository, or precedes a repository that names none.
+  imageRegistry: ""
+  imagePullSecrets: []
+
 image:
   # Required: the repository to which you pushed Quorate's non-root image, without a tag.
   repository: ""
@@ -20,9 +26,19 @@ fullnameOverride: ""
 clusterDomain: cluster.local
 
 auth:
-  # The secret with the password of the user root. If it is set, a job turns authentication on.
+  # The secret with the password of the user root. If it is set, the members turn authentication on
+  # before they serve clients.
   existingSecret: ""
   existingSecretPasswordKey: password
+  token:
+    # "simple", or "jwt" for tokens that stay valid when a member restarts.
+    type: simple
+    privateKey:
+      # The secret with the key for "jwt", which you must create. The default is FULLNAME-jwt-token.
+      existingSecret: ""
+      filename: jwt-token.pem
+    signMethod: RS256
+    ttl: 10m
 
 # Each certificate must be valid for server and client authentication, and for the pods' names.
 tls:
@@ -117,6 +133,8 @@ podAntiAffinityPreset: soft
 # If set, this replaces podAntiAffinityPreset.
 affinity: {}
 
+# Leaves runAsUser, runAsGroup and fsGroup out of podSecurityContext, because OpenShift assigns them.
+openshift: false
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
@@ -174,6 +192,7 @@ skipCheck:
   conflicts: 0
   immutable: 0
   network: 0
+  preStop: 0
   quorum: 0
   secrets: 0
   security: 0

@@ -49,10 +49,14 @@
   {{- range .env }}
     {{- $_ := set $settings .name (.value | default "" | toString) }}
   {{- end }}
+  {{- $name := "" }}
   {{- range .args }}
     {{- if hasPrefix "-" . }}
       {{- $flag := splitn "=" 2 . }}
-      {{- $_ := set $settings (trimAll "-" $flag._0 | replace "-" "_" | upper | print "ETCD_") ($flag._1 | default "") }}
+      {{- $name = trimAll "-" $flag._0 | replace "-" "_" | upper | print "ETCD_" }}
+      {{- $_ := set $settings $name ($flag._1 | default "") }}
+    {{- else if $name }}
+      {{- $_ := set $settings $name . }}
     {{- end }}
   {{- end }}
 {{- end }}
@@ -75,9 +79,10 @@
 {{- include "quorate.settings" (include "quorate.memberTemplate" . | fromYaml).spec }}
 {{- end }}
 
-{{/* Not empty if the upgrade replaces another chart. */}}
+{{/* Not empty if the upgrade replaces another chart. A parent chart that adds this one replaces nothing. */}}
 {{- define "quorate.isTakeover" -}}
-{{- if and .Release.IsUpgrade (not (include "quorate.installedReplicas" .)) }}true{{ end }}
+{{- $service := lookup "v1" "Service" .Release.Namespace (print (include "quorate.fullname" .) "-headless") }}
+{{- if and .Release.IsUpgrade (or $service (include "quorate.installedPod" . | fromJson)) (not (include "quorate.installedReplicas" .)) }}true{{ end }}
 {{- end }}
 
 {{/* Not empty if the pod template differs from the installed one. */}}
@@ -97,7 +102,9 @@ name and the message. A skip names one revision, so --reuse-values does not carr
 {{- $root := first . }}
 {{- $check := index . 1 }}
 {{- if ne (get ($root.Values.skipCheck | default dict) $check | int) $root.Release.Revision }}
-  {{- fail (printf "%s (see docs/reference/chart.md; --set skipCheck.%s=%d skips this check once)" (last .) $check $root.Release.Revision) }}
+  {{- /* The templates of a subchart are in PARENT/charts/NAME/templates, and its values are below NAME. */}}
+  {{- $value := append (dir $root.Template.BasePath | splitList "/charts/" | rest) "skipCheck" | join "." }}
+  {{- fail (printf "%s (see docs/reference/chart.md; --set %s.%s=%d skips this check once)" (last .) $value $check $root.Release.Revision) }}
 {{- end }}
 {{- end }}
 
@@ -138,7 +145,7 @@ name and the message. A skip names one revision, so --reuse-values does not carr
       {{- $change := printf "%s cannot change from %s to %s" $field (get $old $field | toJson) (toJson $new) }}
       {{- $remedy := "keep the old value, or follow the documented steps" }}
       {{- if eq $field "podManagementPolicy" }}
-        {{- $remedy = "no value sets it, so replace the StatefulSet with --cascade=orphan, as \"What a takeover checks\" describes" }}
+        {{- $remedy = "no value sets it, so replace the StatefulSet with --cascade=orphan, as \"Bitnami's values\" describes" }}
       {{- end }}
       {{- include "quorate.refuse" (list $ "immutable" (print $change "; " $remedy)) }}
     {{- end }}
@@ -167,6 +174,22 @@ name and the message. A skip names one revision, so --reuse-values does not carr
 {{- end }}
 {{- end }}
 
+{{/* Bitnami's hook removes the member of each pod that stops. A pod keeps the hook until it is replaced. */}}
+{{- define "quorate.checkPreStop" -}}
+{{- if include "quorate.isTakeover" . }}
+  {{- $containers := (include "quorate.installedPod" . | fromJson).containers | default list }}
+  {{- range until (include "quorate.replicasMax" . | int) }}
+    {{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" (include "quorate.fullname" $) .) }}
+    {{- $containers = dig "spec" "containers" list $pod | concat $containers }}
+  {{- end }}
+  {{- range $containers }}
+    {{- if and (eq .name "etcd") (dig "lifecycle" "preStop" "" .) }}
+      {{- include "quorate.refuse" (list $ "preStop" "the old pods have a preStop hook, which would remove each member before it is taken over; upgrade the old chart with removeMemberOnContainerTermination=false, and wait until all members are back") }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
 {{/* The members use the directory data/ of their claims, and would start empty if the old data were elsewhere. */}}
 {{- define "quorate.checkDataDirectory" -}}
 {{- $old := get (include "quorate.installedSettings" . | fromJson) "ETCD_DATA_DIR" }}
@@ -191,6 +214,7 @@ name and the message. A skip names one revision, so --reuse-values does not carr
   "client TLS (tls.client.enabled)" (get . "ETCD_LISTEN_CLIENT_URLS" | hasPrefix "https:")
   "client certificate checks (tls.client.requireCertificate)" (hasKey . "ETCD_TRUSTED_CA_FILE")
   "peer certificate checks (tls.peer)" (hasKey . "ETCD_PEER_TRUSTED_CA_FILE")
+  "signed tokens (auth.token.type=jwt)" (get . "ETCD_AUTH_TOKEN" | hasPrefix "jwt")
   "the continuous backup (backup.to)" (hasKey . "ETCD_BACKUP_TO")
   "the root password (auth.existingSecret)" (pick . "ETCD_AUTO_JOIN_PASSWORD_FILE" "ETCD_ROOT_PASSWORD" "ETCD_ROOT_PASSWORD_FILE" | empty | not)
 ) }}
@@ -207,7 +231,7 @@ name and the message. A skip names one revision, so --reuse-values does not carr
   {{- range $name, $isOn := include "quorate.protections" $new | fromJson }}
     {{- if and (get $old $name) (not $isOn) }}
       {{- $changes = append $changes (print "drop " $name) }}
-    {{- else if and $isTakeover (hasPrefix "client" $name) $isOn (not (get $old $name)) }}
+    {{- else if and $isTakeover (regexMatch "^(client|signed)" $name) $isOn (not (get $old $name)) }}
       {{- $changes = append $changes (print "add " $name) }}
     {{- end }}
   {{- end }}
@@ -227,7 +251,7 @@ name and the message. A skip names one revision, so --reuse-values does not carr
     {{- include "quorate.refuse" (list . "security" (printf "this upgrade would %s; %s" (join " and " $changes) $remedy)) }}
   {{- end }}
   {{- if and (hasKey $installed "ETCD_PEER_AUTO_TLS") (hasKey $new "ETCD_PEER_TRUSTED_CA_FILE") }}
-    {{- include "quorate.refuse" (list . "security" "a pod with a peer secret rejects the self-signed members, so a rolling upgrade cannot finish; keep tls.peer.selfSigned, or restart all pods at once as \"TLS\" describes") }}
+    {{- include "quorate.refuse" (list . "security" "a pod with a peer secret rejects the self-signed members, so a rolling upgrade cannot finish; keep tls.peer.selfSigned, or restart all pods at once as \"Rare changes\" describes") }}
   {{- end }}
 {{- end }}
 {{- end }}
@@ -439,7 +463,7 @@ removed the members. Its field manager is named after the program, so it is reco
 {{- if and $found .Values.persistence.enabled }}
   {{- $remedy := printf "skip this check if that cluster was scaled down to %d; otherwise set replicaCount to its last size (the claims allow for %d)" $replicas $needed }}
   {{- if $installed }}
-    {{- $remedy = "keep them, and follow \"Old claims\" to find out whether those members were removed" }}
+    {{- $remedy = "keep them, and run `etcdctl member list` to find out whether those members were removed" }}
   {{- end }}
   {{- include "quorate.refuse" (list . "claims" (printf "these claims may hold voting members of an earlier cluster: %s; %s" (join ", " $found) $remedy)) }}
 {{- end }}
@@ -466,7 +490,7 @@ costs the quorum if the last pod is part of a bare majority. Any other upgrade m
   {{- end }}
   {{- $last := printf "%s-%d" $fullname (sub $size 1) }}
   {{- if and $down (not (has $last $down)) (eq (sub $size (len $down)) (div $size 2 | add1)) }}
-    {{- include "quorate.refuse" (list . "quorum" (printf "restarting %s would cost the quorum; first repair %s, or follow \"When the upgrade is the repair\"" $last (join ", " $down))) }}
+    {{- include "quorate.refuse" (list . "quorum" (printf "restarting %s would cost the quorum; first repair %s, or accept an outage if this upgrade is the repair" $last (join ", " $down))) }}
   {{- end }}
 {{- end }}
 {{- end }}

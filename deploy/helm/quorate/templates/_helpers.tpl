@@ -71,6 +71,10 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- $remedy = "image.repository is missing, so this upgrade may lack other values too; pass --reuse-values or all values of the release" }}
 {{- end }}
 {{- $repository := required $remedy $image.repository }}
+{{- with (.Values.global | default dict).imageRegistry }}
+{{- /* As in Docker, the first part of a name is a registry if it has a dot or a port, or is localhost. */}}
+{{- $repository = print (trimSuffix "/" .) "/" (regexReplaceAll "^([^/]*[.:][^/]*|localhost)/" $repository "") }}
+{{- end }}
 {{- $tag := print ":" ($image.tag | default .Chart.AppVersion) -}}
 image: {{ print $repository (empty $image.digest | ternary $tag (print "@" $image.digest)) | quote }}
 imagePullPolicy: {{ $image.pullPolicy }}
@@ -85,8 +89,16 @@ terminationMessagePolicy: FallbackToLogsOnError
 automountServiceAccountToken: false
 # A service named etcd would add variables that start with ETCD_.
 enableServiceLinks: false
-securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
-{{- with .Values.image.pullSecrets }}
+{{- $context := .Values.podSecurityContext }}
+{{- if and .Values.openshift $context }}
+{{- $context = omit $context "runAsUser" "runAsGroup" "fsGroup" }}
+{{- end }}
+securityContext: {{- toYaml $context | nindent 2 }}
+{{- $secrets := .Values.image.pullSecrets | default list }}
+{{- range (.Values.global | default dict).imagePullSecrets }}
+{{- if kindIs "map" . }}{{ $secrets = append $secrets .name }}{{ else }}{{ $secrets = append $secrets . }}{{ end }}
+{{- end }}
+{{- with uniq $secrets }}
 imagePullSecrets:
   {{- range . }}
   - name: {{ quote . }}

@@ -5,6 +5,9 @@
 {{- $client := .Values.tls.client }}
 {{- $peer := .Values.tls.peer }}
 {{- $backup := .Values.backup | default dict }}
+{{- /* --reuse-values may leave out the defaults of auth.token. */}}
+{{- $token := .Values.auth.token | default dict }}
+{{- $hasJWT := eq (get $token "type") "jwt" }}
 {{- $hasPeerSecret := and $peer.enabled (not $peer.selfSigned) -}}
 metadata:
   {{- $labels := merge (include "quorate.selectorLabels" . | fromYaml) (.Values.podLabels | default dict) }}
@@ -52,6 +55,9 @@ spec:
         {{- if .Values.auth.existingSecret }}
         - --auto-join-password-file=/etc/quorate/root/password
         {{- end }}
+        {{- if $hasJWT }}
+        - --auth-token=jwt,priv-key=/etc/quorate/token/key,sign-method={{ $token.signMethod | default "RS256" }},ttl={{ $token.ttl | default "10m" }}
+        {{- end }}
         {{- if $client.enabled }}
         - --cert-file=/etc/quorate/client/tls.crt
         - --key-file=/etc/quorate/client/tls.key
@@ -89,6 +95,10 @@ spec:
             configMapKeyRef:
               name: {{ $fullname }}-members
               key: initial-cluster
+        {{- if .Values.auth.existingSecret }}
+        # This is a variable because an older image would reject the flag.
+        - {name: ETCD_AUTH_INIT_PASSWORD_FILE, value: /etc/quorate/root/password}
+        {{- end }}
         {{- if and $client.enabled (not $client.requireCertificate) }}
         # A joining member must trust the others' client ports. --trusted-ca-file would also
         # make this member require client certificates.
@@ -123,6 +133,9 @@ spec:
         {{- if $hasPeerSecret }}
         - {name: peer-tls, mountPath: /etc/quorate/peer, readOnly: true}
         {{- end }}
+        {{- if $hasJWT }}
+        - {name: token-key, mountPath: /etc/quorate/token, readOnly: true}
+        {{- end }}
         {{- if $backup.identitySecret }}
         - {name: backup-identity, mountPath: /etc/quorate/backup, readOnly: true}
         {{- end }}
@@ -133,6 +146,14 @@ spec:
     {{- include "quorate.clientVolumes" . | nindent 4 }}
     {{- if $hasPeerSecret }}
     {{- include "quorate.certificateVolume" (list . "peer") | nindent 4 }}
+    {{- end }}
+    {{- if $hasJWT }}
+    - name: token-key
+      secret:
+        secretName: {{ dig "privateKey" "existingSecret" "" $token | default (print $fullname "-jwt-token") | quote }}
+        defaultMode: 0440
+        items:
+          - {key: {{ dig "privateKey" "filename" "jwt-token.pem" $token | quote }}, path: key}
     {{- end }}
     {{- with $backup.identitySecret }}
     - name: backup-identity

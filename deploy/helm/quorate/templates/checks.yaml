@@ -1,6 +1,7 @@
 {{- /* This file renders no object. Its checks stop Helm before any hook runs or any object changes. */}}
 {{- include "quorate.checkValues" . }}
 {{- include "quorate.checkName" . }}
+{{- include "quorate.checkPreStop" . }}
 {{- include "quorate.checkImmutable" . }}
 {{- include "quorate.checkDataDirectory" . }}
 {{- include "quorate.checkSecurity" . }}

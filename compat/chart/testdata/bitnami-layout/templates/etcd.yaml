@@ -39,7 +39,13 @@ spec:
         - name: etcd
           image: etcd
           command: [etcd]
+          {{- if .Values.preStop }}
+          lifecycle: {preStop: {exec: {command: [/opt/bitnami/scripts/etcd/prestop.sh]}}}
+          {{- end }}
           env:
+            {{- if .Values.jwt }}
+            - {name: ETCD_AUTH_TOKEN, value: "jwt,priv-key=/token/jwt-token.pem,sign-method=RS256,ttl=10m"}
+            {{- end }}
             - name: MY_POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: ETCD_NAME, value: $(MY_POD_NAME)}
@@ -65,6 +71,12 @@ spec:
             httpGet: {path: /health, port: client}
           volumeMounts:
             - {name: data, mountPath: /bitnami/etcd}
+      {{- if .Values.jwt }}
+            - {name: token, mountPath: /token}
+      volumes:
+        - name: token
+          secret: {secretName: {{ $name }}-jwt-token, defaultMode: 0440, items: [{key: jwt-token.pem, path: jwt-token.pem}]}
+      {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
