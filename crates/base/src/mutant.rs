@@ -184,6 +184,12 @@ mutants! {
     JoinAdoptsEntry => "join-adopts-entry",
     /// An empty member can still take a founder's ID after it has requested that ID's removal.
     FoundAfterRemove => "found-after-remove",
+    /// Every founding with the same flags gives the same cluster ID.
+    FoundWithSameId => "found-with-same-id",
+    /// An empty member founds a cluster before the others have seen the same founders.
+    FoundBeforeAgreement => "found-before-agreement",
+    /// An empty member joins a cluster that has another token.
+    JoinAnyToken => "join-any-token",
     // Threads.
     /// A watcher subscribes although the watch hub has published one revision that the watcher has
     /// not seen.

@@ -120,7 +120,10 @@ pub(crate) async fn serve(
     let Some(bootstrapped) = bootstrapped else { return Ok(Ended::Proxy) };
     (control.report)(Stage::Bootstrapped);
     let live = Arc::clone(&prepared.live);
-    let starting = prepared.start(config, &capacities, bootstrapped, &client, &mut control.stop);
+    let mut effective = config.clone();
+    effective.force_new_cluster &= prepared.auto_join.as_ref().is_none_or(|it| it.forces);
+    let starting =
+        prepared.start(&effective, &capacities, bootstrapped, &client, &mut control.stop);
     let Some(running) = starting.await? else { return Ok(Ended::Stopped) };
     let store = Arc::clone(&running.api.store);
     net::spawn(reload::follow(Arc::clone(&control.reload), config.clone(), live, store));
@@ -221,7 +224,7 @@ impl Prepared {
         let (gate, executors) = (self.gate.clone(), Arc::clone(&self.peer_executors));
         let acceptor = process::Acceptor { gate, executors, endpoint: Endpoint::Client };
         tokio::select! {
-            // A member that has data does not wait, and so leaves all probes to its real handlers.
+            // A member that need not wait leaves all probes to its real handlers.
             biased;
             result = auto_join.bootstrap(config, client, self.is_initialized) => result.map(Some),
             error = liveness::serve(config, &self.clients, &acceptor) => {
@@ -298,8 +301,11 @@ impl Prepared {
             let _timed_out = tokio::time::timeout(CLOSE_MAX, member.stop()).await;
             return Err(classify(StartError::DataDir)(reason));
         }
-        if let Some(auto_join) = self.auto_join {
-            auto_join.promote_when_ready(member.clone(), config);
+        if let Some(auto_join) = self.auto_join
+            && let Err(error) = auto_join.started(&member, config, self.failed.clone())
+        {
+            let _timed_out = tokio::time::timeout(CLOSE_MAX, member.stop()).await;
+            return Err(error);
         }
         if self.is_initialized {
             let failed = self.failed.clone();

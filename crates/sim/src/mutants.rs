@@ -89,6 +89,9 @@ pub const EXPECTED: &[(Mutant, u64)] = &[
     (Mutant::FoundAfterOneRound, 20),
     (Mutant::JoinAdoptsEntry, 20),
     (Mutant::FoundAfterRemove, 20),
+    (Mutant::FoundWithSameId, 50),
+    (Mutant::FoundBeforeAgreement, 20),
+    (Mutant::JoinAnyToken, 100),
 ];
 
 /// The mutants that random runs find too rarely, each with the scenario that finds it.
@@ -109,11 +112,17 @@ const SCENARIOS: &[(Mutant, &str)] = &[
     (Mutant::RestartLeases, "with checkpoints, leases keep their time when the leader changes"),
     (Mutant::FoundAfterOneRound, "a slow survey does not count a new disk as a founder"),
     (Mutant::FoundAfterRemove, "a founder that has removed its own ID does not take it later"),
+    (Mutant::FoundBeforeAgreement, "a disk that is lost during the founding splits no cluster"),
 ];
 
 /// The mutants that random runs with `--auto-join` find.
-const OF_AUTO_JOIN: &[Mutant] =
-    &[Mutant::JoinKeepsOldId, Mutant::FoundWithoutAll, Mutant::JoinAdoptsEntry];
+const OF_AUTO_JOIN: &[Mutant] = &[
+    Mutant::JoinKeepsOldId,
+    Mutant::FoundWithoutAll,
+    Mutant::JoinAdoptsEntry,
+    Mutant::FoundWithSameId,
+    Mutant::JoinAnyToken,
+];
 
 /// The result of searching for one mutant.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -75,6 +75,7 @@ fn run_joining(seed: u64, with_trace: bool) -> Report {
     let mut world = World::new(Plan::draw_joining(seed));
     world.trace = with_trace.then(Vec::new);
     judge(seed, world, |world| {
+        world.add_other_clusters()?;
         world.run_for(JOINING_FAULT_PHASE_TIME)?;
         world.finish_joining()
     })

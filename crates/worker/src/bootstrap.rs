@@ -19,7 +19,7 @@
 //! *Contract.* `server/etcdserver/bootstrap.go`, `server/storage/util.go` and
 //! `server/etcdserver/api/membership/member.go` of etcd v3.7.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -203,6 +203,12 @@ pub enum StartError {
     /// `--force-new-cluster` was given for a member that was removed from its cluster.
     #[error("member {0} was removed from its cluster, so --force-new-cluster cannot use its data")]
     Removed(MemberId),
+    /// `--force-new-cluster` was given for a learner, which would leave no voter.
+    #[error(
+        "member {0} is a learner, so --force-new-cluster would leave no voter; remove the flag, \
+         or create a new cluster from this directory with `quorate utl rescue`"
+    )]
+    Learner(MemberId),
     /// Raft rejects the restored state as inconsistent.
     #[error("{0}")]
     Consensus(#[from] raft::ConfigError),
@@ -300,6 +306,25 @@ pub fn create(
     token: &str,
     options: &FileOptions,
 ) -> Result<(), StartError> {
+    create_with_id(disk, dir, name, members, token, None, options)
+}
+
+/// The cluster that the directory belongs to, if it has a readable log. Changes nothing.
+pub fn read_cluster_id(disk: &dyn Disk, dir: &DataDir) -> Option<ClusterId> {
+    let metadata: Metadata = proto::decode(wal::metadata(disk, dir.wal())?).ok()?;
+    Some(ClusterId(metadata.cluster_id()))
+}
+
+/// Like [`create`], but `cluster` replaces the ID that follows from the members and the token.
+pub fn create_with_id(
+    disk: &Arc<dyn Disk>,
+    dir: &DataDir,
+    name: &str,
+    members: &[InitialMember],
+    token: &str,
+    cluster: Option<ClusterId>,
+    options: &FileOptions,
+) -> Result<(), StartError> {
     let interrupted = match dir.is_initialized(&**disk).map_err(directory(dir.wal(), "read"))? {
         true => match read_interrupted(disk, dir, options)? {
             None => return Ok(()),
@@ -310,7 +335,7 @@ pub fn create(
             None
         }
     };
-    let founding = first_members(name, members, token);
+    let founding = first_members(name, members, token, cluster);
     if let Some(Interrupted { log, is_opened }) = &interrupted {
         let is_ours =
             founding.as_ref().is_ok_and(|(_, identity)| identity.metadata() == *log.metadata());
@@ -348,6 +373,7 @@ fn first_members(
     name: &str,
     members: &[InitialMember],
     token: &str,
+    cluster: Option<ClusterId>,
 ) -> Result<(Vec<Member>, Identity), StartError> {
     let mut all: Vec<Member> = members
         .iter()
@@ -365,7 +391,7 @@ fn first_members(
     let own = all.iter().find(|member| member.name == name);
     let own = own.ok_or_else(|| StartError::NotAMember(name.to_owned()))?;
     let ids: Vec<MemberId> = all.iter().map(|member| member.id).collect();
-    let identity = Identity { member: own.id, cluster: cluster_id(&ids) };
+    let identity = Identity { member: own.id, cluster: cluster.unwrap_or(cluster_id(&ids)) };
     Ok((all, identity))
 }
 
@@ -601,7 +627,7 @@ impl Opened {
 }
 
 /// The members of the cluster that `own` is leaving, after `entries` are applied. Fails if `own`
-/// was removed. `state` is `None` if there is no database yet.
+/// was removed or is a learner. `state` is `None` if there is no database yet.
 fn members_to_leave<'a>(
     own: MemberId,
     state: Option<&Store>,
@@ -610,20 +636,26 @@ fn members_to_leave<'a>(
     if state.is_some_and(|store| store.handle().is_removed(own)) {
         return Err(StartError::Removed(own));
     }
-    members_after(state, BTreeSet::new(), entries)
+    let members = members_after(state, BTreeSet::new(), entries)?;
+    if members.get(&own) == Some(&true) {
+        return Err(StartError::Learner(own));
+    }
+    Ok(members.into_keys().collect())
 }
 
-/// The members after `entries` are applied to `state` or, without a state, to `founders`.
+/// The members after `entries` are applied to `state` or, without a state, to `founders`. The
+/// value is true for a learner.
 pub(crate) fn members_after<'a>(
     state: Option<&Store>,
     founders: BTreeSet<MemberId>,
     entries: impl IntoIterator<Item = &'a Entry>,
-) -> Result<BTreeSet<MemberId>, StartError> {
-    let (mut members, mut applied) = (founders, LogIndex(0));
+) -> Result<BTreeMap<MemberId, bool>, StartError> {
+    let mut members: BTreeMap<_, _> = founders.into_iter().map(|id| (id, false)).collect();
+    let mut applied = LogIndex(0);
     if let Some(store) = state {
         let shared = store.handle();
         members.clear();
-        members.extend(shared.members().into_iter().map(|member| member.id));
+        members.extend(shared.members().into_iter().map(|member| (member.id, member.is_learner)));
         applied = store.applied().0;
     }
     let changes = entries.into_iter().filter(|entry| {
@@ -633,8 +665,11 @@ pub(crate) fn members_after<'a>(
         let change: ConfChange = proto::decode(entry.data()).map_err(StartError::ConfChange)?;
         let id = MemberId(change.node_id());
         match change.r#type() {
-            ConfChangeType::ConfChangeAddNode | ConfChangeType::ConfChangeAddLearnerNode => {
-                members.insert(id);
+            ConfChangeType::ConfChangeAddNode => {
+                members.insert(id, false);
+            }
+            ConfChangeType::ConfChangeAddLearnerNode => {
+                members.entry(id).or_insert(true);
             }
             ConfChangeType::ConfChangeRemoveNode => {
                 members.remove(&id);

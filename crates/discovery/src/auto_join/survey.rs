@@ -1,22 +1,23 @@
 //! Asks the peer ports of the listed members about their data directories and their cluster.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use net::Url;
-use node::join::{Answer, Failure, Membership, Settings, Status};
+use node::join::{Answer, Failure, Membership, Settings, Status, Survey};
 use peer::Client;
 use peer::client::ClientError;
 use tokio::task::JoinSet;
 
 use crate::{bootstrap, peers};
 
-/// Asks all listed peer URLs in parallel. Each request has the timeout `within`.
+/// Asks all listed peer URLs in parallel, until all have answered or `is_enough` holds. Each
+/// request has the timeout `within`.
 pub async fn ask_all(
     client: &Client,
     settings: &Settings,
     within: Duration,
-) -> BTreeMap<String, Answer> {
+    is_enough: impl Fn(&Survey) -> bool,
+) -> Survey {
     let mut asked = JoinSet::new();
     for url in settings.urls().cloned() {
         let client = client.clone();
@@ -25,7 +26,13 @@ pub async fn ask_all(
             (url, answer.unwrap_or_else(Answer::Unreachable))
         });
     }
-    asked.join_all().await.into_iter().collect()
+    let mut survey = Survey::default();
+    while !is_enough(&survey)
+        && let Some(answer) = asked.join_next().await
+    {
+        survey.answers.extend(answer.ok());
+    }
+    survey
 }
 
 async fn ask(client: &Client, url: &str, within: Duration) -> Result<Answer, String> {
@@ -35,7 +42,7 @@ async fn ask(client: &Client, url: &str, within: Duration) -> Result<Answer, Str
             serde_json::from_slice(&body).map_err(|error| format!("invalid response: {error}"))?
         }
         // etcd, and Quorate without the flag, serve their peer ports only when they have data.
-        Err(ClientError::Refused { status: 404, .. }) => Status::HasData { founders: None },
+        Err(ClientError::Refused { status: 404, .. }) => Status::UNREPORTED,
         Err(ClientError::Refused { status, .. }) => return Err(format!("HTTP status {status}")),
         Err(error) => return Err(error.to_string()),
     };

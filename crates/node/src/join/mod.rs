@@ -17,10 +17,13 @@
 //!    led to this process. That member is down, so removing it never lowers fault tolerance.
 //! 4. The nonce changes before the first membership change, so that a member never founds under an
 //!    ID whose removal may still be under way.
+//! 5. The cluster ID depends on the founders' nonces, so no two foundings share it. A member
+//!    founds only after all have reported that ID. None of them can then act on an older survey.
 //!
 //! *Absent.* I/O and clocks. `worker::join_record` stores the [`Record`], and `discovery` talks to
 //! the other members.
 
+mod majority;
 mod promotion;
 mod record;
 mod survey;
@@ -37,8 +40,9 @@ use base::{ClusterId, MemberId, Rng};
 use store::Member;
 use store::identity::{cluster_id, member_id};
 
+pub use majority::Majority;
 pub use promotion::Promotion;
-pub use record::{Fingerprint, Founders, Nonce, Record, Status};
+pub use record::{Fingerprint, Founders, Nonce, Record, Status, TokenHash};
 use survey::Verdict;
 pub use survey::{Answer, Membership, Survey};
 pub use waiting::{Failure, Waiting};
@@ -75,6 +79,10 @@ impl Settings {
     /// The peer URLs of this member.
     pub fn own_urls(&self) -> &[String] {
         self.members.get(&self.name).map_or(&[], Vec::as_slice)
+    }
+
+    fn token_hash(&self) -> TokenHash {
+        TokenHash(member_id(&[], &self.token).get())
     }
 
     fn founder_id(&self) -> MemberId {
@@ -148,8 +156,12 @@ pub struct Joiner {
     settings: Settings,
     rng: Rng,
     nonce: Nonce,
+    /// The record that was stored last.
+    record: Record,
     /// Whether the nonce has been replaced for invariant 4.
     is_nonce_replaced: bool,
+    /// Whether the last survey has shown that too few voters have their data.
+    is_quorum_lost: bool,
     /// The step that follows [`Outcome::Done`], if it is not a survey.
     queued: Option<Step>,
     /// The result of the previous survey, if all members were empty.
@@ -172,18 +184,23 @@ impl Joiner {
             (Some(nonce), Some(it)) if it.fingerprint == fingerprint => (nonce, Some(it)),
             _ => (Nonce(rng.next_u64()), None),
         };
+        let token = Some(settings.token_hash());
+        let joining = record.joining.filter(|_| record.token == token);
+        let record = Record { nonce: Some(nonce), founders, token, joining, ..Record::default() };
         let joiner = Self {
             settings,
             rng,
             nonce,
             is_nonce_replaced: false,
-            queued: founders.is_some().then_some(Step::Found),
+            record: record.clone(),
+            is_quorum_lost: false,
+            queued: record.is_founding().then_some(Step::Found),
             all_empty: None,
             cluster: ClusterId(0),
             sent: (String::new(), Request::List),
             failures: 0,
         };
-        (joiner, Step::Store(Record { nonce: Some(nonce), founders }))
+        (joiner, Step::Store(record))
     }
 
     /// Takes the outcome of the previous step, and returns the next step.
@@ -210,21 +227,27 @@ impl Joiner {
 
     fn surveyed(&mut self, survey: &Survey) -> Step {
         let previous = self.all_empty.take();
-        match survey.evaluate(&self.settings, self.nonce) {
+        match survey.evaluate(&self.settings, self.nonce, self.record.joining.map(ClusterId)) {
             Ok(Verdict::AllEmpty(founders))
-                if previous.as_ref() != Some(&founders)
+                if (previous.as_ref() != Some(&founders) || !survey.is_agreed(&founders))
                     && !mutant::is_on(Mutant::FoundAfterOneRound) =>
             {
-                self.all_empty = Some(founders);
+                let seen = self.all_empty.insert(founders).cluster;
                 // The pause also lets unlisted members of an existing cluster reach this one.
-                Step::Pause(self.settings.election_timeout, None)
+                let waiting = (previous == self.all_empty).then_some(Waiting::NoAgreement);
+                let pause = Step::Pause(self.settings.election_timeout, waiting);
+                if seen == self.record.seen {
+                    return pause;
+                }
+                self.record.seen = seen;
+                self.store_before(pause)
             }
             Ok(Verdict::AllEmpty(founders) | Verdict::Founded(founders)) => {
-                self.queued = Some(Step::Found);
-                Step::Store(Record { nonce: Some(self.nonce), founders: Some(founders) })
+                self.record.founders = Some(founders);
+                self.store_before(Step::Found)
             }
             Ok(Verdict::Exists(cluster, mut endpoints)) => {
-                self.cluster = cluster;
+                (self.cluster, self.is_quorum_lost) = (cluster, survey.is_quorum_lost(cluster));
                 let endpoint = endpoints.swap_remove(self.failures as usize % endpoints.len());
                 Step::Send(endpoint, Request::List)
             }
@@ -256,8 +279,13 @@ impl Joiner {
         // The list has shown that the cluster has a quorum without this member, so giving up a
         // possible place among the founders is harmless.
         (self.nonce, self.is_nonce_replaced) = (Nonce(self.rng.next_u64()), true);
-        self.queued = Some(change);
-        Step::Store(Record { nonce: Some(self.nonce), founders: None })
+        (self.record.nonce, self.record.joining) = (Some(self.nonce), Some(self.cluster.get()));
+        self.store_before(change)
+    }
+
+    fn store_before(&mut self, next: Step) -> Step {
+        self.queued = Some(next);
+        Step::Store(self.record.clone())
     }
 
     fn failed(&mut self, failure: Failure) -> Step {
@@ -265,6 +293,10 @@ impl Joiner {
         self.failures = self.failures.wrapping_add(1);
         let (endpoint, request) = self.sent.clone();
         let pause = self.settings.election_timeout / 2 * self.failures.clamp(1, BACKOFF_MAX);
-        Step::Pause(pause, Some(Waiting::Failed { endpoint, request, failure }))
+        let waiting = match (request, failure) {
+            (Request::List, Failure::Unavailable(_)) if self.is_quorum_lost => Waiting::QuorumLost,
+            (_, failure) => Waiting::Failed { endpoint, request, failure },
+        };
+        Step::Pause(pause, Some(waiting))
     }
 }

@@ -8,15 +8,22 @@
 //! *Invariants.* The nonce is erased before the member first takes part in raft. A member that
 //! later loses only its WAL therefore cannot be mistaken for the founder that it once was.
 
+use base::ClusterId;
 use serde::{Deserialize, Serialize};
+
+use super::Settings;
 
 /// A random number that identifies one empty data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Nonce(pub u64);
 
-/// Identifies a list of members and a cluster token. It is the ID of the cluster that they found.
+/// Identifies a list of members and a cluster token. etcd uses it as the cluster ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint(pub u64);
+
+/// The hash of a cluster token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenHash(pub u64);
 
 /// The data directories that were all empty at one instant, and may therefore found a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +32,15 @@ pub struct Founders {
     pub fingerprint: Fingerprint,
     /// One nonce for each listed member.
     pub nonces: Vec<Nonce>,
+    /// The cluster ID, which depends on the nonces. `None` if a founder runs an earlier release.
+    pub cluster: Option<u64>,
+}
+
+impl Founders {
+    /// The ID of the cluster that these directories found.
+    pub fn cluster_id(&self) -> ClusterId {
+        ClusterId(self.cluster.unwrap_or(self.fingerprint.0))
+    }
 }
 
 /// What a member stores in its data directory. The default stands for a missing file.
@@ -34,6 +50,15 @@ pub struct Record {
     pub nonce: Option<Nonce>,
     /// Set if the member has decided to found the cluster.
     pub founders: Option<Founders>,
+    /// The token with which the member has founded or joined its cluster.
+    pub token: Option<TokenHash>,
+    /// The cluster ID that follows from the last survey in which all members were empty.
+    pub seen: Option<u64>,
+    /// The cluster whose membership this member has begun to change.
+    pub joining: Option<u64>,
+    /// Whether the previous start had `--force-new-cluster`.
+    #[serde(default)]
+    pub had_force_flag: bool,
 }
 
 impl Record {
@@ -44,10 +69,14 @@ impl Record {
     }
 
     /// The status that the member reports to its peers once this record is durable.
-    pub fn status(&self, fingerprint: Fingerprint) -> Status {
-        match (self.nonce, &self.founders) {
-            (Some(nonce), None) => Status::Empty { nonce, fingerprint },
-            (_, founders) => Status::HasData { founders: founders.clone() },
+    /// `cluster` is the ID in its WAL, if it has one.
+    pub fn status(&self, settings: &Settings, cluster: Option<ClusterId>) -> Status {
+        let token = self.token.or(Some(settings.token_hash()));
+        match (self.nonce, self.founders.clone(), cluster.map(ClusterId::get)) {
+            (Some(nonce), None, None) => {
+                Status::Empty { nonce, fingerprint: settings.fingerprint(), token, seen: self.seen }
+            }
+            (_, founders, cluster) => Status::HasData { founders, token, cluster },
         }
     }
 }
@@ -62,10 +91,23 @@ pub enum Status {
         nonce: Nonce,
         /// Identifies the member's configuration.
         fingerprint: Fingerprint,
+        /// `None` from an earlier release.
+        token: Option<TokenHash>,
+        /// See [`Record::seen`].
+        seen: Option<u64>,
     },
     /// The member belongs to a cluster.
     HasData {
         /// Set if the member founded the cluster with `--auto-join`.
         founders: Option<Founders>,
+        /// The recorded token, or the configured one if `--auto-join` did not create the directory.
+        token: Option<TokenHash>,
+        /// The cluster ID in the member's WAL.
+        cluster: Option<u64>,
     },
+}
+
+impl Status {
+    /// The status of a member that does not report one.
+    pub const UNREPORTED: Self = Self::HasData { founders: None, token: None, cluster: None };
 }

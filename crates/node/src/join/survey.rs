@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::ClusterId;
 use base::mutant::{self, Mutant};
 use store::Member;
+use store::identity::member_id;
 
 use super::{Founders, Nonce, Settings, Status, Waiting};
 
@@ -52,16 +53,53 @@ pub(super) enum Verdict {
 }
 
 impl Survey {
-    /// Decides what the member with this nonce may do.
-    pub(super) fn evaluate(&self, settings: &Settings, own: Nonce) -> Result<Verdict, Waiting> {
+    /// Decides what the member with this nonce may do. `joining` is from its record.
+    pub(super) fn evaluate(
+        &self,
+        settings: &Settings,
+        own: Nonce,
+        joining: Option<ClusterId>,
+    ) -> Result<Verdict, Waiting> {
         if let Some(founders) = self.founders_with(settings, own) {
             return Ok(Verdict::Founded(founders.clone()));
         }
         self.check_own_urls(settings, own)?;
-        if let Some(verdict) = self.cluster(settings)? {
+        if let Some(verdict) = self.cluster(settings, joining)? {
             return Ok(verdict);
         }
         self.all_empty(settings).map(Verdict::AllEmpty)
+    }
+
+    /// Whether all members report that they have seen these founders too.
+    pub(super) fn is_agreed(&self, founders: &Founders) -> bool {
+        let id = founders.cluster;
+        let agrees = |it: &Status| matches!(it, Status::Empty { seen, .. } if *seen == id);
+        self.statuses().all(agrees) || mutant::is_on(Mutant::FoundBeforeAgreement)
+    }
+
+    /// Whether at least half of the voters have answered that their data is gone. A voter that does
+    /// not answer may return, and an empty founder has yet to start.
+    pub(super) fn is_quorum_lost(&self, cluster: ClusterId) -> bool {
+        let is_lost = |url: &String| {
+            matches!(self.status(url), Some(Status::Empty { nonce, .. })
+                if !self.founders().any(|it| it.nonces.contains(nonce)))
+        };
+        self.memberships().filter(|(_, it)| it.cluster == cluster).all(|(_, it)| {
+            let voters = it.members.iter().filter(|member| !member.is_learner);
+            let lost = voters.clone().filter(|voter| voter.peer_urls.iter().any(is_lost));
+            2 * lost.count() >= voters.count()
+        })
+    }
+
+    fn statuses(&self) -> impl Iterator<Item = &Status> {
+        self.answers.keys().filter_map(|url| self.status(url))
+    }
+
+    fn founders(&self) -> impl Iterator<Item = &Founders> {
+        self.statuses().filter_map(|status| match status {
+            Status::HasData { founders, .. } => founders.as_ref(),
+            Status::Empty { .. } => None,
+        })
     }
 
     fn status(&self, url: &str) -> Option<&Status> {
@@ -95,11 +133,7 @@ impl Survey {
         if members.peek().is_some() && !members.any(|member| member.id == id) {
             return None;
         }
-        let mut all = self.answers.keys().filter_map(|url| match self.status(url)? {
-            Status::HasData { founders } => founders.as_ref(),
-            Status::Empty { .. } => None,
-        });
-        all.find(|it| {
+        self.founders().find(|it| {
             it.fingerprint == fingerprint
                 && (it.nonces.contains(&own) || mutant::is_on(Mutant::JoinKeepsOldId))
         })
@@ -124,17 +158,48 @@ impl Survey {
         ))
     }
 
-    /// Finds the running cluster. A cluster that has none of the listed peer URLs is foreign: one
-    /// of its members merely has an address that a listed member used to have.
-    fn cluster(&self, settings: &Settings) -> Result<Option<Verdict>, Waiting> {
-        let is_listed = |member: &Member| settings.urls().any(|url| member.peer_urls.contains(url));
-        let (ours, foreign): (Vec<_>, Vec<_>) =
-            self.memberships().partition(|(_, it)| it.members.iter().any(is_listed));
+    /// Checks that `found`, the cluster at `url`, is the one that this member is configured for.
+    fn check_cluster(
+        &self,
+        settings: &Settings,
+        joining: Option<ClusterId>,
+        (url, found): (&String, &Membership),
+    ) -> Result<(), Waiting> {
+        let (cluster, members) = (found.cluster, &found.members);
+        if !members.iter().any(|it| settings.urls().any(|url| it.peer_urls.contains(url))) {
+            // One of its members merely has an address that a listed member used to have.
+            return Err(Waiting::ForeignCluster(url.clone(), cluster));
+        }
+        let token = |(url, _): (&String, _)| match self.status(url)? {
+            Status::HasData { token, .. } | Status::Empty { token, .. } => *token,
+        };
+        let answering = self.memberships().filter(|(_, it)| it.cluster == cluster);
+        let tokens: Vec<_> = answering.filter_map(token).collect();
+        // etcd reports no token, but derives the IDs of the cluster and its founders from it.
+        let is_proven = tokens.contains(&settings.token_hash())
+            || cluster.get() == settings.fingerprint().0
+            || members.iter().any(|it| it.id == member_id(&it.peer_urls, &settings.token));
+        if is_proven || mutant::is_on(Mutant::JoinAnyToken) {
+            return Ok(());
+        }
+        if !tokens.is_empty() {
+            return Err(Waiting::OtherToken(url.clone(), cluster));
+        }
+        let is_expected =
+            joining == Some(cluster) || members.iter().any(|it| settings.has_own_url(it));
+        if is_expected { Ok(()) } else { Err(Waiting::UnknownToken(url.clone(), cluster)) }
+    }
+
+    /// Finds the running cluster.
+    fn cluster(
+        &self,
+        settings: &Settings,
+        joining: Option<ClusterId>,
+    ) -> Result<Option<Verdict>, Waiting> {
+        let check = |found| self.check_cluster(settings, joining, found);
+        let ours: Vec<_> = self.memberships().filter(|found| check(*found).is_ok()).collect();
         let Some(cluster) = ours.first().map(|(_, it)| it.cluster) else {
-            return match foreign.first() {
-                Some((url, it)) => Err(Waiting::ForeignCluster((*url).clone(), it.cluster)),
-                None => Ok(None),
-            };
+            return self.memberships().try_for_each(check).map(|()| None);
         };
         if ours.iter().any(|(_, it)| it.cluster != cluster) {
             let seen = ours.iter().map(|(url, it)| format!("{url} is in cluster {}", it.cluster));
@@ -145,7 +210,8 @@ impl Survey {
         let voters = members.filter(|member| !member.is_learner && !settings.has_own_url(member));
         let endpoints: BTreeSet<_> = voters.flat_map(|voter| voter.client_urls.clone()).collect();
         if endpoints.is_empty() {
-            return Err(Waiting::NoClientUrls);
+            let is_lost = self.is_quorum_lost(cluster);
+            return Err(if is_lost { Waiting::QuorumLost } else { Waiting::NoClientUrls });
         }
         Ok(Some(Verdict::Exists(cluster, endpoints.into_iter().collect())))
     }
@@ -180,6 +246,11 @@ impl Survey {
         if self.has_raft_traffic {
             return Err(Waiting::UnlistedCluster);
         }
-        Ok(Founders { fingerprint: own, nonces })
+        // An earlier release reports no token, and takes the fingerprint as the cluster ID.
+        let is_unique =
+            self.statuses().all(|it| matches!(it, Status::Empty { token: Some(_), .. }))
+                && !mutant::is_on(Mutant::FoundWithSameId);
+        let cluster = is_unique.then(|| nonces.iter().fold(own.0, |id, nonce| id ^ nonce.0));
+        Ok(Founders { fingerprint: own, nonces, cluster })
     }
 }

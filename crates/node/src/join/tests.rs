@@ -18,17 +18,27 @@ fn settings() -> Settings {
     }
 }
 
+fn other_token() -> Settings {
+    Settings { token: "other".to_owned(), ..settings() }
+}
+
 /// Member `a` with nonce 1, waiting for the result of its first survey.
 fn joiner() -> Joiner {
-    let record = Record { nonce: Some(Nonce(1)), founders: None };
+    let record = record(1);
     let (mut joiner, step) = Joiner::new(settings(), record.clone(), Rng::new(0));
     assert_eq!(step, Step::Store(record));
     assert_eq!(joiner.next(Outcome::Done), Step::Survey);
     joiner
 }
 
+fn record(nonce: u64) -> Record {
+    Record { nonce: Some(Nonce(nonce)), token: Some(settings().token_hash()), ..Record::default() }
+}
+
+/// An empty member of the first release.
 fn empty(nonce: u64) -> Answer {
-    let status = Status::Empty { nonce: Nonce(nonce), fingerprint: settings().fingerprint() };
+    let (nonce, fingerprint) = (Nonce(nonce), settings().fingerprint());
+    let status = Status::Empty { nonce, fingerprint, token: None, seen: None };
     Answer::Reached { status, membership: None }
 }
 
@@ -37,7 +47,11 @@ fn down() -> Answer {
 }
 
 fn founders(nonces: [u64; 3]) -> Founders {
-    Founders { fingerprint: settings().fingerprint(), nonces: nonces.map(Nonce).into() }
+    Founders {
+        fingerprint: settings().fingerprint(),
+        nonces: nonces.map(Nonce).into(),
+        cluster: None,
+    }
 }
 
 fn membership(names: &[&str]) -> Membership {
@@ -52,7 +66,8 @@ fn membership(names: &[&str]) -> Membership {
 }
 
 fn running(founders: Option<Founders>, membership: Membership) -> Answer {
-    Answer::Reached { status: Status::HasData { founders }, membership: Some(membership) }
+    let status = Status::HasData { founders, token: None, cluster: None };
+    Answer::Reached { status, membership: Some(membership) }
 }
 
 fn survey(answers: [Answer; 3]) -> Survey {
@@ -90,7 +105,7 @@ fn a_cluster_is_founded_after_two_equal_surveys_in_a_row() {
         assert!(matches!(surveyed(&mut joiner, [empty(1), empty(2), third]), Step::Pause(..)));
         assert_eq!(joiner.next(Outcome::Done), Step::Survey);
     }
-    let record = Record { nonce: Some(Nonce(1)), founders: Some(founders([1, 2, 4])) };
+    let record = Record { founders: Some(founders([1, 2, 4])), ..record(1) };
     assert_eq!(surveyed(&mut joiner, [empty(1), empty(2), empty(4)]), Step::Store(record.clone()));
     assert_eq!(joiner.next(Outcome::Done), Step::Found);
     // The decision survives a restart.
@@ -100,9 +115,9 @@ fn a_cluster_is_founded_after_two_equal_surveys_in_a_row() {
 
 #[test]
 fn a_founder_that_has_lost_only_its_wal_is_a_new_member() {
-    let record = Record { nonce: None, founders: Some(founders([1, 2, 3])) };
+    let record = Record { founders: Some(founders([1, 2, 3])), ..Record::default() };
     let (mut joiner, step) = Joiner::new(settings(), record, Rng::new(0));
-    assert!(matches!(step, Step::Store(Record { nonce: Some(Nonce(4..)), founders: None })));
+    assert!(matches!(step, Step::Store(Record { nonce: Some(Nonce(4..)), founders: None, .. })));
     assert_eq!(joiner.next(Outcome::Done), Step::Survey);
 }
 
@@ -121,7 +136,7 @@ fn every_doubt_means_waiting() {
     let ours = || running(None, membership(&["a", "b", "c"]));
     let second = running(None, Membership { cluster: ClusterId(8), ..membership(&["c"]) });
     let reached = |status| Answer::Reached { status, membership: None };
-    let other_list = reached(Status::Empty { nonce: Nonce(3), fingerprint: Fingerprint(0) });
+    let other_list = reached(record(3).status(&other_token(), None));
     for (answers, expected) in [
         ([empty(1), empty(2), down()], "cannot reach c at http://c:2380: refused"),
         ([down(), ours(), ours()], "cannot reach its own peer URL"),
@@ -129,7 +144,7 @@ fn every_doubt_means_waiting() {
         ([empty(5), empty(2), empty(3)], "another process answers"),
         ([empty(1), empty(2), empty(2)], "member c is the same process"),
         ([empty(1), empty(2), other_list], "member c has a different --initial-cluster"),
-        ([empty(1), empty(2), reached(Status::HasData { founders: None })], "not started yet"),
+        ([empty(1), empty(2), reached(Status::UNREPORTED)], "not started yet"),
         ([empty(1), empty(2), running(None, membership(&["x"]))], "none of the peer URLs"),
         ([empty(1), ours(), second], "different clusters"),
     ] {
@@ -144,7 +159,7 @@ fn every_doubt_means_waiting() {
 fn the_former_self_is_replaced_after_the_nonce_has_changed() {
     let (mut joiner, all) = (replacing(), membership(&["a", "b", "c"]));
     let step = joiner.next(Outcome::Listed(all.clone()));
-    assert!(matches!(step, Step::Store(Record { nonce: Some(Nonce(4..)), founders: None })));
+    assert!(matches!(step, Step::Store(Record { nonce: Some(Nonce(4..)), founders: None, .. })));
     assert_eq!(joiner.next(Outcome::Done), to_b(Request::Remove(all.members[0].id)));
     assert_eq!(joiner.next(Outcome::Done), to_b(Request::AddLearner));
     let added = joiner.next(Outcome::Added(MemberId(5), all.clone()));
@@ -173,4 +188,45 @@ fn other_members_and_other_clusters_are_never_changed() {
     assert!(listed(|all| all.members[0].peer_urls = vec![url("x")]).contains("member remove"));
     assert!(listed(|all| all.members[0].peer_urls.push(url("x"))).contains("member remove"));
     assert!(listed(|all| all.cluster = ClusterId(8)).contains("belongs to cluster 8"));
+}
+
+#[test]
+fn a_cluster_without_a_matching_token_is_joined_only_if_it_reports_none_and_expects_the_member() {
+    let step = |joining, status: &Status, names| {
+        let mut all = membership(names);
+        all.members.iter_mut().for_each(|it| it.id = member_id(&it.peer_urls, "other"));
+        let answer = Answer::Reached { status: status.clone(), membership: Some(all) };
+        let (mut joiner, _) = Joiner::new(settings(), Record { joining, ..record(1) }, Rng::new(0));
+        surveyed(&mut joiner, [empty(1), answer, down()])
+    };
+    let (etcd, all) = (&Status::UNREPORTED, ["a", "b", "c"].as_slice());
+    assert!(reason(step(None, etcd, &all[1..])).contains("IDs do not match"));
+    assert_eq!(step(None, etcd, all), to_b(Request::List));
+    assert_eq!(step(Some(CLUSTER.get()), etcd, &all[1..]), to_b(Request::List));
+    let restored = |settings| Record::default().status(&settings, Some(CLUSTER));
+    assert_eq!(step(None, &restored(settings()), &all[1..]), to_b(Request::List));
+    assert!(reason(step(None, &restored(other_token()), all)).contains("has another"));
+}
+
+#[test]
+fn forcing_is_advised_only_if_the_voters_have_lost_their_data() {
+    for (third, is_advised) in [(down(), false), (empty(3), false), (empty(4), true)] {
+        let other = running(Some(founders([7, 2, 3])), membership(&["a", "b", "c"]));
+        let mut joiner = joiner();
+        surveyed(&mut joiner, [empty(1), other, third]);
+        let text = reason(joiner.next(Outcome::Failed(Failure::Unavailable(String::new()))));
+        assert_eq!(text.contains("--force-new-cluster"), is_advised, "{text}");
+    }
+}
+
+#[test]
+fn only_a_majority_that_expects_this_member_refuses_its_data() {
+    let judge = |own, b, c| survey([down(), b, c]).majority(&settings(), ClusterId(own));
+    let related = || running(None, membership(&["a", "b", "c"]));
+    let unrelated = || running(None, membership(&["b", "c"]));
+    assert_eq!(judge(8, related(), related()), Majority::Other(CLUSTER));
+    assert_eq!(judge(8, related(), down()), Majority::Unknown);
+    assert_eq!(judge(8, unrelated(), unrelated()), Majority::Unknown);
+    assert_eq!(judge(9, related(), down()), Majority::Own);
+    assert_eq!(judge(9, empty(2), empty(3)), Majority::Absent);
 }

@@ -52,6 +52,31 @@ pub enum Waiting {
          correct the list"
     )]
     ForeignCluster(String, ClusterId),
+    /// The member at this URL reports another token.
+    #[error(
+        "{0} belongs to cluster {1}, which has another --initial-cluster-token; correct \
+         --initial-cluster, or use that cluster's token"
+    )]
+    OtherToken(String, ClusterId),
+    /// The cluster at this URL reports no token, and does not expect this member.
+    #[error(
+        "{0} belongs to cluster {1}, whose IDs do not match --initial-cluster-token; correct the \
+         token or --initial-cluster, or admit this member with `etcdctl member add --learner`"
+    )]
+    UnknownToken(String, ClusterId),
+    /// All listed members are empty, but not all have found that out.
+    #[error(
+        "all members are empty, but some have not reached all others yet; see their logs \
+         if this lasts"
+    )]
+    NoAgreement,
+    /// Too few voters have their data.
+    #[error(
+        "joining needs a quorum, but at least half of the voters have empty data directories; \
+         give them their volumes back, restore a backup, or use `quorate utl rescue` or \
+         --force-new-cluster on one member that has data"
+    )]
+    QuorumLost,
     /// The listed members belong to different clusters.
     #[error(
         "the members of --initial-cluster belong to different clusters ({}); stop the wrong \
@@ -89,9 +114,7 @@ pub enum Waiting {
     },
 }
 
-const NEEDS_QUORUM: &str = "joining needs a quorum of the other voters, so start them; if they \
-                            are lost for good, restore a snapshot or use --force-new-cluster on \
-                            a member that has data";
+const NEEDS_QUORUM: &str = "joining needs a quorum of the other voters, so start or reconnect them";
 
 /// Why a request to the cluster has failed. A change may have taken effect all the same.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

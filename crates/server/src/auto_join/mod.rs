@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  no WAL ─► steps of the Joiner ─► the WAL is created ─┐
-//!  a WAL ───────────────────────────────────────────────┴─► nonce erased ─► start ─► promotion
+//!  a WAL ─► the cluster is checked ─────────────────────┴─► nonce erased ─► start ─► promotion
 //! ```
 //!
 //! *Invariants.* The peer port reports a status only after its record is durable. The future of
@@ -12,6 +12,7 @@
 
 pub(crate) mod liveness;
 mod promotion;
+mod restart;
 mod wait_log;
 
 use std::sync::Arc;
@@ -23,11 +24,12 @@ use discovery::auto_join::{Admin, ask_all, check_versions};
 use discovery::bootstrap::{self, Bootstrapped};
 use member::{Beginning, Member};
 use net::Url;
-use node::join::{Joiner, Outcome, Record, Request, Settings, Status, Step, Survey};
+use node::join::{Founders, Joiner, Majority, Outcome, Record, Request, Settings, Step, Survey};
 use process::tls::Tls;
 use storage::datadir::DataDir;
 use storage::disk::{Disk, Real};
-use worker::bootstrap::{Identity, StartError as OpenError};
+use tokio::sync::mpsc;
+use worker::bootstrap::{Identity, StartError as OpenError, create_with_id, read_cluster_id};
 use worker::join_record;
 
 use crate::library::StartError;
@@ -41,6 +43,8 @@ pub(crate) struct AutoJoin {
     admin: Admin,
     directory: DataDir,
     peer_port: Arc<PeerPort>,
+    /// Whether `--force-new-cluster` takes effect. [`Self::bootstrap`] decides that.
+    pub(crate) forces: bool,
 }
 
 impl AutoJoin {
@@ -55,7 +59,7 @@ impl AutoJoin {
         }
         let admin = Admin::new(config, tls.dial_clients(&["h2"]).map_err(StartError::Tls)?);
         let (directory, peer_port) = (startup::directory(config), Arc::clone(peer_port));
-        Ok(Some(Self { admin, directory, peer_port }))
+        Ok(Some(Self { admin, directory, peer_port, forces: false }))
     }
 
     /// Founds or joins a cluster, unless the member has a WAL (`is_initialized`). Waits for as long
@@ -67,6 +71,16 @@ impl AutoJoin {
         is_initialized: bool,
     ) -> Result<Bootstrapped, StartError> {
         let record = join_record::read(&Real, &self.directory).map_err(file_error)?;
+        // As in etcd, a member that has data starts with any list.
+        let settings = settings(config, &listed(config).unwrap_or_default());
+        let mut majority = Majority::Unknown;
+        if let Some(cluster) = read_cluster_id(&Real, &self.directory) {
+            self.peer_port.report_join_status(&record.status(&settings, Some(cluster)));
+            majority = restart::check(config, client, &settings, cluster)
+                .await
+                .map_err(StartError::DataDir)?;
+        }
+        self.forces = restart::forces(config, is_initialized, &record, majority);
         let Bootstrapped { beginning, known } = match is_initialized {
             false => self.decide(config, client, record).await?,
             true if record.is_founding() => bootstrap::as_founder(config, &listed(config)?),
@@ -77,20 +91,47 @@ impl AutoJoin {
         let (directory, files) = (&self.directory, &startup::files(config));
         match beginning {
             Beginning::Found { members, token } => {
-                worker::bootstrap::create(&disk, directory, &config.name, &members, &token, files)
+                let record = join_record::read(&Real, directory).map_err(file_error)?;
+                let cluster = record.founders.as_ref().map(Founders::cluster_id);
+                create_with_id(&disk, directory, &config.name, &members, &token, cluster, files)
             }
             Beginning::Join(identity) => worker::bootstrap::join(&disk, directory, identity, files),
             Beginning::Resume => Ok(()),
         }
         .map_err(file_error)?;
-        let founders = join_record::erase_nonce(&Real, directory).map_err(file_error)?.founders;
-        self.peer_port.report_join_status(&Status::HasData { founders });
+        if !self.forces {
+            self.record_force_flag(config.force_new_cluster)?;
+        }
+        let record = join_record::erase_nonce(&Real, directory).map_err(file_error)?;
+        let status = record.status(&settings, read_cluster_id(&Real, directory));
+        self.peer_port.report_join_status(&status);
         Ok(Bootstrapped { beginning: Beginning::Resume, known })
     }
 
-    /// Starts the task that has this member promoted if it is a learner.
-    pub(crate) fn promote_when_ready(self, member: Member, config: &Config) {
-        net::spawn(promotion::run(member, self.admin, election_timeout(config)));
+    /// Starts the tasks of a member that has opened its directory. Call this before the ports open,
+    /// so that no member can join a forced cluster before the flag is recorded.
+    pub(crate) fn started(
+        self,
+        member: &Member,
+        config: &Config,
+        failed: mpsc::Sender<String>,
+    ) -> Result<(), StartError> {
+        if self.forces {
+            self.record_force_flag(true)?;
+        }
+        let settings = settings(config, &listed(config).unwrap_or_default());
+        net::spawn(restart::keep_checking(member.clone(), config.clone(), settings, failed));
+        net::spawn(promotion::run(member.clone(), self.admin, election_timeout(config)));
+        Ok(())
+    }
+
+    fn record_force_flag(&self, had_force_flag: bool) -> Result<(), StartError> {
+        let record = join_record::read(&Real, &self.directory).map_err(file_error)?;
+        if record.had_force_flag == had_force_flag {
+            return Ok(());
+        }
+        join_record::write(&Real, &self.directory, &Record { had_force_flag, ..record })
+            .map_err(file_error)
     }
 
     async fn decide(
@@ -116,13 +157,14 @@ impl AutoJoin {
             let outcome = match step {
                 Step::Store(record) => {
                     join_record::write(&Real, &self.directory, &record).map_err(file_error)?;
-                    self.peer_port.report_join_status(&record.status(settings.fingerprint()));
+                    self.peer_port.report_join_status(&record.status(&settings, None));
                     Outcome::Done
                 }
                 Step::Survey => {
-                    let answers = ask_all(client, &settings, config.peer_dial_timeout()).await;
+                    let survey =
+                        ask_all(client, &settings, config.peer_dial_timeout(), |_| false).await;
                     let has_raft_traffic = self.peer_port.take_raft_traffic();
-                    Outcome::Surveyed(Survey { answers, has_raft_traffic })
+                    Outcome::Surveyed(Survey { has_raft_traffic, ..survey })
                 }
                 Step::Send(endpoint, request) => {
                     self.send(config, client, &endpoint, request, settings.own_urls()).await

@@ -8,12 +8,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::MemberId;
+use base::{ClusterId, MemberId};
 use worker::bootstrap::Identity;
 
 use super::Violation;
 
-const NAME: &str = "identities";
+pub(crate) const NAME: &str = "identities";
 
 /// The identities of all data directories.
 #[derive(Debug, Default)]
@@ -39,6 +39,15 @@ impl Identities {
         Ok(())
     }
 
+    /// Checks a volume of an earlier founding. Members accept all messages with their cluster ID.
+    pub fn returns(&self, machine: usize, cluster: ClusterId) -> Result<(), Violation> {
+        if self.held.values().all(|held| held.cluster != cluster) {
+            return Ok(());
+        }
+        let what = format!("m{machine} enters cluster {cluster} with an earlier founding's data");
+        Err(Violation::new(NAME, what))
+    }
+
     /// Records that `machine` has lost its directory.
     pub fn loses(&mut self, machine: usize) {
         self.held.remove(&machine);
@@ -50,8 +59,6 @@ impl Identities {
 
 #[cfg(test)]
 mod tests {
-    use base::ClusterId;
-
     use super::*;
 
     fn identity(member: u64, cluster: u64) -> Identity {

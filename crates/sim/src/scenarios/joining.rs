@@ -27,6 +27,13 @@ pub(super) const ALL: &[Scenario] = &[
         run: |seed| with_machines(seed, 5, 5, late_founder),
     },
     Scenario {
+        name: "a disk that is lost during the founding splits no cluster",
+        about: "A slow survey still shows the nonce of the lost disk, from which another cluster \
+                ID follows.",
+        issue: None,
+        run: |seed| with_machines(seed, 3, 3, outdated_nonce),
+    },
+    Scenario {
         name: "a voter that an operator has added joins as a learner",
         about: "An empty member cannot know whether the voter with its URL has ever voted.",
         issue: None,
@@ -64,12 +71,26 @@ fn slow_survey(world: &mut World) -> Result<(), Failure> {
     world.run_for(Duration::from_secs(5))
 }
 
+fn outdated_nonce(world: &mut World) -> Result<(), Failure> {
+    world.delay_requests(0, 0, Duration::from_millis(2_800));
+    for machine in 0..3 {
+        world.block_requests(machine, 0, machine != 0);
+        world.start_machine(machine, Duration::ZERO);
+    }
+    world.until("the first survey", |world| world.has_seen_founders(0))?;
+    world.run_for(Duration::from_millis(1_200))?;
+    world.lose_disk(2, Duration::ZERO);
+    (1..3).for_each(|machine| world.block_requests(machine, 0, false));
+    world.run_for(Duration::from_secs(5))
+}
+
 fn late_founder(world: &mut World) -> Result<(), Failure> {
     let (replaced, lagging, late) = (0, 1, 4);
     for machine in 0..5 {
-        world.block_requests(late, machine, machine != late);
         world.start_machine(machine, Duration::ZERO);
     }
+    world.until("the first survey", |world| world.has_seen_founders(late))?;
+    (0..late).for_each(|machine| world.block_requests(late, machine, true));
     world.put("founded", "without the late machine")?;
     world.until("four founders", |world| (0..late).all(|at| world.votes_on(at)))?;
     world.lose_disk(replaced, Duration::ZERO);

@@ -124,6 +124,18 @@ pub fn exists(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
     Ok(!segment::list(disk, dir)?.is_empty())
 }
 
+/// Reads only the metadata record of the newest segment, without a lock. Returns `None` if that
+/// fails; opening the log reports why.
+pub fn metadata(disk: &dyn Disk, dir: &Path) -> Option<Bytes> {
+    let name = segment::list(disk, dir).ok()?.pop()?;
+    let segment = segment::open(disk, dir, &name, Open::Read).ok()?;
+    let mut reader = reader::Reader::new(&segment).ok()?;
+    let reader::Frame::Record { record, .. } = reader.next(None).ok()? else { return None };
+    let chain = Some(record.crc);
+    let reader::Frame::Record { record, .. } = reader.next(chain).ok()? else { return None };
+    (record.kind == Kind::Metadata).then(|| Bytes::copy_from_slice(record.data))
+}
+
 /// The snapshots recorded in the log and covered by its last commit index, in the order they were
 /// written. Needs no lock; a torn end is skipped.
 pub fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<walpb::Snapshot>, Error> {

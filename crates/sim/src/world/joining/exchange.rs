@@ -106,11 +106,18 @@ impl World {
     }
 
     pub(super) fn answer_question(&mut self, caller: Caller, to: usize) {
-        let answer = self.status_of(to).map_or_else(
-            || Answer::Unreachable("connection refused".to_owned()),
-            |status| Answer::Reached { status, membership: self.membership_of(to) },
-        );
+        let answer = self.misdirect(to).unwrap_or_else(|| self.answer_of(to));
         self.transmit(Duration::ZERO, Event::Answer(caller, to, answer));
+    }
+
+    pub(super) fn answer_of(&self, machine: usize) -> Answer {
+        match (self.status_of(machine), &self.fleet.machines[machine].old_answer) {
+            (Some(status), _) => {
+                Answer::Reached { status, membership: self.membership_of(machine) }
+            }
+            (None, Some(answer)) => answer.clone(),
+            (None, None) => Answer::Unreachable("connection refused".to_owned()),
+        }
     }
 
     /// The status that a machine reports, or `None` if its process does not answer.
@@ -119,7 +126,7 @@ impl World {
         let Some(id) = own.member else { return own.status.clone() };
         let member = self.member_ref(id).filter(|_| self.paused_until(id).is_none())?;
         let record = worker::join_record::read(&*member.files.disk, &member.files.dir).ok()?;
-        Some(record.status(self.join_settings(machine).fingerprint()))
+        Some(record.status(&self.join_settings(machine), own.identity.map(|it| it.cluster)))
     }
 
     fn membership_of(&self, machine: usize) -> Option<Membership> {

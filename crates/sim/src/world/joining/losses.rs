@@ -60,6 +60,9 @@ impl World {
         let most = *self.rng.pick(&REPLACEMENT_TIMES);
         let down = within(&mut self.rng, most);
         self.lose_disk(machine, down);
+        if self.rng.one_in(2) {
+            self.plan_joining(Duration::ZERO, Event::OldVolume(machine));
+        }
     }
 
     /// Stops a machine, and starts it with an empty disk after the time `down`.

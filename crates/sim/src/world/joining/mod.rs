@@ -15,6 +15,7 @@
 
 mod exchange;
 mod losses;
+mod other_clusters;
 mod process;
 mod promotion;
 mod quorum;
@@ -34,6 +35,7 @@ use crate::coverage::Mark;
 use crate::member::Member;
 use crate::plan::{HEARTBEAT, Joining};
 use exchange::{Caller, Operation};
+use other_clusters::OtherClusters;
 use promotion::Probing;
 
 /// The time within which a healed cluster must be back at full strength.
@@ -65,6 +67,8 @@ pub(super) enum Event {
     RandomLoss,
     /// This machine loses its disk.
     Loss(usize),
+    /// A machine starts on its volume of an earlier founding.
+    OldVolume(usize),
     /// A random empty machine crashes, or the links for surveys and requests change.
     Upset,
 }
@@ -90,6 +94,8 @@ struct Machine {
     /// A lower bound of the commit index on the member's disk.
     durable: LogIndex,
     probing: Option<Probing>,
+    /// The answer of a member that runs on an old volume, until the machine gets an empty disk.
+    old_answer: Option<Answer>,
 }
 
 /// All machines of a run with `--auto-join`. In other runs it is empty.
@@ -115,6 +121,9 @@ pub(super) struct Fleet {
     /// Whether a disk was lost that the quorum may have needed.
     is_quorum_at_risk: bool,
     identities: Identities,
+    /// The token of the machines, unless it is the usual one.
+    token: Option<&'static str>,
+    others: OtherClusters,
 }
 
 fn peer_url(machine: usize) -> String {
@@ -169,6 +178,7 @@ impl World {
                 self.lose_disk_if_allowed(machine);
                 Ok(())
             }
+            Event::OldVolume(machine) => self.start_on_old_volume(machine),
             Event::Upset => self.upset(),
             Event::Boot(_) | Event::Ends(..) | Event::Answer(..) | Event::SurveyEnds(_) => Ok(()),
         }
@@ -199,6 +209,11 @@ impl World {
         self.member_on(machine).is_some_and(|member| {
             member.shared().members().iter().any(|one| one.id == member.id && !one.is_learner)
         })
+    }
+
+    /// Whether an empty machine has found that all machines are empty.
+    pub fn has_seen_founders(&self, machine: usize) -> bool {
+        matches!(self.fleet.machines[machine].status, Some(Status::Empty { seen: Some(_), .. }))
     }
 
     /// Whether every machine runs a voter, and the cluster has no other members.
@@ -254,6 +269,7 @@ impl Machine {
             member: None,
             durable: LogIndex(0),
             probing: None,
+            old_answer: None,
         }
     }
 }

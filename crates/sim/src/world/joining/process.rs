@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{ClusterId, MemberId, Rng};
-use node::join::{Joiner, Outcome, Settings, Step};
+use node::join::{Founders, Joiner, Outcome, Settings, Step};
 use storage::datadir::DataDir;
 use storage::disk::{Disk, SimDisk};
 use worker::bootstrap::{self, FileOptions, Identity, StartError};
@@ -25,16 +25,14 @@ const STORE_TIME_MAX: Duration = Duration::from_millis(20);
 const DOWN_MAX: Duration = Duration::from_secs(1);
 
 /// Completes the directory of a machine that has a WAL or has decided to found a cluster.
-fn complete(
-    disk: &SimDisk,
-    machine: usize,
-    listed: usize,
-    files: &FileOptions,
-) -> Result<(), StartError> {
+fn complete(disk: &SimDisk, settings: &Settings, files: &FileOptions) -> Result<(), StartError> {
     let (disk, dir) = (Arc::new(disk.clone()) as Arc<dyn Disk>, DataDir::new(ROOT));
-    if join_record::read(&*disk, &dir)?.is_founding() {
-        let (founders, ..) = lifecycle::found(listed as u64);
-        bootstrap::create(&disk, &dir, &founders[machine].name, &founders, TOKEN, files)?;
+    let record = join_record::read(&*disk, &dir)?;
+    if record.is_founding() {
+        let Settings { name, members, token, .. } = settings;
+        let (founders, ..) = lifecycle::found(members.len() as u64);
+        let cluster = record.founders.as_ref().map(Founders::cluster_id);
+        bootstrap::create_with_id(&disk, &dir, name, &founders, token, cluster, files)?;
     }
     join_record::erase_nonce(&*disk, &dir).map(drop)
 }
@@ -51,7 +49,7 @@ impl World {
         Settings {
             name: format!("m{machine}"),
             members: listed.map(|other| (format!("m{other}"), vec![peer_url(other)])).collect(),
-            token: TOKEN.to_owned(),
+            token: self.fleet.token.unwrap_or(TOKEN).to_owned(),
             election_timeout: self.election_timeout(),
         }
     }
@@ -62,6 +60,7 @@ impl World {
 
     pub(super) fn boot(&mut self, machine: usize) -> Result<(), Failure> {
         self.trace(|| format!("m{machine} boots"));
+        self.fleet.machines[machine].old_answer = None;
         self.arm_crash(machine);
         let (disk, dir) = (&self.fleet.machines[machine].disk, DataDir::new(ROOT));
         if dir.is_initialized(disk).is_ok_and(|has_wal| has_wal) {
@@ -93,18 +92,24 @@ impl World {
                 if let Err(error) = join_record::write(&disk, &dir, &record) {
                     return self.disk_failed(machine, &error);
                 }
-                let status = record.status(self.join_settings(machine).fingerprint());
+                let status = record.status(&self.join_settings(machine), None);
                 self.fleet.machines[machine].status = Some(status);
+                if let Some(founders) = record.founders {
+                    let token = self.join_settings(machine).token;
+                    let member = bootstrap::member_id(&[peer_url(machine)], &token);
+                    self.fleet.machines[machine].identity =
+                        Some(Identity { member, cluster: founders.cluster_id() });
+                }
                 let took = within(&mut self.rng, STORE_TIME_MAX);
                 self.plan_joining(took, Event::Ends(caller, Outcome::Done));
             }
             Step::Survey => self.begin_survey(caller),
-            Step::Send(url, request) => self.send_request(caller, &url, request),
+            Step::Send(url, request) => {
+                self.fleet.others.check_request(machine, &url)?;
+                self.send_request(caller, &url, request);
+            }
             Step::Pause(pause, _) => self.plan_joining(pause, Event::Ends(caller, Outcome::Done)),
             Step::Found => {
-                let (_, ids, all) = lifecycle::found(self.fleet.machines[machine].listed as u64);
-                self.fleet.machines[machine].identity =
-                    Some(Identity { member: ids[machine], ..all });
                 self.coverage.add(Mark::Founded);
                 return self.start_member(machine);
             }
@@ -130,7 +135,7 @@ impl World {
     /// Completes the directory, and hands the disk to the slot of the machine's member.
     fn start_member(&mut self, machine: usize) -> Result<(), Failure> {
         let (own, files) = (&self.fleet.machines[machine], self.files_of(machine));
-        if let Err(error) = complete(&own.disk, machine, own.listed, &files) {
+        if let Err(error) = complete(&own.disk, &self.join_settings(machine), &files) {
             return self.disk_failed(machine, &error);
         }
         let Some(identity) = own.identity else {
@@ -168,8 +173,7 @@ impl World {
     /// with `--auto-join`.
     pub(in crate::world) fn prepare_joined(&self, id: MemberId) -> Option<Result<(), StartError>> {
         let (machine, slot) = (*self.fleet.homes.get(&id)?, self.slots.get(&id)?);
-        let listed = self.fleet.machines[machine].listed;
-        Some(complete(&slot.disk, machine, listed, &self.files_of(machine)))
+        Some(complete(&slot.disk, &self.join_settings(machine), &self.files_of(machine)))
     }
 
     /// Handles an error of the disk, which is legitimate only if the machine has crashed.

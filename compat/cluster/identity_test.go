@@ -1,0 +1,106 @@
+package cluster
+
+import (
+	"os"
+	"slices"
+	"testing"
+
+	"quorate/compat/harness"
+	"quorate/compat/internal/clusters"
+	"quorate/compat/internal/datadir"
+	"quorate/compat/internal/fixture"
+)
+
+// TestAutoJoinLeavesOtherClusterAlone lists the address of a cluster that has another token.
+func TestAutoJoinLeavesOtherClusterAlone(t *testing.T) {
+	harness.Parallel(t)
+	for mix, reason := range map[clusters.Mix]string{"QQ": "which has another", "EQ": "whose IDs do not match"} {
+		c := autoJoinCluster(t, mix)
+		other, stranger := c.Members[0], c.Members[1]
+		other.Initial = other.Name + "=" + other.PeerURL()
+		c.Start(other)
+		stranger.Flags = append(stranger.Flags, "--initial-cluster-token=staging")
+		spawnAll(t, stranger)
+		fixture.WaitLogged(t, stranger, reason+" --initial-cluster-token")
+	}
+}
+
+// TestAutoJoinRefusesVolumeOfEarlierFounding founds a cluster twice with the same flags.
+func TestAutoJoinRefusesVolumeOfEarlierFounding(t *testing.T) {
+	harness.Parallel(t)
+	const refusal = "but most members of --initial-cluster form cluster"
+	c := autoJoinCluster(t, "QQQ")
+	c.Start(c.Members...)
+	m, former := c.Members[0], c.Members[0].Dir
+	for _, member := range c.Members {
+		member.Kill()
+		member.Dir += ".second"
+	}
+	c.Start(c.Members...)
+	m.Kill()
+	m.Dir = former
+	before, flags := datadir.Digests(t, former), m.Flags
+	m.Flags = slices.Concat(flags, []string{"--election-timeout=5000"}) // the others get five times this to answer
+	spawnAll(t, m)
+	fixture.ExpectRefusal(t, m, refusal)
+	if datadir.Digests(t, former) != before {
+		t.Error("the refused directory has changed")
+	}
+
+	// The member also exits if the others start later.
+	for _, other := range c.Others(m) {
+		other.Kill()
+	}
+	m.Flags = flags
+	spawnAll(t, m)
+	fixture.WaitLogged(t, m, "serving peer traffic")
+	c.Start(c.Others(m)...)
+	fixture.ExpectRefusal(t, m, "its correct --data-dir")
+}
+
+// TestAutoJoinIgnoresLeftoverForceFlag gives the flag to both members of a cluster, and never removes it.
+func TestAutoJoinIgnoresLeftoverForceFlag(t *testing.T) {
+	harness.Parallel(t)
+	c := autoJoinCluster(t, "QQ")
+	c.Start(c.Members...)
+	survivor, lost := c.Members[0], c.Members[1]
+	former := c.MustID(lost)
+	for _, m := range c.Members {
+		m.Flags = append(m.Flags, "--force-new-cluster")
+	}
+	loseVolume(t, lost)
+	spawnAll(t, lost)
+	fixture.WaitLogged(t, lost, "half of the voters have empty data directories")
+	survivor.Kill()
+	c.Start(survivor)
+	requireReplaced(t, c, lost, former)
+
+	survivor.Kill()
+	lost.Kill()
+	spawnAll(t, survivor)
+	fixture.WaitLogged(t, survivor, "the previous start had the flag too")
+	// An earlier release has not recorded the flag.
+	if err := os.Remove(lost.Dir + "/member/auto-join"); err != nil {
+		t.Fatal(err)
+	}
+	lost.Flags = append(lost.Flags, "--election-timeout=5000")
+	c.Start(lost)
+	fixture.WaitLogged(t, lost, "most members are running")
+	c.WaitVoter(survivor)
+	clusters.Check(t, c)
+}
+
+// TestForceNewClusterIsRefusedOnLearner checks that the refusal names the remedy and changes no file.
+func TestForceNewClusterIsRefusedOnLearner(t *testing.T) {
+	harness.Parallel(t)
+	c := harness.LaunchCluster(t, false, clusters.Mix("Q").Kinds())
+	learner := c.Join(harness.Ours, true)
+	harness.MustStop(t, learner)
+	before := datadir.Digests(t, learner.Dir)
+	learner.Flags = []string{"--force-new-cluster"}
+	spawnAll(t, learner)
+	fixture.ExpectRefusal(t, learner, "is a learner", "utl rescue")
+	if datadir.Digests(t, learner.Dir) != before {
+		t.Error("the refused directory has changed")
+	}
+}
