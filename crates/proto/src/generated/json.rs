@@ -955,6 +955,7 @@ pub static QUORATE_V1_MEMBERSTATE: Message = Message {
     Field { number: 5, name: "quorate_version", json_name: "quorateVersion", kind: Kind::String, is_repeated: false, oneof: None },
     Field { number: 6, name: "counters", json_name: "counters", kind: Kind::Message(&QUORATE_V1_COUNTERS), is_repeated: false, oneof: None },
     Field { number: 7, name: "backup", json_name: "backup", kind: Kind::Message(&QUORATE_V1_BACKUPSTATE), is_repeated: false, oneof: None },
+    Field { number: 8, name: "diverged", json_name: "diverged", kind: Kind::String, is_repeated: true, oneof: None },
 ] };
 /// `quorate.v1.OverviewRequest`.
 pub static QUORATE_V1_OVERVIEWREQUEST: Message = Message {

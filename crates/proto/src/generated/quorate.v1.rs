@@ -334,6 +334,8 @@ pub struct MemberState {
     pub counters: ::core::option::Option<Counters>,
     #[prost(message, optional, tag = "7")]
     pub backup: ::core::option::Option<BackupState>,
+    #[prost(string, repeated, tag = "8")]
+    pub diverged: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Counters {
