@@ -24,6 +24,9 @@ const CallMax = 2 * time.Second
 // AgreeMax is the timeout for all members to apply the same entries.
 const AgreeMax = time.Minute
 
+// DivergenceReport begins the log message that names the members whose data differs.
+const DivergenceReport = "the members' data differs"
+
 // Cluster is a group of members, which may be any mix of etcd and Quorate.
 type Cluster struct {
 	Members []*Member     // the current members, in the order in which they joined

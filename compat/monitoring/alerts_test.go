@@ -173,7 +173,7 @@ const quickly = 25 * time.Millisecond
 func TestAlertsFireOnTheirFaults(t *testing.T) {
 	harness.Parallel(t)
 	faults := map[string]func(*testing.T){
-		"quiet": alertQuiet, "members": alertMembers, "leaders": alertLeaders,
+		"quiet": alertQuiet, "members": alertMembers, "leaders": alertLeaders, "divergence": alertDivergence,
 		"network": alertNetwork, "disk": alertDisk, "space": alertSpace, "snapshot": alertSnapshot,
 		"fragmentation": alertFragmentation, "backup-outage": alertBackupOutage, "backup-damage": alertBackupDamage,
 		"small-disk": alertSmallDisk,

@@ -29,6 +29,7 @@ type overviewMember struct {
 		DBSize  int64  `json:"dbSize,string"`
 	}
 	Error          string
+	Diverged       []string
 	IsReachable    bool   `json:"is_reachable"`
 	QuorateVersion string `json:"quorate_version"`
 	Counters       struct {

@@ -87,6 +87,7 @@ func (r *run) report(t testing.TB) {
 	}
 	if !r.isBroken() {
 		r.checkAgreement(t)
+		r.checkNoDivergenceReport(t)
 		r.checkAuditLogs(t)
 		r.checkBackup(t)
 	}

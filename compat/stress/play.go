@@ -182,6 +182,18 @@ func (r *run) checkAgreement(t testing.TB) {
 	r.Agree(3)
 }
 
+// checkNoDivergenceReport searches the logs of all starts of each member. The members agree, so any report is false.
+func (r *run) checkNoDivergenceReport(t testing.TB) {
+	t.Helper()
+	for _, m := range r.Members {
+		for line := range strings.Lines(m.Log()) {
+			if strings.Contains(line, harness.DivergenceReport) {
+				t.Errorf("on Quorate: %s has falsely reported divergence: %s", m.Name, line)
+			}
+		}
+	}
+}
+
 func (r *run) now() time.Duration { return time.Since(r.start) }
 
 func (r *run) tally() *tally { return r.current.Load() }

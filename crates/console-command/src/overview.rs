@@ -179,6 +179,7 @@ impl Probe {
         let metrics = self.metrics.as_ref().filter(|metrics| metrics.id == id);
         if let Some(metrics) = metrics.filter(|_| state.counters.is_none()) {
             (state.counters, state.backup) = (Some(metrics.counters), metrics.backup.clone());
+            state.diverged.clone_from(&metrics.diverged);
             state.is_reachable = true;
             if metrics.is_quorate && state.quorate_version.is_empty() {
                 "unknown".clone_into(&mut state.quorate_version);
@@ -233,6 +234,7 @@ mod tests {
                 quota: 900,
                 counters: Counters::default(),
                 backup: None,
+                diverged: Vec::new(),
             });
             let member = Some(pb::Member { id: 7, ..Default::default() });
             let mut state = MemberState { member, ..Default::default() };

@@ -110,6 +110,7 @@ impl Api {
             are_calls_timed: core.options.are_calls_timed,
             gates: core.options.gates.clone(),
             others: show_others(
+                Arc::clone(&core),
                 auditor.clone(),
                 limits.clone(),
                 memory.clone(),
@@ -140,8 +141,9 @@ impl Api {
     }
 }
 
-/// Adds the metrics of the audit log, the limits, memory, disks and the backup to `/metrics`.
+/// Adds the metrics that the server keeps outside `telemetry` to `/metrics`.
 fn show_others(
+    core: Arc<Core>,
     auditor: Option<Arc<Auditor>>,
     limits: Option<Arc<Limits>>,
     memory: Arc<Memory>,
@@ -149,6 +151,7 @@ fn show_others(
     backup: Option<Arc<backup::Service>>,
 ) -> Box<dyn Fn(&mut Page) + Send + Sync> {
     Box::new(move |page| {
+        core.divergence.show(&core.store.members(), page);
         memory.show(page);
         disk_space.show(page);
         backup.iter().for_each(|backup| backup.show(page));

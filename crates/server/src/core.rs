@@ -17,6 +17,7 @@ use telemetry::trace::timing;
 use tokio::sync;
 
 use crate::Capacities;
+use crate::corruption::divergence::Divergence;
 use crate::damage::DamageReporter;
 use crate::pool::Pool;
 use crate::reload::Live;
@@ -143,6 +144,7 @@ pub(crate) struct Core {
     /// Lists, sums and searches keys for `quorate.v1`.
     pub(crate) explorers: Pool,
     pub(crate) damage: DamageReporter,
+    pub(crate) divergence: Divergence,
     /// Changes whenever streams that require a leader must be closed because there is no leader.
     pub(crate) leaderless: sync::watch::Receiver<u64>,
     pub(crate) phase: sync::watch::Receiver<Phase>,
@@ -172,6 +174,7 @@ impl Core {
             hashes: Pool::new("hash", options.capacities.scan_threads),
             explorers: Pool::new("explore", EXPLORE_THREADS),
             damage,
+            divergence: Divergence::default(),
             member,
             clock,
             metrics,

@@ -151,6 +151,7 @@ const memberState = message({
   quorate_version: text,
   counters: optional(counters),
   backup: optional(backupState),
+  diverged: list(text),
 });
 export type MemberState = Decoded<typeof memberState>;
 export const overviewResponse = message({

@@ -11,6 +11,7 @@ const TONES: Record<Condition, Tone> = {
   unreachable: "bad",
   "no leader": "bad",
   "not serving": "bad",
+  diverged: "bad",
 };
 
 const UNKNOWN = <span class="muted">–</span>;

@@ -13,6 +13,10 @@ const REMEDIES: Record<Exclude<Condition, "healthy">, [problem: string, remedy: 
   unknown: ["does not report its state", "It is not counted as healthy."],
   "no leader": ["has no leader", "Check its connections to the other members."],
   "not serving": ["does not keep up with the leader", "Check its disk and its network."],
+  diverged: [
+    "has different data than other members",
+    "If most members are healthy, replace it. Otherwise, first find out which data is right.",
+  ],
 };
 
 interface Props {
@@ -28,10 +32,11 @@ export function Problems({ summary, alarms, backup }: Props) {
       .filter(({ alarm }) => alarm === kind)
       .map(({ memberID: id }) => members.find((m) => m.member.ID === id)?.name ?? formatId(id))
       .join(", ");
+  const diverged = members.filter((m) => m.condition === "diverged" && m.role !== "learner");
   const nearlyFull = members.filter((member) => quotaTone(quotaFraction(member)));
   return (
     <>
-      {healthyVoters < quorum && (
+      {healthyVoters + diverged.length < quorum && (
         <Notice tone="bad">
           <strong>{quorumProblem(summary)}</strong> Start or reconnect the members. If a majority is
           lost for good, <code>quorate utl rescue</code> creates a new cluster from the data
@@ -54,7 +59,7 @@ export function Problems({ summary, alarms, backup }: Props) {
         if (condition === "healthy") return null;
         const [problem, remedy] = REMEDIES[condition];
         return (
-          <Notice key={member.ID} tone="warning">
+          <Notice key={member.ID} tone={condition === "diverged" ? "bad" : "warning"}>
             <strong>
               {name} {problem}.
             </strong>{" "}

@@ -43,6 +43,12 @@ test("former leaders, unstarted voters and learners add no tolerance", () => {
   assert.deepEqual([mayFail, members[4]?.lag], [0, 40]);
 });
 
+test("a member is not healthy if another reports that its data differs", () => {
+  const found = judge([member(1, {}, { diverged: ["1f"] }), member(2, {}), member(31, {})]);
+  assert.deepEqual([found.title, found.mayFail], ["Data differs", 0]);
+  assert.equal(found.rows[2], "follower, diverged");
+});
+
 test("a minority is never called a quorum", () => {
   assert.equal(judge([member(1, { leader: 0 }), member(2), member(3)]).title, "No quorum");
   const refusing = member(2, undefined, { is_reachable: true });

@@ -9,7 +9,7 @@ import { compareNames, formatId, plural } from "../lib/format.ts";
 import type { Tone } from "../ui/index.ts";
 
 export type Condition =
-  "healthy" | "unstarted" | "unreachable" | "unknown" | "no leader" | "not serving";
+  "healthy" | "unstarted" | "unreachable" | "unknown" | "no leader" | "not serving" | "diverged";
 
 export interface MemberSummary extends MemberState {
   /** The name with its invisible characters escaped, or the id of a member without a name. */
@@ -41,14 +41,16 @@ export function committedIndex({ members }: OverviewResponse): number {
 export function summarize(overview: OverviewResponse, committedEarlier = 0): Summary {
   const committed = committedIndex(overview);
   const leaderId = currentLeader(overview.members);
+  const diverged = overview.members.flatMap((state) => state.diverged);
   const describe = (state: MemberState): MemberSummary => {
     const { member, status } = state;
     const condition = conditionOf(state, leaderId, Math.min(committed, committedEarlier));
+    const isDiverged = condition === "healthy" && diverged.includes(member.ID.toString(16));
     return {
       ...state,
       name: showBytes(utf8(member.name)) || formatId(member.ID),
       role: roleOf(state, leaderId),
-      condition,
+      condition: isDiverged ? "diverged" : condition,
       lag: status && Math.max(0, committed - status.raftAppliedIndex),
       space: spaceOf(state),
     };
@@ -143,6 +145,9 @@ export function verdict(summary: Summary, alarms: number): Verdict {
   const detail = `${healthyVoters} of ${plural(voters, "voter")} healthy`;
   if (!members.some(({ status }) => status)) {
     return { tone: "bad", title: "Unknown", detail: "No member reports its state" };
+  }
+  if (members.some(({ condition }) => condition === "diverged")) {
+    return { tone: "bad", title: "Data differs", detail };
   }
   if (healthyVoters === 0) {
     return { tone: "bad", title: "No quorum", detail: `It takes ${quorum} of ${voters} voters` };

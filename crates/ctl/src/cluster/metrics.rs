@@ -76,6 +76,12 @@ pub(super) fn low_space(page: &Page) -> Vec<(String, u64)> {
     free.into_iter().map(|(name, free)| (name.to_owned(), free as u64)).collect()
 }
 
+/// The hexadecimal IDs of the members whose data this member has found to differ.
+pub(super) fn diverged(page: &Page) -> Vec<String> {
+    let series = page.series("quorate_data_diverged", "server_id").into_iter();
+    series.filter(|(_, value)| *value > 0.0).map(|(id, _)| id.to_owned()).collect()
+}
+
 /// The round-trip times to other members: the latest ones if there are any, or else the means.
 pub(super) fn round_trips(page: &Page) -> Vec<(u64, Latency)> {
     let entry = |id: &str, seconds, is_recent| {

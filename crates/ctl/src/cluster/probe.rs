@@ -39,6 +39,10 @@ pub(super) struct Probed {
     pub(super) disk: Option<Latency>,
     /// The directories whose disks are almost full, with the free bytes.
     pub(super) low_space: Vec<(String, u64)>,
+    /// The hexadecimal IDs of the members whose data this member has found to differ.
+    pub(super) diverged: Vec<String>,
+    /// Whether any member has found that this member's data differs.
+    pub(super) is_diverged: bool,
     /// The round-trip times to other members, by their IDs.
     pub(super) round_trips: Vec<(u64, Latency)>,
     /// `None` unless the member has `--backup-to`.
@@ -117,7 +121,12 @@ pub(super) async fn all(
         }
         tasks.spawn_local(probe(settings.clone(), member, endpoints));
     }
-    tasks.join_all().await
+    let mut all = tasks.join_all().await;
+    let diverged: Vec<_> = all.iter().flat_map(|it| it.diverged.clone()).collect();
+    for probed in &mut all {
+        probed.is_diverged = diverged.contains(&format!("{:x}", probed.member.id));
+    }
+    all
 }
 
 /// Probes a member at the first of its `endpoints` that answers.
@@ -156,6 +165,7 @@ async fn ask(settings: &Settings, endpoint: &str, probed: &mut Probed) -> Result
     let latest = second.as_ref().filter(|page| is_own(page)).unwrap_or(&first);
     probed.disk = metrics::disk_latency(latest, &first);
     probed.low_space = metrics::low_space(latest);
+    probed.diverged = metrics::diverged(latest);
     probed.round_trips = metrics::round_trips(latest);
     probed.backup = Reported::from_metrics(latest);
     // A member without this metric is an etcd member, which has the default priority.

@@ -26,6 +26,13 @@ pub(super) fn table(summary: &Summary) -> String {
     for probed in &summary.members {
         let id = probed.member.id;
         lines.extend(probed.error.as_ref().map(|error| format!("Member {id:x}: {}", safe(error))));
+        if probed.is_diverged {
+            let remedy = match summary.healthy_voters >= summary.quorum() {
+                true => "Replace this member.",
+                false => "Find out which data is right before you replace any member.",
+            };
+            lines.push(format!("Member {id:x}: its data differs from other members'. {remedy}"));
+        }
         for (directory, free) in &probed.low_space {
             let (directory, free) = (safe(directory), free >> 20);
             lines.push(format!(

@@ -25,6 +25,8 @@ pub struct MemberMetrics {
     pub counters: Counters,
     /// `None` unless the member has `--backup-to`.
     pub backup: Option<BackupState>,
+    /// The hexadecimal IDs of the members whose data this member has found to differ.
+    pub diverged: Vec<String>,
 }
 
 impl MemberMetrics {
@@ -41,6 +43,7 @@ impl MemberMetrics {
             quota: page.number("etcd_server_quota_backend_bytes").unwrap_or_default() as i64,
             counters: page.counters(),
             backup: Reported::from_metrics(page).map(Reported::into_state),
+            diverged: metrics::diverged(page),
         })
     }
 }

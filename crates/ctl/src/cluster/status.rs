@@ -29,7 +29,7 @@ pub(super) static STATUS: Command = Command {
     long: "Show each member's role, lag and latencies, and how many more members may fail.\n\n\
            One endpoint is enough, because the other members are found in the member list.\n\
            A voter is healthy if it applies a new log entry, which changes no data, and then\n\
-           serves a linearizable read.\n\
+           serves a linearizable read, and no member reports that its data differs.\n\
            The state of the continuous backup is shown too, but does not affect the exit code.\n\
            The exit code is 0 if the cluster has a quorum, 1 if no member can commit an entry,\n\
            and 2 if the member list cannot be read.",

@@ -23,8 +23,9 @@ pub(super) struct Summary {
 impl Summary {
     pub(super) fn of(mut members: Vec<Probed>) -> Self {
         members.sort_by_key(|it| (it.member.name.clone(), it.member.id));
-        let healthy_voters = members.iter().filter(|it| it.is_healthy_voter()).count();
-        let has_quorum = healthy_voters > 0;
+        let healthy_voters =
+            members.iter().filter(|it| it.is_healthy_voter() && !it.is_diverged).count();
+        let has_quorum = members.iter().any(Probed::is_healthy_voter);
         // A member that is cut off may still name a former leader, or alarms that were cleared.
         let current = members.iter().filter(|it| it.is_healthy_voter() || !has_quorum);
         let current: Vec<_> = current.filter_map(|it| it.status.as_ref()).collect();
@@ -84,6 +85,7 @@ pub(super) fn state(probed: &Probed) -> &'static str {
         None if probed.member.client_ur_ls.is_empty() => "unstarted",
         None => "unreachable",
         Some(status) if !status.has_leader => "no leader",
+        Some(_) if probed.is_diverged => "diverged",
         Some(_) if probed.is_healthy_voter() || probed.member.is_learner => "healthy",
         Some(_) => "not serving",
     }

@@ -9,6 +9,7 @@
 pub mod check;
 pub mod compactor;
 pub mod corrupt;
+pub mod divergence;
 pub mod lease;
 pub mod membership;
 pub mod plan;

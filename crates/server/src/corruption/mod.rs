@@ -1,5 +1,5 @@
 //! Corruption checks, which compare this member's data with that of the other members: once before
-//! serving, and periodically on the leader.
+//! serving, and periodically on the leader. Only [`divergence`] runs by default.
 //!
 //! ```text
 //!  own hash ──────────────────────────┐
@@ -13,6 +13,7 @@
 //!
 //! *Contract.* `server/etcdserver/corrupt.go` of etcd v3.7.
 
+pub(crate) mod divergence;
 mod findings;
 
 use std::sync::Arc;
@@ -36,8 +37,9 @@ use crate::tasks::peers::other_members;
 /// How many views are tried if compactions keep invalidating the view that is being hashed.
 const VIEWS_MAX: usize = 10;
 
-/// Starts the periodic checks that the flags enable.
+/// Starts the default comparison, and the periodic checks that the flags enable.
 pub(crate) fn start(core: &Arc<Core>, config: &Config) {
+    net::spawn(divergence::watch(Arc::clone(core)));
     if !config.corrupt_check_time.is_zero() {
         net::spawn(check_periodically(Arc::clone(core), config.corrupt_check_time));
     }
@@ -96,13 +98,7 @@ async fn ask(
     let mut last = Silence::Failed(String::new());
     for url in urls {
         match client.hashkv(url, cluster, at, within).await {
-            Ok(hash) => {
-                return Ok(PeerHash {
-                    hash: hash.hash,
-                    compact_revision: hash.compact_revision,
-                    revision: hash.revision,
-                });
-            }
+            Ok(hash) => return Ok(peer_hash(&hash)),
             Err(error) => {
                 logging::warn("failed hash kv request")
                     .text("local-member-id", &core.member.id())
@@ -110,16 +106,24 @@ async fn ask(
                     .text("remote-peer-endpoint", url)
                     .text("error", &error)
                     .emit();
-                last = match error {
-                    HashError::Compacted => Silence::Compacted,
-                    HashError::Future => Silence::FutureRevision,
-                    HashError::ClusterMismatch => Silence::ClusterIdMismatch,
-                    HashError::Other(error) => Silence::Failed(error.to_string()),
-                };
+                last = silence(error);
             }
         }
     }
     Err(last)
+}
+
+fn peer_hash(hash: &peer::client::HashKv) -> PeerHash {
+    PeerHash { hash: hash.hash, compact_revision: hash.compact_revision, revision: hash.revision }
+}
+
+fn silence(error: HashError) -> Silence {
+    match error {
+        HashError::Compacted => Silence::Compacted,
+        HashError::Future => Silence::FutureRevision,
+        HashError::ClusterMismatch => Silence::ClusterIdMismatch,
+        HashError::Other(error) => Silence::Failed(error.to_string()),
+    }
 }
 
 /// Compares this member's hash with those of its peers before it serves clients. An error makes the

@@ -14,6 +14,7 @@ pub(crate) fn state(api: &Api) -> MemberState {
         quorate_version: env!("CARGO_PKG_VERSION").to_owned(),
         counters: Some(counters(api)),
         backup: api.backup.as_ref().map(|backup| backup.state()),
+        diverged: api.divergence.ids(),
         ..MemberState::default()
     }
 }

@@ -174,6 +174,14 @@ groups:
           summary: "Member {{ $labels.server_id }} of {{ $labels.job }} is out of space: all writes are refused."
           description: "Compact the history, defragment any etcd members, and then run etcdctl alarm disarm."
 
+      - alert: quorateDataDiverged
+        expr: max by (job, server_id) (quorate_data_diverged) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "The data of member {{ $labels.server_id }} of {{ $labels.job }} differs from that of other members."
+          description: "Reads depend on the member that answers. Run quorate ctl cluster status, and replace the members of the minority."
+
       - alert: etcdDatabaseHighFragmentationRatio
         # Quorate members are excluded: free pages do not count against their quota, and most of
         # that space returns to the file system automatically.

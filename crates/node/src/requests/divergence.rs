@@ -1,0 +1,138 @@
+//! Names the members whose data differs, from one round of hashes.
+//!
+//! ```text
+//!  own hash ─► each peer: linearizable read, hash ─► own linearizable read ─► own revisions
+//! ```
+//!
+//! *Invariants.* In this order, each peer answers from a log index between those of this member's
+//! two views. Lag therefore explains no difference, not even a lower revision.
+//!
+//! *Absent.* Requests, pacing and reports, which are in `server::corruption::divergence`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::{MemberId, Revision};
+use store::HashKv;
+
+use super::corrupt::{PeerHash, Silence};
+
+/// How a member's data relates to this member's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Data {
+    /// No difference was found.
+    Equal,
+    /// The member has a lower revision.
+    Behind,
+    /// The member has the same history, followed by more revisions.
+    Ahead,
+    /// The member has another compaction revision.
+    OtherCompaction,
+    /// The member has this other hash.
+    OtherHash(u32),
+}
+
+/// This member's side of a round.
+#[derive(Debug, Clone, Copy)]
+pub struct Own {
+    /// The hash at the start.
+    pub hash: HashKv,
+    /// Whether any key existed at the start.
+    pub has_keys: bool,
+    /// The revision at the end.
+    pub revision: Revision,
+    /// The compaction revision at the end.
+    pub compacted: Revision,
+}
+
+/// The revision to ask the peers for. At a compaction's revision, a member may answer with its
+/// cached hash from before that compaction. Asking for 0, the newest revision, avoids the cache.
+pub fn revision_to_ask(own: HashKv) -> Revision {
+    if own.hash_revision > own.compact_revision { own.hash_revision } else { Revision(0) }
+}
+
+impl Own {
+    /// Classifies a peer's answer. Returns `None` if the answer proves nothing.
+    pub fn compare(&self, answer: &Result<PeerHash, Silence>) -> Option<Data> {
+        let has_moved = self.revision != self.hash.hash_revision;
+        if self.compacted != self.hash.compact_revision
+            || (has_moved && revision_to_ask(self.hash) == Revision(0))
+        {
+            return None;
+        }
+        let compacted = self.compacted.get().max(0);
+        match answer {
+            Err(Silence::Failed(_) | Silence::ClusterIdMismatch) => None,
+            Err(Silence::FutureRevision) => Some(Data::Behind),
+            Err(Silence::Compacted) => Some(Data::OtherCompaction),
+            Ok(peer) if peer.compact_revision.get().max(0) != compacted => {
+                Some(Data::OtherCompaction)
+            }
+            // Without any key, etcd also hashes the rows that its compaction has yet to remove.
+            Ok(peer) if peer.hash != self.hash.hash && (self.has_keys || compacted == 0) => {
+                Some(Data::OtherHash(peer.hash))
+            }
+            Ok(peer) if peer.revision < self.hash.hash_revision => Some(Data::Behind),
+            Ok(peer) if peer.revision > self.revision => Some(Data::Ahead),
+            Ok(peer) => (peer.hash == self.hash.hash).then_some(Data::Equal),
+        }
+    }
+}
+
+/// The result for every member, this one included. `None` if a member was not compared.
+pub type Round = BTreeMap<MemberId, Option<Data>>;
+
+/// The members that contradict a majority or, without a majority, each other. A member stays in
+/// `reported` until it agrees with a majority or leaves the cluster.
+pub fn diverged(round: &Round, reported: &BTreeSet<MemberId>) -> BTreeSet<MemberId> {
+    let all = || round.values().flatten();
+    let majority = all().find(|data| 2 * all().filter(|it| it == data).count() > round.len());
+    // The absence of a good member must not turn a known difference against the other good ones.
+    let unreported = round.iter().filter(|(id, _)| !reported.contains(id));
+    let kinds: BTreeSet<_> = unreported.filter_map(|(_, data)| *data).collect();
+    let is_named = |id, data: &Option<Data>| match (data, majority) {
+        (Some(data), Some(majority)) => data != majority,
+        (Some(_), None) if kinds.len() > 1 => true,
+        _ => reported.contains(id),
+    };
+    round.iter().filter(|(id, data)| is_named(*id, data)).map(|(id, _)| *id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_and_compactions_during_a_round_are_no_difference() {
+        let hash = HashKv { hash: 7, compact_revision: Revision(3), hash_revision: Revision(10) };
+        let own = Own { hash, has_keys: true, revision: Revision(12), compacted: Revision(3) };
+        let peer = |hash, compacted, at| {
+            Ok(PeerHash { hash, compact_revision: Revision(compacted), revision: Revision(at) })
+        };
+        assert_eq!(own.compare(&peer(7, 3, 12)), Some(Data::Equal));
+        assert_eq!(own.compare(&peer(7, 3, 13)), Some(Data::Ahead));
+        assert_eq!(own.compare(&peer(8, 3, 10)), Some(Data::OtherHash(8)));
+        assert_eq!(own.compare(&peer(8, 4, 10)), Some(Data::OtherCompaction));
+        assert_eq!(Own { compacted: Revision(4), ..own }.compare(&peer(8, 4, 10)), None);
+        assert_eq!(Own { has_keys: false, ..own }.compare(&peer(8, 3, 10)), None);
+        let hash = HashKv { hash_revision: Revision(3), ..hash };
+        assert_eq!(Own { hash, ..own }.compare(&peer(8, 3, 11)), None);
+    }
+
+    #[test]
+    fn the_minority_is_named_until_it_agrees_or_leaves() {
+        let check = |round: &[Option<Data>], reported: &[u64], expected: &[u64]| {
+            let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect::<BTreeSet<_>>();
+            let round = (1..).map(MemberId).zip(round.iter().copied()).collect();
+            assert_eq!(diverged(&round, &ids(reported)), ids(expected), "{round:?}");
+        };
+        let (equal, other) = (Some(Data::Equal), Some(Data::Behind));
+        check(&[equal, other, other], &[], &[1]);
+        check(&[equal, None, None], &[], &[]);
+        check(&[equal, None, other], &[], &[1, 3]);
+        check(&[equal, equal, other], &[1, 3], &[3]);
+        check(&[equal, None, other], &[3], &[3]);
+        check(&[equal, equal, None], &[3], &[3]);
+        check(&[equal, equal, equal], &[3], &[]);
+        check(&[equal, equal], &[3], &[]);
+    }
+}

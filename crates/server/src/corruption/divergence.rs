@@ -1,0 +1,158 @@
+//! Compares the members' data whenever a member connects, and at intervals. Every Quorate member
+//! does this, so the leader may be etcd.
+//!
+//! *Invariants.*
+//! 1. The comparison only reports. It proposes nothing and stops nothing.
+//! 2. A member is named only by two consecutive rounds, because a peer that restarts in the middle
+//!    of a round answers from an older state.
+//! 3. The pause after a round is [`PAUSE_FACTOR`] times what all members spent on it. The rounds of
+//!    all members together therefore take about 1 % of a core on each.
+//!
+//! *Absent.* The evaluation, which is in `node::requests::divergence`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use base::{MemberId, Revision};
+use discovery::peers::readable;
+use node::requests::divergence::{Data, Own, Round, diverged, revision_to_ask};
+use parking_lot::Mutex;
+use telemetry::metrics::{Kind, Page};
+use tokio::time::{sleep, timeout};
+
+use super::{hash, peer_hash, silence};
+use crate::core::Core;
+use crate::tasks::peers::other_members;
+
+/// The time between comparisons while all members agree and stay connected.
+const INTERVAL: Duration = Duration::from_secs(300);
+
+/// How often the connections are examined. It is also the shortest time between two rounds.
+const POLL: Duration = Duration::from_secs(2);
+
+const PAUSE_FACTOR: u32 = 100;
+
+/// How many times longer than this member a peer may hash. Any further time counts as a stall.
+const PEER_SLOWDOWN_MAX: u32 = 20;
+
+/// The results of the comparisons.
+#[derive(Default)]
+pub(crate) struct Divergence {
+    reported: Mutex<BTreeSet<MemberId>>,
+    complete_rounds: AtomicU64,
+}
+
+impl Divergence {
+    /// The hexadecimal IDs of the members whose data differs.
+    pub(crate) fn ids(&self) -> Vec<String> {
+        self.reported.lock().iter().map(MemberId::to_string).collect()
+    }
+
+    pub(crate) fn show(&self, members: &[store::Member], page: &mut Page) {
+        let help = "Comparisons that have covered the data of all members.";
+        let rounds = self.complete_rounds.load(Ordering::Relaxed);
+        page.count("quorate_data_comparisons_total", help, &[], rounds);
+        for member in members {
+            let help = "1 if a comparison has found that the data of this member differs.";
+            let (id, value) = (member.id.to_string(), self.reported.lock().contains(&member.id));
+            page.sample(
+                "quorate_data_diverged",
+                help,
+                Kind::Gauge,
+                &[("server_id", &id)],
+                value.into(),
+            );
+        }
+    }
+}
+
+/// Compares until the member stops.
+pub(super) async fn watch(core: Arc<Core>) {
+    core.member.published().await;
+    let (mut known, mut due, mut retry) = (Vec::new(), Instant::now(), POLL);
+    loop {
+        sleep(POLL).await;
+        let others = other_members(&core.member).into_iter();
+        let links: Vec<_> = others.map(|(id, _)| (id, connected_since(&core, id))).collect();
+        if links != known {
+            (known, retry) = (links, POLL);
+        } else if Instant::now() < due {
+            continue;
+        }
+        let mut cost = Duration::ZERO;
+        let is_settled = compare(&core, &mut cost).await == Some(true);
+        due = Instant::now() + if is_settled { INTERVAL } else { retry };
+        retry = if is_settled { POLL } else { INTERVAL.min(retry * 2) };
+        sleep(cost * PAUSE_FACTOR).await;
+    }
+}
+
+fn connected_since(core: &Core, id: MemberId) -> Option<Instant> {
+    core.member.transport()?.active_since(id)
+}
+
+/// Updates the report. Returns whether all members agree, or `None` if a round has failed.
+async fn compare(core: &Arc<Core>, cost: &mut Duration) -> Option<bool> {
+    let reported = core.divergence.reported.lock().clone();
+    let round = ask_all(core, cost).await?;
+    let mut found = diverged(&round, &reported);
+    if !found.is_subset(&reported) {
+        sleep(POLL).await;
+        found = &found & &diverged(&ask_all(core, cost).await?, &reported);
+    }
+    core.divergence.reported.lock().clone_from(&found);
+    if !found.is_empty() {
+        let members = core.store.members().into_iter().filter(|it| found.contains(&it.id));
+        logging::error(
+            "the members' data differs; replace the named members, or decide which data is right \
+             if they are no minority",
+        )
+        .texts("member-ids", &core.divergence.ids())
+        .texts("member-names", &members.map(|it| it.name).collect::<Vec<_>>())
+        .emit();
+    } else if !reported.is_empty() {
+        logging::info("the members' data no longer differs").emit();
+    }
+    if round.values().all(Option::is_some) {
+        core.divergence.complete_rounds.fetch_add(1, Ordering::Relaxed);
+    }
+    Some(round.values().all(|data| *data == Some(Data::Equal)))
+}
+
+/// Runs one round, and adds the time that the members spent on hashes to `cost`.
+async fn ask_all(core: &Arc<Core>, cost: &mut Duration) -> Option<Round> {
+    let (member, within) = (&core.member, core.options.request_timeout);
+    let others = other_members(member);
+    let mut round: Round = others.iter().map(|(id, _)| (*id, None)).collect();
+    round.insert(member.id(), Some(Data::Equal));
+    if others.is_empty() {
+        return Some(round);
+    }
+    // A member that has no quorum, catches up or awaits a repair has nothing to compare yet.
+    timeout(within, member.read_index()).await.ok()?.ok()?;
+    let (client, began) = (member.peers()?, Instant::now());
+    let has_keys = core.store.index_size().live > 0;
+    let hashed = hash(core, Revision(0)).await;
+    *cost += began.elapsed();
+    let ((hash, _), time_max) = (hashed.ok()?, began.elapsed() * PEER_SLOWDOWN_MAX);
+    let mut answers = Vec::new();
+    for (id, urls) in others {
+        for url in readable(&urls) {
+            // This is the only request on etcd's peer port that makes a linearizable read.
+            if client.downgrade_enabled(&url, within).await.is_ok() {
+                let (at, began) = (revision_to_ask(hash), Instant::now());
+                let answer = client.hashkv(&url, member.cluster_id(), at, within + time_max).await;
+                *cost += began.elapsed().min(time_max);
+                answers.push((id, answer.map(|it| peer_hash(&it)).map_err(silence)));
+                break;
+            }
+        }
+    }
+    timeout(within, member.read_index()).await.ok()?.ok()?;
+    let view = core.store.view();
+    let own = Own { hash, has_keys, revision: view.revision(), compacted: view.compact_revision() };
+    round.extend(answers.iter().map(|(id, answer)| (*id, own.compare(answer))));
+    Some(round)
+}
