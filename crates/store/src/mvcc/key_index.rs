@@ -8,13 +8,14 @@
 //! *Invariants.*
 //! 1. Revisions ascend within a generation and across generations.
 //! 2. The last revision of a closed generation is a delete, and no other revision is.
-//! 3. A live key with one revision needs no memory besides its slot in the index.
+//! 3. A key with one put, deleted or not, needs no memory besides its slot in the index.
 //! 4. The length of a row can be computed from its [`Payload`] without reading the row.
 //!
 //! *Contract.* `server/storage/mvcc/key_index.go` of etcd v3.7.
 
 use base::Revision;
 
+use super::deleted_key::DeletedKey;
 use super::revision::RevKey;
 use super::row::Parts;
 use super::stamp::{Payload, Stamp};
@@ -89,7 +90,9 @@ pub(crate) enum KeyIndex {
         sub: u32,
         payload: Payload,
     },
-    /// A key with several revisions, a deleted key, or one whose numbers do not fit `One`.
+    /// A key that was deleted while it had a single revision.
+    Deleted(DeletedKey),
+    /// Any other key, or one whose numbers do not fit the smaller forms.
     Many(Box<Generations>),
 }
 
@@ -178,6 +181,9 @@ impl KeyIndex {
 
     /// Creates the entry for a key whose oldest row is a delete, because its puts were compacted.
     pub(crate) fn restored_tombstone(at: RevKey) -> Self {
+        if let Some(deleted) = DeletedKey::without_put(at) {
+            return Self::Deleted(deleted);
+        }
         let revs = vec![Stamp::new(at, Payload::default())];
         Self::Many(Box::new(Generations {
             closed: vec![Generation { version: 1, revs, ..Generation::default() }],
@@ -189,6 +195,7 @@ impl KeyIndex {
     pub(crate) fn revisions(&self) -> usize {
         match self {
             Self::One { .. } => 1,
+            Self::Deleted(deleted) => deleted.changes().count(),
             Self::Many(many) => {
                 many.closed.iter().map(|closed| closed.revs.len()).sum::<usize>()
                     + many.open.revs.len()
@@ -200,6 +207,7 @@ impl KeyIndex {
     pub(crate) fn is_alive(&self) -> bool {
         match self {
             Self::One { .. } => true,
+            Self::Deleted(_) => false,
             Self::Many(many) => !many.open.revs.is_empty(),
         }
     }
@@ -208,6 +216,7 @@ impl KeyIndex {
     pub(crate) fn last_lifecycle_change(&self) -> Option<Revision> {
         match self {
             Self::One { create, .. } => Some(create.revision()),
+            Self::Deleted(deleted) => Some(deleted.at().main),
             Self::Many(many) if many.open.revs.is_empty() => Some(many.closed.last()?.last()?.main),
             Self::Many(many) => Some(many.open.create.revision()),
         }
@@ -217,6 +226,10 @@ impl KeyIndex {
     pub(crate) fn generations(&self, mut show: impl FnMut(Revision, Option<Revision>)) {
         let many = match self {
             Self::One { main, .. } => return show(Revision(*main), None),
+            Self::Deleted(deleted) => {
+                let first = deleted.put().map_or(deleted.at(), |put| put.modified);
+                return show(first.main, Some(deleted.at().main));
+            }
             Self::Many(many) => many,
         };
         let closed = many.closed.iter().map(|closed| (closed.first(), closed.last()));
@@ -231,7 +244,7 @@ impl KeyIndex {
     /// The heap memory that the key needs besides its slot in the index.
     pub(crate) fn heap_bytes(&self) -> usize {
         match self {
-            Self::One { .. } => 0,
+            Self::One { .. } | Self::Deleted(_) => 0,
             Self::Many(many) => {
                 let revs =
                     |generation: &Generation| generation.revs.capacity() * size_of::<Stamp>();
@@ -250,16 +263,28 @@ impl KeyIndex {
             revs.push(Stamp::new(at, payload));
             let open = Generation { create, version: i64::from(version), revs };
             *self = Self::Many(Box::new(Generations { closed: Vec::new(), open }));
+        } else if let Self::Deleted(deleted) = *self {
+            let mut closed = Generation { revs: Vec::with_capacity(2), ..Generation::default() };
+            if let Some(put) = deleted.put() {
+                closed.push(put.modified, put.payload);
+                (closed.create, closed.version) = (Creation::at(put.create), put.version);
+                if put.is_leased {
+                    closed.create.mark_leased();
+                }
+            }
+            closed.push(deleted.at(), Payload::default());
+            *self = Self::Many(Box::new(Generations { closed: vec![closed], ..<_>::default() }));
         }
         match self {
             Self::Many(many) => many,
-            Self::One { .. } => unreachable!("the key was converted to `Many` above"),
+            _ => unreachable!("the key was converted to `Many` above"),
         }
     }
 
     pub(crate) fn newest(&self) -> Option<RevKey> {
         match self {
             Self::One { main, sub, .. } => Some(RevKey::new(Revision(*main), i64::from(*sub))),
+            Self::Deleted(deleted) => Some(deleted.at()),
             Self::Many(many) => many.open.last().or_else(|| many.closed.last()?.last()),
         }
     }
@@ -289,7 +314,7 @@ impl KeyIndex {
     pub(crate) fn mark_leased(&mut self) {
         match self {
             Self::One { create, .. } => create.mark_leased(),
-            Self::Many(many) => many.open.create.mark_leased(),
+            _ => self.many().open.create.mark_leased(),
         }
     }
 
@@ -298,6 +323,12 @@ impl KeyIndex {
         assert!(self.newest().is_none_or(|newest| newest < at), "revisions of a key ascend");
         if !self.is_alive() {
             return false;
+        }
+        if let Self::One { .. } = self
+            && let Some(deleted) = self.get(at.main).and_then(|put| DeletedKey::new(put, at))
+        {
+            *self = Self::Deleted(deleted);
+            return true;
         }
         let many = self.many();
         many.open.push(at, Payload::default());
@@ -319,6 +350,7 @@ impl KeyIndex {
                 is_leased: create.is_leased(),
                 payload: *payload,
             }),
+            Self::Deleted(deleted) => deleted.newest(at)?.1,
             Self::Many(many) => {
                 if many.open.first().is_some_and(|first| first <= at.0) {
                     return many.open.found(at);
@@ -332,6 +364,10 @@ impl KeyIndex {
     /// Calls `show` with each change from revision `from` onwards and whether it is a delete, until
     /// `show` returns false.
     pub(crate) fn changes_from(&self, from: Revision, mut show: impl FnMut(RevKey, bool) -> bool) {
+        if let Self::Deleted(deleted) = self {
+            deleted.changes().all(|(at, put)| at.main < from || show(at, put.is_none()));
+            return;
+        }
         let Self::Many(many) = self else {
             if let Some(at) = self.newest().filter(|at| at.main >= from) {
                 show(at, false);
@@ -354,6 +390,10 @@ impl KeyIndex {
         upto: RevKey,
         mut show: impl FnMut(RevKey, Option<Found>) -> bool,
     ) {
+        if let Self::Deleted(deleted) = self {
+            deleted.changes().rev().all(|(at, put)| at > upto || show(at, put));
+            return;
+        }
         let Self::Many(many) = self else {
             if let Some(found) = self.get(upto.main).filter(|found| found.modified <= upto) {
                 show(found.modified, Some(found));
@@ -376,6 +416,7 @@ impl KeyIndex {
     pub(crate) fn retains(&self, at: RevKey) -> bool {
         match self {
             Self::One { .. } => self.newest() == Some(at),
+            Self::Deleted(deleted) => deleted.changes().any(|change| change.0 == at),
             Self::Many(many) => {
                 let position = many.closed.partition_point(|closed| closed.last() < Some(at));
                 let revs = &many.closed.get(position).unwrap_or(&many.open).revs;
@@ -405,6 +446,11 @@ impl KeyIndex {
                 at: RevKey::new(Revision(*main), i64::from(*sub)),
                 tombstone: false,
             }),
+            Self::Deleted(deleted) => {
+                let (newest, put) = deleted.newest(at)?;
+                (at <= deleted.at().main)
+                    .then_some(Retained { at: newest, tombstone: put.is_none() })
+            }
             Self::Many(many) => {
                 let chosen = choose(many, at);
                 let generation = many.closed.get(chosen).unwrap_or(&many.open);
@@ -418,6 +464,9 @@ impl KeyIndex {
     /// Drops the revisions that a compaction at `at` does not retain. Returns false if none is
     /// left.
     pub(crate) fn compact(&mut self, at: Revision) -> bool {
+        if let Self::Deleted(deleted) = self {
+            return deleted.compact(at);
+        }
         let Self::Many(many) = self else { return true };
         let chosen = many.chosen(at);
         many.closed.drain(..chosen);
@@ -498,6 +547,44 @@ mod tests {
     fn a_slot_is_small() {
         assert_eq!(size_of::<KeyIndex>(), 32);
         assert_eq!(size_of::<Generations>(), 64);
+    }
+
+    #[test]
+    fn a_deleted_key_in_its_slot_answers_as_the_general_form_does() {
+        let answers = |key: &KeyIndex| {
+            let mut all = format!("{} {:?}", key.revisions(), key.last_lifecycle_change());
+            key.generations(|first, delete| all += &format!("{first} {delete:?}"));
+            for main in (0..9).map(Revision) {
+                let (mut after, mut before) = (Vec::new(), Vec::new());
+                key.changes_from(main, |at, tombstone| {
+                    after.push((at, tombstone, key.retains(at)));
+                    true
+                });
+                key.changes_before(RevKey::new(main, 2), |at, put| {
+                    before.push((at, put));
+                    true
+                });
+                let retained = (key.retained(main), key.retained_by_hash(main));
+                all += &format!("{:?}", (key.get(main), retained, after, before));
+            }
+            all
+        };
+        for (deleted, compacted) in (3..6).flat_map(|it| (0..7).map(move |other| (it, other))) {
+            let mut small = KeyIndex::restored(at(3).next(), Revision(1), 2, payload(3));
+            small.mark_leased();
+            let mut general = small.clone();
+            general.many();
+            let delete = RevKey::new(Revision(deleted), 7);
+            assert!(small.delete(delete) && general.delete(delete));
+            let is_left = general.compact(Revision(compacted));
+            assert_eq!((small.compact(Revision(compacted)), small.heap_bytes()), (is_left, 0));
+            if is_left {
+                assert_eq!(answers(&small), answers(&general));
+                small.put(at(7), payload(7));
+                general.put(at(7), payload(7));
+                assert_eq!(answers(&small), answers(&general));
+            }
+        }
     }
 
     #[test]

@@ -22,6 +22,7 @@ pub(crate) mod compact;
 mod count;
 pub(crate) mod deferred;
 mod deleted;
+mod deleted_key;
 mod groups;
 mod hash;
 pub(crate) mod index;
