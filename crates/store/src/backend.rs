@@ -27,6 +27,7 @@ use crate::mvcc::RevKey;
 use crate::mvcc::revision::{PUT_LEN, TOMBSTONE_LEN};
 use crate::schema;
 use crate::sync::{AtomicI64, AtomicU64, AtomicUsize, Mutex, Ordering, RwLock};
+use crate::tombstones::Tombstones;
 
 /// The space that a row takes in a database page besides its key and value.
 const ELEMENT_BYTES: usize = 16;
@@ -37,6 +38,18 @@ const REMOVALS_PER_CHANGE: usize = 8;
 
 /// The most rows that a scan copies out of a memtable while holding its lock.
 const COPY_MAX: usize = 256;
+
+/// The deletes of a revision are packed from this position on.
+const PACKED_SUB_MIN: i64 = 32;
+
+/// The memory for the packed deletes that a commit unpacks at a time.
+const PART_BYTES_MAX: usize = 2 << 20;
+
+/// About the memory that a commit needs for a row besides its value.
+const COMMIT_ROW_BYTES: usize = 192;
+
+/// A revision after all rows.
+const END: RevKey = RevKey::first_of(Revision(i64::MAX));
 
 /// The changes to buckets other than `key`, by bucket and row key. `None` deletes the row.
 type OtherBuckets = BTreeMap<(&'static [u8], Bytes), Option<Bytes>>;
@@ -56,6 +69,8 @@ pub(crate) struct Row {
 #[derive(Debug)]
 pub(crate) struct Memtable {
     rows: RwLock<Vec<Row>>,
+    /// The rows of large deletions. The first row of each revision is in `rows`.
+    packed: RwLock<Tombstones>,
     removed: Mutex<Vec<(RevKey, bool)>>,
     other_buckets: Mutex<OtherBuckets>,
     /// The revision of the first row, or `i64::MAX` while there is no row.
@@ -71,6 +86,7 @@ impl Default for Memtable {
     fn default() -> Self {
         Self {
             rows: RwLock::default(),
+            packed: RwLock::default(),
             removed: Mutex::default(),
             other_buckets: Mutex::default(),
             first: AtomicI64::new(i64::MAX),
@@ -83,10 +99,13 @@ impl Default for Memtable {
 }
 
 impl Memtable {
-    /// Appends a row of bucket `key`.
-    pub(crate) fn push(&self, row: Row) {
-        self.count(row.bytes.len() + size_of::<Row>());
+    /// Appends a row of bucket `key`, which changes `key`.
+    pub(crate) fn push(&self, key: &[u8], row: Row) {
         self.count_row(PUT_LEN + row.bytes.len());
+        if row.tombstone && row.at.sub >= PACKED_SUB_MIN {
+            return self.count(self.packed.write().push(row.at, key));
+        }
+        self.count(row.bytes.len() + size_of::<Row>());
         let mut rows = self.rows.write();
         match rows.last() {
             Some(last) => assert!(last.at < row.at, "rows are appended in the order of revisions"),
@@ -158,15 +177,42 @@ impl Memtable {
             return None;
         }
         let rows = self.rows.read();
-        let position = rows.binary_search_by_key(&at, |row| row.at).ok()?;
-        Some(rows[position].bytes.clone())
+        match rows.binary_search_by_key(&at, |row| row.at) {
+            Ok(position) => Some(rows[position].bytes.clone()),
+            Err(_) => self.packed.read().rows(at, at).next().map(|row| row.bytes),
+        }
     }
 
     /// Copies up to `max` rows, starting at revision `from`.
     fn rows_from(&self, from: RevKey, max: usize) -> Vec<Row> {
         let rows = self.rows.read();
         let start = rows.partition_point(|row| row.at < from);
-        rows[start..].iter().take(max).cloned().collect()
+        let mut copied: Vec<Row> = rows[start..].iter().take(max).cloned().collect();
+        let upto = rows.get(start + max).map_or(END, |row| row.at);
+        copied.extend(self.packed.read().rows(from, upto).take(max));
+        copied.sort_by_key(|row| row.at);
+        copied.truncate(max);
+        copied
+    }
+
+    /// Unpacks the packed deletes into batches of bounded size.
+    pub(crate) fn packed_batches(&self) -> impl Iterator<Item = bolt::Batch> {
+        let mut from = RevKey::default();
+        std::iter::from_fn(move || {
+            let (mut batch, mut bytes) = (bolt::Batch::default(), 0);
+            for row in self.packed.read().rows(from, END) {
+                (from, bytes) = (row.at.next(), bytes + row.bytes.len() + COMMIT_ROW_BYTES);
+                let name = Bytes::copy_from_slice(row.at.encode(true).as_ref());
+                batch.put(schema::KEY, name, row.bytes);
+                if bytes >= PART_BYTES_MAX {
+                    break;
+                }
+            }
+            (bytes > 0).then(|| {
+                batch.create_bucket(schema::KEY);
+                batch
+            })
+        })
     }
 
     /// Frees the table's memory in small steps, calling `pause` between them.
@@ -183,7 +229,8 @@ impl Memtable {
         }
     }
 
-    /// Adds the table's changes to a database batch, calling `pause` regularly.
+    /// Adds the changes that are not packed to a database batch, calling `pause` regularly. They
+    /// must follow [`Self::packed_batches`], whose rows they may remove.
     pub(crate) fn to_batch(&self, batch: &mut bolt::Batch, pause: fn()) {
         let mut handled = 0;
         let mut step = || {

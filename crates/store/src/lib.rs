@@ -30,6 +30,7 @@ pub mod schema;
 mod shared;
 mod store;
 mod sync;
+mod tombstones;
 pub mod v2;
 mod version;
 pub mod watch;

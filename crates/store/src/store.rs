@@ -107,13 +107,25 @@ pub struct Frozen {
 impl Frozen {
     /// Builds the batch to pass to [`bolt::Database::commit`].
     pub fn batch(&self) -> bolt::Batch {
-        self.batch_in_steps(|| ())
+        let mut batch = bolt::Batch::default();
+        for part in self.table.packed_batches() {
+            for (name, row) in part.rows_of(schema::KEY) {
+                batch.put(schema::KEY, name.clone(), row.cloned().unwrap_or_default());
+            }
+        }
+        self.complete(batch, || ())
     }
 
-    /// Like [`Self::batch`], but calls `pause` regularly so that other threads can run. The work is
-    /// proportional to the changes, so the commit worker does it instead of the apply worker.
-    pub fn batch_in_steps(&self, pause: fn()) -> bolt::Batch {
-        let mut batch = bolt::Batch::default();
+    /// Builds the batches to pass to [`bolt::Database::commit_parts`], and calls `pause` regularly
+    /// so that other threads can run. The work is proportional to the changes, so the commit worker
+    /// does it instead of the apply worker.
+    pub fn parts(&self, pause: fn()) -> impl Iterator<Item = bolt::Batch> {
+        let last = std::iter::once_with(move || self.complete(bolt::Batch::default(), pause));
+        self.table.packed_batches().chain(last)
+    }
+
+    /// Adds all changes except the packed deletes.
+    fn complete(&self, mut batch: bolt::Batch, pause: fn()) -> bolt::Batch {
         for bucket in &self.buckets {
             batch.create_bucket(bucket);
         }

@@ -88,7 +88,7 @@ impl CommitWorker {
         let mut changed = false;
         if let Some(frozen) = frozen {
             assert!(frozen.upto == upto, "the frozen changes have an unexpected index");
-            self.database.commit(frozen.batch_in_steps(self.database.pause()))?;
+            self.database.commit_parts(frozen.parts(self.database.pause()))?;
             self.committed = Some(frozen);
             changed = true;
         }

@@ -45,7 +45,7 @@ impl State {
 
     fn commit(&mut self) {
         if let Some(frozen) = self.store.freeze() {
-            let view = self.database.commit(frozen.batch()).unwrap();
+            let view = self.database.commit_parts(frozen.parts(|| ())).unwrap();
             self.store.committed(view);
         }
     }

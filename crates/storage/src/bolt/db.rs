@@ -41,6 +41,8 @@ const WRITE_BYTES_MAX: usize = 128 << 10;
 const SYNC_BYTES: usize = 512 << 10;
 /// The limit on intermediate syncs per commit, so that a disk with slow syncs can keep up.
 const SYNCS_MAX: usize = 16;
+/// Like [`SYNC_BYTES`], for the pages that a commit in parts writes before its size is known.
+const SPILL_SYNC_BYTES: usize = 8 << 20;
 /// The file grows by an eighth of its size, clamped to this range.
 const GROW_BYTES: std::ops::RangeInclusive<u64> = 64 << 10..=16 << 20;
 /// A commit truncates the file when more than this many extra bytes are free at its end.
@@ -263,8 +265,27 @@ impl Database {
     /// If a write or sync fails, every later commit fails too, and a restart finds the state either
     /// before or after this commit. Any other error leaves the database unchanged.
     pub fn commit(&mut self, batch: Batch) -> Result<View, Error> {
-        check(&batch)?;
-        self.change(|writer, view| merge(writer, view, &batch))?;
+        self.commit_parts(std::iter::once(batch))
+    }
+
+    /// Like [`Self::commit`], for more changes than fit into memory. The parts become durable
+    /// together, but only one of them is in memory at a time. A later part overrides an earlier one,
+    /// and must not remove a bucket that an earlier one has changed.
+    pub fn commit_parts(&mut self, parts: impl Iterator<Item = Batch>) -> Result<View, Error> {
+        let mut parts = parts.peekable();
+        let first = parts.next();
+        if parts.peek().is_some() && self.poisoned.is_none() {
+            // Free pages may be overwritten only once the opened state is durable.
+            self.write_again()?;
+        }
+        let (parts, sync) = (first.into_iter().chain(parts), self.sync);
+        self.change(|writer, view| merge_parts(writer, view, parts, sync)).inspect_err(
+            |error| {
+                if let Error::Io { action: "write" | "sync", .. } = error {
+                    self.poisoned.get_or_insert_with(|| error.to_string());
+                }
+            },
+        )?;
         self.truncate(SPARE_BYTES_MAX)?;
         Ok(self.view.clone())
     }
@@ -285,7 +306,7 @@ impl Database {
         }
         self.release_unreachable();
         let old = *self.view.meta();
-        let mut writer = Writer::new(&self.pager, &mut self.free, old.high_water);
+        let mut writer = Writer::new(&self.pager, &mut self.free, &mut self.len, old.high_water);
         let root = match make(&mut writer, &self.view) {
             Ok(Some(root)) => root,
             unchanged => {
@@ -296,17 +317,13 @@ impl Database {
         if let Some((id, pages)) = self.freelist {
             writer.drop_pages(id, pages);
         }
-        let ready = writer
-            .load(root)
-            .and_then(|page| Ok((page, grow(&self.pager, self.len, writer.high_water())?)));
-        let (root_page, len) = match ready {
-            Ok(ready) => ready,
+        let root_page = match writer.load(root).and_then(|page| writer.grow().map(|()| page)) {
+            Ok(page) => page,
             Err(error) => {
                 writer.abort();
                 return Err(error);
             }
         };
-        self.len = len;
         let built = writer.finish();
         let mut txid = Txid(old.txid.0 + 1);
         if txid.0 % 2 == self.slot {
@@ -380,6 +397,9 @@ impl Database {
             return PageSums::new();
         };
         let mut sums = PageSums::new();
+        for (id, spilled) in &built.spilled {
+            sums.extend((*id..).map(PageId).zip(spilled.iter().copied()));
+        }
         for (id, page) in &built.pages {
             let pages = page.bytes().chunks_exact(self.pager.page_size);
             sums.extend((*id..).map(PageId).zip(pages.map(sum)));
@@ -463,7 +483,8 @@ impl Database {
         let page_size = self.pager.page_size;
         let dropped: u64 = built.dropped.iter().map(|(_, pages)| pages).sum();
         let made: usize = built.pages.values().map(|page| page.bytes().len() / page_size).sum();
-        let ids = built.pages.keys().map(|id| PageId(*id));
+        let made = made + built.spilled.values().map(Vec::len).sum::<usize>();
+        let ids = built.pages.keys().chain(built.spilled.keys()).map(|id| PageId(*id));
         self.reclaim.committed(meta.txid, ids, built.dropped.into_iter());
         for (id, page) in built.pages {
             if !built.cold.contains(&id) {
@@ -491,17 +512,48 @@ fn check(batch: &Batch) -> Result<(), Error> {
     Ok(())
 }
 
-/// Merges a batch into its buckets, and the buckets' new roots into the top tree. Returns the new
+/// The new root and the sequence of each bucket that a commit has changed; `None` if it is removed.
+type Roots = BTreeMap<Bytes, Option<(Root, u64)>>;
+
+/// Merges batches into their buckets, and the buckets' new roots into the top tree. Returns the new
 /// root of the top tree, or `None` if nothing changes.
-fn merge(writer: &mut Writer<'_>, view: &View, batch: &Batch) -> Result<Option<PageId>, Error> {
+fn merge_parts(
+    writer: &mut Writer<'_>,
+    view: &View,
+    parts: impl Iterator<Item = Batch>,
+    sync: bool,
+) -> Result<Option<PageId>, Error> {
+    let (pager, mut roots, mut unsynced) = (view.pager(), Roots::new(), 0);
+    for batch in parts {
+        check(&batch)?;
+        if !roots.is_empty() {
+            unsynced += writer.spill()?;
+        }
+        if sync && unsynced >= SPILL_SYNC_BYTES {
+            pager.file.sync_data().map_err(|source| pager.io("sync", 0, source))?;
+            unsynced = 0;
+        }
+        merge(writer, view, &batch, &mut roots)?;
+    }
+    let encode = |(root, sequence): &(Root, u64)| root.value(*sequence);
+    let values = Vec::from_iter(roots.values().map(|root| root.as_ref().map(encode)));
+    merge_buckets(writer, view.meta().root, roots.keys().zip(values.iter().map(Option::as_deref)))
+}
+
+fn merge(
+    writer: &mut Writer<'_>,
+    view: &View,
+    batch: &Batch,
+    roots: &mut Roots,
+) -> Result<(), Error> {
     let inline_max = view.pager().page_size / INLINE_PART;
-    let mut buckets: Vec<(&Bytes, Option<Vec<u8>>)> = Vec::new();
     for (name, rows) in batch.buckets() {
-        let existing = view.bucket(name)?;
+        let existing = roots.get(name).cloned().map_or_else(|| view.bucket(name), Ok)?;
         if rows.remove {
             if let Some((root, _)) = existing {
+                assert!(!roots.contains_key(name), "a commit cannot change and remove a bucket");
                 drop_bucket(writer, view, name, root)?;
-                buckets.push((name, None));
+                roots.insert(name.clone(), None);
             }
             continue;
         }
@@ -517,11 +569,10 @@ fn merge(writer: &mut Writer<'_>, view: &View, batch: &Batch) -> Result<Option<P
             change: value.map_or(Change::Delete, |value| Change::Put(value)),
         }));
         if let Some(root) = writer.merge_tree(root, &ops, inline_max)? {
-            buckets.push((name, Some(root.value(sequence))));
+            roots.insert(name.clone(), Some((root, sequence)));
         }
     }
-    let changed = buckets.iter().map(|(name, value)| (*name, value.as_deref()));
-    merge_buckets(writer, view.meta().root, changed)
+    Ok(())
 }
 
 /// Frees the pages of a bucket.
@@ -554,7 +605,7 @@ pub(super) fn merge_buckets<'a>(
 /// Extends the file to hold all pages below `high_water` and returns its new length. Reserving the
 /// space first keeps the page writes from failing on a full disk. If the disk is nearly full,
 /// reserves less headroom, down to none.
-fn grow(pager: &Pager, len: u64, high_water: u64) -> Result<u64, Error> {
+pub(super) fn grow(pager: &Pager, len: u64, high_water: u64) -> Result<u64, Error> {
     let needed = high_water * pager.page_size as u64;
     if needed <= len {
         return Ok(len);

@@ -167,7 +167,7 @@ impl Pager {
         Ok(())
     }
 
-    fn compare(&self, first: PageId, bytes: &[u8], known: &[u32]) -> Result<(), Error> {
+    pub(super) fn compare(&self, first: PageId, bytes: &[u8], known: &[u32]) -> Result<(), Error> {
         let Some(id) = Sums::first_mismatch(first, bytes, self.page_size, known) else {
             return Ok(());
         };

@@ -10,8 +10,8 @@
 //! *Invariants.*
 //! 1. No page of an existing state is overwritten: new pages come from [`Free`] or from beyond the
 //!    high-water mark.
-//! 2. Until [`Writer::finish`], only `Free` changes outside the writer, and [`Writer::abort`]
-//!    restores it.
+//! 2. Until [`Writer::finish`], only `Free` and the content of free pages change outside the writer,
+//!    and [`Writer::abort`] restores `Free`.
 //! 3. All leaves of a tree have the same depth, only a root leaf may be empty, and every branch has
 //!    at least two children unless another program wrote it with fewer.
 //!
@@ -22,13 +22,14 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::db::STEP;
+use super::db::{STEP, grow};
 use super::error::Error;
 use super::freelist::Free;
 use super::page::{Builder, DEPTH_MAX, Kind, Page, PageId};
 use super::pager::Pager;
 use super::reach::Root;
 use super::run::{Change, Child, Op, Run};
+use super::sums::sum;
 
 /// To bound memory, a run that exceeds this many pages is written before it is extended further.
 const RUN_PAGES_MAX: usize = 64;
@@ -44,6 +45,10 @@ pub(super) struct Writer<'a> {
     high_water: u64,
     /// New pages by number.
     built: BTreeMap<u64, Page>,
+    /// The checksums of the new leaves that are already in the file, and no longer in `built`.
+    spilled: BTreeMap<u64, Vec<u32>>,
+    /// The length of the file in bytes.
+    len: &'a mut u64,
     /// The first page and length of every allocation, in order.
     taken: Vec<(PageId, u64)>,
     /// Pages that this commit built and then replaced again.
@@ -59,6 +64,8 @@ pub(super) struct Built {
     pub(super) high_water: u64,
     /// The new pages by page number.
     pub(super) pages: BTreeMap<u64, Page>,
+    /// The new leaves that are already written, with one checksum for each page that they span.
+    pub(super) spilled: BTreeMap<u64, Vec<u32>>,
     /// The first page and length of each retired page.
     pub(super) dropped: Vec<(PageId, u64)>,
     /// The pages that are not worth caching.
@@ -67,7 +74,12 @@ pub(super) struct Built {
 
 impl<'a> Writer<'a> {
     /// Starts a commit on a state with the given high-water mark, trimming trailing free pages.
-    pub(super) fn new(pager: &'a Pager, free: &'a mut Free, high_water: u64) -> Self {
+    pub(super) fn new(
+        pager: &'a Pager,
+        free: &'a mut Free,
+        len: &'a mut u64,
+        high_water: u64,
+    ) -> Self {
         let base = free.trim(high_water);
         Self {
             pager,
@@ -76,6 +88,8 @@ impl<'a> Writer<'a> {
             trimmed: high_water - base,
             high_water: base,
             built: BTreeMap::new(),
+            spilled: BTreeMap::new(),
+            len,
             taken: Vec::new(),
             undone: Vec::new(),
             dropped: Vec::new(),
@@ -90,7 +104,7 @@ impl<'a> Writer<'a> {
         }
         self.free.settle();
         let (pages, dropped, cold) = (self.built, self.dropped, self.cold);
-        Built { high_water: self.high_water, pages, dropped, cold }
+        Built { high_water: self.high_water, pages, spilled: self.spilled, dropped, cold }
     }
 
     /// Discards the commit and returns all allocated pages to `Free`.
@@ -104,9 +118,23 @@ impl<'a> Writer<'a> {
         self.free.settle();
     }
 
-    /// The first page number above all pages in use.
-    pub(super) const fn high_water(&self) -> u64 {
-        self.high_water
+    /// Extends the file to hold all pages that have been built so far.
+    pub(super) fn grow(&mut self) -> Result<(), Error> {
+        *self.len = grow(self.pager, *self.len, self.high_water)?;
+        Ok(())
+    }
+
+    /// Moves the new leaves from memory to the file, without a sync. Returns their size.
+    pub(super) fn spill(&mut self) -> Result<usize, Error> {
+        self.grow()?;
+        let (pager, mut written) = (self.pager, 0);
+        for (id, page) in self.built.extract_if(.., |_, page| page.is_leaf()) {
+            let (bytes, offset) = (page.bytes(), PageId(id).offset(pager.page_size));
+            pager.file.write_all_at(bytes, offset).map_err(|it| pager.io("write", offset, it))?;
+            self.spilled.insert(id, bytes.chunks_exact(pager.page_size).map(sum).collect());
+            written += bytes.len();
+        }
+        Ok(written)
     }
 
     /// Retires pages of the base state.
@@ -372,6 +400,10 @@ impl<'a> Writer<'a> {
         if let Some(page) = self.built.get(&id.0).cloned().or_else(|| self.pager.cache.get(id)) {
             return Ok(page);
         }
+        if let Some(sums) = self.spilled.get(&id.0) {
+            let page = self.pager.read_page(id, self.high_water)?;
+            return self.pager.compare(id, page.bytes(), sums).map(|()| page);
+        }
         let page = self.pager.read_page(id, self.base)?;
         if !page.is_leaf() {
             self.pager.cache.offer(id, &page);
@@ -453,7 +485,7 @@ impl<'a> Writer<'a> {
     fn drop_page(&mut self, page: &Page) {
         let id = page.id();
         let pages = (page.bytes().len() / self.pager.page_size) as u64;
-        if self.built.remove(&id.0).is_some() {
+        if self.built.remove(&id.0).is_some() || self.spilled.remove(&id.0).is_some() {
             self.undone.push((id, pages));
         } else {
             self.dropped.push((id, pages));

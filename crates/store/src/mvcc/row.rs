@@ -124,7 +124,7 @@ pub(crate) fn bodies(mut message: &[u8], number: u64) -> impl Iterator<Item = &[
 }
 
 /// The length of the common prefix of two keys.
-pub(super) fn shared_prefix(one: &[u8], other: &[u8]) -> usize {
+pub(crate) fn shared_prefix(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }
 

@@ -169,8 +169,8 @@ impl<'a> Writer<'a> {
     }
 
     fn change(&mut self, at: RevKey, tombstone: bool, row: Bytes, found: Option<Found>) {
-        self.table.push(Row { at, tombstone, bytes: row.clone() });
         let key = row::key_of(&row).unwrap_or_default();
+        self.table.push(&key, Row { at, tombstone, bytes: row.clone() });
         let previous = found.map(|found| found.modified);
         self.changes.push(Change { at, tombstone, key, row, previous });
     }

@@ -17,8 +17,16 @@ fn run(disk: &SimDisk, seed: u64) -> (Model, Model) {
     let mut held = Vec::new();
     for _ in 0..ROUNDS {
         let mut after = durable.clone();
-        let batch = random_batch(&mut rng, &mut after, 30);
-        match database.commit(batch) {
+        let mut parts = vec![random_batch(&mut rng, &mut after, 30)];
+        while rng.one_in(3) {
+            let mut later = after.clone();
+            let part = random_batch(&mut rng, &mut later, 30);
+            if part.buckets().all(|(_, rows)| !rows.remove) {
+                after = later;
+                parts.push(part);
+            }
+        }
+        match database.commit_parts(parts.into_iter()) {
             Ok(view) if rng.one_in(3) => {
                 view.ask_to_shrink();
                 held.push(view);

@@ -89,7 +89,11 @@ fn commits_go_on_while_a_file_shrinks() {
     let mut held = Vec::new();
     for round in 0..300 {
         let batch = random_batch(&mut rng, &mut model, 60);
-        database.commit(batch).unwrap();
+        let mut later = model.clone();
+        let second = Some(random_batch(&mut rng, &mut later, 20))
+            .filter(|second| second.buckets().all(|(_, rows)| !rows.remove))
+            .inspect(|_| model = later);
+        database.commit_parts([batch].into_iter().chain(second)).unwrap();
         if round % 20 == 0 {
             database.view().ask_to_shrink();
         }
