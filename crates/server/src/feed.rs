@@ -80,7 +80,7 @@ impl Feed {
     async fn accept(&mut self, responses: Result<Vec<Response>, ReadError>) -> Result<(), Status> {
         for response in responses.map_err(|error| self.damage.status(error))? {
             self.is_over |= response.canceled;
-            for event in &response.events {
+            for event in response.events.iter() {
                 let event = event.load().map_err(|error| self.damage.status(error))?;
                 self.events.push_back((grpc::wire::decode(&event)?, response.revision));
                 self.revision = response.revision;

@@ -452,8 +452,8 @@ impl Store {
         let answer = run(&mut writer);
         self.counts = writer.counts();
         let answer = answer?;
-        let changes = writer.into_changes();
-        self.publish_changes(&changes);
+        let (changes, has_more) = writer.into_changes();
+        self.publish_changes(&changes, has_more);
         Ok(answer)
     }
 
@@ -516,10 +516,20 @@ impl Store {
     fn revoke(&mut self, request: &LeaseRevokeRequest) -> Result<LeaseRevokeResponse, TxnError> {
         let id = LeaseId(request.id);
         let shared = Arc::clone(&self.shared);
-        let keys = self.keys_of(id).ok_or(ApplyError::LeaseNotFound)?;
+        if !shared.lessor.exists(id) {
+            return Err(ApplyError::LeaseNotFound.into());
+        }
+        let is_reversed = is_on(Mutant::RevokeInAnyOrder) && self.options.member.0 % 2 == 1;
         self.write(|writer| {
-            for key in &keys {
-                writer.delete_attached(key);
+            if is_reversed {
+                let keys = shared.lessor.keys(id).unwrap_or_default();
+                keys.iter().rev().for_each(|key| writer.delete_attached(key));
+            }
+            // Every member deletes the keys in ascending order.
+            let mut from = Vec::new();
+            while let Some(key) = shared.lessor.first_key(id, &from) {
+                writer.delete_attached(&key);
+                from = [&key[..], &[0]].concat();
             }
             // Remove the lease before watchers see the deletes, so that they find it gone.
             shared.lessor.remove(id);
@@ -527,15 +537,6 @@ impl Store {
         })?;
         self.delete_lease(id);
         Ok(LeaseRevokeResponse { header: self.header() })
-    }
-
-    /// The keys attached to a lease, in the order in which every member deletes them.
-    fn keys_of(&self, id: LeaseId) -> Option<Vec<Bytes>> {
-        let mut keys = self.shared.lessor.keys(id)?;
-        if is_on(Mutant::RevokeInAnyOrder) && self.options.member.0 % 2 == 1 {
-            keys.reverse();
-        }
-        Some(keys)
     }
 
     fn delete_lease(&self, id: LeaseId) {

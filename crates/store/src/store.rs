@@ -357,12 +357,12 @@ impl Store {
     }
 
     /// Publishes the changes of an entry, then notifies the watchers.
-    pub(crate) fn publish_changes(&mut self, changes: &[Change]) {
+    pub(crate) fn publish_changes(&mut self, changes: &[Change], has_more: bool) {
         if changes.is_empty() {
             return;
         }
         self.publish(self.view.revision().next());
-        self.shared.hub.publish(&self.view, changes);
+        self.shared.hub.publish(&self.view, changes, has_more);
     }
 
     /// Starts a compaction that the caller has validated. Later slices remove its rows.

@@ -15,7 +15,7 @@
 //! 2. Between two polls, every watcher is either subscribed or has a revision to resume from.
 //! 3. A poll reads one bounded slice of history at most.
 //! 4. The memory for unsent history events is bounded, per stream and across all streams. Events
-//!    over the limit are read again when they are sent (`Counted::hold`).
+//!    over the limit are read again when they are sent (`history::event`).
 //! 5. After a progress notification for revision `r`, every event is newer than `r`.
 //!
 //! *Absent.* Permission checks: the owner of the stream makes them, and calls `refuse` or `expel`.
@@ -36,7 +36,7 @@ use bytes::Bytes;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
-use store::watch::{Batch, Drained, Filter, Lagging, Queue, SubscriptionId, Watched};
+use store::watch::{Batch, Drained, Events, Filter, Lagging, Queue, SubscriptionId, Watched};
 use store::{ReadError, Shared};
 
 mod expulsion;
@@ -48,7 +48,8 @@ use history::Held;
 use reader::Reader;
 
 pub use expulsion::Expulsion;
-pub use response::{Event, Part, Response};
+pub use response::{Part, Response};
+pub use store::watch::Event;
 
 /// The id in responses that concern no watcher.
 const NO_WATCH: WatchId = WatchId(-1);
@@ -437,10 +438,7 @@ impl WatchStream {
             return;
         }
         watcher.was_busy = true;
-        let response = Response {
-            events: batch.events.iter().cloned().map(Event::from).collect(),
-            ..Response::new(batch.watch, batch.revision)
-        };
+        let response = Response::with_events(batch.watch, batch.revision, batch.events);
         push(&mut self.out, response, watcher.fragment, &self.limits);
     }
 }
@@ -473,18 +471,14 @@ fn push(out: &mut Vec<Response>, mut response: Response, fragment: bool, limits:
         return;
     }
     let events = std::mem::take(&mut response.events);
-    let mut part = Response { fragment: true, ..response };
-    let empty = part.encoded_len(limits.header);
-    let mut size = empty;
-    for event in events {
-        let more = event.encoded_len();
-        if !part.events.is_empty() && size + more >= limits.fragment_bytes {
-            let events = std::mem::take(&mut part.events);
-            out.push(Response { events, ..part.clone() });
-            size = empty;
+    let empty = Response { fragment: true, ..response };
+    let room = limits.fragment_bytes.saturating_sub(empty.encoded_len(limits.header));
+    let mut part = Events::default();
+    for event in events.iter() {
+        if !part.is_empty() && part.encoded_len() + event.encoded_len() >= room {
+            out.push(Response { events: Arc::new(std::mem::take(&mut part)), ..empty.clone() });
         }
-        size += more;
-        part.events.push(event);
+        part.push(event);
     }
-    out.push(Response { fragment: false, ..part });
+    out.push(Response { events: Arc::new(part), fragment: false, ..empty });
 }

@@ -335,6 +335,39 @@ fn the_previous_values_of_a_large_deletion_are_not_held_in_memory() {
 }
 
 #[test]
+fn a_deletion_of_many_keys_reaches_every_kind_of_watcher_unchanged() {
+    const KEYS: usize = 4_000;
+    let key = |number: usize| format!("k{number:04}{}", "-".repeat(number % 150));
+    let mut member = Member::new();
+    let shared = member.shared();
+    member.txn((0..KEYS).map(|number| put(&key(number), &"v".repeat(number % 200))).collect());
+    member.commit();
+    let watch = |start_revision, fragment| {
+        let (mut session, key, range_end) = (session(&shared), "k".into(), "l".into());
+        let request = WatchCreateRequest { key, range_end, prev_kv: true, ..<_>::default() };
+        session.handle(create(WatchCreateRequest { start_revision, fragment, ..request }));
+        session
+    };
+    let written = events(&drain(&mut watch(2, false))[1]);
+    let (mut whole, mut fragmented) = (watch(0, false), watch(0, true));
+    // The put makes the revision a mix of packed and ordinary rows.
+    member.txn(vec![delete("k", "k2"), put("other", ""), delete("k2", "l")]);
+    assert!(shared.hub().event_bytes() < 512 << 10);
+    let mut all = vec![drain(&mut whole), drain(&mut fragmented), drain(&mut watch(3, false))];
+    member.commit();
+    all.push(drain(&mut watch(3, true)));
+    member.compact(3);
+    member.commit();
+    let expected = Vec::from_iter((0..KEYS).map(|number| {
+        let kv = KeyValue { key: key(number).into(), mod_revision: 3, ..<_>::default() };
+        Event { r#type: 1, kv: Some(kv), prev_kv: written[number].kv.clone() }
+    }));
+    for responses in all {
+        assert!(Vec::from_iter(responses.iter().flat_map(events)) == expected);
+    }
+}
+
+#[test]
 fn each_of_many_watchers_receives_only_its_events() {
     const WATCHERS: usize = 10_000;
     let mut member = Member::new();

@@ -48,6 +48,9 @@ const SLICES_PER_JOB_MAX: usize = 16;
 /// queued.
 const WAITING_RESPONSES_MAX: usize = 128;
 
+/// The number of events that are reported to `top` at a time.
+const RECORDED_EVENTS_MAX: usize = 1024;
+
 /// The pause before a watcher is admitted again while the member cannot serve it.
 const ADMISSION_PAUSE: Duration = Duration::from_secs(1);
 
@@ -388,8 +391,12 @@ async fn send_and_handle_requests(
         requests.resume_points.sent(response);
     }
     if api.top.is_active() {
-        let events = responses.iter().flat_map(|response| access::of_events(response, session));
-        requests.owner.record_traffic(&events.collect::<Vec<_>>());
+        let mut events = responses.iter().flat_map(|it| access::of_events(it, session)).peekable();
+        while events.peek().is_some() {
+            requests
+                .owner
+                .record_traffic(&Vec::from_iter(events.by_ref().take(RECORDED_EVENTS_MAX)));
+        }
     }
     let mut sending = pin!(send_all(&api, output, responses.into_iter().zip(lengths), header));
     loop {

@@ -66,7 +66,7 @@ async fn send_long(
     for part in parts {
         match part {
             Part::Long(event @ Event::Stored(_)) if is_limited => {
-                send_stored(api, output, event).await?;
+                send_stored(api, output, &event).await?;
             }
             part => output.push_bytes(load(part)?).await?,
         }
@@ -76,7 +76,7 @@ async fn send_long(
 
 /// Sends a stored event in small blocks. If the client is too slow, the event is dropped from
 /// memory and later read again.
-async fn send_stored(api: &Api, output: &mut Output, event: &Event) -> Result<(), Status> {
+async fn send_stored(api: &Api, output: &mut Output, event: &Event<&Bytes>) -> Result<(), Status> {
     output.flush().await?;
     let (sender, mut sent) = (output.sender(), 0);
     while sent < event.len() {

@@ -155,7 +155,7 @@ pub(crate) fn of_events<'a>(
         None => (&[0][..], &[0][..]),
     };
     response.events.iter().map(move |event| {
-        let key = if let Event::Here(encoded, _) = event { event_key(encoded) } else { None };
+        let key = if let Event::Here(encoded) = event { event_key(encoded) } else { None };
         let (key, range_end) = match key {
             Some(key) => (key, &[][..]),
             None => *watched.get_or_insert_with(find_watcher),

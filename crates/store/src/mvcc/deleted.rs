@@ -26,18 +26,16 @@ impl View {
         lessor: &Lessor,
     ) -> Result<u64, ReadError> {
         while from <= self.revision() {
-            let mut deleted = Vec::new();
+            let mut failure = Ok(());
             from = self.changes(from, SLICE_REVISIONS_MAX, SLICE_BYTES_MAX, &mut |change| {
-                if change.tombstone {
-                    deleted.push((change.key.clone(), change.at));
-                } else {
-                    deleted.clear();
+                if !change.tombstone {
                     bytes = 0;
+                } else if failure.is_ok() {
+                    let size = self.history_bytes(&change.key, change.at, lessor);
+                    failure = size.map(|size| bytes += size);
                 }
             })?;
-            for (key, at) in deleted {
-                bytes += self.history_bytes(&key, at, lessor)?;
-            }
+            failure?;
         }
         Ok(bytes)
     }

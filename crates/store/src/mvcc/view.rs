@@ -12,10 +12,11 @@ use bytes::Bytes;
 
 use super::hash::HashCache;
 use super::index::Index;
+use super::key_index::Found;
 use super::pages::Pages;
 use super::revision::RevKey;
 use super::row::{self, Parts};
-use crate::backend::{Row, Tables};
+use crate::backend::{Reader, Row, Tables};
 use crate::error::{Damage, ReadError};
 use crate::sync::RwLock;
 
@@ -51,7 +52,7 @@ pub struct Change {
     /// The stored `mvccpb.KeyValue`. For a delete, it contains only the key.
     pub row: Bytes,
     /// The revision of the put that this change replaced or deleted. Set only for a change that was
-    /// just applied; for older changes use [`View::before`].
+    /// just applied; for older changes use [`View::put_before`].
     pub previous: Option<RevKey>,
 }
 
@@ -155,20 +156,29 @@ impl View {
         Ok(self.tables.reader().row(at)?)
     }
 
-    /// The stored row of `key` just before revision `main`. Returns `None` if the key did not exist
+    /// The put that `key` had just before revision `main`. Returns `None` if the key did not exist
     /// then or that revision has been compacted.
-    pub fn before(&self, key: &[u8], main: Revision) -> Result<Option<Bytes>, ReadError> {
-        self.put_before(key, main).map(|before| self.existing_row(before)).transpose()
+    pub fn put_before(&self, key: &[u8], main: Revision) -> Option<RevKey> {
+        self.found_before(key, main).map(|found| found.modified)
     }
 
-    /// The revision of the row that [`Self::before`] returns.
-    pub fn put_before(&self, key: &[u8], main: Revision) -> Option<RevKey> {
+    pub(crate) fn found_before(&self, key: &[u8], main: Revision) -> Option<Found> {
         let at = Revision(main.0 - 1);
         let index = self.core.index.read();
         if at < index.compacted() {
             return None;
         }
-        index.get(key, at).map(|found| found.modified)
+        index.get(key, at)
+    }
+
+    pub(crate) fn reader(&self) -> Reader<'_> {
+        self.tables.reader()
+    }
+
+    /// The changes after `at`.
+    pub(crate) fn changes_after(&self, at: RevKey) -> impl Iterator<Item = Result<Change, Damage>> {
+        let rows = self.tables.scan(at.next(), self.revision);
+        rows.filter_map(|row| row.and_then(Change::of).transpose())
     }
 
     /// Reads a put that this view must contain, even if a later compaction is removing it.

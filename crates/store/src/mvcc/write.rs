@@ -30,12 +30,20 @@ use crate::error::{ApplyError, Damage, ReadError};
 use crate::lease::Lessor;
 use crate::operation::Counts;
 
+/// The memory for the keys that a deletion collects at a time, and for the changes that are handed
+/// to the watch hub.
+const KEYS_BYTES_MAX: usize = 128 << 10;
+
 /// A write transaction in progress: the view that it started from, and its changes so far.
 pub(crate) struct Writer<'a> {
     before: &'a View,
     lessor: &'a Lessor,
     table: &'a Memtable,
+    /// The first changes, and their size. The others are only in the memtable.
     changes: Vec<Change>,
+    changes_bytes: usize,
+    /// The number of all changes.
+    changed: i64,
     has_caller: bool,
     /// Set if long lists of rows are left out of the response.
     pub(crate) deferring: Option<Deferring>,
@@ -53,6 +61,8 @@ impl<'a> Writer<'a> {
             lessor,
             table,
             changes: Vec::new(),
+            changes_bytes: 0,
+            changed: 0,
             has_caller: true,
             deferring: None,
             pass,
@@ -60,9 +70,10 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// The changes, in order. Empty when there is no new revision.
-    pub(crate) fn into_changes(self) -> Vec<Change> {
-        self.changes
+    /// The first changes in order, and whether there are more. Empty without a new revision.
+    pub(crate) fn into_changes(self) -> (Vec<Change>, bool) {
+        let has_more = self.changed > self.changes.len() as i64;
+        (self.changes, has_more)
     }
 
     /// The operations performed so far, even if the request was then rejected.
@@ -82,7 +93,7 @@ impl<'a> Writer<'a> {
     }
 
     fn next_key(&self) -> RevKey {
-        RevKey::new(self.next_revision(), self.changes.len() as i64)
+        RevKey::new(self.next_revision(), self.changed)
     }
 
     /// A view that includes this transaction's changes so far.
@@ -172,7 +183,11 @@ impl<'a> Writer<'a> {
         let key = row::key_of(&row).unwrap_or_default();
         self.table.push(&key, Row { at, tombstone, bytes: row.clone() });
         let previous = found.map(|found| found.modified);
-        self.changes.push(Change { at, tombstone, key, row, previous });
+        self.changed += 1;
+        if self.changes_bytes < KEYS_BYTES_MAX {
+            self.changes_bytes += size_of::<Change>() + key.len();
+            self.changes.push(Change { at, tombstone, key, row, previous });
+        }
     }
 
     /// Deletes the existing keys of a range in key order.
@@ -182,28 +197,34 @@ impl<'a> Writer<'a> {
     ) -> Result<DeleteRangeResponse, TxnError> {
         self.pass.deletes += 1;
         self.pass.ranges += u64::from(request.prev_kv);
-        let mut to_delete: Vec<(Box<[u8]>, RevKey)> = Vec::new();
-        let end = End::of(&request.range_end);
-        index::visit(&self.before.core.index, &request.key, end, self.revision(), |key, found| {
-            to_delete.push((key.into(), found.modified));
-            true
-        })
-        .map_err(ReadError::from)?;
-        let mut prev_kvs = Vec::new();
-        if !self.defers_previous(request)? && request.prev_kv {
-            let mut reader = self.before.tables.reader();
-            prev_kvs.reserve_exact(to_delete.len());
-            for &(_, at) in &to_delete {
-                let row = reader.row(at).map_err(ReadError::from)?;
-                let row = row.ok_or(Damage::RowMissing(at)).map_err(ReadError::from)?;
-                prev_kvs.push(decode(&row, at)?);
+        let returns_rows = !self.defers_previous(request)? && request.prev_kv;
+        let (before, changed_before, mut prev_kvs) = (self.before, self.changed, Vec::new());
+        let mut reader = returns_rows.then(|| before.tables.reader());
+        let (end, mut last) = (End::of(&request.range_end), None::<Box<[u8]>>);
+        loop {
+            let (mut keys, mut bytes) = (Vec::<(Box<[u8]>, RevKey)>::new(), 0);
+            let from = last.as_deref().unwrap_or(&request.key);
+            index::visit(&before.core.index, from, end, self.revision(), |key, found| {
+                keys.push((key.into(), found.modified));
+                bytes += size_of::<(Box<[u8]>, RevKey)>() + key.len();
+                bytes < KEYS_BYTES_MAX
+            })
+            .map_err(ReadError::from)?;
+            for (key, at) in keys {
+                if let Some(reader) = &mut reader {
+                    let row = reader.row(at).map_err(ReadError::from)?;
+                    let row = row.ok_or(Damage::RowMissing(at)).map_err(ReadError::from)?;
+                    prev_kvs.push(decode(&row, at)?);
+                }
+                self.delete(&key);
+                last = Some(key);
+            }
+            if bytes < KEYS_BYTES_MAX {
+                break;
             }
         }
-        for (key, _) in &to_delete {
-            self.delete(key);
-        }
         let header = Some(header(self.revision()));
-        Ok(DeleteRangeResponse { header, deleted: to_delete.len() as i64, prev_kvs })
+        Ok(DeleteRangeResponse { header, deleted: self.changed - changed_before, prev_kvs })
     }
 
     /// Counts a deletion, and returns whether its previous values are left out of the response.

@@ -1,7 +1,7 @@
 //! Encodes and filters watch events.
 
 use bytes::Bytes;
-use prost::encoding::{WireType, encode_key, encode_varint};
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
 use crate::mvcc::Change;
 
@@ -60,6 +60,16 @@ pub fn encode_event(change: &Change, previous: Option<&Bytes>) -> Bytes {
         event.extend_from_slice(previous);
     }
     event.into()
+}
+
+/// The length of what [`encode_event`] returns, given the length of the previous row.
+pub(super) fn event_len(change: &Change, previous: Option<usize>) -> usize {
+    // Each protobuf key, and the type of a delete, takes one byte.
+    let framed = |len: usize| 1 + encoded_len_varint(len as u64) + len;
+    let revision = 1 + encoded_len_varint(change.at.main.0.cast_unsigned());
+    let row = change.row.len();
+    previous.map_or(0, framed)
+        + if change.tombstone { 2 + framed(row + revision) } else { framed(row) }
 }
 
 #[cfg(test)]

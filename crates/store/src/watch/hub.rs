@@ -15,9 +15,11 @@ use base::{Revision, WatchId};
 use bytes::Bytes;
 
 use super::event::{Filter, encode_event};
+use super::events::{Event, Events};
 use super::intervals::{Interval, Intervals};
 use super::queue::{Batch, Drained, Lagging, Queue, Waiting};
-use super::stored::{Queued, SMALL_EVENT_BYTES, Stored};
+use super::stored::Stored;
+use crate::ReadError;
 use crate::mvcc::{Change, RevKey, View};
 use crate::sync::{AtomicUsize, Mutex, Ordering, gap};
 
@@ -87,6 +89,10 @@ struct Subscription {
 }
 
 impl Subscription {
+    fn variant(&self) -> Variant {
+        (self.filter, self.prev_kv)
+    }
+
     /// Whether the watcher wants the events of `revision`.
     fn wants(&self, revision: Revision) -> bool {
         revision >= self.from || is_on(Mutant::WatchBeforeStart)
@@ -129,6 +135,9 @@ const EVENT_BYTES_MAX: usize = 512 << 20;
 /// event that several streams share counts fully for each of them.
 const SCARCE_QUEUE_BYTES_MAX: usize = 4 << 20;
 
+/// About the memory that an encoded event takes besides its bytes.
+pub const EVENT_OVERHEAD_BYTES: usize = 192;
+
 /// Tracks the memory of encoded events until the last stream has sent them.
 struct EventMemory {
     bytes: AtomicUsize,
@@ -150,13 +159,13 @@ impl AsRef<[u8]> for CountedEvent {
 
 impl Drop for CountedEvent {
     fn drop(&mut self) {
-        self.memory.bytes.fetch_sub(self.event.len(), Ordering::Relaxed);
+        self.memory.bytes.fetch_sub(self.event.len() + EVENT_OVERHEAD_BYTES, Ordering::Relaxed);
     }
 }
 
 impl EventMemory {
     fn hold(self: &Arc<Self>, event: Bytes) -> Bytes {
-        self.bytes.fetch_add(event.len(), Ordering::Relaxed);
+        self.bytes.fetch_add(event.len() + EVENT_OVERHEAD_BYTES, Ordering::Relaxed);
         Bytes::from_owner(CountedEvent { event, memory: Arc::clone(self) })
     }
 
@@ -177,68 +186,39 @@ impl EventMemory {
     }
 }
 
-/// The events of one revision, encoded when a watcher needs them.
-struct Encoder<'a> {
-    view: &'a Arc<View>,
-    changes: &'a [Change],
-    memory: &'a Arc<EventMemory>,
-    plain: Vec<Option<Queued>>,
-    with_previous: Vec<Option<Queued>>,
+/// Builds the event of a change that was just applied. It is only a reference if `is_stored`, or if
+/// the memory for events is full.
+fn event(
+    view: &Arc<View>,
+    change: &Change,
+    (prev_kv, is_stored): (bool, bool),
+    memory: &Arc<EventMemory>,
+) -> Result<Event, ReadError> {
+    let before = if prev_kv { previous(view, change) } else { None };
+    // The size of a request bounds its new values, but not those that it replaces or deletes.
+    if is_stored || (before.is_some() || change.tombstone) && memory.is_fuller_than(1) {
+        return Stored::new(view, change, prev_kv).map(Event::Stored);
+    }
+    let row = before.map(|before| view.row(before)).transpose()?.flatten();
+    Ok(Event::Here(memory.hold(encode_event(change, row.as_ref()))))
 }
 
-impl<'a> Encoder<'a> {
-    fn new(view: &'a Arc<View>, changes: &'a [Change], memory: &'a Arc<EventMemory>) -> Self {
-        let none = || vec![None; changes.len()];
-        Self { view, changes, memory, plain: none(), with_previous: none() }
+/// The key's row from before the change's revision.
+fn previous(view: &View, change: &Change) -> Option<RevKey> {
+    let previous = change.previous?;
+    if is_on(Mutant::WatchPreviousIsNew) {
+        return Some(change.at);
     }
-
-    /// Encodes change number `at` once. Returns `None` if its previous row cannot be read.
-    fn event(&mut self, at: usize, prev_kv: bool) -> Option<Queued> {
-        let cached = if prev_kv { &self.with_previous[at] } else { &self.plain[at] };
-        if let Some(event) = cached {
-            return Some(event.clone());
-        }
-        let change = &self.changes[at];
-        let before = if prev_kv { self.previous(change) } else { None };
-        let previous = before.map(|before| self.view.row(before)).transpose().ok()?.flatten();
-        let event = encode_event(change, previous.as_ref());
-        // The size of a request bounds its new values, but not those that it replaces or deletes.
-        let is_large = previous.is_some_and(|row| row.len() > SMALL_EVENT_BYTES);
-        let event = if is_large && self.memory.is_fuller_than(1) {
-            Queued::Stored(Arc::new(Stored::new(self.view, change, before, event.len())))
-        } else {
-            Queued::Here(self.memory.hold(event))
-        };
-        let cached = if prev_kv { &mut self.with_previous[at] } else { &mut self.plain[at] };
-        *cached = Some(event.clone());
-        Some(event)
-    }
-
-    /// The key's row from before the change's revision. If that is compacted, the event is sent
-    /// without it, as in etcd.
-    fn previous(&self, change: &Change) -> Option<RevKey> {
-        let previous = change.previous?;
-        if is_on(Mutant::WatchPreviousIsNew) {
-            return Some(change.at);
-        }
-        if previous.main < change.at.main {
-            Some(previous)
-        } else {
-            // The same transaction put the key earlier, so find the row from before it.
-            self.view.put_before(&change.key, change.at.main)
-        }
-    }
-
-    /// Encodes the matching changes that pass the filter. Returns `None` if a read fails.
-    fn batch(&mut self, matching: &[usize], (filter, prev_kv): Variant) -> Option<Arc<[Queued]>> {
-        let changes = self.changes;
-        matching
-            .iter()
-            .filter(|at| filter.lets_through(changes[**at].tombstone))
-            .map(|at| self.event(*at, prev_kv))
-            .collect()
+    if previous.main < change.at.main {
+        Some(previous)
+    } else {
+        // The same transaction put the key earlier, so find the row from before it.
+        view.put_before(&change.key, change.at.main)
     }
 }
+
+/// The events of one revision for each matching group, and each variant among its members.
+type Matched = BTreeMap<GroupId, Vec<(Variant, Events)>>;
 
 impl Hub {
     /// Creates a hub for the changes after `revision`. Earlier changes must be read from history.
@@ -275,10 +255,11 @@ impl Hub {
         (!self.memory.is_fuller_than(2)).then(|| self.memory.hold(event))
     }
 
-    /// Sends the changes of one revision to their watchers. `view` must include that revision.
+    /// Sends the changes of one revision to their watchers. `view` must be at that revision. With
+    /// `has_more`, the revision's remaining changes are read from it.
     ///
     /// This calls the streams' wakers, which must do no more than schedule a task.
-    pub fn publish(&self, view: &Arc<View>, changes: &[Change]) {
+    pub fn publish(&self, view: &Arc<View>, changes: &[Change], has_more: bool) {
         let Some(revision) = changes.first().map(|change| change.at.main) else { return };
         let mut state = self.state.lock();
         let state = &mut *state;
@@ -288,29 +269,18 @@ impl Hub {
             return;
         }
 
-        let mut matching: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
-        for (at, change) in changes.iter().enumerate() {
-            let mut note = |group| matching.entry(group).or_default().push(at);
-            if let Some(group) = state.exact.get(&change.key) {
-                note(*group);
-            }
-            state.ranges.stab(&change.key, &mut note);
-        }
-
-        let mut encoder = Encoder::new(view, changes, &self.memory);
         let mut lagging = Vec::new();
-        for (group, matching) in matching {
-            let mut variants: BTreeMap<Variant, Option<Arc<[Queued]>>> = BTreeMap::new();
+        let matched = state.collect(view, changes, has_more, &self.memory).unwrap_or_else(|_| {
+            // An affected stream hits the same damage when it reads history, and reports it.
+            let all = state.groups.values().flat_map(|group| &group.members);
+            lagging.extend(all.filter(|(_, it)| it.wants(revision)).map(|(id, _)| *id));
+            Matched::new()
+        });
+        for (group, variants) in matched {
+            let variants = Vec::from_iter(variants.into_iter().map(|(of, it)| (of, Arc::new(it))));
             for (id, subscription) in &state.groups[&group].members {
-                if !subscription.wants(revision) {
-                    continue;
-                }
-                let variant = (subscription.filter, subscription.prev_kv);
-                let events =
-                    variants.entry(variant).or_insert_with(|| encoder.batch(&matching, variant));
-                let Some(events) = events else {
-                    // The stream hits the same damage when it reads history, and reports it.
-                    lagging.push(*id);
+                let found = variants.iter().find(|(of, _)| *of == subscription.variant());
+                let Some((_, events)) = found.filter(|_| subscription.wants(revision)) else {
                     continue;
                 };
                 if events.is_empty() {
@@ -414,6 +384,53 @@ impl Hub {
 }
 
 impl State {
+    /// Builds the events of a revision for the groups that watch its keys.
+    fn collect(
+        &self,
+        view: &Arc<View>,
+        changes: &[Change],
+        has_more: bool,
+        memory: &Arc<EventMemory>,
+    ) -> Result<Matched, ReadError> {
+        let (mut matched, mut groups) = (Matched::new(), Vec::new());
+        let mut add = |change: &Change, is_stored| -> Result<(), ReadError> {
+            groups.extend(self.exact.get(&change.key).copied());
+            self.ranges.stab(&change.key, &mut |group| groups.push(group));
+            let mut built = [None, None];
+            for group in groups.drain(..) {
+                let variants = matched.entry(group).or_insert_with(|| self.variants(group));
+                for ((filter, prev_kv), events) in variants {
+                    if filter.lets_through(change.tombstone) {
+                        let event: &Event = match &mut built[usize::from(*prev_kv)] {
+                            Some(event) => event,
+                            none => {
+                                none.insert(event(view, change, (*prev_kv, is_stored), memory)?)
+                            }
+                        };
+                        events.push(event.borrowed());
+                    }
+                }
+            }
+            Ok(())
+        };
+        changes.iter().try_for_each(|change| add(change, false))?;
+        if let Some(last) = changes.last().filter(|_| has_more) {
+            view.changes_after(last.at).try_for_each(|change| add(&change?, true))?;
+        }
+        Ok(matched)
+    }
+
+    /// An empty list for each variant among the members of a group.
+    fn variants(&self, group: GroupId) -> Vec<(Variant, Events)> {
+        let mut variants = Vec::with_capacity(1);
+        for member in self.groups[&group].members.values().filter(|it| it.wants(self.revision)) {
+            if variants.iter().all(|(variant, _)| *variant != member.variant()) {
+                variants.push((member.variant(), Events::default()));
+            }
+        }
+        variants
+    }
+
     /// Whether the events of `revision` have already been published.
     fn has_published(&self, revision: Revision) -> bool {
         if is_on(Mutant::SubscribeMissesOne) && revision == self.revision {

@@ -20,6 +20,7 @@
 //! *Contract.* `server/storage/mvcc/watchable_store.go` of etcd v3.7.
 
 mod event;
+mod events;
 mod hub;
 mod intervals;
 mod matcher;
@@ -27,7 +28,8 @@ mod queue;
 mod stored;
 
 pub use event::{Filter, encode_event};
-pub use hub::{Behind, Hub, SubscriptionId, Watched};
+pub use events::{Event, Events};
+pub use hub::{Behind, EVENT_OVERHEAD_BYTES, Hub, SubscriptionId, Watched};
 pub use matcher::Matcher;
 pub use queue::{Batch, Drained, Lagging, Queue};
-pub use stored::{Queued, SMALL_EVENT_BYTES, Stored};
+pub use stored::Stored;

@@ -10,8 +10,8 @@ use std::task::Waker;
 use base::mutant::Mutant;
 use base::{Revision, WatchId};
 
+use super::events::Events;
 use super::hub::SubscriptionId;
-use super::stored::Queued;
 use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, gap};
 
 /// The most batches that may be queued for a stream (etcd's `chanBufLen`).
@@ -27,7 +27,7 @@ pub struct Batch {
     /// The revision of the events.
     pub revision: Revision,
     /// The events, in order; not empty.
-    pub events: Arc<[Queued]>,
+    pub events: Arc<Events>,
 }
 
 /// A watcher that the hub has unsubscribed, and that must catch up from history.
@@ -102,7 +102,7 @@ impl Queue {
 
     /// Adds a batch, or returns false when the queue is full or would exceed `bytes_max`.
     pub(super) fn push(&self, batch: Batch, bytes_max: usize) -> bool {
-        let bytes: usize = batch.events.iter().map(Queued::len).sum();
+        let bytes = batch.events.encoded_len();
         let mut state = self.state.lock();
         let waiting = state.drained.batches.len();
         if waiting > 0 && (waiting >= BATCHES_MAX || state.bytes + bytes > bytes_max) {
@@ -146,7 +146,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::watch::{Filter, Hub, Watched};
+    use crate::watch::{Event, Filter, Hub, Watched};
 
     const BYTES_MAX: usize = 1_000;
 
@@ -170,11 +170,13 @@ mod tests {
     }
 
     fn batch(bytes: usize) -> Batch {
+        let mut events = Events::default();
+        events.push(Event::Here(&vec![0; bytes].into()));
         Batch {
             watch: WatchId(0),
             subscription: subscription(),
             revision: Revision(2),
-            events: [Queued::Here(vec![0; bytes].into())].into(),
+            events: Arc::new(events),
         }
     }
 

@@ -9,14 +9,16 @@
 //! watcher that was once up to date gets smaller responses.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::mutant::{Mutant, is_on};
 use base::{Revision, WatchId};
-use store::watch::{Hub, Matcher, Stored, Watched, encode_event};
+use bytes::Bytes;
+use store::watch::{EVENT_OVERHEAD_BYTES, Event, Events, Hub, Matcher, Stored, Watched};
 use store::{Change, ReadError, View};
 
 use super::reader::Reader;
-use super::response::{Counted, Event, Response};
+use super::response::Response;
 use super::{State, WatchStream, Watcher, push};
 
 /// Revisions in one response of a watcher that catches up (`watchBatchMaxRevs` of etcd).
@@ -27,17 +29,23 @@ const CATCH_UP_REVISIONS_MAX: usize = 1000;
 /// MiB.
 const WAS_LIVE_BYTES_MAX: usize = 1 << 20;
 
+/// The maximum size of the encoded history events that one stream keeps in memory.
+const HELD_BYTES_MAX: usize = 8 << 20;
+
+/// The changes of a revision are only referred to from this position on, because an encoded event
+/// takes memory for each of its watchers.
+const STORED_SUB_MIN: i64 = 256;
+
+/// The first event of a revision is always kept in memory up to this size, since a reference to it
+/// would be almost as large.
+const SMALL_EVENT_BYTES: usize = 256;
+
 /// The history events collected for a watcher's next response.
 #[derive(Default)]
 pub(super) struct Held {
-    events: Vec<Event>,
-    /// The number of revisions that changed watched keys, even if filtered out, and the last of
-    /// them.
+    events: Events,
+    /// The number of revisions that changed watched keys, even if filtered out.
     revisions: usize,
-    last: Revision,
-    /// The bytes of the events, and the position of the first event of the last revision.
-    bytes: usize,
-    last_start: usize,
 }
 
 /// How far a watcher has read the history.
@@ -49,8 +57,8 @@ pub(super) struct Position {
     since: u64,
 }
 
-/// A change to a watcher's keys. The event is `None` if the watcher's filter excludes it.
-type Found = (WatchId, Revision, Option<Event>);
+/// A revision that changed a watcher's keys, with the events that pass the watcher's filter.
+type Found = (WatchId, Revision, Events);
 
 impl WatchStream {
     /// A deliberate bug for mutation tests: skips compacted revisions instead of canceling
@@ -131,27 +139,32 @@ impl WatchStream {
         lagging: &[Position],
         first: Revision,
     ) -> Result<(Vec<Found>, Revision), ReadError> {
-        let (mut found, mut failure) = (Vec::new(), None);
-        let counted = Arc::new(Counted::new(&self.held_bytes));
-        let hub = self.shared.hub();
+        let (mut found, mut failure) = (Vec::<Found>::new(), None);
+        // The position of each watcher's newest entry in `found`.
+        let mut newest = vec![usize::MAX; lagging.len()];
+        let memory = (&self.held_bytes, self.shared.hub());
         let watchers = lagging.iter().map(|at| (at, &self.watchers[&at.id].watched));
-        let matcher = Matcher::new(watchers.clone().map(|(at, watched)| (watched, (at, watched))));
+        let matcher = Matcher::new(watchers.clone().enumerate().map(|it| (it.1.1, it)));
         let show = |change: &Change| {
-            let mut encoded: [Option<Event>; 2] = [None, None];
-            let found_before = found.len();
-            matcher.find(&change.key, &mut |(at, &Watched { filter, prev_kv, .. })| {
+            let (mut built, mut is_watched) = ([None, None], false);
+            matcher.find(&change.key, &mut |(number, (at, &Watched { filter, prev_kv, .. }))| {
                 if change.at.main < at.from {
                     return;
                 }
-                let event = filter.lets_through(change.tombstone).then(|| {
-                    let event = encoded[usize::from(prev_kv)].get_or_insert_with(|| {
-                        event(view, change, prev_kv, (&counted, hub), &mut failure)
-                    });
-                    event.clone()
-                });
-                found.push((at.id, change.at.main, event));
+                is_watched = true;
+                if found.get(newest[number]).is_none_or(|(_, main, _)| *main < change.at.main) {
+                    newest[number] = found.len();
+                    found.push((at.id, change.at.main, Events::default()));
+                }
+                let build =
+                    || event(view, change, prev_kv, memory).map_err(|it| failure = Some(it));
+                if filter.lets_through(change.tombstone)
+                    && let Ok(event) = built[usize::from(prev_kv)].get_or_insert_with(build)
+                {
+                    found[newest[number]].2.push(event.borrowed());
+                }
             });
-            found.len() > found_before
+            is_watched
         };
         let intervals = watchers.map(|(_, watched)| (&watched.key[..], &watched.range_end[..]));
         let end = match self.reader.read(view, intervals, first, show) {
@@ -165,27 +178,16 @@ impl WatchStream {
         Ok((found, end))
     }
 
-    /// Adds a change to the watcher's next response, and sends that response when it is full.
-    fn hold(&mut self, (id, revision, event): Found, current: Revision) {
-        let Some(Watcher { held, .. }) = self.watchers.get(&id) else { return };
-        if revision > held.last && held.revisions >= CATCH_UP_REVISIONS_MAX {
+    /// Adds a revision to the watcher's next response, after sending that response if it is full.
+    fn hold(&mut self, (id, _, events): Found, current: Revision) {
+        let Some(Watcher { held, was_live, .. }) = self.watchers.get(&id) else { return };
+        let bytes = held.events.encoded_len() + events.encoded_len();
+        if held.revisions >= CATCH_UP_REVISIONS_MAX || *was_live && bytes > WAS_LIVE_BYTES_MAX {
             self.send_held(id, current);
         }
-        let Some(Watcher { held, was_live, .. }) = self.watchers.get_mut(&id) else { return };
-        if revision > held.last {
-            held.revisions += 1;
-            (held.last, held.last_start) = (revision, held.events.len());
-        }
-        held.bytes += event.as_ref().map_or(0, Event::len);
-        held.events.extend(event);
-        if *was_live && held.bytes > WAS_LIVE_BYTES_MAX && held.last_start > 0 {
-            // Send the earlier revisions now, and keep the current revision for the next response.
-            let events = held.events.split_off(held.last_start);
-            self.send_held(id, current);
-            let Some(Watcher { held, .. }) = self.watchers.get_mut(&id) else { return };
-            let bytes = events.iter().map(Event::len).sum();
-            *held = Held { events, revisions: 1, last: revision, bytes, last_start: 0 };
-        }
+        let Some(Watcher { held, .. }) = self.watchers.get_mut(&id) else { return };
+        held.revisions += 1;
+        held.events.append(events);
     }
 
     fn send_held(&mut self, id: WatchId, current: Revision) {
@@ -193,7 +195,7 @@ impl WatchStream {
         let Held { events, .. } = std::mem::take(&mut watcher.held);
         if !events.is_empty() {
             watcher.was_busy = true;
-            let response = Response { events, ..Response::new(id, current) };
+            let response = Response::with_events(id, current, Arc::new(events));
             push(&mut self.out, response, watcher.fragment, &self.limits);
         }
     }
@@ -214,19 +216,39 @@ fn event(
     view: &Arc<View>,
     change: &Change,
     prev_kv: bool,
-    (counted, hub): (&Arc<Counted>, &Hub),
-    failure: &mut Option<ReadError>,
-) -> Event {
-    let wants_before = prev_kv && !change.creates();
-    let before = wants_before.then(|| view.put_before(&change.key, change.at.main)).flatten();
-    let row = before.map(|before| view.existing_row(before)).transpose().unwrap_or_else(|error| {
-        *failure = Some(error);
-        None
-    });
-    let event = encode_event(change, row.as_ref());
-    let len = event.len();
-    match counted.hold(event, hub) {
-        Some(event) => Event::Here(event, Some(Arc::clone(counted))),
-        None => Event::Stored(Arc::new(Stored::new(view, change, before, len))),
+    (held_bytes, hub): (&Arc<AtomicUsize>, &Hub),
+) -> Result<Event, ReadError> {
+    let stored = Stored::new(view, change, prev_kv)?;
+    if change.at.sub == 0 && stored.len <= SMALL_EVENT_BYTES {
+        return stored.encode(change).map(Event::Here);
+    }
+    let bytes = stored.len + EVENT_OVERHEAD_BYTES;
+    if change.at.sub < STORED_SUB_MIN
+        && held_bytes.load(Ordering::Relaxed) + bytes <= HELD_BYTES_MAX
+        && let Some(event) = hub.hold(stored.encode(change)?)
+    {
+        held_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let held_bytes = Arc::clone(held_bytes);
+        return Ok(Event::Here(Bytes::from_owner(Counted { event, bytes, held_bytes })));
+    }
+    Ok(Event::Stored(stored))
+}
+
+/// An encoded event that counts against its stream's memory limit until it is dropped.
+struct Counted {
+    event: Bytes,
+    bytes: usize,
+    held_bytes: Arc<AtomicUsize>,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.event
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.held_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

@@ -2,21 +2,17 @@
 
 use std::iter;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::{ClusterId, MemberId, Revision, Term, WatchId};
 use bytes::{BufMut, Bytes};
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
+use prost::encoding::{WireType, encode_key, encode_varint};
 use proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use store::ReadError;
-use store::watch::{Hub, Queued, SMALL_EVENT_BYTES, Stored};
+use store::watch::{Event, Events};
 
 /// Field number of `WatchResponse.events`.
 const EVENTS: u32 = 11;
-
-/// The maximum size of the encoded history events that one stream keeps in memory.
-const HELD_BYTES_MAX: usize = 8 << 20;
 
 /// The maximum encoded size of an event's field number and length.
 const FRAME_BYTES: usize = 12;
@@ -38,52 +34,8 @@ pub struct Response {
     pub cancel_reason: String,
     /// Whether this is a fragment that the next response continues.
     pub fragment: bool,
-    /// The events, in revision order.
-    pub events: Vec<Event>,
-}
-
-/// An event of a response.
-#[derive(Debug, Clone)]
-pub enum Event {
-    /// An encoded `mvccpb.Event`, with the guard that counts it against the memory limit.
-    Here(Bytes, Option<Arc<Counted>>),
-    /// An event that is read and encoded only when it is sent.
-    Stored(Arc<Stored>),
-}
-
-/// Counts a group of events against the stream's memory limit, until the last of them is dropped.
-#[derive(Debug)]
-pub struct Counted {
-    own: AtomicUsize,
-    all: Arc<AtomicUsize>,
-}
-
-impl Counted {
-    pub(super) fn new(all: &Arc<AtomicUsize>) -> Self {
-        Self { own: AtomicUsize::new(0), all: Arc::clone(all) }
-    }
-
-    /// Accounts for an event that stays in memory until it is sent. Returns `None` if the limit of
-    /// this stream or the limit of all streams is reached.
-    pub(super) fn hold(&self, event: Bytes, hub: &Hub) -> Option<Bytes> {
-        let len = event.len();
-        if len <= SMALL_EVENT_BYTES {
-            return Some(event);
-        }
-        if self.all.load(Ordering::Relaxed) + len > HELD_BYTES_MAX {
-            return None;
-        }
-        let event = hub.hold(event)?;
-        self.all.fetch_add(len, Ordering::Relaxed);
-        self.own.fetch_add(len, Ordering::Relaxed);
-        Some(event)
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.all.fetch_sub(*self.own.get_mut(), Ordering::Relaxed);
-    }
+    /// The events, which the watchers of the same keys share.
+    pub events: Arc<Events>,
 }
 
 /// A part of an encoded response. Its bytes are produced by [`Part::load`].
@@ -92,9 +44,9 @@ pub enum Part<'a> {
     /// The fields of the response other than its events, or the prefix of a long event.
     Encoded(Bytes),
     /// Several short events, each encoded with its field number and length.
-    Short(&'a [Event]),
+    Short(Vec<Event<&'a Bytes>>),
     /// One long event, sent without being copied.
-    Long(&'a Event),
+    Long(Event<&'a Bytes>),
 }
 
 impl Part<'_> {
@@ -104,66 +56,45 @@ impl Part<'_> {
             Self::Encoded(bytes) => Ok(bytes),
             Self::Short(events) => {
                 let mut part = Vec::with_capacity(events.iter().map(Event::encoded_len).sum());
-                put_events(events, &mut part).map(|()| part.into())
+                put_events(events.into_iter(), &mut part).map(|()| part.into())
             }
             Self::Long(event) => event.load(),
         }
     }
 }
 
-impl From<Queued> for Event {
-    fn from(event: Queued) -> Self {
-        match event {
-            Queued::Here(bytes) => Self::Here(bytes, None),
-            Queued::Stored(stored) => Self::Stored(stored),
-        }
-    }
+/// Writes the field number and length that precede an event in the encoded response.
+fn put_frame(len: usize, buffer: &mut impl BufMut) {
+    encode_key(EVENTS, WireType::LengthDelimited, buffer);
+    encode_varint(len as u64, buffer);
 }
 
-impl Event {
-    /// The length of the encoded `mvccpb.Event`.
-    #[expect(clippy::len_without_is_empty, reason = "an event always has a key")]
-    pub fn len(&self) -> usize {
-        match self {
-            Self::Here(bytes, _) => bytes.len(),
-            Self::Stored(stored) => stored.len,
-        }
-    }
-
-    /// The encoded `mvccpb.Event`.
-    pub fn load(&self) -> Result<Bytes, ReadError> {
-        match self {
-            Self::Here(bytes, _) => Ok(bytes.clone()),
-            Self::Stored(stored) => stored.load(),
-        }
-    }
-
-    /// Writes the field number and length that precede the event in the encoded response.
-    fn put_frame(&self, buffer: &mut impl BufMut) {
-        encode_key(EVENTS, WireType::LengthDelimited, buffer);
-        encode_varint(self.len() as u64, buffer);
-    }
-
-    /// The size of the event in the encoded response, including its field number and length.
-    pub(super) fn encoded_len(&self) -> usize {
-        key_len(EVENTS) + encoded_len_varint(self.len() as u64) + self.len()
-    }
-}
-
-fn put_events(events: &[Event], buffer: &mut impl BufMut) -> Result<(), ReadError> {
-    for event in events {
-        event.put_frame(buffer);
-        match event {
-            Event::Here(bytes, _) => buffer.put_slice(bytes),
-            Event::Stored(stored) => buffer.put_slice(&stored.load()?),
-        }
-    }
-    Ok(())
+fn put_events<'a>(
+    events: impl Iterator<Item = Event<&'a Bytes>>,
+    buffer: &mut impl BufMut,
+) -> Result<(), ReadError> {
+    Event::load_all(events, |event| {
+        put_frame(event.len(), buffer);
+        buffer.put_slice(event);
+    })
 }
 
 impl Response {
     pub(super) fn new(watch: WatchId, revision: Revision) -> Self {
         Self { watch, revision, ..Self::default() }
+    }
+
+    pub(super) fn with_events(watch: WatchId, revision: Revision, events: Arc<Events>) -> Self {
+        Self {
+            watch,
+            revision,
+            created: false,
+            canceled: false,
+            compact_revision: Revision(0),
+            cancel_reason: String::new(),
+            fragment: false,
+            events,
+        }
     }
 
     fn without_events(&self, header: (ClusterId, MemberId, Term)) -> WatchResponse {
@@ -185,11 +116,6 @@ impl Response {
         }
     }
 
-    /// The bytes that the events take in the encoded response.
-    pub fn encoded_events_len(&self) -> usize {
-        self.events.iter().map(Event::encoded_len).sum()
-    }
-
     /// Splits the encoded `WatchResponse` into parts. Short events are grouped up to `part_bytes`,
     /// and each long event is a separate part.
     pub fn parts(
@@ -198,23 +124,22 @@ impl Response {
         part_bytes: usize,
     ) -> impl Iterator<Item = Part<'_>> {
         let head = Bytes::from(self.without_events(header).encode_to_vec());
-        let (mut rest, mut long) = (&self.events[..], None::<&Event>);
+        let (mut rest, mut long) = (self.events.iter().peekable(), None);
         iter::once(Part::Encoded(head)).chain(iter::from_fn(move || {
             if let Some(long) = long.take() {
                 return Some(Part::Long(long));
             }
-            let (mut count, mut bytes) = (0, 0);
-            for len in rest.iter().map(Event::encoded_len) {
-                if len >= part_bytes / 2 || bytes + len > part_bytes {
-                    break;
-                }
-                (count, bytes) = (count + 1, bytes + len);
+            let (mut short, mut bytes) = (Vec::new(), 0);
+            let fits = |len, bytes| len < part_bytes / 2 && bytes + len <= part_bytes;
+            while let Some(event) = rest.next_if(|event| fits(event.encoded_len(), bytes)) {
+                bytes += event.encoded_len();
+                short.push(event);
             }
-            if count > 0 {
-                return rest.split_off(..count).map(Part::Short);
+            if !short.is_empty() {
+                return Some(Part::Short(short));
             }
             let mut frame = Vec::with_capacity(FRAME_BYTES);
-            long.insert(rest.split_off_first()?).put_frame(&mut frame);
+            put_frame(long.insert(rest.next()?).len(), &mut frame);
             Some(Part::Encoded(frame.into()))
         }))
     }
@@ -226,12 +151,12 @@ impl Response {
         buffer: &mut impl BufMut,
     ) -> Result<(), ReadError> {
         self.without_events(header).encode_raw(buffer);
-        put_events(&self.events, buffer)
+        put_events(self.events.iter(), buffer)
     }
 
     /// The number of bytes that [`Response::encode`] writes.
     pub fn encoded_len(&self, header: (ClusterId, MemberId, Term)) -> usize {
-        self.without_events(header).encoded_len() + self.encoded_events_len()
+        self.without_events(header).encoded_len() + self.events.encoded_len()
     }
 }
 
@@ -241,6 +166,12 @@ mod tests {
 
     use super::*;
 
+    fn list(encoded: &[Vec<u8>]) -> Arc<Events> {
+        let mut events = Events::default();
+        encoded.iter().for_each(|event| events.push(Event::Here(&event.clone().into())));
+        Arc::new(events)
+    }
+
     #[test]
     fn the_encoding_equals_the_protobuf_encoding() {
         let event = mvccpb::Event {
@@ -249,7 +180,7 @@ mod tests {
         };
         let header = (ClusterId(1), MemberId(2), Term(3));
         let response = Response {
-            events: vec![Event::Here(event.encode_to_vec().into(), None); 2],
+            events: list(&[event.encode_to_vec(), event.encode_to_vec()]),
             ..Response::new(WatchId(-7), Revision(4))
         };
         let mut bytes = Vec::new();
@@ -265,8 +196,8 @@ mod tests {
     #[test]
     fn parts_of_any_size_concatenate_to_the_encoding() {
         let header = (ClusterId(1), MemberId(2), Term(3));
-        let event = |len: usize| Event::Here(vec![len as u8; len].into(), None);
-        let events = [200, 1, 30, 30, 30, 0, 90, 90, 7].map(event).into();
+        let event = |len: usize| vec![len as u8; len];
+        let events = list(&[200, 1, 30, 30, 30, 0, 90, 90, 7].map(event));
         let response = Response { events, ..Response::new(WatchId(1), Revision(4)) };
         let mut bytes = Vec::new();
         response.encode(header, &mut bytes).unwrap();
