@@ -37,15 +37,21 @@ use crate::publication::Publication;
 use crate::requests::{lease, versions};
 use crate::state::State;
 
-/// The maximum number of lease revocations in flight.
-const REVOKES_MAX: usize = 256;
+/// The maximum number of lease revocations in flight. It is below the number of unapplied entries
+/// at which clients are rejected.
+const REVOKES_MAX: usize = 4096;
+const _: () = assert!((REVOKES_MAX as u64) < limits::APPLY_BACKLOG_MAX);
 
-/// The maximum number of lease revocations proposed in one batch.
-const REVOKES_AT_ONCE_MAX: usize = 64;
-
-/// The average time between two lease revocations: about 14,000 a second, which barely affects
+/// While revocations are less than a second late: how many may be in flight, how many are proposed
+/// in one batch, and the average time between two of them. About 14,000 a second barely affect
 /// client writes. (etcd revokes 1,000 a second.)
+const REVOKES_IN_FLIGHT: usize = 256;
+const REVOKES_AT_ONCE: usize = 64;
 const REVOKE_PACE: Duration = Duration::from_micros(70);
+
+/// That share doubles with each second of delay, this many times. It then exceeds the rate at which
+/// a member can grant leases.
+const DOUBLINGS_MAX: u64 = 6;
 
 /// How long revocations wait for a client write whose sync they can share. If they had their own
 /// sync, the next client write would have to wait for two syncs.
@@ -97,6 +103,8 @@ pub(crate) struct OwnProposals {
     next_expiry: Moment,
     /// When revocations were proposed last.
     revoked: Moment,
+    /// The factor by which revocations are sped up, because they are late.
+    speedup: usize,
     /// The ID of the lease checkpoint request in flight.
     checkpointing: Option<RequestId>,
     is_primary: bool,
@@ -120,6 +128,7 @@ impl OwnProposals {
             ended_leases: Vec::new(),
             next_expiry: Moment::default(),
             revoked: Moment::default(),
+            speedup: 1,
             checkpointing: None,
             is_primary: false,
             done: Vec::new(),
@@ -146,7 +155,7 @@ impl OwnProposals {
     pub(crate) fn deadline(&self) -> Option<Moment> {
         let next_lease = if self.expired.is_empty() {
             self.next_expiry
-        } else if self.revokes.len() < REVOKES_MAX {
+        } else if self.room_for_revokes() > 0 {
             self.revoked + REVOKE_WAIT
         } else {
             // The limit is reached, so the next revocation waits for a receipt, not for a timer.
@@ -296,11 +305,16 @@ impl OwnProposals {
         proposals.push((id, data));
     }
 
+    fn room_for_revokes(&self) -> usize {
+        REVOKES_MAX.min(REVOKES_IN_FLIGHT * self.speedup).saturating_sub(self.revokes.len())
+    }
+
     fn collect_expired(&mut self, now: Moment, state: &dyn State) {
         if now < self.next_expiry || !self.expired.is_empty() {
             return;
         }
-        let expired = state.expired_leases(now, limits::LEASE_EXPIRE_BATCH_MAX);
+        self.speedup = 1 << state.lessor().backlog(now).as_secs().min(DOUBLINGS_MAX);
+        let expired = state.expired_leases(now, limits::LEASE_EXPIRE_BATCH_MAX * self.speedup);
         self.expired.extend(expired.leases);
         let interval = if expired.has_more { EXPIRY_INTERVAL_BUSY } else { EXPIRY_INTERVAL };
         self.next_expiry = now + interval;
@@ -315,8 +329,8 @@ impl OwnProposals {
         proposals: &mut Vec<(RequestId, Bytes)>,
     ) {
         self.revokes.retain(|_, until| *until > now);
-        let due = (now - self.revoked).as_micros() / REVOKE_PACE.as_micros();
-        let room = REVOKES_AT_ONCE_MAX.min(REVOKES_MAX - self.revokes.len());
+        let due = (now - self.revoked).as_micros() * self.speedup as u128 / REVOKE_PACE.as_micros();
+        let room = self.room_for_revokes().min(REVOKES_AT_ONCE * self.speedup);
         let count = usize::try_from(due).unwrap_or(room).min(room).min(self.expired.len());
         if count > 0 {
             self.revoked = now;
@@ -380,4 +394,47 @@ impl OwnProposals {
 
 fn can_propose(asked: Option<Inflight>, now: Moment) -> bool {
     asked.is_none_or(|asked| now >= asked.until)
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::bolt::{Database, Options};
+    use storage::disk::SimDisk;
+    use store::{Store, StoreOptions};
+
+    use super::*;
+
+    /// Each round trip takes 100 ms, so the initial share revokes only 2,560 leases a second.
+    #[test]
+    fn revocations_keep_up_with_grants() {
+        let mut now = Moment::default();
+        let database =
+            Database::open(&SimDisk::new(1), "/db".as_ref(), Options::default()).unwrap();
+        let state = Store::open(database.view(), StoreOptions::default(), now).unwrap().handle();
+        let mut own = OwnProposals::new(OwnConfig {
+            member: MemberId(1),
+            attributes: Attributes::default(),
+            server_version: (3, 7),
+            ids: Arc::new(RequestIds::new(MemberId(1), 0)),
+            timeout: Duration::from_secs(7),
+        });
+        own.follow_leadership(now, true, Duration::ZERO, &state);
+        let (lessor, mut proposals, mut worst) = (state.lessor(), Vec::new(), Duration::ZERO);
+        for millis in 1..20_000 {
+            now = now + Duration::from_millis(1);
+            for number in (0..6).filter(|_| millis < 10_000) {
+                lessor.grant(LeaseId(millis * 6 + number), 2, now).unwrap();
+            }
+            own.collect_expired(now, &state);
+            own.revoke_expired(now, &state, &mut |_| false, &mut proposals);
+            worst = worst.max(lessor.backlog(now));
+            if millis % 100 == 0 {
+                for ((id, _), lease) in proposals.drain(..).zip(own.take_ended_leases()) {
+                    assert!(lessor.remove(lease));
+                    own.finished(id, now);
+                }
+            }
+        }
+        assert_eq!((worst.as_secs(), lessor.len(), lessor.backlog(now)), (2, 0, Duration::ZERO));
+    }
 }

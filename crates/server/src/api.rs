@@ -152,6 +152,9 @@ fn show_others(
 ) -> Box<dyn Fn(&mut Page) + Send + Sync> {
     Box::new(move |page| {
         core.divergence.show(&core.store.members(), page);
+        let help = "Time for which the oldest expired lease has waited for its revocation.";
+        let backlog = core.store.lessor().backlog(core.now());
+        page.gauge("quorate_lease_expiry_backlog_seconds", help, backlog.as_secs_f64());
         memory.show(page);
         disk_space.show(page);
         backup.iter().for_each(|backup| backup.show(page));

@@ -295,6 +295,7 @@ impl Lessor {
         let mut state = self.state.lock();
         state.is_primary = false;
         state.queue.clear();
+        state.revoking.clear();
         state.checkpoint_queue.clear();
         state.to_clear.clear();
         for lease in state.leases.values_mut() {
@@ -306,6 +307,14 @@ impl Lessor {
     /// Whether this member is the leader and therefore expires leases.
     pub fn is_primary(&self) -> bool {
         self.state.lock().is_primary
+    }
+
+    /// How long the oldest expired lease has been waiting for its revocation.
+    pub fn backlog(&self, now: Moment) -> Duration {
+        let state = self.state.lock();
+        let next = state.queue.first().and_then(|(_, id)| state.leases.get(id)?.expiry);
+        let reported = state.revoking.first().map(|(expiry, _)| *expiry);
+        now - next.into_iter().chain(reported).fold(now, Moment::min)
     }
 
     /// Returns up to `max` expired leases to revoke. A lease that still exists after

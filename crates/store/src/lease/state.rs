@@ -81,6 +81,8 @@ pub(super) struct State {
     pub(super) leases: BTreeMap<LeaseId, Lease>,
     pub(super) attached: BTreeMap<Bytes, LeaseId>,
     pub(super) queue: BTreeSet<(Moment, LeaseId)>,
+    /// The leases that were reported as expired and still exist, by their expiry.
+    pub(super) revoking: BTreeSet<(Moment, LeaseId)>,
     /// Leases whose renewal waits for the log to clear their checkpoint.
     pub(super) to_clear: BTreeSet<LeaseId>,
 }
@@ -105,7 +107,9 @@ impl State {
     /// Sets a lease's expiry and queues the lease for that time.
     pub(super) fn schedule(&mut self, id: LeaseId, expiry: Option<Moment>) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
-        lease.expiry = expiry;
+        if let Some(before) = std::mem::replace(&mut lease.expiry, expiry) {
+            self.revoking.remove(&(before, id));
+        }
         self.place(id, expiry);
     }
 
@@ -130,6 +134,7 @@ impl State {
         let Some(expiry) = lease.expiry else { return false };
         if expiry <= now {
             self.place(id, Some(now + EXPIRED_RETRY));
+            self.revoking.insert((expiry, id));
             return true;
         }
         self.place(id, Some(expiry));
