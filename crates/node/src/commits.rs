@@ -62,6 +62,8 @@ pub(crate) struct Commits {
     pending: Pending,
     /// When the oldest pending change was made.
     since: Option<Moment>,
+    /// When the next step of shrinking the file is due, which takes a commit.
+    next_shrink: Option<Moment>,
     /// Callers that wait for the next commit.
     waiting: Vec<Ticket>,
     /// Callers that wait for the commit in progress.
@@ -166,13 +168,19 @@ impl Commits {
         };
     }
 
+    pub(crate) fn set_shrinking(&mut self, is_shrinking: bool, now: Moment) {
+        self.next_shrink = is_shrinking.then(|| now + limits::COMMIT_INTERVAL);
+    }
+
+    fn next_commit(&self) -> Option<Moment> {
+        self.since.map(|since| since + self.pace.interval).into_iter().chain(self.next_shrink).min()
+    }
+
     /// When the pending changes must be committed. A stopping member has no deadline: it commits as
     /// soon as everything is applied.
     pub(crate) fn deadline(&self) -> Option<Moment> {
         match self.stage {
-            Stage::Idle if !self.is_held && !self.draining => {
-                self.since.map(|since| since + self.pace.interval)
-            }
+            Stage::Idle if !self.is_held && !self.draining => self.next_commit(),
             _ => None,
         }
     }
@@ -290,7 +298,7 @@ impl Commits {
             Stage::Idle if self.is_due(now, applied, last) => {
                 self.committing_tickets.append(&mut self.waiting);
                 self.committing_snapshots.append(&mut self.waiting_snapshots);
-                self.is_replaced = false;
+                (self.is_replaced, self.next_shrink) = (false, None);
                 self.snapshot_bytes += self.pending.bytes;
                 self.stage = Stage::Freezing;
                 effects.apply.push(ApplyEffect::Freeze);
@@ -320,7 +328,7 @@ impl Commits {
         is_asked
             || self.pending.changes >= self.pace.changes_max
             || self.pending.bytes >= COMMIT_BYTES_MAX
-            || self.since.is_some_and(|since| now.since(since) >= self.pace.interval)
+            || self.next_commit().is_some_and(|due| now >= due)
             || (self.pending.changes > 0 && self.snapshot_due(applied))
     }
 }

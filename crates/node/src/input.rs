@@ -267,4 +267,6 @@ pub struct CommitReceipt {
     pub upto: LogIndex,
     /// The snapshot, if [`crate::CommitEffect::needs_snapshot`] is true.
     pub snapshot: Option<Box<Snapshot>>,
+    /// Whether the file needs further commits to shrink, even if nothing changes.
+    pub is_shrinking: bool,
 }

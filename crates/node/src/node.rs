@@ -315,7 +315,8 @@ impl Node {
             Input::Logged(receipt) => self.logged(receipt),
             Input::LogProgress => self.log.silent_ticks = 0,
             Input::Applied(receipt) => self.applied(receipt),
-            Input::Committed(CommitReceipt { upto, snapshot }) => {
+            Input::Committed(CommitReceipt { upto, snapshot, is_shrinking }) => {
+                self.commits.set_shrinking(is_shrinking, self.now);
                 if self.commits.committed(upto, snapshot, &mut self.effects) {
                     self.log.writes.push_back(Logging::Snapshot(None));
                 }

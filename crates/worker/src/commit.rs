@@ -83,7 +83,7 @@ impl CommitWorker {
         self.follow_installation();
         let handed = self.exchange.take_frozen();
         let Some(FrozenState { frozen, term, document, conf_state }) = handed else {
-            return Ok(CommitReceipt { upto, snapshot: None });
+            return Ok(CommitReceipt { upto, snapshot: None, is_shrinking: false });
         };
         let mut changed = false;
         if let Some(frozen) = frozen {
@@ -110,7 +110,8 @@ impl CommitWorker {
                 }),
             })
         });
-        Ok(CommitReceipt { upto, snapshot })
+        let is_shrinking = self.database.view().shrink_backlog_bytes() > 0;
+        Ok(CommitReceipt { upto, snapshot, is_shrinking })
     }
 
     /// Whether [`Self::free_committed`] has memory to free.

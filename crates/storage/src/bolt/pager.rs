@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
 use nix::errno::Errno;
@@ -35,6 +35,8 @@ pub(super) struct Pager {
     pins: Mutex<BTreeMap<Txid, Pin>>,
     /// Whether a shrink of the file has been requested and is not finished.
     pub(super) shrinks: AtomicBool,
+    /// See [`super::View::shrink_backlog_bytes`].
+    pub(super) shrink_backlog: AtomicU64,
     /// See [`super::Options::pause`].
     pub(super) pause: fn(),
 }
@@ -75,6 +77,7 @@ impl Pager {
             damaged_meta: None,
             pins: Mutex::default(),
             shrinks: AtomicBool::new(false),
+            shrink_backlog: AtomicU64::new(0),
             pause: || (),
         }
     }

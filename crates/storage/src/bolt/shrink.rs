@@ -14,9 +14,12 @@
 //! 2. Leaves move only to lower page numbers. A leaf with no free page below it stays in place and
 //!    limits how far the file shrinks.
 //! 3. Truncation never removes a page that a durable meta page or a live view covers.
-//! 4. A shrink terminates, because the number of passes and of waits for views is bounded.
+//! 4. The number of passes is bounded, and so is the number of waits for views. Only a shrink that
+//!    no caller waits for outlasts a reader of the pages that it has moved.
 //!
 //! *Absent.* Moving the pages of nested buckets, which etcd does not use.
+
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -33,6 +36,9 @@ use crate::disk::is_full;
 const RUNS_MAX: usize = 512;
 /// A slice ends once it has moved this many bytes of leaves.
 const BYTES_MAX: usize = 2 << 20;
+/// Those two limits apply once for each this many free bytes, and at most [`SHARES_MAX`] times.
+const SHARE_BYTES: u64 = 512 << 20;
+const SHARES_MAX: u64 = 4;
 /// The most branch pages that one slice reads.
 const BRANCHES_MAX: usize = 1024;
 /// The most passes over the trees per shrink. Each pass can use the pages freed by the last.
@@ -58,8 +64,9 @@ pub(super) struct Shrink {
 enum Stage {
     /// Moving pages towards the start of the file.
     Moving(Cursor),
-    /// Waiting for views of older states to be dropped. Holds the number of waits so far.
-    Settling(u32),
+    /// Waiting for views of older states to be dropped. Holds the number of waits so far, and the
+    /// state after the last move.
+    Settling(u32, Txid),
 }
 
 /// The position where a slice continues.
@@ -84,12 +91,25 @@ impl Shrink {
 
 impl Database {
     /// Performs one slice of shrinking if [`View::ask_to_shrink`] requested it or most of the file
-    /// is free. Call this after each commit. Returns true if it committed a new state, which has
-    /// the same rows.
+    /// is free. Call this after each commit, and regularly while [`View::shrink_backlog_bytes`] is
+    /// not 0. Returns true if it committed a new state, which has the same rows.
     pub fn shrink(&mut self) -> Result<bool, Error> {
+        self.unmovable = self.unmovable.min(self.unused_pages());
+        if self.is_worth_shrinking(self.unused_pages()) {
+            self.release_unreachable();
+        }
+        let changed = self.shrink_slice()?;
+        let unused = self.unused_pages();
+        let is_due = self.shrink.is_some() || self.is_worth_shrinking(unused);
+        let backlog = if is_due { unused * self.pager.page_size as u64 } else { 0 };
+        self.pager.shrink_backlog.store(backlog, Ordering::Relaxed);
+        Ok(changed)
+    }
+
+    fn shrink_slice(&mut self) -> Result<bool, Error> {
         let shrink = match self.shrink.take() {
             Some(shrink) => shrink,
-            None if self.view.is_shrinking() || self.is_mostly_free() => {
+            None if self.view.is_shrinking() || self.is_worth_shrinking(self.free_pages()) => {
                 Shrink::pass(&self.view, 1)
             }
             None => return Ok(false),
@@ -97,16 +117,18 @@ impl Database {
         let before = self.view.meta().txid;
         let next = match shrink.stage {
             Stage::Moving(cursor) => self.move_slice(cursor).map(|rest| {
-                let stage = rest.map_or(Stage::Settling(0), Stage::Moving);
+                let stage = rest.map_or(Stage::Settling(0, self.view.meta().txid), Stage::Moving);
                 Some(Shrink { stage, ..shrink })
             }),
-            Stage::Settling(waits) => self.settle_end().map(|is_settled| {
+            Stage::Settling(waits, moved) => self.settle_end().map(|is_settled| {
                 // Concurrent commits keep freeing pages, so under load the end never settles.
                 if shrink.txid != before && self.is_nearly_minimal() {
                     return None;
                 }
                 if !is_settled && waits < WAITS_MAX {
-                    return Some(Shrink { stage: Stage::Settling(waits + 1), ..shrink });
+                    let has_reader = self.pager.live().first().is_some_and(|txid| *txid < moved);
+                    let waits = waits + u32::from(!has_reader || self.view.is_shrinking());
+                    return Some(Shrink { stage: Stage::Settling(waits, moved), ..shrink });
                 }
                 self.is_worth_a_pass(&shrink).then(|| Shrink::pass(&self.view, shrink.passes + 1))
             }),
@@ -117,14 +139,24 @@ impl Database {
             next => next?.map(|shrink| Shrink { txid: self.view.meta().txid, ..shrink }),
         };
         if self.shrink.is_none() {
-            self.unmovable = self.free.pages();
-            self.pager.shrinks.store(false, std::sync::atomic::Ordering::Relaxed);
+            self.unmovable = self.free_pages();
+            self.pager.shrinks.store(false, Ordering::Relaxed);
         }
         Ok(self.view.meta().txid != before)
     }
 
-    fn is_mostly_free(&self) -> bool {
-        let free = self.free.pages();
+    /// The pages of the file that the newest state does not use.
+    fn unused_pages(&self) -> u64 {
+        (self.len / self.pager.page_size as u64).saturating_sub(self.view.live_pages())
+    }
+
+    /// The unused pages, except those that are known to be needed by older views.
+    fn free_pages(&self) -> u64 {
+        let all = self.len / self.pager.page_size as u64;
+        self.free.pages() + all.saturating_sub(self.view.meta().high_water)
+    }
+
+    fn is_worth_shrinking(&self, free: u64) -> bool {
         free * self.pager.page_size as u64 > FREE_BYTES_MAX
             && free / 3 > self.view.live_pages()
             && free / 2 > self.unmovable
@@ -234,8 +266,12 @@ impl<'m, 'w> Mover<'m, 'w> {
         Self { writer, view, from, runs: 0, bytes: 0, branches: 0 }
     }
 
-    const fn is_over(&self) -> bool {
-        self.runs >= RUNS_MAX || self.bytes >= BYTES_MAX || self.branches >= BRANCHES_MAX
+    fn is_over(&self) -> bool {
+        let free = self.view.size_bytes().saturating_sub(self.view.in_use_bytes());
+        let shares = (free / SHARE_BYTES).clamp(1, SHARES_MAX) as usize;
+        self.runs >= shares * RUNS_MAX
+            || self.bytes >= shares * BYTES_MAX
+            || self.branches >= BRANCHES_MAX
     }
 
     /// Moves the pages of a tree, starting at `key`. Returns the tree's new root and, if the budget

@@ -144,6 +144,11 @@ impl View {
         self.0.pager.shrinks.load(Ordering::Relaxed)
     }
 
+    /// The unused bytes of the file while a shrink is due or in progress, and otherwise 0.
+    pub fn shrink_backlog_bytes(&self) -> u64 {
+        self.0.pager.shrink_backlog.load(Ordering::Relaxed)
+    }
+
     /// Returns the image of a database file that holds exactly this state.
     pub fn image(&self) -> Image {
         Image::new(self.clone())

@@ -65,6 +65,9 @@ fn consensus(page: &mut Page, scraped: &Scraped) {
     let help = "Compacted revisions whose rows are not all removed yet.";
     let backlog = scraped.store.view().compaction_backlog();
     page.gauge("quorate_compaction_backlog_revisions", help, backlog as f64);
+    let help = "Unused bytes of the database file, while the file is due to shrink.";
+    let backlog = scraped.store.view().database().shrink_backlog_bytes();
+    page.gauge("quorate_shrink_backlog_bytes", help, backlog as f64);
     for (reason, count) in &*scraped.metrics.promotions_failed.lock() {
         let help = "Learner promotions that failed, by reason.";
         page.count("etcd_server_learner_promote_failures", help, &[("Reason", reason)], *count);

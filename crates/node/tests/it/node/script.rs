@@ -463,7 +463,11 @@ impl Runner {
         let effect = self.commit.pop_front().ok_or("the commit queue is empty")?;
         let upto = effect.upto;
         let snapshot = effect.needs_snapshot().then(|| Box::new(snapshot_at(upto.0, 0, 3)));
-        self.node()?.handle(Input::Committed(CommitReceipt { upto, snapshot }));
+        self.node()?.handle(Input::Committed(CommitReceipt {
+            upto,
+            snapshot,
+            is_shrinking: false,
+        }));
         Ok(())
     }
 

@@ -132,7 +132,7 @@ fn other_commits_do_not_prolong_a_shrink() {
     }
 }
 
-/// One large deletion followed by small commits must trigger an automatic shrink.
+/// One large deletion must trigger a shrink, which needs no other commit and outlasts a reader.
 #[test]
 fn a_file_that_is_mostly_free_shrinks_by_itself() {
     let disk = SimDisk::new(1);
@@ -148,10 +148,14 @@ fn a_file_that_is_mostly_free_shrinks_by_itself() {
         batch.delete(b"rows", Bytes::from(number.to_be_bytes().to_vec()));
     }
     database.commit(batch).unwrap();
-    for number in 0..100 {
-        database.commit(rows(&[("a", &number.to_string())])).unwrap();
+    let reader = database.view();
+    let mut has_backlog = |_| {
         database.shrink().unwrap();
-    }
+        database.view().shrink_backlog_bytes() > 0
+    };
+    assert!((0..100).all(&mut has_backlog));
+    drop(reader);
+    assert!(!(0..100).all(has_backlog));
     audit(&disk, &database);
     assert!(length(&disk) * 4 < before, "{} of {before}", length(&disk));
 }
