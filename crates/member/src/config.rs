@@ -197,6 +197,8 @@ pub trait Observer: Send + Sync {
     fn snapshot_saved(&self, saved: Saved);
     /// The snapshot at `index` was recorded in the log, so that a restart can begin there.
     fn snapshot_recorded(&self, _index: LogIndex) {}
+    /// This many old WAL and snapshot files wait for their removal.
+    fn obsolete_files(&self, _files: usize) {}
     /// A database received from another member was saved to disk.
     fn database_received(&self, _took: Duration) {}
     /// A compaction finished one batch of rows.

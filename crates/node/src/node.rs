@@ -41,7 +41,7 @@ use proto::raftpb::{Message, MessageType};
 use raft::{Raft, Role};
 
 use crate::commits::{CommitPace, Commits};
-use crate::effect::{Completion, Effects};
+use crate::effect::{Completion, Effects, LogEffect};
 use crate::held::Proposal;
 use crate::input::{BOUND_PROPOSAL, CommitReceipt, Finder, Input, Ticket};
 use crate::leader::{OwnConfig, OwnProposals};
@@ -63,6 +63,9 @@ const REMOVED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often obsolete log and snapshot files are deleted.
 const PURGE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// They are also deleted each time the log has grown by this much, so that writes cannot outrun it.
+const PURGE_BYTES: usize = 128 << 20;
 
 /// The size limit of one append to a follower, as in etcd (`server/etcdserver/raft.go`).
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
@@ -134,6 +137,8 @@ pub struct Node {
     now: Moment,
     next_tick: Moment,
     next_purge: Moment,
+    /// The size of the entries that were logged since the last purge.
+    unpurged_bytes: usize,
     log: LogQueue,
     applying: VecDeque<Applying>,
     snapshots: Snapshots,
@@ -215,6 +220,7 @@ impl Node {
             now,
             next_tick: now + config.heartbeat,
             next_purge: now + PURGE_INTERVAL,
+            unpurged_bytes: 0,
             log: LogQueue { written_commit: synced_commit, synced_commit, ..LogQueue::default() },
             applying: VecDeque::new(),
             snapshots: Snapshots {
@@ -343,8 +349,8 @@ impl Node {
             self.leases.expire(self.now, &mut self.completions);
         }
         self.snapshots.recipients.tick(&self.raft, self.now);
-        if self.now >= self.next_purge {
-            self.next_purge = self.now + PURGE_INTERVAL;
+        if self.now >= self.next_purge || self.unpurged_bytes >= PURGE_BYTES {
+            (self.next_purge, self.unpurged_bytes) = (self.now + PURGE_INTERVAL, 0);
             self.purge_files();
         }
         let now = self.now;
@@ -468,6 +474,11 @@ impl Node {
         self.advance_commits();
         self.reads.release(self.raft.log().applied(), &mut self.completions);
         self.finish_stopping();
+        for effect in &self.effects.log {
+            if let LogEffect::Append { entries, .. } = effect {
+                self.unpurged_bytes += entries.iter().map(|it| it.data().len()).sum::<usize>();
+            }
+        }
         self.effects.completions.append(&mut self.completions);
         std::mem::take(&mut self.effects)
     }

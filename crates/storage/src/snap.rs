@@ -147,6 +147,11 @@ impl Snapshots {
         }
     }
 
+    /// The number of snapshots beyond the newest `keep`.
+    pub fn obsolete(&self, keep: usize) -> Result<usize, Error> {
+        Ok(self.names(".snap", 2)?.len().saturating_sub(keep))
+    }
+
     /// Removes all but the newest `keep` snapshots and the newest `keep` received databases, and
     /// returns the removed paths. Snapshots beyond `recorded` are ignored, because a restart may
     /// not find their WAL records. The directory is not synced: a file that reappears after a crash

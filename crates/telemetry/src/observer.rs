@@ -83,6 +83,10 @@ impl Observer for Reporter {
         logging::info("saved snapshot to disk").field("snapshot-index", &index.get()).emit();
     }
 
+    fn obsolete_files(&self, files: usize) {
+        self.metrics.obsolete_files.set(files as u64);
+    }
+
     fn database_received(&self, took: Duration) {
         self.metrics.received_save_seconds.observe(took);
     }

@@ -34,6 +34,8 @@ pub struct Logged {
     pub recorded: Vec<LogIndex>,
     /// Files that were removed.
     pub purged: Vec<PathBuf>,
+    /// The number of files that wait for their removal, if they were counted.
+    pub obsolete: Option<usize>,
 }
 
 /// Executes the log effects.
@@ -227,6 +229,8 @@ impl LogWorker {
             on_progress();
         }
         logged.purged.extend(removed);
+        let segments = self.wal.obsolete(self.segments_max)?;
+        logged.obsolete = Some(segments + self.snapshots.obsolete(self.snapshots_max)?);
         Ok(())
     }
 }

@@ -23,6 +23,9 @@ pub(super) fn run(mut worker: LogWorker, context: &Context) -> Result<(), Fatal>
         for saved in logged.saved {
             observer.snapshot_saved(saved);
         }
+        if let Some(files) = logged.obsolete {
+            observer.obsolete_files(files);
+        }
         for index in logged.recorded {
             observer.snapshot_recorded(index);
         }

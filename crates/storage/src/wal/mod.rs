@@ -363,6 +363,12 @@ impl Wal {
         Ok(())
     }
 
+    /// The number of released segments beyond the newest `keep` segments.
+    pub fn obsolete(&self, keep: usize) -> Result<usize, Error> {
+        let names = segment::list(&*self.disk, &self.dir).context("list", &self.dir)?;
+        Ok(names.len().saturating_sub(keep.max(self.segments.len())))
+    }
+
     /// The position of the oldest segment needed from `index` on: the last that starts before it.
     fn segment_of(&self, index: LogIndex) -> usize {
         let beyond = self.segments.iter().position(|segment| segment.name.first >= index);

@@ -152,6 +152,8 @@ declare_metrics! {
         "etcd_server_learner_promote_successes" => pub promotions: Counter,
         /// 1 while a snapshot from another member is being installed, otherwise 0.
         "etcd_server_snapshot_apply_in_progress_total" => pub installing: Gauge,
+        /// Old WAL and snapshot files that wait for their removal.
+        "quorate_purge_backlog_files" => pub obsolete_files: Gauge,
         /// Leadership transfers that this member started because its disk stalled.
         "quorate_disk_stalls_total" => pub disk_stalls: Counter,
         /// Leadership transfers that this member started because its links were slow or broken.
