@@ -34,7 +34,7 @@ impl Filter {
 
 /// Encodes a change as an `mvccpb.Event`, including the `previous` row if it is given. A delete
 /// event has only the key and the revision.
-pub fn encode_event(change: &Change, previous: Option<&Bytes>) -> Bytes {
+pub(super) fn encode_event(change: &Change, previous: Option<&Bytes>) -> Bytes {
     // Size a put's buffer exactly, because spare capacity costs `Bytes` a second allocation.
     let framed = |row: &Bytes| prost::encoding::bytes::encoded_len(EVENT_KV, row);
     let more = previous.map_or(0, framed) + if change.tombstone { FRAMING_BYTES } else { 0 };

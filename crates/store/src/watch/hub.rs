@@ -197,7 +197,10 @@ fn event(
     let before = if prev_kv { previous(view, change) } else { None };
     // The size of a request bounds its new values, but not those that it replaces or deletes.
     if is_stored || (before.is_some() || change.tombstone) && memory.is_fuller_than(1) {
-        return Stored::new(view, change, prev_kv).map(Event::Stored);
+        let stored = Stored::new(view, change, prev_kv)?;
+        if !stored.is_negligible() {
+            return Ok(Event::Stored(stored));
+        }
     }
     let row = before.map(|before| view.row(before)).transpose()?.flatten();
     Ok(Event::Here(memory.hold(encode_event(change, row.as_ref()))))

@@ -27,7 +27,7 @@ mod matcher;
 mod queue;
 mod stored;
 
-pub use event::{Filter, encode_event};
+pub use event::Filter;
 pub use events::{Event, Events};
 pub use hub::{Behind, EVENT_OVERHEAD_BYTES, Hub, SubscriptionId, Watched};
 pub use matcher::Matcher;

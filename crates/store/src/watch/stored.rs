@@ -14,6 +14,9 @@ use crate::backend::Reader;
 use crate::error::Damage;
 use crate::{Change, ReadError, RevKey, View};
 
+/// The size up to which an encoded event takes little more memory than a run with one reference.
+const SMALL_EVENT_BYTES: usize = 256;
+
 /// A run ends at this size, so that it fits an allocation of 4 KiB.
 const RUN_BYTES_MAX: usize = 4096 - 64;
 
@@ -40,6 +43,11 @@ impl Stored {
         });
         let (before, len) = (found.map(|it| it.modified), event_len(change, row_len.transpose()?));
         Ok(Self { view: Arc::clone(view), at, tombstone, before, len })
+    }
+
+    /// Whether the event is small and the first of its revision, and so not worth pinning a view.
+    pub fn is_negligible(&self) -> bool {
+        self.at.sub == 0 && self.len <= SMALL_EVENT_BYTES
     }
 
     /// Encodes the event of `change`, to which this refers.

@@ -36,10 +36,6 @@ const HELD_BYTES_MAX: usize = 8 << 20;
 /// takes memory for each of its watchers.
 const STORED_SUB_MIN: i64 = 256;
 
-/// The first event of a revision is always kept in memory up to this size, since a reference to it
-/// would be almost as large.
-const SMALL_EVENT_BYTES: usize = 256;
-
 /// The history events collected for a watcher's next response.
 #[derive(Default)]
 pub(super) struct Held {
@@ -219,7 +215,7 @@ fn event(
     (held_bytes, hub): (&Arc<AtomicUsize>, &Hub),
 ) -> Result<Event, ReadError> {
     let stored = Stored::new(view, change, prev_kv)?;
-    if change.at.sub == 0 && stored.len <= SMALL_EVENT_BYTES {
+    if stored.is_negligible() {
         return stored.encode(change).map(Event::Here);
     }
     let bytes = stored.len + EVENT_OVERHEAD_BYTES;
