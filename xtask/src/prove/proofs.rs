@@ -63,6 +63,14 @@ const CROWD: &[(&str, &str)] = &[
     ("COMPAT_STUCK", "1000/50"),
 ];
 
+const GROWTH: &[(&str, &str)] = &[
+    ("QUORATE_BIN", "../../target/dist/quorate"),
+    ("COMPAT_DATABASE_MB", "2000/50"),
+    ("COMPAT_SECONDS", "600/20"),
+    ("COMPAT_DELETED_MB", "1000/20"),
+    ("COMPAT_DELETED_KEYS", "2000000/10000"),
+];
+
 /// The crash tests, which run a complete member in one process on the simulated disk.
 const CRASH_TESTS: &[&str] =
     &["cargo", "test", "--release", "-p", "worker", "--test", "it", "--", "--nocapture", "crash::"];
@@ -353,6 +361,16 @@ pub(super) const PROOFS: &[Proof] = &[
                 request mix of API servers. Compares with etcd, and extrapolates to a million \
                 nodes.",
         commands: &[DIST, line(".", &[], &["cargo", "xtask", "bench", "kubernetes"])],
+    },
+    Proof {
+        name: "growth",
+        claim: "A new member of a 2 GB cluster under writes needs one snapshot, from a leader within \
+                512 MiB. Overwrites leave the size flat. Deletions stay within the memory limit.",
+        commands: &[
+            DIST,
+            long!("^TestGrowth", GROWTH),
+            compat!("^TestDeletionsStayWithinTheMemoryLimit$", GROWTH),
+        ],
     },
     Proof {
         name: "churn",

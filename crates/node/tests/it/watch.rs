@@ -349,11 +349,11 @@ fn a_deletion_of_many_keys_reaches_every_kind_of_watcher_unchanged() {
         session
     };
     let written = events(&drain(&mut watch(2, false))[1]);
-    let (mut whole, mut fragmented) = (watch(0, false), watch(0, true));
+    let (mut complete, mut fragmented) = (watch(0, false), watch(0, true));
     // The put makes the revision a mix of packed and ordinary rows.
     member.txn(vec![delete("k", "k2"), put("other", ""), delete("k2", "l")]);
     assert!(shared.hub().event_bytes() < 512 << 10);
-    let mut all = vec![drain(&mut whole), drain(&mut fragmented), drain(&mut watch(3, false))];
+    let mut all = vec![drain(&mut complete), drain(&mut fragmented), drain(&mut watch(3, false))];
     member.commit();
     all.push(drain(&mut watch(3, true)));
     member.compact(3);

@@ -269,7 +269,7 @@ impl Database {
     }
 
     /// Like [`Self::commit`], for more changes than fit into memory. The parts become durable
-    /// together, but only one of them is in memory at a time. A later part overrides an earlier one,
+    /// together, but only one is in memory at a time. A later part overrides an earlier one,
     /// and must not remove a bucket that an earlier one has changed.
     pub fn commit_parts(&mut self, parts: impl Iterator<Item = Batch>) -> Result<View, Error> {
         let mut parts = parts.peekable();

@@ -10,7 +10,7 @@
 //! *Invariants.*
 //! 1. No page of an existing state is overwritten: new pages come from [`Free`] or from beyond the
 //!    high-water mark.
-//! 2. Until [`Writer::finish`], only `Free` and the content of free pages change outside the writer,
+//! 2. Until [`Writer::finish`], only `Free` and the bytes of free pages change outside the writer,
 //!    and [`Writer::abort`] restores `Free`.
 //! 3. All leaves of a tree have the same depth, only a root leaf may be empty, and every branch has
 //!    at least two children unless another program wrote it with fewer.
