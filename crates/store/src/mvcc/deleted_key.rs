@@ -47,11 +47,19 @@ impl DeletedKey {
         RevKey::new(self.main, i64::from(self.sub))
     }
 
+    /// The revision at which the key was created, or that of the delete if that is unknown.
+    pub(super) fn creation(self) -> Revision {
+        self.before(self.create_age)
+    }
+
+    fn before(self, age: u32) -> Revision {
+        Revision(self.at().main.0 - i64::from(age))
+    }
+
     pub(super) fn put(self) -> Option<Found> {
-        let before = |age: u32| Revision(self.at().main.0 - i64::from(age));
         (self.version > 0).then(|| Found {
-            modified: RevKey::new(before(self.put_age), i64::from(self.put_sub)),
-            create: before(self.create_age),
+            modified: RevKey::new(self.before(self.put_age), i64::from(self.put_sub)),
+            create: self.creation(),
             version: i64::from(self.version),
             is_leased: self.is_leased,
             payload: self.payload,

@@ -264,10 +264,11 @@ impl KeyIndex {
             let open = Generation { create, version: i64::from(version), revs };
             *self = Self::Many(Box::new(Generations { closed: Vec::new(), open }));
         } else if let Self::Deleted(deleted) = *self {
-            let mut closed = Generation { revs: Vec::with_capacity(2), ..Generation::default() };
+            let create = Creation::at(deleted.creation());
+            let mut closed = Generation { create, version: 0, revs: Vec::with_capacity(2) };
             if let Some(put) = deleted.put() {
                 closed.push(put.modified, put.payload);
-                (closed.create, closed.version) = (Creation::at(put.create), put.version);
+                closed.version = put.version;
                 if put.is_leased {
                     closed.create.mark_leased();
                 }

@@ -54,7 +54,7 @@ fn streams_that_lag_read_history_when_events_take_too_much_memory() {
 #[test]
 fn history_leaves_half_of_the_memory_to_streams_that_keep_up() {
     let hub = Hub::new(Revision(1));
-    hub.set_event_bytes_max(4 * VALUE_BYTES);
+    hub.set_event_bytes_max(5 * VALUE_BYTES);
     let event = || Bytes::from(vec![b'x'; VALUE_BYTES]);
     let mut held: Vec<_> = std::iter::from_fn(|| hub.hold(event())).collect();
     assert_eq!(held.len(), 3, "the one above the half is the last");
