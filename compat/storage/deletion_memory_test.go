@@ -82,8 +82,11 @@ func checkDeletion(t *testing.T, set keySet, way string) {
 		// The manual asks for this much more memory for each key that has a lease.
 		limit, lease = limit+set.keys*250>>20, 1
 	}
-	// The long election timeout also lengthens the timeout of requests.
-	m := harness.Launch(t, harness.Ours, roomyQuota, fmt.Sprintf("--memory-limit=%dMiB", limit), "--election-timeout=3000")
+	election := "--election-timeout=30000" // lengthens the timeout of requests, and the shortest TTL
+	if way == "expiry" {
+		election = "--election-timeout=1000"
+	}
+	m := harness.Launch(t, harness.Ours, roomyQuota, fmt.Sprintf("--memory-limit=%dMiB", limit), election)
 	renewing, stopRenewing := context.WithCancel(t.Context())
 	defer stopRenewing()
 	expect.Succeeds(t)(apicase.NewCaller(t, m).Lease.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 1, TTL: 5}))
@@ -91,6 +94,7 @@ func checkDeletion(t *testing.T, set keySet, way string) {
 	set.write(t, m, lease)
 	next := expect.ResultOf(m.Status())(t).Header.Revision + 1
 	wait := startWatchers(t, m, set.keys, watchGRPC(0, false), watchGRPC(0, true), watchJSON, watchWebSocket)
+	expect.Succeeds(t)(openWebSocket(t.Context(), m)) // a watcher that stops reading
 	before := peakMiB(t, m)
 	if way == "expiry" {
 		stopRenewing()
@@ -104,8 +108,8 @@ func checkDeletion(t *testing.T, set keySet, way string) {
 	peak := peakMiB(t, m)
 	t.Logf("evidence: %s of %d keys of %d bytes: the peak rose from %d to %d MiB, with a limit of %d MiB",
 		way, set.keys, set.valueBytes, before, peak, limit)
-	// The second bound lets a small run notice what would exceed the limit in a large one.
-	if peak > limit || !harness.Full() && peak > before+64 {
+	// A short run has too few small keys to reach the limit, so it bounds the memory for each key.
+	if peak > limit || !harness.Full() && set.valueBytes < 100 && peak > before+48 {
 		t.Error("the deletion took too much memory")
 	}
 }
@@ -177,17 +181,25 @@ func watchJSON(ctx context.Context, m *harness.Member) (int, error) {
 	return postAndCount(ctx, m, "watch", `{"create_request":`+rangeWithPrevious+`}`, 2)
 }
 
-func watchWebSocket(ctx context.Context, m *harness.Member) (int, error) {
+// openWebSocket creates a watcher, and reads its confirmation.
+func openWebSocket(ctx context.Context, m *harness.Member) (*websocket.Conn, error) {
 	conn, _, err := websocket.DefaultDialer.DialContext(ctx, "ws://"+m.Endpoint()+"/v3/watch", nil)
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, func() { conn.Close() })
+	if err = conn.WriteJSON(map[string]json.RawMessage{"create_request": []byte(rangeWithPrevious)}); err == nil {
+		_, _, err = conn.ReadMessage()
+	}
+	return conn, err
+}
+
+func watchWebSocket(ctx context.Context, m *harness.Member) (int, error) {
+	conn, err := openWebSocket(ctx, m)
 	if err != nil {
 		return 0, err
 	}
-	context.AfterFunc(ctx, func() { conn.Close() })
-	err = conn.WriteJSON(map[string]json.RawMessage{"create_request": []byte(rangeWithPrevious)})
-	var message io.Reader
-	for i := 0; i < 2 && err == nil; i++ { // the first message confirms the watcher
-		_, message, err = conn.NextReader()
-	}
+	_, message, err := conn.NextReader()
 	if err != nil {
 		return 0, err
 	}
