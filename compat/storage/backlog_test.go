@@ -17,11 +17,11 @@ import (
 // none does.
 func TestDiskSpaceIsReturned(t *testing.T) {
 	harness.Parallel(t)
-	m := harness.Launch(t, harness.Ours, "--max-wals=1", "--snapshot-count=100")
+	m := harness.Launch(t, harness.Ours, "--max-wals=1", "--max-snapshots=1", "--snapshot-count=100")
 	metric := func(name string) float64 { return observe.MetricOf(t, m.ClientURL()+"/metrics", name) }
-	keySet{4000, 50_000}.write(t, m, 0)
+	keySet{6800, 50_000}.write(t, m, 0)
 	if first, _ := filepath.Glob(harness.WALDir(m.Dir) + "/0000000000000000-*.wal"); len(first) > 0 {
-		harness.Timing(t).Errorf("after 200 MB, %s still exists", first[0])
+		harness.Timing(t).Errorf("after 340 MB, %s still exists", first[0])
 	}
 	if files := metric("quorate_purge_backlog_files"); files == 0 {
 		harness.Timing(t).Errorf("the files since the last purge are not counted")
