@@ -77,7 +77,8 @@ func TestDeletionsStayWithinTheMemoryLimit(t *testing.T) {
 }
 
 func checkDeletion(t *testing.T, set keySet, way string) {
-	limit, lease := 300, int64(0)
+	// The manual asks for 256 MiB above the index, which takes 72 bytes for each of these keys.
+	limit, lease := max(300, 256+set.keys*72>>20), int64(0)
 	if strings.HasSuffix(way, "revoke") || way == "expiry" {
 		// The manual asks for this much more memory for each key that has a lease.
 		limit, lease = limit+set.keys*250>>20, 1
