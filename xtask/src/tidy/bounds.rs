@@ -9,8 +9,8 @@ use super::{File, Finding, source};
 
 const PAGE: &str = "docs/internals/bounds.md";
 
-/// Every constant in this file is a bound.
-const LIMITS: &str = "base/limits.rs";
+/// Every constant and public field in these files is a bound.
+const LIMITS: [&str; 3] = ["base/limits.rs", "node/bounds.rs", "server/capacities.rs"];
 
 /// Below these paths, a constant is a bound if its name has `_MAX` and it is not a duration.
 const SCOPE: [&str; 17] = [
@@ -80,14 +80,16 @@ fn short_path(file: &File) -> Option<String> {
 
 /// The file and line of each bound, by short path and name.
 fn bounds(files: &[File]) -> BTreeMap<(String, String), (&File, usize)> {
-    let is_in_scope = |path: &String| path == LIMITS || SCOPE.iter().any(|it| path.starts_with(it));
+    let is_in_scope = |path: &String| SCOPE.iter().chain(&LIMITS).any(|it| path.starts_with(it));
     let mut bounds = BTreeMap::new();
     for file in files {
         let Some(path) = short_path(file).filter(is_in_scope) else { continue };
+        let has_only_bounds = LIMITS.contains(&path.as_str());
         for (number, line) in (1..).zip(source::lines(&file.text)).filter(|(_, it)| !it.is_test) {
-            if let Some((_, declared)) = line.code.split_once("const ")
+            let field = line.code.split_once(" pub ").filter(|_| has_only_bounds);
+            if let Some((_, declared)) = line.code.split_once("const ").or(field)
                 && let Some((name, kind)) = declared.split_once(": ")
-                && (path == LIMITS || name.contains("_MAX") && !kind.starts_with("Duration"))
+                && (has_only_bounds || name.contains("_MAX") && !kind.starts_with("Duration"))
             {
                 bounds.insert((path.clone(), name.to_owned()), (file, number));
             }
@@ -100,12 +102,14 @@ fn quoted(cell: &str) -> impl Iterator<Item = &str> {
     cell.split('`').skip(1).step_by(2)
 }
 
-/// Whether a Rust test, a Go test or a golden script has this name.
+/// Whether a Rust test, a Go test, a golden script or a scenario of the simulator has this name.
 fn has_test(files: &[File], name: &str) -> bool {
     let (rust, go) = (format!("fn {name}()"), format!("func {name}(t *testing.T)"));
     let script = format!("/testscripts/{name}");
+    let scenario = format!("name: {name:?}");
     files.iter().any(|File { path, text }| {
         path.ends_with(&script)
+            || path.starts_with("crates/sim/") && text.contains(&scenario)
             || path.ends_with(".rs") && text.contains(&rust)
             || path.ends_with("_test.go") && text.contains(&go)
     })
