@@ -1,9 +1,12 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"math/rand"
 	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +14,7 @@ import (
 
 	"quorate/compat/harness"
 	"quorate/compat/internal/clusters"
+	"quorate/compat/internal/expect"
 	"quorate/compat/internal/fixture"
 )
 
@@ -45,6 +49,46 @@ func catchUp(t *testing.T, m clusters.Mix) {
 	}
 	clusters.RestartAll(t, c)
 	t.Logf("evidence: %s: snapshots went %v", m, slices.Sorted(keysOf(shown)))
+}
+
+// TestSnapshotToFullDiskIsExplainedAndRepeated sends a snapshot to a member that has no space for it. Both members must
+// log the reason for each attempt, and the member must catch up once there is space.
+func TestSnapshotToFullDiskIsExplainedAndRepeated(t *testing.T) {
+	harness.Parallel(t)
+	disk := fixture.SmallDisk(t, 64)
+	c := harness.LaunchCluster(t, false, clusters.Mix("QQQ").Kinds(), clusters.LagFlags...)
+	leader := c.WaitLeader(c.Members...)
+	full := c.Others(leader)[0]
+	harness.MustStop(t, full)
+	client := c.ClientOf(leader)
+	for i := range 20 { // more than the sockets can buffer
+		fixture.PutKey(t, client, fmt.Sprint("large/", i), strings.Repeat("l", 1_000_000))
+	}
+	clusters.FillLog(t, c, leader, clusters.LagEntries)
+	snap, ballast := filepath.Join(full.Dir, "member", "snap"), filepath.Join(disk, "ballast")
+	moved := filepath.Join(disk, "snap")
+	if err := errors.Join(os.CopyFS(moved, os.DirFS(snap)), os.RemoveAll(snap), os.Symlink(moved, snap),
+		os.WriteFile(ballast, make([]byte, 60<<20), 0o600), full.Spawn()); err != nil {
+		t.Fatal(err)
+	}
+	for m, message := range map[*harness.Member]string{
+		leader: "failed to send database snapshot", full: "failed to save incoming database snapshot",
+	} {
+		expect.Eventually(t, "three times: "+message, func() bool {
+			lines := regexp.MustCompile(message+`.*(?i:no space left on device)`).FindAllString(m.Log(), -1)
+			return len(lines) >= 3
+		})
+	}
+	if broken := regexp.MustCompile(`failed to send database snapshot.*(?i:broken pipe|reset)`).FindString(leader.Log()); broken != "" {
+		t.Errorf("the leader did not learn the reason: %s", broken)
+	}
+	if err := os.Remove(ballast); err != nil {
+		t.Fatal(err)
+	}
+	if err := full.WaitReady(harness.StartTimeout); err != nil {
+		t.Fatal(err)
+	}
+	c.Settle()
 }
 
 func keysOf(set map[string]bool) func(func(string) bool) {

@@ -200,6 +200,7 @@ impl Transport {
                 return error(StatusCode::BAD_REQUEST, &what);
             }
         };
+        let body = SnapshotBody::new(rest, body, core.timeouts.read());
         let from = MemberId(message.from());
         let has_metadata =
             message.snapshot.as_ref().is_some_and(|snapshot| snapshot.metadata.is_some());
@@ -221,7 +222,6 @@ impl Transport {
         };
         // Receive in a separate task. If the connection breaks, this future is dropped, but the
         // handler continues, gets an error from the body, and can clean up.
-        let body = SnapshotBody::new(rest, body, core.timeouts.read());
         let receiving = receive(Arc::clone(core), message, body);
         let link = self.peer(from).map(|peer| Arc::clone(&peer.link));
         let received = tokio::spawn(async move {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use crate::call::body_error;
@@ -17,7 +18,8 @@ use crate::call::body_error;
 pub struct SnapshotBody {
     /// The database bytes that arrived in the same chunk as the message.
     first: Option<Bytes>,
-    body: Incoming,
+    /// `None` after the end or an error.
+    body: Option<Incoming>,
     read_timeout: Duration,
     received: Arc<AtomicU64>,
 }
@@ -25,7 +27,7 @@ pub struct SnapshotBody {
 impl SnapshotBody {
     pub(crate) fn new(first: Bytes, body: Incoming, read_timeout: Duration) -> Self {
         let first = Some(first).filter(|first| !first.is_empty());
-        Self { first, body, read_timeout, received: Arc::default() }
+        Self { first, body: Some(body), read_timeout, received: Arc::default() }
     }
 
     /// A counter of the bytes that [`Self::next`] has returned.
@@ -36,13 +38,29 @@ impl SnapshotBody {
     /// The next chunk; `None` at the end. Stop reading after an error.
     pub async fn next(&mut self) -> Option<io::Result<Bytes>> {
         let piece = match self.first.take() {
-            Some(first) => Ok(first),
-            None => next_data(&mut self.body, self.read_timeout).await?,
+            Some(first) => Some(Ok(first)),
+            None => next_data(self.body.as_mut()?, self.read_timeout).await,
         };
-        if let Ok(bytes) = &piece {
+        if let Some(Ok(bytes)) = &piece {
             self.received.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        } else {
+            self.body = None;
         }
-        Some(piece)
+        piece
+    }
+}
+
+/// Closing a connection with unread data resets it, and the sender would never learn why its
+/// snapshot was rejected. So the rest is discarded until the sender has seen the response and
+/// disconnects, for at most one read timeout.
+impl Drop for SnapshotBody {
+    fn drop(&mut self) {
+        let (Some(mut body), Ok(runtime)) = (self.body.take(), Handle::try_current()) else {
+            return;
+        };
+        let discard = async move { while let Some(Ok(_)) = body.frame().await {} };
+        let limit = self.read_timeout;
+        runtime.spawn(async move { timeout(limit, discard).await });
     }
 }
 
