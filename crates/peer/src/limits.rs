@@ -65,8 +65,12 @@ pub const PIPELINE_MESSAGES_MAX: usize = 64;
 /// The maximum number of concurrent `POST /raft` requests to one member (etcd: `connPerPipeline`).
 pub const PIPELINE_POSTS_MAX: usize = 4;
 
-/// The timeout for one `POST /raft` request, not counting the time to connect.
+/// The timeout for one `POST /raft` request, not counting the time to connect and to send its body.
 pub const POST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The body of a `POST /raft` request gets the time that it takes at this rate: half of its share
+/// when [`PIPELINE_POSTS_MAX`] requests use a link of 1 Mbit/s.
+pub(crate) const POST_BYTES_PER_SECOND_MIN: u64 = 15_000;
 
 /// How long an idle connection stays reusable. etcd closes it after [`CONNECTION_TIMEOUT`].
 pub(crate) const IDLE_MAX: Duration = Duration::from_millis(4_500);

@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
@@ -176,8 +177,10 @@ impl Pipeline {
         may_repeat: bool,
         idle: &mut IdleConnection,
     ) -> Result<(), PostError> {
+        let sending = Duration::from_secs(message.len() as u64 / limits::POST_BYTES_PER_SECOND_MIN);
+        let within = limits::POST_TIMEOUT + sending;
         let call = Call::post("/raft", "application/protobuf", message);
-        let (call, within) = (&self.link.core.local.add_identity(call), limits::POST_TIMEOUT);
+        let call = &self.link.core.local.add_identity(call);
         let send = |mut connection: Connection| async move {
             let exchange = connection.request(call.clone().into(), limits::ERROR_BODY_BYTES_MAX);
             let response =
