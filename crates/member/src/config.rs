@@ -173,6 +173,7 @@ impl MemberConfig {
             hands_over: self.hands_over,
             snapshot_count: self.snapshot_count,
             catchup_entries: self.catchup_entries,
+            bounds: node::Bounds::default(),
             commit_pace: self.commit_pace,
             server_version: SERVER_VERSION,
             // Raft mixes in the member's ID, so members that start in the same millisecond still

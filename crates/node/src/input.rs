@@ -185,8 +185,8 @@ pub enum Input {
         to: MemberId,
         /// The index that was asked for.
         first: LogIndex,
-        /// The entries from there on. Empty if the WAL no longer has them.
-        entries: Vec<Entry>,
+        /// The entries from there on, or the reason why they cannot be read.
+        entries: Result<Vec<Entry>, String>,
     },
     /// The log worker has finished one of several syncs in a batch, so its disk responds.
     LogProgress,

@@ -18,6 +18,7 @@
 //!
 //! *Absent.* Clocks, threads, files and sockets. The time and all receipts arrive as inputs.
 
+mod bounds;
 mod commits;
 mod effect;
 mod held;
@@ -36,6 +37,7 @@ mod report;
 pub mod requests;
 mod state;
 
+pub use bounds::Bounds;
 pub use commits::CommitPace;
 pub use effect::{
     ApplyEffect, CommitEffect, Completion, Effects, LogEffect, LogRead, SendSnapshot,

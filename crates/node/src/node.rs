@@ -40,6 +40,7 @@ use proto::membershippb::Attributes;
 use proto::raftpb::{Message, MessageType};
 use raft::{Raft, Role};
 
+use crate::bounds::Bounds;
 use crate::commits::{CommitPace, Commits};
 use crate::effect::{Completion, Effects, LogEffect};
 use crate::held::Proposal;
@@ -61,17 +62,9 @@ use work::{Applying, Logging, Repair, Shutdown};
 /// in etcd).
 const REMOVED_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often obsolete log and snapshot files are deleted.
-const PURGE_INTERVAL: Duration = Duration::from_secs(30);
-
-/// They are also deleted each time the log has grown by this much, so that writes cannot outrun it.
+/// Obsolete files are deleted periodically, and each time the log has grown by this much, so that
+/// writes cannot outrun their removal.
 const PURGE_BYTES: usize = 128 << 20;
-
-/// The size limit of one append to a follower, as in etcd (`server/etcdserver/raft.go`).
-const MESSAGE_BYTES_MAX: u64 = 1 << 20;
-
-/// Appends that a follower may leave unacknowledged, as in etcd.
-const INFLIGHT_MESSAGES_MAX: usize = 512;
 
 /// For how many ticks after the start of an election [`crate::Status::is_electing`] stays set.
 const ELECTING_TICKS: u32 = 3;
@@ -103,6 +96,8 @@ pub struct NodeConfig {
     pub snapshot_count: u64,
     /// The number of applied entries kept in memory for lagging followers.
     pub catchup_entries: u64,
+    /// The bounds on the log.
+    pub bounds: Bounds,
     /// The limits that trigger a database commit.
     pub commit_pace: CommitPace,
     /// The major and minor version that this server announces.
@@ -191,8 +186,8 @@ impl Node {
                 heartbeat_ticks: 1,
                 pre_vote: config.pre_vote,
                 check_quorum: true,
-                message_bytes_max: MESSAGE_BYTES_MAX,
-                inflight_messages_max: INFLIGHT_MESSAGES_MAX,
+                message_bytes_max: config.bounds.message_bytes,
+                inflight_messages_max: config.bounds.inflight_messages,
                 read_mode: raft::ReadMode::Safe,
                 disable_conf_change_validation: false,
                 step_down_on_removal: false,
@@ -219,7 +214,7 @@ impl Node {
             rounds: Rounds::default(),
             now,
             next_tick: now + config.heartbeat,
-            next_purge: now + PURGE_INTERVAL,
+            next_purge: now + config.bounds.purge_interval,
             unpurged_bytes: 0,
             log: LogQueue { written_commit: synced_commit, synced_commit, ..LogQueue::default() },
             applying: VecDeque::new(),
@@ -317,7 +312,7 @@ impl Node {
             Input::MemberVersions { versions } => self.own_proposals.note_versions(versions),
             Input::Health(report) => self.leadership.note_report(report, self.now),
             Input::Connected => self.speed_up_election(),
-            Input::Read { to, first, entries } => self.raft.send_archived(to, first, &entries),
+            Input::Read { to, first, entries } => self.send_old_entries(to, first, &entries),
             Input::Logged(receipt) => self.logged(receipt),
             Input::LogProgress => self.log.silent_ticks = 0,
             Input::Applied(receipt) => self.applied(receipt),
@@ -348,9 +343,10 @@ impl Node {
             self.proposals.in_flight.expire(self.now);
             self.leases.expire(self.now, &mut self.completions);
         }
-        self.snapshots.recipients.tick(&self.raft, self.now);
+        self.snapshots.recipients.tick(self.now);
         if self.now >= self.next_purge || self.unpurged_bytes >= PURGE_BYTES {
-            (self.next_purge, self.unpurged_bytes) = (self.now + PURGE_INTERVAL, 0);
+            self.next_purge = self.now + self.config.bounds.purge_interval;
+            self.unpurged_bytes = 0;
             self.purge_files();
         }
         let now = self.now;
@@ -430,10 +426,14 @@ impl Node {
                 MessageType::MsgApp | MessageType::MsgHeartbeat => self.note_announcement(&message),
                 _ => {}
             }
+            let from = MemberId(message.from());
             let is_transfer = message.r#type() == MessageType::MsgTimeoutNow;
             if self.leadership.admit(&self.raft, &message, self.now) {
                 // A rejected message is dropped, as if the network had lost it.
                 let _dropped = self.raft.step(message);
+            }
+            if self.leads() {
+                self.snapshots.recipients.note_message(from, &self.raft, self.now);
             }
             if is_transfer && self.raft.status().role == Role::Candidate {
                 self.raft.set_election_timeout(self.config.election_ticks * TRANSFER_VOTE_TIMEOUTS);

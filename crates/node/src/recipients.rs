@@ -1,7 +1,7 @@
-//! The members that get a snapshot from this member, until they have caught up.
+//! The members that get a snapshot or entries from this member's WAL, until they have caught up.
 //!
-//! *Invariant.* The leader keeps the entries after a member's snapshot for as long as that member
-//! responds and needs entries that are only on disk. So one snapshot is enough.
+//! *Invariant.* The leader keeps the entries that a lagging member needs for as long as that member
+//! responds. So one snapshot is enough.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use base::{LogIndex, MemberId, Moment, limits};
 use raft::{ProgressState, Raft};
 
-/// How long a member is remembered after it has caught up or fallen silent
+/// How long a member is remembered after it was last seen to lag
 /// (`releaseDelayAfterSnapshot` in etcd).
 const RELEASE_DELAY: Duration = Duration::from_secs(30);
 
@@ -20,17 +20,17 @@ const PAUSE_MAX: Duration = Duration::from_secs(16);
 #[derive(Clone, Copy)]
 enum Stage {
     Sending,
-    /// The snapshot has arrived. The member was last seen to need old entries at this time.
-    Delivered(Moment),
-    /// The transfer has failed, and may be repeated from this time on.
+    /// The member needs only entries. It was last seen to need old ones at this time.
+    Following(Moment),
+    /// A transfer or a read of the WAL has failed. A snapshot may be sent from this time on.
     Failed(Moment),
 }
 
 struct Recipient {
     stage: Stage,
-    /// The snapshot contains at least this entry.
+    /// The member or its snapshot has at least this entry.
     index: LogIndex,
-    /// The pause if the transfer fails.
+    /// The pause after the next failure.
     pause: Duration,
 }
 
@@ -45,7 +45,7 @@ impl Recipients {
     /// Registers a transfer of the state at `index` or later. Returns false if it has to wait.
     pub(crate) fn begin(&mut self, to: MemberId, index: LogIndex, now: Moment) -> bool {
         let pause = match self.0.get(&to).map(|it| (it.stage, it.pause)) {
-            None | Some((Stage::Delivered(_), _)) => Duration::ZERO,
+            None | Some((Stage::Following(_), _)) => Duration::ZERO,
             Some((Stage::Failed(until), pause)) if now >= until => {
                 (pause * 2).clamp(PAUSE_MIN, PAUSE_MAX)
             }
@@ -61,7 +61,7 @@ impl Recipients {
 
     pub(crate) fn end(&mut self, to: MemberId, ok: bool, now: Moment) {
         if let Some(it) = self.0.get_mut(&to) {
-            it.stage = if ok { Stage::Delivered(now) } else { Stage::Failed(now + it.pause) };
+            it.stage = if ok { Stage::Following(now) } else { Stage::Failed(now + it.pause) };
         }
     }
 
@@ -71,24 +71,31 @@ impl Recipients {
         let needs = |(id, it): (&MemberId, &Recipient)| {
             Some(raft.tracker().progress(*id)?.matched.max(it.index))
         };
-        let floor = served.filter_map(needs).min()?;
-        // Meanwhile other followers are served from the WAL too, and a recipient may overtake them.
-        let streaming =
-            raft.tracker().members().filter(|(_, it)| it.state == ProgressState::Replicate);
-        let matched = streaming.map(|(_, it)| it.matched).filter(|at| *at >= raft.floor());
-        Some(matched.fold(floor, LogIndex::min))
+        served.filter_map(needs).min()
     }
 
-    pub(crate) fn tick(&mut self, raft: &Raft, now: Moment) {
-        let is_behind =
-            |it: &raft::Progress| it.recent_active && it.matched < raft.log().base().index;
-        self.0.retain(|id, it| match &mut it.stage {
-            Stage::Sending => true,
-            Stage::Delivered(seen) if raft.tracker().progress(*id).is_some_and(is_behind) => {
-                *seen = now;
-                true
+    /// Updates a member's stage after the leader has handled a message from it.
+    pub(crate) fn note_message(&mut self, id: MemberId, raft: &Raft, now: Moment) {
+        let Some(progress) = raft.tracker().progress(id) else { return };
+        let is_behind = progress.matched < raft.log().base().index;
+        let is_served = progress.state == ProgressState::Replicate && progress.next > raft.floor();
+        match self.0.get_mut(&id).map(|it| &mut it.stage) {
+            Some(Stage::Following(seen)) if is_behind => *seen = now,
+            Some(Stage::Following(_)) if progress.matched >= raft.log().applied() => {
+                self.0.remove(&id);
             }
-            Stage::Delivered(since) | Stage::Failed(since) => now < *since + RELEASE_DELAY,
+            None | Some(Stage::Failed(_)) if is_behind && is_served => {
+                let (stage, index) = (Stage::Following(now), progress.matched);
+                self.0.insert(id, Recipient { stage, index, pause: Duration::ZERO });
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn tick(&mut self, now: Moment) {
+        self.0.retain(|_, it| match it.stage {
+            Stage::Sending => true,
+            Stage::Following(since) | Stage::Failed(since) => now < since + RELEASE_DELAY,
         });
     }
 }

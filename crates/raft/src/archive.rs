@@ -19,6 +19,7 @@ use proto::raftpb::Entry;
 use crate::core::{Raft, Role};
 use crate::inflights;
 use crate::log::{Position, prefix_within};
+use crate::log_lines::LogLine;
 use crate::message::{index, term};
 use crate::progress::ProgressState;
 
@@ -43,7 +44,7 @@ impl Archive {
 impl Raft {
     /// Drops the applied entries up to `at` from memory. A leader can still send those after
     /// `floor`, provided that they were available so far.
-    pub fn compact_keeping(&mut self, at: LogIndex, floor: Option<LogIndex>) {
+    pub fn compact(&mut self, at: LogIndex, floor: Option<LogIndex>) {
         let at = at.min(self.log.applied()).max(self.log.base().index);
         let floor = floor.map(|floor| floor.max(self.floor()));
         let mut starts = Vec::new();
@@ -80,7 +81,10 @@ impl Raft {
             && progress.inflights.free_bytes() >= inflights::BYTES_MAX / 4
             && self.archive.reading.insert(to)
         {
-            self.archive.wanted.push((to, progress.next, progress.inflights.free_bytes()));
+            let messages = self.config.inflight_messages_max - progress.inflights.count();
+            let each = usize::try_from(self.config.message_bytes_max).unwrap_or(usize::MAX);
+            let bytes = progress.inflights.free_bytes().min(messages.saturating_mul(each));
+            self.archive.wanted.push((to, progress.next, bytes));
         }
     }
 
@@ -90,19 +94,32 @@ impl Raft {
         self.archive.wanted.pop()
     }
 
-    /// Sends the entries that were read from `first` on. If there are none, the disk no longer has
-    /// them, and the member gets a snapshot.
-    pub fn send_archived(&mut self, to: MemberId, first: LogIndex, entries: &[Entry]) {
+    /// Sends the entries that were read from `first` on. If the read has failed, logs the reason
+    /// and returns false. The member then gets a snapshot.
+    pub fn send_archived(
+        &mut self,
+        to: MemberId,
+        first: LogIndex,
+        read: Result<&[Entry], &str>,
+    ) -> bool {
         self.archive.reading.remove(&to);
         if self.role != Role::Leader {
-            return;
+            return true;
         }
+        let entries = read.unwrap_or_default();
         let is_expected = |(at, entry): &(u64, &Entry)| {
             entry.index() == *at && self.sendable_term(index(entry)) == Some(term(entry))
         };
         let mut rest = &entries[..(first.0..).zip(entries).take_while(is_expected).count()];
-        if rest.is_empty() && first > self.floor() {
-            self.archive.clear();
+        let has_failed = rest.is_empty() && first > self.floor();
+        if has_failed {
+            let (own, reason) = (self.config.id, read.err().unwrap_or("the WAL has another entry"));
+            let text = format!(
+                "{own} cannot read entry {first} for {to}, which now needs a snapshot: {reason}"
+            );
+            self.push_line(LogLine { is_warning: true, is_election_step: false, text });
+            // Members that need only later entries are not affected.
+            self.compact(self.log.base().index, Some(first));
         }
         // The member's progress may have changed during the read.
         while let Some(progress) = self.tracker.progress(to)
@@ -117,5 +134,6 @@ impl Raft {
             self.send_append(to, Position { index, term }, entries);
         }
         self.send_appends(to);
+        !has_failed
     }
 }

@@ -239,11 +239,6 @@ impl Raft {
         self.maybe_leave_joint();
     }
 
-    /// Drops the applied entries up to `at` from memory.
-    pub fn compact(&mut self, at: LogIndex) {
-        self.compact_keeping(at, None);
-    }
-
     // ---- ready ----
 
     /// Whether [`Self::ready`] would return something.

@@ -72,16 +72,18 @@ impl Raft {
     }
 
     fn log_line(&mut self, is_warning: bool, text: fmt::Arguments<'_>) {
-        if self.log_lines.len() < LOG_LINES_MAX {
-            let text = format!("{:x} {text}", self.config.id.0);
-            self.log_lines.push(LogLine { is_warning, is_election_step: true, text });
-        }
+        let text = format!("{:x} {text}", self.config.id.0);
+        self.push_line(LogLine { is_warning, is_election_step: true, text });
     }
 
     /// Logs a change of the leader or the members, without the usual member ID prefix.
     pub(crate) fn log_change(&mut self, text: String) {
+        self.push_line(LogLine { is_warning: false, is_election_step: false, text });
+    }
+
+    pub(crate) fn push_line(&mut self, line: LogLine) {
         if self.log_lines.len() < LOG_LINES_MAX {
-            self.log_lines.push(LogLine { is_warning: false, is_election_step: false, text });
+            self.log_lines.push(line);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Reads entries from the WAL for members that catch up after a snapshot.
+//! Reads entries from the WAL for lagging members.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,6 +9,10 @@ use node::{Input, LogRead};
 use proto::raftpb::Entry;
 use storage::disk::Disk;
 use storage::wal::Cursor;
+
+/// The reason for a read that finds no entries.
+const REMOVED: &str = "the member lags by more than the WAL retains; if this repeats, its link or \
+                       disk is slower than the writes";
 
 /// For each member, the next entry and a cursor at it.
 #[derive(Default)]
@@ -29,13 +33,18 @@ impl OldEntries {
             }
             left > 0
         };
+        let cursor = cursor.and_then(|mut cursor| {
+            cursor.read((last.index, last.term), last.index, &mut visit).map(|()| cursor)
+        });
         // A failure is not fatal: a member that gets no entries gets a snapshot.
-        if let Ok(mut cursor) = cursor
-            && cursor.read((last.index, last.term), last.index, &mut visit).is_ok()
-            && let Some(end) = entries.last()
-        {
-            self.0.insert(to, (LogIndex(end.index()).next(), cursor));
-        }
+        let entries = match (cursor, entries.first().zip(entries.last())) {
+            (Ok(cursor), Some((start, end))) if start.index() == first.get() => {
+                self.0.insert(to, (LogIndex(end.index()).next(), cursor));
+                Ok(entries)
+            }
+            (Ok(_), _) => Err(REMOVED.to_owned()),
+            (Err(error), _) => Err(error.to_string()),
+        };
         Input::Read { to, first, entries }
     }
 }

@@ -4,7 +4,7 @@
 
 use base::LogIndex;
 use base::mutant::{Mutant, is_on};
-use proto::raftpb::{ConfChange, ConfChangeType};
+use proto::raftpb::{ConfChange, ConfChangeType, Entry, Message, MessageType};
 
 use super::Node;
 use super::work::Logging;
@@ -33,7 +33,7 @@ impl Node {
                 for message in after {
                     if message.to() == self.config.member.0 {
                         let _dropped = self.raft.step(message);
-                    } else {
+                    } else if !self.withholds(&message) {
                         self.effects.send.push(message);
                     }
                 }
@@ -54,6 +54,19 @@ impl Node {
             }
             (_, receipt) => panic!("log receipt {receipt:?} out of order"),
         }
+    }
+
+    /// Whether `message` is an acknowledgement that must be dropped, because too many entries wait
+    /// to be applied. The leader then stops at the end of its window, and asks again after each
+    /// heartbeat. Only a member that can apply entries without further appends may make it wait.
+    fn withholds(&self, message: &Message) -> bool {
+        let log = self.raft.log();
+        let count = log.last().index.0 - log.applied().max(log.base().index).0;
+        let bytes = self.unapplied.0 as u64 + count * size_of::<Entry>() as u64;
+        let can_apply = log.applied() < log.committed() && !self.is_damaged();
+        message.r#type() == MessageType::MsgAppResp
+            && can_apply
+            && bytes > self.config.bounds.unapplied_bytes as u64
     }
 
     pub(super) fn applied(&mut self, receipt: ApplyReceipt) {

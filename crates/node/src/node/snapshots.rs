@@ -11,8 +11,8 @@
 
 use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId};
-use proto::raftpb::Message;
-use raft::{ProgressState, snapshot_position};
+use proto::raftpb::{Entry, Message};
+use raft::snapshot_position;
 
 use super::Node;
 use super::work::Install;
@@ -21,27 +21,16 @@ use crate::in_flight::InFlight;
 use crate::input::is_lent;
 use crate::recipients::Recipients;
 
-/// The size limit of the applied entries kept for lagging followers, regardless of their number.
-const CATCHUP_BYTES_MAX: usize = 64 << 20;
-
-/// The same limit while the cluster has no other member. The entries could then serve only a member
-/// that joins, which gets the same data in a snapshot.
+/// The size limit of the applied entries in memory while the cluster has no other member. They
+/// could then serve only a member that joins, which gets the same data in a snapshot.
 const ALONE_BYTES_MAX: usize = 1 << 20;
 
 /// Applied entries between two compactions of the log in memory.
 const COMPACT_EVERY: u64 = 100;
 
 /// Applied entries that exceed their size limit by this fraction of it trigger a compaction before
-/// [`COMPACT_EVERY`] is reached, unless a follower still needs them. A hundred can take 150 MB.
+/// [`COMPACT_EVERY`] is reached. A hundred can take 150 MB.
 const EXCESS_FRACTION: usize = 16;
-
-/// The hard limit on the size of applied entries kept in memory for a follower that is streaming
-/// entries. Above it the log is compacted anyway, and that follower needs a snapshot.
-const SENDING_BYTES_MAX: usize = 256 << 20;
-
-/// For the recipients of snapshots, the WAL may grow to twice the database size plus this. If the
-/// link is faster than the writes, less than the database size is written during a transfer.
-const RETAINED_WAL_BYTES_MIN: u64 = 256 << 20;
 
 /// The snapshots that this member is installing or sending.
 #[derive(Default)]
@@ -104,13 +93,15 @@ impl Node {
         self.snapshots.recipients.end(member, ok, self.now);
     }
 
-    /// The index after which the recipients of snapshots need the entries.
+    /// The index after which lagging members need the entries.
     fn needed_floor(&self) -> Option<LogIndex> {
         self.snapshots.recipients.floor(&self.raft).filter(|_| self.leads())
     }
 
     pub(super) fn purge_files(&mut self) {
-        let bytes_max = RETAINED_WAL_BYTES_MIN + 2 * self.state.database_bytes();
+        // If the link is faster than the writes, less than the database size is written during the
+        // transfer of a snapshot.
+        let bytes_max = self.config.bounds.retained_wal_bytes + 2 * self.state.database_bytes();
         let retained = self.needed_floor().map(|floor| (floor, bytes_max));
         self.effects.log.push(LogEffect::Purge(self.commits.snapshot(), retained));
     }
@@ -118,8 +109,24 @@ impl Node {
     /// Has the log worker read the entries that raft no longer has in memory.
     pub(super) fn read_old_entries(&mut self) {
         while let Some((to, first, bytes)) = self.raft.take_archive_read() {
-            let last = self.raft.log().base();
+            // Read beyond the start of the log in memory. That start moves on during each read, so
+            // the member might otherwise never reach it.
+            let (log, index) = (self.raft.log(), self.raft.log().applied());
+            let last = log.term(index).map_or(log.base(), |term| raft::Position { index, term });
             self.effects.log.push(LogEffect::Read(LogRead { to, first, last, bytes }));
+        }
+    }
+
+    pub(super) fn send_old_entries(
+        &mut self,
+        to: MemberId,
+        first: LogIndex,
+        read: &Result<Vec<Entry>, String>,
+    ) {
+        let ok = self.raft.send_archived(to, first, read.as_deref().map_err(String::as_str));
+        if !ok && !self.snapshots.recipients.is_sending(to) {
+            // If the member has had a snapshot, that did not help, so the next one has to wait.
+            self.snapshots.recipients.end(to, false, self.now);
         }
     }
 
@@ -166,12 +173,12 @@ impl Node {
         self.effects.apply.push(ApplyEffect::Install(install.snapshot));
     }
 
-    /// Drops applied entries from the in-memory log, but keeps those that lagging followers need.
+    /// Drops applied entries from the in-memory log. Lagging followers get them from the WAL.
     pub(super) fn compact_log(&mut self, applied: LogIndex) {
         let held = self.raft.log().bytes().saturating_sub(self.unapplied.0 + self.proposed_bytes);
         let is_early = applied.0.saturating_sub(self.snapshots.compacted_at.0) <= COMPACT_EVERY;
         let is_alone = self.raft.tracker().members().map(|(id, _)| id).eq([self.config.member]);
-        let bytes_max = if is_alone { ALONE_BYTES_MAX } else { CATCHUP_BYTES_MAX };
+        let bytes_max = if is_alone { ALONE_BYTES_MAX } else { self.config.bounds.catchup_bytes };
         if is_early && held <= bytes_max + bytes_max / EXCESS_FRACTION {
             return;
         }
@@ -182,28 +189,11 @@ impl Node {
             let count = applied.0.saturating_sub(self.raft.log().base().index.0);
             keep = keep.min(count * share / 100);
         }
-        let (base, floor) = (self.raft.log().base().index, self.needed_floor());
-        // A follower that has passed the floor can be served from the WAL.
-        let needs_memory = |matched: LogIndex| floor.is_none_or(|it| matched < it);
-        if self.leads() && held <= SENDING_BYTES_MAX {
-            // Keep what streaming followers still lack, up to `catchup_entries`, even above the
-            // size limit. Otherwise they would need a snapshot.
-            let followers = self.raft.tracker().members().map(|(_, progress)| progress);
-            let receiving = followers.filter(|it| it.state == ProgressState::Replicate);
-            let receiving = receiving.filter(|it| needs_memory(it.matched));
-            let lag = receiving.map(|it| applied.0.saturating_sub(it.matched.0)).max();
-            keep = keep.max(lag.unwrap_or(0).min(self.config.catchup_entries));
-        }
-        let until = LogIndex(applied.0.saturating_sub(keep).max(1));
-        let needs_them =
-            |matched: LogIndex| (base..until).contains(&matched) && needs_memory(matched);
-        let is_needed = self.raft.tracker().members().any(|(_, other)| needs_them(other.matched));
-        if is_early && self.leads() && is_needed {
-            // Only the size triggered this compaction, so put it off while any follower, streaming
-            // or not, needs the entries. A snapshot would cost more than keeping them.
-            return;
-        }
+        // Even a silent member may lag by `catchup_entries`, whether or not they fit into memory.
+        let horizon = LogIndex(applied.0.saturating_sub(self.config.catchup_entries).max(1));
+        let needed = self.raft.tracker().members().map(|(_, it)| it.matched.max(horizon));
+        let floor = needed.chain(self.needed_floor()).min();
         self.snapshots.compacted_at = applied;
-        self.raft.compact_keeping(until, floor);
+        self.raft.compact(LogIndex(applied.0.saturating_sub(keep).max(1)), floor);
     }
 }

@@ -160,7 +160,7 @@ fn no_message_crashes_a_member() {
                 2 => raft.read_index(vec![7].into()),
                 3 => raft.transfer_leader(MemberId(rng.below(5))),
                 4 => raft.report_snapshot(MemberId(rng.below(5)), rng.one_in(2)),
-                5 => raft.compact(raft.log().applied()),
+                5 => raft.compact(raft.log().applied(), None),
                 6 | 7 => work(&mut rng, &mut raft),
                 _ => match raft.step(message(&mut rng, &raft)) {
                     Ok(()) => taken += 1,

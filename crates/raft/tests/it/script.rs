@@ -468,7 +468,7 @@ impl Runner {
             }
             "compact" => {
                 let index = LogIndex(args.first_number(0)?);
-                self.raft()?.compact(index);
+                self.raft()?.compact(index, None);
                 return self.status();
             }
             other => return Err(format!("no such command: {other}").into()),

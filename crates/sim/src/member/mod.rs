@@ -239,6 +239,7 @@ impl Member {
             hands_over: true,
             snapshot_count: setup.settings.snapshot_count,
             catchup_entries: setup.settings.catchup_entries,
+            bounds: node::Bounds::default(),
             commit_pace: node::CommitPace::default(),
             server_version: base::etcd::LINE,
             seed,

@@ -347,6 +347,7 @@ impl Member {
             hands_over: true,
             snapshot_count: settings.snapshot_count,
             catchup_entries: settings.catchup_entries,
+            bounds: node::Bounds::default(),
             commit_pace: node::CommitPace::default(),
             server_version: (3, 7),
             seed,

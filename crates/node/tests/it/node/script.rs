@@ -295,6 +295,10 @@ impl Runner {
             hands_over: args.text("hands-over") != Some("false"),
             snapshot_count: args.number("snapshot-count", 10_000)?,
             catchup_entries: args.number("catchup", 5_000)?,
+            bounds: ::node::Bounds {
+                unapplied_bytes: args.number("unapplied-bytes", 64 << 20)?.try_into()?,
+                ..<_>::default()
+            },
             commit_pace: CommitPace::default(),
             server_version: (3, 7),
             seed: 1,
@@ -613,8 +617,13 @@ impl Runner {
             "from-wal" => {
                 let (first, term) = (args.number("first", 0)?, Some(args.number("term", 1)?));
                 let entry = |index| Entry { index: Some(index), term, ..<_>::default() };
-                let entries = (first..=args.number("last", 0)?).map(entry).collect();
+                let entries = match args.text("error") {
+                    Some(error) => Err(error.to_owned()),
+                    None => Ok((first..=args.number("last", 0)?).map(entry).collect()),
+                };
                 self.node()?.handle(Input::Read { to: member, first: LogIndex(first), entries });
+                let warnings = self.node()?.take_log_lines().into_iter().filter(|it| it.is_warning);
+                self.state.0.lock().events.extend(warnings.map(|it| it.text));
             }
             "refused" => self.node()?.handle(Input::Refused { member }),
             "unreachable" => self.node()?.handle(Input::Unreachable { member }),

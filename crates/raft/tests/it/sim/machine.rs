@@ -263,7 +263,7 @@ impl Machine {
             self.disk.hard.commit = Some(commit);
             self.disk.synced_commit = commit;
             self.keep_snapshot(&mut raft);
-            raft.compact(LogIndex(at.0.saturating_sub(keep)));
+            raft.compact(LogIndex(at.0.saturating_sub(keep)), None);
         }
         self.raft = Some(raft);
     }

@@ -148,7 +148,7 @@ impl Env {
         let [id, at] = directive.numbers()[..] else { panic!("compact <id> <index>") };
         let member = &mut self.members[index(id)];
         member.disk.compact(LogIndex(at));
-        member.raft.compact(LogIndex(at));
+        member.raft.compact(LogIndex(at), None);
         assert_eq!(member.raft.log().base().index, LogIndex(at), "{}", directive.position);
         self.print_log(index(id));
     }
