@@ -149,6 +149,15 @@ mutants! {
     InstallForgetsWatchers => "install-forgets-watchers",
     /// The membership in a snapshot omits the learners.
     SnapshotWithoutLearners => "snapshot-without-learners",
+    // Backlogs.
+    /// A leader drops the entries that are written while a member receives its snapshot.
+    SnapshotLoop => "snapshot-loop",
+    /// A compaction yields to writes, however far behind it is.
+    StarveCompaction => "starve-compaction",
+    /// A follower acknowledges appends, however many entries wait to be applied.
+    AcknowledgeUnapplied => "acknowledge-unapplied",
+    /// A leader retains its WAL up to the bound, although no member needs it.
+    RetainWalForever => "retain-wal-forever",
     // Users and roles.
     /// The permissions for the failure branch of a transaction are not checked.
     SkipBranchOfRights => "skip-branch-of-rights",

@@ -12,6 +12,7 @@
 //! *Absent.* The HTTP around the streams, and probing: `peer`'s own tests.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use base::{MemberId, Moment, Rng};
 use bytes::BytesMut;
@@ -39,6 +40,8 @@ struct Link {
     message_decoder: MessageDecoder,
     /// When the last bytes of each stream arrive.
     arrives: [Moment; 2],
+    /// Until when the bandwidth is taken by earlier entries and snapshots.
+    busy_until: Moment,
 }
 
 impl Link {
@@ -49,6 +52,7 @@ impl Link {
             app_decoder: AppDecoder::new(to, from),
             message_decoder: MessageDecoder::new(),
             arrives: [Moment::default(); 2],
+            busy_until: Moment::default(),
         }
     }
 }
@@ -76,6 +80,19 @@ impl Links {
             *connections += 1;
             Link::new(from, to, *connections)
         })
+    }
+
+    /// Takes a link's bandwidth for `time` after all earlier transfers, and returns the end.
+    pub(crate) fn occupy(
+        &mut self,
+        from: MemberId,
+        to: MemberId,
+        now: Moment,
+        time: Duration,
+    ) -> Moment {
+        let link = self.link(from, to);
+        link.busy_until = link.busy_until.max(now) + time;
+        link.busy_until
     }
 
     /// Encodes a message. It arrives at `earliest`, but not before earlier messages of its stream.

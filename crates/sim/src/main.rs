@@ -20,6 +20,7 @@ const USAGE: &str = "usage: sim SEED [--story]          run one seed; --story pr
        sim --for 60s [-j N]        run fresh seeds for the given time
        sim --auto-join ...         as above, with members that join by themselves and lose disks
        sim --backup ...            as above, with a continuous backup that is then restored
+       sim --backlog ...           as above, with slow links, small bounds and continuing writes
        sim scenario NAME|ISSUE|all run scripted scenarios
        sim scenarios               list the scenarios
        sim mutants [--sample]      check that deliberate bugs are found (needs --features mutants)";
@@ -75,6 +76,7 @@ fn parse(words: &[String]) -> Result<Command, String> {
             "-j" => jobs = number_of(value("a number")?)?,
             "--auto-join" => mode = Mode::AutoJoin,
             "--backup" => mode = Mode::Backup,
+            "--backlog" => mode = Mode::Backlog,
             "--story" => with_trace = true,
             number => seed = Some(number_of(number)?),
         }
@@ -134,6 +136,7 @@ fn command_of(mode: Mode) -> &'static str {
     match mode {
         Mode::Ordinary => "cargo run --release -p sim --",
         Mode::AutoJoin => "cargo run --release -p sim -- --auto-join",
+        Mode::Backlog => "cargo run --release -p sim -- --backlog",
         Mode::Backup => "cargo run --release -p sim -- --backup",
     }
 }

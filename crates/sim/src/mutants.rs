@@ -73,6 +73,10 @@ pub const EXPECTED: &[(Mutant, u64)] = &[
     (Mutant::InstallKeepsLeases, 50),
     (Mutant::InstallForgetsWatchers, 50),
     (Mutant::SnapshotWithoutLearners, 20),
+    (Mutant::SnapshotLoop, 20),
+    (Mutant::StarveCompaction, 20),
+    (Mutant::AcknowledgeUnapplied, 20),
+    (Mutant::RetainWalForever, 20),
     (Mutant::SkipBranchOfRights, 50),
     (Mutant::HonourOldRevision, 50),
     (Mutant::LeaveRevisionOfRights, 50),
@@ -124,6 +128,14 @@ const OF_AUTO_JOIN: &[Mutant] = &[
     Mutant::JoinAnyToken,
 ];
 
+/// The mutants that random runs with `--backlog` find.
+const OF_BACKLOG: &[Mutant] = &[
+    Mutant::SnapshotLoop,
+    Mutant::StarveCompaction,
+    Mutant::AcknowledgeUnapplied,
+    Mutant::RetainWalForever,
+];
+
 /// The result of searching for one mutant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hunted {
@@ -137,7 +149,13 @@ pub struct Hunted {
 
 /// Runs seeds with a bug until one fails.
 pub fn hunt(mutant: Mutant, seeds: Range<u64>) -> Option<(u64, Failure)> {
-    let mode = if OF_AUTO_JOIN.contains(&mutant) { Mode::AutoJoin } else { Mode::Ordinary };
+    let mode = if OF_AUTO_JOIN.contains(&mutant) {
+        Mode::AutoJoin
+    } else if OF_BACKLOG.contains(&mutant) {
+        Mode::Backlog
+    } else {
+        Mode::Ordinary
+    };
     let scenario = scenario_of(mutant);
     let run = |seed| scenario.map_or_else(|| mode.run(seed, false), |scenario| scenario(seed));
     mutant::with(mutant, || seeds.into_iter().find_map(|seed| Some((seed, run(seed).failure?))))

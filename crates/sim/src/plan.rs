@@ -6,9 +6,10 @@
 use std::time::Duration;
 
 use base::{MemberId, Rng};
-use node::Priority;
+use node::{Bounds, Priority};
 use storage::{bolt, wal};
 use store::StoreOptions;
+use worker::SweepBounds;
 use worker::bootstrap::FileOptions;
 
 /// The initial cluster sizes to choose from. Repeated sizes are more likely.
@@ -49,6 +50,10 @@ pub struct Settings {
     pub checkpoints: bool,
     /// The space quota. Only scenarios set one.
     pub quota_bytes: Option<u64>,
+    /// The bounds on the log.
+    pub bounds: Bounds,
+    /// When a compaction yields to writes.
+    pub sweep: SweepBounds,
 }
 
 impl Settings {
@@ -63,6 +68,8 @@ impl Settings {
             cache_bytes: *rng.pick(&[1 << 14, 1 << 17, 1 << 20]),
             checkpoints: rng.one_in(4),
             quota_bytes: None,
+            bounds: Bounds::default(),
+            sweep: SweepBounds::default(),
         }
     }
 
@@ -265,6 +272,40 @@ pub struct Backups {
     pub has_neighbour: bool,
 }
 
+/// The writes of a run with `--backlog`, which never pause.
+#[derive(Debug, Clone, Copy)]
+pub struct Writes {
+    /// The puts in each round.
+    pub puts: u64,
+    /// The size of each value.
+    pub value_bytes: usize,
+    /// For how long a member applies nothing while it catches up.
+    pub hold: Duration,
+}
+
+impl Writes {
+    /// The rounds in a second. Each second also has a compaction, and some lease grants.
+    pub const ROUNDS: u64 = 20;
+
+    /// An upper bound on the bytes around a value, in a message or in the WAL.
+    const OVERHEAD_BYTES: u64 = 150;
+
+    /// An upper bound on the entries of a second.
+    pub const fn entries_per_second(&self) -> u64 {
+        (self.puts + 1) * Self::ROUNDS
+    }
+
+    /// An upper bound on the size of an entry.
+    pub const fn entry_bytes(&self) -> u64 {
+        self.value_bytes as u64 + Self::OVERHEAD_BYTES
+    }
+
+    /// An upper bound on the log that is written in a second.
+    pub const fn bytes_per_second(&self) -> u64 {
+        self.entries_per_second() * self.entry_bytes()
+    }
+}
+
 /// The plan of a run.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -288,6 +329,8 @@ pub struct Plan {
     pub faults: Faults,
     /// The faults of the network.
     pub network: Network,
+    /// The bytes per second that each link carries in each direction; `None` for no limit.
+    pub bandwidth: Option<u64>,
     /// The client load.
     pub load: Load,
     /// The leader priorities that are assigned to members in turn.
@@ -322,6 +365,7 @@ impl Plan {
             network: if rng.one_in(4) { Network::QUIET } else { Network::draw(rng) },
             load: Load::draw(rng),
             priorities: vec![Priority::default()],
+            bandwidth: None,
             joining: None,
             backups: None,
         }
@@ -388,6 +432,46 @@ impl Plan {
         }
     }
 
+    /// Generates the plan for `seed` in which the bounds are small, and the links are not much
+    /// faster than the writes.
+    pub fn draw_backlogs(seed: u64) -> (Self, Writes) {
+        let drawn = Self::draw(seed);
+        let rng = &mut Rng::new(!drawn.seed);
+        let hold = Duration::from_secs(*rng.pick(&[0, 2, 4]));
+        let writes = Writes { puts: 3 + rng.below(3), value_bytes: 200 + small(rng, 400), hold };
+        let bounds = Bounds {
+            message_bytes: *rng.pick(&[1 << 10, 2 << 10]),
+            inflight_messages: 8 + small(rng, 9),
+            catchup_bytes: *rng.pick(&[4 << 10, 16 << 10, 64 << 10]),
+            unapplied_bytes: *rng.pick(&[4 << 10, 16 << 10]),
+            // The part that grows with the database has to cover the transfer of a snapshot.
+            retained_wal_bytes: writes.bytes_per_second() * (hold.as_secs() + 2),
+            purge_interval: Duration::from_secs(1),
+        };
+        let settings = |_| {
+            let batch = 2 + small(rng, 7);
+            Settings {
+                segment_bytes: 16 << 10,
+                catchup_entries: 30 + rng.below(50),
+                compaction_batch: batch,
+                bounds,
+                sweep: SweepBounds { pending: batch * (1 + small(rng, 3)), debt: 8 * batch },
+                ..Settings::draw(rng)
+            }
+        };
+        // Disk errors and membership changes could take effect after the faults have stopped.
+        let Faults { crash, cut, pause, transfer, stall, slow_apply, .. } = drawn.faults;
+        let plan = Self {
+            settings: (0..8).map(settings).collect(),
+            paces: drawn.paces,
+            faults: Faults { crash, cut, pause, transfer, stall, slow_apply, ..Faults::default() },
+            network: drawn.network,
+            bandwidth: Some(writes.bytes_per_second() * *rng.pick(&[5, 8, 16]) / 4),
+            ..Self::quiet(seed, *rng.pick(&[3, 3, 3, 5]))
+        };
+        (plan, writes)
+    }
+
     fn draw_faults(rng: &mut Rng) -> Faults {
         let mut mean = |seconds: &[u64]| match *rng.pick(seconds) {
             0 => None,
@@ -440,6 +524,7 @@ impl Plan {
                 ..Load::draw(rng)
             },
             priorities: vec![Priority::default()],
+            bandwidth: None,
             joining: None,
             backups: None,
         }

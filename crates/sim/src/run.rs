@@ -30,6 +30,8 @@ pub enum Mode {
     AutoJoin,
     /// Members back up the cluster to an object store with faults, and the backup is restored.
     Backup,
+    /// Clients write without a pause, links are slow and bounds are small.
+    Backlog,
 }
 
 impl Mode {
@@ -38,6 +40,7 @@ impl Mode {
         match self {
             Self::Ordinary => run(seed, with_trace),
             Self::AutoJoin => run_joining(seed, with_trace),
+            Self::Backlog => run_backlogs(seed, with_trace),
             Self::Backup => run_backups(seed, with_trace),
         }
     }
@@ -89,6 +92,13 @@ fn run_backups(seed: u64, with_trace: bool) -> Report {
         world.run_for(BACKUP_FAULT_PHASE_TIME)?;
         world.finish_backups()
     })
+}
+
+fn run_backlogs(seed: u64, with_trace: bool) -> Report {
+    let (plan, writes) = Plan::draw_backlogs(seed);
+    let mut world = World::new(plan);
+    world.trace = with_trace.then(Vec::new);
+    judge(seed, world, |world| world.run_backlogs(writes))
 }
 
 fn run_to_end(world: &mut World) -> Result<(), Failure> {

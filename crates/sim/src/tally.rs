@@ -103,6 +103,14 @@ const BACKUP_PER_THOUSAND_MIN: &[(Mark, u64)] = &[
 /// As [`ACKNOWLEDGED_MEDIAN_MIN`], for runs with `--backup`.
 const BACKUP_ACKNOWLEDGED_MEDIAN_MIN: u64 = 100;
 
+/// As [`PER_THOUSAND_MIN`], for runs with `--backlog`.
+const BACKLOG_PER_THOUSAND_MIN: &[(Mark, u64)] = &[
+    (Mark::SnapshotInstalled, 500),
+    (Mark::Changed, 150),
+    (Mark::Compacted, 10_000),
+    (Mark::LeaseExpired, 40_000),
+];
+
 /// The sum of many runs.
 #[derive(Debug, Default)]
 pub struct Tally {
@@ -123,6 +131,7 @@ impl Tally {
     fn requirements(&self) -> (&'static [Mark], &'static [(Mark, u64)], u64) {
         match self.mode {
             Mode::Ordinary => (Mark::ORDINARY, PER_THOUSAND_MIN, ACKNOWLEDGED_MEDIAN_MIN),
+            Mode::Backlog => (Mark::ORDINARY, BACKLOG_PER_THOUSAND_MIN, ACKNOWLEDGED_MEDIAN_MIN),
             Mode::AutoJoin => {
                 (Mark::JOINING, JOINING_PER_THOUSAND_MIN, JOINING_ACKNOWLEDGED_MEDIAN_MIN)
             }

@@ -31,7 +31,7 @@ use crate::alarm::SpaceAlarm;
 use crate::exchange::{Exchange, FrozenState};
 use crate::install::{DataFiles, ReceivedError, put_in_place};
 use crate::old_members;
-use crate::sweep::{self, Sweep};
+use crate::sweep::{Sweep, SweepBounds};
 
 /// Receives the results of applying, on the apply worker's thread. Must not block.
 pub trait Listener {
@@ -98,6 +98,7 @@ pub struct ApplyWorker {
     alarm: SpaceAlarm,
     pause: Option<Duration>,
     sweep: Option<Sweep>,
+    sweep_bounds: SweepBounds,
     /// Results of membership changes, held back until the node has their receipt.
     conf_changed: Vec<(RequestId, ConfChanged)>,
     /// Physical compactions that wait for their response. Bounded by the number of pending
@@ -125,10 +126,17 @@ impl ApplyWorker {
             alarm: SpaceAlarm::new(member, ids),
             pause,
             sweep: None,
+            sweep_bounds: SweepBounds::default(),
             conf_changed: Vec::new(),
             physical: Vec::new(),
             halted: None,
         }
+    }
+
+    /// Replaces the default bounds of compactions.
+    #[must_use]
+    pub fn with_sweep_bounds(self, sweep_bounds: SweepBounds) -> Self {
+        Self { sweep_bounds, ..self }
     }
 
     /// The state that readers share.
@@ -239,7 +247,8 @@ impl ApplyWorker {
     pub fn sweep(&mut self, listener: &mut dyn Listener) -> Result<(), Fatal> {
         self.sweep_slice(listener)?;
         while !self.is_halted()
-            && let Some(sweep) = self.sweep.as_mut().filter(|sweep| sweep.is_behind())
+            && let Some(sweep) =
+                self.sweep.as_mut().filter(|sweep| sweep.is_behind(self.sweep_bounds))
         {
             sweep.next = Moment::default();
             listener.flush();
@@ -258,7 +267,9 @@ impl ApplyWorker {
         if now < sweep.next {
             return Ok(());
         }
-        if self.store.changes_pending() > sweep::PENDING_MAX && !sweep.is_behind() {
+        if self.store.changes_pending() > self.sweep_bounds.pending
+            && !sweep.is_behind(self.sweep_bounds)
+        {
             sweep.wait(now);
             // Report the pending changes, so that the node schedules a commit.
             listener.input(Input::Applied(self.changed()));

@@ -46,6 +46,7 @@ pub use install::{DataFiles, ReceivedError, verify_received};
 pub use log::{LogWorker, Logged};
 pub use old_members::check_snapshot;
 pub use snapshot_file::Saved;
+pub use sweep::SweepBounds;
 
 /// A disk failure or corrupt data: the process must log the error and exit. Each message is a
 /// single line.

@@ -11,6 +11,7 @@
 
 use std::time::Duration;
 
+use base::mutant::{Mutant, is_on};
 use base::{Moment, Revision};
 
 /// Without a configured pause, the pause after a slice is this many times the slice's duration.
@@ -18,7 +19,7 @@ const PAUSE_FACTOR: u32 = 3;
 
 /// The number of uncommitted changes above which a compaction waits. It is below the number that
 /// triggers an early commit, so a compaction causes no extra commits that compete with the log.
-pub(crate) const PENDING_MAX: usize = 3_300;
+const PENDING_MAX: usize = 3_300;
 
 /// The rows that a compaction scans for each written row. One would not be enough, because a
 /// compaction also scans the rows that it keeps.
@@ -35,6 +36,21 @@ const COMMIT_WAIT: Duration = Duration::from_millis(2);
 
 /// The minimum time between two receipts for slices.
 const RECEIPT_INTERVAL: Duration = Duration::from_millis(10);
+
+/// When a compaction yields to writes. Only the simulator changes these bounds.
+#[derive(Debug, Clone, Copy)]
+pub struct SweepBounds {
+    /// The number of uncommitted changes above which a compaction waits.
+    pub pending: usize,
+    /// The number of rows by which a compaction may fall behind the writes.
+    pub debt: usize,
+}
+
+impl Default for SweepBounds {
+    fn default() -> Self {
+        Self { pending: PENDING_MAX, debt: DEBT_MAX }
+    }
+}
 
 /// A compaction whose rows are being removed.
 #[derive(Debug)]
@@ -63,8 +79,8 @@ impl Sweep {
     }
 
     /// Whether the compaction must no longer yield to writes.
-    pub(crate) const fn is_behind(&self) -> bool {
-        self.debt > DEBT_MAX
+    pub(crate) fn is_behind(&self, bounds: SweepBounds) -> bool {
+        self.debt > bounds.debt && !is_on(Mutant::StarveCompaction)
     }
 
     /// Postpones the next slice, because too many changes wait for a commit.

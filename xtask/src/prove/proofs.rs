@@ -699,6 +699,12 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[sim!("--", "--backup", "--seeds", "1..2001/1..41", "-j", "2")],
     },
     Proof {
+        name: "backlog-sim",
+        claim: "In 2,000 simulated clusters with slow links, small bounds and writes that never \
+                pause, every member catches up, and every backlog stays bounded.",
+        commands: &[sim!("--", "--backlog", "--seeds", "1..2001/1..17", "-j", "2")],
+    },
+    Proof {
         name: "mutants",
         claim: "The simulator's checkers find every deliberate bug within a bounded number of \
                 runs. Each bug is built into the product behind a switch that exists only in the \

@@ -65,6 +65,7 @@ impl Node {
         let bytes = self.unapplied.0 as u64 + count * size_of::<Entry>() as u64;
         let can_apply = log.applied() < log.committed() && !self.is_damaged();
         message.r#type() == MessageType::MsgAppResp
+            && !is_on(Mutant::AcknowledgeUnapplied)
             && can_apply
             && bytes > self.config.bounds.unapplied_bytes as u64
     }

@@ -95,14 +95,20 @@ impl Node {
 
     /// The index after which lagging members need the entries.
     fn needed_floor(&self) -> Option<LogIndex> {
-        self.snapshots.recipients.floor(&self.raft).filter(|_| self.leads())
+        self.snapshots
+            .recipients
+            .floor(&self.raft)
+            .filter(|_| self.leads() && !is_on(Mutant::SnapshotLoop))
     }
 
     pub(super) fn purge_files(&mut self) {
         // If the link is faster than the writes, less than the database size is written during the
         // transfer of a snapshot.
         let bytes_max = self.config.bounds.retained_wal_bytes + 2 * self.state.database_bytes();
-        let retained = self.needed_floor().map(|floor| (floor, bytes_max));
+        let mut retained = self.needed_floor().map(|floor| (floor, bytes_max));
+        if is_on(Mutant::RetainWalForever) && self.leads() {
+            retained = Some((LogIndex(0), bytes_max));
+        }
         self.effects.log.push(LogEffect::Purge(self.commits.snapshot(), retained));
     }
 

@@ -156,7 +156,8 @@ pub struct Member {
     next_ticket: u64,
     /// Whether the member was asked to stop.
     pub stopping: bool,
-    received: u64,
+    /// The snapshots that this process has received.
+    pub(crate) received: u64,
     /// Commits of the database so far.
     commits: u64,
 }
@@ -239,7 +240,7 @@ impl Member {
             hands_over: true,
             snapshot_count: setup.settings.snapshot_count,
             catchup_entries: setup.settings.catchup_entries,
-            bounds: node::Bounds::default(),
+            bounds: setup.settings.bounds,
             commit_pace: node::CommitPace::default(),
             server_version: base::etcd::LINE,
             seed,
@@ -278,7 +279,8 @@ impl Member {
                 retained,
                 worker_clock(),
             ),
-            apply: ApplyWorker::new(opened.store, Arc::clone(&exchange), files.clone(), options),
+            apply: ApplyWorker::new(opened.store, Arc::clone(&exchange), files.clone(), options)
+                .with_sweep_bounds(setup.settings.sweep),
             commit: CommitWorker::new(opened.database, opened.snapshots, exchange, worker_clock()),
             clock,
             files,

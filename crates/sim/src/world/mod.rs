@@ -12,6 +12,7 @@
 //!
 //! *Absent.* gRPC and HTTP, TLS, threads: see `docs/internals/testing.md`.
 
+mod backlogs;
 mod backups;
 mod change;
 mod corruption;

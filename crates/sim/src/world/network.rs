@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use base::MemberId;
 use node::{HealthReport, Input, Priority};
-use proto::raftpb::Message;
+use prost::Message as _;
+use proto::raftpb::{Message, MessageType};
 
 use super::{Event, Failure, World, within};
 use crate::coverage::Mark;
@@ -46,6 +47,7 @@ impl World {
             self.coverage.add(Mark::ConnectionBroken);
             self.links.reset(from, to);
         }
+        let delay = delay + self.transfer_time(from, to, &sent);
         match sent {
             Sent::Message(message) => self.send_message(from, to, message, delay),
             Sent::Snapshot(message, file) => {
@@ -55,6 +57,19 @@ impl World {
                 self.agenda.plan(now + takes, Event::Snapshot { from, to, message, file });
             }
         }
+    }
+
+    /// The time until a link with limited bandwidth has carried `sent`. Appends and snapshots wait
+    /// for each other. The other messages are small and have their own connection, so they pass.
+    fn transfer_time(&mut self, from: MemberId, to: MemberId, sent: &Sent) -> Duration {
+        let Some(bandwidth) = self.plan.bandwidth else { return Duration::ZERO };
+        let bytes = match sent {
+            Sent::Message(it) if it.r#type() == MessageType::MsgApp => it.encoded_len(),
+            Sent::Message(_) => return Duration::ZERO,
+            Sent::Snapshot(_, file) => file.len(),
+        };
+        let (now, time) = (self.now(), Duration::from_micros(bytes as u64 * 1_000_000 / bandwidth));
+        self.links.occupy(from, to, now, time) - now
     }
 
     fn send_message(&mut self, from: MemberId, to: MemberId, message: Message, delay: Duration) {
