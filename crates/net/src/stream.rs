@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -10,6 +11,10 @@ use rustix::net::{RecvFlags, recv};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsStream;
+
+/// The limit of [`Stream::limit_unsent`]. A blocked write continues when half of it is left, which
+/// takes about a second at 1 Mbit/s.
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// An accepted or dialled connection.
 #[derive(Debug)]
@@ -26,6 +31,17 @@ impl Stream {
     /// Whether the TLS handshake negotiated HTTP/2.
     pub fn is_http2(&self) -> bool {
         matches!(self, Self::Tls(stream) if stream.get_ref().1.alpn_protocol() == Some(b"h2"))
+    }
+
+    /// Lets a write timeout tell a slow link from a dead one. By default, Linux blocks a write
+    /// until a third of the send buffer is free, which can take ten seconds at 1 Mbit/s.
+    pub fn limit_unsent(&self) {
+        match self {
+            // Without the option, a slow connection is merely replaced more often.
+            Self::Tcp(stream) => drop(platform::limit_unsent(stream.as_fd(), UNSENT_BYTES_MAX)),
+            Self::Unix(_) => {}
+            Self::Tls(stream) => stream.get_ref().0.limit_unsent(),
+        }
     }
 
     /// Closes the connection with a TCP reset, which discards the data that is not delivered yet.

@@ -133,6 +133,11 @@ pub fn minimize_timer_slack() -> io::Result<()> {
     Ok(rustix::thread::set_current_timer_slack(Some(NonZeroU64::MIN))?)
 }
 
+/// Makes writes to a TCP socket block while it holds this many bytes that it has not sent yet.
+pub fn limit_unsent(socket: BorrowedFd<'_>, bytes: u32) -> io::Result<()> {
+    socket2::SockRef::from(&socket).set_tcp_notsent_lowat(bytes)
+}
+
 pub(crate) fn getrandom(bytes: &mut [u8]) -> io::Result<usize> {
     Ok(rustix::rand::getrandom(bytes, GetRandomFlags::empty())?)
 }

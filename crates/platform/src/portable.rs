@@ -81,6 +81,11 @@ pub fn minimize_timer_slack() -> io::Result<()> {
     unsupported()
 }
 
+/// Fails with `Unsupported`.
+pub fn limit_unsent(_socket: BorrowedFd<'_>, _bytes: u32) -> io::Result<()> {
+    unsupported()
+}
+
 /// Fails with `Unsupported`. The caller reads `/dev/urandom`.
 pub fn getrandom(_bytes: &mut [u8]) -> io::Result<usize> {
     unsupported()

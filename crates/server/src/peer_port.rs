@@ -138,6 +138,7 @@ impl PeerPort {
                 Ok::<_, Infallible>(response)
             }
         });
+        stream.limit_unsent();
         let io = TokioIo::new(net::Timeouts::of_writes(self.timeouts.write()).apply(&mut stream));
         let mut builder = http1::Builder::new();
         builder
