@@ -68,9 +68,11 @@ pub const PIPELINE_POSTS_MAX: usize = 4;
 /// The timeout for one `POST /raft` request, not counting the time to connect and to send its body.
 pub const POST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The body of a `POST /raft` request gets the time that it takes at this rate: half of its share
-/// when [`PIPELINE_POSTS_MAX`] requests use a link of 1 Mbit/s.
-pub(crate) const POST_BYTES_PER_SECOND_MIN: u64 = 15_000;
+/// The body of a `POST /raft` request gets the time that it takes at this rate, 0.4 Mbit/s.
+pub(crate) const POST_BYTES_PER_SECOND_MIN: u64 = 50_000;
+
+/// While an append above this size is being posted, later appends wait.
+pub(crate) const LARGE_APPEND_BYTES: usize = 16 * 1024;
 
 /// How long an idle connection stays reusable. etcd closes it after [`CONNECTION_TIMEOUT`].
 pub(crate) const IDLE_MAX: Duration = Duration::from_millis(4_500);

@@ -16,7 +16,7 @@ use net::Url;
 use net::http1::{Connection, FullResponse};
 use parking_lot::Mutex;
 use prost::Message as _;
-use proto::raftpb::Message;
+use proto::raftpb::{Message, MessageType};
 use thiserror::Error;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -48,6 +48,8 @@ struct State {
     workers: Vec<AbortHandle>,
     /// Connections left by finished workers, for the next workers to reuse.
     idle: Vec<IdleConnection>,
+    /// Whether a large append is being posted.
+    holds_appends: bool,
     is_stopped: bool,
 }
 
@@ -67,13 +69,23 @@ impl State {
         self.queue.pop_front().inspect(|message| self.bytes -= memory_size(message))
     }
 
+    /// Takes the next message to post. No append may overtake a large one: the member would reject
+    /// it, and raft would repeat all entries that are still on their way.
+    fn take_next(&mut self) -> Option<Message> {
+        let at = self.queue.iter().position(|it| !self.holds_appends || !is_append(it))?;
+        let message = self.queue.remove(at)?;
+        self.bytes -= memory_size(&message);
+        self.holds_appends |= is_large_append(&message);
+        Some(message)
+    }
+
     /// Removes and returns the oldest messages beyond `PIPELINE_MESSAGES_MAX`.
     fn take_excess(&mut self) -> Vec<Message> {
         let excess = self.queue.len().saturating_sub(limits::PIPELINE_MESSAGES_MAX);
         (0..excess).filter_map(|_| self.pop()).collect()
     }
 
-    /// Records that a worker has found the queue empty and exits, and keeps its connection.
+    /// Records that a worker has nothing to post and exits, and keeps its connection.
     fn end_worker(&mut self, idle: IdleConnection) {
         self.active -= 1;
         if self.idle.len() < limits::PIPELINE_POSTS_MAX {
@@ -89,6 +101,14 @@ impl State {
         // thread may still exit normally and decrement it.
         *self = Self { is_stopped: true, active: self.active, ..Self::default() };
     }
+}
+
+fn is_append(message: &Message) -> bool {
+    message.r#type() == MessageType::MsgApp
+}
+
+fn is_large_append(message: &Message) -> bool {
+    is_append(message) && memory_size(message) > limits::LARGE_APPEND_BYTES
 }
 
 /// The reasons why posting a message or a snapshot failed.
@@ -146,7 +166,7 @@ impl Pipeline {
         loop {
             let message = {
                 let mut state = self.state.lock();
-                match state.pop() {
+                match state.take_next() {
                     Some(message) => message,
                     None => return state.end_worker(idle),
                 }
@@ -154,7 +174,11 @@ impl Pipeline {
             let bytes = Bytes::from(message.encode_to_vec());
             let length = bytes.len() as u64;
             let post = |url| self.post(url, bytes, !is_proposal(&message), &mut idle);
-            match self.link.with_url(PostError::NoAddress, post).await {
+            let posted = self.link.with_url(PostError::NoAddress, post).await;
+            if is_large_append(&message) {
+                self.state.lock().holds_appends = false;
+            }
+            match posted {
                 Ok(()) => {
                     self.link.activate();
                     count(&self.link.counters.sent_bytes, length);
@@ -264,6 +288,19 @@ mod tests {
         assert_eq!(state.take_excess().len(), excess);
         assert_eq!(state.pop(), Some(message(excess)));
         assert_eq!(state.bytes, state.queue.iter().map(memory_size).sum::<usize>());
+    }
+
+    #[test]
+    fn heartbeats_overtake_a_large_append_but_appends_do_not() {
+        let of = |kind: MessageType| Message { r#type: Some(kind.into()), ..Message::default() };
+        let (empty, heartbeat) = (of(MessageType::MsgApp), of(MessageType::MsgHeartbeat));
+        let entry = proto::raftpb::Entry { data: Some(vec![0; 1 << 20].into()), ..<_>::default() };
+        let large = Message { entries: vec![entry], ..empty.clone() };
+        let mut state = State::default();
+        assert!([&large, &empty, &heartbeat].into_iter().all(|it| state.push(it.clone())));
+        assert!(std::iter::from_fn(|| state.take_next()).eq([large, heartbeat]));
+        state.holds_appends = false;
+        assert_eq!((state.take_next(), state.bytes), (Some(empty), 0));
     }
 
     #[test]
