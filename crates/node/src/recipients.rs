@@ -20,7 +20,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(16);
 #[derive(Clone, Copy)]
 enum Stage {
     Sending,
-    /// The member needs only entries. It was last seen to need old ones at this time.
+    /// The member needs only entries. It was last seen to lag at this time.
     Following(Moment),
     /// A transfer or a read of the WAL has failed. A snapshot may be sent from this time on.
     Failed(Moment),
@@ -77,7 +77,9 @@ impl Recipients {
     /// Updates a member's stage after the leader has handled a message from it.
     pub(crate) fn note_message(&mut self, id: MemberId, raft: &Raft, now: Moment) {
         let Some(progress) = raft.tracker().progress(id) else { return };
-        let is_behind = progress.matched < raft.log().base().index;
+        // One compaction can drop a whole window of entries, so a full window counts already.
+        let is_behind =
+            progress.matched < raft.log().base().index || progress.inflights().is_full();
         let is_served = progress.state == ProgressState::Replicate && progress.next > raft.floor();
         match self.0.get_mut(&id).map(|it| &mut it.stage) {
             Some(Stage::Following(seen)) if is_behind => *seen = now,
