@@ -3,6 +3,13 @@
 
 use std::time::Duration;
 
+// The defaults. The first two are etcd's (`server/etcdserver/raft.go`).
+const MESSAGE_BYTES_MAX: u64 = 1 << 20;
+const INFLIGHT_MESSAGES_MAX: usize = 512;
+const CATCHUP_BYTES_MAX: usize = 64 << 20;
+const FOLLOWER_UNAPPLIED_BYTES_MAX: usize = 64 << 20;
+const EXTRA_WAL_BYTES_MAX: u64 = 256 << 20;
+
 /// The bounds on a member's log.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
@@ -24,12 +31,11 @@ pub struct Bounds {
 impl Default for Bounds {
     fn default() -> Self {
         Self {
-            // The first two are etcd's (`server/etcdserver/raft.go`).
-            message_bytes: 1 << 20,
-            inflight_messages: 512,
-            catchup_bytes: 64 << 20,
-            unapplied_bytes: 64 << 20,
-            retained_wal_bytes: 256 << 20,
+            message_bytes: MESSAGE_BYTES_MAX,
+            inflight_messages: INFLIGHT_MESSAGES_MAX,
+            catchup_bytes: CATCHUP_BYTES_MAX,
+            unapplied_bytes: FOLLOWER_UNAPPLIED_BYTES_MAX,
+            retained_wal_bytes: EXTRA_WAL_BYTES_MAX,
             purge_interval: Duration::from_secs(30),
         }
     }
