@@ -1,18 +1,17 @@
 //! Finds the key ranges that contain a given key.
 //!
-//! The ranges are sorted by start, and a binary tree over them stores the greatest end in each
-//! subtree. A lookup searches the ranges that start at or below the key and descends only where an
-//! end is above the key, which takes logarithmic time per match. New ranges go into a short
-//! unsorted list that is searched linearly until everything is sorted again.
+//! The ranges form an AVL tree, ordered by start, whose nodes store the greatest end in their
+//! subtree. A lookup descends only where a start is at or below the key and an end is above it,
+//! which takes logarithmic time per match.
 //!
-//! *Invariants.* `fresh <= FRESH_MAX + sorted / FRESH_SHARE`, `dead <= sorted / 2 + FRESH_MAX`.
+//! *Invariants.* The heights of the two children of a node differ by at most one.
+
+use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-/// This many unsorted ranges never trigger a rebuild.
-const FRESH_MAX: usize = 32;
-/// In addition, one unsorted range is allowed per this many sorted ranges.
-const FRESH_SHARE: usize = 16;
+const LEFT: usize = 0;
+const RIGHT: usize = 1;
 
 /// The half-open key range from `start` to `end`. An `end` of `None` is unbounded.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,130 +20,137 @@ pub(super) struct Interval {
     pub(super) end: Option<Bytes>,
 }
 
-impl Interval {
-    fn holds(&self, key: &[u8]) -> bool {
-        &self.start[..] <= key && self.ends_above(key)
-    }
-
-    fn ends_above(&self, key: &[u8]) -> bool {
-        self.end.as_ref().is_none_or(|end| &end[..] > key)
-    }
+fn is_before(key: &[u8], end: Option<&Bytes>) -> bool {
+    end.is_none_or(|end| key < &end[..])
 }
 
 /// A set of intervals, each with a value.
 #[derive(Debug)]
-pub(super) struct Intervals<V> {
-    /// The ranges ordered by start. A value of `None` marks a removed range.
-    sorted: Vec<(Interval, Option<V>)>,
-    /// A heap-shaped tree over `sorted`. Each node has the position of its greatest end.
-    largest: Vec<usize>,
-    fresh: Vec<(Interval, V)>,
-    dead: usize,
+pub(super) struct Intervals<V>(Option<Box<Node<V>>>);
+
+#[derive(Debug)]
+struct Node<V> {
+    interval: Interval,
+    value: V,
+    greatest_end: Option<Bytes>,
+    height: u8,
+    children: [Intervals<V>; 2],
 }
 
 impl<V> Default for Intervals<V> {
     fn default() -> Self {
-        Self { sorted: Vec::new(), largest: Vec::new(), fresh: Vec::new(), dead: 0 }
+        Self(None)
     }
 }
 
 impl<V: Copy> Intervals<V> {
-    /// Builds a sorted set. Duplicate ranges are allowed if none is removed later.
-    pub(super) fn of(intervals: Vec<(Interval, V)>) -> Self {
-        let mut all = Self { fresh: intervals, ..Self::default() };
-        all.rebuild();
-        all
+    /// Builds a set at once, which is several times faster than adding each interval.
+    pub(super) fn of(mut intervals: Vec<(Interval, V)>) -> Self {
+        intervals.sort_by(|(one, _), (other, _)| one.cmp(other));
+        Self::of_sorted(&intervals)
     }
 
-    /// Adds a range, which must not be in the set yet.
+    fn of_sorted(intervals: &[(Interval, V)]) -> Self {
+        let (left, rest) = intervals.split_at(intervals.len() / 2);
+        let Some((middle, right)) = rest.split_first() else { return Self(None) };
+        let ((interval, value), children) = (middle.clone(), [left, right].map(Self::of_sorted));
+        let mut node = Box::new(Node { interval, value, greatest_end: None, height: 0, children });
+        node.summarize();
+        Self(Some(node))
+    }
+
+    /// Adds an interval, even if the set has an equal one.
     pub(super) fn insert(&mut self, interval: Interval, value: V) {
-        self.fresh.push((interval, value));
-        if self.fresh.len() > FRESH_MAX + self.sorted.len() / FRESH_SHARE {
-            self.rebuild();
-        }
+        let Some(node) = &mut self.0 else {
+            *self = Self::of_sorted(&[(interval, value)]);
+            return;
+        };
+        let side = if interval < node.interval { LEFT } else { RIGHT };
+        node.children[side].insert(interval, value);
+        node.rebalance();
     }
 
-    /// Removes an interval.
+    /// Removes one occurrence of an interval.
     pub(super) fn remove(&mut self, interval: &Interval) {
-        if let Some(at) = self.fresh.iter().position(|(fresh, _)| fresh == interval) {
-            self.fresh.swap_remove(at);
-            return;
-        }
-        // The list may hold both a removed range and an equal range that was added later.
-        let first = self.sorted.partition_point(|(sorted, _)| sorted < interval);
-        let equal = self.sorted[first..].iter_mut().take_while(|(sorted, _)| sorted == interval);
-        for (_, value) in equal {
-            if value.take().is_some() {
-                self.dead += 1;
+        let Some(node) = &mut self.0 else { return };
+        match interval.cmp(&node.interval) {
+            Ordering::Less => node.children[LEFT].remove(interval),
+            Ordering::Greater => node.children[RIGHT].remove(interval),
+            Ordering::Equal => {
+                let Some(next) = node.children[RIGHT].pop_first() else {
+                    self.0 = node.children[LEFT].0.take();
+                    return;
+                };
+                (node.interval, node.value) = next;
             }
         }
-        if self.dead > FRESH_MAX + self.sorted.len() / 2 {
-            self.rebuild();
-        }
+        node.rebalance();
     }
 
     /// Calls `found` with the value of every interval that holds `key`.
     pub(super) fn stab(&self, key: &[u8], found: &mut impl FnMut(V)) {
-        for (interval, value) in &self.fresh {
-            if interval.holds(key) {
-                found(*value);
+        let reaching = self.0.as_ref().filter(|node| is_before(key, node.greatest_end.as_ref()));
+        let Some(node) = reaching else { return };
+        node.children[LEFT].stab(key, found);
+        if &node.interval.start[..] <= key {
+            if is_before(key, node.interval.end.as_ref()) {
+                found(node.value);
+            }
+            node.children[RIGHT].stab(key, found);
+        }
+    }
+
+    fn pop_first(&mut self) -> Option<(Interval, V)> {
+        let node = self.0.as_mut()?;
+        if let Some(first) = node.children[LEFT].pop_first() {
+            node.rebalance();
+            return Some(first);
+        }
+        let rest = node.children[RIGHT].0.take();
+        std::mem::replace(&mut self.0, rest).map(|node| (node.interval, node.value))
+    }
+
+    fn height(&self) -> u8 {
+        self.0.as_ref().map_or(0, |node| node.height)
+    }
+}
+
+impl<V: Copy> Node<V> {
+    /// Restores the balance and the summary after a child has gained or lost one interval.
+    fn rebalance(&mut self) {
+        let [left, right] = self.children.each_ref().map(Intervals::height);
+        if left.abs_diff(right) <= 1 {
+            return self.summarize();
+        }
+        let side = if left > right { LEFT } else { RIGHT };
+        if let Some(child) = &mut self.children[side].0
+            && child.children[1 - side].height() > child.children[side].height()
+        {
+            child.rotate(1 - side);
+        }
+        self.rotate(side);
+    }
+
+    /// Lifts the child on `side` into the place of this node.
+    fn rotate(&mut self, side: usize) {
+        let mut other = self.children[side].0.take().expect("the taller side has a node");
+        self.children[side].0 = other.children[1 - side].0.take();
+        self.summarize();
+        std::mem::swap(self, &mut *other);
+        self.children[1 - side].0 = Some(other);
+        self.summarize();
+    }
+
+    /// Computes the height and the greatest end from those of the children.
+    fn summarize(&mut self) {
+        self.height = 1 + self.children[LEFT].height().max(self.children[RIGHT].height());
+        let mut greatest = self.interval.end.as_ref();
+        for child in self.children.iter().flat_map(|child| &child.0) {
+            if greatest.is_some_and(|end| is_before(end, child.greatest_end.as_ref())) {
+                greatest = child.greatest_end.as_ref();
             }
         }
-        let starts = self.sorted.partition_point(|(interval, _)| &interval.start[..] <= key);
-        if starts > 0 {
-            self.descend(1, 0, self.sorted.len(), starts, key, found);
-        }
-    }
-
-    /// Searches tree node `node`, which covers positions `first..last`, up to position `limit`.
-    fn descend(
-        &self,
-        node: usize,
-        first: usize,
-        last: usize,
-        limit: usize,
-        key: &[u8],
-        found: &mut impl FnMut(V),
-    ) {
-        if first >= limit || !self.sorted[self.largest[node]].0.ends_above(key) {
-            return;
-        }
-        if last - first == 1 {
-            if let Some(value) = self.sorted[first].1 {
-                found(value);
-            }
-            return;
-        }
-        let middle = usize::midpoint(first, last);
-        self.descend(2 * node, first, middle, limit, key, found);
-        self.descend(2 * node + 1, middle, last, limit, key, found);
-    }
-
-    fn rebuild(&mut self) {
-        self.sorted.retain(|(_, value)| value.is_some());
-        self.sorted.extend(self.fresh.drain(..).map(|(interval, value)| (interval, Some(value))));
-        self.sorted.sort_by(|(one, _), (other, _)| one.cmp(other));
-        self.dead = 0;
-        self.largest.clear();
-        self.largest.resize(4 * self.sorted.len().max(1), 0);
-        if !self.sorted.is_empty() {
-            self.fill(1, 0, self.sorted.len());
-        }
-    }
-
-    fn fill(&mut self, node: usize, first: usize, last: usize) -> usize {
-        let largest = if last - first == 1 {
-            first
-        } else {
-            let middle = usize::midpoint(first, last);
-            let (left, right) =
-                (self.fill(2 * node, first, middle), self.fill(2 * node + 1, middle, last));
-            let (one, other) = (&self.sorted[left].0.end, &self.sorted[right].0.end);
-            // An unbounded end is greater than every other end.
-            if one.is_none() || (other.is_some() && one >= other) { left } else { right }
-        };
-        self.largest[node] = largest;
-        largest
+        self.greatest_end = greatest.cloned();
     }
 }
 
@@ -163,6 +169,14 @@ mod tests {
         Interval { start: vec![start].into(), end }
     }
 
+    /// Checks the balance of every node, and returns the true height.
+    fn balanced_height(tree: &Intervals<u64>) -> u8 {
+        let Some(node) = &tree.0 else { return 0 };
+        let [left, right] = node.children.each_ref().map(balanced_height);
+        assert!(left.abs_diff(right) <= 1);
+        1 + left.max(right)
+    }
+
     #[test]
     fn lookups_agree_with_looking_at_all() {
         let mut rng = Rng::new(3);
@@ -179,13 +193,14 @@ mod tests {
                 naive.push((interval.clone(), round));
                 intervals.insert(interval, round);
             }
+            assert_eq!(balanced_height(&intervals), intervals.height());
             let key = [u8::try_from(rng.below(90)).unwrap()];
             let mut found = Vec::new();
             intervals.stab(&key, &mut |value| found.push(value));
             found.sort_unstable();
             let mut expected: Vec<_> = naive
                 .iter()
-                .filter(|(interval, _)| interval.holds(&key))
+                .filter(|(it, _)| it.start[..] <= key[..] && is_before(&key, it.end.as_ref()))
                 .map(|(_, value)| *value)
                 .collect();
             expected.sort_unstable();
