@@ -41,33 +41,53 @@ pub(super) struct Totals {
     pub(super) live: usize,
     /// The revision of the newest put or delete of any key.
     newest: Revision,
+    /// No retained version of any key was created before this revision.
+    oldest: Revision,
     /// The revision at which a key was last created or deleted.
     last_lifecycle_change: Revision,
 }
 
 impl Totals {
-    pub(super) const NONE: Self =
-        Self { live: 0, newest: Revision::NEVER, last_lifecycle_change: Revision::NEVER };
+    pub(super) const NONE: Self = Self {
+        live: 0,
+        newest: Revision::NEVER,
+        oldest: Revision(i64::MAX),
+        last_lifecycle_change: Revision::NEVER,
+    };
 
     fn of(index: &KeyIndex) -> Self {
         let newest = index.newest().map_or(Revision::NEVER, |newest| newest.main);
         let last_lifecycle_change = index.last_lifecycle_change().unwrap_or(Revision::NEVER);
-        Self { live: usize::from(index.is_alive()), newest, last_lifecycle_change }
+        Self {
+            live: usize::from(index.is_alive()),
+            newest,
+            oldest: index.oldest_creation(),
+            last_lifecycle_change,
+        }
     }
 
     pub(super) fn newest(self) -> Revision {
         self.newest
     }
 
-    /// The number of keys that exist at revision `at`, if no key was created or deleted since.
+    pub(super) fn oldest(self) -> Revision {
+        self.oldest
+    }
+
+    /// The number of keys that exist at revision `at`, if it is before or after all creations and
+    /// deletions.
     pub(super) fn live_at(self, at: Revision) -> Option<usize> {
+        if at < self.oldest {
+            return Some(0);
+        }
         (self.last_lifecycle_change <= at).then_some(self.live)
     }
 
-    /// Updates the totals after a subset changed from `before` to `after`. Revisions only grow.
+    /// Updates the totals after a subset changed from `before` to `after`. No revision is lost.
     pub(super) fn replace(&mut self, before: Self, after: Self) {
         self.live = self.live + after.live - before.live;
         self.newest = self.newest.max(after.newest);
+        self.oldest = self.oldest.min(after.oldest);
         self.last_lifecycle_change = self.last_lifecycle_change.max(after.last_lifecycle_change);
     }
 
@@ -193,19 +213,20 @@ impl Chunk {
     }
 
     /// Calls `compact` with each key's revisions and key length, and drops the keys for which it
-    /// returns false. Returns whether any key was dropped.
+    /// returns false. Returns whether the totals have changed.
     pub(super) fn compact(
         &mut self,
         mut compact: impl FnMut(&mut KeyIndex, usize) -> bool,
     ) -> bool {
         self.check();
-        let before = self.slots.len();
+        let (keys, totals) = (self.slots.len(), self.totals);
         self.slots.retain_mut(|slot| compact(&mut slot.index, slot.len as usize));
-        let has_dropped = self.slots.len() < before;
-        if has_dropped {
+        if self.slots.len() < keys {
             self.repack();
+        } else {
+            self.totals = self.recount();
         }
-        has_dropped
+        self.totals != totals
     }
 
     /// Builds a chunk from `slots`, copying only their key bytes out of `keys`.

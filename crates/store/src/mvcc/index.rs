@@ -343,20 +343,20 @@ pub(super) fn is_compacted(index: &Index, at: Revision, is_first: bool) -> bool 
 }
 
 /// Like [`visit`], but takes the lock only once and returns the key at which to continue. Skips
-/// most keys that have not changed since `since`.
-pub(crate) fn visit_once(
+/// the groups and chunks that `excludes` rules out.
+pub(super) fn visit_once(
     index: &RwLock<Index>,
     from: &[u8],
     end: End<'_>,
     at: Revision,
-    since: Revision,
+    excludes: impl Fn(Totals) -> bool,
     mut show: impl FnMut(&[u8], Found) -> bool,
 ) -> Result<Option<Box<[u8]>>, Compacted> {
     let index = index.read();
     if at < index.compacted {
         return Err(Compacted);
     }
-    let skips = |totals: Totals| totals.newest() < since || totals.live_at(at) == Some(0);
+    let skips = |totals: Totals| excludes(totals) || totals.live_at(at) == Some(0);
     Ok(index.slots(from, end, skips, VISIT_MAX, |key, slot| match slot.get(at) {
         Some(found) => show(key, found),
         None => true,

@@ -105,7 +105,7 @@ impl KeyScan<LiveKey> {
         let more = index.slots(
             &from,
             end,
-            |_| false,
+            |totals| totals.live_at(at) == Some(0),
             VISIT_MAX,
             |key, slot| {
                 if self.keys.len() >= BATCH_KEY_BYTES_MAX {

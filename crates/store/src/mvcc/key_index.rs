@@ -186,7 +186,7 @@ impl KeyIndex {
         }
         let revs = vec![Stamp::new(at, Payload::default())];
         Self::Many(Box::new(Generations {
-            closed: vec![Generation { version: 1, revs, ..Generation::default() }],
+            closed: vec![Generation { create: Creation::at(at.main), version: 1, revs }],
             ..Generations::default()
         }))
     }
@@ -219,6 +219,15 @@ impl KeyIndex {
             Self::Deleted(deleted) => Some(deleted.at().main),
             Self::Many(many) if many.open.revs.is_empty() => Some(many.closed.last()?.last()?.main),
             Self::Many(many) => Some(many.open.create.revision()),
+        }
+    }
+
+    /// A revision at or before the creation of every retained version. Writes do not change it.
+    pub(crate) fn oldest_creation(&self) -> Revision {
+        match self {
+            Self::One { create, .. } => create.revision(),
+            Self::Deleted(deleted) => deleted.creation(),
+            Self::Many(many) => many.closed.first().unwrap_or(&many.open).create.revision(),
         }
     }
 

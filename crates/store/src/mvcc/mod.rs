@@ -32,7 +32,7 @@ mod merge;
 mod pages;
 mod pieces;
 mod range;
-mod recent;
+mod ranked;
 pub(crate) mod row;
 pub(crate) mod run;
 mod selection;

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
+use super::chunk::Totals;
 use super::count;
 use super::index::{self, End};
 use super::key_index::Found;
@@ -74,8 +75,6 @@ pub(super) struct Plan<'a> {
     pub(super) skips_rows: bool,
     /// The maximum number of rows, if the request has a limit.
     pub(super) limit: Option<usize>,
-    /// The filters exclude every key that has not changed since this revision.
-    pub(super) since: Revision,
     pub(super) order: Order,
 }
 
@@ -113,10 +112,18 @@ impl<'a> Plan<'a> {
             from_index: request.keys_only && !by_value,
             skips_rows: false,
             limit: usize::try_from(request.limit).ok().filter(|limit| *limit > 0),
-            // A key's mod revision is never below its create revision, so both filters apply.
-            since: Revision(request.min_mod_revision.max(request.min_create_revision)),
             order,
         }
+    }
+
+    /// Whether the filters certainly reject all keys of a group or chunk. The create and mod
+    /// revisions of its keys lie between its oldest and its newest revision.
+    pub(super) fn excludes(&self, totals: Totals) -> bool {
+        let request = self.request;
+        let is_above = |max: i64| max != 0 && totals.oldest().0 > max;
+        totals.newest().0 < request.min_mod_revision.max(request.min_create_revision)
+            || is_above(request.max_mod_revision)
+            || is_above(request.max_create_revision)
     }
 
     pub(super) fn passes(&self, found: &Found) -> bool {
@@ -359,8 +366,8 @@ impl View {
             }
         }
         let more = plan.limit.is_some_and(|limit| passed > limit);
-        if more || plan.since > Revision(0) {
-            // The visit stopped early or skipped keys, so count the range separately.
+        if is_filtered {
+            // The visit may have stopped early or skipped keys, so count the range separately.
             count = self.count_from(&plan.request.key, plan.end, plan.at)?;
         }
         Ok(RangeSummary { count, more })
@@ -377,6 +384,7 @@ impl View {
             return Ok(None);
         }
         self.report_progress();
-        Ok(index::visit_once(&self.core.index, from, plan.end, plan.at, plan.since, show)?)
+        let excludes = |totals| plan.excludes(totals);
+        Ok(index::visit_once(&self.core.index, from, plan.end, plan.at, excludes, show)?)
     }
 }

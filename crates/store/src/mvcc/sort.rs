@@ -2,7 +2,7 @@
 //!
 //! *Invariants.*
 //! 1. With a limit, a sort holds only slightly more keys than it returns. The last keys are found
-//!    through the index totals (`count`), and the most recently changed keys through `recent`.
+//!    through the index totals (`count`), and the newest or oldest keys through `ranked`.
 //! 2. Only a sort by value holds rows in memory. A sort's memory use is known before it starts.
 //!
 //! *Contract.* The same as for `range`.
@@ -14,11 +14,12 @@ use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::SortTarget;
 
-use super::count::{self, Skipped};
+use super::chunk::Totals;
+use super::count;
 use super::index::End;
 use super::key_index::Found;
-use super::range::{Answer, Order, Plan, RangeSummary, Sink, has_filters, make_or_strip, stored};
-use super::recent;
+use super::range::{Answer, Order, Plan, RangeSummary, Sink, make_or_strip, stored};
+use super::ranked;
 use super::row::Parts;
 use super::view::View;
 use crate::error::{Damage, ReadError};
@@ -27,6 +28,8 @@ use crate::error::{Damage, ReadError};
 const CANDIDATES_MIN: usize = 1024;
 /// Like `CANDIDATES_MIN`, for a sort by value, whose candidates hold their rows.
 const ROWS_MIN: usize = 4;
+/// The factor by which each pass of a descending read visits more keys than the pass before.
+const VISIT_GROWTH: usize = 4;
 
 /// A row that may be part of the sorted result.
 struct Candidate {
@@ -48,8 +51,6 @@ impl Candidate {
 /// The candidates that were collected for a sort.
 struct Gathered {
     candidates: Vec<Candidate>,
-    /// The number of keys in the range.
-    count: i64,
     /// Whether the limit cuts off further rows.
     more: bool,
 }
@@ -138,54 +139,59 @@ impl View {
         Ok(if by_value && keys >= held { bytes + bytes / 2 } else { bytes })
     }
 
-    /// Returns how many leading keys a sort can skip, and the key at which it starts.
-    fn start_of_sort(
+    /// Collects the candidates for a descending sort by key. It visits ever longer ends of the
+    /// range, until enough keys pass the filters.
+    fn last_keys(&self, plan: &Plan<'_>, target: i32, limit: usize) -> Result<Gathered, ReadError> {
+        let (start, index) = (&plan.request.key, &self.core.index);
+        let count = count::count(index, start, plan.end, plan.at)?;
+        let mut visited = limit.saturating_add(1);
+        loop {
+            let surplus = count.saturating_sub(visited);
+            let from = count::skip(index, start, plan.end, plan.at, surplus)?.next;
+            let gathered = self.gather(plan, from, target, true, false)?;
+            if gathered.more || surplus == 0 {
+                return Ok(gathered);
+            }
+            visited = visited.saturating_mul(VISIT_GROWTH);
+        }
+    }
+
+    /// Collects the candidates for a sort by revision, using `ranked` to skip most keys.
+    fn by_revision(
         &self,
         plan: &Plan<'_>,
         target: i32,
         descend: bool,
-    ) -> Result<Skipped, ReadError> {
-        let (start, index) = (&plan.request.key, &self.core.index);
-        if let Some(limit) = plan.limit
-            && is_by_key(target)
-            && descend
-            && !has_filters(plan.request)
-        {
-            let surplus = count::count(index, start, plan.end, plan.at)?.saturating_sub(limit);
-            if surplus > 0 {
-                return Ok(count::skip(index, start, plan.end, plan.at, surplus)?);
-            }
-        }
-        Ok(Skipped { keys: 0, next: Some(start[..].into()) })
-    }
-
-    /// Collects the candidates for a descending sort by revision, using `recent` to skip old keys.
-    fn latest(&self, plan: &Plan<'_>, target: i32) -> Result<Option<Gathered>, ReadError> {
+        limit: usize,
+    ) -> Result<Option<Gathered>, ReadError> {
         let by_creation = target == SortTarget::Create as i32;
-        let (Some(limit), true) = (plan.limit, by_creation || target == SortTarget::Mod as i32)
-        else {
+        if !by_creation && target != SortTarget::Mod as i32 {
             return Ok(None);
+        }
+        let bound = |totals: Totals| {
+            let bound = if descend { totals.newest().0 } else { -totals.oldest().0 };
+            (!plan.excludes(totals)).then_some(bound)
         };
         let rank = |found: &Found| {
             let revision = if by_creation { found.create } else { found.modified.main };
-            plan.passes(found).then_some(revision)
+            plan.passes(found).then_some(if descend { revision.0 } else { -revision.0 })
         };
         let (index, start) = (&self.core.index, &plan.request.key);
         // Fetch one extra key to learn whether the limit cuts off more.
         let max = limit.saturating_add(1);
-        let Some(latest) = recent::latest(index, start, plan.end, plan.at, max, rank)? else {
+        let Some(best) = ranked::highest(index, start, plan.end, plan.at, max, bound, rank)? else {
             return Ok(None);
         };
         let candidate = |(key, found): (Box<[u8]>, _)| Candidate::new(plan, &key, found);
-        let candidates: Vec<_> = latest.into_iter().map(candidate).collect();
-        let count = self.count_from(start, plan.end, plan.at)?;
-        Ok(Some(Gathered { more: candidates.len() > limit, candidates, count }))
+        let candidates: Vec<_> = best.into_iter().map(candidate).collect();
+        Ok(Some(Gathered { more: candidates.len() > limit, candidates }))
     }
 
-    /// Collects the candidates for a sort by visiting the keys of the range.
+    /// Collects the candidates for a sort by visiting the keys of the range from `from` onwards.
     fn gather(
         &self,
         plan: &Plan<'_>,
+        mut from: Option<Box<[u8]>>,
         target: i32,
         descend: bool,
         limit_first: bool,
@@ -195,17 +201,12 @@ impl View {
         let held = candidates_max(plan.limit, by_value);
         let (mut candidates, mut piece) = (Vec::new(), Vec::new());
         let mut reader = self.tables.reader();
-        let (mut rest, mut passed) = (None::<Box<[u8]>>, 0);
-        let Skipped { keys: skipped, next: mut from } =
-            self.start_of_sort(plan, target, descend)?;
-        let (mut count, mut packer) = (skipped as i64, Packer::default());
+        let (mut passed, mut packer) = (0, Packer::default());
         while let Some(start) = from {
             from = self.visit_piece(plan, &start, |key, found| {
                 if first.is_some_and(|first| passed >= first) {
-                    rest = Some(key.into());
                     return false;
                 }
-                count += 1;
                 if plan.passes(&found) {
                     piece.push(Candidate::new(plan, key, found));
                     passed += 1;
@@ -230,14 +231,7 @@ impl View {
                 }
             }
         }
-        if let Some(rest) = rest {
-            count += self.count_from(&rest, plan.end, plan.at)?;
-        } else if plan.since > Revision(0) {
-            // The visit skipped unchanged keys, so count the range separately.
-            count = self.count_from(&plan.request.key, plan.end, plan.at)?;
-        }
-        let more = skipped > 0 || plan.limit.is_some_and(|limit| passed > limit);
-        Ok(Gathered { candidates, count, more })
+        Ok(Gathered { candidates, more: plan.limit.is_some_and(|limit| passed > limit) })
     }
 
     pub(super) fn sorted(
@@ -249,12 +243,19 @@ impl View {
         sink: &mut Sink<'_>,
     ) -> Result<RangeSummary, ReadError> {
         let by_value = target == SortTarget::Value as i32;
-        let latest =
-            if descend && plan.end != End::Single { self.latest(plan, target)? } else { None };
-        let Gathered { mut candidates, count, more } = match latest {
-            Some(latest) => latest,
-            None => self.gather(plan, target, descend, limit_first)?,
+        let start = &plan.request.key[..];
+        let selected = match plan.limit.filter(|_| !limit_first && plan.end != End::Single) {
+            Some(limit) if descend && is_by_key(target) => {
+                Some(self.last_keys(plan, target, limit)?)
+            }
+            Some(limit) => self.by_revision(plan, target, descend, limit)?,
+            None => None,
         };
+        let Gathered { mut candidates, more } = match selected {
+            Some(selected) => selected,
+            None => self.gather(plan, Some(start.into()), target, descend, limit_first)?,
+        };
+        let count = self.count_from(start, plan.end, plan.at)?;
         let mut reader = self.tables.reader();
         sort(&mut candidates, target, descend)?;
         let cut = plan.limit.unwrap_or(usize::MAX);

@@ -45,6 +45,7 @@ fn a_sorted_page_begins_as_the_complete_answer() {
             range_end: if u.arbitrary()? { b"\0".to_vec() } else { b"k03999".to_vec() }.into(),
             revision: u.int_in_range(newest - 2..=newest)?,
             min_mod_revision: if u.ratio(1, 3)? { newest - 1 } else { 0 },
+            max_mod_revision: if u.ratio(1, 3)? { newest - 2 } else { 0 },
             sort_order: u.int_in_range(1..=2)?,
             sort_target: u.int_in_range(0..=4)?,
             keys_only: u.arbitrary()?,
@@ -54,7 +55,8 @@ fn a_sorted_page_begins_as_the_complete_answer() {
     arbtest(|u| {
         let request = request(u)?;
         let all = ask(&view, &request).expect("readable");
-        let limit = u.int_in_range(1..=2 * KEYS)?;
+        let limit_max = *u.choose(&[5, 2 * KEYS])?;
+        let limit = u.int_in_range(1..=limit_max)?;
         let page = RangeRequest { limit: limit as i64, ..request };
         let answered = ask(&view, &page).expect("readable");
         assert_eq!((answered.count, answered.more), (all.count, all.kvs.len() > limit));
@@ -62,6 +64,30 @@ fn a_sorted_page_begins_as_the_complete_answer() {
         Ok(())
     })
     .budget_ms(1_000);
+}
+
+#[test]
+fn filters_skip_only_keys_that_fail_them() {
+    let mut member = Member::new(StoreOptions::default());
+    for hundred in (0..10).map(|step| step * 3 % 10) {
+        put(&mut member, hundred * 100..(hundred + 1) * 100);
+    }
+    put(&mut member, (0..1000).step_by(333));
+    let view = member.view();
+    let all = RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..<_>::default() };
+    let rows = ask(&view, &all).expect("readable").kvs;
+    let check = |request, passes: &dyn Fn(&&KeyValue) -> bool| {
+        let found = ask(&view, &request).expect("readable");
+        assert!(
+            found.count == 1000 && found.kvs.iter().eq(rows.iter().filter(passes)),
+            "{request:?}"
+        );
+    };
+    for at in 1..=view.revision().0 {
+        check(RangeRequest { max_mod_revision: at, ..all.clone() }, &|it| it.mod_revision <= at);
+        let created = RangeRequest { max_create_revision: at, ..all.clone() };
+        check(created, &|it| it.create_revision <= at);
+    }
 }
 
 #[test]

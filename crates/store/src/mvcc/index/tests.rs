@@ -232,9 +232,16 @@ fn the_head_of_a_queue_is_found_without_visiting_the_deleted_keys() {
         index.delete(&(number - 1).to_be_bytes(), at(2 * number + 1));
     }
     let (index, now, mut head) = (RwLock::new(index), Revision(2 * count + 1), Vec::new());
-    let more = visit_once(&index, b"", End::Unbounded, now, Revision::NEVER, |key, _| {
-        head = key.to_vec();
-        false
-    });
+    let more = visit_once(
+        &index,
+        b"",
+        End::Unbounded,
+        now,
+        |_| false,
+        |key, _| {
+            head = key.to_vec();
+            false
+        },
+    );
     assert_eq!((more.ok(), head), (Some(None), count.to_be_bytes().to_vec()));
 }

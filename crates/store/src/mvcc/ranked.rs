@@ -1,4 +1,4 @@
-//! Finds the most recently changed keys of a range without visiting all keys.
+//! Finds the newest or the oldest keys of a range without visiting all keys.
 //!
 //! ```text
 //!  newest change:  group 91 ──► chunk 91 ──► keys 91, 40     the latest key: 91, above all else
@@ -7,8 +7,8 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. No revision of a key exceeds the newest change of its chunk and its group. A chunk or group
-//!    is skipped only if its newest change is too old for the result.
+//! 1. The totals of a chunk or group bound the revisions of its keys. It is skipped only if that
+//!    bound is too poor for the result, or if none of its keys exists.
 //! 2. The search needs a consistent index, so it holds the lock throughout, for at most
 //!    [`SEARCH_MAX`] groups, chunks or keys.
 
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use base::Revision;
 
-use super::chunk::Chunk;
+use super::chunk::{Chunk, Totals};
 use super::groups::{Group, overlapping};
 use super::index::{Compacted, End, Index, VISIT_MAX};
 use super::key_index::Found;
@@ -31,22 +31,24 @@ const SEARCH_MAX: usize = 8 * VISIT_MAX;
 type Keys = Vec<(Box<[u8]>, Found)>;
 
 /// Finds the `max` keys in `[from, end)` with the highest `rank`, highest first and ties in key
-/// order. A rank must not exceed the key's last revision; keys without a rank are ignored.
+/// order. A rank must not exceed the `bound` of the key's chunk and group. `None` means that the
+/// key, chunk or group is ignored.
 ///
 /// Returns `None` if the search would hold the lock too long. The caller must then visit every key.
-pub(super) fn latest(
+pub(super) fn highest(
     index: &RwLock<Index>,
     from: &[u8],
     end: End<'_>,
     at: Revision,
     max: usize,
-    rank: impl Fn(&Found) -> Option<Revision>,
+    bound: impl Fn(Totals) -> Option<i64>,
+    rank: impl Fn(&Found) -> Option<i64>,
 ) -> Result<Option<Keys>, Compacted> {
     let index = index.read();
     if at < index.compacted() {
         return Err(Compacted);
     }
-    Ok(index.latest(from, end, at, max, rank))
+    Ok(index.highest(from, end, at, max, bound, rank))
 }
 
 /// A group or chunk that is waiting to be searched.
@@ -57,36 +59,41 @@ enum Part<'a> {
 }
 
 impl Index {
-    fn latest(
+    fn highest(
         &self,
         from: &[u8],
         end: End<'_>,
         at: Revision,
         max: usize,
-        rank: impl Fn(&Found) -> Option<Revision>,
+        bound: impl Fn(Totals) -> Option<i64>,
+        rank: impl Fn(&Found) -> Option<i64>,
     ) -> Option<Keys> {
         if !end.covers(from) {
             return Some(Vec::new());
         }
+        let bound = |totals: Totals| bound(totals).filter(|_| totals.live_at(at) != Some(0));
         let mut parts = Vec::new();
-        // A max-heap of the parts, ordered by their newest change.
+        // A max-heap of the parts, ordered by their bound.
         let mut next = BinaryHeap::new();
         for (_, group, _) in overlapping(&self.groups.0, from, end) {
-            next.push((group.totals.newest(), parts.len()));
+            let Some(bound) = bound(group.totals) else { continue };
+            next.push((bound, parts.len()));
             parts.push(Part::Group(group));
         }
         let mut left = SEARCH_MAX.checked_sub(parts.len())?;
-        let mut best: BTreeMap<(Reverse<Revision>, &[u8]), Found> = BTreeMap::new();
-        while let Some((newest, part)) = next.pop() {
+        let mut best: BTreeMap<(Reverse<i64>, &[u8]), Found> = BTreeMap::new();
+        while let Some((possible, part)) = next.pop() {
             let worst = best.last_key_value().map(|((Reverse(rank), _), _)| *rank);
-            if best.len() == max && worst.is_some_and(|worst| newest < worst) {
+            let needed = worst.filter(|_| best.len() == max).unwrap_or(i64::MIN);
+            if possible < needed {
                 break;
             }
             match parts[part] {
                 Part::Group(group) => {
                     left = left.checked_sub(group.chunks.len())?;
                     for (_, chunk, is_inside) in overlapping(&group.chunks, from, end) {
-                        next.push((chunk.totals().newest(), parts.len()));
+                        let Some(bound) = bound(chunk.totals()) else { continue };
+                        next.push((bound, parts.len()));
                         parts.push(Part::Chunk(chunk, is_inside));
                     }
                 }
@@ -95,7 +102,7 @@ impl Index {
                     left = left.checked_sub(slots.len())?;
                     for slot in slots {
                         let Some(found) = slot.index.get(at) else { continue };
-                        if let Some(rank) = rank(&found) {
+                        if let Some(rank) = rank(&found).filter(|rank| *rank >= needed) {
                             best.insert((Reverse(rank), chunk.key(slot)), found);
                         }
                         if best.len() > max {
@@ -118,6 +125,10 @@ mod tests {
     use super::super::revision::RevKey;
     use super::super::stamp::Payload;
     use super::*;
+
+    fn bound(totals: Totals) -> Option<i64> {
+        Some(totals.newest().0)
+    }
 
     fn key(u: &mut Unstructured<'_>) -> Result<Vec<u8>> {
         Ok(format!("k{:04}", u.int_in_range(0..=2999)?).into_bytes())
@@ -155,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn no_recently_changed_key_is_skipped() {
+    fn no_newest_or_oldest_key_is_skipped() {
         arbtest(|u| {
             let (index, newest, compacted) = history(u)?;
             for _ in 0..10 {
@@ -178,16 +189,26 @@ mod tests {
                         }
                         true
                     };
-                    next = visit_once(&index, &from, end, at, since, show).expect("not compacted");
+                    let is_old = |totals: Totals| totals.newest() < since;
+                    next = visit_once(&index, &from, end, at, is_old, show).expect("not compacted");
                 }
                 let is_new = |(_, found): &&(Box<[u8]>, Found)| found.modified.main >= since;
                 assert_eq!(seen, all.iter().filter(is_new).cloned().collect::<Vec<_>>());
 
                 let max = u.int_in_range(1..=9)?;
+                let mut oldest = all.clone();
+                oldest.sort_by_key(|(_, found)| found.create);
+                oldest.truncate(max);
+                let by_age = |totals: Totals| Some(-totals.oldest().0);
+                let found = highest(&index, &from, end, at, max, by_age, |it| Some(-it.create.0));
+                assert_eq!(found, Ok(Some(oldest)));
+
                 // Give some keys no rank, as when a request filters them out.
-                let rank =
-                    |found: &Found| (found.modified.main.0 % 5 > 0).then_some(found.modified.main);
-                let latest = latest(&index, &from, end, at, max, rank).expect("not compacted");
+                let rank = |found: &Found| {
+                    (found.modified.main.0 % 5 > 0).then_some(found.modified.main.0)
+                };
+                let latest =
+                    highest(&index, &from, end, at, max, bound, rank).expect("not compacted");
                 all.retain(|(_, found)| rank(found).is_some());
                 all.sort_by_key(|(_, found)| Reverse(found.modified.main));
                 all.truncate(max);
@@ -206,13 +227,14 @@ mod tests {
             index.put(format!("k{number:06}").as_bytes(), at, Payload::default());
         }
         let latest = |max| {
-            let rank = |found: &Found| Some(found.modified.main);
-            index.latest(b"k", End::Unbounded, Revision(2), max, rank)
+            let rank = |found: &Found| Some(found.modified.main.0);
+            index.highest(b"k", End::Unbounded, Revision(2), max, bound, rank)
         };
         assert_eq!(latest(1), None, "all of them are the latest");
         index.put(b"k000099", RevKey::first_of(Revision(3)), Payload::default());
-        let rank = |found: &Found| Some(found.modified.main);
-        let found = index.latest(b"k", End::Unbounded, Revision(3), 1, rank).expect("one chunk");
+        let rank = |found: &Found| Some(found.modified.main.0);
+        let found =
+            index.highest(b"k", End::Unbounded, Revision(3), 1, bound, rank).expect("one chunk");
         assert_eq!(&*found[0].0, b"k000099");
     }
 }
