@@ -347,41 +347,40 @@ pub(super) fn check_put(
 fn holds(view: &View, compare: &Compare) -> Result<bool, ReadError> {
     let by_value = compare.target == CompareTarget::Value as i32;
     let needs_row = by_value || compare.target == CompareTarget::Lease as i32;
+    let (index, end, at) = (&view.core.index, End::of(&compare.range_end), view.revision());
     let (mut any, mut all) = (false, true);
-    let mut rows = Vec::new();
-    let end = End::of(&compare.range_end);
-    view.report_progress();
-    index::visit(&view.core.index, &compare.key, end, view.revision(), |_, found| {
-        any = true;
-        if needs_row {
-            rows.push(found.modified);
-        } else {
-            all = satisfies(
-                compare,
-                &Parts {
-                    create: found.create,
-                    modified: found.modified.main,
-                    version: found.version,
-                    ..Parts::default()
-                },
-            );
-        }
-        all
-    })?;
-    if !any {
-        // A value compare on a missing key is always false, even against an empty value.
-        return Ok(!by_value && satisfies(compare, &Parts::default()));
-    }
-    let mut reader = view.tables.reader();
-    for at in rows {
+    let (mut rows, mut rows_max) = (Vec::new(), 1);
+    let mut next: Option<Box<[u8]>> = None;
+    // Rows are read outside the index lock, in growing batches: the first row often decides.
+    loop {
+        let from = next.take();
         view.report_progress();
-        let row = reader.row(at)?.ok_or(Damage::RowMissing(at))?;
-        let parts = Parts::read(&row).ok_or(Damage::RowMalformed(at))?;
-        if !satisfies(compare, &parts) {
-            return Ok(false);
+        index::visit(index, from.as_deref().unwrap_or(&compare.key), end, at, |key, found| {
+            any = true;
+            if !needs_row {
+                all = satisfies(compare, &found.known_parts(key));
+            } else if rows.len() < rows_max {
+                rows.push(found.modified);
+            } else {
+                next = Some(key.into());
+            }
+            all && next.is_none()
+        })?;
+        let mut reader = view.tables.reader();
+        for at in rows.drain(..) {
+            view.report_progress();
+            let row = reader.row(at)?.ok_or(Damage::RowMissing(at))?;
+            let parts = Parts::read(&row).ok_or(Damage::RowMalformed(at))?;
+            if !satisfies(compare, &parts) {
+                return Ok(false);
+            }
         }
+        if next.is_none() {
+            // A value compare on a missing key is always false, even against an empty value.
+            return Ok(if any { all } else { !by_value && satisfies(compare, &Parts::default()) });
+        }
+        rows_max = index::VISIT_MAX.min(2 * rows_max);
     }
-    Ok(all)
 }
 
 /// Evaluates a compare for one key. As in etcd, an operand of the wrong type counts as zero, an

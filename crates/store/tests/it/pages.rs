@@ -4,11 +4,12 @@
 use arbtest::arbitrary::Unstructured;
 use arbtest::arbtest;
 use prost::Message;
+use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response as Answer;
 use proto::etcdserverpb::{
-    InternalRaftRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
+    Compare, InternalRaftRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
 };
 use proto::mvccpb::KeyValue;
 use store::{StoreOptions, View};
@@ -108,6 +109,24 @@ fn a_sort_needs_memory_for_the_keys_that_take_part() {
     // Without a sort order, the limit is applied first, so only the first keys are sorted.
     let first = bytes(SortTarget::Value, SortOrder::None, 100);
     assert!(0 < first && first < best * 2 / 3 && best < all / 10, "{first} {best} {all}");
+}
+
+#[test]
+fn a_compare_of_values_reads_every_key_of_its_range() {
+    let mut member = Member::new(StoreOptions::default());
+    put_long(&mut member, 20, 1);
+    for key in 0..=20_u8 {
+        let compare = Compare {
+            key: vec![0].into(),
+            range_end: vec![0].into(),
+            target: CompareTarget::Value as i32,
+            result: CompareResult::NotEqual as i32,
+            target_union: Some(TargetUnion::Value(vec![key.wrapping_mul(101)].into())),
+        };
+        let txn = TxnRequest { compare: vec![compare], ..TxnRequest::default() };
+        let holds = store::mvcc::read_txn(&member.view(), &txn, &mut <_>::default(), &mut |_| {});
+        assert_eq!(holds.expect("readable"), key == 20, "{key}");
+    }
 }
 
 /// Puts `keys` values of `bytes` bytes each, whose value order differs from their key order.
