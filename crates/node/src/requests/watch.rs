@@ -106,6 +106,8 @@ pub struct WatchStream {
     watchers: BTreeMap<WatchId, Watcher>,
     /// The watchers that are reading the history.
     catching_up: BTreeSet<WatchId>,
+    /// The watchers that have a start revision, ordered by it.
+    starts: BTreeSet<(Revision, WatchId)>,
     /// Whether some watchers were still behind after the last slice of history.
     needs_more_slices: bool,
     /// How many slices of history the stream has read.
@@ -131,6 +133,7 @@ impl WatchStream {
             queue,
             watchers: BTreeMap::new(),
             catching_up: BTreeSet::new(),
+            starts: BTreeSet::new(),
             needs_more_slices: false,
             slices: 0,
             reader: Reader::default(),
@@ -176,6 +179,11 @@ impl WatchStream {
     /// Every watcher's ID and watched key range.
     pub fn watched(&self) -> impl Iterator<Item = (WatchId, &Watched)> {
         self.watchers.iter().map(|(id, watcher)| (*id, &watcher.watched))
+    }
+
+    /// The key range of one watcher.
+    pub fn watched_by(&self, id: WatchId) -> Option<&Watched> {
+        self.watchers.get(&id).map(|watcher| &watcher.watched)
     }
 
     /// Cancels a watcher, and sends `reason` to its client: for example, a lost permission.
@@ -288,6 +296,9 @@ impl WatchStream {
             was_busy: false,
         };
         self.watchers.insert(id, watcher);
+        if start > Revision(0) {
+            self.starts.insert((start, id));
+        }
         self.catching_up.insert(id);
         self.out.push(Response { created: true, ..Response::new(id, current) });
         self.try_subscribe(id, from, current);
@@ -323,14 +334,12 @@ impl WatchStream {
 
     fn remove(&mut self, id: WatchId) -> bool {
         self.catching_up.remove(&id);
-        match self.watchers.remove(&id) {
-            Some(Watcher { state: State::Subscribed(subscription), .. }) => {
-                self.shared.hub().unsubscribe(subscription);
-                true
-            }
-            Some(_) => true,
-            None => false,
+        let Some(watcher) = self.watchers.remove(&id) else { return false };
+        self.starts.remove(&(watcher.start, id));
+        if let State::Subscribed(subscription) = watcher.state {
+            self.shared.hub().unsubscribe(subscription);
         }
+        true
     }
 
     /// Delivers the queued events, and returns the revision up to which no event is outstanding.
@@ -344,8 +353,9 @@ impl WatchStream {
     /// Answers a request for progress, if every watcher has been sent all events.
     fn progress(&mut self) {
         let settled = self.settle();
-        let mut watchers = self.watchers.values();
-        if !self.watchers.is_empty() && watchers.all(|watcher| watcher.is_settled(settled)) {
+        let are_fed = !self.is_behind() || is_on(Mutant::WatchProgressEarly);
+        let have_started = self.starts.last().is_none_or(|(start, _)| *start <= settled);
+        if !self.watchers.is_empty() && are_fed && have_started {
             self.out.push(Response::new(NO_WATCH, settled));
         }
     }

@@ -506,6 +506,10 @@ fn progress_is_reported_only_when_it_is_true() {
         ["1 @3 created c0 e0 ", "0 @3  c0 e0 "],
         "one begins in the future"
     );
+    session.handle(cancel(1));
+    session.take_responses();
+    session.handle(progress());
+    assert_eq!(show(&drain(&mut session)), ["-1 @3  c0 e0 "]);
 }
 
 #[test]
@@ -579,6 +583,20 @@ fn a_large_prefix_with_few_changes_is_found_without_a_scan() {
 fn large_values_of_other_keys_make_a_search_worthwhile() {
     // The first slice is scanned, which shows how large the rows are.
     assert_eq!(slices_for_sparse_history(2_000, 100, &"v".repeat(100_000)), 2);
+}
+
+#[test]
+fn many_watchers_share_longer_slices() {
+    let mut member = Member::new();
+    for number in 0..3500 {
+        member.txn(vec![put(&format!("{number}/"), "v")]);
+    }
+    let mut session = session(&member.shared());
+    (0..3500).for_each(|number| session.handle(watch_prefix(&number.to_string(), 1)));
+    session.take_responses();
+    let responses = [(); 2].map(|()| session.read_history(1).unwrap()).concat();
+    let received = responses.iter().flat_map(events).map(|event| revision(&event));
+    assert!(!session.is_behind() && received.eq(2..3502));
 }
 
 #[test]

@@ -150,8 +150,8 @@ pub(crate) fn of_events<'a>(
     session: &'a WatchStream,
 ) -> impl Iterator<Item = Access<'a>> {
     let mut watched: Option<(&[u8], &[u8])> = None;
-    let find_watcher = move || match session.watched().find(|(id, _)| *id == response.watch) {
-        Some((_, watched)) => (&watched.key[..], &watched.range_end[..]),
+    let find_watcher = move || match session.watched_by(response.watch) {
+        Some(watched) => (&watched.key[..], &watched.range_end[..]),
         None => (&[0][..], &[0][..]),
     };
     response.events.iter().map(move |event| {

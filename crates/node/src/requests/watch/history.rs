@@ -36,6 +36,10 @@ const HELD_BYTES_MAX: usize = 8 << 20;
 /// takes memory for each of its watchers.
 const STORED_SUB_MIN: i64 = 256;
 
+/// Preparing a slice costs time for each lagging watcher. So a slice takes one more read for this
+/// many watchers, which cost about as much as that read.
+const WATCHERS_PER_READ: usize = 250;
+
 /// The history events collected for a watcher's next response.
 #[derive(Default)]
 pub(super) struct Held {
@@ -141,7 +145,7 @@ impl WatchStream {
         let memory = (&self.held_bytes, self.shared.hub());
         let watchers = lagging.iter().map(|at| (at, &self.watchers[&at.id].watched));
         let matcher = Matcher::new(watchers.clone().enumerate().map(|it| (it.1.1, it)));
-        let show = |change: &Change| {
+        let mut show = |change: &Change, found: &mut Vec<Found>| {
             let (mut built, mut is_watched) = ([None, None], false);
             matcher.find(&change.key, &mut |(number, (at, &Watched { filter, prev_kv, .. }))| {
                 if change.at.main < at.from {
@@ -163,11 +167,19 @@ impl WatchStream {
             is_watched
         };
         let intervals = watchers.map(|(_, watched)| (&watched.key[..], &watched.range_end[..]));
-        let end = match self.reader.read(view, intervals, first, show) {
-            // A compaction began during the read. The next slice cancels the affected watchers.
-            Err(ReadError::Compacted) => return Ok((Vec::new(), first)),
-            end => end?,
-        };
+        // The first slice stays short, because it may run on a thread that serves other clients.
+        let more_reads = if self.needs_more_slices { lagging.len() / WATCHERS_PER_READ } else { 0 };
+        let mut end = first;
+        for _ in 0..=more_reads {
+            end = match self.reader.read(view, intervals.clone(), end, |it| show(it, &mut found)) {
+                // A compaction began during the read. The next slice cancels the affected watchers.
+                Err(ReadError::Compacted) => return Ok((Vec::new(), first)),
+                end => end?,
+            };
+            if end > view.revision() || found.len() >= lagging.len() {
+                break;
+            }
+        }
         if let Some(error) = failure {
             return Err(error);
         }
