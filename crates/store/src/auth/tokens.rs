@@ -3,7 +3,7 @@
 //! *Invariants.* A token's TTL restarts whenever it is used. At most [`TOKENS_MAX`] tokens exist;
 //! the least recently used tokens are dropped to make room for new ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use crate::sync::{AtomicU64, Ordering, RwLock};
 /// The most tokens that can exist at once. Each login creates one.
 pub(super) const TOKENS_MAX: usize = if cfg!(test) { 64 } else { 1 << 20 };
 
-/// The minimum time between two sweeps that remove expired tokens.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+/// How many tokens a login examines, to remove invalid ones. Removal thus outpaces the logins.
+const SWEEP_TOKENS: usize = 16;
 
 struct Token {
     user: Arc<str>,
@@ -26,7 +26,10 @@ struct Token {
 #[derive(Default)]
 struct All {
     tokens: BTreeMap<Box<str>, Token>,
-    swept: Moment,
+    /// A token is valid only while its `user` is the same allocation as the name in this set.
+    users: BTreeSet<Arc<str>>,
+    /// The token at which the next sweep begins.
+    sweep_from: Box<str>,
 }
 
 /// The simple tokens that a member knows.
@@ -40,24 +43,22 @@ impl Tokens {
         Self { ttl, all: RwLock::default() }
     }
 
-    fn is_alive(&self, token: &Token, now: Moment) -> bool {
+    fn is_alive(&self, all: &All, token: &Token, now: Moment) -> bool {
         now.since(Moment::from_nanos(token.used.load(Ordering::Relaxed))) < self.ttl
+            && all.users.get(&token.user).is_some_and(|user| Arc::ptr_eq(user, &token.user))
     }
 
     /// Returns the user of a valid token and restarts the token's TTL.
     pub fn user(&self, token: &str, now: Moment) -> Option<Arc<str>> {
         let all = self.all.read();
-        let found = all.tokens.get(token).filter(|token| self.is_alive(token, now))?;
+        let found = all.tokens.get(token).filter(|token| self.is_alive(&all, token, now))?;
         found.used.store(now.as_nanos(), Ordering::Relaxed);
         Some(Arc::clone(&found.user))
     }
 
     pub(crate) fn assign(&self, token: &str, user: &str, now: Moment) {
         let mut all = self.all.write();
-        if now.since(all.swept) >= SWEEP_INTERVAL {
-            all.swept = now;
-            all.tokens.retain(|_, token| self.is_alive(token, now));
-        }
+        self.sweep(&mut all, now);
         if all.tokens.len() >= TOKENS_MAX {
             let used = |token: &Token| token.used.load(Ordering::Relaxed);
             let mut ages: Vec<u64> = all.tokens.values().map(used).collect();
@@ -66,25 +67,51 @@ impl Tokens {
             all.tokens.retain(|_, token| used(token) > middle);
         }
         let used = AtomicU64::new(now.as_nanos());
-        all.tokens.insert(token.into(), Token { user: user.into(), used });
+        let user = all.users.get(user).map_or_else(|| user.into(), Arc::clone);
+        all.users.insert(Arc::clone(&user));
+        all.tokens.insert(token.into(), Token { user, used });
+    }
+
+    fn sweep(&self, all: &mut All, now: Moment) {
+        let mut rest = all.tokens.range(std::mem::take(&mut all.sweep_from)..);
+        let examined = rest.by_ref().take(SWEEP_TOKENS);
+        let invalid = examined.filter(|(_, token)| !self.is_alive(all, token, now));
+        let invalid: Vec<_> = invalid.map(|(text, _)| text.clone()).collect();
+        all.sweep_from = rest.next().map(|(text, _)| text.clone()).unwrap_or_default();
+        for text in invalid {
+            all.tokens.remove(&text);
+        }
     }
 
     pub(crate) fn forget(&self, user: &str) {
-        self.retain_users(|name| name != user);
+        self.all.write().users.remove(user);
     }
 
     pub(crate) fn retain_users(&self, is_retained: impl Fn(&str) -> bool) {
-        self.all.write().tokens.retain(|_, token| is_retained(&token.user));
+        self.all.write().users.retain(|user| is_retained(user));
     }
 
     pub(crate) fn clear(&self) {
-        self.all.write().tokens.clear();
+        *self.all.write() = All::default();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_login_does_not_revive_revoked_tokens_and_logins_remove_them() {
+        let (tokens, now) = (Tokens::new(Duration::from_secs(5)), Moment::from_nanos(0));
+        let old = Vec::from_iter((0..3 * SWEEP_TOKENS).map(|number| format!("old.{number}")));
+        old.iter().for_each(|token| tokens.assign(token, "ann", now));
+        tokens.forget("ann");
+        for number in 0..12 {
+            tokens.assign(&format!("new.{number}"), "ann", now);
+            assert!(old.iter().all(|token| tokens.user(token, now).is_none()));
+        }
+        assert_eq!(tokens.all.read().tokens.len(), 12);
+    }
 
     #[test]
     fn using_a_token_restarts_its_ttl() {
