@@ -246,7 +246,7 @@ impl Store {
         shared.auth.read(|earlier| {
             shared.tokens.retain_users(|user| loaded.auth.keeps_tokens(earlier, user));
         });
-        shared.auth.write(|auth| *auth = loaded.auth);
+        shared.auth.write(|auth| auth.replace(loaded.auth));
         *shared.storage_version.write() = loaded.storage_version;
         shared.v2.replace(loaded.v2);
         *shared.view.write() = Arc::clone(&first);

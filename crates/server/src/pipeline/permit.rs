@@ -122,6 +122,12 @@ impl Permit {
         self.caller.admitted_user().is_none()
     }
 
+    /// Whether the user of a long call may have lost permissions after this count of changes.
+    pub(crate) fn has_changed_since(&self, changes: u64) -> bool {
+        let user = self.caller.admitted_user().map_or("", |user| user);
+        self.store.auth().read(|auth| auth.has_changed_for(user, changes))
+    }
+
     /// Whether users and roles are unchanged since the admission.
     fn is_current(&self) -> bool {
         self.store.auth().changes() == self.checked_at

@@ -16,7 +16,7 @@ use proto::etcdserverpb::{
 };
 
 use super::ranges::is_open;
-use super::{Auth, ROOT, User, password};
+use super::{Auth, ROOT, password};
 use crate::backend::Memtable;
 use crate::error::ApplyError;
 use crate::schema;
@@ -101,14 +101,15 @@ impl Change<'_> {
     fn put_user(&mut self, row: authpb::User) {
         let value = Bytes::from(row.encode_to_vec());
         self.table.put(schema::AUTH_USERS, row.name.clone(), value);
-        self.auth.users.insert(row.name.clone(), User::new(row));
+        self.auth.insert_user(row.name.clone(), row);
     }
 
-    /// Stores a role and clears the users' cached permissions, which are rebuilt on demand.
+    /// Stores a role and clears its users' cached permissions, which are rebuilt on demand.
     fn put_role(&mut self, row: authpb::Role) {
         self.table.put(schema::AUTH_ROLES, row.name.clone(), Bytes::from(row.encode_to_vec()));
-        for user in self.auth.users.values_mut() {
-            user.grants = OnceLock::new();
+        for name in self.auth.holders.get(&super::text(&row.name)).into_iter().flatten() {
+            let user = self.auth.users.get_mut(name).expect("the holders of a role exist");
+            (user.grants, user.changed_at) = (OnceLock::new(), self.auth.changes);
         }
         self.auth.roles.insert(row.name.clone(), row);
     }
@@ -123,6 +124,7 @@ impl Change<'_> {
         }
         self.save(schema::AUTH_ENABLED, Bytes::from_static(&[1]));
         self.auth.is_enabled = true;
+        self.auth.all_changed_at = self.auth.changes;
         Ok(TokenEffect::RevokeAll)
     }
 
@@ -167,8 +169,7 @@ impl Change<'_> {
         if self.auth.is_enabled && name == ROOT {
             return Err(ApplyError::InvalidAuthManagement);
         }
-        let removed = self.auth.users.remove_entry(name.as_bytes());
-        let (key, _) = removed.ok_or(ApplyError::UserNotFound)?;
+        let key = self.auth.remove_user(name.as_bytes()).ok_or(ApplyError::UserNotFound)?;
         self.table.delete(schema::AUTH_USERS, key);
         self.bump_revision();
         Ok(TokenEffect::RevokeUser(name))
@@ -240,10 +241,8 @@ impl Change<'_> {
         let removed = self.auth.roles.remove_entry(name.as_bytes());
         let (key, _) = removed.ok_or(ApplyError::RoleNotFound)?;
         self.table.delete(schema::AUTH_ROLES, key);
-        let has_it = |user: &&User| user.row.roles.iter().any(|has| has == name);
-        let users: Vec<_> =
-            self.auth.users.values().filter(has_it).map(|user| user.row.clone()).collect();
-        for mut user in users {
+        for holder in self.auth.holders.remove(name).unwrap_or_default() {
+            let mut user = self.auth.users[&holder].row.clone();
             user.roles.retain(|has| has != name);
             self.put_user(user);
         }

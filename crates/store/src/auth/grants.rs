@@ -4,6 +4,8 @@
 //! before start) is checked with [`super::tree`], because etcd's answer depends on its tree's
 //! shape.
 
+use std::sync::{Arc, OnceLock};
+
 use bytes::Bytes;
 use proto::authpb::Permission;
 use proto::authpb::permission::Type;
@@ -21,9 +23,10 @@ pub(super) struct Grants {
 
 #[derive(Debug, Default)]
 struct Granted {
-    ranges: Ranges,
+    ranges: Arc<Ranges>,
     /// The unmerged ranges in their original order, for building a [`Tree`].
     intervals: Vec<(Bytes, Bytes)>,
+    tree: OnceLock<Tree>,
 }
 
 impl Grants {
@@ -41,14 +44,14 @@ impl Grants {
             }
         }
         for granted in [&mut grants.read, &mut grants.write] {
-            granted.ranges = Ranges::merge(granted.intervals.clone());
+            granted.ranges = Arc::new(Ranges::merge(granted.intervals.clone()));
         }
         grants
     }
 
     /// The ranges that the user may read.
-    pub(super) fn readable(&self) -> &Ranges {
-        &self.read.ranges
+    pub(super) fn readable(&self) -> Arc<Ranges> {
+        Arc::clone(&self.read.ranges)
     }
 
     fn of(&self, right: Right) -> &Granted {
@@ -73,7 +76,7 @@ impl Grants {
         } else if key < range_end {
             granted.ranges.covers(key, range_end)
         } else {
-            Tree::grow(&granted.intervals).contains(key, range_end)
+            granted.tree.get_or_init(|| Tree::grow(&granted.intervals)).contains(key, range_end)
         }
     }
 }

@@ -25,7 +25,7 @@ mod readable;
 mod tokens;
 mod tree;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -61,13 +61,11 @@ pub struct Identity<'a> {
 struct User {
     row: authpb::User,
     grants: OnceLock<Grants>,
+    /// The number of the last change of the user or of the user's roles.
+    changed_at: u64,
 }
 
 impl User {
-    fn new(row: authpb::User) -> Self {
-        Self { row, grants: OnceLock::new() }
-    }
-
     fn has_role(&self, role: &str) -> bool {
         // Roles are sorted. Use a binary search, as etcd does.
         self.row.roles.binary_search_by(|has| has.as_str().cmp(role)).is_ok()
@@ -85,6 +83,12 @@ pub struct Auth {
     /// The users by name, in the same order as in the database.
     users: BTreeMap<Bytes, User>,
     roles: BTreeMap<Bytes, authpb::Role>,
+    /// The names of the users that have each role.
+    holders: BTreeMap<String, BTreeSet<Bytes>>,
+    /// The number of the last change, or of the change in progress. It is local to this member.
+    changes: u64,
+    /// The number of the last change that concerned all users.
+    all_changed_at: u64,
 }
 
 impl Auth {
@@ -101,11 +105,11 @@ impl Auth {
                 )
             })?,
         };
-        let mut users = BTreeMap::new();
+        let mut users = Vec::new();
         for (name, row) in tables.bucket_rows(schema::AUTH_USERS)? {
             let user = proto::decode::<authpb::User>(row)
                 .map_err(|error| Damage::row(schema::AUTH_USERS, &name, error.to_string()))?;
-            users.insert(name, User::new(user));
+            users.push((name, user));
         }
         let mut roles = BTreeMap::new();
         for (name, row) in tables.bucket_rows(schema::AUTH_ROLES)? {
@@ -114,7 +118,47 @@ impl Auth {
             roles.insert(name, role);
         }
         let is_enabled = enabled.is_some_and(|row| row[..] == [1]);
-        Ok(Self { is_enabled, revision, users, roles })
+        let mut auth = Self {
+            is_enabled,
+            revision,
+            users: BTreeMap::new(),
+            roles,
+            holders: BTreeMap::new(),
+            changes: 0,
+            all_changed_at: 0,
+        };
+        users.into_iter().for_each(|(name, row)| auth.insert_user(name, row));
+        Ok(auth)
+    }
+
+    /// Continues with the state of an installed snapshot.
+    pub(crate) fn replace(&mut self, loaded: Self) {
+        *self = Self { changes: self.changes, all_changed_at: self.changes, ..loaded };
+    }
+
+    fn insert_user(&mut self, name: Bytes, row: authpb::User) {
+        self.remove_user(&name);
+        for role in &row.roles {
+            self.holders.entry(role.clone()).or_default().insert(name.clone());
+        }
+        self.users.insert(name, User { row, grants: OnceLock::new(), changed_at: self.changes });
+    }
+
+    /// Removes a user, and returns the key of the user's row.
+    fn remove_user(&mut self, name: &[u8]) -> Option<Bytes> {
+        let (key, user) = self.users.remove_entry(name)?;
+        for role in &user.row.roles {
+            if let Some(holders) = self.holders.get_mut(role) {
+                holders.remove(name);
+            }
+        }
+        Some(key)
+    }
+
+    /// Whether a user may have lost permissions since [`AuthState::changes`] returned `changes`.
+    pub fn has_changed_for(&self, user: &str, changes: u64) -> bool {
+        let has_changed = |user: &User| user.changed_at.max(self.all_changed_at) > changes;
+        self.is_enabled && self.user(user).is_none_or(has_changed)
     }
 
     /// Whether authentication is on.
@@ -239,7 +283,7 @@ impl Auth {
             return Ok(Readable::ALL);
         }
         let user = self.key_user(who)?;
-        Ok(Readable((!user.is_root()).then(|| self.grants(user).readable().clone())))
+        Ok(Readable((!user.is_root()).then(|| self.grants(user).readable())))
     }
 
     /// The user whose permissions decide about the caller's access to keys.
@@ -338,9 +382,10 @@ impl AuthState {
     /// Changes the state under the write lock, which blocks readers.
     pub(crate) fn write<T>(&self, change: impl FnOnce(&mut Auth) -> T) -> T {
         let mut auth = self.auth.write();
+        auth.changes += 1;
         let changed = change(&mut auth);
         self.is_enabled.store(auth.is_enabled, Ordering::Release);
-        self.changes.fetch_add(1, Ordering::AcqRel);
+        self.changes.store(auth.changes, Ordering::Release);
         changed
     }
 }

@@ -1,5 +1,7 @@
 //! The keys that one caller may read, for requests that filter keys instead of being rejected.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::ranges::{Ranges, is_open};
@@ -8,7 +10,7 @@ use super::ranges::{Ranges, is_open};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Readable(
     /// `None` if the caller is root, or if authentication is disabled.
-    pub(super) Option<Ranges>,
+    pub(super) Option<Arc<Ranges>>,
 );
 
 impl Readable {

@@ -1,5 +1,6 @@
 //! Integration tests that drive the store with log entries, on an in-memory disk.
 
+mod auth;
 mod fixtures;
 mod fuzz;
 mod history;

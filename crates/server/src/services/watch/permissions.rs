@@ -33,7 +33,10 @@ pub(super) async fn recheck(
     session: &mut WatchStream,
     unsent: &mut Vec<Response>,
 ) -> Result<(), Status> {
-    requests.checked_at = requests.owner.store.auth().changes();
+    let changes = requests.owner.store.auth().changes();
+    if !requests.owner.has_changed_since(std::mem::replace(&mut requests.checked_at, changes)) {
+        return Ok(());
+    }
     let rejected = rejected_watchers(&requests.owner, session).await;
     let Some(first_reason) = rejected.values().next() else { return Ok(()) };
 
