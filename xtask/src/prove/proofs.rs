@@ -124,6 +124,13 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[BUILD, compat!("^Test.*$", &[("COMPAT_SEED", "SEED")])],
     },
     Proof {
+        name: "cost",
+        claim: "No request grows faster than its job. Each cell is the factor by which the work of \
+                a member grows when the size in its heading grows tenfold. A bold size is part of \
+                the job. docs/internals/cost.md has the rule.",
+        commands: &[BUILD, compat!("^TestNoRequestGrowsFasterThanItsJob$", &[])],
+    },
+    Proof {
         name: "stress",
         claim: "Forty random fault schedules run once on Quorate and on etcd. The batch passes if \
                 no safety check fails on Quorate, and no total is clearly worse than etcd's by the \
