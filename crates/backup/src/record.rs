@@ -3,15 +3,20 @@
 //! *Invariants.* The file is replaced atomically. Losing it only starts a new timeline.
 
 use std::io;
+use std::num::NonZeroU64;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use storage::bolt::Seal;
 use storage::disk::Disk;
 
 use crate::name::TimelineId;
 use crate::timeline::Parent;
 
 const NAME: &str = "backup";
+
+/// The reason for a timeline that follows an offline change.
+const CHANGED: &str = "changed";
 
 /// The content of the file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,9 +27,30 @@ pub struct Record {
     pub parent: Option<Parent>,
     /// The inode number of the directory when `timeline` was set. A copy has another number.
     pub inode: Option<u64>,
+    /// The seal of the database when `timeline` was set. An offline change leads to another seal.
+    pub seal: Option<NonZeroU64>,
 }
 
 impl Record {
+    /// Leaves the timeline if the directory, with this inode and seal, was copied or changed.
+    pub(crate) fn checked(self, inode: Option<u64>, seal: Option<Seal>) -> Self {
+        let seal = seal.filter(|seal| *seal != Seal::RECEIVED);
+        if self.seal.zip(seal).is_some_and(|(then, now)| then != now.0) {
+            self.branch(CHANGED)
+        } else if self.inode.zip(inode).is_some_and(|(then, now)| then != now) {
+            self.branch("copied")
+        } else {
+            self
+        }
+    }
+
+    /// Whether the directory was changed during the current timeline, which the member has then
+    /// learned again from the others. The timeline's log may not lead to this member's state.
+    pub(crate) fn is_changed(&self) -> bool {
+        let parent = self.parent.as_ref().filter(|it| Some(it.timeline) == self.timeline);
+        parent.is_some_and(|it| it.reason == CHANGED)
+    }
+
     /// The record of a cluster that must start a new timeline, as a child of this record's.
     pub fn branch(self, reason: &str) -> Self {
         let parent = |timeline| Parent { timeline, revision: None, reason: reason.to_owned() };
@@ -40,13 +66,4 @@ pub fn read(disk: &dyn Disk, member: &Path) -> io::Result<Record> {
 /// Stores the record durably in the directory `member`.
 pub fn write(disk: &dyn Disk, member: &Path, record: &Record) -> io::Result<()> {
     storage::record::write(disk, member, NAME, record)
-}
-
-/// Makes the member leave its timeline, if it has one. Call this before `--force-new-cluster`
-/// changes the log, also if the member makes no backup now.
-pub fn leave_timeline(disk: &dyn Disk, member: &Path) -> io::Result<()> {
-    match read(disk, member)? {
-        Record { timeline: None, .. } => Ok(()),
-        record => write(disk, member, &record.branch("forced")),
-    }
 }

@@ -40,6 +40,10 @@ impl Clock for Time {
     }
 }
 
+fn seal(number: u64) -> Option<bolt::Seal> {
+    std::num::NonZeroU64::new(number).map(bolt::Seal)
+}
+
 struct Alone {
     shared: Arc<Shared>,
     applied: AtomicU64,
@@ -120,7 +124,9 @@ impl Site {
         dir.create(&*disk).unwrap();
         let options = wal::Options { segment_bytes: 4096, sync: true };
         let wal = Wal::create(Arc::clone(&disk), dir.wal(), Bytes::new(), options).unwrap();
-        let database = Database::open(&*disk, &dir.database(), bolt::Options::default()).unwrap();
+        let mut database =
+            Database::open(&*disk, &dir.database(), bolt::Options::default()).unwrap();
+        database.set_seal(seal(1));
         let store = Store::open(database.view(), StoreOptions::default(), Moment::default());
         let store = store.unwrap();
         let (shared, (applied, events)) = (store.handle(), Default::default());

@@ -26,7 +26,8 @@ pub struct Parent {
     pub timeline: TimelineId,
     /// The last revision that both have in common, if that is known.
     pub revision: Option<i64>,
-    /// How the new timeline arose: `restored`, `rescued`, `forced`, `copied` or `diverged`.
+    /// How the new timeline arose: `restored`, `rescued`, `changed`, `copied` or `diverged`.
+    /// Earlier releases also wrote `forced`.
     pub reason: String,
 }
 

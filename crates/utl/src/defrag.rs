@@ -66,7 +66,10 @@ fn defragment(call: &Call, dir: &DataDir) -> Outcome {
     drop(after);
     // The old checksums do not match the new file: compute and save new ones.
     if dir.sums().exists() {
-        open_to_write(call, dir).and_then(|mut database| database.write_again()).map_err(fail)?;
+        let mut copy = open_to_write(call, dir).map_err(fail)?;
+        // The rows are the same, so a continuous backup can keep its timeline.
+        copy.set_seal(database.stored_seal().map_err(fail)?);
+        copy.write_again().map_err(fail)?;
         share_sums(dir);
     }
     logging::tool(Level::Info, "finished defragmenting directory")

@@ -518,6 +518,8 @@ pub fn open(
     let inspected = inspected.filter(|_| recovered.is_none());
     let wal::Opened { wal, hard_state, entries, repaired, .. } = log.open(options.wal)?;
     let mut database = found.take(disk, dir, options)?;
+    let is_replaced = recovered.is_some() || damage.is_some();
+    crate::seal::choose(&mut database, role, is_replaced, hard_state.commit(), now)?;
     match role {
         Role::Member | Role::UnconfirmedMember => database.write_again()?,
         Role::Leaver | Role::Tool => database.write_again_unchanged()?,

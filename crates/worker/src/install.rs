@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::LogIndex;
-use storage::bolt::{self, Database};
+use storage::bolt::{self, Database, Seal};
 use storage::datadir::DataDir;
 use storage::disk::Disk;
 use store::Store;
@@ -92,8 +92,11 @@ pub fn verify_received(
         Err(error) => return Err(failed("find", error)),
     }
     let options = bolt::Options { cache_bytes: VERIFY_CACHE_BYTES, ..files.database };
-    let database = Database::open(&*files.disk, path, options)?;
+    let mut database = Database::open(&*files.disk, path, options)?;
     let found = Store::inspect(&database.view(), server_version)?;
+    // Without a seal, a crash during the installation would look like an offline change.
+    database.set_seal(Some(Seal::RECEIVED));
+    database.write_again()?;
     if found == index { Ok(()) } else { Err(ReceivedError::Index { found, expected: index }) }
 }
 
@@ -110,6 +113,7 @@ pub(crate) fn put_in_place(files: &DataFiles, index: LogIndex) -> Result<Databas
     let forgotten = files.dir.forget_sums(&*files.disk);
     forgotten.map_err(|source| failed(sums.clone(), "remove", source))?;
     let mut database = Database::open_with_sums(&files.disk, &path, sums, files.database)?;
+    database.set_seal(Some(Seal::RECEIVED));
     // Saves the checksums now: in an idle cluster the next commit may be far away.
     database.write_again()?;
     let found = Store::consistent_index(&database.view())?;

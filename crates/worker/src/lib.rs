@@ -32,6 +32,7 @@ mod log;
 mod old_entries;
 mod old_members;
 pub mod pump;
+mod seal;
 mod snapshot_file;
 mod sweep;
 mod v2_migration;

@@ -125,6 +125,25 @@ fn after_a_pause_a_member_does_not_write_into_the_history_of_its_clone() {
 }
 
 #[test]
+fn a_changed_member_does_not_continue_the_timeline_that_it_learns_from_another() {
+    for (seal, is_changed) in
+        [(seal(1), false), (Some(bolt::Seal::RECEIVED), false), (seal(2), true)]
+    {
+        let mut site = Site { id: MemberId(2), ..Site::new() };
+        let mut follower = site.member(1, 1, &["a"]);
+        follower.idle(10);
+        let before = follower.timeline();
+        site.id = MemberId(1);
+        let mut leader = site.copy(&follower, 1, &["a"]);
+        leader.database.set_seal(seal);
+        work_together(&mut leader, &mut follower);
+        assert_eq!(leader.timeline() != before, is_changed);
+        assert_eq!(follower.timeline(), leader.timeline());
+        assert_eq!(site.archive.timelines().unwrap().len(), 1 + usize::from(is_changed));
+    }
+}
+
+#[test]
 fn only_the_first_upload_after_a_pause_needs_a_listing() {
     let mut site = Site::new();
     let (store, mut member) = (site.guard(), site.member(1, 1, &[]));
@@ -239,7 +258,7 @@ fn members_without_the_key_start_no_child_of_an_encrypted_timeline() {
     let mut copied = site.copy_as(2, &encrypting, 2, &["a", "b"]);
     site.id = MemberId(2);
     let mut forced = site.copy_as(3, &encrypting, 1, &["a", "b"]);
-    record::leave_timeline(&*forced.disk, Path::new("/m/member")).unwrap();
+    forced.database.set_seal(seal(2));
     work_together(&mut copied, &mut forced);
     for member in [&copied, &forced] {
         assert_eq!(member.count(|event| matches!(event, Event::Failed(..))), 1);

@@ -17,6 +17,7 @@ use std::time::Duration;
 use age::Recipient;
 use base::{LogIndex, MemberId, Moment, Revision, Rng};
 use bytes::Bytes;
+use storage::bolt::Seal;
 
 use super::base::advance;
 use super::destination::Destination;
@@ -181,7 +182,7 @@ impl Uploader {
         now >= *self.chosen.get_or_insert(now) + wait
     }
 
-    /// Reads the member's record once. A copied directory must leave the original's timeline.
+    /// Reads the member's record once. A copied or changed directory must leave its timeline.
     fn record(&mut self) -> Result<Record, Failure> {
         if let Some(record) = &self.record {
             return Ok(record.clone());
@@ -189,16 +190,23 @@ impl Uploader {
         let member = self.backup.dir.member();
         let mut record = record::read(&*self.backup.disk, &member)
             .map_err(|error| Failure(format!("cannot read in {}: {error}", member.display())))?;
-        if record.inode.zip(self.source.inode()).is_some_and(|(then, now)| then != now) {
-            record = record.branch("copied");
+        record = record.checked(self.source.inode(), self.seal());
+        // The record of an earlier release has no seal.
+        if let (Some(timeline), None) = (record.timeline, record.seal) {
+            self.set_timeline(timeline, record.clone())?;
         }
         self.backup.state.lock().status.timeline = record.timeline;
         self.earlier_timeline = record.timeline;
         Ok(self.record.insert(record).clone())
     }
 
+    fn seal(&self) -> Option<Seal> {
+        self.source.view()?.database().seal()
+    }
+
     fn set_timeline(&mut self, timeline: TimelineId, mut record: Record) -> Result<(), Failure> {
         (record.timeline, record.inode) = (Some(timeline), self.source.inode());
+        record.seal = self.seal().map(|seal| seal.0).or(record.seal);
         let member = self.backup.dir.member();
         record::write(&*self.backup.disk, &member, &record)
             .map_err(|error| Failure(format!("cannot write in {}: {error}", member.display())))?;
@@ -327,7 +335,7 @@ impl Uploader {
     /// Starts a stream at the end of the timeline, unless this member must catch up first.
     fn resume(&mut self) -> Result<(), Failure> {
         let record = self.record()?;
-        let Some(id) = record.timeline else {
+        let Some(id) = record.timeline.filter(|_| !record.is_changed()) else {
             self.check_stored_encryption()?;
             let id = TimelineId(self.rng.next_u64());
             self.set_timeline(id, record)?;

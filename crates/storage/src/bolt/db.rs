@@ -16,7 +16,7 @@ use super::batch::Batch;
 use super::error::Error;
 use super::freelist::{Free, Reclaim};
 use super::journal::{Journal, PageSums, Stamp};
-use super::meta::{self, Meta, Txid};
+use super::meta::{self, Meta, Seal, Txid};
 use super::open::{choose, create, first_view, known_sums, lock, unreached};
 use super::page::{Page, PageId};
 use super::pager::Pager;
@@ -193,6 +193,18 @@ impl Database {
         })
     }
 
+    /// The seal in the newest meta page.
+    pub fn stored_seal(&self) -> Result<Option<Seal>, Error> {
+        let mut page = vec![0; self.pager.page_size];
+        self.pager.read(&mut page, PageId(self.slot).offset(self.pager.page_size))?;
+        Ok(Seal::read(&page))
+    }
+
+    /// Stores `seal` with each meta page that is written or rewritten from now on.
+    pub fn set_seal(&mut self, seal: Option<Seal>) {
+        *self.pager.seal.lock() = seal;
+    }
+
     /// Rewrites and syncs the meta page so that the opened state is certainly durable. After a
     /// failed sync, the kernel may mark a page as clean and keep serving it from its cache. The
     /// first commit does this too; call it to rely on the state before then. Also saves the page
@@ -229,6 +241,7 @@ impl Database {
             if root_sum != 0 {
                 meta::set_root_sum(&mut page, root_sum);
             }
+            pager.seal.lock().iter().for_each(|seal| seal.write(&mut page));
             match pager.file.write_all_at(&page, offset) {
                 // Only a copy-on-write file system is full here, and its reads reflect the disk.
                 Err(error) if is_full(&error) => Ok(()),
@@ -418,6 +431,7 @@ impl Database {
         let encoded = meta.encode(slot);
         page[..encoded.len()].copy_from_slice(&encoded);
         meta::set_root_sum(&mut page, root_sum);
+        self.pager.seal.lock().iter().for_each(|seal| seal.write(&mut page));
         self.write_at(&page, offset)?;
         self.sync(PageId(slot))
     }

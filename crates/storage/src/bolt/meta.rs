@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! at 16 | magic u32 | version u32 | page size u32 | flags u32 | root u64 | sequence u64 |
-//!       | freelist u64 | high water u64 | txid u64 | checksum u64 | root sum u32 |
+//!       | freelist u64 | high water u64 | txid u64 | checksum u64 | root sum u32 | seal u64 |
 //! ```
 //!
 //! The root sum is an extension: bbolt ignores it and writes zeros there. It ties a meta page to
-//! the checksum file ([`super::journal`]).
+//! the checksum file ([`super::journal`]). The [`Seal`] is another such extension.
 //!
 //! The checksum is the 64-bit FNV-1a of the preceding 56 bytes. The valid meta page with the higher
 //! txid wins. If a crash tears a meta page, its checksum fails and the other page, which is one
@@ -14,6 +14,7 @@
 //!
 //! *Contract.* go.etcd.io/bbolt v1.5.0, `internal/common/meta.go`, `db.go`.
 
+use std::num::NonZeroU64;
 use std::path::Path;
 
 use super::error::Error;
@@ -151,6 +152,26 @@ pub(super) fn root_sum(page: &[u8]) -> u32 {
 /// Stores the root page checksum in a meta page.
 pub(super) fn set_root_sum(page: &mut [u8], sum: u32) {
     page[META_BYTES..][..4].copy_from_slice(&sum.to_le_bytes());
+}
+
+/// A number that a writer may repeat in each of its commits. Any other commit erases it, so an
+/// unchanged seal shows that no other program has committed, even after a crash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Seal(pub NonZeroU64);
+
+impl Seal {
+    /// The seal of a database that another member has sent.
+    pub const RECEIVED: Self = Self(NonZeroU64::MAX);
+
+    const OFFSET: usize = META_BYTES + 4;
+
+    pub(super) fn read(page: &[u8]) -> Option<Self> {
+        NonZeroU64::new(u64_at(page, Self::OFFSET)).map(Self)
+    }
+
+    pub(super) fn write(self, page: &mut [u8]) {
+        page[Self::OFFSET..][..8].copy_from_slice(&self.0.get().to_le_bytes());
+    }
 }
 
 /// The newest valid state.

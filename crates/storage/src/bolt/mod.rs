@@ -53,6 +53,7 @@ pub use db::{Database, Options, STEP};
 pub use error::Error;
 pub use image::Image;
 pub use lookup::Lookup;
+pub use meta::Seal;
 pub use scan::{LentRow, Scan};
 pub use view::View;
 

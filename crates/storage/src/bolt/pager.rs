@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::cache::Cache;
 use super::error::Error;
-use super::meta::Txid;
+use super::meta::{Seal, Txid};
 use super::page::{FLAG_FREELIST, Fault, HEADER, Header, Page, PageId};
 use super::sums::{Sums, sum};
 use crate::disk::File;
@@ -31,6 +31,8 @@ pub(super) struct Pager {
     pub(super) sums: Option<Sums>,
     /// See [`super::View::damaged_meta`].
     pub(super) damaged_meta: Option<String>,
+    /// The seal that commits write.
+    pub(super) seal: Mutex<Option<Seal>>,
     /// Live views by txid.
     pins: Mutex<BTreeMap<Txid, Pin>>,
     /// Whether a shrink of the file has been requested and is not finished.
@@ -75,6 +77,7 @@ impl Pager {
             cache,
             sums: None,
             damaged_meta: None,
+            seal: Mutex::default(),
             pins: Mutex::default(),
             shrinks: AtomicBool::new(false),
             shrink_backlog: AtomicU64::new(0),

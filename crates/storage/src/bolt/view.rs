@@ -47,6 +47,11 @@ impl View {
         Self(Arc::new(Pinned { pager, meta, live_pages, root }))
     }
 
+    /// The seal that was passed to [`super::Database::set_seal`].
+    pub fn seal(&self) -> Option<super::Seal> {
+        *self.0.pager.seal.lock()
+    }
+
     /// Returns the value of `key`. A missing bucket is treated as empty.
     pub fn get(&self, bucket: &[u8], key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.lookup(bucket).get(key)
