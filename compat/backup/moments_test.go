@@ -18,8 +18,9 @@ import (
 
 // pastMoment is a moment of a history: the flags that select it, and the keys that the model had then.
 type pastMoment struct {
-	flags []string
-	keys  string
+	flags    []string
+	keys     string
+	revision int64
 }
 
 // modelledHistory writes random changes to a cluster and to a map.
@@ -58,7 +59,7 @@ func (h *modelledHistory) step() {
 		return h.client.Txn(ctx).If(clientv3.Compare(clientv3.Version("k/step"), "=", h.steps)).Then(ops...).Commit()
 	})
 	h.steps++
-	h.byRevision = append(h.byRevision, pastMoment{[]string{"--revision", fmt.Sprint(h.revision())}, h.keys.String()})
+	h.byRevision = append(h.byRevision, pastMoment{[]string{"--revision", fmt.Sprint(h.revision())}, h.keys.String(), h.revision()})
 }
 
 // noteTime records a time at which all members have applied the last step. The backup's times are in milliseconds.
@@ -66,7 +67,7 @@ func (h *modelledHistory) noteTime() {
 	h.c.Settle()
 	time.Sleep(2 * time.Millisecond)
 	now := time.Now().Format("2006-01-02T15:04:05.000Z07:00")
-	h.byTime = append(h.byTime, pastMoment{[]string{"--at", now}, h.keys.String()})
+	h.byTime = append(h.byTime, pastMoment{[]string{"--at", now}, h.keys.String(), h.revision()})
 	time.Sleep(2 * time.Millisecond)
 }
 
@@ -167,7 +168,18 @@ func checkPastMoment(s *backupSite, moment pastMoment) {
 	if s.t.Failed() {
 		return
 	}
-	if got, err := s.try(append([]string{"get", "k/", "--prefix"}, moment.flags...)...); err != nil || got != moment.keys {
+	got, err := s.try(append([]string{"get", "k/", "--prefix"}, moment.flags...)...)
+	// The uploader may have been out of touch with the leader. A refusal must then list the right revision.
+	if _, candidates, ok := strings.Cut(fmt.Sprint(err), "any revision from "); ok {
+		var first, last int64
+		if _, err := fmt.Sscanf(candidates, "%d to %d", &first, &last); err == nil && first <= moment.revision && moment.revision <= last {
+			got, err := s.try("get", "k/", "--prefix", "--revision", fmt.Sprint(moment.revision))
+			if err == nil && got == moment.keys {
+				return
+			}
+		}
+	}
+	if err != nil || got != moment.keys {
 		s.t.Errorf("%v: %v\n%s\nwant:\n%s", moment.flags, err, got, moment.keys)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"quorate/compat/harness"
 )
 
-// Writes that are uploaded only after a restart have lost their times. A time among them gives a warning, and undo
-// refuses it. A restart that loses no time gives no warning.
+// Writes that are uploaded only after a restart have lost their times. A time among them is refused with the
+// candidates. A restart that loses no time causes no refusal.
 func TestBackupUnknownTimes(t *testing.T) {
 	harness.Parallel(t)
 	s := newBackupSite(t)
@@ -54,9 +54,7 @@ func TestBackupUnknownTimes(t *testing.T) {
 		t.Errorf("before an ordinary restart:\n%s", out)
 	}
 	possible := fmt.Sprintf("any revision from %d to %d", uploaded, deleted.Header.Revision)
-	if out := get(unknown); !strings.Contains(out, "Warning") || !strings.Contains(out, possible) {
-		t.Errorf("the warning must name %s:\n%s", possible, out)
-	}
+	s.refuses(possible, "get", "u/", "--prefix", "--at", unknown)
 	undo := []string{"undo", "--prefix", "u/", "--yes", "--endpoints", m.Endpoint()}
 	s.refuses("--revision", append(undo, "--at", unknown)...)
 	s.run(append(undo, "--revision", fmt.Sprint(wanted))...)

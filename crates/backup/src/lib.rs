@@ -16,6 +16,7 @@
 //! 2. Every name has a [`Position`]. A restore joins only objects whose positions agree, so it
 //!    never mixes two histories, whoever has written to the timeline.
 //! 3. No write waits for the backup, and the backup keeps no log entry from being removed.
+//! 4. Only log indexes are ordered. Any time may come from a wrong clock.
 //!
 //! *Absent.* Threads, sockets and clocks: the server and the simulator call the workers.
 //!
@@ -32,9 +33,9 @@ mod write;
 
 pub use bucket::{Bucket, BucketError, Cause, Object};
 pub use memory::MemoryBucket;
-pub use name::{Base, Hash, Position, Segment, TimelineId, WRITERS};
+pub use name::{Base, Hash, Position, Segment, Setback, TimelineId, WRITERS};
 pub use read::{
-    Archive, Doubt, OnProgress, Progress, RestoreError, Restored, Scratch, Target, Verified,
+    Archive, Candidates, OnProgress, Progress, RestoreError, Restored, Scratch, Target, Verified,
 };
 pub use timeline::{Descriptor, Gap, Listed, Parent, Range, Timeline};
 pub use write::{
@@ -44,6 +45,9 @@ pub use write::{
 
 /// The version of the backup format that this release writes, and the newest that it reads.
 pub const FORMAT: u32 = 1;
+
+/// Two times that differ by no more than this do not contradict each other.
+const TOLERANCE_MS: u64 = 1500;
 
 #[cfg(test)]
 mod tests;

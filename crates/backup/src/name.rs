@@ -5,6 +5,7 @@
 //!  TIMELINE/base/INDEX-DIGEST-rREVISION-tTIME.db[.age]
 //!  TIMELINE/log/FIRST-LAST-DIGEST-DIGEST-rREVISION-tTIME-wWRITER.log[.age]
 //!  TIMELINE/hash/rREVISION-cCOMPACTED-HASH-tTIME
+//!  TIMELINE/clock/INDEX-tTIME
 //!  notes/TIMELINE/restoring-INDEX-tTIME, verified-tTIME, failed-tTIME
 //!  notes/TIMELINE/keys-BASE-KEYS-tTIME
 //!  writers/WRITER
@@ -247,6 +248,27 @@ impl Hash {
     }
 }
 
+/// The clock of the uploader was set back, so it may have been ahead before. The object is empty.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Setback {
+    /// The last entry that got its time before the change.
+    pub index: LogIndex,
+    /// What the clock showed after the change, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+}
+
+impl Setback {
+    pub(crate) fn name(&self, timeline: TimelineId) -> String {
+        format!("{timeline}/clock/{:012}-t{}", self.index.get(), self.time_ms)
+    }
+
+    pub(crate) fn parse(timeline: TimelineId, name: &str) -> Option<Self> {
+        let [index, time] = fields(name)?;
+        let setback = Self { index: log_index(index)?, time_ms: tagged('t', time)? };
+        (setback.name(timeline) == name).then_some(setback)
+    }
+}
+
 /// What a reader tells the cluster about a timeline. The object is empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Note {
@@ -259,6 +281,15 @@ pub(crate) enum Note {
 }
 
 impl Note {
+    /// When the verification ended and whether it succeeded, if the note is about one.
+    pub(crate) const fn verification(self) -> Option<(u64, bool)> {
+        match self {
+            Self::Verified { time_ms } => Some((time_ms, true)),
+            Self::Failed { time_ms } => Some((time_ms, false)),
+            Self::Restoring { .. } => None,
+        }
+    }
+
     pub(crate) fn name(&self, timeline: TimelineId) -> String {
         let notes = timeline.notes();
         match self {

@@ -1,6 +1,7 @@
 //! Runs the workers on a member without raft, and restores what they have written. The simulator
 //! covers clusters and faults; these tests cover copies of a member, retention and damage.
 
+mod clocks;
 mod times;
 mod writers;
 
@@ -8,7 +9,7 @@ use std::io::Read as _;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::{Clock, ClusterId, LogIndex, MemberId, Moment, Revision, Term};
@@ -27,16 +28,17 @@ use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// The true time, and the error of the wall clock, in milliseconds.
 #[derive(Default)]
-struct Time(AtomicU64);
+struct Time(AtomicU64, AtomicI64);
 
 impl Clock for Time {
     fn now(&self) -> Moment {
-        Moment::from_nanos(self.unix_ms() * 1_000_000)
+        Moment::from_nanos(self.0.load(Ordering::Relaxed) * 1_000_000)
     }
 
     fn unix_ms(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
+        self.0.load(Ordering::Relaxed).saturating_add_signed(self.1.load(Ordering::Relaxed))
     }
 }
 
@@ -301,7 +303,7 @@ fn a_clone_is_noticed_behind_the_segments_of_a_restarted_original() {
 fn a_base_from_a_slow_clock_does_not_answer_earlier_times() {
     let site = Site::new();
     let mut member = site.member(1, 1, &[]);
-    member.run(0..12);
+    member.run_confirmed(0..12);
     let (id, bucket) = (member.timeline(), &site.archive.bucket);
     let Listed { parts, object } = site.archive.timeline(id).unwrap().bases.remove(1);
     let early = Base { time_ms: 2000, ..parts }.name(id);
@@ -313,12 +315,12 @@ fn a_base_from_a_slow_clock_does_not_answer_earlier_times() {
 fn retention_keeps_the_oldest_moment_and_what_a_restore_is_reading() {
     let site = Site::new();
     let mut member = site.member(1, 1, &[]);
-    member.run(0..15);
+    member.run_confirmed(0..15);
     let (id, mut later) = (member.timeline(), Some(15..80));
-    let mut meanwhile = || member.run(later.take().into_iter().flatten());
+    let mut meanwhile = || member.run_confirmed(later.take().into_iter().flatten());
     assert_eq!(site.value_while(id, Target::Time(5000), &mut meanwhile).unwrap(), "5");
     for second in 80..100 {
-        member.run([second]);
+        member.run_confirmed([second]);
         let oldest = Target::Time((second - 19) * 1000);
         assert_eq!(site.value(id, oldest).unwrap(), (second - 19).to_string());
     }

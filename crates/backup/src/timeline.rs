@@ -6,7 +6,7 @@ use base::{LogIndex, Revision};
 use serde::{Deserialize, Serialize};
 
 use crate::bucket::{Bucket, BucketError, Object};
-use crate::name::{Base, Hash, Position, Segment, TimelineId};
+use crate::name::{Base, Hash, Position, Segment, Setback, TimelineId};
 
 /// The content of `timeline.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +51,8 @@ pub struct Timeline {
     pub segments: Vec<Listed<Segment>>,
     /// The recorded hashes.
     pub hashes: Vec<Listed<Hash>>,
+    /// The occasions on which the uploader's clock was set back.
+    pub setbacks: Vec<Setback>,
     /// Whether `timeline.json` exists.
     pub has_descriptor: bool,
 }
@@ -87,8 +89,8 @@ impl Timeline {
 
     /// Builds the timeline `id` from a listing of its directory.
     pub(crate) fn of(id: TimelineId, objects: Vec<Object>) -> Self {
-        let (bases, segments, hashes) = Default::default();
-        let mut timeline = Self { id, bases, segments, hashes, has_descriptor: false };
+        let (bases, segments, hashes, setbacks) = Default::default();
+        let mut timeline = Self { id, bases, segments, hashes, setbacks, has_descriptor: false };
         for object in objects {
             if let Some(parts) = Segment::parse(id, &object.name) {
                 timeline.segments.push(Listed { parts, object });
@@ -96,6 +98,8 @@ impl Timeline {
                 timeline.bases.push(Listed { parts, object });
             } else if let Some(parts) = Hash::parse(id, &object.name) {
                 timeline.hashes.push(Listed { parts, object });
+            } else if let Some(setback) = Setback::parse(id, &object.name) {
+                timeline.setbacks.push(setback);
             } else {
                 timeline.has_descriptor |= object.name == id.descriptor();
             }
@@ -103,6 +107,7 @@ impl Timeline {
         timeline.segments.sort_by_key(|segment| segment.parts);
         timeline.bases.sort_by_key(|base| base.parts);
         timeline.hashes.sort_by_key(|hash| hash.parts);
+        timeline.setbacks.sort_by_key(|setback| setback.index);
         timeline
     }
 
@@ -116,7 +121,7 @@ impl Timeline {
         }
         let all = groups.into_iter().map(|(id, objects)| Self::of(id, objects));
         let mut all: Vec<Self> = all.filter(|timeline| timeline.end().is_some()).collect();
-        all.sort_by_key(|timeline| timeline.ends().map(|end| end.time_ms).min());
+        all.sort_by_key(|timeline| timeline.ends().next().map(|end| end.time_ms));
         all
     }
 
@@ -149,14 +154,9 @@ impl Timeline {
         self.ends().map(|end| end.revision).max().unwrap_or_default()
     }
 
-    /// Whether the log that leads to `base` from an older base shows that its last entry was
-    /// applied after `time_ms`. The base's own time may be earlier if its member's clock was slow.
-    pub(crate) fn was_reached_after(&self, base: &Base, time_ms: u64) -> bool {
-        let index = base.at.index;
-        let is_inside = |it: &Range| it.first.at.index < index && index <= it.last_index;
-        let before = self.segments.iter().map(|it| it.parts).filter(|it| it.to.index <= index);
-        let last = before.max_by_key(|it| (it.to.index, std::cmp::Reverse(it.time_ms)));
-        last.is_some_and(|it| it.time_ms > time_ms) && self.ranges().iter().any(is_inside)
+    /// The time of the object that reaches furthest, in milliseconds since the Unix epoch.
+    pub fn last_change_ms(&self) -> u64 {
+        self.end().map_or(0, |end| end.time_ms)
     }
 
     /// The first index at which the names show two histories. They may have parted earlier.
@@ -178,7 +178,9 @@ impl Timeline {
         let mut segments = self.segments.iter().map(|segment| &segment.parts).peekable();
         for Listed { parts: base, .. } in &self.bases {
             if let Some(range) = ranges.last_mut().filter(|it| base.at.index <= it.last_index) {
-                range.last_time_ms = range.last_time_ms.max(base.time_ms);
+                if base.at.index == range.last_index {
+                    range.last_time_ms = base.time_ms;
+                }
                 continue;
             }
             let mut range = Range {
@@ -191,7 +193,7 @@ impl Timeline {
                 if segment.to.index > range.last_index {
                     range.last_index = segment.to.index;
                     range.last_revision = range.last_revision.max(segment.revision);
-                    range.last_time_ms = range.last_time_ms.max(segment.time_ms);
+                    range.last_time_ms = segment.time_ms;
                 }
             }
             ranges.push(range);

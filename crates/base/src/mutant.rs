@@ -199,6 +199,17 @@ mutants! {
     FoundBeforeAgreement => "found-before-agreement",
     /// An empty member joins a cluster that has another token.
     JoinAnyToken => "join-any-token",
+    // Continuous backup.
+    /// The times of entries come from the member's wall clock alone.
+    TrustWallClock => "trust-wall-clock",
+    /// A restore to a time takes the oldest of several possible states.
+    RestoreOldestCandidate => "restore-oldest-candidate",
+    /// A restore to a revision starts from a base that was taken after that write.
+    RevisionFromLaterBase => "revision-from-later-base",
+    /// An object with a time in the future keeps all later objects from expiring.
+    RetentionAwaitsFuture => "retention-awaits-future",
+    /// Retention ignores the store's clock.
+    RetentionTrustsOneClock => "retention-trusts-one-clock",
     // Threads.
     /// A watcher subscribes although the watch hub has published one revision that the watcher has
     /// not seen.

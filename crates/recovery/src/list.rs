@@ -7,7 +7,7 @@ use base::go::human_bytes;
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, fail};
 use serde::Serialize;
-use utl::backup_source::{Source, format_time, last_change_ms};
+use utl::backup_source::{Source, format_time};
 
 use crate::text::printable;
 
@@ -148,7 +148,7 @@ impl Summary {
             cluster,
             parent: parent.flatten(),
             problem,
-            last_change: format_time(last_change_ms(timeline)),
+            last_change: format_time(timeline.last_change_ms()),
             ranges: timeline.ranges().iter().map(Span::of).collect(),
             gaps: gaps.collect(),
             warnings: warnings(archive, timeline),

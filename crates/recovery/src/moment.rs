@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use backup::{Doubt, Restored, Target, Timeline};
+use backup::{Restored, Target, Timeline};
 use base::{LogIndex, Revision};
 use cli::failure::{Outcome, bad_args};
 use cli::flag::{Flag, Kind, Values};
@@ -65,6 +65,15 @@ impl Moment {
         Ok(Self { target: Target::Time(unix_ms), reading: Some(reading) })
     }
 
+    /// The same moment for a command that reads only keys.
+    pub(crate) fn of_keys(&self) -> Self {
+        let target = match self.target {
+            Target::Revision(revision) => Target::Keys(revision),
+            other => other,
+        };
+        Self { target, reading: self.reading.clone() }
+    }
+
     /// Builds the state at this moment in `file`, and says on stderr which state that is.
     pub(crate) fn restore(
         &self,
@@ -86,16 +95,6 @@ impl Moment {
                 "The backup ends there, before the requested time: either nothing changed \
                  afterwards, or later changes were not uploaded.",
             );
-        }
-        if let Some(Doubt { from_ms, until_ms, last_revision }) = restored.doubt {
-            report(format!(
-                "Warning: the backup does not know the times of the writes between {} and {}, so \
-                 the cluster may have had any revision from {} to {last_revision} at the requested \
-                 time; this is the oldest of them, and a revision selects an exact state",
-                format_time(from_ms),
-                format_time(until_ms),
-                restored.revision
-            ));
         }
         Ok(restored)
     }

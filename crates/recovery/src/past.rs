@@ -29,7 +29,7 @@ impl Past {
         moment: &Moment,
     ) -> Outcome<Self> {
         let scratch = ScratchDir::create(values)?;
-        let restored = moment.restore(source, timeline, &scratch.file())?;
+        let restored = moment.of_keys().restore(source, timeline, &scratch.file())?;
         Ok(Self { view: restored.store.handle().view(), restored, _scratch: scratch })
     }
 }

@@ -230,7 +230,7 @@ fn describe_gap(before: &Range, gap: &Gap, after: &Base) -> String {
 fn is_about_a_part(error: &RestoreError) -> bool {
     match error {
         RestoreError::Stopped { cause, .. } => is_about_a_part(cause),
-        _ => matches!(error, RestoreError::WrongKey(_)),
+        _ => matches!(error, RestoreError::WrongKey(_) | RestoreError::UnreadableBase(_)),
     }
 }
 

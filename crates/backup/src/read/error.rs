@@ -6,7 +6,8 @@ use base::time::{Timestamp, from_unix};
 use base::{LogIndex, Revision};
 use thiserror::Error;
 
-use crate::bucket::BucketError;
+use super::Candidates;
+use crate::bucket::{BucketError, Cause};
 use crate::name::{Base, TimelineId};
 use crate::timeline::Gap;
 
@@ -16,6 +17,9 @@ pub enum RestoreError {
     /// The store cannot be used.
     #[error(transparent)]
     Store(#[from] BucketError),
+    /// The store does not deliver a base, but may deliver an older one.
+    #[error(transparent)]
+    UnreadableBase(BucketError),
     /// The database file cannot be written or read.
     #[error("{0}")]
     Local(String),
@@ -45,6 +49,19 @@ pub enum RestoreError {
         time(.0.time_ms), .0.revision
     )]
     TooEarly(Base),
+    /// Several states are possible at the requested time.
+    #[error(
+        "the state at that time is not known: {0}; choose one with \"backup diff\", and pass it as \
+         --revision"
+    )]
+    Ambiguous(Box<Candidates>),
+    /// Only this base has the requested revision, and it was taken some time after that write.
+    #[error(
+        "the backup cannot reach the write with revision {}; pass --index {} for a later state with \
+         the same keys, in which users, roles and leases may have changed",
+        .0.revision, .0.at.index
+    )]
+    OnlyLater(Base),
     /// The target is after the last entry.
     #[error("the backup ends at revision {revision}, log index {index}; choose an earlier moment")]
     TooLate {
@@ -156,7 +173,15 @@ impl RestoreError {
 
     /// Whether another object with the same entries may still be usable.
     pub(super) const fn is_about_one_object(&self) -> bool {
-        matches!(self, Self::Vanished(_) | Self::Damaged { .. } | Self::WrongKey(_))
+        matches!(
+            self,
+            Self::Vanished(_)
+                | Self::Damaged { .. }
+                | Self::NoKey(_)
+                | Self::WrongKey(_)
+                | Self::UnreadableBase(_)
+                | Self::Store(BucketError { cause: Cause::Refused, .. })
+        )
     }
 
     pub(super) fn damaged(name: &str, what: impl ToString) -> Self {

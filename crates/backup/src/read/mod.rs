@@ -3,15 +3,16 @@
 //! *Invariants.*
 //! 1. Nothing is written into a timeline. A reader only leaves notes beside it, and works without
 //!    the permission to do so.
-//! 2. A restore yields exactly the state that was asked for, an error, or a [`Doubt`].
+//! 2. A restore yields exactly the state that was asked for, or an error.
 
 mod base;
-mod doubt;
+mod candidates;
 mod error;
 mod note;
 mod replay;
 mod restore;
 mod resume;
+mod times;
 mod verify;
 
 use std::io::{self, Read};
@@ -25,14 +26,14 @@ use storage::bolt::Database;
 use storage::disk::Disk;
 use store::Store;
 
-pub use doubt::Doubt;
+pub use candidates::Candidates;
 pub use error::RestoreError;
 pub(crate) use note::NOTE_LIFETIME;
 pub use verify::Verified;
 
 use crate::FORMAT;
 use crate::bucket::{Bucket, BucketError, Cause, Object};
-use crate::name::{Base, Note, Position, TimelineId};
+use crate::name::{Note, Position, TimelineId};
 use crate::timeline::{Descriptor, Timeline};
 
 /// The size limit of `timeline.json`, far above its real size.
@@ -47,18 +48,27 @@ pub enum Target {
     Time(u64),
     /// The state right after the write that has this revision.
     Revision(Revision),
+    /// Any state with the keys of this revision. Its users, roles and leases may be later ones.
+    Keys(Revision),
     /// The state after this log entry.
     Index(LogIndex),
 }
 
-impl Target {
-    /// Whether a restore to this target can start from `base`.
-    pub fn is_at_or_after(self, base: &Base) -> bool {
+/// Where a replay ends. Unlike a [`Target`], it is never a time.
+#[derive(Debug, Clone, Copy)]
+enum Stop {
+    Latest,
+    Revision(Revision),
+    Index(LogIndex),
+}
+
+impl Stop {
+    /// Whether a state with this index and revision is at the stop or beyond it.
+    fn is_reached(self, index: LogIndex, revision: Revision) -> bool {
         match self {
-            Self::Latest => true,
-            Self::Time(time_ms) => base.time_ms <= time_ms,
-            Self::Revision(revision) => base.revision <= revision,
-            Self::Index(index) => base.at.index <= index,
+            Self::Latest => false,
+            Self::Revision(last) => revision >= last,
+            Self::Index(last) => index >= last,
         }
     }
 }
@@ -100,9 +110,7 @@ pub struct Restored {
     /// The time of the last entry, or of the base if no entry was applied, in milliseconds since
     /// the Unix epoch.
     pub time_ms: u64,
-    /// Set if the target is a time at which the cluster may have had a later revision.
-    pub doubt: Option<Doubt>,
-    /// Whether the timeline has no later entry.
+    /// Whether no entry of the timeline is known to be after the target.
     pub is_latest: bool,
     /// The errors for damaged or missing objects, if other objects could take their place.
     pub damaged: Vec<RestoreError>,
@@ -140,13 +148,16 @@ impl Archive {
     }
 
     /// Reads a timeline's descriptor, and rejects a newer format. Returns `None` if the descriptor
-    /// is missing or damaged, because a restore does not need it.
+    /// is missing, archived or damaged, because a restore does not need it.
     pub fn descriptor(&self, timeline: &Timeline) -> Result<Option<Descriptor>, RestoreError> {
         if !timeline.has_descriptor {
             return Ok(None);
         }
         let (name, mut content) = (timeline.id.descriptor(), Vec::new());
-        let reader = self.open(&name, false)?;
+        let reader = match self.open(&name, false) {
+            Err(error) if error.is_about_one_object() => return Ok(None),
+            result => result?,
+        };
         let read = reader.take(DESCRIPTOR_BYTES_MAX).read_to_end(&mut content);
         read.map_err(|error| read_error(&name, error))?;
         let document: serde_json::Value = serde_json::from_slice(&content).unwrap_or_default();
@@ -161,11 +172,7 @@ impl Archive {
     /// When the last verification of a timeline ended, and whether it succeeded.
     pub fn last_verification(&self, id: TimelineId) -> Result<Option<(u64, bool)>, RestoreError> {
         let notes = self.bucket.list(&id.notes())?;
-        let results = notes.iter().filter_map(|it| match Note::parse(id, &it.name)? {
-            Note::Verified { time_ms } => Some((time_ms, true)),
-            Note::Failed { time_ms } => Some((time_ms, false)),
-            Note::Restoring { .. } => None,
-        });
+        let results = notes.iter().filter_map(|it| Note::parse(id, &it.name)?.verification());
         Ok(results.max())
     }
 

@@ -9,7 +9,7 @@ use super::Archive;
 use crate::bucket::BucketError;
 use crate::name::{Note, TimelineId};
 
-/// How long a note protects its objects. The margin over the renewals allows for wrong clocks.
+/// How long a note protects its objects, from when the uploader first sees it.
 pub(crate) const NOTE_LIFETIME: Duration = Duration::from_secs(3600);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(300);
 

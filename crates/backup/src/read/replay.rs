@@ -10,7 +10,7 @@ use proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 use storage::bolt::Database;
 use store::Store;
 
-use super::Target;
+use super::Stop;
 use super::error::RestoreError;
 use crate::name::{Base, Hash, Tracker};
 use crate::segment::Record;
@@ -28,9 +28,7 @@ pub(super) struct Replay {
     pub(super) revision: Revision,
     /// The time of the last entry, or of the base.
     pub(super) time_ms: u64,
-    target: Target,
-    /// The first batch after the target time, once it was seen.
-    pub(super) next_batch: Option<Batch>,
+    target: Stop,
     /// The recorded hashes that are yet to be compared.
     hashes: Vec<Listed<Hash>>,
     /// The hashes that were compared and found equal.
@@ -70,7 +68,7 @@ impl Replay {
     pub(super) fn new(
         base: &Base,
         (database, store): (Database, Store),
-        target: Target,
+        target: Stop,
         hashes: Vec<Listed<Hash>>,
     ) -> Result<Self, RestoreError> {
         let mut replay = Self {
@@ -80,7 +78,6 @@ impl Replay {
             revision: base.revision,
             time_ms: base.time_ms,
             target,
-            next_batch: None,
             hashes,
             compared: Vec::new(),
         };
@@ -89,26 +86,16 @@ impl Replay {
     }
 
     pub(super) fn has_reached_target(&self) -> bool {
-        match self.target {
-            Target::Latest => false,
-            Target::Time(_) => self.next_batch.is_some(),
-            Target::Revision(revision) => self.revision >= revision,
-            Target::Index(index) => self.tracker.index() >= index,
-        }
+        self.target.is_reached(self.tracker.index(), self.revision)
     }
 
-    /// Applies the next entry, which belongs to `batch` in the object `name`, unless it is after
-    /// the target time.
+    /// Applies the next entry, which belongs to `batch` in the object `name`.
     pub(super) fn apply(
         &mut self,
         entry: Entry,
         batch: Batch,
         name: &str,
     ) -> Result<(), RestoreError> {
-        if matches!(self.target, Target::Time(time_ms) if batch.time_ms > time_ms) {
-            self.next_batch = Some(batch);
-            return Ok(());
-        }
         let mismatch = |what| RestoreError::Mismatch { name: name.to_owned(), what };
         let is_rejected = batch.learners_max.is_some_and(|max| self.exceeds_learners(&entry, max));
         let empty = is_rejected.then(|| Entry { r#type: None, data: None, ..entry });

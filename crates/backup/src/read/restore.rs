@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  the newest base before the target ─► the longest segment with the next entry ─► ... ─► target
-//!   damaged: an older base               damaged: an overlapping one, or else an error
+//!   unreadable: an older base            unreadable: an overlapping one, or else an error
 //! ```
 //!
 //! *Invariants.* The restored history agrees with every object of the timeline that covers a part
@@ -12,11 +12,15 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 
 use base::LogIndex;
+use base::mutant::{Mutant, is_on};
 
+use super::candidates::Found;
 use super::error::RestoreError;
 use super::note::Protection;
 use super::replay::{Batch, Replay};
-use super::{Archive, OnProgress, Progress, Restored, Scratch, Target, base as bases, read_error};
+use super::{
+    Archive, OnProgress, Progress, Restored, Scratch, Stop, Target, base as bases, read_error,
+};
 use crate::bucket::Object;
 use crate::name::{Base, Hash, Position, Segment, TimelineId};
 use crate::segment::Decoder;
@@ -41,13 +45,60 @@ impl Archive {
         progress: OnProgress<'_>,
     ) -> Result<Restored, RestoreError> {
         self.descriptor(timeline)?;
+        let (stop, found) = self.resolve(timeline, target)?;
+        let is_usable = |base: &Base| match stop {
+            Stop::Latest => true,
+            Stop::Index(index) => base.at.index <= index,
+            Stop::Revision(revision)
+                if target == Target::Keys(revision) || is_on(Mutant::RevisionFromLaterBase) =>
+            {
+                base.revision <= revision
+            }
+            // A base with the same revision may include later entries, which made no revision.
+            Stop::Revision(revision) => base.revision < revision,
+        };
+        let later = timeline.bases.iter().find(|it| target == Target::Revision(it.parts.revision));
+        let result = self.restore_from_any(timeline, &is_usable, stop, scratch, progress);
+        match (result, found, later) {
+            (Ok(restored), Some(Found { stamp, is_latest }), _) => {
+                Ok(Restored { time_ms: stamp.latest_ms, is_latest, ..restored })
+            }
+            (Err(RestoreError::TooEarly(_) | RestoreError::Stopped { .. }), _, Some(base)) => {
+                Err(RestoreError::OnlyLater(base.parts))
+            }
+            (result, ..) => result,
+        }
+    }
+
+    /// Where the replay for `target` ends, and for a time also what the search has found.
+    pub(super) fn resolve(
+        &self,
+        timeline: &Timeline,
+        target: Target,
+    ) -> Result<(Stop, Option<Found>), RestoreError> {
+        Ok(match target {
+            Target::Latest => (Stop::Latest, None),
+            Target::Revision(revision) | Target::Keys(revision) => (Stop::Revision(revision), None),
+            Target::Index(index) => (Stop::Index(index), None),
+            Target::Time(time_ms) => {
+                let found = self.find(timeline, time_ms)?;
+                (Stop::Index(found.stamp.index), Some(found))
+            }
+        })
+    }
+
+    /// Restores from the newest usable base that can be read.
+    fn restore_from_any(
+        &self,
+        timeline: &Timeline,
+        is_usable: &dyn Fn(&Base) -> bool,
+        target: Stop,
+        scratch: Scratch<'_>,
+        progress: OnProgress<'_>,
+    ) -> Result<Restored, RestoreError> {
         let oldest = timeline.bases.first().ok_or(RestoreError::NoBase(timeline.id))?;
         let mut damaged = Vec::new();
-        let is_usable = |base: &&Listed<Base>| match target {
-            Target::Time(time_ms) if timeline.was_reached_after(&base.parts, time_ms) => false,
-            _ => target.is_at_or_after(&base.parts),
-        };
-        for base in timeline.bases.iter().rev().filter(is_usable) {
+        for base in timeline.bases.iter().rev().filter(|it| is_usable(&it.parts)) {
             let plan = Plan { timeline, base, is_local: false, target, hashes: Vec::new() };
             match self.restore_from(plan, scratch, progress) {
                 Ok((mut restored, _)) => {
@@ -91,17 +142,18 @@ impl Archive {
         };
         run.name_positions();
         if !is_local {
-            bases::download(self, base, scratch, &mut |bytes| run.advance(bytes))?;
+            bases::download(self, base, scratch, &mut |bytes| run.advance(bytes)).map_err(
+                |error| match error {
+                    RestoreError::Store(error) => RestoreError::UnreadableBase(error),
+                    other => other,
+                },
+            )?;
         }
         run.prefetch(None);
         let mut replay = Replay::new(&base.parts, bases::open(base, scratch)?, target, hashes)?;
         let result = run.replay_log(&mut replay).and_then(|()| run.check_overlaps(&mut replay));
         self.bucket.prefetch(&[]);
         result?;
-        let doubt = match target {
-            Target::Time(time_ms) => self.doubt(&run.timeline, &replay, time_ms)?,
-            _ => None,
-        };
         replay.commit()?;
         let position = replay.tracker.position();
         // A segment that has vanished was replaced by a merged one.
@@ -113,7 +165,6 @@ impl Archive {
             store: replay.store,
             revision: replay.revision,
             time_ms: replay.time_ms,
-            doubt,
             is_latest: run.timeline.end().is_none_or(|end| end.at.index <= position.index),
             damaged: run.rejected.into_values().filter(is_damaged).collect(),
             unprotected: run.protection.error.take(),
@@ -142,13 +193,13 @@ pub(super) struct Plan<'a> {
     pub(super) base: &'a Listed<Base>,
     /// Whether `base` is no object, but describes the database that is in the scratch file.
     pub(super) is_local: bool,
-    pub(super) target: Target,
+    pub(super) target: Stop,
     /// The recorded hashes to compare on the way.
     pub(super) hashes: Vec<Listed<Hash>>,
 }
 
 /// The segments that a restore from `index` to `target` will read if none is damaged.
-fn upcoming(timeline: &Timeline, mut index: LogIndex, target: Target) -> Vec<Object> {
+fn upcoming(timeline: &Timeline, mut index: LogIndex, target: Stop) -> Vec<Object> {
     let (mut objects, mut rest) = (Vec::new(), &timeline.segments[..]);
     loop {
         let started;
@@ -159,13 +210,7 @@ fn upcoming(timeline: &Timeline, mut index: LogIndex, target: Target) -> Vec<Obj
         };
         objects.push(object.clone());
         index = parts.to.index;
-        let is_last = match target {
-            Target::Latest => false,
-            Target::Time(time_ms) => parts.time_ms > time_ms,
-            Target::Revision(revision) => parts.revision >= revision,
-            Target::Index(last) => index >= last,
-        };
-        if is_last {
+        if target.is_reached(index, parts.revision) {
             return objects;
         }
     }
@@ -175,7 +220,7 @@ fn upcoming(timeline: &Timeline, mut index: LogIndex, target: Target) -> Vec<Obj
 struct Run<'a> {
     archive: &'a Archive,
     timeline: Timeline,
-    target: Target,
+    target: Stop,
     protection: Protection<'a>,
     on_progress: OnProgress<'a>,
     progress: Progress,
@@ -256,19 +301,10 @@ impl Run<'_> {
         let (index, revision, time_ms) = (replay.tracker.index(), replay.revision, replay.time_ms);
         let timeline = self.timeline.id;
         let gap = self.timeline.gap_after(index).map(|gap| RestoreError::Missing { timeline, gap });
-        // A range lasts until its last base was taken. That base may have lacked the newest
-        // entries, so the result is in doubt before a gap, and an unreadable segment is an error.
-        let bases = self.timeline.bases.iter().filter(|base| base.parts.at.index == index);
-        let listed_until_ms = bases.map(|base| base.parts.time_ms).fold(time_ms, u64::max);
         let unreadable = self.rejected.iter().find(|(segment, _)| segment.continues(index));
         match (unreadable.map(|(_, error)| error.clone()).or(gap), self.target) {
-            (None, Target::Latest | Target::Time(_)) => Ok(()),
+            (None, Stop::Latest) => Ok(()),
             (None, _) => Err(RestoreError::TooLate { revision, index }),
-            (Some(_), Target::Time(wanted_ms))
-                if unreadable.is_none() && wanted_ms <= listed_until_ms =>
-            {
-                Ok(())
-            }
             (Some(cause), _) => {
                 Err(RestoreError::Stopped { cause: Box::new(cause), index, revision, time_ms })
             }

@@ -62,6 +62,7 @@ impl Archive {
         let object =
             Object { name: "the local state".to_owned(), size: 0, modified_ms: Default::default() };
         let base = &Listed { parts, object };
+        let (target, _) = self.resolve(timeline, target)?;
         let plan = Plan { timeline, base, is_local: true, target, hashes: Vec::new() };
         Ok(self.restore_from(plan, scratch, progress)?.0)
     }

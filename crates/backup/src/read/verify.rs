@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::error::RestoreError;
 use super::restore::Plan;
-use super::{Archive, OnProgress, Scratch, Target};
+use super::{Archive, OnProgress, Scratch, Stop};
 use crate::bucket::BucketError;
 use crate::name::{Base, Hash, Note, TimelineId};
 use crate::timeline::{Listed, Timeline};
@@ -51,8 +51,19 @@ impl Archive {
     }
 
     /// Leaves the note from which the cluster learns the result of a verification.
+    /// The last result must have the highest time, so notes from the future are deleted, or else
+    /// outbid.
     pub fn record_verification(&self, id: TimelineId, is_intact: bool) -> Result<(), BucketError> {
-        let time_ms = self.clock.unix_ms();
+        let (notes, mut time_ms) = (self.bucket.list(&id.notes())?, self.clock.unix_ms());
+        let results = notes
+            .into_iter()
+            .filter_map(|it| Some((Note::parse(id, &it.name)?.verification()?.0, it.name)));
+        let (times, names): (Vec<_>, Vec<_>) = results.filter(|it| it.0 >= time_ms).unzip();
+        if let Some(highest) = times.into_iter().max()
+            && self.bucket.delete(&names).is_err()
+        {
+            time_ms = highest.saturating_add(1);
+        }
         let note = if is_intact { Note::Verified { time_ms } } else { Note::Failed { time_ms } };
         self.bucket.put(&note.name(id), Bytes::new())
     }
@@ -69,7 +80,7 @@ impl Archive {
         self.descriptor(timeline)?;
         let base = timeline.bases.get(number).ok_or(RestoreError::NoBase(timeline.id))?;
         let next = timeline.bases.get(number + 1).map(|next| next.parts);
-        let target = next.map_or(Target::Latest, |next| Target::Index(next.at.index));
+        let target = next.map_or(Stop::Latest, |next| Stop::Index(next.at.index));
         let last = next.map_or_else(|| timeline.last_revision(), |next| next.revision);
         let plan = Plan {
             timeline,

@@ -3,23 +3,28 @@
 use super::*;
 
 impl Site {
-    /// The restored revision at a time, and the highest revision that is possible.
-    fn revisions(&self, id: TimelineId, time_ms: u64) -> Result<(i64, i64), RestoreError> {
+    /// The lowest and the highest revision that are possible at a time.
+    pub(super) fn revisions(
+        &self,
+        id: TimelineId,
+        time_ms: u64,
+    ) -> Result<(i64, i64), RestoreError> {
         let scratch = Scratch { disk: &SimDisk::new(0), path: Path::new("/db") };
         let (timeline, target) = (self.archive.timeline(id)?, Target::Time(time_ms));
-        let Restored { revision, doubt, .. } =
-            self.archive.restore(&timeline, target, scratch, &mut |_| ControlFlow::Continue(()))?;
-        Ok((revision.get(), doubt.map_or(revision, |it| it.last_revision).get()))
+        match self.archive.restore(&timeline, target, scratch, &mut |_| ControlFlow::Continue(())) {
+            Err(RestoreError::Ambiguous(it)) => Ok((it.first.0.get(), it.last.0.get())),
+            result => result.map(|it| (it.revision.get(), it.revision.get())),
+        }
     }
 }
 
 impl Member {
     fn confirm(&self) {
-        self.backup.was_current(self.time.unix_ms(), self.source.committed().unwrap());
+        self.backup.was_current(self.time.now(), self.source.committed().unwrap());
     }
 
     /// Writes and uploads each value, as a member that is in touch with its leader.
-    fn run_confirmed(&mut self, values: &[&str]) {
+    pub(super) fn run_confirmed(&mut self, values: impl IntoIterator<Item = impl ToString>) {
         for value in values {
             self.confirm();
             self.run([value]);
@@ -35,11 +40,11 @@ fn site() -> Site {
 fn writes_that_get_their_time_after_a_restart_are_in_doubt() {
     let site = site();
     let mut member = site.member(1, 1, &[]);
-    member.run_confirmed(&["a", "b"]);
+    member.run_confirmed(["a", "b"]);
     site.wait(10);
     let mut restarted = site.copy(&member, 1, &["a", "b", "not uploaded", "neither"]);
     restarted.work();
-    restarted.run_confirmed(&["c"]);
+    restarted.run_confirmed(["c"]);
     let at = |time_ms| site.revisions(member.timeline(), time_ms).unwrap();
     assert_eq!([at(5000), at(12_500), at(13_000)], [(3, 5), (5, 5), (6, 6)]);
 }
@@ -48,17 +53,17 @@ fn writes_that_get_their_time_after_a_restart_are_in_doubt() {
 fn only_the_time_in_which_a_member_was_cut_off_is_in_doubt() {
     let site = site();
     let mut member = site.member(1, 1, &[]);
-    member.run_confirmed(&["a", "b"]);
+    member.run_confirmed(["a", "b"]);
     site.wait(3);
     member.confirm();
     site.wait(5);
     // The member catches up in several segments, and a confirmation overtakes the last batch.
     member.run(["c"]);
-    member.backup.was_current(11_000, LogIndex(4));
+    member.backup.was_current(site.time.now(), LogIndex(4));
     member.run(["d"]);
     member.run(["e"]);
     site.wait(5);
-    member.run_confirmed(&["f"]);
+    member.run_confirmed(["f"]);
     let at = |time_ms| site.revisions(member.timeline(), time_ms).unwrap();
     assert_eq!([at(4999), at(5000), at(10_500), at(15_000)], [(3, 3), (3, 5), (4, 5), (6, 6)]);
 }
@@ -67,7 +72,7 @@ fn only_the_time_in_which_a_member_was_cut_off_is_in_doubt() {
 fn a_base_does_not_show_that_nothing_was_written_until_it_was_taken() {
     let site = site();
     let mut member = site.member(1, 1, &[]);
-    member.run_confirmed(&["a", "b", "c", "d"]);
+    member.run_confirmed(["a", "b", "c", "d"]);
     let (id, bucket) = (member.timeline(), &site.archive.bucket);
     let timeline = site.archive.timeline(id).unwrap();
     // A member that lags behind takes a base of the first entry much later.
@@ -77,7 +82,7 @@ fn a_base_does_not_show_that_nothing_was_written_until_it_was_taken() {
     assert_eq!(site.revisions(id, 1500), Ok((3, 3)));
     let next = timeline.segments[0].object.name.clone();
     bucket.put(&next, Bytes::new()).unwrap();
-    assert!(site.revisions(id, 1500).unwrap_err().to_string().contains(&next));
+    assert!(site.value(id, Target::Time(1500)).unwrap_err().to_string().contains(&next));
     bucket.delete(&[next]).unwrap();
     assert_eq!(site.revisions(id, 1500), Ok((2, 4)));
 }

@@ -30,14 +30,18 @@ pub(super) fn upload_base(
     timeline: TimelineId,
     keys: std::sync::Arc<store::View>,
     from: LogIndex,
+    previous: Option<Base>,
 ) -> Result<Option<(Base, u64, Option<Hash>)>, Failure> {
-    let (database, time_ms) = (keys.database().clone(), backup.clock.unix_ms());
+    let (database, time_ms) = (keys.database().clone(), backup.time().latest_ms);
     let index = Store::consistent_index(&database)?;
     if index < from {
         return Ok(None);
     }
     let Some(mut log) = backup.log_after(index)? else { return Ok(None) };
     let revision = revision_of(&database, keys.revision())?;
+    // A base that replaces a damaged one at the same index must sort after it.
+    let replaced = previous.filter(|it| it.at.index == index);
+    let time_ms = replaced.map_or(time_ms, |it| time_ms.max(it.time_ms.saturating_add(1)));
     let is_encrypted = destination.is_encrypted();
     let base = Base { at: log.position(), revision, time_ms, is_encrypted };
     let keys_hash = hash_of(backup, &keys)?;
@@ -65,7 +69,7 @@ pub(super) fn hash_of(backup: &Backup, keys: &store::View) -> Result<Option<Hash
         result => result?.hash,
     };
     let (revision, compacted) = (keys.revision(), keys.compact_revision().max(Revision(0)));
-    Ok(Some(Hash { revision, compacted, hash, time_ms: backup.clock.unix_ms() }))
+    Ok(Some(Hash { revision, compacted, hash, time_ms: backup.time().latest_ms }))
 }
 
 /// Records that the stream with this `number` can be restored up to `newest`. First uploads its

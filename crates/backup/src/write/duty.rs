@@ -38,6 +38,8 @@ pub struct Report {
     pub is_encrypting: bool,
     /// Whether it has `--backup-verify-interval`.
     pub can_verify: bool,
+    /// The time of its wall clock, in milliseconds since the Unix epoch.
+    pub time_ms: Option<u64>,
     /// The timeline that it knows.
     pub timeline: Option<TimelineId>,
     /// The newest entry that it knows to be restorable.

@@ -6,20 +6,23 @@
 //! 2. That time is only an upper bound: the member may have been stopped, frozen or cut off. The
 //!    lower bound is the last time at which the member had all that the cluster had committed. A
 //!    dropped mark passes its lower bound on to the next mark.
+//! 3. The age of a mark is measured with the monotonic clock.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
-use base::{LogIndex, Revision, Term};
+use base::{LogIndex, Moment, Revision, Term};
 
-/// The number of marks that are kept, about 5 MiB. Beyond it, older marks are thinned out.
+use super::clocks::Span;
+use crate::TOLERANCE_MS;
+use crate::name::Setback;
+
+/// The number of marks that are kept, about 6 MiB. Beyond it, older marks are thinned out.
 const MARKS_MAX: usize = if cfg!(test) { 256 } else { 1 << 17 };
 
 /// How long a mark outlives its release. A base can become restorable before the log that leads to
 /// it is uploaded.
-const LINGER_MS: u64 = 60_000;
-
-/// A mark is late if its entries may be older than its time by more than this.
-const TOLERANCE_MS: u64 = 1500;
+const LINGER: Duration = Duration::from_secs(60);
 
 /// The state after a batch of entries was applied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -39,11 +42,13 @@ pub struct Mark {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bounded {
     pub(super) mark: Mark,
+    /// When the mark was made.
+    pub(super) at: Moment,
     earliest_ms: u64,
 }
 
 impl Bounded {
-    /// The lower bound, if the mark is late.
+    /// The lower bound, if the entries may be older than the mark by more than the tolerance.
     pub(super) fn late_since(&self) -> Option<u64> {
         let is_late = self.mark.time_ms.saturating_sub(self.earliest_ms) > TOLERANCE_MS;
         is_late.then_some(self.earliest_ms)
@@ -58,19 +63,21 @@ pub(super) struct Marks {
     earliest_ms: u64,
     /// A later bound, which holds for the entries after an index that has no mark yet.
     upcoming: Option<(LogIndex, u64)>,
+    /// A change of the clock that must be uploaded before any more entries.
+    pub(super) setback: Option<Setback>,
 }
 
 impl Marks {
-    pub(super) fn push(&mut self, mark: Mark) {
+    pub(super) fn push(&mut self, mark: Mark, at: Moment, span: Span) {
+        let mark = Mark { time_ms: span.latest_ms, ..mark };
+        let earliest_ms = self.earliest_ms.min(span.earliest_ms);
         match self.marks.back_mut() {
             Some(last) if last.mark.index >= mark.index => {}
             // A late batch does not absorb a timely one, which would then be in doubt too.
-            Some(last)
-                if last.mark.time_ms == mark.time_ms && last.earliest_ms == self.earliest_ms =>
-            {
+            Some(last) if last.mark.time_ms == mark.time_ms && last.earliest_ms == earliest_ms => {
                 last.mark = mark;
             }
-            _ => self.marks.push_back(Bounded { mark, earliest_ms: self.earliest_ms }),
+            _ => self.marks.push_back(Bounded { mark, at, earliest_ms }),
         }
         self.raise_bound();
         if self.marks.len() > MARKS_MAX {
@@ -85,6 +92,12 @@ impl Marks {
         self.raise_bound();
     }
 
+    /// Records that the wall clock was set back to `time_ms`.
+    pub(super) fn set_back(&mut self, time_ms: u64) {
+        let time_ms = self.setback.map_or(time_ms, |waiting| waiting.time_ms.min(time_ms));
+        self.setback = self.last().map(|last| Setback { index: last.index, time_ms });
+    }
+
     fn raise_bound(&mut self) {
         let last = self.last().unwrap_or_default().index;
         if let Some((_, time_ms)) = self.upcoming.take_if(|(index, _)| *index <= last) {
@@ -95,15 +108,18 @@ impl Marks {
     /// Keeps the first mark of each period, with periods that are long enough to halve the number
     /// of marks. The periods are aligned, so that repeated thinning leaves the marks evenly spread.
     fn thin_out(&mut self) {
-        let (Some(oldest), Some(newest)) = (self.marks.front(), self.last()) else { return };
-        let span_ms = newest.time_ms.saturating_sub(oldest.mark.time_ms);
-        let mut shift = (span_ms / MARKS_MAX as u64).max(1).ilog2();
+        let (Some(oldest), Some(newest)) = (self.marks.front(), self.marks.back().copied()) else {
+            return;
+        };
+        let span_ns = newest.at.as_nanos().saturating_sub(oldest.at.as_nanos());
+        let mut shift = (span_ns / MARKS_MAX as u64).max(1).ilog2();
         while self.marks.len() > MARKS_MAX / 2 {
             shift += 1;
             let (mut previous, mut dropped_ms) = (None, u64::MAX);
-            self.marks.retain_mut(|Bounded { mark, earliest_ms }| {
-                let period = Some(mark.time_ms.checked_shr(shift).unwrap_or(0));
-                let stays = std::mem::replace(&mut previous, period) != period || *mark == newest;
+            self.marks.retain_mut(|Bounded { mark, at, earliest_ms }| {
+                let period = Some(at.as_nanos().checked_shr(shift).unwrap_or(0));
+                let stays =
+                    std::mem::replace(&mut previous, period) != period || *mark == newest.mark;
                 *earliest_ms = dropped_ms.min(*earliest_ms);
                 dropped_ms = if stays { u64::MAX } else { *earliest_ms };
                 stays
@@ -123,11 +139,13 @@ impl Marks {
     /// Forgets the marks of the entries up to `index`, except for the most recent.
     pub(super) fn release(&mut self, index: LogIndex) {
         let released = self.marks.partition_point(|it| it.mark.index <= index);
-        let Some(newest) = released.checked_sub(1).map(|at| self.marks[at].mark) else { return };
-        let is_old = |it: &&Bounded| it.mark.time_ms.abs_diff(newest.time_ms) > LINGER_MS;
+        let Some(newest) = released.checked_sub(1).map(|at| self.marks[at].at) else { return };
+        let is_old = |it: &&Bounded| newest.since(it.at) > LINGER;
         let count = self.marks.range(..released).take_while(is_old).count();
-        self.marks[count].earliest_ms = self.marks[0].earliest_ms;
-        self.marks.drain(..count);
+        let dropped_ms = self.marks.drain(..count).map(|it| it.earliest_ms).min();
+        let oldest = &mut self.marks[0];
+        oldest.earliest_ms = oldest.earliest_ms.min(dropped_ms.unwrap_or(u64::MAX));
+        self.setback.take_if(|setback| setback.index < oldest.mark.index);
     }
 }
 
@@ -139,7 +157,12 @@ mod tests {
     fn a_long_outage_keeps_few_marks_that_are_evenly_spread() {
         let mut marks = Marks::default();
         for number in 1..=100_000 {
-            marks.push(Mark { index: LogIndex(number), time_ms: number, ..Mark::default() });
+            let mark = Mark { index: LogIndex(number), ..Mark::default() };
+            marks.push(
+                mark,
+                Moment::from_nanos(number),
+                Span { earliest_ms: number, latest_ms: number },
+            );
             marks.bound(LogIndex(number), number);
         }
         let times: Vec<u64> = marks.after(LogIndex(0)).map(|it| it.mark.time_ms).collect();

@@ -11,6 +11,7 @@
 //! | [`Verifier`] | regular trial restores |
 
 mod base;
+mod clocks;
 mod destination;
 mod duty;
 mod keys;

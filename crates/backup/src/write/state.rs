@@ -14,11 +14,12 @@ use storage::bolt::Image;
 use storage::datadir::DataDir;
 use storage::disk::Disk;
 
+use super::clocks::{Clocks, Reading, Span};
 use super::duty::Report;
 use super::log_reader::LogReader;
 use super::marks::{Mark, Marks};
 use super::stream::Merged;
-use super::{Event, Failure, Settings, Setup, Source};
+use super::{Event, Failure, Settings, Setup, Source, millis};
 use crate::name::{Hash, Position, TimelineId};
 use crate::timeline::Range;
 
@@ -128,6 +129,8 @@ pub(super) struct State {
     pub(super) upkeep_failed: Moment,
     /// The number of the stream for which the upkeep worker's last turn has left nothing to do.
     pub(super) maintained: Option<u64>,
+    /// The last argument of [`Backup::learn_verifications`].
+    noted_ms: (u64, u64),
     pub(super) is_verifier: bool,
     /// The public keys of the uploader. They do not change during a stream.
     pub(super) recipients: Vec<Recipient>,
@@ -147,6 +150,8 @@ pub struct Backup {
     pub(super) dir: DataDir,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) seed: u64,
+    /// Locked before `marks`.
+    clocks: Mutex<Clocks>,
     pub(super) marks: Mutex<Marks>,
     pub(super) state: Mutex<State>,
 }
@@ -155,12 +160,46 @@ impl Backup {
     /// Creates the state. Call this before the member applies its first entry.
     pub fn new(setup: Setup) -> Self {
         let Setup { settings, disk, dir, clock, seed } = setup;
-        Self { settings, disk, dir, clock, seed, marks: Mutex::default(), state: Mutex::default() }
+        let clocks = Mutex::new(Clocks::new(&*clock));
+        Self {
+            settings,
+            disk,
+            dir,
+            clock,
+            seed,
+            clocks,
+            marks: Mutex::default(),
+            state: Mutex::default(),
+        }
     }
 
     /// Records that a batch of entries or a snapshot was applied.
     pub fn applied(&self, mark: Mark) {
-        self.marks.lock().push(mark);
+        let Reading { at, span, .. } = self.read_clocks(mark.time_ms);
+        self.marks.lock().push(mark, at, span);
+    }
+
+    /// The bounds of the current time.
+    pub(super) fn time(&self) -> Span {
+        self.read_clocks(self.clock.unix_ms()).span
+    }
+
+    fn read_clocks(&self, time_ms: u64) -> Reading {
+        let mut clocks = self.clocks.lock();
+        let reading = clocks.read(&*self.clock, time_ms);
+        if let Some(time_ms) = reading.set_back_to_ms {
+            self.marks.lock().set_back(time_ms);
+        }
+        reading
+    }
+
+    /// Takes over the times of the last successful and the last failed verification from the notes
+    /// in the store. Unchanged notes are ignored, because this member may have verified since.
+    pub(super) fn learn_verifications(&self, times_ms: (u64, u64)) {
+        let state = &mut *self.state.lock();
+        if times_ms != (0, 0) && std::mem::replace(&mut state.noted_ms, times_ms) != times_ms {
+            (state.status.verified_ms, state.status.verification_failed_ms) = times_ms;
+        }
     }
 
     /// Records that this member has all of its cluster's changes. After the first call, a long time
@@ -169,14 +208,17 @@ impl Backup {
         self.state.lock().confirmed = Some(self.clock.now());
     }
 
-    /// Records that the cluster had committed no entry after `index` at `time_ms`. Without such a
+    /// Records that the cluster had committed no entry after `index` at `moment`. Without such a
     /// call every second, the times of entries count as unknown.
-    pub fn was_current(&self, time_ms: u64, index: LogIndex) {
+    pub fn was_current(&self, moment: Moment, index: LogIndex) {
+        let Reading { at, span, .. } = self.read_clocks(self.clock.unix_ms());
+        let time_ms = span.earliest_ms.saturating_sub(millis(at.since(moment)));
         self.marks.lock().bound(index, time_ms);
     }
 
     /// Replaces the reports with those of the other members that have just responded.
     pub fn set_reports(&self, reports: Vec<Report>) {
+        self.clocks.lock().compare(&*self.clock, reports.iter().filter_map(|it| it.time_ms));
         self.state.lock().reports = Some(reports);
     }
 
@@ -206,6 +248,7 @@ impl Backup {
             is_uploading: state.streaming.is_some(),
             is_encrypting: !state.recipients.is_empty(),
             can_verify: self.settings.verify_interval.is_some(),
+            time_ms: Some(self.clock.unix_ms()),
             timeline: state.status.timeline,
             restorable: state.status.restorable,
             verified_ms: state.status.verified_ms,
@@ -223,8 +266,7 @@ impl Backup {
         drop(state);
         let restorable = LogIndex(status.restorable.map_or(0, |newest| newest.index));
         if let Some(oldest) = self.marks.lock().after(restorable).next() {
-            status.lag =
-                Duration::from_millis(self.clock.unix_ms().saturating_sub(oldest.mark.time_ms));
+            status.lag = self.clock.now().since(oldest.at);
         }
         status.lag =
             status.lag.max(unconfirmed.filter(|it| *it > UNCONFIRMED_MAX).unwrap_or_default());

@@ -81,6 +81,11 @@ impl Stream {
         }
         let from = self.reader.position();
         let marks: Vec<_> = backup.marks.lock().after(from.index).collect();
+        let setback = backup.marks.lock().setback;
+        if let Some(setback) = setback {
+            to.bucket.put(&setback.name(self.timeline), bytes::Bytes::new())?;
+            backup.marks.lock().setback.take_if(|waiting| *waiting == setback);
+        }
         let Some(last) = marks.last().map(|it| it.mark) else { return Ok(Step::Complete) };
         let now_ms = backup.clock.unix_ms();
         if now_ms.abs_diff(self.active_ms) >= PAUSE_MS && self.is_overtaken(to, from.index)? {

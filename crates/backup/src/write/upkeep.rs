@@ -10,12 +10,13 @@ use std::time::Duration;
 use base::{LogIndex, Moment};
 
 use super::base::{advance, hash_of, upload_base};
+use super::clocks::is_due;
 use super::destination::Destination;
-use super::retention::Review;
+use super::retention::{Ages, Review};
 use super::state::{Activity, Backup, Origin, Restorable, Streaming};
 use super::{Event, Failure, Source, keys, millis, tail};
 use crate::bucket::{Cause, Object};
-use crate::name::{Note, Segment, TimelineId, WRITERS, parse_writer};
+use crate::name::{Base, Note, Segment, TimelineId, WRITERS, parse_writer};
 use crate::record;
 use crate::timeline::{Listed, Timeline};
 
@@ -48,6 +49,13 @@ pub struct Upkeep {
     reviewed: Option<(u64, Moment)>,
     /// The number of a stream that needs a base, and the first entry that the base must include.
     wanted_base: Option<(u64, LogIndex)>,
+    /// The newest base in the previous review's listing.
+    newest_base: Option<Base>,
+    /// The time of the last verification, if it found damage. It only identifies that verification.
+    damage_ms: Option<u64>,
+    /// The value of `damage_ms` when this process last uploaded a base.
+    repaired_ms: Option<u64>,
+    ages: Ages,
     /// The segments in the previous review's listing.
     seen: BTreeSet<Segment>,
     /// The other writers' last segments that were found to agree with this member's log.
@@ -73,11 +81,15 @@ impl Upkeep {
     /// Creates the worker.
     pub fn new(backup: Arc<Backup>, source: Arc<dyn Source>, destination: Destination) -> Self {
         Self {
+            ages: Ages::new(backup.clock.now()),
             backup,
             source,
             destination,
             reviewed: None,
             wanted_base: None,
+            newest_base: None,
+            damage_ms: None,
+            repaired_ms: None,
             seen: BTreeSet::new(),
             compared: BTreeSet::new(),
             are_writers_pruned: false,
@@ -149,9 +161,16 @@ impl Upkeep {
         let (Some((_, from)), Some(keys)) = (self.wanted_base, self.source.view()) else {
             return Ok(());
         };
-        let uploaded = upload_base(&self.backup, &self.destination, stream.timeline, keys, from)?;
+        let uploaded = upload_base(
+            &self.backup,
+            &self.destination,
+            stream.timeline,
+            keys,
+            from,
+            self.newest_base,
+        )?;
         let Some((base, size, hash)) = uploaded else { return Ok(()) };
-        self.wanted_base = None;
+        (self.wanted_base, self.repaired_ms) = (None, self.damage_ms);
         self.backup.count_upload(size);
         // A stream that has begun meanwhile has not seen this base, and gets its own review.
         let current = self.update(stream, |it| (it.has_base, it.hash) = (true, hash));
@@ -182,7 +201,8 @@ impl Upkeep {
             self.update(stream, |it| it.has_diverged = true);
             return Ok(());
         }
-        let failed_ms = self.note_verifications(&notes);
+        self.note_verifications(&notes);
+        self.newest_base = timeline.bases.last().map(|base| base.parts);
         let (uploaded, range) = (LogIndex(stream.uploaded.index), timeline.ranges().pop());
         let has_base = range.is_some_and(|range| range.last_index >= uploaded);
         if self.update(stream, |it| it.has_base = has_base).is_some()
@@ -199,7 +219,7 @@ impl Upkeep {
             self.destination.put_descriptor(id, self.source.identity().1, parent)?;
         }
         let has_new_keys = keys::have_changed(&timeline, &listed, &self.destination);
-        if !has_base || has_new_keys || self.is_base_due(&timeline, uploaded, failed_ms) {
+        if !has_base || has_new_keys || self.is_base_due(&timeline, uploaded) {
             self.wanted_base = Some((stream.number, uploaded));
         } else if stream.hash.is_none()
             && let Some(keys) = self.source.view().filter(|it| self.is_hash_due(&timeline, it))
@@ -277,28 +297,23 @@ impl Upkeep {
         Ok(false)
     }
 
-    /// Updates the status, and returns the time of the last verification that found damage.
-    fn note_verifications(&self, notes: &[Note]) -> u64 {
-        let status = &mut self.backup.state.lock().status;
-        for note in notes {
-            let (newest, time_ms) = match *note {
-                Note::Verified { time_ms } => (&mut status.verified_ms, time_ms),
-                Note::Failed { time_ms } => (&mut status.verification_failed_ms, time_ms),
-                Note::Restoring { .. } => continue,
-            };
-            *newest = time_ms.max(*newest);
-        }
-        status.verification_failed_ms
+    /// Updates the status, and notes whether the last verification has found damage.
+    fn note_verifications(&mut self, notes: &[Note]) {
+        let results = || notes.iter().filter_map(|note| note.verification());
+        let last = |is_intact| results().filter(|it| it.1 == is_intact).max().map_or(0, |it| it.0);
+        self.backup.learn_verifications((last(true), last(false)));
+        let status = &self.backup.state.lock().status;
+        self.damage_ms = Some(status.verification_failed_ms).filter(|it| *it > status.verified_ms);
     }
 
-    fn is_base_due(&self, timeline: &Timeline, uploaded: LogIndex, failed_ms: u64) -> bool {
+    fn is_base_due(&self, timeline: &Timeline, uploaded: LogIndex) -> bool {
         let Some(Listed { parts: base, object }) = timeline.bases.last() else { return true };
-        let now_ms = self.backup.clock.unix_ms();
-        let is_old = now_ms.abs_diff(base.time_ms) >= millis(self.backup.settings.base_interval);
+        let now_ms = self.backup.time().latest_ms;
+        let is_old = is_due(base.time_ms, self.backup.settings.base_interval, now_ms);
         let log = timeline.segments.iter().filter(|it| it.parts.to.index > base.at.index);
         let log_bytes: u64 = log.map(|segment| segment.object.size).sum();
         let is_log_long = log_bytes > LOG_BYTES_MIN.max(object.size.saturating_mul(LOG_FACTOR));
-        let is_damaged = (base.time_ms..now_ms).contains(&failed_ms);
+        let is_damaged = self.damage_ms.is_some() && self.damage_ms != self.repaired_ms;
         is_damaged || (uploaded > base.at.index && (is_old || is_log_long))
     }
 
@@ -308,17 +323,18 @@ impl Upkeep {
         let base_revision = timeline.bases.last().map(|base| base.parts.revision);
         let newest = timeline.hashes.last().map(|hash| hash.parts);
         newest.filter(|hash| Some(hash.revision) >= base_revision).is_none_or(|hash| {
-            let age_ms = self.backup.clock.unix_ms().abs_diff(hash.time_ms);
-            hash.revision != keys.revision() && age_ms >= millis(interval)
+            hash.revision != keys.revision()
+                && is_due(hash.time_ms, interval, self.backup.time().latest_ms)
         })
     }
 
     fn prune(&mut self, timeline: &Timeline, notes: &[Note], note_objects: &[Object]) {
         let listed = timeline.segments.iter().map(|segment| segment.parts).collect();
         let seen = std::mem::replace(&mut self.seen, listed);
-        let (now_ms, retention) = (self.backup.clock.unix_ms(), self.backup.settings.retention);
+        let (now_ms, retention) = (self.backup.time().earliest_ms, self.backup.settings.retention);
+        let ages = self.ages.advance(self.backup.clock.now(), notes);
         let is_settled = |segment: &Listed<Segment>| seen.contains(&segment.parts);
-        let review = Review { timeline, notes, now_ms, retention, is_settled: &is_settled };
+        let review = Review { timeline, notes, ages, now_ms, retention, is_settled: &is_settled };
         let mut names = review.obsolete();
         names.extend(keys::obsolete(timeline, note_objects));
         if !std::mem::replace(&mut self.are_writers_pruned, true) {

@@ -261,10 +261,7 @@ impl Uploader {
         }
         if let Some(report) = uploading {
             self.backup.set_restorable(report.restorable);
-            let status = &mut self.backup.state.lock().status;
-            status.verified_ms = status.verified_ms.max(report.verified_ms);
-            status.verification_failed_ms =
-                status.verification_failed_ms.max(report.verification_failed_ms);
+            self.backup.learn_verifications((report.verified_ms, report.verification_failed_ms));
         }
         Ok(())
     }

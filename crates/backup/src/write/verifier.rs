@@ -8,7 +8,7 @@ use std::time::Duration;
 use base::Moment;
 
 use super::state::{Activity, Backup};
-use super::{Event, Failure, Source, millis};
+use super::{Event, Failure, Source, clocks};
 use crate::name::TimelineId;
 use crate::read::{Archive, RestoreError, Scratch};
 
@@ -54,7 +54,7 @@ impl Verifier {
         let Some(interval) = self.backup.settings.verify_interval else { return TURN_INTERVAL };
         let (status, clock) = (self.backup.status(), self.backup.clock.clone());
         let last_ms = status.verified_ms.max(status.verification_failed_ms);
-        let is_due = clock.unix_ms().abs_diff(last_ms) >= millis(interval)
+        let is_due = clocks::is_due(last_ms, interval, clock.unix_ms())
             && clock.now() >= self.not_before
             && status.restorable.is_some();
         if !self.backup.state.lock().is_verifier {
@@ -94,9 +94,13 @@ impl Verifier {
         let lacks_hash = matches!(result, Err(RestoreError::NoHash(_)));
         let lacked_hash = std::mem::replace(&mut self.lacked_hash, lacks_hash);
         let (now_ms, mut state) = (self.backup.clock.unix_ms(), self.backup.state.lock());
+        // The last result must have the higher time, even if the clock has gone back.
+        let before = now_ms.saturating_sub(1);
         match result {
             Ok(verified) => {
                 state.status.verified_ms = now_ms;
+                state.status.verification_failed_ms =
+                    state.status.verification_failed_ms.min(before);
                 drop(state);
                 self.source.event(Event::Verified(verified));
                 Ok(Attempt::Verified)
@@ -106,6 +110,7 @@ impl Verifier {
             Err(error) => {
                 if error.is_damage() {
                     state.status.verification_failed_ms = now_ms;
+                    state.status.verified_ms = state.status.verified_ms.min(before);
                 }
                 Err(error.into())
             }

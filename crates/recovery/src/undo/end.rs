@@ -8,7 +8,7 @@ use std::time::Duration;
 use backup::{Restored, Target, Timeline};
 use cli::failure::{Outcome, fail};
 use tokio::time::{Instant, sleep};
-use utl::backup_source::{Source, format_time, last_change_ms};
+use utl::backup_source::{Source, format_time};
 
 /// How long to wait for the upload of recent writes. The default interval is one second.
 const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -21,9 +21,9 @@ pub(super) async fn await_upload(source: &mut Source, target: Target, revision: 
     let is_current = |timeline: &Timeline| timeline.last_revision().0 >= revision;
     loop {
         let timeline = source.named_or_only()?;
-        let ends_before = matches!(target, Target::Time(at) if last_change_ms(timeline) <= at);
         let is_ambiguous = source.timelines.len() > 1 && !source.timelines.iter().any(is_current);
-        let is_needed = is_ambiguous || (ends_before && !is_current(timeline));
+        let is_needed =
+            is_ambiguous || (matches!(target, Target::Time(_)) && !is_current(timeline));
         if !is_needed || Instant::now() >= deadline {
             return Ok(());
         }

@@ -130,13 +130,6 @@ async fn run(call: &mut Call) -> Outcome {
     end::await_upload(&mut source, moment.target, first_revision).await?;
     let timeline = source.choose()?;
     let past = Past::restore(values, &source, timeline, &moment)?;
-    if let Some(doubt) = past.restored.doubt {
-        return Err(fail(format!(
-            "nothing was changed: the state at that time is not known; choose a revision from {} \
-             to {} with \"backup diff\", and pass it as --revision",
-            past.restored.revision, doubt.last_revision
-        )));
-    }
     let revision = past.restored.revision.0;
     let is_time = matches!(moment.target, Target::Time(_));
     let wanted = origin::Wanted { timeline: timeline.id, revision, is_time };

@@ -145,9 +145,9 @@ async fn confirm(member: Member, backup: Arc<Backup>, clock: Arc<dyn Clock>) {
     member.published().await;
     let mut ticker = Ticker::every(CONFIRM_INTERVAL);
     loop {
-        let begun_ms = clock.unix_ms();
+        let begun = clock.now();
         if member.with_request_timeout(member.read_index()).await.is_ok() {
-            backup.was_current(begun_ms, member.status().committed);
+            backup.was_current(begun, member.status().committed);
             backup.confirmed();
         }
         ticker.tick().await;

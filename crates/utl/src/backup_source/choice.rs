@@ -2,7 +2,7 @@
 
 use backup::Timeline;
 
-use super::{format_time, last_change_ms};
+use super::format_time;
 
 /// An error lists at most this many timelines.
 const LISTED_MAX: usize = 8;
@@ -39,9 +39,9 @@ pub(super) fn only(all: &[Timeline]) -> Result<&Timeline, String> {
 /// Lists timelines, the most recently changed first.
 fn describe(timelines: &[&Timeline]) -> String {
     let mut sorted = timelines.to_vec();
-    sorted.sort_by_key(|timeline| std::cmp::Reverse(last_change_ms(timeline)));
+    sorted.sort_by_key(|timeline| std::cmp::Reverse(timeline.last_change_ms()));
     let describe = |timeline: &&Timeline| {
-        let (time, revision) = (format_time(last_change_ms(timeline)), timeline.last_revision());
+        let (time, revision) = (format_time(timeline.last_change_ms()), timeline.last_revision());
         format!("{} (last change {time}, revision {revision})", timeline.id)
     };
     let mut parts: Vec<String> = sorted.iter().take(LISTED_MAX).map(describe).collect();

@@ -154,12 +154,6 @@ pub fn format_time(unix_ms: u64) -> String {
     format!("{:.3}", base::time::from_unix(Duration::from_millis(unix_ms)))
 }
 
-/// The time of the newest object of a timeline, in milliseconds since the Unix epoch.
-pub fn last_change_ms(timeline: &Timeline) -> u64 {
-    let bases = timeline.bases.iter().map(|base| base.parts.time_ms);
-    bases.chain(timeline.segments.iter().map(|it| it.parts.time_ms)).max().unwrap_or_default()
-}
-
 fn location(flag: &str) -> Outcome<Location> {
     let variable = std::env::var(LOCATION_VARIABLE).unwrap_or_default();
     let (origin, text) = match (flag, variable.as_str()) {

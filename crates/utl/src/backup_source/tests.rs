@@ -19,6 +19,7 @@ fn timeline(id: u64, first: u32, last: u32) -> Timeline {
         bases: vec![Listed { parts: base, object: object() }],
         segments: vec![Listed { parts: segment, object: object() }],
         hashes: Vec::new(),
+        setbacks: Vec::new(),
         has_descriptor: true,
     }
 }

@@ -259,7 +259,7 @@ fn descendant_timelines_with_later_writes_are_named() {
     let name = base.file_name().unwrap().to_str().unwrap();
     let (position, rest) = name.split_once("-r").unwrap();
     let (_, time) = rest.split_once('-').unwrap();
-    // A child without later writes, a child and a grandchild with some, and a stranger.
+    // A child without later writes, a child and a grandchild with some, and an orphan.
     let others = [(1, timeline.0, 245), (2, timeline.0, 246), (3, 1, 300), (4, 9, 300)];
     for (id, parent, revision) in others {
         let dir = fixture.0.path().join(format!("bucket/{}", TimelineId(id)));
@@ -272,7 +272,7 @@ fn descendant_timelines_with_later_writes_are_named() {
     let report =
         text(&fixture, &all_members(&fixture), &[&flag, &format!("--timeline={timeline}")]);
     let is_named = |id| report.contains(&format!("restore --timeline {}", TimelineId(id)));
-    assert_eq!([1, 2, 3, 4].map(is_named), [false, true, true, false], "{report}");
+    assert_eq!([1, 2, 3, 4].map(is_named), [false, true, true, true], "{report}");
     assert!(report.contains("revision 245: a descendant timeline has later writes"), "{report}");
     assert!(!report.contains("nothing that was acknowledged is lost"), "{report}");
 }

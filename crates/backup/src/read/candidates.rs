@@ -1,0 +1,177 @@
+//! Decides which states the cluster may have had at a time, from the time bounds of its entries.
+//!
+//! ```text
+//!  ... certainly before | undecided or contradictory | certainly after ...
+//!                     first ────── candidates ───── last
+//! ```
+//!
+//! *Invariants.* Entries are committed in the order of the log. If two bounds contradict that
+//! order, one clock was wrong, and neither bound counts.
+
+use std::fmt;
+
+use base::mutant::{Mutant, is_on};
+use base::{LogIndex, Revision};
+
+use super::error::RestoreError;
+use crate::TOLERANCE_MS;
+
+/// The number of crossings that a refusal lists.
+const CROSSINGS_MAX: usize = 8;
+
+/// What is known about the entries after the previous stamp, up to `index`.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Stamp {
+    pub(super) index: LogIndex,
+    pub(super) revision: Revision,
+    /// No entry was committed before this time, which is 0 if unknown.
+    pub(super) earliest_ms: u64,
+    /// All entries were committed by this time.
+    pub(super) latest_ms: u64,
+    /// Whether another clock has shown a time before `earliest_ms` when the entries existed.
+    pub(super) is_refuted: bool,
+    /// Whether the entries are known to change nothing that a restore keeps.
+    pub(super) is_inert: bool,
+}
+
+/// The states that the cluster may have had at a time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Candidates {
+    /// The revision and the log index of the oldest state.
+    pub first: (Revision, LogIndex),
+    /// The same for the newest state.
+    pub last: (Revision, LogIndex),
+    /// The revisions after which the recorded times pass the requested time.
+    pub crossings: Vec<Revision>,
+    /// A missing or damaged object among the candidates.
+    pub cause: Option<RestoreError>,
+}
+
+impl fmt::Display for Candidates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { first, last, crossings, cause } = self;
+        match cause {
+            Some(cause) => write!(f, "{cause}")?,
+            None => f.write_str("clocks disagreed, or the uploader was stopped or cut off")?,
+        }
+        write!(f, "; the cluster may have had any revision from {} to {}", first.0, last.0)?;
+        write!(f, " (log index {} to {})", first.1, last.1)?;
+        if crossings.iter().any(|revision| *revision != first.0) {
+            let crossings: Vec<_> = crossings.iter().map(ToString::to_string).collect();
+            write!(f, ", and the recorded times point to {}", crossings.join(" or "))?;
+        }
+        Ok(())
+    }
+}
+
+/// The only state that the cluster can have had at a time.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Found {
+    pub(super) stamp: Stamp,
+    /// Whether no entry is known to be later than that time.
+    pub(super) is_latest: bool,
+}
+
+/// The first stamp that is certainly after the time, and the candidates that it leaves.
+#[derive(Clone, Copy)]
+struct Limit {
+    earliest_ms: u64,
+    last: Stamp,
+    has_changes: bool,
+}
+
+/// Takes the stamps of a timeline in the order of the log, in constant memory.
+#[derive(Default)]
+pub(super) struct Search {
+    wanted_ms: u64,
+    previous: Option<Stamp>,
+    highest_earliest_ms: u64,
+    /// The last stamp that is certainly before the time.
+    before: Option<Stamp>,
+    /// Whether the state has changed since `before`.
+    has_changes: bool,
+    after: Option<Limit>,
+    /// Whether any clock puts an entry before the time.
+    may_reach_back: bool,
+    crossings: Vec<Revision>,
+    cause: Option<RestoreError>,
+}
+
+impl Search {
+    pub(super) fn new(wanted_ms: u64) -> Self {
+        Self { wanted_ms, ..Self::default() }
+    }
+
+    /// The index of the last stamp.
+    pub(super) fn index(&self) -> LogIndex {
+        self.previous.unwrap_or_default().index
+    }
+
+    /// Whether no stamp so far is certainly after the time.
+    pub(super) const fn is_open(&self) -> bool {
+        self.after.is_none()
+    }
+
+    /// Records why the times of the next entries are unknown.
+    pub(super) fn lacks(&mut self, cause: RestoreError) {
+        if self.is_open() {
+            self.cause.get_or_insert(cause);
+        }
+    }
+
+    pub(super) fn push(&mut self, stamp: Stamp) {
+        let earliest_ms = if stamp.is_refuted { 0 } else { stamp.earliest_ms };
+        let (is_before, is_after) =
+            (stamp.latest_ms <= self.wanted_ms, earliest_ms > self.wanted_ms);
+        let contradicts =
+            |earlier_ms: u64| earlier_ms.saturating_sub(stamp.latest_ms) > TOLERANCE_MS;
+        self.after.take_if(|limit| is_before || contradicts(limit.earliest_ms));
+        if is_after {
+            let (last, has_changes) = (self.previous.unwrap_or_default(), self.has_changes);
+            self.after.get_or_insert(Limit { earliest_ms, last, has_changes });
+        }
+        if !is_before {
+            self.note_crossing();
+        }
+        self.has_changes |= !stamp.is_inert;
+        if is_before && !contradicts(self.highest_earliest_ms) {
+            (self.before, self.has_changes, self.cause) = (Some(stamp), false, None);
+            self.crossings.clear();
+        }
+        self.may_reach_back |= is_before || (self.is_open() && stamp.earliest_ms != 0);
+        self.highest_earliest_ms = self.highest_earliest_ms.max(earliest_ms);
+        self.previous = Some(stamp);
+    }
+
+    fn note_crossing(&mut self) {
+        let previous = self.previous.filter(|it| it.latest_ms <= self.wanted_ms);
+        if self.crossings.len() < CROSSINGS_MAX {
+            self.crossings.extend(previous.map(|it| it.revision));
+            self.crossings.dedup();
+        }
+    }
+
+    /// Ends the search in a timeline whose first base is `oldest`.
+    pub(super) fn finish(mut self, oldest: crate::Base) -> Result<Found, RestoreError> {
+        self.note_crossing();
+        let end = (self.previous.unwrap_or_default(), self.has_changes);
+        let (last, has_changes) = self.after.map_or(end, |it| (it.last, it.has_changes));
+        if !self.may_reach_back || last.index < oldest.at.index {
+            return Err(RestoreError::TooEarly(oldest));
+        }
+        match (self.before, self.cause) {
+            (Some(stamp), _) if !has_changes || is_on(Mutant::RestoreOldestCandidate) => {
+                Ok(Found { stamp, is_latest: self.after.is_none() })
+            }
+            // A missing key or permission has a remedy of its own.
+            (_, Some(cause)) if !cause.is_damage() => Err(cause),
+            (before, cause) => Err(RestoreError::Ambiguous(Box::new(Candidates {
+                first: before
+                    .map_or((oldest.revision, oldest.at.index), |it| (it.revision, it.index)),
+                last: (last.revision, last.index),
+                crossings: self.crossings,
+                cause,
+            }))),
+        }
+    }
+}
