@@ -13,7 +13,7 @@ use base::{Clock, Moment};
 use parking_lot::Mutex;
 
 /// The wall clock at the start of a run, in milliseconds since 1970.
-const BEGINNING_UNIX_MS: u64 = 1_700_000_000_000;
+pub(crate) const BEGINNING_UNIX_MS: u64 = 1_700_000_000_000;
 
 const MILLION: u128 = 1_000_000;
 
@@ -58,6 +58,8 @@ impl Piece {
 pub struct Skewed {
     time: Time,
     piece: Mutex<Piece>,
+    /// How far the wall clock is from the true time. If `None`, it follows the monotonic clock.
+    wall_error_ms: Mutex<Option<i64>>,
 }
 
 impl Skewed {
@@ -65,7 +67,7 @@ impl Skewed {
     pub fn new(time: &Time, ahead: Duration, drift_ppm: i64) -> Self {
         let shown = u64::try_from(ahead.as_nanos()).unwrap_or(u64::MAX);
         let piece = Piece { from: 0, shown, drift_ppm };
-        Self { time: time.clone(), piece: Mutex::new(piece) }
+        Self { time: time.clone(), piece: Mutex::new(piece), wall_error_ms: Mutex::default() }
     }
 
     /// Moves the clock ahead, as after the machine was suspended.
@@ -74,6 +76,11 @@ impl Skewed {
         let now = self.time.now().as_nanos();
         let shown = (Moment::from_nanos(piece.at(now)) + ahead).as_nanos();
         *piece = Piece { from: now, shown, ..*piece };
+    }
+
+    /// Sets the wall clock to the true time plus `error_ms`, and leaves the monotonic clock alone.
+    pub fn set_wall(&self, error_ms: i64) {
+        *self.wall_error_ms.lock() = Some(error_ms);
     }
 
     /// Returns the true time at which this clock shows `local`, or now if that has passed.
@@ -92,7 +99,10 @@ impl Clock for Skewed {
     }
 
     fn unix_ms(&self) -> u64 {
-        BEGINNING_UNIX_MS + self.now().as_nanos() / 1_000_000
+        let error_ms = *self.wall_error_ms.lock();
+        let now = if error_ms.is_some() { self.time.now() } else { self.now() };
+        (BEGINNING_UNIX_MS + now.as_nanos() / 1_000_000)
+            .saturating_add_signed(error_ms.unwrap_or(0))
     }
 }
 

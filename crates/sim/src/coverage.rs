@@ -207,6 +207,16 @@ marks! {
     StoreRequestLate => "requests to the store that took effect late",
     /// A restored state was equal to the true one.
     Restored => "restores compared with the true state",
+    /// A member's wall clock was set.
+    WallClockJumped => "jumps of wall clocks",
+    /// A restore to a time gave the state at that true time, although clocks had jumped.
+    RestoredDespiteJumps => "times restored although clocks jumped",
+    /// A restore to a time was refused with the candidates.
+    RestoreListedCandidates => "times refused with the candidates",
+    /// A restore used an older base in place of an archived one.
+    RestoredPastArchive => "restores past an archived base",
+    /// Retention deleted all objects from the time of the faults.
+    BackupExpired => "backups that expired after the faults",
     /// A restore failed with the name of the damaged object.
     RestoreNamedDamage => "restores that named a damaged object",
 }

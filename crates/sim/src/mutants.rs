@@ -96,6 +96,11 @@ pub const EXPECTED: &[(Mutant, u64)] = &[
     (Mutant::FoundWithSameId, 50),
     (Mutant::FoundBeforeAgreement, 20),
     (Mutant::JoinAnyToken, 100),
+    (Mutant::TrustWallClock, 200),
+    (Mutant::RestoreOldestCandidate, 50),
+    (Mutant::RevisionFromLaterBase, 50),
+    (Mutant::RetentionAwaitsFuture, 100),
+    (Mutant::RetentionTrustsOneClock, 400),
 ];
 
 /// The mutants that random runs find too rarely, each with the scenario that finds it.
@@ -136,6 +141,15 @@ const OF_BACKLOG: &[Mutant] = &[
     Mutant::RetainWalForever,
 ];
 
+/// The mutants that random runs with `--backup` find.
+const OF_BACKUP: &[Mutant] = &[
+    Mutant::TrustWallClock,
+    Mutant::RestoreOldestCandidate,
+    Mutant::RevisionFromLaterBase,
+    Mutant::RetentionAwaitsFuture,
+    Mutant::RetentionTrustsOneClock,
+];
+
 /// The result of searching for one mutant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hunted {
@@ -153,6 +167,8 @@ pub fn hunt(mutant: Mutant, seeds: Range<u64>) -> Option<(u64, Failure)> {
         Mode::AutoJoin
     } else if OF_BACKLOG.contains(&mutant) {
         Mode::Backlog
+    } else if OF_BACKUP.contains(&mutant) {
+        Mode::Backup
     } else {
         Mode::Ordinary
     };

@@ -251,6 +251,18 @@ pub struct Joining {
     pub unreliable_one_in: u64,
 }
 
+/// The wall clocks of a run with `--backup`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WallClocks {
+    /// All are right to within milliseconds. Monotonic clocks may drift and jump.
+    Right,
+    /// Each member's clock jumps in both directions, or is far ahead at its start. The store's
+    /// clock and the monotonic clocks are right.
+    Jumping,
+    /// Any clock is wrong at any time, the store's too, so the true time cannot be known.
+    Arbitrary,
+}
+
 /// The backup of a run with `--backup`, and the faults of its object store.
 #[derive(Debug, Clone, Copy)]
 pub struct Backups {
@@ -258,8 +270,8 @@ pub struct Backups {
     pub settings: backup::Settings,
     /// One in this many members has a backup, beginning with the first.
     pub one_member_in: usize,
-    /// How far a member's clock may be ahead of the store's when the run begins.
-    pub skew: Duration,
+    /// How wrong the wall clocks are.
+    pub clocks: WallClocks,
     /// One in this many requests fails; 0 for none.
     pub fail_one_in: u64,
     /// An outage begins in one in this many seconds; 0 for none.
@@ -400,7 +412,7 @@ impl Plan {
     /// Generates the plan for `seed` in which members back up the cluster. Its clients are slower,
     /// so that their calls are spread over several bases and outages.
     pub fn draw_backups(seed: u64) -> Self {
-        let plan = Self::draw(seed);
+        let mut plan = Self::draw(seed);
         let rng = &mut Rng::new(!plan.seed);
         let settings = backup::Settings {
             interval: Duration::from_millis(*rng.pick(&[10, 30, 500])),
@@ -412,13 +424,21 @@ impl Plan {
         let backups = Backups {
             settings,
             one_member_in: *rng.pick(&[1, 1, 2, usize::MAX]),
-            skew: Duration::from_millis(*rng.pick(&[0, 50, 5_000])),
+            clocks: *rng.pick(&[
+                WallClocks::Right,
+                WallClocks::Jumping,
+                WallClocks::Jumping,
+                WallClocks::Arbitrary,
+            ]),
             fail_one_in: *rng.pick(&[0, 100, 20, 5]),
             outage_one_in: *rng.pick(&[0, 6, 12]),
             refuses_deletions: rng.one_in(4),
             withholds_reports: rng.one_in(2),
             has_neighbour: rng.one_in(4),
         };
+        if backups.clocks == WallClocks::Jumping {
+            (plan.drift_ppm, plan.faults.jump) = (0, None);
+        }
         let think = Duration::from_millis(400);
         Self {
             founders: plan.founders.min(5),

@@ -114,8 +114,6 @@ pub enum Shown {
     Transferring(MemberId, Cause),
     /// The member found its database damaged, and began a repair.
     FoundDamage,
-    /// The backup was told of applied entries.
-    Marked(backup::Mark),
 }
 
 /// The parameters of a member.
@@ -435,7 +433,6 @@ impl Member {
             let (index, term, revision) = self.apply.position();
             let mark = backup::Mark { index, term, revision, time_ms };
             workers.backup.applied(mark);
-            self.outside.shown.push(Shown::Marked(mark));
         }
         Ok(())
     }

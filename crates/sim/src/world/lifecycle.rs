@@ -52,8 +52,7 @@ impl World {
         let drift = self.plan.drift_ppm;
         let drift_ppm = i64::try_from(self.rng.below(2 * drift + 1)).unwrap_or(0)
             - i64::try_from(drift).unwrap_or(0);
-        let skew = self.plan.backups.map_or(SKEW_MAX, |backups| backups.skew);
-        let ahead = within(&mut self.rng, skew);
+        let ahead = within(&mut self.rng, SKEW_MAX);
         let setup = Setup {
             settings: self.plan.settings[pick(self.plan.settings.len())].clone(),
             pace: self.plan.paces[pick(self.plan.paces.len())],

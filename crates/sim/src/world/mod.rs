@@ -425,7 +425,6 @@ impl World {
                     self.fingerprints.compare(id, last, &member.shared())?;
                 }
             }
-            Shown::Marked(mark) => self.site.iter_mut().for_each(|site| site.reached(mark)),
             Shown::FoundDamage => slot.note_corruption_found(),
             Shown::Transferring(to, cause) => {
                 self.coverage.add_if(cause == Cause::Stall, Mark::HandedOver);

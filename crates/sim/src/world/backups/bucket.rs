@@ -142,3 +142,32 @@ impl Bucket for Faulty {
         self.change(Change::Delete(names.to_vec()))
     }
 }
+
+/// The store as a restore sees it, with one object that is listed but cannot be read.
+pub(super) struct Unreadable {
+    pub(super) objects: Arc<dyn Bucket>,
+    pub(super) name: String,
+    pub(super) cause: Cause,
+}
+
+impl Bucket for Unreadable {
+    fn list(&self, directory: &str) -> Result<Vec<Object>, BucketError> {
+        self.objects.list(directory)
+    }
+
+    fn put(&self, name: &str, content: Bytes) -> Result<(), BucketError> {
+        self.objects.put(name, content)
+    }
+
+    fn put_stream(&self, name: &str, size: u64, content: &mut dyn Read) -> Result<(), BucketError> {
+        self.objects.put_stream(name, size, content)
+    }
+
+    fn get(&self, name: &str) -> Result<Box<dyn Read + '_>, BucketError> {
+        if name == self.name { Err(failure(self.cause)) } else { self.objects.get(name) }
+    }
+
+    fn delete(&self, names: &[String]) -> Result<(), BucketError> {
+        self.objects.delete(names)
+    }
+}

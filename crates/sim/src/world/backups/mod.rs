@@ -9,6 +9,7 @@
 //! never overlap.
 
 mod bucket;
+mod clocks;
 mod restores;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +24,7 @@ use crate::checkers::Violation;
 use crate::clock::Skewed;
 use crate::coverage::Mark;
 use crate::member::backups::{Sight, Worker, Workers};
-use crate::plan::{Backups, Plan};
+use crate::plan::{Backups, Plan, WallClocks};
 use bucket::{Faulty, Trouble};
 
 /// How often the members exchange reports, and the faults of the store change.
@@ -58,8 +59,12 @@ pub(super) struct Site {
     withholds_reports: bool,
     /// Whether each member has `--backup-to`.
     chosen: BTreeMap<MemberId, bool>,
-    /// For each index, the earliest time that any member's clock showed when it reached that index.
-    reached_ms: BTreeMap<LogIndex, u64>,
+    /// The clock of the store and of restores.
+    clock: Arc<Skewed>,
+    /// How wrong each member's wall clock was at its last start.
+    boot_errors_ms: BTreeMap<MemberId, i64>,
+    /// The index of each timeline's oldest base at the last tick.
+    oldest_bases: BTreeMap<TimelineId, LogIndex>,
     /// A second cluster that backs up to the same location. It has a time of its own.
     neighbour: Option<Box<World>>,
     /// The timelines that the other cluster has changed.
@@ -96,12 +101,6 @@ impl Site {
         let base = timeline.bases.last().map(|base| base.parts.revision);
         Ok(timeline.hashes.last().map(|hash| hash.parts.revision) >= base)
     }
-
-    /// Records the time of a member's clock at which it began to apply entries up to an index.
-    pub(super) fn reached(&mut self, mark: backup::Mark) {
-        let earliest = self.reached_ms.entry(mark.index).or_insert(mark.time_ms);
-        *earliest = mark.time_ms.min(*earliest);
-    }
 }
 
 fn wrong(what: impl ToString) -> Failure {
@@ -116,19 +115,25 @@ fn content(bucket: &dyn Bucket, name: &str) -> Result<Vec<u8>, Failure> {
 
 impl World {
     pub(super) fn add_site(&mut self, plan: Backups) {
-        let clock = Arc::new(Skewed::new(&self.time, Duration::ZERO, 0)) as Arc<dyn Clock>;
-        let bucket =
-            Faulty::new(Arc::new(MemoryBucket::new(Arc::clone(&clock))), self.rng.next_u64());
+        let clock = Arc::new(Skewed::new(&self.time, Duration::ZERO, 0));
+        let bucket = Faulty::new(Arc::new(MemoryBucket::new(clock.clone())), self.rng.next_u64());
         let objects = Arc::clone(&bucket.objects) as Arc<dyn Bucket>;
         self.site = Some(Site {
             plan,
             bucket: Arc::new(bucket),
-            archive: Archive { bucket: objects, identities: vec![], excluded: vec![], clock },
+            archive: Archive {
+                bucket: objects,
+                identities: vec![],
+                excluded: vec![],
+                clock: clock.clone(),
+            },
             has_faults: true,
             down_until: Moment::default(),
             withholds_reports: false,
             chosen: BTreeMap::new(),
-            reached_ms: BTreeMap::new(),
+            clock,
+            boot_errors_ms: BTreeMap::new(),
+            oldest_bases: BTreeMap::new(),
             neighbour: None,
             foreign: BTreeSet::new(),
         });
@@ -144,7 +149,9 @@ impl World {
         let Some(site) = self.site.as_mut().filter(|site| site.plan.has_neighbour) else {
             return Ok(());
         };
-        let backups = Some(Backups { fail_one_in: 0, outage_one_in: 0, ..site.plan });
+        // The store's clock stands still while the second cluster runs.
+        let clocks = WallClocks::Right;
+        let backups = Some(Backups { fail_one_in: 0, outage_one_in: 0, clocks, ..site.plan });
         let plan = Plan { backups, ..Plan::quiet(self.rng.next_u64(), self.plan.founders) };
         let mut neighbour = Self::new(plan);
         if let Some(other) = &mut neighbour.site {
@@ -165,6 +172,7 @@ impl World {
 
     /// Gives a process that has just started its backup, if its member has one.
     pub(super) fn start_backup(&mut self, id: MemberId) {
+        self.boot_clock(id);
         let (Some(site), Some(slot)) = (&mut self.site, self.slots.get_mut(&id)) else { return };
         let Some(member) = &mut slot.member else { return };
         let is_next = site.chosen.len().is_multiple_of(site.plan.one_member_in);
@@ -199,6 +207,8 @@ impl World {
             Event::Tick => {
                 self.plan_backup(TICK, Event::Tick);
                 self.change_store_faults()?;
+                self.change_clocks();
+                self.check_retention()?;
                 if let Some(site) = self.site.as_mut().filter(|site| site.neighbour.is_some())
                     && self.rng.one_in(NEIGHBOUR_ONE_IN)
                 {
@@ -225,12 +235,12 @@ impl World {
             Sight { leader: member.status().leader, committed, shared: Some(member.shared()) };
         let segments = |world: &Self| world.site.as_ref().map(|it| it.bucket.state.lock().segments);
         let before = segments(self);
-        let now_ms = self.slots.get(&id).map_or(0, |slot| slot.setup.clock.unix_ms());
+        let now = self.slots.get(&id).map(|slot| slot.setup.clock.now()).unwrap_or_default();
         let Some(workers) = self.member(id).and_then(|member| member.backups.as_mut()) else {
             return Ok(TICK);
         };
         if let Some(index) = committed {
-            workers.backup.was_current(now_ms, index);
+            workers.backup.was_current(now, index);
         }
         let (pause, events) = workers.turn(worker, sight);
         let has_merged = worker == Worker::Upkeep && segments(self) > before;
@@ -331,17 +341,23 @@ impl World {
 
     /// Ends a run with `--backup`: heals and checks the cluster, and then checks its backup.
     pub fn finish_backups(&mut self) -> Result<(), Failure> {
+        self.check_backups()?.map_or(Ok(()), |current| self.check_expiry(current))
+    }
+
+    /// Heals the cluster, and restores its timelines. Returns the current one.
+    fn check_backups(&mut self) -> Result<Option<TimelineId>, Failure> {
         self.heal_store()?;
         self.finish()?;
         let current = self.catch_up()?;
-        let Some(mut site) = self.site.take() else { return Ok(()) };
+        let Some(mut site) = self.site.take() else { return Ok(None) };
         self.coverage.merge(&site.bucket.state.lock().coverage);
-        site.run_neighbour(Self::finish_backups)?;
+        site.run_neighbour(|it| it.check_backups().map(drop))?;
         for timeline in site.archive.timelines().map_err(wrong)? {
             if !site.foreign.contains(&timeline.id) {
                 self.check_restores(&site, &timeline, Some(timeline.id) == current)?;
             }
         }
-        Ok(())
+        self.site = Some(Site { neighbour: None, ..site });
+        Ok(current)
     }
 }

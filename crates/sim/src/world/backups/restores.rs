@@ -2,22 +2,29 @@
 //!
 //! *Invariants checked.*
 //! 1. A restored state is the one that was asked for, and the one that the cluster had there.
-//! 2. A restore to a time has no entry that all members applied later, by their own clocks.
+//! 2. A restore to a time is judged by the true time: see [`super::clocks`].
 //! 3. A restore fails only outside the listed ranges, or with the name of a damaged object.
 //! 4. The index that an error offers can be restored.
 
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::sync::Arc;
 
-use backup::{Listed, Range, RestoreError, Restored, Scratch, Segment, Target, Timeline};
+use backup::{
+    Archive, Candidates, Cause, Listed, Range, RestoreError, Restored, Scratch, Segment, Target,
+    Timeline,
+};
 use base::{LogIndex, MemberId, Revision, Rng};
 use storage::disk::SimDisk;
 
+use super::bucket::Unreadable;
+use super::clocks::unix_ms;
 use super::{Site, content, wrong};
 use crate::checkers::model::{Logged, Truth, logged};
 use crate::checkers::state;
 use crate::coverage::Mark;
 use crate::history::Log;
+use crate::plan::WallClocks;
 use crate::world::{Failure, World};
 
 /// The number of random targets in the cluster's current timeline, and in each abandoned one.
@@ -29,9 +36,13 @@ const DAMAGES: usize = 3;
 
 const SCRATCH: &str = "/restored";
 
-fn restore(site: &Site, timeline: &Timeline, target: Target) -> Result<Restored, RestoreError> {
+fn restore(
+    archive: &Archive,
+    timeline: &Timeline,
+    target: Target,
+) -> Result<Restored, RestoreError> {
     let scratch = Scratch { disk: &SimDisk::new(0), path: Path::new(SCRATCH) };
-    site.archive.restore(timeline, target, scratch, &mut |_| ControlFlow::Continue(()))
+    archive.restore(timeline, target, scratch, &mut |_| ControlFlow::Continue(()))
 }
 
 /// Chooses a target in a range or near it, and often at one of its ends.
@@ -57,39 +68,110 @@ fn draw_target(rng: &mut Rng, ranges: &[Range]) -> Target {
     }
 }
 
-/// Whether the listing promises that `target` can be restored.
-fn is_promised(timeline: &Timeline, target: Target) -> bool {
-    let ranges = timeline.ranges();
-    // Clocks differ, so the times of ranges can overlap. The newest base before the target decides.
-    let base = timeline.bases.iter().rfind(|base| target.is_at_or_after(&base.parts));
-    let Some(index) = base.map(|base| base.parts.at.index) else { return false };
-    let Some(range) = ranges.iter().rfind(|it| it.first.at.index <= index) else { return false };
-    let is_open = timeline.gaps().iter().all(|gap| gap.first <= range.last_index);
-    match target {
-        Target::Latest => is_open,
-        Target::Time(time_ms) => is_open || time_ms <= range.last_time_ms,
-        Target::Revision(revision) => revision <= range.last_revision,
-        Target::Index(index) => index <= range.last_index,
-    }
+/// The last entry that any object has.
+fn end_of(timeline: &Timeline) -> LogIndex {
+    let bases = timeline.bases.iter().map(|it| it.parts.at.index);
+    bases.chain(timeline.segments.iter().map(|it| it.parts.to.index)).max().unwrap_or_default()
 }
 
-/// Whether a restore to `target` may end at this state.
-fn is_wanted(site: &Site, timeline: &Timeline, target: Target, restored: &Restored) -> bool {
-    let index = restored.position.index;
-    match target {
-        Target::Latest => timeline.ranges().last().is_some_and(|it| it.last_index == index),
-        Target::Index(wanted) => index == wanted,
-        Target::Revision(wanted) => restored.revision == wanted,
-        Target::Time(wanted_ms) => {
-            let was_reached = site.reached_ms.range(index..).any(|(_, ms)| *ms <= wanted_ms);
-            let mut next = timeline.segments.iter().filter(|it| it.parts.continues(index));
-            let is_last = next.clone().count() == 0;
-            was_reached && (is_last || next.any(|it| it.parts.time_ms >= wanted_ms))
-        }
-    }
+/// Whether the listing promises that the state after entry `index` can be restored.
+fn covers(timeline: &Timeline, index: LogIndex) -> bool {
+    timeline.ranges().iter().any(|it| (it.first.at.index..=it.last_index).contains(&index))
 }
 
 impl World {
+    /// Whether the listing promises that `target` can be restored, or has candidates.
+    fn is_promised(&self, site: &Site, timeline: &Timeline, target: Target) -> bool {
+        let ranges = timeline.ranges();
+        match target {
+            Target::Latest => ranges.len() > timeline.gaps().len(),
+            Target::Time(time_ms) => {
+                let (first, last) = self.indexes_at(time_ms).into_inner();
+                let is_inside = |it: &Range| {
+                    it.first.time_ms <= time_ms
+                        && it.first.at.index <= first
+                        && last <= it.last_index
+                };
+                site.plan.clocks == WallClocks::Right && ranges.iter().any(is_inside)
+            }
+            Target::Revision(revision) | Target::Keys(revision) => {
+                ranges.iter().any(|it| it.first.revision < revision && revision <= it.last_revision)
+            }
+            Target::Index(index) => covers(timeline, index),
+        }
+    }
+
+    /// Whether a restore to `target` may end at this state.
+    fn is_wanted(
+        &self,
+        site: &Site,
+        timeline: &Timeline,
+        target: Target,
+        restored: &Restored,
+    ) -> Result<bool, Failure> {
+        let index = restored.position.index;
+        let revision_at = |index| self.truth_at(index).map(|truth| truth.revision());
+        Ok(match target {
+            Target::Latest => timeline.ranges().last().is_some_and(|it| it.last_index == index),
+            Target::Index(wanted) => index == wanted,
+            Target::Keys(wanted) => restored.revision == wanted,
+            Target::Revision(wanted) => {
+                restored.revision == wanted && revision_at(LogIndex(index.get() - 1))? < wanted
+            }
+            Target::Time(_) if site.plan.clocks == WallClocks::Arbitrary => true,
+            Target::Time(time_ms) => {
+                let (first, last) = self.indexes_at(time_ms).into_inner();
+                let first = first.min(end_of(timeline));
+                index <= last && (first <= index || revision_at(first)? == restored.revision)
+            }
+        })
+    }
+
+    /// Whether the state at the time `target` is among the candidates, as far as the backup goes.
+    fn includes_truth(
+        &self,
+        site: &Site,
+        timeline: &Timeline,
+        target: Target,
+        candidates: &Candidates,
+    ) -> bool {
+        let Target::Time(time_ms) = target else { return false };
+        let (first, last) = self.indexes_at(time_ms).into_inner();
+        let start = timeline.bases.first().map(|it| it.parts.at.index).unwrap_or_default();
+        site.plan.clocks == WallClocks::Arbitrary
+            || (candidates.first.1 <= last.max(start)
+                && first.min(end_of(timeline)) <= candidates.last.1)
+    }
+
+    /// Chooses a true time near that of an entry in one of `ranges`.
+    fn draw_time(&mut self, ranges: &[Range]) -> Option<Target> {
+        let (first, last) = (ranges.first()?.first.at.index.get(), ranges.last()?.last_index.get());
+        let index = LogIndex(first + self.rng.below(last - first + 1));
+        let (_, at) = self.history.log.applied.range((index, MemberId::NONE)..).next()?;
+        Some(Target::Time(unix_ms(*at) + self.rng.below(2000)))
+    }
+
+    /// Restores the latest state without the newest base, if the log of an older one leads there.
+    fn check_archived(&mut self, site: &Site, timeline: &Timeline) -> Result<(), Failure> {
+        let (Some(newest), Some(range)) = (timeline.bases.last(), timeline.ranges().pop()) else {
+            return Ok(());
+        };
+        let (objects, name) = (Arc::clone(&site.archive.bucket), newest.object.name.clone());
+        let cause = *self.rng.pick(&[Cause::Refused, Cause::Unavailable]);
+        let (bucket, clock) = (Arc::new(Unreadable { objects, name, cause }), site.clock.clone());
+        let archive = Archive { bucket, identities: vec![], excluded: vec![], clock };
+        match restore(&archive, timeline, Target::Latest) {
+            Ok(restored) if restored.position.index == range.last_index => {
+                self.coverage.add(Mark::RestoredPastArchive);
+                self.check_state(&restored)
+            }
+            Err(_) if range.first == newest.parts => Ok(()),
+            other => {
+                Err(wrong(format!("without the newest base: {:?}", other.map(|it| it.position))))
+            }
+        }
+    }
+
     /// Checks one timeline, and then damages it. `is_current` if the cluster still writes to it.
     pub(super) fn check_restores(
         &mut self,
@@ -105,8 +187,10 @@ impl World {
         self.coverage.add_if(!is_current, Mark::BackupAbandoned);
         self.check_target(site, timeline, Target::Latest, None)?;
         for _ in 0..if is_current { TARGETS } else { TARGETS_ABANDONED } {
-            let target = draw_target(&mut self.rng, &ranges);
-            self.check_target(site, timeline, target, None)?;
+            let random = draw_target(&mut self.rng, &ranges);
+            for target in self.draw_time(&ranges).into_iter().chain([random]) {
+                self.check_target(site, timeline, target, None)?;
+            }
         }
         if !is_current {
             return Ok(());
@@ -114,6 +198,7 @@ impl World {
         let scratch = Scratch { disk: &SimDisk::new(0), path: Path::new(SCRATCH) };
         let verified = site.archive.verify(timeline, scratch, &mut |_| ControlFlow::Continue(()));
         verified.map_err(|error| wrong(format!("the verification fails: {error}")))?;
+        self.check_archived(site, timeline)?;
         (0..DAMAGES).try_for_each(|_| self.check_damage(site, timeline))
     }
 
@@ -166,8 +251,13 @@ impl World {
         let (id, ranges) = (timeline.id, timeline.ranges());
         let fail =
             |what: String| wrong(format!("restoring {target:?} of {id}: {what}; {ranges:?}"));
-        let error = match restore(site, timeline, target) {
-            Ok(restored) if is_wanted(site, timeline, target, &restored) => {
+        let error = match restore(&site.archive, timeline, target) {
+            Ok(restored) if self.is_wanted(site, timeline, target, &restored)? => {
+                let has_jumps = site.plan.clocks == WallClocks::Jumping;
+                self.coverage.add_if(
+                    has_jumps && matches!(target, Target::Time(_)),
+                    Mark::RestoredDespiteJumps,
+                );
                 return self.check_state(&restored).map_err(|failure| fail(failure.to_string()));
             }
             Ok(restored) => return Err(fail(format!("it ends at {}", restored.position.index))),
@@ -181,22 +271,37 @@ impl World {
             RestoreError::Damaged { name, .. } if Some(name.as_str()) == damaged => {
                 self.coverage.add(Mark::RestoreNamedDamage);
             }
+            RestoreError::Ambiguous(it) if self.includes_truth(site, timeline, target, it) => {
+                self.coverage.add(Mark::RestoreListedCandidates);
+            }
+            RestoreError::OnlyLater(_) if damaged.is_some() => {}
             RestoreError::NoBase(_)
+            | RestoreError::OnlyLater(_)
             | RestoreError::TooEarly(_)
             | RestoreError::TooLate { .. }
             | RestoreError::Missing { .. }
-                if !is_promised(timeline, target) => {}
+                if !self.is_promised(site, timeline, target) => {}
             _ => return Err(fail(error.to_string())),
         }
         let (RestoreError::Stopped { index, .. } | RestoreError::TooLate { index, .. }) = error
         else {
             return Ok(());
         };
-        match restore(site, timeline, Target::Index(index)) {
+        match restore(&site.archive, timeline, Target::Index(index)) {
             Ok(restored) if restored.position.index == index => self.check_state(&restored),
             Ok(restored) => Err(fail(format!("offered {index}, got {}", restored.position.index))),
             Err(error) => Err(fail(format!("the offered index {index} fails: {error}"))),
         }
+    }
+
+    /// The model of the log up to `index`.
+    fn truth_at(&self, index: LogIndex) -> Result<Truth, Failure> {
+        let Log { entries, outcomes, .. } = &self.history.log;
+        let entries = entries.range(..=index).map(|(index, entry)| (*index, entry.clone()));
+        let mut log = Log { entries: entries.collect(), ..Log::default() };
+        let outcome = |it: Logged| Some((it.request, outcomes.get(&it.request)?.clone()));
+        log.outcomes = logged(&log)?.into_iter().filter_map(outcome).collect();
+        Ok(Truth::of(&log)?)
     }
 
     /// Compares a restored state with the model of the log, and with the members' states there.
@@ -205,12 +310,7 @@ impl World {
         if (restored.store.applied().0, shared.revision()) != (index, restored.revision) {
             return Err(wrong("the result does not describe its database"));
         }
-        let Log { entries, outcomes, .. } = &self.history.log;
-        let entries = entries.range(..=index).map(|(index, entry)| (*index, entry.clone()));
-        let mut log = Log { entries: entries.collect(), ..Log::default() };
-        let outcome = |it: Logged| Some((it.request, outcomes.get(&it.request)?.clone()));
-        log.outcomes = logged(&log)?.into_iter().filter_map(outcome).collect();
-        state::compare_with_truth(&shared, &Truth::of(&log)?)?;
+        state::compare_with_truth(&shared, &self.truth_at(index)?)?;
         self.fingerprints.compare(MemberId::NONE, index, &shared)?;
         self.coverage.add(Mark::Restored);
         Ok(())
