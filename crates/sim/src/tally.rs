@@ -97,6 +97,10 @@ const BACKUP_PER_THOUSAND_MIN: &[(Mark, u64)] = &[
     (Mark::BackupBesideAnother, 100),
     (Mark::StoreRequestLate, 1_000),
     (Mark::Restored, 7_000),
+    (Mark::RestoredDespiteJumps, 1_000),
+    (Mark::RestoreListedCandidates, 2_000),
+    (Mark::RestoredPastArchive, 300),
+    (Mark::BackupExpired, 100),
     (Mark::RestoreNamedDamage, 500),
 ];
 

@@ -700,7 +700,7 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "backup-sim",
-        claim: "In 2,000 simulated clusters with a continuous backup to an object store that \
+        claim: "In 2,000 simulated clusters with jumping clocks and a backup to a store that \
                 fails, the backup catches up, and restores to random moments equal the true \
                 state. After damage to an object, a restore is right or reports the damage.",
         commands: &[sim!("--", "--backup", "--seeds", "1..2001/1..41", "-j", "2")],

@@ -42,7 +42,7 @@ fn chain(timeline: &Timeline) -> Vec<Link> {
     });
     let mut links: Vec<Link> = bases.chain(segments).collect();
     links.sort_by_key(|it| (it.from, it.writer.is_some(), std::cmp::Reverse(it.stamp.index)));
-    links.dedup_by(|next, kept| next.stamp.index <= kept.stamp.index);
+    links.dedup_by(|next, previous| next.stamp.index <= previous.stamp.index);
     links
 }
 

@@ -84,8 +84,9 @@ impl Review<'_> {
         let mut horizon = None;
         for end in ends {
             let clocks = [(end.time_ms, self.now_ms), (end.object.modified_ms, store_now_ms)];
-            let clocks = &clocks[..if is_on(Mutant::RetentionTrustsOneClock) { 1 } else { 2 }];
-            if clocks.iter().any(|(then, now)| then.abs_diff(*now) < millis(retention))
+            let recent =
+                clocks.iter().filter(|(then, now)| then.abs_diff(*now) < millis(retention));
+            if recent.count() > usize::from(is_on(Mutant::RetentionTrustsOneClock))
                 || (is_on(Mutant::RetentionAwaitsFuture) && end.time_ms > self.now_ms)
             {
                 break;
