@@ -55,7 +55,10 @@ impl Archive {
                 base.revision <= revision
             }
             // A base with the same revision may include later entries, which made no revision.
-            Stop::Revision(revision) => base.revision < revision,
+            Stop::Revision(revision) => {
+                base.revision < revision
+                    || (base.revision == revision && self.ends_with_write(timeline, base))
+            }
         };
         let later = timeline.bases.iter().find(|it| target == Target::Revision(it.parts.revision));
         let result = self.restore_from_any(timeline, &is_usable, stop, scratch, progress);
@@ -68,6 +71,17 @@ impl Archive {
             }
             (result, ..) => result,
         }
+    }
+
+    /// Whether the log shows that the last entry of `base` has made its revision.
+    fn ends_with_write(&self, timeline: &Timeline, base: &Base) -> bool {
+        let before = LogIndex(base.at.index.get().saturating_sub(1));
+        let has_entry =
+            |it: &&Listed<Segment>| it.parts.from.index < before && before <= it.parts.to.index;
+        let segments = timeline.segments.iter().filter(has_entry);
+        let mut batches =
+            segments.filter_map(|it| Some(self.seek(timeline.id, it, before).ok()?.2));
+        batches.any(|batch| batch.revision < base.revision)
     }
 
     /// Where the replay for `target` ends, and for a time also what the search has found.
