@@ -15,6 +15,7 @@ use base::{LogIndex, Revision};
 
 use super::error::RestoreError;
 use crate::TOLERANCE_MS;
+use crate::timeline::Timeline;
 
 /// The number of crossings that a refusal lists.
 const CROSSINGS_MAX: usize = 8;
@@ -151,17 +152,22 @@ impl Search {
         }
     }
 
-    /// Ends the search in a timeline whose first base is `oldest`.
-    pub(super) fn finish(mut self, oldest: crate::Base) -> Result<Found, RestoreError> {
+    /// Ends the search after the last stamp of `timeline`.
+    pub(super) fn finish(mut self, timeline: &Timeline) -> Result<Found, RestoreError> {
+        let mut bases = timeline.bases.iter().map(|base| base.parts);
+        let oldest = bases.clone().next().ok_or(RestoreError::NoBase(timeline.id))?;
         self.note_crossing();
         let end = (self.previous.unwrap_or_default(), self.has_changes);
         let (last, has_changes) = self.after.map_or(end, |it| (it.last, it.has_changes));
-        if !self.may_reach_back || last.index < oldest.at.index {
+        // The log that leads to a base may be unreadable, or have got its times later.
+        let base = bases.rfind(|it| it.at.index <= last.index && it.time_ms <= self.wanted_ms);
+        if (base.is_none() && !self.may_reach_back) || last.index < oldest.at.index {
             return Err(RestoreError::TooEarly(oldest));
         }
         match (self.before, self.cause) {
             (Some(stamp), _) if !has_changes || is_on(Mutant::RestoreOldestCandidate) => {
-                Ok(Found { stamp, is_latest: self.after.is_none() })
+                let index = base.map_or(stamp.index, |base| base.at.index.max(stamp.index));
+                Ok(Found { stamp: Stamp { index, ..stamp }, is_latest: self.after.is_none() })
             }
             // A missing key or permission has a remedy of its own.
             (_, Some(cause)) if !cause.is_damage() => Err(cause),

@@ -61,7 +61,6 @@ impl Archive {
     }
 
     fn search(&self, timeline: &Timeline, wanted_ms: u64) -> Result<Found, RestoreError> {
-        let oldest = timeline.bases.first().ok_or(RestoreError::NoBase(timeline.id))?;
         let (links, mut search) = (chain(timeline), Search::new(wanted_ms));
         let is_smooth = |one: &Link, next: &Link| {
             let (one_ms, next_ms) = (one.stamp.latest_ms, next.stamp.latest_ms);
@@ -86,7 +85,7 @@ impl Archive {
                 search.push(link.stamp);
             }
         }
-        search.finish(oldest.parts)
+        search.finish(timeline)
     }
 
     /// Passes on the entries up to `last`, as far as any segment with them can be read.

@@ -86,3 +86,19 @@ fn a_base_does_not_show_that_nothing_was_written_until_it_was_taken() {
     bucket.delete(&[next]).unwrap();
     assert_eq!(site.revisions(id, 1500), Ok((2, 4)));
 }
+
+#[test]
+fn a_time_in_a_damaged_segment_that_begins_before_the_first_base_names_the_damage() {
+    let site = site();
+    let mut member = site.member(1, 1, &["a"]);
+    member.workers.0.turn();
+    member.put("in the base");
+    member.workers.1.turn();
+    site.wait(5);
+    member.run_confirmed(["b"]);
+    let id = member.timeline();
+    let name = site.archive.timeline(id).unwrap().segments.remove(0).object.name;
+    site.archive.bucket.put(&name, Bytes::new()).unwrap();
+    let error = site.value(id, Target::Time(2000)).unwrap_err().to_string();
+    assert!(error.contains(&name) && error.contains("from 3 to 4"), "{error}");
+}
