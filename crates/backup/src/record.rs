@@ -67,3 +67,14 @@ pub fn read(disk: &dyn Disk, member: &Path) -> io::Result<Record> {
 pub fn write(disk: &dyn Disk, member: &Path, record: &Record) -> io::Result<()> {
     storage::record::write(disk, member, NAME, record)
 }
+
+/// Call this before `--force-new-cluster` changes the log. The record of an earlier release has no
+/// seal that would show the change, so its timeline ends here.
+pub fn leave_unsealed_timeline(disk: &dyn Disk, member: &Path) -> io::Result<()> {
+    match read(disk, member)? {
+        record @ Record { timeline: Some(_), seal: None, .. } => {
+            write(disk, member, &record.branch(CHANGED))
+        }
+        _ => Ok(()),
+    }
+}

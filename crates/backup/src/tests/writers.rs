@@ -144,6 +144,24 @@ fn a_changed_member_does_not_continue_the_timeline_that_it_learns_from_another()
 }
 
 #[test]
+fn the_timeline_of_an_earlier_release_continues_unless_a_new_cluster_is_forced() {
+    for is_forced in [false, true] {
+        let (site, dir) = (Site::new(), Path::new("/m/member"));
+        let mut earlier = site.member(1, 1, &[]);
+        earlier.run(["a"]);
+        let mut upgraded = site.member(2, 1, &["a"]);
+        let unsealed = record::Record { seal: None, ..record::read(&*earlier.disk, dir).unwrap() };
+        record::write(&*upgraded.disk, dir, &unsealed).unwrap();
+        if is_forced {
+            record::leave_unsealed_timeline(&*upgraded.disk, dir).unwrap();
+        }
+        upgraded.run(["b"]);
+        assert_eq!(upgraded.timeline() != earlier.timeline(), is_forced);
+        assert!(record::read(&*upgraded.disk, dir).unwrap().seal.is_some());
+    }
+}
+
+#[test]
 fn only_the_first_upload_after_a_pause_needs_a_listing() {
     let mut site = Site::new();
     let (store, mut member) = (site.guard(), site.member(1, 1, &[]));

@@ -61,6 +61,11 @@ pub(crate) fn prepare(
     dir: &DataDir,
     clock: &Arc<dyn Clock>,
 ) -> Result<Option<Prepared>, String> {
+    if config.force_new_cluster {
+        backup::record::leave_unsealed_timeline(&Real, &dir.member()).map_err(|error| {
+            format!("{}: cannot start a new backup timeline: {error}", dir.member().display())
+        })?;
+    }
     let flags = &config.backup;
     if flags.to.is_empty() {
         if *flags != config::Backup::default() {
