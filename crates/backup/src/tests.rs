@@ -202,10 +202,14 @@ impl Site {
 
 impl Member {
     fn put(&mut self, value: &str) {
-        let index = self.source.applied.fetch_add(1, Ordering::Relaxed) + 1;
         let put =
             PutRequest { key: "k".into(), value: value.to_owned().into(), ..Default::default() };
-        let request = InternalRaftRequest { id: index, put: Some(put), ..Default::default() };
+        self.apply(InternalRaftRequest { put: Some(put), ..Default::default() });
+    }
+
+    fn apply(&mut self, request: InternalRaftRequest) {
+        let index = self.source.applied.fetch_add(1, Ordering::Relaxed) + 1;
+        let request = InternalRaftRequest { id: index, ..request };
         let data = Some(request.encode_to_vec().into());
         let entry = Entry { index: Some(index), term: Some(1), r#type: None, data };
         self.wal.append(std::slice::from_ref(&entry), None).unwrap();

@@ -69,6 +69,7 @@ impl Moment {
     pub(crate) fn of_keys(&self) -> Self {
         let target = match self.target {
             Target::Revision(revision) => Target::Keys(revision),
+            Target::Time(time_ms) => Target::KeysAt(time_ms),
             other => other,
         };
         Self { target, reading: self.reading.clone() }
@@ -90,7 +91,9 @@ impl Moment {
             "Using timeline {} at revision {}, log index {}; last change at {time}.",
             timeline.id, restored.revision, restored.position.index
         ));
-        if restored.is_latest && matches!(self.target, Target::Time(at) if at > restored.time_ms) {
+        if restored.is_latest
+            && matches!(self.target, Target::Time(at) | Target::KeysAt(at) if at > restored.time_ms)
+        {
             report(
                 "The backup ends there, before the requested time: either nothing changed \
                  afterwards, or later changes were not uploaded.",

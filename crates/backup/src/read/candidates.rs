@@ -82,9 +82,11 @@ struct Limit {
 }
 
 /// Takes the stamps of a timeline in the order of the log, in constant memory.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Search {
-    wanted_ms: u64,
+    pub(super) wanted_ms: u64,
+    /// Whether states with the same revision count as one.
+    wants_only_keys: bool,
     previous: Option<Stamp>,
     highest_earliest_ms: u64,
     /// The last stamp that is certainly before the time.
@@ -99,8 +101,8 @@ pub(super) struct Search {
 }
 
 impl Search {
-    pub(super) fn new(wanted_ms: u64) -> Self {
-        Self { wanted_ms, ..Self::default() }
+    pub(super) fn new(wanted_ms: u64, wants_only_keys: bool) -> Self {
+        Self { wanted_ms, wants_only_keys, ..Self::default() }
     }
 
     /// The index of the last stamp.
@@ -168,6 +170,10 @@ impl Search {
             (Some(stamp), _) if !has_changes || is_on(Mutant::RestoreOldestCandidate) => {
                 let index = base.map_or(stamp.index, |base| base.at.index.max(stamp.index));
                 Ok(Found { stamp: Stamp { index, ..stamp }, is_latest: self.after.is_none() })
+            }
+            (Some(stamp), None) if self.wants_only_keys && stamp.revision == last.revision => {
+                let stamp = Stamp { index: last.index, ..stamp };
+                Ok(Found { stamp, is_latest: self.after.is_none() })
             }
             // A missing key or permission has a remedy of its own.
             (_, Some(cause)) if !cause.is_damage() => Err(cause),

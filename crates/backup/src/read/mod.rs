@@ -50,6 +50,8 @@ pub enum Target {
     Revision(Revision),
     /// Any state with the keys of this revision. Its users, roles and leases may be later ones.
     Keys(Revision),
+    /// The same for the keys at this time.
+    KeysAt(u64),
     /// The state after this log entry.
     Index(LogIndex),
 }

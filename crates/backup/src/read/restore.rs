@@ -14,7 +14,7 @@ use std::io::Read as _;
 use base::LogIndex;
 use base::mutant::{Mutant, is_on};
 
-use super::candidates::Found;
+use super::candidates::{Found, Search};
 use super::error::RestoreError;
 use super::note::Protection;
 use super::replay::{Batch, Replay};
@@ -94,8 +94,9 @@ impl Archive {
             Target::Latest => (Stop::Latest, None),
             Target::Revision(revision) | Target::Keys(revision) => (Stop::Revision(revision), None),
             Target::Index(index) => (Stop::Index(index), None),
-            Target::Time(time_ms) => {
-                let found = self.find(timeline, time_ms)?;
+            Target::Time(time_ms) | Target::KeysAt(time_ms) => {
+                let search = Search::new(time_ms, matches!(target, Target::KeysAt(_)));
+                let found = self.find(timeline, search)?;
                 (Stop::Index(found.stamp.index), Some(found))
             }
         })

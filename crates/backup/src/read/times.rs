@@ -47,21 +47,21 @@ fn chain(timeline: &Timeline) -> Vec<Link> {
 }
 
 impl Archive {
-    /// Finds the state at `wanted_ms`, or fails with the candidates.
-    pub(super) fn find(&self, timeline: &Timeline, wanted_ms: u64) -> Result<Found, RestoreError> {
-        match self.search(timeline, wanted_ms) {
+    /// Finds the state that `search` asks for, or fails with the candidates.
+    pub(super) fn find(&self, timeline: &Timeline, search: Search) -> Result<Found, RestoreError> {
+        match self.search(timeline, search.clone()) {
             // Merging has replaced a segment since the listing.
             Err(RestoreError::Ambiguous(it))
                 if matches!(it.cause, Some(RestoreError::Vanished(_))) =>
             {
-                self.search(&self.timeline(timeline.id)?, wanted_ms)
+                self.search(&self.timeline(timeline.id)?, search)
             }
             result => result,
         }
     }
 
-    fn search(&self, timeline: &Timeline, wanted_ms: u64) -> Result<Found, RestoreError> {
-        let (links, mut search) = (chain(timeline), Search::new(wanted_ms));
+    fn search(&self, timeline: &Timeline, mut search: Search) -> Result<Found, RestoreError> {
+        let (links, wanted_ms) = (chain(timeline), search.wanted_ms);
         let is_smooth = |one: &Link, next: &Link| {
             let (one_ms, next_ms) = (one.stamp.latest_ms, next.stamp.latest_ms);
             one.writer == next.writer

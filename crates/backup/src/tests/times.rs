@@ -102,3 +102,21 @@ fn a_time_in_a_damaged_segment_that_begins_before_the_first_base_names_the_damag
     let error = site.value(id, Target::Time(2000)).unwrap_err().to_string();
     assert!(error.contains(&name) && error.contains("from 3 to 4"), "{error}");
 }
+
+#[test]
+fn a_lease_that_was_granted_at_an_unknown_time_leaves_no_doubt_about_the_keys() {
+    let site = site();
+    let mut member = site.member(1, 1, &[]);
+    member.run_confirmed(["a", "b"]);
+    site.wait(10);
+    let grant = proto::etcdserverpb::LeaseGrantRequest { id: 1, ttl: 60 };
+    member.apply(InternalRaftRequest { lease_grant: Some(grant), ..Default::default() });
+    member.run_confirmed(["c"]);
+    site.wait(10);
+    member.run(["d"]);
+    let value = |target| site.value(member.timeline(), target);
+    assert_eq!(value(Target::KeysAt(5000)).unwrap(), "b");
+    for target in [Target::Time(5000), Target::KeysAt(15_000)] {
+        assert!(matches!(value(target), Err(RestoreError::Ambiguous(_))));
+    }
+}

@@ -85,7 +85,7 @@ impl World {
         let ranges = timeline.ranges();
         match target {
             Target::Latest => ranges.len() > timeline.gaps().len(),
-            Target::Time(time_ms) => {
+            Target::Time(time_ms) | Target::KeysAt(time_ms) => {
                 let (first, last) = self.indexes_at(time_ms).into_inner();
                 let is_inside = |it: &Range| {
                     it.first.time_ms <= time_ms
@@ -119,7 +119,7 @@ impl World {
                 restored.revision == wanted && revision_at(LogIndex(index.get() - 1))? < wanted
             }
             Target::Time(_) if site.plan.clocks == WallClocks::Arbitrary => true,
-            Target::Time(time_ms) => {
+            Target::Time(time_ms) | Target::KeysAt(time_ms) => {
                 let (first, last) = self.indexes_at(time_ms).into_inner();
                 let first = first.min(end_of(timeline));
                 index <= last && (first <= index || revision_at(first)? == restored.revision)
