@@ -112,6 +112,17 @@ mod tests {
     use crate::tests::{call, contents, data_dir, refused};
 
     #[test]
+    fn the_owner_and_mode_are_not_copied_through_a_link() {
+        let dir = tempfile::tempdir().unwrap();
+        let (other, link) = (dir.path().join("other"), dir.path().join("link"));
+        std::fs::write(&other, "").unwrap();
+        std::os::unix::fs::symlink(&other, &link).unwrap();
+        let before = other.metadata().unwrap().mode();
+        assert!(copy_access(dir.path(), &link).is_err());
+        assert_eq!(other.metadata().unwrap().mode(), before);
+    }
+
+    #[test]
     fn the_database_is_replaced_by_a_smaller_one_with_the_same_rows() {
         let dir = tempfile::tempdir().unwrap();
         let data = data_dir(dir.path());

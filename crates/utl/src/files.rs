@@ -2,7 +2,7 @@
 
 use std::fs::{File, TryLockError};
 use std::os::unix::ffi::OsStringExt as _;
-use std::os::unix::fs::{MetadataExt as _, chown};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -114,13 +114,18 @@ pub(super) fn share_sums(dir: &DataDir) {
 
 /// Gives the file `to` the owner and mode of the file `from`.
 pub(super) fn copy_access(from: &Path, to: &Path) -> std::io::Result<()> {
-    let (wanted, found) = (std::fs::metadata(from)?, std::fs::metadata(to)?);
+    let file = File::open(to)?;
+    let (wanted, found, named) = (from.metadata()?, file.metadata()?, to.symlink_metadata()?);
+    // Root must not give away a file outside the directory.
+    if (named.dev(), named.ino()) != (found.dev(), found.ino()) {
+        return Err(std::io::Error::other("it is a symbolic link; remove it"));
+    }
     let (user, group) = (wanted.uid(), wanted.gid());
     if (user, group) != (found.uid(), found.gid()) {
-        chown(to, Some(user), Some(group))?;
+        fchown(&file, Some(user), Some(group))?;
     }
     // Set the mode last, because changing the owner clears some mode bits.
-    std::fs::set_permissions(to, wanted.permissions())
+    file.set_permissions(wanted.permissions())
 }
 
 /// Reads a number from the `meta` bucket; 0 if the row is missing.

@@ -215,8 +215,11 @@ fn create_all(root: &Path, directory: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(directory) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
         _ => {
-            // The members may use the top directory through its group, without owning it.
-            owner::inherit_from(&root.join(WRITERS), directory);
+            // The members may use the top directory through its group, without owning it. Any
+            // other parent may be a link to a directory in which they have no rights.
+            if parent == root {
+                owner::inherit_from(&root.join(WRITERS), directory);
+            }
             owner::inherit(directory);
             sync_directory(parent)
         }

@@ -111,4 +111,8 @@ fn what_root_writes_belongs_to_the_user_of_the_members() {
     let owner = |name| fs::metadata(scratch.path().join(name)).unwrap().uid();
     assert_eq!(["notes", "notes/a", "notes/a/b"].map(owner), [owner("writers"); 3]);
     assert!(read(&*tool, "notes/a/b").unwrap() == content);
+    let elsewhere = tempfile::tempdir().unwrap();
+    symlink(elsewhere.path(), scratch.path().join("link")).unwrap();
+    tool.put("link/a/b", "".into()).unwrap();
+    assert_eq!(owner("link/a"), owner("link"));
 }
