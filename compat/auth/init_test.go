@@ -45,20 +45,23 @@ func TestAuthInitLeavesNoOpenMoment(t *testing.T) {
 		}
 	}
 
-	// The file replaces the password only while authentication is off.
-	m := c.Others(c.WaitLeader())[0]
+	// A later start changes neither the password nor root's decision to turn authentication off.
+	leader := c.WaitLeader()
+	m, root := c.Others(leader)[0], c.ClientOf(leader)
+	if _, err := root.AuthDisable(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	before, err := root.AuthStatus(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	harness.MustStop(t, m)
 	m.Flags = []string{"--bcrypt-cost=4", initFlag(t, "second")}
-	for _, m.Root = range []string{"first", "second"} {
-		harness.MustStop(t, m)
-		m.Reconnect()
-		harness.MustStart(t, m)
-		client := c.ClientOf(m)
-		if status, err := client.AuthStatus(t.Context()); err != nil || !status.Enabled {
-			t.Fatalf("with the %s password: %v, %v", m.Root, status, err)
-		}
-		if _, err := client.AuthDisable(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+	m.Reconnect()
+	harness.MustStart(t, m)
+	fixture.WaitLogged(t, m, "ignoring --auth-init-password-file")
+	if after, err := c.ClientOf(m).AuthStatus(t.Context()); err != nil || after.Enabled || after.AuthRevision != before.AuthRevision {
+		t.Errorf("before the restart: %v; after it: %v, %v", before, after, err)
 	}
 }
 

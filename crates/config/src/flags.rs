@@ -353,7 +353,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
         set!(Seconds auth_token_ttl =
             |text| value::parse_time(text, Duration::from_secs(1))),
         "How long an unused simple token stays valid: seconds, or a duration such as 5m.";
-    Auth "auth-init-password-file" "" set!(text auth_init_password_file), "If authentication is off at the start, give root the password in this file and turn authentication on before serving clients. Not in etcd.";
+    Auth "auth-init-password-file" "" set!(text auth_init_password_file), "If authentication has never been on, give root the password in this file and turn authentication on before serving clients. Not in etcd.";
     Auth "audit-log-path" "" set!(text audit_log_path), "Write an audit log with one JSON line per operation to this file (-: standard output). Not in etcd.";
     Auth "audit-policy" "" set!(text audit_policy), "A YAML file that selects the operations to audit and the level of detail. Not in etcd.";
     Auth "audit-strict" "false" set!(bool audit_strict), "Reject requests that cannot be written to the audit log, instead of only counting them. Not in etcd.";

@@ -1,8 +1,10 @@
-//! Turns authentication on at a start, for `--auth-init-password-file`.
+//! Turns authentication on for the first time, for `--auth-init-password-file`.
 //!
-//! *Invariants.* A member with that flag opens its client ports only after it has seen
-//! authentication on. Its entries name no user, so they have no effect once authentication is on.
-//! Any number of members can therefore propose them, at any time and repeatedly.
+//! *Invariants.*
+//! 1. A member with that flag opens its client ports only after authentication has been on once.
+//!    A later `AuthDisable` is root's decision, which a restart does not undo.
+//! 2. The entries name no user, so they have no effect while authentication is on. Any number of
+//!    members can therefore propose them.
 
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use node::requests::Rejected;
 use node::requests::plan::Entry as _;
 use proto::etcdserverpb as pb;
 use store::ApplyError;
-use store::auth::{ROOT, password};
+use store::auth::{Auth, ROOT, password};
 
 use super::Authenticator;
 use crate::core::Core;
@@ -20,10 +22,18 @@ use crate::core::Core;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 impl Authenticator {
-    /// Returns when authentication is on, or at once if `path` is empty.
+    /// Returns when authentication has been on once, or at once if `path` is empty.
     pub(crate) async fn init(&self, core: &Core, path: &str) -> Result<(), String> {
-        let is_on = || core.store.auth().is_enabled();
-        if path.is_empty() || is_on() {
+        let was_on = || core.store.auth().read(Auth::was_ever_enabled);
+        if path.is_empty() || core.store.auth().is_enabled() {
+            return Ok(());
+        }
+        if was_on() {
+            logging::warn(
+                "ignoring --auth-init-password-file, because root has turned authentication off; \
+                 run `etcdctl auth enable` to turn it on again",
+            )
+            .emit();
             return Ok(());
         }
         let failed = |cause: String| {
@@ -31,10 +41,10 @@ impl Authenticator {
         };
         let hashed = self.hash_file(path).await;
         let hashed = hashed.map_err(|cause| failed(cause + "; put the password of root there"))?;
-        while !is_on() {
+        while !was_on() {
             self.check_enable(core).map_err(|error| failed(error.to_string()))?;
             if let Err(error) = enable(core, &hashed).await
-                && !is_on()
+                && !was_on()
             {
                 let msg = "failed to turn authentication on; retrying";
                 self.log_throttled(logging::warn(msg).text("error", &error), msg);

@@ -125,6 +125,7 @@ impl Change<'_> {
         self.save(schema::AUTH_ENABLED, Bytes::from_static(&[1]));
         self.auth.is_enabled = true;
         self.auth.all_changed_at = self.auth.changes;
+        self.auth.was_ever_enabled = true;
         Ok(TokenEffect::RevokeAll)
     }
 

@@ -79,6 +79,7 @@ impl User {
 /// The replicated auth state: users, roles, and whether authentication is enabled.
 pub struct Auth {
     is_enabled: bool,
+    was_ever_enabled: bool,
     revision: u64,
     /// The users by name, in the same order as in the database.
     users: BTreeMap<Bytes, User>,
@@ -117,9 +118,12 @@ impl Auth {
                 .map_err(|error| Damage::row(schema::AUTH_ROLES, &name, error.to_string()))?;
             roles.insert(name, role);
         }
+        // As in etcd, the first `AuthEnable` creates the row, and nothing deletes it.
+        let was_ever_enabled = enabled.is_some();
         let is_enabled = enabled.is_some_and(|row| row[..] == [1]);
         let mut auth = Self {
             is_enabled,
+            was_ever_enabled,
             revision,
             users: BTreeMap::new(),
             roles,
@@ -164,6 +168,11 @@ impl Auth {
     /// Whether authentication is on.
     pub fn is_enabled(&self) -> bool {
         self.is_enabled
+    }
+
+    /// Whether authentication is on, or was on until root turned it off.
+    pub fn was_ever_enabled(&self) -> bool {
+        self.was_ever_enabled
     }
 
     /// The auth revision, which increases with every change of users and roles.
