@@ -30,3 +30,33 @@ fn copy_all(from: &Path, to: &Path) -> Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::super::Arch;
+    use super::*;
+
+    #[test]
+    fn the_archive_has_the_entire_chart_in_one_directory() {
+        let [work, out] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let staged = Staged {
+            root: Path::new(env!("CARGO_MANIFEST_DIR")).join(".."),
+            tree: work.path().to_owned(),
+            arch: Arch::ALL[0],
+            version: "1.2.3",
+            etcd_version: String::new(),
+            epoch: 1,
+            fast: true,
+        };
+        build(&staged, work.path(), out.path()).unwrap();
+        tool::output(Command::new("tar").args(["-xzf", "quorate-1.2.3.tgz"]).current_dir(&out))
+            .unwrap();
+        let (source, top) = (staged.root.join("deploy/helm/quorate"), out.path().join("quorate"));
+        for name in ["from-bitnami.yaml", "volume-pod.yaml"] {
+            std::fs::remove_file(top.join(name)).unwrap();
+        }
+        tool::output(Command::new("diff").arg("--recursive").args([source, top])).unwrap();
+    }
+}
