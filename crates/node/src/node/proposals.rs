@@ -18,7 +18,7 @@ use crate::input::BOUND_PROPOSAL;
 use crate::report::DroppedChange;
 use crate::requests::{Rejected, membership};
 
-/// The size of unapplied entries above which new proposals are rejected.
+/// The size of unapplied entries above which new proposals are rejected, and forwarded ones wait.
 const UNAPPLIED_BYTES_MAX: usize = 256 << 20;
 
 /// The maximum number of membership changes that wait for the previous change to be applied.
@@ -32,8 +32,9 @@ pub(super) struct Proposals {
     pub(super) held: Held,
     /// Proposals of other members that wait for a leader.
     forwarded: Forwarded,
-    /// Proposals of other members that wait until the leader is confirmed after a pause.
-    forwarded_unconfirmed: Forwarded,
+    /// Proposals of other members that wait until the leader is confirmed after a pause, or has
+    /// applied more entries.
+    delayed: Forwarded,
     pub(super) in_flight: InFlight,
     /// The latest term whose leader has announced that it accepts bound proposals.
     pub(super) binding_term: Term,
@@ -126,13 +127,21 @@ impl Node {
             // A damaged member applies nothing, so it cannot respond. This error makes clients
             // switch to another member.
             Some(Rejected::NotSupportedForLearner)
-        } else if backlog > limits::APPLY_BACKLOG_MAX
-            || self.unapplied.0 + self.proposed_bytes > UNAPPLIED_BYTES_MAX
-        {
+        } else if backlog > limits::APPLY_BACKLOG_MAX || self.is_log_full() {
             Some(Rejected::TooManyRequests)
         } else {
             None
         }
+    }
+
+    fn is_log_full(&self) -> bool {
+        self.unapplied.0 + self.proposed_bytes > UNAPPLIED_BYTES_MAX
+    }
+
+    /// Whether forwarded proposals must wait for this leader to apply entries. Their senders
+    /// respond to clients without waiting for that, so nothing else slows those clients down.
+    fn delays_forwarded(&self) -> bool {
+        self.is_log_full() && self.leads()
     }
 
     /// Whether raft would drop proposals now: there is no leader, or a transfer is in progress.
@@ -151,10 +160,9 @@ impl Node {
         }
         // The sender of a bound proposal repeats it if it is lost.
         let is_unbound = message.r#type() == MessageType::MsgProp;
-        if is_unbound
-            && (self.pause.holds_proposals() || !self.proposals.forwarded_unconfirmed.is_empty())
-        {
-            self.proposals.forwarded_unconfirmed.push(message, self.now + 2 * self.election());
+        let is_paused = self.pause.holds_proposals() || !self.proposals.delayed.is_empty();
+        if self.delays_forwarded() || is_unbound && is_paused {
+            self.proposals.delayed.push(message, self.now + 2 * self.election());
         } else if self.must_wait(&message) {
             self.proposals.changes.push_back(Postponed::Forwarded(Box::new(message)));
         } else if is_unbound && self.is_between_leaders() {
@@ -181,11 +189,8 @@ impl Node {
 
     /// Submits the proposals that were waiting for a leader.
     pub(super) fn release_held(&mut self) {
-        if !self.pause.holds_proposals() {
-            self.proposals
-                .forwarded_unconfirmed
-                .take(self.now)
-                .for_each(|message| self.step(message));
+        if !self.pause.holds_proposals() && !self.delays_forwarded() {
+            self.proposals.delayed.take(self.now).for_each(|message| self.step(message));
         }
         if self.is_between_leaders() {
             return;
