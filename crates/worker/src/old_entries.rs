@@ -12,7 +12,7 @@ use storage::wal::Cursor;
 
 /// The reason for a read that finds no entries.
 const REMOVED: &str = "the member lags by more than the WAL retains; if this repeats, its link or \
-                       disk is slower than the writes";
+                       disk is slower than the writes, or the leader's disk is almost full";
 
 /// For each member, the next entry and a cursor at it.
 #[derive(Default)]

@@ -78,6 +78,10 @@ impl Disk for Real {
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
         fs::File::open(path)?.sync_all()
     }
+
+    fn free_bytes(&self, path: &Path) -> Option<u64> {
+        platform::free_bytes(path).ok()
+    }
 }
 
 struct RealFile(fs::File);

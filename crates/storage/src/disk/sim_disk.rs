@@ -622,4 +622,9 @@ impl Disk for SimDisk {
         }
         Ok(())
     }
+
+    fn free_bytes(&self, _path: &Path) -> Option<u64> {
+        let state = self.0.lock();
+        Some(state.capacity_bytes?.saturating_sub(state.used()))
+    }
 }

@@ -64,6 +64,10 @@ pub const SEGMENT_BYTES: u64 = 64_000_000;
 /// Encoded records are written to the file, even before a sync, once they reach this size.
 const BUFFER_BYTES_MAX: usize = 128 * 1024;
 
+/// The free space, in segments, that is never used to retain entries for other members. The WAL
+/// and the database each grow by about two segments between two purges.
+const FREE_SEGMENTS_MIN: usize = 6;
+
 /// Options for writing a WAL.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
@@ -210,10 +214,15 @@ pub fn purge(disk: &dyn Disk, dir: &Path, keep: usize) -> Result<Vec<PathBuf>, E
 
 impl Wal {
     /// The number of newest segments that hold the entries after `index`, within `bytes_max`.
+    /// It is lower if the disk would otherwise fill up.
     pub fn segments_after(&self, index: LogIndex, bytes_max: u64) -> Result<usize, Error> {
         let names = segment::list(&*self.disk, &self.dir).context("list", &self.dir)?;
         let count = names.len() - names.iter().rposition(|name| name.first <= index).unwrap_or(0);
-        Ok(count.min(usize::try_from(bytes_max / self.options.segment_bytes).unwrap_or(usize::MAX)))
+        let segments =
+            |bytes: u64| usize::try_from(bytes / self.options.segment_bytes).unwrap_or(usize::MAX);
+        let free = self.disk.free_bytes(&self.dir).map_or(usize::MAX, segments);
+        let room = names.len().saturating_add(free).saturating_sub(FREE_SEGMENTS_MIN);
+        Ok(count.min(segments(bytes_max)).min(room))
     }
 
     /// Creates a WAL in `dir` atomically, by building it in `<dir>.tmp` and renaming that.

@@ -154,6 +154,10 @@ impl Disk for Measured {
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.inner.sync_dir(path)
     }
+
+    fn free_bytes(&self, path: &Path) -> Option<u64> {
+        self.inner.free_bytes(path)
+    }
 }
 
 struct MeasuredFile {

@@ -125,6 +125,20 @@ fn a_log_opens_where_no_space_is_left() {
     }
 }
 
+#[test]
+fn segments_are_retained_within_their_limit_and_the_free_space() {
+    let (disk, segment) = (new_disk(), OPTIONS.segment_bytes);
+    let mut wal = create(&disk).unwrap();
+    for index in 1..10 {
+        wal.append(&[entry(1, index, &[1; 2000])], Some(&state(1, 1, index))).unwrap();
+    }
+    assert_eq!(wal.segments_after(LogIndex(0), 3 * segment).unwrap(), 3);
+    for (free, retained) in [(6, 10), (5, 9), (0, 4), (100, 10)] {
+        disk.set_capacity(Some(disk.used() + free * segment));
+        assert_eq!(wal.segments_after(LogIndex(0), u64::MAX).unwrap(), retained);
+    }
+}
+
 /// A killed process leaves its spare segment behind, which may occupy all the free space.
 #[test]
 fn a_torn_log_opens_on_a_full_disk_beside_its_spare_segment() {
