@@ -60,3 +60,27 @@ pub(crate) fn check(api: &Arc<Api>, request: &WatchRequest, client: &net::Remote
         }
     });
 }
+
+#[cfg(test)]
+mod tests {
+
+    use proto::etcdserverpb::WatchCreateRequest;
+
+    use super::*;
+    use crate::tests::with_member;
+
+    #[tokio::test]
+    async fn one_future_watch_too_many_is_not_checked() {
+        with_member(<_>::default(), async |api| {
+            let create = WatchCreateRequest { start_revision: 100, ..<_>::default() };
+            let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+            let checks = &api.future_watches.checks;
+            for _round in 0..2 {
+                (0..=CHECKS_MAX).for_each(|_| check(api, &request, &net::RemoteAddress::Unix));
+                assert_eq!(Arc::strong_count(checks), 1 + CHECKS_MAX);
+                drop(checks.acquire_many(CHECKS_MAX as u32).await);
+            }
+        })
+        .await;
+    }
+}

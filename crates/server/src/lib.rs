@@ -51,6 +51,8 @@ mod services;
 mod startup;
 mod stop;
 mod tasks;
+#[cfg(test)]
+mod tests;
 mod top;
 mod v2;
 

@@ -310,3 +310,25 @@ impl Memory {
         page.counter("quorate_memory_refused_total", help, &self.refused);
     }
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+    use crate::tests::with_member;
+
+    #[tokio::test]
+    async fn the_budget_is_what_the_member_leaves_of_the_limit() {
+        with_member(<_>::default(), async |api| {
+            let of = |limit| Memory::new(Some(limit), &<_>::default(), Arc::clone(&api.store));
+            assert_eq!(of(1 << 20).budget_bytes(), MEMORY_BUDGET_BYTES_MIN);
+            let memory = of(1 << 30);
+            let rest = (1 << 30) - PAGE_CACHE_BYTES - api.store.index_size().bytes();
+            assert_eq!(memory.budget_bytes(), rest - MEMORY_OWN_BYTES);
+            let largest = rest - MEMORY_OWN_BYTES_MIN;
+            assert!(memory.reserve(Purpose::Sort, largest + 1).await.is_err());
+            assert!(memory.reserve(Purpose::Sort, largest).await.is_ok());
+        })
+        .await;
+    }
+}

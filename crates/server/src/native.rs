@@ -348,7 +348,14 @@ async fn expire(core: Arc<Core>) {
 
 #[cfg(test)]
 mod tests {
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
     use super::*;
+    use crate::cluster::members;
+    use crate::pipeline::Permit;
+    use crate::tests::with_member;
 
     #[test]
     fn a_member_that_does_not_know_the_requests_is_named() {
@@ -368,5 +375,36 @@ mod tests {
         assert!(names(judged(Some(versions(0))), "member a is an etcd 3."));
         assert!(names(judged(Some(versions(1))), "update it"));
         assert!(matches!(judged(None), Err(NotReady::Temporary(_))));
+    }
+
+    /// Answers version requests as a member with a marked directory.
+    async fn report_mark(listener: TcpListener) {
+        let body = format!(r#"{{"etcdserver":"3.7.0","quorate":{MARKED}}}"#);
+        let response = format!("HTTP/1.0 200 OK\r\n\r\n{body}");
+        while let Ok((mut socket, _)) = listener.accept().await {
+            let (mut head, response) = (Vec::with_capacity(4_096), response.clone());
+            tokio::spawn(async move {
+                if socket.read_buf(&mut head).await.is_ok() && head.starts_with(b"GET /version") {
+                    drop(socket.write_all(response.as_bytes()).await);
+                }
+            });
+        }
+    }
+
+    #[tokio::test]
+    async fn a_write_fails_only_while_the_cluster_is_partly_marked() {
+        with_member(<_>::default(), async |api| {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let urls = [format!("http://{}", listener.local_addr().unwrap())];
+            tokio::spawn(report_mark(listener));
+            let permit = Permit::of(api, "");
+            let (other, _) = members::add(&permit, &urls, true).await.unwrap();
+            let native = Native::default();
+            assert_eq!(native.prepare(api).await, Err(NotReady::Permanent(PARTLY_MARKED.into())));
+            members::remove(&permit, other.id).await.unwrap();
+            mark(api).await.unwrap();
+            assert_eq!(native.prepare(api).await, Ok(()));
+        })
+        .await;
     }
 }

@@ -495,3 +495,23 @@ async fn wait_published(member: &Member) {
     // Like etcd, serve clients even if the version is still undecided.
     let _undecided = tokio::time::timeout(VERSION_WAIT_MAX, version).await;
 }
+
+/// Runs `test` on a new member that accepts no clients.
+#[cfg(test)]
+pub(crate) async fn with_member(capacities: Capacities, test: impl AsyncFnOnce(&Arc<Api>)) {
+    crate::set_log_level(crate::LogLevel::Error);
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = Config::loopback(directory.path().join("data"));
+    (config.unsafe_no_fsync, config.bcrypt_cost, config.memory_limit) = (true, 4, 1 << 30);
+    config.derive();
+    let mut prepared = Prepared::prepare(&mut config).await.unwrap();
+    let client = peer::Client::new(Arc::clone(&prepared.network.dial), config.peer_dial_timeout());
+    let cluster = prepared.bootstrap(&config, &client).await.unwrap().unwrap();
+    let (_running, mut stop) = oneshot::channel();
+    let starting = prepared.start(&config, &capacities, cluster, &client, &mut stop);
+    let running = starting.await.unwrap().unwrap();
+    running.api.member.published().await;
+    test(&running.api).await;
+    running.api.member.stop().await;
+    running.started().executors.iter().for_each(|executors| executors.stop());
+}

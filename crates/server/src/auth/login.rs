@@ -168,12 +168,27 @@ impl Authenticator {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
+    use crate::tests::{enable_auth, while_roles_change, with_member};
 
     #[test]
     fn tokens_consist_of_random_letters() {
         let (one, other) = (random_letters(), random_letters());
         assert!(one.len() == TOKEN_LETTERS && one.bytes().all(|byte| byte.is_ascii_alphabetic()));
         assert_ne!(one, other);
+    }
+
+    #[tokio::test]
+    async fn a_login_fails_only_while_roles_keep_changing() {
+        with_member(<_>::default(), async |api| {
+            enable_auth(api).await;
+            let request = AuthenticateRequest { name: "root".into(), password: "root".into() };
+            api.auth.check_login(api, &request).await.unwrap();
+            let ended = while_roles_change(api, api.auth.log_in(api, request.clone())).await;
+            assert_eq!(ended, (Err(Rejected::AuthOldRevision), TRIES_MAX));
+            api.auth.log_in(api, request).await.unwrap();
+        })
+        .await;
     }
 }

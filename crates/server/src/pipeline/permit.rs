@@ -67,6 +67,14 @@ impl Deref for Permit {
 }
 
 impl Permit {
+    /// A permit for a long call of `user`, who is anonymous if the name is empty.
+    #[cfg(test)]
+    pub(crate) fn of(api: &Arc<Api>, user: &str) -> Self {
+        let origin = crate::auth::Origin::new(net::RemoteAddress::Unix, None);
+        let caller = Caller::new(origin, &http::HeaderMap::new()).admitted_as(&user.into());
+        Self { pipeline: Pipeline::new(Arc::clone(api)), caller, auth_info: None, checked_at: 0 }
+    }
+
     /// The caller's token, to be forwarded to the leader.
     pub(crate) fn token(&self) -> Option<&str> {
         self.caller.token()
@@ -267,5 +275,24 @@ impl Permit {
         };
         self.fill(E::header(&mut own));
         Ok(own)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+    use crate::tests::{enable_auth, put, while_roles_change, with_member};
+
+    #[tokio::test]
+    async fn a_write_fails_only_while_roles_keep_changing() {
+        with_member(<_>::default(), async |api| {
+            enable_auth(api).await;
+            let permit = Permit::of(api, "root");
+            let ended = while_roles_change(api, permit.write(put("a"))).await;
+            assert_eq!(ended, (Err(Rejected::AuthOldRevision.into()), STALE_TRIES_MAX));
+            permit.write(put("a")).await.unwrap();
+        })
+        .await;
     }
 }

@@ -292,3 +292,57 @@ pub(super) fn txn_ranges(request: &TxnRequest) -> impl Iterator<Item = &RangeReq
         _ => None,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::Poll;
+    use std::time::Duration;
+
+    use proto::etcdserverpb::PutRequest;
+
+    use super::*;
+    use crate::tests::{apply, poll_once, put, with_member};
+
+    #[tokio::test]
+    async fn a_long_read_fails_only_while_its_range_keeps_growing() {
+        let capacities = crate::Capacities {
+            read_threads: 1,
+            budget_bytes_max: 1 << 20,
+            free_selection_bytes: 0,
+            contended_stall_max: Duration::ZERO,
+            ..<_>::default()
+        };
+        with_member(capacities, async |api| {
+            let value = vec![0; grpc::blocks::BLOCK_BYTES].into();
+            apply(api, PutRequest { value, ..put("k") }).await;
+            let range = RangeRequest { key: "k".into(), range_end: "l".into(), ..<_>::default() };
+            let list = || read(api, Query::Range(range.clone()), Encoding::Identity);
+            let free = || api.memory.free_bytes(Purpose::Selection);
+            // One reservation takes only half of the share.
+            let mut others =
+                Some([(); 2].map(|()| api.memory.try_reserve(Purpose::Selection, free())));
+            let (mut reading, mut keys) = (pin!(list()), 0);
+            let result = loop {
+                // The pool's only thread waits until the range has grown by half.
+                let (grown, growing) = std::sync::mpsc::channel::<()>();
+                let mut pause = pin!(api.pool.run(move || growing.recv()));
+                assert!(poll_once(pause.as_mut()).is_pending());
+                if let Poll::Ready(result) = poll_once(reading.as_mut()) {
+                    break result;
+                }
+                others.take_if(|_| api.memory.is_awaited(Purpose::Selection));
+                for _ in 0..=keys / 2 {
+                    keys += 1;
+                    apply(api, put(&format!("k{keys:04}"))).await;
+                }
+                drop(grown);
+                api.pool.run(|| ()).await.unwrap();
+                assert!(keys < 1_000, "the read is retried without bound");
+            };
+            assert!(result.err().unwrap().message.contains("keeps growing"));
+            assert_eq!(list().await.unwrap().rows, [keys + 1]);
+        })
+        .await;
+    }
+}

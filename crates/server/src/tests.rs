@@ -1,0 +1,81 @@
+//! Functions for unit tests that drive a running member step by step.
+
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Barrier};
+use std::task::{Context, Poll, Wake, Waker};
+
+use base::WatchId;
+use node::requests::plan::Entry;
+use proto::etcdserverpb::{
+    AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest,
+};
+use store::watch::Watched;
+
+use crate::api::Api;
+pub(crate) use crate::run::with_member;
+
+pub(crate) fn poll_once<T>(future: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
+    pin!(tokio::task::unconstrained(future)).poll(&mut Context::from_waker(Waker::noop()))
+}
+
+/// Applies a request as root.
+pub(crate) async fn apply(api: &Api, request: impl Entry) {
+    let mut entry = request.into_entry();
+    let header = entry.header.get_or_insert_default();
+    header.username = "root".to_owned();
+    header.auth_revision = api.store.auth().read(store::auth::Auth::revision);
+    api.propose(entry).await.unwrap();
+}
+
+pub(crate) fn put(key: &str) -> PutRequest {
+    PutRequest { key: key.to_owned().into(), ..<_>::default() }
+}
+
+/// Enables authentication. The password of root is `root`.
+pub(crate) async fn enable_auth(api: &Api) {
+    let root = || "root".to_owned();
+    let mut user = AuthUserAddRequest { name: root(), password: root(), ..<_>::default() };
+    api.auth.hash_new(&mut user).await.unwrap();
+    apply(api, user).await;
+    apply(api, AuthUserGrantRoleRequest { user: root(), role: root() }).await;
+    apply(api, AuthEnableRequest {}).await;
+}
+
+/// A waker that holds the waking thread between two waits of the test.
+struct Pause(Barrier);
+
+impl Wake for Pause {
+    fn wake(self: Arc<Self>) {
+        self.0.wait();
+        self.0.wait();
+    }
+}
+
+/// Lets a new role overtake each proposal of `request`. Returns the result and the number of
+/// proposals.
+pub(crate) async fn while_roles_change<T>(
+    api: &Api,
+    request: impl Future<Output = T>,
+) -> (T, usize) {
+    let (hub, pause) = (api.store.hub(), Arc::new(Pause(Barrier::new(2))));
+    let (key, range_end, filter) = ("pause".into(), <_>::default(), <_>::default());
+    let (queue, watched) = (hub.queue(), Watched { key, range_end, filter, prev_kv: false });
+    hub.subscribe(&queue, WatchId(0), &watched, api.store.revision().next()).unwrap();
+    let mut request = pin!(request);
+    for proposals in 0..1_000 {
+        // The apply thread pauses in the watcher's waker, after it has answered the last proposal.
+        queue.drain(&Arc::clone(&pause).into());
+        let mut trigger = pin!(apply(api, put("pause")));
+        assert!(poll_once(trigger.as_mut()).is_pending());
+        pause.0.wait();
+        let mut change = pin!(apply(api, AuthRoleAddRequest { name: proposals.to_string() }));
+        assert!(poll_once(change.as_mut()).is_pending());
+        let polled = poll_once(request.as_mut());
+        pause.0.wait();
+        change.await;
+        if let Poll::Ready(result) = polled {
+            return (result, proposals);
+        }
+    }
+    panic!("the request is retried without bound");
+}
