@@ -41,6 +41,7 @@ mod library;
 mod limits;
 mod memory;
 mod native;
+mod newest_view;
 mod overview;
 mod peer_port;
 mod pipeline;

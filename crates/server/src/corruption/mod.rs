@@ -31,11 +31,9 @@ use proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
 use store::HashKv;
 
 use crate::core::Core;
+use crate::newest_view::with_newest_view;
 use crate::tasks::Ticker;
 use crate::tasks::peers::other_members;
-
-/// How many views are tried if compactions keep invalidating the view that is being hashed.
-const VIEWS_MAX: usize = 10;
 
 /// Starts the default comparison, and the periodic checks that the flags enable.
 pub(crate) fn start(core: &Arc<Core>, config: &Config) {
@@ -54,24 +52,14 @@ pub(crate) async fn hash(core: &Arc<Core>, at: Revision) -> Result<(HashKv, Revi
     let reading = Arc::clone(core);
     let hashed = core.hashes.run(move || {
         let began = std::time::Instant::now();
-        let mut tries = VIEWS_MAX;
-        let hashed = loop {
-            let view = reading.store.view();
-            tries -= 1;
-            match view.hash_kv(at) {
-                Err(store::ReadError::Compacted)
-                    if tries > 0
-                        && reading.store.view().compact_revision() > view.compact_revision() => {}
-                hashed => break hashed.map(|hash| (hash, view.revision())),
-            }
-        };
+        let hashed =
+            with_newest_view(&reading, |view| view.hash_kv(at).map(|hash| (hash, view.revision())));
         reading.metrics.hash_rev_seconds.observe(began.elapsed());
         hashed
     });
     // The pool fails only if it cannot start a thread or the job panicked. The client should then
     // use another member.
-    let hashed = hashed.await.map_err(|_| Rejected::Stopped)?;
-    hashed.map_err(|error| core.damage.rejected(error))
+    hashed.await.map_err(|_| Rejected::Stopped)?
 }
 
 /// Fetches the hashes of all other members up to revision `at`. As in etcd, members and their URLs

@@ -15,10 +15,10 @@ use proto::etcdserverpb::{
 };
 
 use super::Admitted;
-use super::range::with_newest_view;
 use crate::api::Api;
 use crate::cluster::downgrade;
 use crate::corruption;
+use crate::newest_view::with_newest_view;
 
 /// Formats an alarm in the protobuf text format, as Go prints it.
 pub(crate) fn alarm_text(alarm: &AlarmMember) -> String {

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use grpc::Status;
 use grpc::encoded::{EncodedResponse, Rows};
 use grpc::wire::{self, Encoding};
-use node::requests::Rejected;
 use node::requests::plan::{Request as _, Streamed, Way};
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -21,6 +20,7 @@ use super::long_read::{self, Chunk, Query};
 use super::stats::ResponseCounts;
 use super::stream::Stream;
 use crate::api::Api;
+use crate::newest_view::with_newest_view;
 use crate::pipeline::Permit;
 use crate::top::access::Access;
 
@@ -33,41 +33,12 @@ const SLICE_BYTES: usize = 32 * 1024;
 const SHORT_BYTES_MAX: usize = 256 * 1024;
 const SHORT_BYTES_MAX_LIMITED: usize = 64 * 1024;
 
-/// How often a read of the latest revision is retried because a compaction invalidated its view.
-pub(super) const NEWER_VIEWS_MAX: usize = 8;
-
 /// The number of rows in the first response of a range stream.
 const STREAM_ROWS_FIRST: i64 = 10;
 
 /// The longest response that may be held in memory without a reservation.
 pub(super) fn short_bytes_max(api: &Api) -> usize {
     if api.memory.is_limited() { SHORT_BYTES_MAX_LIMITED } else { SHORT_BYTES_MAX }
-}
-
-/// Runs `read` on the latest view, and retries on a newer view if a compaction invalidated the
-/// first.
-pub(super) fn with_newest_view<T, E>(
-    api: &Api,
-    mut read: impl FnMut(&View) -> Result<T, E>,
-) -> Result<T, Status>
-where
-    E: Into<store::TxnError>,
-{
-    let compacted: Status = Rejected::Compacted.into();
-    let mut tries = 0;
-    loop {
-        let view = api.store.view();
-        let status: Status = match read(&view) {
-            Ok(result) => return Ok(result),
-            Err(error) => api.damage.status(error),
-        };
-        tries += 1;
-        let overtaken =
-            status == compacted && api.store.view().compact_revision() > view.compact_revision();
-        if !overtaken || tries > NEWER_VIEWS_MAX {
-            return Err(status);
-        }
-    }
 }
 
 /// Serves a `Range` request.

@@ -14,9 +14,10 @@ use store::{Counts, TxnError, TxnPart, View, read_txn};
 use telemetry::trace::slow;
 
 use super::long_read::{self, Query, txn_ranges};
-use super::range::{short_bytes_max, with_newest_view};
+use super::range::short_bytes_max;
 use super::stats::ResponseCounts;
 use crate::api::Api;
+use crate::newest_view::with_newest_view;
 use crate::pipeline::Permit;
 use crate::top::access;
 

@@ -31,9 +31,6 @@ use crate::pipeline::Permit;
 const LEAVE_TRIES_MAX: usize = 10;
 const LEAVE_PAUSE: Duration = Duration::from_millis(500);
 
-/// How often subscribing is retried because of concurrent writes, before the queue is read again.
-const SUBSCRIBE_TRIES_MAX: usize = 16;
-
 /// The keys of all callers that wait for the same lock or election.
 #[derive(Debug, Clone)]
 pub(super) struct Queue {
@@ -325,17 +322,11 @@ async fn deletion(api: &Api, ahead: &Predecessor) -> Result<(), Status> {
         prev_kv: false,
     };
     let queue = api.store.hub().queue();
-    let mut subscribed = None;
-    for _ in 0..SUBSCRIBE_TRIES_MAX {
-        let from = api.store.revision().next();
-        // Subscribing fails if a write has advanced the revision. Retry with the new revision.
-        subscribed = api.store.hub().subscribe(&queue, WatchId(0), &watched, from).ok();
-        if subscribed.is_some() {
-            break;
-        }
-        tokio::task::yield_now().await;
-    }
-    let Some(id) = subscribed else { return Ok(()) };
+    let from = api.store.revision().next();
+    // Subscribing fails if a write has just advanced the revision.
+    let Ok(id) = api.store.hub().subscribe(&queue, WatchId(0), &watched, from) else {
+        return Ok(());
+    };
     // Count the subscription as a watcher in the metrics, as the hub does.
     api.metrics.watchers.increment();
     let _subscription = Subscription { api, id };

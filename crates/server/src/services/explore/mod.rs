@@ -27,9 +27,9 @@ use proto::etcdserverpb::ResponseHeader;
 use store::auth::Readable;
 use store::{ReadError, View};
 
-use super::range::NEWER_VIEWS_MAX;
 use super::{Admitted, long_read};
 use crate::memory::{Purpose, Reserved};
+use crate::newest_view::NEWER_VIEWS_MAX;
 use crate::pipeline::Permit;
 
 pub(super) use find::Find;

@@ -26,9 +26,10 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
 use store::{Allowance, Counts, RangeSummary, TxnError, View, select_txn};
 
-use super::range::{short_bytes_max, with_newest_view};
+use super::range::short_bytes_max;
 use crate::api::Api;
 use crate::memory::{Purpose, Reserved};
+use crate::newest_view::with_newest_view;
 use crate::pool::Pool;
 use layout::{Layout, Part};
 pub(super) use transfer::lengths_differ;
