@@ -23,7 +23,6 @@ func init() {
 		apicase.Case{Name: "held, waited for and handed over", Run: func(c *apicase.C) {
 			c.Grants(0xa1, 0xb2, 0xc3)
 			c.Said("first", c.Lock(c.Ctx, "l", 0xa1))
-			c.Said("first again", c.Lock(c.Ctx, "l", 0xa1))
 			second := c.Lock(c.Ctx, "l", 0xb2)
 			c.Present("l/b2", true)
 			third := c.Lock(c.Ctx, "l", 0xc3)
@@ -58,8 +57,6 @@ func init() {
 			for _, name := range []string{"", "a", "a/b", "\x00", "\xff\xff"} {
 				c.Said(fmt.Sprintf("%q", name), c.Lock(c.Ctx, name, 7))
 			}
-			inside := c.Lock(c.Ctx, "a", 7) // "a/b/7" has the prefix "a/", and is newer
-			c.Said("a again", inside)
 			c.Unlock("a/7")
 			outside := c.Lock(c.Ctx, "a", 7) // now "a/b/7" is the older key
 			c.Present("a/7", true)
@@ -98,7 +95,7 @@ func init() {
 			c.Said("second", second)
 			c.All()
 		}},
-		apicase.Case{Name: "keys of others under the name", Run: func(c *apicase.C) {
+		apicase.Case{Name: "keys of others under the name", Own: true, Run: func(c *apicase.C) {
 			c.Grants(1, 2)
 			c.Put("l/zzz=older", "l0=after", "l=before", "l.=before")
 			first := c.Lock(c.Ctx, "l", 1)
@@ -109,7 +106,6 @@ func init() {
 			c.Delete("l/zzz")
 			c.Said("first", first)
 			c.Put("l/aaa=newer")
-			c.Said("first again", c.Lock(c.Ctx, "l", 1))
 			second := c.Lock(c.Ctx, "l", 2)
 			c.Present("l/2", true)
 			_, err := c.KV.DeleteRange(c.Ctx, &pb.DeleteRangeRequest{Key: []byte("l/"), RangeEnd: []byte("l/2")})
@@ -117,6 +113,9 @@ func init() {
 			c.Silent("second", second)
 			c.Delete("l/aaa")
 			c.Said("second", second)
+			c.Put("l/aaa=newer")
+			// A repeated call comes last, because it takes a revision only in Quorate.
+			c.Said("second again", c.Lock(c.Ctx, "l", 2))
 		}},
 		apicase.Case{Name: "waits that are cancelled", Run: func(c *apicase.C) {
 			c.Grants(1, 2, 3, 4)
@@ -248,7 +247,7 @@ func init() {
 		}},
 	)
 	register("election",
-		apicase.Case{Name: "campaign, proclaim, resign", Run: func(c *apicase.C) {
+		apicase.Case{Name: "campaign, proclaim, resign", Own: true, Run: func(c *apicase.C) {
 			e := epb.NewElectionClient(c.Conn)
 			c.Grants(0xa, 0xb)
 			apicase.Call(c, "leader", e.Leader, &epb.LeaderRequest{Name: []byte("e")})
@@ -262,7 +261,6 @@ func init() {
 			c.Silent("second", second)
 			apicase.Call(c, "proclaim", e.Proclaim, &epb.ProclaimRequest{Leader: first.Leader, Value: []byte("more")})
 			apicase.Call(c, "leader", e.Leader, &epb.LeaderRequest{Name: []byte("e")})
-			c.Said("the same", c.Campaign(c.Ctx, "e", 0xa, "more"))
 			c.Said("another value", c.Campaign(c.Ctx, "e", 0xa, "other"))
 			apicase.Call(c, "leader", e.Leader, &epb.LeaderRequest{Name: []byte("e")})
 			apicase.Call(c, "resign", e.Resign, &epb.ResignRequest{Leader: first.Leader})
@@ -271,6 +269,7 @@ func init() {
 			apicase.Call(c, "resign of the past", e.Resign, &epb.ResignRequest{Leader: first.Leader})
 			apicase.Call(c, "leader", e.Leader, &epb.LeaderRequest{Name: []byte("e")})
 			c.All()
+			c.Said("the same", c.Campaign(c.Ctx, "e", 0xb, "two"))
 		}},
 		apicase.Case{Name: "what is missing", Run: func(c *apicase.C) {
 			e := epb.NewElectionClient(c.Conn)

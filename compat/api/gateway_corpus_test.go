@@ -190,7 +190,7 @@ func gatewayHeaderCases(add func(method, path, body string, headers ...string)) 
 // services.
 func gatewayLocksAndElections(post, soon func(path string, bodies ...string)) {
 	post("lease/grant", `{"TTL":100,"ID":21}`, `{"TTL":100,"ID":22}`)
-	post("lock/lock", `{"name":"bA==","lease":"21"}`, `{"name":"bA==","lease":21}`, `{"name":"bA==","lease":999}`)
+	post("lock/lock", `{"name":"bA==","lease":"21"}`, `{"name":"bQ==","lease":21}`, `{"name":"bA==","lease":999}`)
 	soon("lock/lock", `{"name":"bA==","lease":"22"}`)
 	post("lock/unlock", `{"key":"bC8xNQ=="}`, `{"key":"bC8xNQ=="}`, `{"key":5}`)
 	post("election/campaign", `{"name":"ZQ==","lease":21,"value":"MQ=="}`, `{"name":"ZQ==","lease":21,"value":"Mg=="}`)

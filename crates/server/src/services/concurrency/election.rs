@@ -24,22 +24,9 @@ pub(in crate::services) async fn campaign(
     // Copy the name, so that a waiting call does not keep the request's buffer alive.
     let name = Bytes::copy_from_slice(&name);
     let lease = lease(permit, brought).await?;
-    let enqueued = OwnKey::enqueue(permit, Queue::of(&name), lease, value.clone()).await?;
+    let enqueued = OwnKey::enqueue(permit, Queue::of(&name), lease, Some(value)).await?;
     let mut guard = KeyGuard::new(permit, &enqueued);
-    let Enqueued { own_key, header, before } = enqueued;
-    if before.is_some_and(|before| before != value) {
-        match own_key.put(permit, lease, value).await {
-            Ok(response) if response.succeeded => {}
-            // The key was deleted, or was deleted and then created again.
-            Ok(_) => return Err(refused(NOT_LEADER)),
-            Err(status) => {
-                guard.remove();
-                return Err(status);
-            }
-        }
-    } else {
-        drop(value);
-    }
+    let Enqueued { own_key, header, .. } = enqueued;
     own_key.wait_deletes(permit, &mut guard).await?;
     guard.disarm();
     let leader = LeaderKey { name, key: own_key.key, rev: own_key.created, lease };

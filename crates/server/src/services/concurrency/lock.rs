@@ -1,6 +1,5 @@
 //! The lock service.
 
-use bytes::Bytes;
 use grpc::Status;
 use proto::etcdserverpb::DeleteRangeRequest;
 use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
@@ -21,7 +20,7 @@ pub(in crate::services) async fn lock(
     let queue = Queue::of(&request.name);
     // A waiting call must not keep the request's buffer alive.
     drop(request);
-    let enqueued = OwnKey::enqueue(permit, queue, lease, Bytes::new()).await?;
+    let enqueued = OwnKey::enqueue(permit, queue, lease, None).await?;
     let mut guard = KeyGuard::new(permit, &enqueued);
     let Enqueued { own_key, header, .. } = enqueued;
     if !own_key.wait_deletes(permit, &mut guard).await? {

@@ -123,39 +123,44 @@ pub(super) struct OwnKey {
 pub(super) struct Enqueued {
     pub(super) own_key: OwnKey,
     pub(super) header: Option<ResponseHeader>,
-    /// The previous value, if the key already existed.
-    pub(super) before: Option<Bytes>,
+    /// The revision at which this call wrote the key.
+    written: i64,
 }
 
 impl OwnKey {
-    /// Appends a key to the queue, unless the queue already has a key for this lease.
+    /// Appends a key to the queue. If this lease already has a key, that key keeps its place and is
+    /// written again, so that an earlier call can no longer delete it. `None` keeps its value.
     pub(super) async fn enqueue(
         permit: &Permit,
         queue: Queue,
         lease: i64,
-        value: Bytes,
+        value: Option<Bytes>,
     ) -> Result<Enqueued, Status> {
-        let key = queue.key(lease);
-        let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
-        let range = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-        let own_key = Self { queue, key, created: 0 };
-        let request = TxnRequest {
-            compare: vec![own_key.is_created_at(0)],
-            success: vec![RequestOp { request: Some(Request::RequestPut(put)) }],
-            failure: vec![RequestOp { request: Some(Request::RequestRange(range)) }],
+        let own_key = Self { key: queue.key(lease), queue, created: 0 };
+        let put = |value, ignore_value| {
+            let (key, prev_kv) = (own_key.key.clone(), true);
+            let put = PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease: false };
+            vec![RequestOp { request: Some(Request::RequestPut(put)) }]
         };
-        let TxnResponse { header, responses, succeeded } = permit.write_step(request).await?;
-        let revision = header.as_ref().map_or(0, |header| header.revision);
+        let request = match value {
+            Some(value) => TxnRequest { success: put(value, false), ..TxnRequest::default() },
+            None => TxnRequest {
+                compare: vec![own_key.is_created_at(0)],
+                success: put(Bytes::new(), false),
+                failure: put(Bytes::new(), true),
+            },
+        };
+        let TxnResponse { header, responses, .. } = permit.write_step(request).await?;
+        let written = header.as_ref().map_or(0, |header| header.revision);
         let existing = responses.into_iter().find_map(|response| match response.response {
-            Some(Response::ResponseRange(mut range)) => range.kvs.pop(),
+            Some(Response::ResponsePut(put)) => put.prev_kv,
             _ => None,
         });
-        let created = match &existing {
-            Some(existing) if !succeeded => existing.create_revision,
-            _ => revision,
-        };
-        let before = existing.map(|existing| existing.value);
-        Ok(Enqueued { own_key: Self { created, ..own_key }, header, before })
+        // As in etcd, the header has the revision at which the key was created or found.
+        let (created, revision) =
+            existing.map_or((written, written), |it| (it.create_revision, written - 1));
+        let header = header.map(|header| ResponseHeader { revision, ..header });
+        Ok(Enqueued { own_key: Self { created, ..own_key }, header, written })
     }
 
     /// A comparison of the key's creation revision. Revision 0 matches a key that does not exist.
@@ -245,7 +250,8 @@ impl OwnKey {
 /// Deletes the caller's key on drop, unless the caller has received a response about the key.
 pub(super) struct KeyGuard {
     permit: Permit,
-    own_key: OwnKey,
+    key: Bytes,
+    written: i64,
     is_armed: bool,
     /// Delays a stop of the member until the key is kept or deleted.
     delays_stop: tokio::sync::watch::Receiver<()>,
@@ -255,19 +261,15 @@ impl KeyGuard {
     /// Guards a key that was just created. A key that existed before is not deleted, because its
     /// owner may already hold the lock that it is requesting again.
     pub(super) fn new(permit: &Permit, enqueued: &Enqueued) -> Self {
-        let is_armed = enqueued.before.is_none();
+        let (key, written) = (enqueued.own_key.key.clone(), enqueued.written);
+        let is_armed = enqueued.own_key.created == written;
         let delays_stop = permit.guarded_keys.subscribe();
-        Self { permit: permit.clone(), own_key: enqueued.own_key.clone(), is_armed, delays_stop }
+        Self { permit: permit.clone(), key, written, is_armed, delays_stop }
     }
 
     /// Keeps the key, because its owner is about to receive a response.
     pub(super) fn disarm(mut self) {
         self.is_armed = false;
-    }
-
-    /// Deletes the key, because its owner is about to receive an error.
-    pub(super) fn remove(mut self) {
-        self.is_armed = true;
     }
 }
 
@@ -278,7 +280,7 @@ impl Drop for KeyGuard {
         }
         // Without a runtime the process is exiting. The key is then deleted when its lease expires.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let leaving = leave(self.permit.clone(), self.own_key.clone());
+            let leaving = abandon(self.permit.clone(), self.key.clone(), self.written);
             let delays_stop = self.delays_stop.clone();
             runtime.spawn(async move {
                 leaving.await;
@@ -288,13 +290,26 @@ impl Drop for KeyGuard {
     }
 }
 
-/// Deletes an abandoned key. If all attempts fail, the key is deleted when its lease expires.
-async fn leave(permit: Permit, own_key: OwnKey) {
+/// Deletes an abandoned key, unless a later call has written it and so may hold the lock. If all
+/// attempts fail, the key is deleted when its lease expires.
+async fn abandon(permit: Permit, key: Bytes, written: i64) {
+    let is_unchanged = Compare {
+        result: CompareResult::Equal as i32,
+        target: CompareTarget::Mod as i32,
+        key: key.clone(),
+        target_union: Some(TargetUnion::ModRevision(written)),
+        ..Compare::default()
+    };
+    let delete = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
+    let request = TxnRequest {
+        compare: vec![is_unchanged],
+        success: vec![RequestOp { request: Some(Request::RequestDeleteRange(delete)) }],
+        failure: Vec::new(),
+    };
     for _ in 0..LEAVE_TRIES_MAX {
-        match own_key.leave(&permit).await {
+        match permit.write_step(request.clone()).await {
             Ok(_) => return,
             Err(status) if status == Rejected::Stopped.into() => return,
-            // The delete is conditional on the creation revision, so a retry is harmless.
             Err(_) => tokio::time::sleep(LEAVE_PAUSE).await,
         }
     }
@@ -346,7 +361,11 @@ async fn deletion(api: &Api, ahead: &Predecessor) -> Result<(), Status> {
 
 #[cfg(test)]
 mod tests {
+
+    use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
+
     use super::*;
+    use crate::tests::{apply, enable_auth, with_member};
 
     #[test]
     fn keys_are_those_of_the_client_library() {
@@ -357,5 +376,53 @@ mod tests {
         assert_eq!(&queue.key(-1)[..], b"my/lock/-1");
         assert_eq!(&queue.key(i64::MIN)[..], b"my/lock/-8000000000000000");
         assert_eq!(&Queue::of(b"").key(10)[..], b"/a");
+    }
+
+    async fn enqueue(permit: &Permit, value: Option<Bytes>) -> Enqueued {
+        OwnKey::enqueue(permit, Queue::of(b"l"), 1, value).await.unwrap()
+    }
+
+    async fn holder(permit: &Permit) -> Option<(i64, Bytes)> {
+        Queue::of(b"l").first(permit).await.unwrap().1.map(|row| (row.create_revision, row.value))
+    }
+
+    async fn give_up(permit: &Permit, call: &Enqueued) {
+        let mut guard = KeyGuard::new(permit, call);
+        guard.is_armed = true;
+        drop(guard);
+        permit.guarded_keys.closed().await;
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_call_does_not_release_the_lock_of_its_retry() {
+        with_member(<_>::default(), async |api| {
+            let permit = &Permit::of(api, "");
+            apply(api, LeaseGrantRequest { id: 1, ttl: 600 }).await;
+            for value in [None, Some("v".into())] {
+                let first = enqueue(permit, Some("v".into())).await;
+                let retry = enqueue(permit, value).await;
+                assert_eq!(retry.own_key.created, first.own_key.created);
+                give_up(permit, &first).await;
+                assert_eq!(holder(permit).await, Some((first.own_key.created, "v".into())));
+                give_up(permit, &retry).await;
+                assert_eq!(holder(permit).await, None);
+            }
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_key_that_cannot_be_deleted_ends_with_its_lease() {
+        with_member(<_>::default(), async |api| {
+            let permit = &Permit::of(api, "");
+            apply(api, LeaseGrantRequest { id: 1, ttl: 600 }).await;
+            let call = enqueue(permit, None).await;
+            enable_auth(api).await;
+            give_up(permit, &call).await;
+            assert!(holder(permit).await.is_some());
+            apply(api, LeaseRevokeRequest { id: 1 }).await;
+            assert_eq!(holder(permit).await, None);
+        })
+        .await;
     }
 }
