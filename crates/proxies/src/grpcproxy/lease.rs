@@ -305,3 +305,40 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 fn request(id: i64) -> Bytes {
     wire::frame(&LeaseKeepAliveRequest { id })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use grpc::Interruption;
+
+    use super::*;
+    use crate::grpcproxy::tests::proxy;
+
+    #[tokio::test]
+    async fn a_renewal_gets_the_last_error_and_the_next_one_counts_from_zero() {
+        for (cause, resends, moves) in
+            [(Interruption::Lost, RESENDS_MAX - 1, 0), (Interruption::Moved, 0, MOVES_MAX - 1)]
+        {
+            let mut keeper = Keeper {
+                proxy: proxy(0, &[]).await.0,
+                caller: Caller::default(),
+                renewals: mpsc::channel(1).1,
+                pending: HashMap::new(),
+                open: None,
+                resends,
+                moves,
+                waited: Duration::ZERO,
+            };
+            let (sender, mut queue) = sender::queue();
+            let waiter = Waiter { sender, is_covered: false, _open: mpsc::channel(1).0 };
+            keeper.take(Some(Renewal { id: 1, waiter }));
+            for text in ["retried", "last"] {
+                keeper.failed(Status::interrupted(cause, text)).await;
+            }
+            assert_eq!((keeper.pending.len(), keeper.resends, keeper.moves), (0, 0, 0));
+            let end = poll_fn(|context| queue.poll_frame(context)).await.unwrap();
+            assert_eq!(end.into_trailers().unwrap()["grpc-message"], "last");
+        }
+    }
+}

@@ -228,3 +228,23 @@ pub(super) fn request(method: Method, headers: &HeaderMap, body: Source) -> Requ
     *request.uri_mut() = PathAndQuery::from_static(method.info().path).into();
     request
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+    use crate::grpcproxy::tests::proxy;
+
+    #[tokio::test]
+    async fn a_call_is_rejected_while_all_connections_are_busy() {
+        let member = proxy(0, &[]).await.0.upstream.current().member;
+        let busy = member.connect(Priority::Low).await.unwrap();
+        for priority in [Priority::Low, Priority::High] {
+            *member.connections.lock() = vec![Arc::clone(&busy); priority.connections_max() - 1];
+            let last = member.connect(priority).await.unwrap();
+            assert!(matches!(member.connect(priority).await, Err(ConnectError::Full)));
+            drop(last);
+            assert!(member.connect(priority).await.is_ok());
+        }
+    }
+}

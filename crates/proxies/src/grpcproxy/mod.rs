@@ -29,6 +29,8 @@ mod sender;
 mod serve;
 mod settings;
 mod stall;
+#[cfg(test)]
+mod tests;
 mod tls;
 mod upstream;
 mod watch;

@@ -468,3 +468,26 @@ pub(super) fn headers() -> HeaderMap {
     headers.insert(header::TE, HeaderValue::from_static("trailers"));
     headers
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::Ordering;
+
+    use super::*;
+    use crate::grpcproxy::tests::{GOAWAY, proxy};
+
+    #[tokio::test]
+    async fn a_read_gets_the_last_error_and_the_next_read_counts_from_zero() {
+        for (farewell, attempts, interruption) in [
+            (&GOAWAY[..], ROUNDS_MAX, Interruption::Unsent),
+            (&[], RESENDS_MAX + 1, Interruption::Lost),
+        ] {
+            let ((proxy, calls), headers) = (proxy(2 * attempts - 1, farewell).await, headers());
+            let read =
+                || proxy.upstream.send_framed(Method::Range, &headers, wire::frame(&()), true);
+            assert_eq!(read().await.err().unwrap().interruption, Some(interruption));
+            assert_eq!(calls.load(Ordering::Relaxed), attempts);
+            assert!(read().await.is_ok());
+        }
+    }
+}

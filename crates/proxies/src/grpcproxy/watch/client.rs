@@ -426,3 +426,40 @@ fn is_caller_error(status: &Status) -> bool {
     use Code as C;
     matches!(status.code, C::PermissionDenied | C::Unauthenticated | C::InvalidArgument)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+    use crate::grpcproxy::tests::proxy;
+
+    #[tokio::test]
+    async fn a_progress_request_is_dropped_while_a_watcher_stays_behind() {
+        let ((sender, mut queue), state) = (sender::queue(), Arc::default());
+        let watcher = Arc::new(Watcher::new(0, 0, false, Arc::clone(&state), sender.clone()));
+        let client = Client {
+            proxy: proxy(0, &[]).await.0,
+            caller: Caller::default(),
+            sender,
+            watchers: Mutex::default(),
+            header: Mutex::default(),
+            state,
+            progress: Notify::new(),
+        };
+        client.watchers.lock().insert(0, Entry { watcher, slot: Arc::default() });
+        let context = &mut Context::from_waker(Waker::noop());
+        let mut serving = pin!(client.serve_progress());
+        client.progress.notify_one();
+        for checks in 0..=PROGRESS_CHECKS_MAX {
+            assert!(serving.as_mut().poll(context).is_pending());
+            // The next request is taken only when the first has been dropped.
+            client.progress.notify_one();
+            let is_taken = pin!(client.progress.notified()).poll(context).is_pending();
+            assert_eq!(is_taken, checks == PROGRESS_CHECKS_MAX);
+            sleep(PROGRESS_PAUSE).await;
+        }
+        assert!(queue.poll_frame(context).is_pending());
+    }
+}

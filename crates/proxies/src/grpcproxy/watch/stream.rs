@@ -392,4 +392,27 @@ mod tests {
         assert!(asking.try_recv().is_ok() && other.is_empty());
         assert!(state.lock().accepts(Start::Past));
     }
+
+    #[test]
+    fn a_full_stream_takes_no_watch_and_loses_no_cancellation() {
+        let (state, mut messages) = state();
+        let mut state = state.into_inner();
+        for _ in 0..WATCHES_MAX {
+            assert!(state.accepts(Start::Now));
+            let (id, _) = state.add(WatchCreateRequest::default(), false);
+            state.receivers(&response(id, true));
+        }
+        assert!(!state.accepts(Start::Now));
+        state.cancel(1);
+        assert!(state.accepts(Start::Now));
+        (0..REQUESTS_MAX).for_each(|_| state.request_progress(2));
+        state.cancel(2);
+        assert!(!state.accepts(Start::Now));
+        assert_eq!(std::iter::from_fn(|| messages.try_recv().ok()).count(), REQUESTS_MAX);
+        state.receivers(&response(NO_WATCH, false));
+        let sent: WatchRequest = decode(&messages.try_recv().unwrap()).unwrap();
+        let cancel = RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 2 });
+        assert_eq!(sent.request_union, Some(cancel));
+        assert!(state.accepts(Start::Now));
+    }
 }
