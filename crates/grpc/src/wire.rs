@@ -441,4 +441,18 @@ mod tests {
             "grpc: Decompressor is not installed for grpc-encoding \"deflate\""
         );
     }
+
+    #[test]
+    fn a_transaction_that_nests_too_deeply_is_rejected() {
+        let check = |depth: usize| {
+            let mut txn = Vec::new();
+            // A transaction is field 4 of an operation, which is field 2 of a transaction.
+            for field in [4, 2].repeat(depth - 1) {
+                prost::encoding::bytes::encode(field, &std::mem::take(&mut txn), &mut txn);
+            }
+            check_depth(&txn)
+        };
+        assert_eq!(check(TXN_DEPTH_MAX + 1), Err(Rejected::TooManyOps.into()));
+        assert_eq!(check(TXN_DEPTH_MAX), Ok(()));
+    }
 }

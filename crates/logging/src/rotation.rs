@@ -168,7 +168,7 @@ impl RotatedFile {
             // Sync before the rename, because `Sink::sync` only covers the current file.
             open.file.sync_data()?;
             drop(open);
-            fs::rename(&self.path, self.backup_path()?)?;
+            fs::rename(&self.path, self.backup_path(Timestamp::now())?)?;
             open = self.append()?;
         }
         Ok(self.open.insert(open))
@@ -191,9 +191,8 @@ impl RotatedFile {
     }
 
     /// Returns an unused backup path, named after the current time.
-    fn backup_path(&self) -> io::Result<PathBuf> {
+    fn backup_path(&self, now: Timestamp) -> io::Result<PathBuf> {
         let (stem, extension) = split(&self.path);
-        let now = Timestamp::now();
         for millis in 0..NAMES_MAX {
             let time = self.rules.civil_time(now + SignedDuration::from_millis(millis));
             let name = format!("{stem}-{}{extension}", time.strftime(STAMP));
@@ -366,5 +365,24 @@ pub fn kind(value: &Value) -> &'static str {
         Value::String(_) => "string",
         Value::Array(_) => "array",
         Value::Object(_) => "object",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn a_rotation_without_a_free_name_succeeds_a_millisecond_later() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = RotatedFile::new(&directory.path().join("a.log"), Rules::default());
+        let name_at = |millis| file.backup_path(Timestamp::from_millisecond(millis).unwrap());
+        File::create(&file.path).unwrap();
+        for millis in 0..NAMES_MAX {
+            fs::hard_link(&file.path, name_at(millis).unwrap()).unwrap();
+        }
+        assert_eq!(name_at(0).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+        assert!(!name_at(1).unwrap().exists());
     }
 }

@@ -404,10 +404,7 @@ mod tests {
 
     use super::*;
 
-    /// Each round trip takes 100 ms, so the initial share revokes only 2,560 leases a second.
-    #[test]
-    fn revocations_keep_up_with_grants() {
-        let mut now = Moment::default();
+    fn leader(now: Moment) -> (OwnProposals, Arc<store::Shared>) {
         let database =
             Database::open(&SimDisk::new(1), "/db".as_ref(), Options::default()).unwrap();
         let state = Store::open(database.view(), StoreOptions::default(), now).unwrap().handle();
@@ -419,6 +416,14 @@ mod tests {
             timeout: Duration::from_secs(7),
         });
         own.follow_leadership(now, true, Duration::ZERO, &state);
+        (own, state)
+    }
+
+    /// Each round trip takes 100 ms, so the initial share revokes only 2,560 leases a second.
+    #[test]
+    fn revocations_keep_up_with_grants() {
+        let mut now = Moment::default();
+        let (mut own, state) = leader(now);
         let (lessor, mut proposals, mut worst) = (state.lessor(), Vec::new(), Duration::ZERO);
         for millis in 1..20_000 {
             now = now + Duration::from_millis(1);
@@ -436,5 +441,27 @@ mod tests {
             }
         }
         assert_eq!((worst.as_secs(), lessor.len(), lessor.backlog(now)), (2, 0, Duration::ZERO));
+    }
+
+    #[test]
+    fn very_late_revocations_stay_within_their_bounds() {
+        let at = |seconds| Moment::default() + Duration::from_secs(seconds);
+        let (mut own, state) = leader(at(0));
+        for id in 1..=7_000 {
+            state.lessor().grant(LeaseId(id), 2, at(0)).unwrap();
+        }
+        for (second, expected) in [(100, REVOKES_MAX), (101, 7_000 - REVOKES_MAX)] {
+            let mut proposals = Vec::new();
+            for now in (0..10).map(|scan| at(second) + EXPIRY_INTERVAL_BUSY * scan) {
+                own.collect_expired(now, &state);
+                own.revoke_expired(now, &state, &mut |_| false, &mut proposals);
+            }
+            assert_eq!(own.speedup, 1 << DOUBLINGS_MAX);
+            assert_eq!(proposals.len(), expected);
+            for (id, _) in proposals {
+                own.finished(id, at(second + 1));
+            }
+            assert_eq!(own.take_done().len(), DONE_MAX);
+        }
     }
 }

@@ -80,21 +80,8 @@ impl Core {
         if !self.handler.wants(event.level) {
             return;
         }
-        let now = Instant::now();
-        let mut throttle = self.throttle.lock();
-        if throttle.len() >= EVENT_KEYS_MAX {
-            throttle.clear();
-        }
-        let mut suppressed = 0;
-        if let Some(last) = throttle.get_mut(&(event.message, about)) {
-            if now.duration_since(last.at) < limits::REPORT_INTERVAL {
-                last.suppressed += 1;
-                return;
-            }
-            suppressed = last.suppressed;
-        }
-        throttle.insert((event.message, about), LastReport { at: now, suppressed: 0 });
-        drop(throttle);
+        let due = report_due(&mut self.throttle.lock(), (event.message, about), Instant::now());
+        let Some(suppressed) = due else { return };
         let event = fields(event);
         let event = if suppressed == 0 { event } else { event.number("suppressed", suppressed) };
         self.handler.event(event);
@@ -129,6 +116,27 @@ impl Core {
         }
         Ok(())
     }
+}
+
+/// Counts an event. If it is to be reported, returns how many were suppressed before it.
+fn report_due(
+    throttle: &mut BTreeMap<EventKey, LastReport>,
+    key: EventKey,
+    now: Instant,
+) -> Option<u64> {
+    if throttle.len() >= EVENT_KEYS_MAX {
+        throttle.clear();
+    }
+    let mut suppressed = 0;
+    if let Some(last) = throttle.get_mut(&key) {
+        if now.duration_since(last.at) < limits::REPORT_INTERVAL {
+            last.suppressed += 1;
+            return None;
+        }
+        suppressed = last.suppressed;
+    }
+    throttle.insert(key, LastReport { at: now, suppressed: 0 });
+    Some(suppressed)
 }
 
 /// Whether members send this type of message to each other; the other types are internal.
@@ -176,4 +184,18 @@ pub fn is_proposal(message: &Message) -> bool {
 pub(crate) fn kind_name(message: &Message) -> &'static str {
     MessageType::try_from(message.r#type.unwrap_or_default())
         .map_or("unknown", |kind| kind.as_str_name())
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn a_full_table_of_events_starts_again() {
+        let (mut table, now) = (BTreeMap::new(), Instant::now());
+        let mut is_due = |id| report_due(&mut table, ("event", MemberId(id)), now).is_some();
+        assert!((0..EVENT_KEYS_MAX as u64).all(&mut is_due));
+        assert_eq!([0, 0].map(is_due), [true, false]);
+    }
 }

@@ -379,3 +379,33 @@ async fn read_snapshot_message(
     }
     Err("unexpected EOF".to_owned())
 }
+
+#[cfg(test)]
+mod tests {
+
+    use hyper::server::conn::http1::Builder;
+    use hyper::service::service_fn;
+    use hyper_util::rt::TokioIo;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_post_beyond_the_memory_limit_fails_and_frees_its_share() {
+        let others = &AtomicU64::new(limits::POSTS_BYTES_MAX - 2);
+        for (body, expected) in [("abc", "rejected"), ("ab", "read"), ("ab", "read")] {
+            let (mut client, server) = tokio::io::duplex(1_024);
+            let request =
+                format!("POST / HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+            client.write_all(request.as_bytes()).await.unwrap();
+            let service = service_fn(|request: Request<Incoming>| async move {
+                let read = read_post(request.into_body(), others, Duration::from_secs(60)).await;
+                Response::builder().body(read.map_or("rejected", |_| "read").to_owned())
+            });
+            Builder::new().serve_connection(TokioIo::new(server), service).await.unwrap();
+            let mut response = String::new();
+            client.read_to_string(&mut response).await.unwrap();
+            assert!(response.ends_with(expected), "{response}");
+        }
+    }
+}

@@ -101,6 +101,7 @@ impl Sweep {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]
@@ -116,5 +117,15 @@ mod tests {
         assert!(!sweep.swept(at(119), ms(2), None));
         sweep.wait(at(130));
         assert_eq!(sweep.next, at(132));
+    }
+
+    #[test]
+    fn a_huge_batch_waits_for_a_bounded_number_of_rows() {
+        let mut sweep = Sweep::new(Revision(7), Moment::default());
+        sweep.count_written(1_000_000);
+        sweep.count_scanned(ROWS_PER_BATCH_MAX - DEBT_MAX - 1);
+        assert!(sweep.is_behind(SweepBounds::default()));
+        sweep.count_scanned(1);
+        assert!(!sweep.is_behind(SweepBounds::default()));
     }
 }

@@ -20,7 +20,9 @@ const WAIT_MIN: Duration = Duration::from_millis(300);
 /// The table is cleared at this size, which only changes of `resolv.conf` can reach.
 const ENTRIES_MAX: usize = 256;
 
-static SILENT: Mutex<BTreeMap<(SocketAddr, RecordType), Silence>> = Mutex::new(BTreeMap::new());
+type Table = BTreeMap<(SocketAddr, RecordType), Silence>;
+
+static SILENT: Mutex<Table> = Mutex::new(BTreeMap::new());
 
 struct Silence {
     /// The time of the first query since the last response.
@@ -33,7 +35,7 @@ struct Silence {
 /// lookup, so that a slow server is not mistaken for a silent one.
 pub(super) async fn ask(server: SocketAddr, query: Query, settings: Settings) -> Reply {
     let key = (server, query.query_type());
-    let permit = record_query(key);
+    let permit = record_query(&mut SILENT.lock(), key);
     let is_detached = permit.is_some();
     let exchange = Box::pin(async move {
         let result = server::ask(server, &query, &settings).await;
@@ -48,8 +50,7 @@ pub(super) async fn ask(server: SocketAddr, query: Query, settings: Settings) ->
 }
 
 /// Returns the permit to detach the query, unless another query holds it.
-fn record_query(key: (SocketAddr, RecordType)) -> Option<Arc<()>> {
-    let mut silent = SILENT.lock();
+fn record_query(silent: &mut Table, key: (SocketAddr, RecordType)) -> Option<Arc<()>> {
     if silent.len() >= ENTRIES_MAX {
         silent.clear();
     }
@@ -64,4 +65,20 @@ fn record_query(key: (SocketAddr, RecordType)) -> Option<Arc<()>> {
 pub(super) fn time_left(server: SocketAddr, kind: RecordType, timeout: Duration) -> Duration {
     let silent = SILENT.lock().get(&(server, kind)).map(|silence| silence.since.elapsed());
     timeout.saturating_sub(silent.unwrap_or_default()).max(WAIT_MIN)
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn a_full_table_of_silent_servers_starts_again() {
+        let mut table = Table::new();
+        let mut record =
+            |port| record_query(&mut table, (([127, 0, 0, 1], port).into(), RecordType::A));
+        let _running: Vec<_> = (0..ENTRIES_MAX as u16).map(&mut record).collect();
+        assert_eq!([0, 0].map(record), [Some(Arc::default()), None]);
+        assert_eq!(table.len(), 1);
+    }
 }

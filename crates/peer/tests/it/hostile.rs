@@ -173,6 +173,29 @@ async fn learning_of_members_is_bounded() {
     });
 }
 
+#[tokio::test]
+async fn one_post_too_many_waits_for_the_connection_of_another() {
+    let one = Member::start(1).await;
+    let two = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    one.transport.add_remote(TWO, &[format!("http://{}", two.local_addr().unwrap())]);
+    let vote = Message { from: Some(1), to: Some(2), ..message(MessageType::MsgVote) };
+    one.transport.send(vec![vote.clone(); limits::PIPELINE_POSTS_MAX + 1]);
+    let read_post = async |socket: &mut TcpStream| {
+        let mut bytes = Vec::new();
+        while !bytes.ends_with(&vote.encode_to_vec()) {
+            let read = timeout(Duration::from_secs(30), socket.read_buf(&mut bytes)).await;
+            assert!(read.unwrap().unwrap() > 0);
+        }
+    };
+    let mut sockets = Vec::new();
+    for index in 0..limits::PIPELINE_POSTS_MAX {
+        sockets.push(two.accept().await.unwrap().0);
+        read_post(&mut sockets[index]).await;
+    }
+    sockets[0].write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+    read_post(&mut sockets[0]).await;
+}
+
 fn snapshot_upload() -> (Message, BytesMut) {
     let metadata = SnapshotMetadata { index: Some(5), term: Some(1), conf_state: None };
     let snapshot = Snapshot { data: None, metadata: Some(metadata) };

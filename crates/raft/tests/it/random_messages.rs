@@ -173,3 +173,12 @@ fn no_message_crashes_a_member() {
     // Check that the messages exercise acceptance and leadership, not only rejection.
     assert!(led > 3_000 && taken > 8_000 && refused > 3_000, "{led} {taken} {refused}");
 }
+
+#[test]
+fn log_lines_are_dropped_until_they_are_taken() {
+    let mut raft = member(&mut Rng::new(1));
+    for _round in 0..2 {
+        (0..300).for_each(|_| raft.campaign());
+        assert_eq!(raft.take_log_lines().len(), 256);
+    }
+}

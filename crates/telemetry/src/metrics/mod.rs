@@ -458,3 +458,17 @@ impl Metrics {
         if is_ok { check.successes += 1 } else { check.errors += 1 }
     }
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn a_full_table_of_reasons_still_counts_the_known_ones() {
+        let metrics = Metrics::default();
+        (0..=REASONS_MAX).chain([0]).for_each(|it| metrics.promotion_failed(it.to_string()));
+        let counted = metrics.promotions_failed.lock();
+        assert_eq!((counted.len(), counted["0"]), (REASONS_MAX, 2));
+    }
+}

@@ -76,11 +76,11 @@ mod tests {
     #[test]
     fn versions_are_counted_separately_up_to_a_limit() {
         let versions = Versions::default();
+        versions.count(false, &"9".repeat(VERSION_BYTES_MAX + 1));
         for number in 0..2 * VERSIONS_MAX {
             versions.count(false, &format!("3.{number}"));
         }
         versions.count(true, "3.0");
-        versions.count(false, &"9".repeat(VERSION_BYTES_MAX + 1));
         let counted: Vec<_> = versions.counted().collect();
         assert_eq!(counted.len(), VERSIONS_MAX + 2);
         assert_eq!(counted[..2], [("3.0", "stream", 1), ("3.0", "unary", 1)]);

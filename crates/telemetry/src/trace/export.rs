@@ -271,3 +271,21 @@ impl Sender {
             .emit();
     }
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[tokio::test]
+    async fn spans_are_dropped_until_the_exporter_takes_some() {
+        let collector = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = collector.local_addr().unwrap().to_string();
+        let exporter = Exporter::start(&Tracing { address, ..Tracing::default() });
+        (0..=SPANS_MAX).for_each(|_| exporter.send(Scope::Call, Span::default()));
+        assert_eq!(std::mem::take(&mut *exporter.lost.lock()), 1);
+        drop(exporter.messages.reserve().await.unwrap());
+        exporter.send(Scope::Call, Span::default());
+        assert_eq!(*exporter.lost.lock(), 0);
+    }
+}
