@@ -29,6 +29,9 @@ use crate::tasks::peers::other_members;
 /// The time between comparisons while all members agree and stay connected.
 const INTERVAL: Duration = Duration::from_secs(300);
 
+/// The same with an etcd member, which applies no writes while it hashes.
+const MIXED_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
 /// How often the connections are examined. It is also the shortest time between two rounds.
 const POLL: Duration = Duration::from_secs(2);
 
@@ -83,10 +86,23 @@ pub(super) async fn watch(core: Arc<Core>) {
         }
         let mut cost = Duration::ZERO;
         let is_settled = compare(&core, &mut cost).await == Some(true);
-        due = Instant::now() + if is_settled { INTERVAL } else { retry };
-        retry = if is_settled { POLL } else { INTERVAL.min(retry * 2) };
+        let interval = interval(&core).await;
+        due = Instant::now() + if is_settled { interval } else { retry };
+        retry = if is_settled { POLL } else { interval.min(retry * 2) };
         sleep(cost * PAUSE_FACTOR).await;
     }
+}
+
+async fn interval(core: &Core) -> Duration {
+    let Some(client) = core.member.peers() else { return INTERVAL };
+    for (_, urls) in other_members(&core.member) {
+        for url in readable(&urls) {
+            if client.version(&url, POLL).await.is_ok_and(|it| it.quorate == 0) {
+                return MIXED_INTERVAL;
+            }
+        }
+    }
+    INTERVAL
 }
 
 fn connected_since(core: &Core, id: MemberId) -> Option<Instant> {
