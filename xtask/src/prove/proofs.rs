@@ -375,7 +375,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 512 MiB. Overwrites leave the size flat. Deletions stay within the memory limit.",
         commands: &[
             DIST,
-            long!("^TestGrowth", GROWTH),
+            long!("^(TestGrowthNewMember|TestGrowthOverwrites|TestGrowthDeletion)$", GROWTH),
             compat!("^TestDeletionsStayWithinTheMemoryLimit$", GROWTH),
         ],
     },
