@@ -151,7 +151,7 @@ pub(super) fn fan_out(operations: u64) -> Operation {
     };
     let queues: Vec<_> = (0..WATCHERS).map(subscribe).collect();
     Box::new(move |number| {
-        hub.publish(&view, std::slice::from_ref(&changes[number as usize]));
+        hub.publish(&view, std::slice::from_ref(&changes[number as usize]), false);
         for queue in &queues {
             assert_eq!(queue.take().batches.len(), 1);
         }
