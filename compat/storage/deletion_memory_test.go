@@ -115,6 +115,30 @@ func checkDeletion(t *testing.T, set keySet, way string) {
 	}
 }
 
+// TestDeletionBelowALimitedPrefix checks the member's own watcher, which needs the previous values to count the prefix.
+func TestDeletionBelowALimitedPrefix(t *testing.T) {
+	harness.BesideOthers(t)
+	// Each of these prefixes has a watcher of all keys, so that little data is enough.
+	const rules = `prefixes: [{prefix: k, bytes: 1Gi}, {prefix: k/, bytes: 1Gi}, {prefix: k/0, bytes: 1Gi}]`
+	limits := fixture.WriteFile(t, t.TempDir()+"/limits", rules)
+	m := harness.Launch(t, harness.Ours, "--memory-limit=300MiB", "--limits="+limits)
+	awaitCount := func(keys float64) {
+		for _, prefix := range []string{"k", "k/", "k/0"} {
+			expect.Eventually(t, "the keys are counted", func() bool {
+				return observe.MetricOf(t, m.ClientURL()+"/metrics", `quorate_prefix_keys{prefix="`+prefix+`"}`) == keys
+			})
+		}
+	}
+	keySet{3000, 50_000}.write(t, m, 0)
+	awaitCount(3000)
+	all := &pb.DeleteRangeRequest{Key: []byte(firstKey), RangeEnd: []byte(rangeEnd)}
+	expect.Succeeds(t)(apicase.NewCaller(t, m).KV.DeleteRange(t.Context(), all))
+	awaitCount(0)
+	if peak := peakMiB(t, m); peak > 300 {
+		t.Errorf("the member took %d MiB", peak)
+	}
+}
+
 // removeKeys removes the keys of a keySet, and returns the number of previous values in the response.
 func removeKeys(t *testing.T, m *harness.Member, way string) int {
 	c := apicase.NewCaller(t, m)

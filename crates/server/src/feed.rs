@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Poll, Waker, ready};
 
 use base::Revision;
 use grpc::Status;
@@ -11,18 +11,22 @@ use node::requests::watch::{Limits, Response, WatchStream};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use proto::mvccpb::Event;
-use store::ReadError;
 use telemetry::metrics::Metrics;
 
 use crate::core::Core;
 use crate::damage::DamageReporter;
+
+/// The size of the events that are decoded at a time. One revision can have gigabytes of them.
+const STEP_BYTES: usize = 256 << 10;
 
 /// Watches a key range from a start revision, and yields one event at a time.
 pub(crate) struct Feed {
     session: WatchStream,
     metrics: Arc<Metrics>,
     damage: DamageReporter,
-    /// The received events, each with the revision of the response that carried it.
+    /// The received responses whose events are not decoded yet.
+    responses: VecDeque<Response>,
+    /// The decoded events, each with the revision of the response that carried it.
     events: VecDeque<(Event, Revision)>,
     /// The revision of the last response that had events.
     revision: Revision,
@@ -31,14 +35,15 @@ pub(crate) struct Feed {
 
 impl Feed {
     pub(crate) fn new(core: &Arc<Core>, create: WatchCreateRequest) -> Self {
-        let limits: Limits = core.options.watch;
+        let limits = Limits { fragment_bytes: STEP_BYTES, ..core.options.watch };
+        let create = WatchCreateRequest { fragment: true, ..create };
         let mut session = WatchStream::new(Arc::clone(&core.store), limits, &mut core.rng());
         let request_union = Some(RequestUnion::CreateRequest(create));
         session.handle(WatchRequest { request_union });
         let metrics = Arc::clone(&core.metrics);
         metrics.watchers.increment();
-        let (damage, events) = (core.damage.clone(), VecDeque::new());
-        Self { session, metrics, damage, events, revision: Revision(0), is_over: false }
+        let (damage, responses, events) = (core.damage.clone(), VecDeque::new(), VecDeque::new());
+        Self { session, metrics, damage, responses, events, revision: Revision(0), is_over: false }
     }
 
     /// Waits for the next event and the revision of its response. Returns `None` if the watch was
@@ -55,13 +60,13 @@ impl Feed {
     pub(crate) async fn next_until(&mut self, revision: Revision) -> Result<Option<Event>, Status> {
         while self.events.is_empty()
             && !self.is_over
-            && (self.revision < revision || self.session.is_behind())
+            && (self.revision < revision || self.session.is_behind() || !self.responses.is_empty())
         {
-            let session = &mut self.session;
-            match poll_fn(|context| Poll::Ready(session.poll_responses(context.waker()))).await {
-                Poll::Ready(responses) => self.accept(responses).await?,
+            match poll_fn(|context| Poll::Ready(self.poll(context.waker()))).await {
+                Poll::Ready(polled) => polled?,
                 Poll::Pending => break,
             }
+            self.decode().await?;
         }
         Ok(self.events.pop_front().map(|(event, _)| event))
     }
@@ -73,12 +78,25 @@ impl Feed {
 
     /// Waits for responses and queues their events. This method is cancel safe.
     pub(crate) async fn receive(&mut self) -> Result<(), Status> {
-        let responses = poll_fn(|context| self.session.poll_responses(context.waker())).await;
-        self.accept(responses).await
+        poll_fn(|context| self.poll(context.waker())).await?;
+        self.decode().await
     }
 
-    async fn accept(&mut self, responses: Result<Vec<Response>, ReadError>) -> Result<(), Status> {
-        for response in responses.map_err(|error| self.damage.status(error))? {
+    /// Takes new responses from the session, once all earlier ones are decoded.
+    fn poll(&mut self, waker: &Waker) -> Poll<Result<(), Status>> {
+        if self.responses.is_empty() {
+            let responses = ready!(self.session.poll_responses(waker));
+            self.responses = responses.map_err(|error| self.damage.status(error))?.into();
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    async fn decode(&mut self) -> Result<(), Status> {
+        let mut bytes = 0;
+        while bytes < STEP_BYTES
+            && let Some(response) = self.responses.pop_front()
+        {
+            bytes += response.events.encoded_len();
             self.is_over |= response.canceled;
             for event in response.events.iter() {
                 let event = event.load().map_err(|error| self.damage.status(error))?;
@@ -86,7 +104,7 @@ impl Feed {
                 self.revision = response.revision;
             }
         }
-        // Yield, so that catching up on history does not block the executor.
+        // Yield, so that a long history or a large revision does not block the executor.
         tokio::task::yield_now().await;
         Ok(())
     }
