@@ -88,6 +88,7 @@ pub struct Events {
     pieces: Vec<Piece>,
     len: usize,
     encoded_len: usize,
+    pins_view: bool,
 }
 
 impl Events {
@@ -106,6 +107,11 @@ impl Events {
         self.encoded_len
     }
 
+    /// Whether any event is a reference, which keeps a view of the store alive.
+    pub(super) fn pins_view(&self) -> bool {
+        self.pins_view
+    }
+
     /// Appends an event.
     pub fn push(&mut self, event: Event<&Bytes>) {
         if self.is_empty() {
@@ -113,6 +119,7 @@ impl Events {
             self.pieces.reserve_exact(1);
         }
         self.len += 1;
+        self.pins_view |= matches!(event, Event::Stored(_));
         self.encoded_len += event.encoded_len();
         match (event, self.pieces.last_mut()) {
             (Event::Here(bytes), _) => self.pieces.push(Piece::Here(bytes.clone())),
@@ -126,6 +133,7 @@ impl Events {
     /// Appends the events of later revisions.
     pub fn append(&mut self, later: Self) {
         self.len += later.len;
+        self.pins_view |= later.pins_view;
         self.encoded_len += later.encoded_len;
         self.pieces.extend(later.pieces);
     }

@@ -1,8 +1,10 @@
 //! Tests the limit on the memory that unsent watch events may use.
 
+use std::sync::Arc;
+
 use base::{Revision, WatchId};
 use bytes::Bytes;
-use proto::etcdserverpb::{InternalRaftRequest, PutRequest};
+use proto::etcdserverpb::{DeleteRangeRequest, InternalRaftRequest, PutRequest};
 use store::StoreOptions;
 use store::watch::{Filter, Hub, Watched};
 
@@ -80,5 +82,32 @@ fn one_stream_cannot_take_the_second_half_of_the_memory() {
         }
         let taken = queue.take();
         assert_eq!((taken.batches.len(), taken.lagging.len()), ((4 << 20) / 100_000, 1));
+    }
+}
+
+#[test]
+fn a_stalled_stream_pins_the_views_of_only_a_few_large_deletions() {
+    let mut member = Member::new(StoreOptions::default());
+    let shared = member.shared();
+    let (hub, filter) = (shared.hub(), Filter { no_put: true, no_delete: false });
+    let watched = Watched { key: "a".into(), range_end: "z".into(), filter, prev_kv: false };
+    let delete = DeleteRangeRequest { key: "a".into(), range_end: "z".into(), ..<_>::default() };
+    let queue = hub.queue();
+    for _round in 0..2 {
+        for id in [WatchId(0), WatchId(1)] {
+            hub.subscribe(&queue, id, &watched, member.revision().next()).expect("up to date");
+        }
+        let deletions = [(); 6].map(|()| {
+            for letter in b'a'..b'z' {
+                let put = PutRequest { key: vec![letter; 10_000].into(), ..<_>::default() };
+                member.apply(InternalRaftRequest { put: Some(put), ..<_>::default() });
+            }
+            let delete_range = Some(delete.clone());
+            member.apply(InternalRaftRequest { delete_range, ..<_>::default() });
+            (member.revision(), Arc::downgrade(&member.view()))
+        });
+        put(&mut member);
+        assert_eq!(deletions.iter().filter(|(_, view)| view.strong_count() > 0).count(), 4);
+        assert!(queue.take().lagging.iter().map(|it| it.from).eq([deletions[4].0; 2]));
     }
 }
