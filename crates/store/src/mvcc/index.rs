@@ -92,6 +92,8 @@ pub struct IndexSize {
     pub key_bytes: usize,
     /// The number of retained revisions.
     pub revisions: usize,
+    /// The number of generations of the keys whose revisions do not fit into their slots.
+    pub heap_generations: usize,
     /// The number of key creations and deletions since the last compaction.
     pub turnover: usize,
 }
@@ -101,7 +103,10 @@ impl IndexSize {
     pub fn bytes(&self) -> usize {
         // A slot, plus its share of the chunk's unused capacity.
         const SLOT: usize = SLOT_BYTES + 8;
-        let history = (self.revisions - self.keys) * size_of::<RevKey>();
+        // The header of a generation and its first revision.
+        const GENERATION: usize = 72;
+        let history =
+            (self.revisions - self.keys) * size_of::<RevKey>() + self.heap_generations * GENERATION;
         self.keys * SLOT + self.key_bytes + history + self.turnover * size_of::<Revision>()
     }
 }
@@ -198,7 +203,9 @@ impl Index {
         self.groups.edit(key, |chunk| match chunk.find(key) {
             Ok(position) => {
                 let has_grown = chunk.change(position, |index| {
+                    size.heap_generations -= index.heap_generations();
                     let none = change(Some(index));
+                    size.heap_generations += index.heap_generations();
                     assert!(none.is_none(), "a slot that exists is changed in place");
                 });
                 size.revisions += usize::from(has_grown);
@@ -209,6 +216,7 @@ impl Index {
                 size.keys += 1;
                 size.key_bytes += key.len();
                 size.revisions += index.revisions();
+                size.heap_generations += index.heap_generations();
                 chunk.add(position, key, index)
             }
         });
@@ -274,8 +282,10 @@ impl Index {
                 keep(retained);
             }
             size.revisions -= index.revisions();
+            size.heap_generations -= index.heap_generations();
             if index.compact(at) {
                 size.revisions += index.revisions();
+                size.heap_generations += index.heap_generations();
                 return true;
             }
             size.keys -= 1;

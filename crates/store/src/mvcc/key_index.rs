@@ -203,6 +203,11 @@ impl KeyIndex {
         }
     }
 
+    /// How many generations are stored outside the key's slot.
+    pub(crate) fn heap_generations(&self) -> usize {
+        if let Self::Many(many) = self { many.closed.len() + 1 } else { 0 }
+    }
+
     /// Whether the newest change is a put.
     pub(crate) fn is_alive(&self) -> bool {
         match self {

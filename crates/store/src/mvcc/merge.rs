@@ -67,11 +67,13 @@ pub(super) struct Tally<'index> {
 impl Tally<'_> {
     /// Appends rows to the existing revisions of `key`.
     pub(super) fn add(&mut self, key: &[u8], index: &mut KeyIndex, rows: &[Keyed<'_>]) {
+        self.size.heap_generations -= index.heap_generations();
         for Keyed { row, .. } in rows {
             let newest = index.newest();
             row.add_to(key, index);
             self.size.revisions += usize::from(index.newest() != newest);
         }
+        self.size.heap_generations += index.heap_generations();
         (self.leases)(key, rows.last().map_or(LeaseId::default(), |last| last.row.lease()));
     }
 
@@ -81,6 +83,7 @@ impl Tally<'_> {
         self.size.keys += 1;
         self.size.key_bytes += first.key.len();
         self.size.revisions += index.revisions();
+        self.size.heap_generations += index.heap_generations();
         let lease = first.row.lease();
         if !rows.is_empty() {
             self.add(first.key, &mut index, rows);

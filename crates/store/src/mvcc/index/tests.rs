@@ -87,6 +87,7 @@ impl OneByOne {
             live: self.keys.values().filter(|index| index.is_alive()).count(),
             key_bytes: self.keys.keys().map(Vec::len).sum(),
             revisions: self.keys.values().map(KeyIndex::revisions).sum(),
+            heap_generations: self.keys.values().map(KeyIndex::heap_generations).sum(),
             turnover: 0,
         }
     }
@@ -244,4 +245,25 @@ fn the_head_of_a_queue_is_found_without_visiting_the_deleted_keys() {
         },
     );
     assert_eq!((more.ok(), head), (Some(None), count.to_be_bytes().to_vec()));
+}
+
+#[test]
+fn the_estimate_covers_updated_and_deleted_keys() {
+    let mut index = Index::default();
+    for main in 2..6 {
+        for number in 0..5_000_i64 {
+            let (key, at) = (number.to_be_bytes(), RevKey::new(Revision(main), number));
+            match main {
+                4 => index.delete(&key, at),
+                _ => index.put(&key, at, Payload::default()),
+            };
+        }
+        let estimate = index.size().bytes() * 100 / index.heap_bytes();
+        assert!((85..=120).contains(&estimate), "{estimate} % at revision {main}");
+    }
+    let mut from = Box::default();
+    while let Progress::More(next) = index.compact_chunk(&from, Revision(5), |_| {}) {
+        from = next;
+    }
+    assert_eq!(index.size().heap_generations, 0);
 }
