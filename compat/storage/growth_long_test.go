@@ -99,8 +99,9 @@ func TestGrowthNewMember(t *testing.T) {
 }
 
 // TestGrowthOverwrites overwrites 128 keys as fast as possible for COMPAT_SECONDS, in both products at the same time.
-// Each second, it compacts the history that is older than a second.
+// It compacts after a fixed number of revisions. With a fixed time, the retained history would follow the write rate.
 func TestGrowthOverwrites(t *testing.T) {
+	const revisionsPerCompaction = 1000
 	duration := time.Duration(harness.EnvInt(t, "COMPAT_SECONDS", 600)) * time.Second
 	fixture.Both(func(kind harness.Kind) bool {
 		return t.Run(kind.String(), func(t *testing.T) {
@@ -108,11 +109,11 @@ func TestGrowthOverwrites(t *testing.T) {
 			client, puts := fixture.Client(t, m), overwrite(t, m, 16, keySet{128, 100}, 0)
 			var largest [5]int64 // the largest file in each fifth of the run, in MiB
 			compactAt, begun := int64(1), time.Now()
-			for ; time.Since(begun) < duration; time.Sleep(time.Second) {
+			for ; time.Since(begun) < duration; time.Sleep(50 * time.Millisecond) {
 				fifth := min(5*time.Since(begun)/duration, 4)
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				status, err := client.Status(ctx, m.Endpoint())
-				if err == nil && status.Header.Revision > compactAt {
+				if err == nil && status.Header.Revision >= compactAt+revisionsPerCompaction {
 					_, err = client.Compact(ctx, compactAt)
 					compactAt = status.Header.Revision
 				}
