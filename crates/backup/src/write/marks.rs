@@ -14,6 +14,7 @@ use std::time::Duration;
 use base::{LogIndex, Moment, Revision, Term};
 
 use super::clocks::Span;
+use super::millis;
 use crate::TOLERANCE_MS;
 use crate::name::Setback;
 
@@ -59,10 +60,10 @@ impl Bounded {
 #[derive(Debug, Default)]
 pub(super) struct Marks {
     marks: VecDeque<Bounded>,
-    /// The lower bound for the entries after the last mark.
-    earliest_ms: u64,
+    /// The lower bound for the entries after the last mark, and the moment that it stands for.
+    earliest: (u64, Moment),
     /// A later bound, which holds for the entries after an index that has no mark yet.
-    upcoming: Option<(LogIndex, u64)>,
+    upcoming: Option<(LogIndex, (u64, Moment))>,
     /// A change of the clock that must be uploaded before any more entries.
     pub(super) setback: Option<Setback>,
 }
@@ -70,7 +71,11 @@ pub(super) struct Marks {
 impl Marks {
     pub(super) fn push(&mut self, mark: Mark, at: Moment, span: Span) {
         let mark = Mark { time_ms: span.latest_ms, ..mark };
-        let earliest_ms = self.earliest_ms.min(span.earliest_ms);
+        // The clocks may have been ahead when the bound was taken, so date its moment again.
+        let (bound_ms, moment) = self.earliest;
+        let redated_ms = span.earliest_ms.saturating_sub(millis(at.since(moment)));
+        let was_ahead = bound_ms.saturating_sub(redated_ms) > TOLERANCE_MS;
+        let earliest_ms = if was_ahead { redated_ms } else { bound_ms.min(span.earliest_ms) };
         match self.marks.back_mut() {
             Some(last) if last.mark.index >= mark.index => {}
             // A late batch does not absorb a timely one, which would then be in doubt too.
@@ -85,10 +90,10 @@ impl Marks {
         }
     }
 
-    /// Records that the entries after `index` were committed after `time_ms`.
-    pub(super) fn bound(&mut self, index: LogIndex, time_ms: u64) {
+    /// Records that the entries after `index` were committed after `moment`, which was `time_ms`.
+    pub(super) fn bound(&mut self, index: LogIndex, time_ms: u64, moment: Moment) {
         // Replacing a waiting bound could postpone it for ever.
-        self.upcoming.get_or_insert((index, time_ms));
+        self.upcoming.get_or_insert((index, (time_ms, moment)));
         self.raise_bound();
     }
 
@@ -100,8 +105,8 @@ impl Marks {
 
     fn raise_bound(&mut self) {
         let last = self.last().unwrap_or_default().index;
-        if let Some((_, time_ms)) = self.upcoming.take_if(|(index, _)| *index <= last) {
-            self.earliest_ms = time_ms;
+        if let Some((_, earliest)) = self.upcoming.take_if(|(index, _)| *index <= last) {
+            self.earliest = earliest;
         }
     }
 
@@ -154,6 +159,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_clock_that_is_corrected_during_a_partition_does_not_hide_the_delay() {
+        let (mut marks, cut_off) = (Marks::default(), Moment::default());
+        marks.bound(LogIndex(0), 9_000_000, cut_off);
+        let mark = Mark { index: LogIndex(1), ..Mark::default() };
+        let span = Span { earliest_ms: 60_000, latest_ms: 9_010_000 };
+        marks.push(mark, cut_off + Duration::from_secs(10), span);
+        assert_eq!(marks.after(LogIndex(0)).next().unwrap().late_since(), Some(50_000));
+    }
+
+    #[test]
     fn a_long_outage_keeps_few_marks_that_are_evenly_spread() {
         let mut marks = Marks::default();
         for number in 1..=100_000 {
@@ -163,7 +178,7 @@ mod tests {
                 Moment::from_nanos(number),
                 Span { earliest_ms: number, latest_ms: number },
             );
-            marks.bound(LogIndex(number), number);
+            marks.bound(LogIndex(number), number, Moment::from_nanos(number));
         }
         let times: Vec<u64> = marks.after(LogIndex(0)).map(|it| it.mark.time_ms).collect();
         let bounds: Vec<u64> = marks.after(LogIndex(1)).map(|it| it.earliest_ms).collect();

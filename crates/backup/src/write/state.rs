@@ -213,7 +213,7 @@ impl Backup {
     pub fn was_current(&self, moment: Moment, index: LogIndex) {
         let Reading { at, span, .. } = self.read_clocks(self.clock.unix_ms());
         let time_ms = span.earliest_ms.saturating_sub(millis(at.since(moment)));
-        self.marks.lock().bound(index, time_ms);
+        self.marks.lock().bound(index, time_ms, moment);
     }
 
     /// Replaces the reports with those of the other members that have just responded.
