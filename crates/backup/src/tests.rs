@@ -3,6 +3,7 @@
 
 mod clocks;
 mod times;
+mod verifier;
 mod writers;
 
 use std::io::Read as _;

@@ -138,6 +138,10 @@ fn verify(values: &Values, report: &mut Report) -> Outcome<TimelineId> {
         Ok(Verified { hash: None, .. }) => report.add(&RestoreError::NoHash(timeline.id)),
         Ok(verified) => report.verified.push(Checked::of(&verified)),
         Err(error) if error.is_damage() => report.add(&error),
+        Err(error) if archive.is_withheld(timeline.id, &error) => {
+            report.add(&error);
+            report.is_damaged = true;
+        }
         Err(error) if values.bool("all") && is_about_a_part(&error) => report.add(&error),
         Err(error) => return Err(fail(error)),
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::error::RestoreError;
 use super::restore::Plan;
 use super::{Archive, OnProgress, Scratch, Stop};
-use crate::bucket::BucketError;
+use crate::bucket::{BucketError, Cause};
 use crate::name::{Base, Hash, Note, TimelineId};
 use crate::timeline::{Listed, Timeline};
 
@@ -48,6 +48,27 @@ impl Archive {
             let _unrecorded = self.record_verification(timeline.id, is_intact);
         }
         result
+    }
+
+    /// Whether `error` is the refusal of an object by a store that delivers new objects. That
+    /// counts as damage, because the credentials are not at fault, and a new base helps.
+    pub fn is_withheld(&self, id: TimelineId, error: &RestoreError) -> bool {
+        match error {
+            RestoreError::Stopped { cause, .. } => self.is_withheld(id, cause),
+            RestoreError::Store(error) | RestoreError::UnreadableBase(error) => {
+                error.cause == Cause::Refused && self.delivers_new_object(id)
+            }
+            _ => false,
+        }
+    }
+
+    /// Writes a note and reads it back. Retention removes the note if this call cannot.
+    fn delivers_new_object(&self, id: TimelineId) -> bool {
+        let name = Note::Restoring { base: LogIndex(0), time_ms: self.clock.unix_ms() }.name(id);
+        let is_delivered =
+            self.bucket.put(&name, Bytes::new()).is_ok() && self.bucket.get(&name).is_ok();
+        let _undeleted = self.bucket.delete(&[name]);
+        is_delivered
     }
 
     /// Leaves the note from which the cluster learns the result of a verification.

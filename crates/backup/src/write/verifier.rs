@@ -11,6 +11,7 @@ use super::state::{Activity, Backup};
 use super::{Event, Failure, Source, clocks};
 use crate::name::TimelineId;
 use crate::read::{Archive, RestoreError, Scratch};
+use crate::timeline::Timeline;
 
 /// The longest pause between two turns, most of which do nothing.
 const TURN_INTERVAL: Duration = Duration::from_secs(1);
@@ -74,6 +75,18 @@ impl Verifier {
         self.backup.dir.snap().join("db.tmp.verify")
     }
 
+    /// Lists a timeline whose log reaches its hashes. A listing is not atomic, so only a second
+    /// one proves a loss.
+    fn list_to_end(&self, id: TimelineId) -> Result<Timeline, RestoreError> {
+        let first = self.archive.timeline(id)?;
+        if first.check_end(&first).is_ok() {
+            return Ok(first);
+        }
+        let second = self.archive.timeline(id)?;
+        second.check_end(&first)?;
+        Ok(second)
+    }
+
     fn verify(&mut self, id: TimelineId) -> Result<Attempt, Failure> {
         let size = self.source.view().map_or(0, |keys| keys.database().size_bytes());
         let needed = 2 * size + SPARE_BYTES;
@@ -88,9 +101,14 @@ impl Verifier {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),
         };
-        let result = self.archive.timeline(id).and_then(|timeline| {
+        let result = self.list_to_end(id).and_then(|timeline| {
             self.archive.verify(&timeline, Scratch { disk, path: &path }, &mut progress)
         });
+        let is_withheld = result.as_ref().is_err_and(|it| self.archive.is_withheld(id, it));
+        // `Archive::verify` has recorded all other damage.
+        if is_withheld || matches!(result, Err(RestoreError::EndMissing { .. })) {
+            let _unrecorded = self.archive.record_verification(id, false);
+        }
         let lacks_hash = matches!(result, Err(RestoreError::NoHash(_)));
         let lacked_hash = std::mem::replace(&mut self.lacked_hash, lacks_hash);
         let (now_ms, mut state) = (self.backup.clock.unix_ms(), self.backup.state.lock());
@@ -108,7 +126,7 @@ impl Verifier {
             // The hash of a new base is uploaded shortly after the base.
             Err(_) if lacks_hash && !lacked_hash => Ok(Attempt::Postponed),
             Err(error) => {
-                if error.is_damage() {
+                if error.is_damage() || is_withheld {
                     state.status.verification_failed_ms = now_ms;
                     state.status.verified_ms = state.status.verified_ms.min(before);
                 }

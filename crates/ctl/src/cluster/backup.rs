@@ -104,9 +104,18 @@ impl<'a> Backup<'a> {
         self.members.iter().map(|(_, it)| *it).filter(|it| it.timeline == source.timeline)
     }
 
+    /// Damage withdraws what was known about a timeline, until a verification succeeds.
+    fn is_damaged(&self, source: &Reported) -> bool {
+        self.sharing(source).any(|it| it.is_damaged)
+    }
+
+    fn revision(&self, source: &Reported) -> Option<u64> {
+        source.revision.filter(|_| !self.is_damaged(source))
+    }
+
     fn verification_age(&self, source: &Reported) -> Option<Duration> {
         let verified = self.sharing(source).filter_map(|it| it.verified).max()?;
-        Some(self.now.saturating_sub(verified))
+        (!self.is_damaged(source)).then(|| self.now.saturating_sub(verified))
     }
 
     fn problems(&self) -> Vec<String> {
@@ -134,7 +143,7 @@ impl<'a> Backup<'a> {
         let line = |(id, it): (u64, &Reported)| {
             let who = if it.is_uploading { format!("member {id:x}") } else { "no member".into() };
             let timeline = it.timeline.as_deref().map(|id| format!(" to timeline {}", safe(id)));
-            let restorable = match it.revision {
+            let restorable = match self.revision(it) {
                 None => "Nothing is known to be restorable.".to_owned(),
                 Some(revision) if it.lag.is_zero() => {
                     format!("Restorable up to now (revision {revision}).")
@@ -145,6 +154,7 @@ impl<'a> Backup<'a> {
             };
             let verified = match self.verification_age(it) {
                 Some(time) => format!("Verified {} ago.", age(time)),
+                None if self.is_damaged(it) => "The last verification failed.".to_owned(),
                 None => "Never verified.".to_owned(),
             };
             let timeline = timeline.unwrap_or_default();
@@ -160,7 +170,7 @@ impl<'a> Backup<'a> {
             json!({
                 "id": it.timeline,
                 "uploader": it.is_uploading.then(|| format!("{id:x}")),
-                "restorableRevision": it.revision,
+                "restorableRevision": self.revision(it),
                 "lagSeconds": it.lag.as_secs_f64(),
                 "verifiedSecondsAgo": self.verification_age(it).map(|age| age.as_secs()),
             })
@@ -231,6 +241,21 @@ mod tests {
     }
 
     #[test]
+    fn damage_withdraws_the_revision_and_the_earlier_verification() {
+        let verified = "verified_timestamp_seconds 1.6e+09";
+        let members = [
+            member(1, &["is_uploading 1", "restorable_revision 7", verified]),
+            member(2, &["verification_failed_timestamp_seconds 1.7e+09", verified]),
+        ];
+        expect![[r#"
+            Backup: member 1 uploads. Nothing is known to be restorable. The last verification failed.
+            Backup problem: the last verification found damage; run `quorate backup verify --all`.
+        "#]].assert_eq(&text(&members));
+        let json = &Backup::of(&members, NOW).unwrap().json()["timelines"][0];
+        assert!(json["restorableRevision"].is_null() && json["verifiedSecondsAgo"].is_null());
+    }
+
+    #[test]
     fn each_store_has_a_line() {
         let first = ["timeline{timeline=\"a\"} 1", "is_uploading 1", "restorable_revision 7"];
         let verified = "verified_timestamp_seconds 1.9e+09";
@@ -246,7 +271,10 @@ mod tests {
         let failing = "failing{activity=\"upload\"} 1";
         let members = [
             member(1, &[failing, "lag_seconds 300", "restorable_revision 7"]),
-            member(2, &["verification_failed_timestamp_seconds 1.7e+09"]),
+            member(
+                2,
+                &["timeline{timeline=\"b\"} 1", "verification_failed_timestamp_seconds 1.7e+09"],
+            ),
         ];
         expect![[r#"
             Backup: no member uploads. Restorable up to 5 minutes ago (revision 7). Never verified.
