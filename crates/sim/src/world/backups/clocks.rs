@@ -10,7 +10,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use backup::TimelineId;
+use backup::{Report, TimelineId};
 use base::{LogIndex, MemberId, Moment, Rng};
 
 use super::{TICK, wrong};
@@ -75,6 +75,17 @@ impl World {
                 self.coverage.add_if(may_err, Mark::WallClockJumped);
             }
         }
+    }
+
+    /// With [`WallClocks::Jumping`], a member that has started with a wrong clock learns no wrong
+    /// time from another. All of its clocks would be wrong, which is [`WallClocks::Arbitrary`].
+    pub(super) fn as_seen_by(&self, id: MemberId, mut report: Report) -> Report {
+        if let Some(site) = self.site.as_ref().filter(|it| it.plan.clocks == WallClocks::Jumping)
+            && site.boot_errors_ms.get(&id) != Some(&0)
+        {
+            report.time_ms.take_if(|it| it.abs_diff(unix_ms(self.now())) > LATE_MS_MAX);
+        }
+        report
     }
 
     /// The last entry that any member had applied at a true time.

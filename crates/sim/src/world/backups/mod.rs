@@ -286,7 +286,7 @@ impl World {
             let responds =
                 |id: &MemberId| !site.withholds_reports && self.paused_until(*id).is_none();
             let others = self.reachable(id).into_iter().filter(responds).filter_map(workers);
-            own.backup.set_reports(others.map(Workers::report).collect());
+            own.backup.set_reports(others.map(|it| self.as_seen_by(id, it.report())).collect());
             let backup::Report { timeline: Some(timeline), restorable, .. } = own.report() else {
                 continue;
             };
