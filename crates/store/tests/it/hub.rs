@@ -98,7 +98,7 @@ fn a_stalled_stream_pins_the_views_of_only_a_few_large_deletions() {
             hub.subscribe(&queue, id, &watched, member.revision().next()).expect("up to date");
         }
         let deletions = [(); 6].map(|()| {
-            for letter in b'a'..b'z' {
+            for letter in b'a'..=b'y' {
                 let put = PutRequest { key: vec![letter; 10_000].into(), ..<_>::default() };
                 member.apply(InternalRaftRequest { put: Some(put), ..<_>::default() });
             }
