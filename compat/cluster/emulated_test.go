@@ -31,7 +31,7 @@ func emulated(t *testing.T) string {
 	}
 	script := filepath.Join(t.TempDir(), "quorate-arm64")
 	text := fmt.Sprintf("#!/bin/sh\nexec qemu-aarch64-static -L /usr/aarch64-linux-gnu '%s' \"$@\"\n", binary)
-	if err := os.WriteFile(script, []byte(text), 0o755); err != nil {
+	if err := harness.WriteScript(script, text); err != nil {
 		t.Fatal(err)
 	}
 	version, err := exec.Command(script, "--version").CombinedOutput()

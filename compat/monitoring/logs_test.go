@@ -398,7 +398,7 @@ func TestLogBlocked(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := fmt.Sprintf("#!/bin/sh\nexec %s \"$@\" 2>%s\n", tools.Ours, fifo)
-	if err := os.WriteFile(script, []byte(text), 0o755); err != nil {
+	if err := harness.WriteScript(script, text); err != nil {
 		t.Fatal(err)
 	}
 	pipe, err := os.OpenFile(fifo, os.O_RDWR, 0)
@@ -461,7 +461,7 @@ func TestLogClosed(t *testing.T) {
 	}
 	script := filepath.Join(t.TempDir(), "etcd")
 	text := fmt.Sprintf("#!/bin/bash\nexec %s \"$@\" 2> >(head -c 100 >/dev/null)\n", tools.Ours)
-	if err := os.WriteFile(script, []byte(text), 0o755); err != nil {
+	if err := harness.WriteScript(script, text); err != nil {
 		t.Fatal(err)
 	}
 	m := harness.Prepare(t, harness.Ours, "--warning-unary-request-duration=1ns")
