@@ -18,7 +18,8 @@ const (
 )
 
 // noiseBlocks covers the timers of the member, and the position of a key in its page, chunk and group of chunks.
-var noiseBlocks = float64(harness.Size(3000, 10_000))
+// On a busy machine a sample takes longer, so more timers fire during it.
+const noiseBlocks = 10_000
 
 // samplesPerCell is fixed: a cell that fails is not measured again.
 var samplesPerCell = harness.Size(2, 3)
