@@ -45,7 +45,7 @@ const PACKED_SUB_MIN: i64 = 32;
 /// The memory for the packed deletes that a commit unpacks at a time.
 const PART_BYTES_MAX: usize = 2 << 20;
 
-/// About the memory that a commit needs for a row besides its value.
+/// The approximate memory that a commit needs for a row besides its value.
 const COMMIT_ROW_BYTES: usize = 192;
 
 /// A revision after all rows.

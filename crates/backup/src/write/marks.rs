@@ -60,7 +60,7 @@ impl Bounded {
 #[derive(Debug, Default)]
 pub(super) struct Marks {
     marks: VecDeque<Bounded>,
-    /// The lower bound for the entries after the last mark, and the moment that it stands for.
+    /// The lower bound for the entries after the last mark, as wall time and as monotonic time.
     earliest: (u64, Moment),
     /// A later bound, which holds for the entries after an index that has no mark yet.
     upcoming: Option<(LogIndex, (u64, Moment))>,
@@ -71,7 +71,7 @@ pub(super) struct Marks {
 impl Marks {
     pub(super) fn push(&mut self, mark: Mark, at: Moment, span: Span) {
         let mark = Mark { time_ms: span.latest_ms, ..mark };
-        // The clocks may have been ahead when the bound was taken, so date its moment again.
+        // A clock that was ahead makes the bound too late, so recompute it from the current time.
         let (bound_ms, moment) = self.earliest;
         let redated_ms = span.earliest_ms.saturating_sub(millis(at.since(moment)));
         let was_ahead = bound_ms.saturating_sub(redated_ms) > TOLERANCE_MS;
@@ -90,7 +90,7 @@ impl Marks {
         }
     }
 
-    /// Records that the entries after `index` were committed after `moment`, which was `time_ms`.
+    /// Records that the entries after `index` were committed after `moment` (wall time `time_ms`).
     pub(super) fn bound(&mut self, index: LogIndex, time_ms: u64, moment: Moment) {
         // Replacing a waiting bound could postpone it for ever.
         self.upcoming.get_or_insert((index, (time_ms, moment)));

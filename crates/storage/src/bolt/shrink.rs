@@ -36,7 +36,7 @@ use crate::disk::is_full;
 const RUNS_MAX: usize = 512;
 /// A slice ends once it has moved this many bytes of leaves.
 const BYTES_MAX: usize = 2 << 20;
-/// Those two limits apply once for each this many free bytes, and at most [`SHARES_MAX`] times.
+/// A step's limits are multiplied by the free space in this unit, up to [`SHARES_MAX`].
 const SHARE_BYTES: u64 = 512 << 20;
 const SHARES_MAX: u64 = 4;
 /// The most branch pages that one slice reads.

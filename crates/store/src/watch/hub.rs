@@ -135,7 +135,7 @@ const EVENT_BYTES_MAX: usize = 512 << 20;
 /// event that several streams share counts fully for each of them.
 const SCARCE_QUEUE_BYTES_MAX: usize = 4 << 20;
 
-/// About the memory that an encoded event takes besides its bytes.
+/// The approximate memory that an encoded event takes besides its bytes.
 pub const EVENT_OVERHEAD_BYTES: usize = 192;
 
 /// Tracks the memory of encoded events until the last stream has sent them.
