@@ -1,11 +1,11 @@
 // Decides what the window shows: a request for a session, the login form, or a page.
 import { useEffect } from "preact/hooks";
-import { api } from "../api/index.ts";
-import { connection, credentials, getJson } from "../api/transport.ts";
+import { connection, getJson } from "../api/transport.ts";
 import { RETRY_MS, useLoad } from "../lib/load.ts";
-import { session, startSession, useSession } from "../lib/session.ts";
+import { startSession, useSession } from "../lib/session.ts";
 import { useStore } from "../lib/store.ts";
 import { Failure, Loading } from "../ui/index.ts";
+import { useIdentity } from "./identity.ts";
 import { Layout } from "./layout.tsx";
 import { ExpiredDialog, Gate, LoginForm, SessionHelp } from "./login.tsx";
 import "./app.css";
@@ -45,16 +45,8 @@ export function App({ secret }: { secret: string | undefined }) {
   );
 }
 
-/** Only the cluster knows the user's name if a certificate or a flag identifies the user. */
-async function identify(signal: AbortSignal) {
-  const { user, is_auth_enabled } = await api.overview({}, signal);
-  session.update({ user });
-  // A client certificate without a common name is accepted, but has no permissions.
-  if (is_auth_enabled && !user && !credentials.token) connection.update({ needsLogin: true });
-}
-
 function Connected() {
-  useLoad(identify, []);
+  useIdentity();
   const { isDisconnected } = useStore(connection);
   useEffect(() => {
     if (!isDisconnected) return;

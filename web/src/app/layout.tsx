@@ -1,6 +1,7 @@
 // The frame around every page: the navigation, the user, and the banner while disconnected.
 import { useEffect, useErrorBoundary, useRef, useState } from "preact/hooks";
 import { toApiError } from "../api/error.ts";
+import { ownAccount } from "../lib/rights.ts";
 import { href, navigate, useRoute } from "../lib/router.ts";
 import { logOut, useSession } from "../lib/session.ts";
 import { shortcuts, useShortcut } from "../lib/shortcuts.ts";
@@ -12,6 +13,7 @@ import { ThemeSwitch } from "./theme.tsx";
 export function Layout({ isDisconnected }: { isDisconnected: boolean }) {
   const { page } = useRoute();
   const { mode } = useSession();
+  const { isLoading } = useStore(ownAccount);
   const current = PAGES.find(({ name }) => name === page);
   const main = useRef<HTMLElement>(null);
   useEffect(() => {
@@ -35,7 +37,7 @@ export function Layout({ isDisconnected }: { isDisconnected: boolean }) {
             <PageLink key={entry.name} entry={entry} isCurrent={entry === current} />
           ))}
         </nav>
-        <div class="top-tools">
+        <div class="top-tools" aria-busy={isLoading}>
           <Account />
           <ThemeSwitch />
           <ShortcutHelp />

@@ -3,7 +3,7 @@ import { useEffect, useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { toApiError, type ApiError } from "../api/error.ts";
 import { connection } from "../api/transport.ts";
 import { showBytes } from "./bytes.ts";
-import { useStore } from "./store.ts";
+import { createStore, useStore } from "./store.ts";
 
 export const RETRY_MS = 2000;
 
@@ -68,6 +68,34 @@ export function useLoad<T>(
   }, [result, isLoading, delay]);
 
   return { data, error, isLoading, reload };
+}
+
+const background = createStore({ generation: 0 });
+
+/** Repeats the background loads now, after an action that may have changed their results. */
+export function refreshBackground() {
+  background.update({ generation: background.get().generation + 1 });
+}
+
+/**
+ * Like `useLoad`, for what every page depends on. It also continues after an error. It pauses while
+ * a dialog is open, so that the form for an expired login does not interrupt an edit.
+ */
+export function useBackgroundLoad<T>(load: (signal: AbortSignal) => Promise<T>, refreshMs: number) {
+  const loaded = useLoad(load, []);
+  const { reload, isLoading } = loaded;
+  useEffect(() => background.subscribe(reload), []);
+  useEffect(() => {
+    if (isLoading) return;
+    const refresh = () => document.hidden || document.querySelector("dialog[open]") || reload();
+    const timer = setInterval(refresh, refreshMs);
+    document.addEventListener("visibilitychange", refresh);
+    return () => {
+      clearInterval(timer);
+      document.removeEventListener("visibilitychange", refresh);
+    };
+  }, [isLoading]);
+  return loaded;
 }
 
 export interface Action {
