@@ -11,25 +11,34 @@ const FOREIGN_CHARACTERS_MAX: usize = 240;
 
 /// A cause and its remedy, without the request that was tried.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{reason}")]
+#[error("{reason}{}{remedy}", if remedy.is_empty() { "" } else { "; " })]
 pub(crate) struct Failure {
     pub(crate) cause: Cause,
     pub(crate) reason: String,
+    pub(crate) remedy: String,
 }
 
 impl Failure {
+    pub(crate) fn new(cause: Cause, reason: impl Into<String>) -> Self {
+        Self { cause, reason: reason.into(), remedy: String::new() }
+    }
+
+    pub(crate) fn advise(self, remedy: impl Into<String>) -> Self {
+        Self { remedy: remedy.into(), ..self }
+    }
+
     pub(crate) fn refused(reason: impl Into<String>) -> Self {
-        Self { cause: Cause::Refused, reason: reason.into() }
+        Self::new(Cause::Refused, reason)
     }
 
     pub(crate) fn unavailable(reason: impl Into<String>) -> Self {
-        Self { cause: Cause::Unavailable, reason: reason.into() }
+        Self::new(Cause::Unavailable, reason)
     }
 
     /// The failure of the reader whose bytes were to be uploaded.
     pub(crate) fn of_content(error: &io::Error) -> Self {
         match error.get_ref().and_then(|inner| inner.downcast_ref::<BucketError>()) {
-            Some(inner) => Self { cause: inner.cause, reason: inner.message.clone() },
+            Some(inner) => Self::new(inner.cause, &inner.message),
             None => Self::unavailable(format!("cannot read the content: {}", error_text(error))),
         }
     }
@@ -37,7 +46,7 @@ impl Failure {
     /// Adds the request: a verb such as `write`, and the object's name below `location`.
     pub(crate) fn during(self, verb: &str, location: &str, name: &str) -> BucketError {
         let separator = if name.is_empty() { "" } else { "/" };
-        let message = format!("cannot {verb} {location}{separator}{name}: {}", self.reason);
+        let message = format!("cannot {verb} {location}{separator}{name}: {self}");
         BucketError { cause: self.cause, message: message.replace(char::is_control, " ") }
     }
 }

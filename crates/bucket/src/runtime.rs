@@ -43,8 +43,9 @@ impl Task {
                 Err(RecvTimeoutError::Disconnected) => return Err(panicked()),
                 Err(_) if probe.is_some_and(|probe| !probe.is_finished()) => {
                     return Err(Failure::unavailable(
-                        "reading the credentials or the CAs does not end; check their files",
-                    ));
+                        "reading the credentials or the CAs does not end",
+                    )
+                    .advise("check their files"));
                 }
                 Err(_) => probe = Some(self.runtime.spawn(async {})),
             }
@@ -72,7 +73,8 @@ impl<T> Pending<T> {
 
 /// The failure of a task that ended without a result.
 pub(crate) fn panicked() -> Failure {
-    Failure::unavailable("the request ended with an internal error; check the store's settings")
+    Failure::unavailable("the request ended with an internal error")
+        .advise("check the store's settings")
 }
 
 impl Runtime {

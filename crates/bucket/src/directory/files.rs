@@ -53,9 +53,8 @@ impl Files {
             Err(_) if self.access == Access::Member => {
                 create_all(&self.root, &self.root).map_err(explain)
             }
-            Err(_) => Err(Failure::refused(
-                "the directory does not exist; check the path, and that its volume is mounted",
-            )),
+            Err(_) => Err(Failure::refused("the directory does not exist")
+                .advise("check the path, and that its volume is mounted")),
         }
     }
 
@@ -158,7 +157,7 @@ impl Files {
         // Opening a named pipe would block.
         let metadata = if_present(fs::metadata(&path)).map_err(explain)?;
         let file = metadata.filter(Metadata::is_file).map(|_| if_present(File::open(&path)));
-        let missing = || Failure { cause: Cause::NotFound, reason: "no such file".to_owned() };
+        let missing = || Failure::new(Cause::NotFound, "no such file");
         file.transpose().map_err(explain)?.flatten().ok_or_else(missing)
     }
 }
@@ -254,7 +253,7 @@ pub(crate) fn explain(error: io::Error) -> Failure {
         ErrorKind::NotADirectory | ErrorKind::IsADirectory | ErrorKind::InvalidFilename => {
             "check the path"
         }
-        _ => return Failure::unavailable(format!("{text}; check the volume")),
+        _ => return Failure::unavailable(text).advise("check the volume"),
     };
-    Failure::refused(format!("{text}; {remedy}"))
+    Failure::refused(text).advise(remedy)
 }

@@ -91,9 +91,8 @@ impl Watchdog {
 
     fn timeout(&self) -> Failure {
         let seconds = self.silence.as_secs();
-        Failure::unavailable(format!(
-            "the file system did not respond for {seconds} s; check the volume and its server"
-        ))
+        Failure::unavailable(format!("the file system did not respond for {seconds} s"))
+            .advise("check the volume and its server")
     }
 }
 

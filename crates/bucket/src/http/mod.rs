@@ -184,7 +184,9 @@ fn server_of(request: &HttpRequest) -> Result<Url, Failure> {
     let host = uri.host().map(str::to_ascii_lowercase);
     let address = host.map(|host| format!("{host}:{}", uri.port_u16().unwrap_or(port)));
     let url = address.and_then(|address| Url::of_address(scheme, &address));
-    url.ok_or_else(|| Failure::refused("the server's URL has no valid host; check the endpoint"))
+    url.ok_or_else(|| {
+        Failure::refused("the server's URL has no valid host").advise("check the endpoint")
+    })
 }
 
 async fn collect(body: impl Stream<Item = Result<Bytes, Failure>>) -> Result<Vec<u8>, Failure> {

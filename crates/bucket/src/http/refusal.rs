@@ -14,30 +14,48 @@ use super::xml::element;
 use crate::failure::{Failure, root_text, shorten};
 use crate::location::is_name;
 
-const USE_HTTPS: &str = "the server expects TLS; write the endpoint with https://";
-const NO_BUCKET: &str = "the bucket does not exist; create it, or correct the URL";
-const BAD_BUCKET: &str = "the bucket name is not valid; use lowercase letters, digits and hyphens";
-const WRONG_KEY: &str = "the store does not know the access key; check AWS_ACCESS_KEY_ID";
-const WRONG_SECRET: &str = "the secret does not match the access key; check AWS_SECRET_ACCESS_KEY";
-const WRONG_TOKEN: &str = "the session token is invalid or has expired; renew the credentials";
-const WRONG_CREDENTIALS: &str = "the store rejected the credentials; check that they are current";
-const CLOCK: &str = "the clocks of this machine and the store differ too much; correct the time";
-const LOCKED: &str = "an object lock or a retention policy protects the object; keep backups for \
-                      longer than the lock lasts";
-const ARCHIVED: &str = "the object is in an archive storage class; restore it in the store, and \
-                        exclude backups from the lifecycle rule that moved it";
-const DENIED: &str = "access is denied; allow these credentials to list, read, write and delete \
-                      below the prefix";
-const CHECKSUM: &str = "the store objects to the checksum or its absence; add checksum=sha256 or \
-                        checksum=none to the URL";
-const KMS: &str = "the KMS key cannot be used; check that it is enabled, and allow \
-                   kms:GenerateDataKey and kms:Decrypt on it";
-const FULL: &str = "the store is full; free space or raise the bucket's quota";
+/// A reason and its remedy.
+type Refusal = (&'static str, &'static str);
+
+const USE_HTTPS: Refusal = ("the server expects TLS", "write the endpoint with https://");
+const NO_BUCKET: Refusal = ("the bucket does not exist", "create it, or correct the URL");
+const BAD_BUCKET: Refusal =
+    ("the bucket name is not valid", "use lowercase letters, digits and hyphens");
+const WRONG_KEY: Refusal = ("the store does not know the access key", "check AWS_ACCESS_KEY_ID");
+const WRONG_SECRET: Refusal =
+    ("the secret does not match the access key", "check AWS_SECRET_ACCESS_KEY");
+const WRONG_TOKEN: Refusal =
+    ("the session token is invalid or has expired", "renew the credentials");
+const WRONG_CREDENTIALS: Refusal =
+    ("the store rejected the credentials", "check that they are current");
+const CLOCK: Refusal =
+    ("the clocks of this machine and the store differ too much", "correct the time");
+const LOCKED: Refusal = (
+    "an object lock or a retention policy protects the object",
+    "keep backups for longer than the lock lasts",
+);
+const ARCHIVED: Refusal = (
+    "the object is in an archive storage class",
+    "restore it in the store, and exclude backups from the lifecycle rule that moved it",
+);
+const DENIED: Refusal = (
+    "access is denied",
+    "allow these credentials to list, read, write and delete below the prefix",
+);
+const CHECKSUM: Refusal = (
+    "the store objects to the checksum or its absence",
+    "add checksum=sha256 or checksum=none to the URL",
+);
+const KMS: Refusal = (
+    "the KMS key cannot be used",
+    "check that it is enabled, and allow kms:GenerateDataKey and kms:Decrypt on it",
+);
+const FULL: Refusal = ("the store is full", "free space or raise the bucket's quota");
 
 /// The error codes of S3, Google Cloud Storage and Azure that need no further explanation.
-const CODES: [(&[&str], &str); 11] = [
+const CODES: [(&[&str], Refusal); 11] = [
     // The store forgets an upload when it restarts, and when a repeated request has completed it.
-    (&["NoSuchUpload"], "the store has discarded the unfinished upload; check its health"),
+    (&["NoSuchUpload"], ("the store has discarded the unfinished upload", "check its health")),
     (&["NoSuchBucket", "ContainerNotFound"], NO_BUCKET),
     (&["InvalidBucketName", "InvalidResourceName"], BAD_BUCKET),
     (&["InvalidAccessKeyId"], WRONG_KEY),
@@ -72,43 +90,43 @@ const TEMPORARY_CODES: [&str; 9] = [
     "IDPCommunicationError",
 ];
 
+fn refused((reason, remedy): Refusal) -> Failure {
+    Failure::refused(reason).advise(remedy)
+}
+
 pub(super) fn of_connect(url: &Url, error: &io::Error) -> Failure {
     let (server, text) = (url.authority(), shorten(&error_text(error)));
     if let Some(HandshakeError::Certificate(_)) = HandshakeError::of(error) {
-        Failure::refused(format!(
-            "the TLS certificate of {server} is not trusted ({text}); check the host name, or \
-             add ca-file=FILE to the URL"
-        ))
+        Failure::refused(format!("the TLS certificate of {server} is not trusted ({text})"))
+            .advise("check the host name, or add ca-file=FILE to the URL")
     } else if let Some(HandshakeError::NotTls(_)) = HandshakeError::of(error) {
-        Failure::refused(format!("{server} does not speak TLS; write the endpoint with http://"))
+        Failure::refused(format!("{server} does not speak TLS"))
+            .advise("write the endpoint with http://")
     } else {
-        Failure::unavailable(format!(
-            "cannot connect to {server} ({text}); check the endpoint, and that the server is up"
-        ))
+        Failure::unavailable(format!("cannot connect to {server} ({text})"))
+            .advise("check the endpoint, and that the server is up")
     }
 }
 
 pub(super) fn of_silence(url: &Url, silence: Duration) -> Failure {
     let (server, seconds) = (url.authority(), silence.as_secs_f64());
-    Failure::unavailable(format!(
-        "{server} did not respond for {seconds:.0} s; check the server and the network"
-    ))
+    Failure::unavailable(format!("{server} did not respond for {seconds:.0} s"))
+        .advise("check the server and the network")
 }
 
 pub(super) fn of_exchange(url: &Url, error: &hyper::Error) -> Failure {
     let (server, text) = (url.authority(), root_text(error));
     if error.is_parse() && !url.scheme().is_tls() {
-        return Failure::refused(format!(
-            "{server} does not speak plain HTTP; check the port, or write the endpoint with https://"
-        ));
+        return Failure::refused(format!("{server} does not speak plain HTTP"))
+            .advise("check the port, or write the endpoint with https://");
     }
-    Failure::unavailable(format!(
-        "the connection to {server} broke ({text}); check the server and the network"
-    ))
+    Failure::unavailable(format!("the connection to {server} broke ({text})"))
+        .advise("check the server and the network")
 }
 
 pub(super) fn not_a_store() -> Failure {
-    Failure::refused("the server does not respond like an object store; check the endpoint")
+    Failure::refused("the server does not respond like an object store")
+        .advise("check the endpoint")
 }
 
 /// Explains a response with an error status or an error document.
@@ -121,25 +139,21 @@ pub(super) fn of_response(head: &Parts, body: &str) -> Failure {
             .contains(&code.as_str());
     if is_misdirected {
         let region = header("x-amz-bucket-region").or_else(|| element(body, "Region"));
-        return Failure::refused(match region.filter(|region| is_name(region)) {
-            Some(region) => {
-                format!(
-                    "the bucket is in another region; add region={} to the URL",
-                    shorten(&region)
-                )
+        return match region.filter(|region| is_name(region)) {
+            Some(region) => Failure::refused("the bucket is in another region")
+                .advise(format!("add region={} to the URL", shorten(&region))),
+            None => {
+                Failure::refused(format!("the request went to the wrong place (HTTP {status})"))
+                    .advise("check the options region and endpoint")
             }
-            None => format!(
-                "the request went to the wrong place (HTTP {status}); check the options region \
-                 and endpoint"
-            ),
-        });
+        };
     }
     if code.is_empty() && body.contains("HTTP request") && body.contains("HTTPS") {
-        return Failure::refused(USE_HTTPS);
+        return refused(USE_HTTPS);
     }
     // Azure has no code for a wrong clock.
     if element(body, "AuthenticationErrorDetail").is_some_and(|text| text.contains("too old")) {
-        return Failure::refused(CLOCK);
+        return refused(CLOCK);
     }
     // A page from a gateway says nothing about whether the object exists.
     if status == 404 && code.is_empty() && !body.trim().is_empty() {
@@ -161,11 +175,11 @@ pub(crate) fn of_deletion(text: &str) -> Option<Failure> {
 }
 
 fn of_code(status: Option<u16>, code: &str, message: &str) -> Failure {
-    if let Some((_, reason)) = CODES.iter().find(|(codes, _)| codes.contains(&code)) {
-        return Failure::refused(*reason);
+    if let Some((_, refusal)) = CODES.iter().find(|(codes, _)| codes.contains(&code)) {
+        return refused(*refusal);
     }
     if ["NoSuchKey", "BlobNotFound"].contains(&code) || code.is_empty() && status == Some(404) {
-        return Failure { cause: Cause::NotFound, reason: "no such object".to_owned() };
+        return Failure::new(Cause::NotFound, "no such object");
     }
     let status_text = status.map(|status| format!("HTTP {status}")).unwrap_or_default();
     let parts = [status_text, shorten(code), shorten(message)];
@@ -173,11 +187,12 @@ fn of_code(status: Option<u16>, code: &str, message: &str) -> Failure {
     let is_temporary = TEMPORARY_CODES.contains(&code)
         || matches!(status, Some(200 | 408 | 429 | 500 | 502..=504 | 508..));
     if is_temporary {
-        return Failure::unavailable(format!("the store failed ({detail}); check its health"));
+        return Failure::unavailable(format!("the store failed ({detail})"))
+            .advise("check its health");
     }
     let message = message.to_lowercase();
     let mentions = |words: &[&str]| words.iter().any(|word| message.contains(word));
-    let reason = if mentions(&["checksum", "content-md5"]) {
+    let (reason, remedy) = if mentions(&["checksum", "content-md5"]) {
         CHECKSUM
     } else if mentions(&["object lock", "worm protected", "immutable", "retention", "legal hold"]) {
         LOCKED
@@ -190,7 +205,7 @@ fn of_code(status: Option<u16>, code: &str, message: &str) -> Failure {
     } else if status == Some(403) || code == "AccessDenied" {
         DENIED
     } else {
-        "the store refused the request; check the URL and the bucket's settings"
+        ("the store refused the request", "check the URL and the bucket's settings")
     };
-    Failure::refused(reason.replacen(';', &format!(" ({detail});"), 1))
+    Failure::refused(format!("{reason} ({detail})")).advise(remedy)
 }

@@ -118,7 +118,9 @@ async fn transfer(
         let options = GetOptions { range, ..GetOptions::default() };
         response = store.get_opts(path, options).await.map_err(explain)?;
         if !is_same(&object, &response.meta) {
-            return Err(Failure::unavailable("the object changed during the download; try again"));
+            return Err(
+                Failure::unavailable("the object changed during the download").advise("try again")
+            );
         }
     }
 }

@@ -77,6 +77,7 @@ impl Remote {
         // A server may repeat what it was sent.
         for secret in &self.stores.secrets {
             failure.reason = failure.reason.replace(secret, "***");
+            failure.remedy = failure.remedy.replace(secret, "***");
         }
         failure.during(verb, &self.identity, name)
     }
@@ -157,7 +158,7 @@ async fn collect(
     convert: impl Fn(ObjectMeta) -> Option<Object>,
 ) -> Result<Vec<Object>, Failure> {
     let endless =
-        || Failure::unavailable("the listing does not end; check the store and any proxy");
+        || Failure::unavailable("the listing does not end").advise("check the store and any proxy");
     let (mut objects, mut count, mut earlier) = (Vec::new(), 0_u64, None);
     loop {
         let next = timeout(LISTING_SILENCE_MAX, listing.try_next()).await.map_err(|_| endless())?;
@@ -186,7 +187,7 @@ async fn delete(store: Arc<dyn ObjectStore>, paths: Vec<Path>) -> Result<(), Fai
     }
     // A single "not found" for many objects refers to the bulk request itself.
     if unconfirmed > 0 {
-        return Err(Failure::refused("the store has no bulk deletion; check the endpoint"));
+        return Err(Failure::refused("the store has no bulk deletion").advise("check the endpoint"));
     }
     Ok(())
 }
@@ -201,14 +202,16 @@ fn explain(error: object_store::Error) -> Failure {
     let root = net::http1::causes(&error).last().map(ToString::to_string).unwrap_or_default();
     http::of_deletion(&root).unwrap_or_else(|| {
         let text = root_text(&error);
-        Failure::refused(format!("the response is not valid ({text}); check the endpoint"))
+        Failure::refused(format!("the response is not valid ({text})")).advise("check the endpoint")
     })
 }
 
 /// Listings and uploads need no object to exist, so what they cannot find is the bucket.
 fn of_bucket(failure: Failure) -> Failure {
     match failure.cause {
-        Cause::NotFound => Failure::refused("the bucket was not found; check it and the endpoint"),
+        Cause::NotFound => {
+            Failure::refused("the bucket was not found").advise("check it and the endpoint")
+        }
         _ => failure,
     }
 }

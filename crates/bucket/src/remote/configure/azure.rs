@@ -65,10 +65,8 @@ impl Setup<'_> {
             [AzureConfigKey::AccountName, AzureConfigKey::UseEmulator].contains(key)
         };
         if options.account.is_none() && !settings.iter().any(names_account) {
-            return Err(Failure::refused(
-                "the storage account is not given; add account=NAME to the URL, or set \
-                 AZURE_STORAGE_ACCOUNT",
-            ));
+            return Err(Failure::refused("the storage account is not given")
+                .advise("add account=NAME to the URL, or set AZURE_STORAGE_ACCOUNT"));
         }
         let mut builder = MicrosoftAzureBuilder::new();
         for (key, value) in settings {

@@ -97,7 +97,10 @@ fn tls_client(ca_file: Option<String>, setting: &str) -> Result<Arc<tls::Client>
     tls::Algorithms::new(&[], None, None)
         .and_then(|algorithms| tls::Client::new(&settings, &algorithms, &[], &report))
         .map(Arc::new)
-        .map_err(|error| Failure::refused(format!("{error}; give a PEM file of CAs as {setting}")))
+        .map_err(|error| {
+            Failure::refused(error.to_string())
+                .advise(format!("give a PEM file of CAs as {setting}"))
+        })
 }
 
 /// Our HTTP client repeats requests, so the library must not.
@@ -162,8 +165,9 @@ fn invalid(error: &object_store::Error, remedy: &str) -> Failure {
     let text = root_text(error);
     let text = text.split('"').next().unwrap_or_default().trim_end();
     Failure::refused(format!(
-        "the credentials or settings in the environment are not valid ({text}); {remedy}"
+        "the credentials or settings in the environment are not valid ({text})"
     ))
+    .advise(remedy)
 }
 
 fn credentials_error(failure: Failure) -> object_store::Error {
@@ -204,13 +208,11 @@ impl<T> Explained<T> {
         // The remedy of the inner failure is about a store, so it is replaced.
         let text = match cause {
             Some(Cause::NotFound) => "this machine has no identity",
-            _ => text.rsplit_once("; ").map_or(&text[..], |(cause, _)| cause),
+            _ => &text,
         };
-        let failure = Failure {
-            cause: cause.filter(|cause| *cause == Cause::Unavailable).unwrap_or(Cause::Refused),
-            reason: format!("no credentials were found: {text}; {}", self.remedy),
-        };
-        credentials_error(failure)
+        let cause = cause.filter(|cause| *cause == Cause::Unavailable).unwrap_or(Cause::Refused);
+        let failure = Failure::new(cause, format!("no credentials were found: {text}"));
+        credentials_error(failure.advise(self.remedy))
     }
 }
 

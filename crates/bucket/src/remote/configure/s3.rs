@@ -138,9 +138,9 @@ fn builder_of(
     if options.is_virtual_hosted == Some(true) {
         if bucket.contains(char::is_uppercase) {
             return Err(Failure::refused(
-                "a bucket name with uppercase letters cannot be part of a host name; correct it, \
-                 or remove virtual-hosted=true",
-            ));
+                "a bucket name with uppercase letters cannot be part of a host name",
+            )
+            .advise("correct it, or remove virtual-hosted=true"));
         }
         endpoint = endpoint.map(|url| with_bucket_in_host(&url, bucket)).transpose()?;
     }
