@@ -258,10 +258,11 @@ func (m *Member) Spawn() error {
 	return nil
 }
 
+// CleanEnv returns the environment without the variables that would change the defaults of etcd and its tools.
 func CleanEnv() []string {
 	var env []string
 	for _, line := range os.Environ() {
-		if !strings.HasPrefix(line, "ETCD_") && !strings.HasPrefix(line, "ETCDCTL_") {
+		if !strings.HasPrefix(line, "ETCD_") && !strings.HasPrefix(line, "ETCDCTL_") && !strings.HasPrefix(line, "GOGC=") {
 			env = append(env, line)
 		}
 	}
