@@ -216,7 +216,7 @@ func (m *Member) Spawn() error {
 			return err
 		}
 	case m.Kind == Released:
-		if bin, err = released(); err != nil {
+		if bin, err = ReleasedBinary(); err != nil {
 			return err
 		}
 	}

@@ -8,11 +8,11 @@ import (
 )
 
 // ReleasedCommit is the last release of Quorate, from which clusters must be able to upgrade.
-const ReleasedCommit = "7863f68"
+const ReleasedCommit = "906c8dc"
 
-// released is the binary of that release: the one that COMPAT_RELEASED names, or else one that is built
+// ReleasedBinary is the binary of that release: the one that COMPAT_RELEASED names, or else one that is built
 // once from the history of this repository.
-var released = sync.OnceValues(func() (string, error) {
+var ReleasedBinary = sync.OnceValues(func() (string, error) {
 	if named := os.Getenv("COMPAT_RELEASED"); named != "" {
 		return named, nil
 	}

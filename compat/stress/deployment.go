@@ -51,7 +51,7 @@ type deployment struct {
 
 // isQuorate is false for both kinds if etcd runs in Quorate's place.
 func isQuorate(product harness.Kind) bool {
-	return product == harness.Ours && os.Getenv("COMPAT_REAL_TWICE") == ""
+	return product != harness.Real && os.Getenv("COMPAT_REAL_TWICE") == ""
 }
 
 // deploy starts the members and does not wait for them.
@@ -64,6 +64,10 @@ func deploy(t testing.TB, product harness.Kind, s settings, flags ...string) *de
 		products[clusterSize-1] = harness.Real
 	}
 	programs := map[harness.Kind]string{harness.Real: tools.Etcd, harness.Ours: tools.Ours}
+	if product == harness.Released {
+		programs[product], err = harness.ReleasedBinary()
+		must(t, err)
+	}
 	d := &deployment{
 		Cluster: harness.NewCluster(t, true, products), settings: s, program: programs[product],
 		disks: map[*harness.Member]*harness.Disk{}, urls: map[*harness.Member]string{},
@@ -123,8 +127,15 @@ func mustEventually(t testing.TB, step func(context.Context) error) {
 	must(t, retry(ctx, step))
 }
 
+func (d *deployment) quota() int64 {
+	if d.settings.bulk {
+		return bulkQuotaBytes
+	}
+	return quotaBytes
+}
+
 func (d *deployment) commonFlags(t testing.TB, product harness.Kind) []string {
-	flags := []string{fmt.Sprint("--quota-backend-bytes=", quotaBytes), "--bcrypt-cost=4"}
+	flags := []string{fmt.Sprint("--quota-backend-bytes=", d.quota()), "--bcrypt-cost=4"}
 	if d.settings.tokens == "jwt" {
 		secret := filepath.Join(t.TempDir(), "secret")
 		must(t, os.WriteFile(secret, []byte(strings.Repeat(password, 8)), 0o600))

@@ -23,6 +23,7 @@ type settings struct {
 	autoJoin    bool   // members lose their volumes; Quorate runs with --auto-join, and etcd has an operator
 	backup      bool   // Quorate only: a continuous backup, whose store fails in each episode
 	mixed       bool   // one member of Quorate's cluster is etcd
+	bulk        bool   // the soak's large data set and steady load
 }
 
 // target selects members by their roles at the start of a condition.

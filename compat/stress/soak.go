@@ -15,7 +15,9 @@ import (
 )
 
 const (
-	soakSamples = 600
+	soakSamples    = 600
+	fullSoak       = 2 * time.Hour
+	deliberateLeak = 10 // MiB an hour
 	// recoveryLimit is the time after an episode within which every client must be served again.
 	recoveryLimit = 10 * time.Second
 	// A shorter soak is still filling its caches and its log at the end.
@@ -40,8 +42,8 @@ var gauges = []gauge{
 	}},
 	{"descriptors", "open", 4, countProcessEntries("fd")},
 	{"threads", "running", 4, countProcessEntries("task")},
-	// The database has about 2 MiB, except in the few episodes that fill it. The log grows by segments.
-	{"database", "MiB", 1, sumFileSizes("snap")},
+	// The history between two compactions takes about 24 MiB. The log grows by segments.
+	{"database", "MiB", 24, sumFileSizes("snap")},
 	{"log", "MiB", 64, sumFileSizes("wal")},
 }
 
@@ -89,6 +91,13 @@ func (s series) median(from, to time.Duration) (float64, bool) {
 	return values[len(values)/2], true
 }
 
+func (s series) withLeak(perHour float64) (leaking series) {
+	for _, it := range s {
+		leaking = append(leaking, sample{it.at, it.value + perHour*it.at.Hours()})
+	}
+	return leaking
+}
+
 // levelsOff compares the medians of the middle and the last third, which ignore bursts.
 func (g gauge) levelsOff(s series, duration time.Duration) (middle, last float64, ok bool) {
 	middle, hasMiddle := s.median(duration/3, 2*duration/3)
@@ -99,13 +108,15 @@ func (g gauge) levelsOff(s series, duration time.Duration) (middle, last float64
 // Soak plays drawn episodes on one Quorate cluster, with all settings on, for the given duration. It
 // writes a plot of each gauge into a directory.
 func Soak(t *testing.T, seed int64, duration time.Duration, plots string) {
-	all := settings{tokens: "simple", tls: true, memoryLimit: true, proxy: true, shortLog: true, guards: true}
+	all := settings{tokens: "simple", tls: true, memoryLimit: true, proxy: true, shortLog: true, guards: true, bulk: true}
 	// With fewer retained segments the log reaches its final size early.
 	r := startRun(t, deploy(t, harness.Ours, all, "--max-wals=2", "--max-snapshots=2"))
 	r.neverRestarted = r.Members[0]
+	r.createBulk(t)
 	r.awaitService("the start")
 	ctx, cancel := context.WithTimeout(r.ctx, duration)
 	defer cancel()
+	served := r.startBulkClients(ctx)
 	var samples [][]series
 	r.background.Go(func() { samples = r.sampleGauges(ctx, duration/soakSamples) })
 	r.background.Go(func() {
@@ -122,10 +133,23 @@ func Soak(t *testing.T, seed int64, duration time.Duration, plots string) {
 				len(r.tallies), seconds, recovery, r.tally().explain(recovery))
 		}
 	}
+	cancel()
 	r.finish()
 	r.report(t)
 	r.reportTotals(t, duration)
+	rate := float64(served.Load()) / duration.Seconds()
+	t.Logf("evidence: %.0f operations a second on %d MB of values", rate, bulkKeys*bulkValueBytes/1_000_000)
 	r.reportGauges(t, samples, duration, plots)
+	if duration < fullSoak {
+		return
+	}
+	if rate < bulkRateMin {
+		t.Errorf("the load was below %d operations a second", bulkRateMin)
+	}
+	// The real samples may be so noisy, or fall so much, that they would hide a leak.
+	if _, _, ok := gauges[0].levelsOff(samples[0][0].withLeak(deliberateLeak), duration); ok {
+		t.Errorf("a leak of %d MiB an hour would have passed this run", deliberateLeak)
+	}
 }
 
 // sampleGauges returns a series for each gauge and member when ctx ends.

@@ -167,14 +167,14 @@ func TestSoakTellsGrowthFromNoise(t *testing.T) {
 		value    func(minute int) int
 		expected bool
 	}{
-		"warm-up":                           {memory, func(minute int) int { return 30 + 3*min(minute, 30) }, true},
-		"bursts":                            {memory, func(minute int) int { return 50 + minute%10/9*minute*5 }, true},
-		"noise":                             {memory, func(minute int) int { return 80 + minute*7%11 }, true},
-		"10 MiB an hour":                    {memory, func(minute int) int { return 80 + minute/6 }, false},
-		"10 MiB an hour, large and noisy":   {memory, func(minute int) int { return 500 + minute/6 + minute*7%11 }, false},
-		"10 descriptors an hour":            {descriptors, func(minute int) int { return 60 + minute/6 }, false},
-		"database that is sometimes full":   {database, func(minute int) int { return 2 + minute%10/9*22 }, true},
-		"database that gains 3 MiB an hour": {database, func(minute int) int { return 2 + minute/20 }, false},
+		"warm-up":                            {memory, func(minute int) int { return 30 + 3*min(minute, 30) }, true},
+		"bursts":                             {memory, func(minute int) int { return 50 + minute%10/9*minute*5 }, true},
+		"noise":                              {memory, func(minute int) int { return 80 + minute*7%11 }, true},
+		"10 MiB an hour":                     {memory, func(minute int) int { return 80 + minute/6 }, false},
+		"10 MiB an hour, large and noisy":    {memory, func(minute int) int { return 500 + minute/6 + minute*7%11 }, false},
+		"10 descriptors an hour":             {descriptors, func(minute int) int { return 60 + minute/6 }, false},
+		"database that is sometimes full":    {database, func(minute int) int { return 250 + minute%10/9*390 }, true},
+		"database that gains 1 MiB a minute": {database, func(minute int) int { return 250 + minute }, false},
 	} {
 		var s series
 		for minute := range minutes {
