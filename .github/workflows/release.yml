@@ -46,6 +46,12 @@ jobs:
         env:
           QUORATE_ARTIFACTS: ../../target/release-artifacts
         run: go test -v -tags=packaging ./packaging
+      - name: Compare the binary of the archive with etcd
+        working-directory: compat
+        run: |
+          tar --extract --strip-components=1 --directory "$RUNNER_TEMP" \
+            --file ../target/release-artifacts/etcd-v*-linux-amd64.tar.gz
+          QUORATE_BIN=$RUNNER_TEMP/quorate go test -timeout=40m -skip='^TestMeasure' ./api ./auth ./cluster ./storage
       - uses: actions/upload-artifact@v4
         with:
           name: release
