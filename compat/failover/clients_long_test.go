@@ -17,6 +17,7 @@ import (
 
 	"quorate/compat/harness"
 	"quorate/compat/internal/fixture"
+	"quorate/compat/internal/page"
 )
 
 // recoveryMax is the time after which a library counts as not recovering from the restarts.
@@ -53,6 +54,25 @@ func installLibraries(t *testing.T) string {
 		t.Fatalf("installing the libraries needs pip, npm, Maven and a JDK: %v\n%s", err, out)
 	}
 	return dir
+}
+
+func TestClientExamplesOfTheManual(t *testing.T) {
+	dir := installLibraries(t)
+	commands := map[string]string{
+		"go": "go -C " + harness.Root() + " run", "python": "python3", "java": "java -cp jars/*", "sh": "sh -e"}
+	for _, block := range page.Blocks(t, "getting-started/programs.md") {
+		_, port, _ := strings.Cut(harness.Launch(t, harness.Ours).Endpoint(), ":")
+		file := filepath.Join(t.TempDir(), "Example."+block.Language)
+		if err := os.WriteFile(file, []byte(strings.ReplaceAll(block.Text, "2379", port)), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		words := append(strings.Fields(commands[block.Language]), file)
+		program := exec.CommandContext(t.Context(), words[0], words[1:]...)
+		program.Dir, program.Stderr, program.Env = dir, t.Output(), append(os.Environ(), "PYTHONPATH=python")
+		if output, err := program.Output(); err != nil || string(output) != "hello\n" {
+			t.Errorf("the example in %s printed %q: %v", block.Language, output, err)
+		}
+	}
 }
 
 // A driver is the running program of a library.

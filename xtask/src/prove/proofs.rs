@@ -590,6 +590,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 "^(TestMixedClusterAgrees.*|TestLaggingMemberCatchesUpBySnapshot)$",
                 &[("COMPAT_MIX", "RQQ,RRQ/RQQ"), ("COMPAT_SEED", "SEED")]
             ),
+            long!("^TestUpgradeWithUsersBackupAndAutoJoin$", &[]),
         ],
     },
     Proof {
@@ -752,7 +753,7 @@ pub(super) const PROOFS: &[Proof] = &[
         name: "clients",
         claim: "etcd3gw, python-etcd3, Node's etcd3 and jetcd write, read and watch large values. \
                 After a rolling restart, they behave on Quorate as they do on etcd.",
-        commands: &[BUILD, long!("^TestClientLibraries$", &[])],
+        commands: &[BUILD, long!("^(TestClientLibraries|TestClientExamplesOfTheManual)$", &[])],
     },
     Proof {
         name: "v2-users",

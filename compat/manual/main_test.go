@@ -1,0 +1,10 @@
+// Package manual runs the tutorial, and generates the reference pages from the code.
+package manual
+
+import (
+	"testing"
+
+	"quorate/compat/harness"
+)
+
+func TestMain(m *testing.M) { harness.Main(m) }
