@@ -103,3 +103,33 @@ func TestExploreImportOverQuota(t *testing.T) {
 		e.expect(2, words("import all --prefix /b/ -y"), "space exceeded", "0 were made, 0 were skipped and 1 were not made")
 	}, "--quota-backend-bytes=2000000")
 }
+
+// Without a quorum, the commands name the flag that helps, and mark what they then read.
+func TestExploreWithoutQuorum(t *testing.T) {
+	onBothProducts(t, func(t *testing.T, m *harness.Member) {
+		client, e, words := m.Client(), newExplorer(t, m.Endpoint()), strings.Fields
+		putAll(t, client, "/a/x", "1")
+		putAll(t, client, "/a/y", "2")
+		if out := e.expect(0, words("export /a/")); strings.Contains(out, "stale") {
+			t.Errorf("an export with a quorum is marked:\n%s", out)
+		}
+		// A second voter that never starts takes the quorum away.
+		absent := harness.NewCluster(t, false, []harness.Kind{harness.Ours}).Members[0]
+		orPanic(client.MemberAdd(t.Context(), []string{absent.PeerURL()}))
+		expect.Eventually(t, "the leader steps down", func() bool {
+			status, err := m.Status()
+			return err == nil && status.Leader == 0
+		})
+		// An empty store stands for a member that is behind.
+		behind := harness.Launch(t, harness.Ours)
+		stale := newExplorer(t, behind.Endpoint(), m.Endpoint()).with("--dial-timeout=1m")
+		for _, line := range []string{"ls /a", "du", "find y", "history /a/y", "export /a/"} {
+			e.expect(2, words(line+" --command-timeout=100ms"), "--consistency s")
+			stale.expect(0, words(line+" --consistency s"), "Warning: possibly stale")
+			stale.expect(0, words(line+" --consistency s -w json"), `"possibly_stale":true`)
+		}
+		e.expect(2, words("ls --consistency s --user=a:b --dial-timeout=100ms"), "a login needs a quorum")
+		stale.expect(0, words("export /a/ all --consistency s"), "Exported 2 keys")
+		newExplorer(t, behind.Endpoint()).expect(0, []string{"import", "-y", filepath.Join(stale.Dir, "all")}, "possibly stale", "2 to create")
+	}, "--strict-reconfig-check=false")
+}

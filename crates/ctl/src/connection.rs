@@ -10,7 +10,9 @@ use cli::command::Call;
 use cli::failure::Outcome;
 use cli::flag::Flag;
 use explore::{Cluster, Pending};
+use proto::etcdserverpb::StatusRequest;
 use rpc::{Credentials, EncodedRequest, Method, TlsOptions, Unary};
+use tokio::task::JoinSet;
 use tonic::Status;
 
 use super::client::{Client, RequestError, bounded};
@@ -63,6 +65,34 @@ impl Requester {
         settings.receive_bytes_max.get_or_insert(default);
         let client = Client::connect_unbounded(&settings).await?;
         Ok(Self { client, settings })
+    }
+
+    /// Keeps only the endpoint with the highest revision, among those that answer within
+    /// `--dial-timeout`. Serializable pages of one revision would fail on a member that is behind.
+    pub(crate) async fn with_newest_member(mut self) -> Outcome<Self> {
+        if self.settings.endpoints.len() == 1 {
+            return Ok(self);
+        }
+        let mut probes = JoinSet::new();
+        for endpoint in self.settings.endpoints.chunks(1) {
+            let client = Client::begin(&self.settings, endpoint, None)?;
+            let time_max = self.settings.dial_timeout;
+            probes.spawn(bounded(time_max, async move {
+                client.log_in().await?;
+                let rank = match client.send(&rpc::maintenance::STATUS, &StatusRequest {}).await {
+                    Ok(status) => (!status.is_learner, status.header.unwrap_or_default().revision),
+                    // Some releases of etcd show the status only to root.
+                    Err(error) if error.is_refusal() => (true, 0),
+                    Err(error) => return Err(error),
+                };
+                Ok((rank, client))
+            }));
+        }
+        let answers = probes.join_all().await.into_iter().flatten();
+        if let Some((_, client)) = answers.max_by_key(|(rank, _)| *rank) {
+            self.client = client;
+        }
+        Ok(self)
     }
 
     /// Sends a request that changes nothing. It is resent while members are unavailable.

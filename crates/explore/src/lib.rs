@@ -139,8 +139,13 @@ impl Explorer {
     }
 
     /// Opens the keys with `prefix` at `revision`, or at the latest revision if that is 0.
-    pub async fn subtree(&self, prefix: &[u8], revision: i64) -> Result<Subtree<'_>, Status> {
-        Subtree::open(&*self.cluster, prefix, revision, false).await
+    pub async fn subtree(
+        &self,
+        prefix: &[u8],
+        revision: i64,
+        is_serializable: bool,
+    ) -> Result<Subtree<'_>, Status> {
+        Subtree::open(&*self.cluster, prefix, revision, is_serializable).await
     }
 }
 

@@ -64,7 +64,7 @@ async fn run(call: &mut Call) -> Outcome {
     };
     let usage = measure(&context, request, limit).await?;
     if context.is_json {
-        context.print(&format!("{}\n", json(&prefix, &usage)))?;
+        context.print(&format!("{}\n", context.marked(json(&prefix, &usage))))?;
     } else if usage.total_entries > 0 {
         context.print(&table(&context, &usage))?;
     }

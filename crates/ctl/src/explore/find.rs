@@ -72,7 +72,7 @@ async fn run(call: &mut Call) -> Outcome {
         let mut out = String::new();
         if request.start.is_empty() && context.is_json {
             let head = json!({"revision": request.revision, "keys": page.keys});
-            out = JsonList::start(&head, "matches");
+            out = JsonList::start(&context.marked(head), "matches");
         }
         for hit in &page.matches {
             out += &if context.is_json { list.item(&json(hit)) } else { line(&context, hit) };

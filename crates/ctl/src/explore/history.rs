@@ -54,7 +54,7 @@ async fn run(call: &mut Call) -> Outcome {
     let mut page = context.explorer.history(&request).await.map_err(failed)?;
     if context.is_json {
         let head = json!({"key": encoded(&request.key), "compact_revision": page.compact_revision});
-        context.print(&JsonList::start(&head, "changes"))?;
+        context.print(&JsonList::start(&context.marked(head), "changes"))?;
     }
     let mut events = VecDeque::from(std::mem::take(&mut page.events));
     let (mut list, mut shown) = (JsonList::default(), 0);

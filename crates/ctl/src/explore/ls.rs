@@ -57,7 +57,7 @@ async fn run(call: &mut Call) -> Outcome {
         if request.start.is_empty() && context.is_json {
             let (prefix, revision) = (encoded(&request.prefix), request.revision);
             let head = json!({"prefix": prefix, "revision": revision, "keys": page.keys});
-            out = JsonList::start(&head, "entries");
+            out = JsonList::start(&context.marked(head), "entries");
         } else if request.start.is_empty() && !page.entries.is_empty() {
             out = row(["KEYS", "SIZE", "REVISION", "VERSION", "NAME"]);
         }

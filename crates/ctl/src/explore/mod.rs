@@ -49,7 +49,7 @@ const REV: Flag = Flag::int("rev", "Read the keys as of this revision; 0 means t
 const CONSISTENCY: Flag = Flag::text(
     "consistency",
     "l",
-    "l (linearizable) needs a quorum; s (serializable) reads one member's state",
+    "l (linearizable) needs a quorum; s (serializable) does not, but may be stale",
 )
 .one_of(&["l", "s"]);
 
@@ -60,13 +60,31 @@ struct Context {
     bar: Bar,
     is_json: bool,
     is_hex: bool,
+    /// Whether the reads are serializable, so that the output must be marked as possibly stale.
+    is_serializable: bool,
 }
 
 impl Context {
     /// Connects to the cluster. `label` names the work in the progress bar.
     async fn open(call: &mut Call, label: &str) -> Outcome<Context> {
-        let cluster = Requester::connect(call, explore::RESPONSE_BYTES_MAX).await;
-        let cluster = Arc::new(cluster.map_err(as_error)?);
+        let has_choice = call.command.flags.iter().any(|flag| flag.name == CONSISTENCY.name);
+        let is_serializable = has_choice && is_serializable(call)?;
+        let connected = Requester::connect(call, explore::RESPONSE_BYTES_MAX).await;
+        let mut cluster = connected.map_err(|mut failure| {
+            if is_serializable
+                && failure.code == failure::BAD_CONNECTION
+                && call.values.changed("user")
+            {
+                failure.text +=
+                    "Hint: a login needs a quorum, but a client certificate does not.\n";
+            }
+            as_error(failure)
+        })?;
+        if is_serializable {
+            cluster = cluster.with_newest_member().await.map_err(as_error)?;
+            report("Warning: possibly stale: this is one member's state, read without a quorum.");
+        }
+        let cluster = Arc::new(cluster);
         let is_json = match Format::of(&call.values)? {
             Format::Simple | Format::Table => false,
             Format::Json => true,
@@ -81,7 +99,16 @@ impl Context {
             shared.set_total(total);
             shared.set(done);
         });
-        Ok(Context { cluster, explorer, bar, is_json, is_hex: call.values.bool("hex") })
+        let is_hex = call.values.bool("hex");
+        Ok(Context { cluster, explorer, bar, is_json, is_hex, is_serializable })
+    }
+
+    /// Marks the JSON object of a command's result if that is possibly stale.
+    fn marked(&self, mut object: Value) -> Value {
+        if self.is_serializable {
+            object["possibly_stale"] = true.into();
+        }
+        object
     }
 
     /// Formats a key for a table.
@@ -165,6 +192,10 @@ fn failed(status: Status) -> Failure {
              interrupting it, choose a smaller prefix or let the cluster keep more history"
         }
         explore::TOO_MANY_REQUESTS => "; try again when your other clients are less busy",
+        _ if matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) => {
+            "; if the cluster has no quorum, ls, du, find, history and export can read one \
+             member's state with --consistency s"
+        }
         _ => "",
     };
     Failure::new(failure::BAD_CONNECTION, format!("{}{remedy}", status.message()))

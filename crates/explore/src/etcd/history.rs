@@ -107,7 +107,7 @@ impl Key<'_> {
     ) -> Result<VecDeque<i64>, Status> {
         let replay = async {
             let has_end = exists_again || self.reports_progress().await?;
-            let mut watch = Watch::open(self.cluster, self.watcher(first)).await?;
+            let mut watch = self.watch(first).await?;
             let (mut found, mut received_at) = (VecDeque::new(), Instant::now());
             while has_end || received_at.elapsed() < QUIET_TIME {
                 let Ok(response) = timeout(PROGRESS_INTERVAL, watch.next()).await else {
@@ -138,7 +138,7 @@ impl Key<'_> {
 
     /// Whether the server answers progress requests. etcd's gRPC proxy does not.
     async fn reports_progress(&self) -> Result<bool, Status> {
-        let mut watch = Watch::open(self.cluster, self.watcher(0)).await?;
+        let mut watch = self.watch(0).await?;
         watch.next().await?;
         let answered = async {
             watch.request_progress();
@@ -148,9 +148,10 @@ impl Key<'_> {
         timeout(QUIET_TIME, answered).await.unwrap_or(Ok(false))
     }
 
-    fn watcher(&self, start_revision: i64) -> Vec<WatchCreateRequest> {
+    async fn watch(&self, start_revision: i64) -> Result<Watch, Status> {
         let key = self.request.key.clone();
-        vec![WatchCreateRequest { key, start_revision, ..Default::default() }]
+        let watcher = WatchCreateRequest { key, start_revision, ..Default::default() };
+        Watch::open(self.cluster, vec![watcher], !self.request.serializable).await
     }
 }
 

@@ -18,10 +18,11 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
-    /// Opens a stream with `watchers`. The member ends it if it loses contact with the leader.
+    /// Opens a stream with `watchers`. With `needs_leader`, a member without a leader ends it.
     pub(crate) async fn open(
         cluster: &dyn Cluster,
         watchers: Vec<WatchCreateRequest>,
+        needs_leader: bool,
     ) -> Result<Watch, Status> {
         let (requests, later) = mpsc::channel(1);
         // Fragments bound the size of a response, which could otherwise have 1,000 values.
@@ -29,8 +30,10 @@ impl Watch {
         let first: Vec<RequestUnion> = watchers.into_iter().map(create).collect();
         let all = tokio_stream::iter(first).chain(ReceiverStream::new(later));
         let all = all.map(|request| WatchRequest { request_union: Some(request) });
-        let client = cluster.client().await?;
-        let client = client.with_metadata("hasleader", MetadataValue::from_static("true"));
+        let mut client = cluster.client().await?;
+        if needs_leader {
+            client = client.with_metadata("hasleader", MetadataValue::from_static("true"));
+        }
         Ok(Watch { requests, responses: client.streaming(&rpc::watch::WATCH, all).await? })
     }
 

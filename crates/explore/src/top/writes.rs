@@ -34,7 +34,7 @@ pub(super) async fn open(
         ..WatchCreateRequest::default()
     });
     let watchers: Vec<WatchCreateRequest> = watchers.collect();
-    Watch::open(cluster, watchers).await
+    Watch::open(cluster, watchers, true).await
 }
 
 /// Sends a report after each interval, until the watch fails.

@@ -16,7 +16,9 @@ use cli::failure::{self, Failure, Outcome, bad_args};
 use explore::Subtree;
 
 use super::format::{self, Summary};
-use crate::explore::{Context, QUOTED, REV, argument, as_error, failed, nothing, number, text};
+use crate::explore::{
+    CONSISTENCY, Context, QUOTED, REV, argument, as_error, failed, nothing, number, text,
+};
 
 pub(crate) static EXPORT: Command = Command {
     name: "export",
@@ -27,9 +29,10 @@ pub(crate) static EXPORT: Command = Command {
            keys that have a lease, but has neither the leases nor the history. The prefix \"\"\n\
            selects all keys. The exit code is 1 if no key has the prefix, and 2 after an error.",
     example: "{tool} export /app/ app.jsonl\n\
-              {tool} export /app/ before.jsonl --rev 1200",
+              {tool} export /app/ before.jsonl --rev 1200\n\
+              {tool} export /app/ rescued.jsonl --consistency s",
     group: Group::KeyValue,
-    flags: &[QUOTED, REV],
+    flags: &[CONSISTENCY, QUOTED, REV],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
@@ -45,7 +48,8 @@ async fn run(call: &mut Call) -> Outcome {
     };
     let (prefix, revision) = (argument(call, prefix)?, number(call, REV.name)?);
     let context = Context::open(call, "Exporting").await?;
-    let subtree = context.explorer.subtree(&prefix, revision).await.map_err(failed)?;
+    let subtree = context.explorer.subtree(&prefix, revision, context.is_serializable);
+    let subtree = subtree.await.map_err(failed)?;
     if subtree.keys == 0 {
         let shown = context.show(&prefix);
         let message =
@@ -79,7 +83,8 @@ impl Export<'_> {
     async fn write(&self, output: &mut dyn FnMut(&str) -> Outcome) -> Outcome<u64> {
         self.context.bar.set_total(self.subtree.keys.cast_unsigned());
         let (mut rows, mut summary, mut leased) = (self.subtree.rows(), Summary::default(), 0);
-        let mut piece = format::header(self.prefix, self.subtree.revision);
+        let mut piece =
+            format::header(self.prefix, self.subtree.revision, self.context.is_serializable);
         while let Some(row) = rows.next().await.map_err(failed)? {
             piece += &summary.row(&row.key, &row.value, row.lease);
             leased += u64::from(row.lease != 0);

@@ -61,9 +61,12 @@ impl Summary {
     }
 }
 
-pub(super) fn header(prefix: &[u8], revision: i64) -> String {
+pub(super) fn header(prefix: &[u8], revision: i64, is_possibly_stale: bool) -> String {
     let prefix = field("prefix", prefix);
-    format!("{{\"format\":\"{NAME}\",\"version\":{VERSION},{prefix},\"revision\":{revision}}}\n")
+    let mark = if is_possibly_stale { ",\"possibly_stale\":true" } else { "" };
+    format!(
+        "{{\"format\":\"{NAME}\",\"version\":{VERSION},{prefix},\"revision\":{revision}{mark}}}\n"
+    )
 }
 
 /// Formats the field `name` if `bytes` are text, and otherwise the field `name_base64`.
@@ -91,6 +94,8 @@ pub(super) struct Reader<R> {
     summary: Summary,
     /// The prefix that was exported.
     pub(super) prefix: Vec<u8>,
+    /// Whether the keys were read without a quorum.
+    pub(super) is_possibly_stale: bool,
 }
 
 impl<R: BufRead> Reader<R> {
@@ -108,7 +113,8 @@ impl<R: BufRead> Reader<R> {
             )));
         };
         let (name, summary) = (name.to_owned(), Summary::default());
-        let mut reader = Reader { name, lines, summary, prefix: Vec::new() };
+        let is_possibly_stale = header.get("possibly_stale") == Some(&Value::Bool(true));
+        let mut reader = Reader { name, lines, summary, prefix: Vec::new(), is_possibly_stale };
         if header.get("version").and_then(Value::as_u64) != Some(VERSION) {
             return Err(reader.error("expected \"version\":1; a later one needs a newer release"));
         }
@@ -210,7 +216,7 @@ mod tests {
     }
 
     fn sample() -> String {
-        let (mut summary, mut text) = (Summary::default(), header(b"/", 7));
+        let (mut summary, mut text) = (Summary::default(), header(b"/", 7, false));
         text.extend(rows().iter().map(|it| summary.row(&it.key, &it.value, it.has_lease.into())));
         text + &summary.trailer()
     }

@@ -149,6 +149,11 @@ fn load(call: &Call) -> Outcome<Import> {
         }
     };
     let mut reader = Reader::new(&name, input)?;
+    if reader.is_possibly_stale {
+        cli::output::report(format!(
+            "Warning: {name} is possibly stale: it was exported without a quorum."
+        ));
+    }
     let prefix = match call.values.changed("prefix") {
         true => argument(call, call.values.text("prefix").as_bytes())?,
         false => Bytes::copy_from_slice(&reader.prefix),
@@ -191,7 +196,7 @@ fn no_scratch(error: io::Error) -> Failure {
 impl Import {
     /// Decides what to do with each key that the cluster has already.
     async fn compare(&mut self, context: &Context) -> Outcome {
-        let subtree = context.explorer.subtree(&self.prefix, 0).await.map_err(failed)?;
+        let subtree = context.explorer.subtree(&self.prefix, 0, false).await.map_err(failed)?;
         if let Some(item) =
             self.items.iter().find(|it| it.action != Action::Skip && !subtree.includes(&it.key))
         {
