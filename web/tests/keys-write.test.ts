@@ -4,33 +4,9 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 
-import type { Page } from "playwright-core";
-
-import { type Api, base64, binaries, browserTest, checkAccessibility } from "./harness/index.ts";
-import { go, settled, shared, waitForText } from "./harness/index.ts";
-
-const editor = (page: Page) => page.getByRole("textbox", { name: "Value" });
-const closed = (page: Page) => page.getByRole("dialog").waitFor({ state: "detached" });
-
-async function press(page: Page, ...names: string[]) {
-  for (const name of names) {
-    const dialog = page.getByRole("dialog");
-    const scope = (await dialog.count()) > 0 ? dialog : page;
-    await scope.getByRole("button", { name, exact: true }).click();
-    await settled(page);
-  }
-}
-
-async function append(page: Page, text: string) {
-  await editor(page).press("Control+End");
-  await page.keyboard.type(text);
-}
-
-async function stored(api: Api, key: string) {
-  type Response = { kvs: { value: string; lease?: string }[] };
-  const [kv] = (await api.call<Response>("kv/range", { key: base64(key) })).kvs;
-  return { value: Buffer.from(kv?.value ?? "", "base64"), lease: kv?.lease };
-}
+import { binaries, browserTest, checkAccessibility } from "./harness/index.ts";
+import { go, shared, waitForText } from "./harness/index.ts";
+import { append, closed, press, stored } from "./harness/keys.ts";
 
 browserTest("an edit keeps the lease and every byte that was not edited", async ({ open }) => {
   const { cluster, site } = await shared.quorate();

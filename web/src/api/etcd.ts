@@ -92,6 +92,7 @@ export interface WatchRequest extends KeyRange {
   start_revision?: number;
   prev_kv?: boolean;
   progress_notify?: boolean;
+  fragment?: boolean;
 }
 export const watchResponse = message({
   header,
@@ -103,6 +104,7 @@ export const watchResponse = message({
 });
 export type WatchResponse = Decoded<typeof watchResponse>;
 
+export const grantResponse = message({ header, ID: big });
 export const leasesResponse = message({ header, leases: list(message({ ID: big })) });
 export const timeToLiveResponse = message({
   header,

@@ -28,6 +28,9 @@ export const api = {
   leases: unary<Empty>("v3/lease/leases")(etcd.leasesResponse),
   timeToLive: unary<{ ID: bigint; keys?: boolean }>("v3/lease/timetolive")(etcd.timeToLiveResponse),
   revokeLease: unary<{ ID: bigint }>("v3/lease/revoke")(etcd.emptyResponse),
+  grantLease: unary<{ TTL: number }>("v3/lease/grant")(etcd.grantResponse),
+
+  members: unary<{ linearizable: boolean }>("v3/cluster/member/list")(etcd.emptyResponse),
 
   authenticate: unary<{ name: string; password: string }>("v3/auth/authenticate")(
     etcd.authenticateResponse,

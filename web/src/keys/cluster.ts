@@ -3,6 +3,7 @@
 import { api, type Compare, type KeyValue, type Operation } from "../api/index.ts";
 import { prefixEnd, prefixRange } from "../lib/bytes.ts";
 import { type Key, keyBytes, toKey } from "./key.ts";
+import { browse } from "./quorum.ts";
 import type { Entry, Guard, Store, Write } from "./store.ts";
 import type { Lister } from "./tree/model.ts";
 
@@ -35,10 +36,13 @@ export const cluster: Store = {
     const page = await api.range({ ...range, limit, revision, keys_only: true }, signal);
     return { revision: page.header.revision, count: page.count, entries: page.kvs.map(toEntry) };
   },
-  async read(keys) {
-    const success = keys.map((key) => ({ request_range: { key: keyBytes(key) } }));
+  async read(keys, revision) {
+    const success = keys.map((key) => ({ request_range: { key: keyBytes(key), revision } }));
     const { responses } = await api.txn({ success });
     return responses.map(({ response_range }) => response_range?.kvs.map(toEntry)[0]);
+  },
+  async timeToLive(ID) {
+    return (await api.timeToLive({ ID })).TTL;
   },
   async commit(guards, writes) {
     const request = { compare: guards.map(toCompare), success: writes.map(toOperation) };
@@ -52,10 +56,15 @@ export async function readKey(key: Key, signal?: AbortSignal): Promise<Entry | u
   return (await api.range({ key: keyBytes(key) }, signal)).kvs.map(toEntry)[0];
 }
 
+/** Like `readKey`, for a view. It also works without a quorum. */
+export async function viewKey(key: Key, signal: AbortSignal): Promise<Entry | undefined> {
+  return (await browse(api.range, { key: keyBytes(key) }, signal)).kvs.map(toEntry)[0];
+}
+
 export function lister(separator: Key, signal: AbortSignal): Lister {
   return async (prefix, start, limit) => {
     const level = { prefix: keyBytes(prefix), separator: keyBytes(separator) };
-    const page = await api.list({ ...level, start: keyBytes(start), limit }, signal);
+    const page = await browse(api.list, { ...level, start: keyBytes(start), limit }, signal);
     const entries = page.entries.map(({ key, is_directory: isDirectory, keys, bytes }) => ({
       key: toKey(key),
       isDirectory,

@@ -29,6 +29,23 @@ export function txnCommand(guards: KeyGuard[], writes: Write[]): CommandSpec {
   return { run: "txn", input };
 }
 
+/** Grants a lease, and puts the guarded key with it. */
+export function expiringPutCommands(
+  guard: KeyGuard,
+  value: Uint8Array,
+  ttl: number,
+): CommandSpec[] {
+  // The shell expands this input, so the characters that are special to it become escapes of Go.
+  const inert = (bytes: Key) =>
+    quoted(bytes).replace(/\\\\|[$`!]/g, (text) => `\\x${hexByte(text.charCodeAt(0))}`);
+  const compare = `mod(${inert(guard.key)}) = "${guard.revision}"`;
+  const put = `put --lease=\${LEASE:?} -- ${inert(guard.key)} ${inert(toKey(value))}`;
+  return [
+    { run: `lease grant ${ttl} | cut -d' ' -f2`, capture: "LEASE" },
+    { run: "txn", input: [compare, "", put, "", ""], expands: true },
+  ];
+}
+
 /** `quorate ctl ls` or `du` for one level. */
 export function levelCommand(name: "ls" | "du", prefix: Key, separator: Key): CommandSpec {
   return {

@@ -7,17 +7,22 @@ import { useEffect, useMemo, useState } from "preact/hooks";
 import { navigate, setParams, useRoute } from "../lib/router.ts";
 import { useSession } from "../lib/session.ts";
 import { useShortcut } from "../lib/shortcuts.ts";
-import { Page, Tabs } from "../ui/index.ts";
+import { Notice, Page, Tabs } from "../ui/index.ts";
 import { KeyDetail } from "./detail/key.tsx";
 import { PrefixDetail } from "./detail/prefix.tsx";
 import { DeleteDialog } from "./edit/delete.tsx";
 import { EditDialog } from "./edit/dialog.tsx";
 import { ancestors, type Key, keyBytes, showKey, toKey } from "./key.ts";
-import { PageContext, pageLink, READ_ONLY_REASON, type Task, TaskButton } from "./parts.tsx";
+import { PageContext, pageLink, READ_ONLY_REASON, TaskButton } from "./parts.tsx";
 import { PrefixDialog } from "./prefix/dialog.tsx";
+import { useIsStale, useQuorumRecovery } from "./quorum.ts";
 import { SearchView } from "./search/view.tsx";
 import { SpaceView } from "./space/view.tsx";
+import type { Task } from "./task.ts";
+import { ExportDialog } from "./transfer/export.tsx";
+import { ImportDialog } from "./transfer/import.tsx";
 import { TreePanel } from "./tree/panel.tsx";
+import { UndoDialog } from "./undo/dialog.tsx";
 import "./keys.css";
 
 const VIEWS = [
@@ -34,10 +39,14 @@ interface DialogProps {
 
 function TaskDialog({ task, onEnd }: DialogProps) {
   if (task.kind === "delete") return <DeleteDialog entry={task.entry} onClose={() => onEnd()} />;
-  if (task.kind === "edit") {
-    return <EditDialog {...task} onSaved={(key) => onEnd({ key })} onClose={() => onEnd()} />;
+  if (task.kind === "edit" || task.kind === "new") {
+    const request = task.kind === "new" ? { name: task.prefix } : task;
+    return <EditDialog {...request} onSaved={(key) => onEnd({ key })} onClose={() => onEnd()} />;
   }
   const onClose = (prefix?: Key) => onEnd(prefix === undefined ? undefined : { prefix });
+  if (task.kind === "export") return <ExportDialog {...task} onClose={() => onEnd()} />;
+  if (task.kind === "import") return <ImportDialog onClose={onClose} />;
+  if (task.kind === "undo") return <UndoDialog {...task} onClose={onClose} />;
   return <PrefixDialog {...task} onClose={onClose} />;
 }
 
@@ -73,6 +82,8 @@ export function KeysPage() {
   const [task, begin] = useState<Task>();
   const context = useMemo(() => ({ separator, generation, begin }), [separator, generation]);
   const refresh = () => setGeneration((count) => count + 1);
+  const isStale = useIsStale();
+  useQuorumRecovery(refresh);
   const viewLink = (id: string) =>
     pageLink(separator, { view: id !== "browse" && id, prefix: keyBytes(prefix) });
   useShortcut("r", "Refresh", refresh);
@@ -93,7 +104,8 @@ export function KeysPage() {
       {isReadOnly && <span class="muted">{READ_ONLY_REASON}</span>}
       {view !== "search" && <SeparatorField separator={separator} />}
       <button onClick={refresh}>Refresh</button>
-      <TaskButton class="primary" task={{ kind: "edit", name: directory }}>
+      <TaskButton task={{ kind: "import" }}>Import</TaskButton>
+      <TaskButton class="primary" task={{ kind: "new", prefix: directory }}>
         New key
       </TaskButton>
     </>
@@ -102,6 +114,12 @@ export function KeysPage() {
   return (
     <PageContext.Provider value={context}>
       <Page title="Keys" actions={actions} fills>
+        {isStale && (
+          <Notice tone="warning">
+            <strong>Possibly stale.</strong> No quorum answers, so this is one member's state, which
+            may lack recent writes. You can browse and export keys, but not change them.
+          </Notice>
+        )}
         <Tabs label="Views" current={view} tabs={tabs} />
         {view === "search" && <SearchView selected={key} />}
         {view === "space" && <SpaceView prefix={prefix} />}

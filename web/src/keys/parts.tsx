@@ -2,18 +2,13 @@
 
 import { type ComponentChildren, createContext } from "preact";
 import { useContext } from "preact/hooks";
+import { useRights } from "../lib/rights.ts";
 import { href, type Params } from "../lib/router.ts";
-import { useSession } from "../lib/session.ts";
-import { Bytes, Empty } from "../ui/index.ts";
-import type { EditRequest } from "./edit/dialog.tsx";
+import type { CommandSpec } from "../lib/shell.ts";
+import { Bytes, Command, Empty } from "../ui/index.ts";
 import { ancestors, type Key, keyBytes } from "./key.ts";
-import type { Operation } from "./prefix/plan.ts";
-import type { Entry } from "./store.ts";
-
-export type Task =
-  | ({ kind: "edit" } & EditRequest)
-  | { kind: "delete"; entry: Entry }
-  | { kind: "prefix"; operation: Operation; prefix: Key };
+import { useIsStale } from "./quorum.ts";
+import { type Task, taskObstacle } from "./task.ts";
 
 interface Context {
   separator: Key;
@@ -70,6 +65,33 @@ export const KEY_HINT = "Write other bytes as \\n, \\r, \\t or \\xNN, and a back
 
 export const READ_ONLY_REASON = "The console is read-only, so keys cannot be changed.";
 
+/** The command of a view, which reads with the same consistency as the view. */
+export function ReadCommand({ of }: { of: CommandSpec }) {
+  const flags = { ...of.flags, "--consistency": useIsStale() ? "s" : undefined };
+  return <Command of={{ ...of, flags }} />;
+}
+
+interface CheckProps {
+  isChecked: boolean;
+  isLocked?: boolean;
+  onChange: (isChecked: boolean) => void;
+  children: ComponentChildren;
+}
+
+export function Check({ isChecked, isLocked, onChange, children }: CheckProps) {
+  return (
+    <label class="check">
+      <input
+        type="checkbox"
+        checked={isChecked}
+        disabled={isLocked}
+        onChange={() => onChange(!isChecked)}
+      />
+      {children}
+    </label>
+  );
+}
+
 interface TaskButtonProps {
   task: Task;
   class?: string;
@@ -78,10 +100,11 @@ interface TaskButtonProps {
   children: ComponentChildren;
 }
 
-/** A button that begins a write. In read-only mode it is disabled. */
+/** A button that begins a task. It is disabled, with the reason, if the user cannot do that. */
 export function TaskButton({ task, obstacle, children, class: className }: TaskButtonProps) {
   const { begin } = usePage();
-  const reason = useSession().isReadOnly ? READ_ONLY_REASON : obstacle || undefined;
+  const outage = useIsStale() && task.kind !== "export" && "A change needs a quorum.";
+  const reason = taskObstacle(useRights(), task) ?? (outage || obstacle || undefined);
   return (
     <button class={className} disabled={!!reason} title={reason} onClick={() => begin(task)}>
       {children}

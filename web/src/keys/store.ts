@@ -42,8 +42,10 @@ export interface ScanPage {
 
 export interface Store {
   scan(scan: Scan, signal: AbortSignal): Promise<ScanPage>;
-  /** Reads the keys in one transaction. */
-  read(keys: Key[]): Promise<(Entry | undefined)[]>;
+  /** Reads the keys in one transaction, by default at the latest revision. */
+  read(keys: Key[], revision?: number): Promise<(Entry | undefined)[]>;
+  /** The seconds that a lease has left. Negative if it has ended. */
+  timeToLive(lease: bigint): Promise<number>;
   /** Applies all writes if all guards hold. Otherwise it applies none, and returns undefined. */
   commit(guards: Guard[], writes: Write[]): Promise<{ deleted: number } | undefined>;
 }
@@ -57,6 +59,11 @@ const REJECTIONS = new Set<unknown>([3, 5, 7, 9, 11, 16]);
  */
 export function isRejection(error: unknown): boolean {
   return error instanceof Error && "code" in error && REJECTIONS.has(error.code);
+}
+
+/** Whether a write was rejected because it names a lease that has ended. */
+export function isLeaseMissing(error: unknown): boolean {
+  return error instanceof Error && error.message === "requested lease not found";
 }
 
 /** The limit of the server that a transaction exceeded, if that is why it failed. */

@@ -13,6 +13,10 @@ export interface CommandSpec {
   args?: Word[];
   /** The lines of a here-document. Stored text in them must be escaped, so that none is "END". */
   input?: string[];
+  /** Whether the shell expands variables in `input`. */
+  expands?: boolean;
+  /** The shell variable that receives the output. */
+  capture?: string;
 }
 
 const toBytes = (word: Word) => (typeof word === "string" ? utf8(word) : word);
@@ -51,8 +55,9 @@ export function commandLine(prefix: string, spec: CommandSpec): string | undefin
     return undefined;
   }
   const looksLikeFlag = args.some((arg) => arg[0] === "-".charCodeAt(0));
-  // Without --password, the tool would take the first line of the input for the password.
-  const needsPassword = spec.input !== undefined && / --user[ =]/.test(prefix);
+  // Without --password, the tool would take the first line of the input for the password, or
+  // its prompt would be captured.
+  const needsPassword = (spec.input ?? spec.capture) !== undefined && / --user[ =]/.test(prefix);
   const line = [
     spec.tool === "quorate" ? prefix.replace(/^etcdctl/, "quorate ctl") : prefix,
     ...(needsPassword ? ['--password "${PASSWORD:?}"'] : []),
@@ -61,5 +66,7 @@ export function commandLine(prefix: string, spec: CommandSpec): string | undefin
     ...(looksLikeFlag ? ["--"] : []),
     ...args.map(quote),
   ].join(" ");
-  return spec.input ? [`${line} <<'END'`, ...spec.input, "END"].join("\n") : line;
+  if (spec.capture) return `${spec.capture}=$(${line})`;
+  const delimiter = spec.expands ? "END" : "'END'";
+  return spec.input ? [`${line} <<${delimiter}`, ...spec.input, "END"].join("\n") : line;
 }

@@ -56,6 +56,11 @@ export class Program {
     });
   }
 
+  /** Starts another process with the same arguments. */
+  startAgain(): Program {
+    return new Program(this.child.spawnfile, this.child.spawnargs.slice(1));
+  }
+
   get isRunning(): boolean {
     return running.has(this);
   }

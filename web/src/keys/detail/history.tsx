@@ -3,15 +3,15 @@
 import type { ComponentChildren } from "preact";
 import { api, type HistoryResponse, type KeyEvent, toApiError } from "../../api/index.ts";
 import { Diff } from "../../editor/components.tsx";
-import { equalBytes } from "../../lib/bytes.ts";
 import { formatSize } from "../../lib/format.ts";
 import { useLoad } from "../../lib/load.ts";
 import { setParams, useRoute } from "../../lib/router.ts";
-import { Badge, Command, Empty, Loaded } from "../../ui/index.ts";
+import { Badge, Empty, Loaded } from "../../ui/index.ts";
 import { ValueViewer } from "../../values/viewer.tsx";
 import { usePageLoad } from "../hooks.ts";
 import { type Key, keyBytes } from "../key.ts";
-import { TaskButton } from "../parts.tsx";
+import { ReadCommand, TaskButton } from "../parts.tsx";
+import { browse } from "../quorum.ts";
 import type { Entry } from "../store.ts";
 
 const PAGE_CHANGES = 25;
@@ -37,7 +37,7 @@ function ChangeDiff({ event, previous }: { event: KeyEvent; previous: KeyEvent |
       if (kv.version === 1) return { before: NOTHING };
       if (previous) return { before: previous.kv.value };
       const request = { key: kv.key, revision: kv.mod_revision - 1, limit: 1 };
-      const older = await api.history(request, signal).catch((thrown: unknown) => {
+      const older = await browse(api.history, request, signal).catch((thrown: unknown) => {
         if (toApiError(thrown).kind !== "compacted") throw thrown;
       });
       return { before: older?.events[0]?.kv.value };
@@ -62,13 +62,12 @@ function ChangeDiff({ event, previous }: { event: KeyEvent; previous: KeyEvent |
 
 function Revert({ name, entry, hidden, event }: Props & { event: KeyEvent }) {
   if (event.type === "DELETE") return null;
-  const { value, mod_revision: revision } = event.kv;
-  const isCurrent = entry !== undefined && equalBytes(entry.value, value);
+  const { value, lease, mod_revision: revision } = event.kv;
   return (
     <TaskButton
       class="small"
-      task={{ kind: "edit", name, base: entry, revert: { value, revision } }}
-      obstacle={isCurrent ? "The key has this value now." : !!hidden && "Show the value first."}
+      task={{ kind: "edit", name, revert: { value, lease, revision } }}
+      obstacle={!!hidden && "Show the value first."}
     >
       {entry ? "Revert to this value" : "Restore this value"}
     </TaskButton>
@@ -139,7 +138,7 @@ export function History(props: Props) {
   const load = usePageLoad(
     async (signal) => {
       const request = { key, revision, limit: PAGE_CHANGES };
-      const page = await api.history(request, signal).catch((thrown: unknown) => {
+      const page = await browse(api.history, request, signal).catch((thrown: unknown) => {
         if (toApiError(thrown).kind !== "compacted") throw thrown;
       });
       const isCompacted = revision > 0 && page?.events.length === 0 && page.compact_revision > 0;
@@ -175,7 +174,7 @@ export function History(props: Props) {
           )
         }
       </Loaded>
-      <Command of={{ tool: "quorate", run: "history", args: [key] }} />
+      <ReadCommand of={{ tool: "quorate", run: "history", args: [key] }} />
     </>
   );
 }

@@ -1,15 +1,15 @@
 // One key: its revisions, its value or history, and the actions on it.
 
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { isSecret } from "../../lib/bytes.ts";
 import { formatCount, formatId, formatSize } from "../../lib/format.ts";
 import { href, hrefWith, useRoute } from "../../lib/router.ts";
-import { Command, Empty, Loaded, Tabs } from "../../ui/index.ts";
+import { Empty, Loaded, Tabs } from "../../ui/index.ts";
 import { ValueViewer } from "../../values/viewer.tsx";
-import { readKey } from "../cluster.ts";
+import { viewKey } from "../cluster.ts";
 import { usePageLoad } from "../hooks.ts";
 import { type Key, keyBytes } from "../key.ts";
-import { HiddenSecret, Path, TaskButton } from "../parts.tsx";
+import { HiddenSecret, Path, ReadCommand, TaskButton } from "../parts.tsx";
 import type { Entry } from "../store.ts";
 import { History, NO_HISTORY_PARAMS } from "./history.tsx";
 
@@ -56,7 +56,11 @@ function Actions({ name, entry, isHidden }: { name: Key; entry?: Entry; isHidden
 /** The caller gives each key its own instance, so that a revealed secret does not reveal the next. */
 export function KeyDetail({ name }: { name: Key }) {
   const tab = useRoute().params.tab === "history" ? "history" : "value";
-  const load = usePageLoad(async (signal) => ({ entry: await readKey(name, signal) }), []);
+  const load = usePageLoad(async (signal) => ({ entry: await viewKey(name, signal) }), []);
+  // The history is read when its tab opens, and the facts above it must not be older.
+  useEffect(() => {
+    if (load.data) load.reload();
+  }, [tab]);
   const [isRevealed, setRevealed] = useState(false);
   const isHidden = isSecret(keyBytes(name)) && !isRevealed;
   const hidden = isHidden && <HiddenSecret onReveal={() => setRevealed(true)} />;
@@ -73,7 +77,7 @@ export function KeyDetail({ name }: { name: Key }) {
           If it was deleted, its history may restore it.
         </Empty>
       )}
-      <Command of={{ run: "get", args: [keyBytes(name)] }} />
+      <ReadCommand of={{ run: "get", args: [keyBytes(name)] }} />
     </>
   );
   return (

@@ -1,89 +1,53 @@
 // Creates, edits or reverts a key: the editor, then a diff, then a transaction that checks the key.
 
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { fromDraft, toDraft } from "../../editor/draft.ts";
-import { equalBytes } from "../../lib/bytes.ts";
-import { useAction } from "../../lib/load.ts";
-import { Dialog, ErrorNotice, Field, Notice } from "../../ui/index.ts";
-import { decode } from "../../values/format.ts";
-import type { Syntax } from "../../values/highlight.ts";
-import { cluster, readKey } from "../cluster.ts";
+import { useLoad } from "../../lib/load.ts";
+import { Dialog, ErrorNotice, Field, Loaded, Notice } from "../../ui/index.ts";
 import { useLeaveGuard } from "../hooks.ts";
-import { type Key, parseKey, showKey } from "../key.ts";
+import type { Key } from "../key.ts";
 import { KEY_HINT, Name } from "../parts.tsx";
-import type { Entry } from "../store.ts";
 import { ValueForm } from "./form.tsx";
-import { type Change, mergedValue, Review, transactionOf } from "./review.tsx";
-
-export interface EditRequest {
-  /** The key, or the suggested beginning of a new key. */
-  name: Key;
-  /** Absent if the key does not exist. */
-  base?: Entry;
-  revert?: { value: Uint8Array; revision: number };
-}
+import { mergedValue, Review } from "./review.tsx";
+import { type Edit, type EditRequest, readStart, type Start, useEdit } from "./use-edit.ts";
 
 interface Props extends EditRequest {
   onSaved: (key: Key) => void;
   onClose: () => void;
 }
 
-function syntaxOf(value: Uint8Array): Syntax {
-  const { text, formats } = decode(value);
-  if (text === undefined) return "none";
-  return formats.find((format) => format === "json" || format === "yaml") ?? "none";
+function titleOf({ base, revert }: EditRequest): string {
+  return revert ? `Revert to revision ${revert.revision}` : base ? "Edit key" : "New key";
 }
 
-function useEdit({ name, base, revert, onSaved }: Props) {
-  const original = useMemo(() => revert?.value ?? base?.value ?? new Uint8Array(), []);
-  const first = useMemo(() => toDraft(original), []);
-  const [draft, setDraft] = useState(first);
-  const [typedName, setTypedName] = useState(showKey(name));
-  // The version that the draft derives from. Only a merge moves it, so that going back to the
-  // editor after a conflict cannot turn an overwrite into an ordinary save.
-  const [seen, setSeen] = useState(base);
-  const [change, setChange] = useState<Change | undefined>(
-    revert && { key: name, value: revert.value, base },
+function NewKeyFields({ edit }: { edit: Edit }) {
+  return (
+    <div class="new-key">
+      <Field label="Key" hint={KEY_HINT}>
+        <input
+          class="mono"
+          spellcheck={false}
+          value={edit.typedName}
+          onInput={(event) => edit.setTypedName(event.currentTarget.value)}
+        />
+      </Field>
+      <Field label="TTL in seconds">
+        <input
+          inputMode="numeric"
+          placeholder="Never expires"
+          value={edit.typedTtl}
+          onInput={(event) => edit.setTypedTtl(event.currentTarget.value)}
+        />
+      </Field>
+    </div>
   );
-  const [problem, setProblem] = useState("");
-  const saving = useAction();
-
-  const review = () => {
-    try {
-      const [key, value] = [parseKey(typedName), fromDraft(draft)];
-      if (key === "") throw new Error("Enter the name of the key.");
-      if (seen && equalBytes(seen.value, value)) throw new Error("The value has not changed.");
-      setChange({ key, value, base: seen });
-      setProblem("");
-    } catch (error) {
-      setProblem(error instanceof Error ? error.message : String(error));
-    }
-  };
-  const save = (change: Change) =>
-    saving.run(async () => {
-      if (await cluster.commit(...transactionOf(change))) return onSaved(change.key);
-      const current = await readKey(change.key);
-      // An earlier attempt whose answer was lost may have saved the value.
-      if (saving.error && current && equalBytes(current.value, change.value)) {
-        return onSaved(change.key);
-      }
-      setChange({ ...change, base: current, conflict: { seen } });
-    });
-  const merge = ({ key, base }: Change, value: Uint8Array) => {
-    setDraft(toDraft(value));
-    setSeen(base);
-    setChange({ key, value, base });
-  };
-  const syntax = useMemo(() => syntaxOf(original), []);
-  const isDirty = draft.text !== first.text;
-  const form = { draft, setDraft, typedName, setTypedName, problem, syntax, isDirty };
-  return { ...form, change, review, back: () => setChange(undefined), save, saving, merge };
 }
 
-function Buttons({ edit, onCancel }: { edit: ReturnType<typeof useEdit>; onCancel: () => void }) {
+function Buttons({ edit, onCancel }: { edit: Edit; onCancel: () => void }) {
   const { change, saving } = edit;
   const merged = useMemo(() => change && mergedValue(change), [change]);
   const isOverwrite = change?.conflict !== undefined && change.base !== undefined;
+  const dropsLease = change?.former?.isAttached === false;
+  const verb = (isOverwrite ? "Overwrite" : "Save") + (dropsLease ? " without a lease" : "");
   return (
     <>
       <button onClick={onCancel}>Cancel</button>
@@ -93,27 +57,30 @@ function Buttons({ edit, onCancel }: { edit: ReturnType<typeof useEdit>; onCance
       )}
       {/* Another element than the button before it, so that a repeated Enter does not confirm. */}
       <button
-        key={!change ? "review" : `save ${change.base?.modRevision}`}
-        class={isOverwrite ? "primary danger" : "primary"}
-        aria-busy={saving.isRunning}
+        key={!change ? "review" : `${verb} ${change.base?.modRevision}`}
+        class={isOverwrite || dropsLease ? "primary danger" : "primary"}
+        aria-busy={saving.isRunning || edit.reviewing.isRunning}
         onClick={(event) => event.detail < 2 && (change ? edit.save(change) : edit.review())}
       >
-        {!change ? "Review" : isOverwrite ? "Overwrite" : "Save"}
+        {!change ? "Review" : verb}
       </button>
     </>
   );
 }
 
-export function EditDialog(props: Props) {
+function StartedDialog(props: Props & { start: Start }) {
   const { name, base, revert, onClose } = props;
-  const edit = useEdit(props);
+  const edit = useEdit(props, props.start, props.onSaved);
   const { change, syntax } = edit;
   const [isLeaving, setLeaving] = useState(false);
   useLeaveGuard(edit.isDirty);
   const isNew = !base && !revert;
   // The button that led to the diff has gone, so the focus needs a new place.
   const subject = useRef<HTMLParagraphElement>(null);
-  useEffect(() => change && subject.current?.focus(), [change]);
+  useEffect(
+    () => change && subject.current?.focus(),
+    [change?.value, change?.conflict, change?.former?.ttl],
+  );
   const onCancel = () => {
     if (edit.isDirty) setLeaving(!isLeaving);
     else onClose();
@@ -129,27 +96,31 @@ export function EditDialog(props: Props) {
   );
   return (
     <Dialog
-      title={revert ? `Revert to revision ${revert.revision}` : isNew ? "New key" : "Edit key"}
+      title={titleOf(props)}
       isWide
       onClose={onCancel}
       actions={isLeaving ? leaving : <Buttons edit={edit} onCancel={onCancel} />}
     >
       {isNew && !change ? (
-        <Field label="Key" hint={KEY_HINT}>
-          <input
-            class="mono"
-            spellcheck={false}
-            value={edit.typedName}
-            onInput={(event) => edit.setTypedName(event.currentTarget.value)}
-          />
-        </Field>
+        <NewKeyFields edit={edit} />
       ) : (
         <p class="dialog-subject" ref={subject} tabIndex={-1}>
           <Name of={change?.key ?? name} />
         </p>
       )}
+      {!change && base && props.start.base?.modRevision !== base.modRevision && (
+        <Notice>
+          The key has changed since the page was loaded. You are editing its new value.
+        </Notice>
+      )}
       {change ? (
-        <Review change={change} syntax={syntax} isRevealed={!isNew} isExact={!revert} />
+        <Review
+          change={change}
+          syntax={syntax}
+          isRevealed={!isNew}
+          isExact={!revert}
+          onChange={edit.setChange}
+        />
       ) : (
         <ValueForm
           draft={edit.draft}
@@ -158,6 +129,7 @@ export function EditDialog(props: Props) {
           onChange={edit.setDraft}
         />
       )}
+      <ErrorNotice error={edit.reviewing.error} />
       {edit.problem && <Notice tone="bad">{edit.problem}</Notice>}
       <ErrorNotice
         error={edit.saving.error}
@@ -166,6 +138,17 @@ export function EditDialog(props: Props) {
       {(edit.saving.error?.isTransient || edit.saving.error?.kind === "full") && (
         <p>The value may have been saved. It is safe to save again, which checks the key first.</p>
       )}
+    </Dialog>
+  );
+}
+
+export function EditDialog(props: Props) {
+  const load = useLoad((signal) => readStart(props, signal), []);
+  if (load.data) return <StartedDialog {...props} start={load.data} />;
+  const cancel = <button onClick={props.onClose}>Cancel</button>;
+  return (
+    <Dialog title={titleOf(props)} isWide onClose={props.onClose} actions={cancel}>
+      <Loaded load={load}>{() => null}</Loaded>
     </Dialog>
   );
 }

@@ -4,31 +4,18 @@ import { useMemo, useState } from "preact/hooks";
 import { Diff } from "../../editor/components.tsx";
 import { mergeEdits } from "../../editor/merge.ts";
 import { isSecret, utf8 } from "../../lib/bytes.ts";
-import { formatCount, formatId } from "../../lib/format.ts";
+import { formatCount } from "../../lib/format.ts";
 import { useLoad } from "../../lib/load.ts";
 import { Command, Notice } from "../../ui/index.ts";
 import type { Syntax } from "../../values/highlight.ts";
 import { readableText } from "../../values/text.ts";
-import { txnCommand } from "../commands.ts";
-import { type Key, keyBytes } from "../key.ts";
+import { keyBytes } from "../key.ts";
 import { HiddenSecret } from "../parts.tsx";
-import type { Entry, KeyGuard, Write } from "../store.ts";
+import type { Entry } from "../store.ts";
+import { type Change, commandsOf } from "./change.ts";
+import { LeaseOutcome } from "./lease.tsx";
 
 const NOTHING = new Uint8Array();
-
-/** A value for a key, to be written only if the key is still `base`. */
-export interface Change {
-  key: Key;
-  value: Uint8Array;
-  base: Entry | undefined;
-  /** Set if a save failed. `seen` is the version that the edit started from. */
-  conflict?: { seen: Entry | undefined };
-}
-
-export function transactionOf({ key, value, base }: Change): [KeyGuard[], Write[]] {
-  const write: Write = { put: key, value, lease: base ? "keep" : 0n };
-  return [[{ key, revision: base?.modRevision ?? 0 }], [write]];
-}
 
 /** The user's value with the other writer's change applied too, if the two do not overlap. */
 export function mergedValue({ value, base, conflict }: Change): Uint8Array | undefined {
@@ -41,7 +28,7 @@ export function mergedValue({ value, base, conflict }: Change): Uint8Array | und
 
 function ConflictNotice({ base, seen }: { base?: Entry; seen?: Entry }) {
   const cause = !base
-    ? "Somebody deleted this key meanwhile. Saving creates it again, without a lease."
+    ? "Somebody deleted this key meanwhile. Saving creates it again."
     : seen
       ? `Somebody changed this key meanwhile, at revision ${base.modRevision}.`
       : "This key exists already.";
@@ -72,12 +59,13 @@ interface Props {
   /** Whether the user asked to see the stored value before the edit began. */
   isRevealed: boolean;
   isExact: boolean;
+  onChange: (change: Change) => void;
 }
 
-export function Review({ change, syntax, isExact, ...props }: Props) {
+export function Review({ change, syntax, isExact, onChange, ...props }: Props) {
   const { key, value, base, conflict } = change;
   const [isRevealed, setRevealed] = useState(props.isRevealed);
-  const command = useMemo(() => <Command of={txnCommand(...transactionOf(change))} />, [change]);
+  const command = useMemo(() => <Command of={commandsOf(change)} />, [change]);
   const diffs = (
     <div class={conflict?.seen && base ? "stack conflict-diffs" : "stack"}>
       {conflict?.seen && base && (
@@ -101,8 +89,8 @@ export function Review({ change, syntax, isExact, ...props }: Props) {
           ? `From ${formatCount(base.value.length)} to ${formatCount(value.length)} bytes. ` +
             `It is saved only if the key is still at revision ${base.modRevision}.`
           : "It is saved only if the key does not exist."}
-        {base && base.lease !== 0n && ` The key keeps its lease ${formatId(base.lease)}.`}
       </p>
+      <LeaseOutcome change={change} onChange={onChange} />
       {command}
     </>
   );

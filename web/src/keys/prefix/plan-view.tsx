@@ -14,7 +14,13 @@ import { guards, writesOf } from "./run.ts";
 /** A longer value would drown the example of a transaction. */
 const EXAMPLE_BYTES_MAX = 100;
 export const STEPS_SHOWN = 100;
-export const PAST_TENSE = { copy: "copied", rename: "renamed", delete: "deleted" };
+export const PAST_TENSE = {
+  copy: "copied",
+  rename: "renamed",
+  delete: "deleted",
+  undo: "reverted",
+  import: "imported",
+};
 
 export function StepTable({ rows }: { rows: { step: Step; note?: string }[] }) {
   const hasNotes = rows.some(({ note }) => note);
@@ -50,7 +56,7 @@ export function StepTable({ rows }: { rows: { step: Step; note?: string }[] }) {
 }
 
 /** etcdctl cannot copy a prefix, so this shows the transaction of the first key. */
-function TransferCommand({ plan, step, keepsLeases }: Props & { step: Step }) {
+function TransferCommand({ plan, step }: Props & { step: Step }) {
   const { data: entry } = useLoad((signal) => readKey(step.source, signal), [step.source]);
   if (!entry) return null;
   const isOmitted = isSecret(keyBytes(entry.key)) || entry.value.length > EXAMPLE_BYTES_MAX;
@@ -61,22 +67,27 @@ function TransferCommand({ plan, step, keepsLeases }: Props & { step: Step }) {
         etcdctl has no command for this. It takes one transaction like this for each key
         {isOmitted && ", with the key's value in place of VALUE"}:
       </small>
-      <Command of={txnCommand(guards(step), writesOf(plan, step, shown, keepsLeases))} />
+      <Command of={txnCommand(guards(step), writesOf(plan, step, shown))} />
     </>
   );
 }
 
 interface Props {
   plan: Plan;
-  keepsLeases: boolean;
 }
 
-export function PlanView({ plan, keepsLeases }: Props) {
+export function PlanView({ plan }: Props) {
   const { operation, steps, conflicts, total } = plan;
   const isDelete = operation === "delete";
-  const note = plan.overwrites ? "overwritten" : "exists, skipped";
+  const losing = steps.filter((step) => step.losesLease).length;
+  const note = (step: Step) =>
+    !plan.overwrites
+      ? "exists, skipped"
+      : step.losesLease
+        ? "overwritten, loses its lease"
+        : "overwritten";
   const rows = [
-    ...conflicts.slice(0, STEPS_SHOWN).map((step) => ({ step, note })),
+    ...conflicts.slice(0, STEPS_SHOWN).map((step) => ({ step, note: note(step) })),
     ...steps
       .filter(({ target }) => !target?.revision)
       .slice(0, STEPS_SHOWN)
@@ -88,7 +99,9 @@ export function PlanView({ plan, keepsLeases }: Props) {
         <strong>
           {plural(isDelete ? total : steps.length, "key")} will be {PAST_TENSE[operation]}.
         </strong>{" "}
-        {plan.leased > 0 && keepsLeases && `${plural(plan.leased, "key")} will keep the lease. `}
+        {plan.leased > 0 &&
+          !plan.dropsLeases &&
+          `${plural(plan.leased, "key")} will keep the lease. `}
         Keys that change after this preview, at revision {plan.revision}, are left as they are.
       </p>
       {conflicts.length > 0 && (
@@ -97,6 +110,13 @@ export function PlanView({ plan, keepsLeases }: Props) {
           {plan.overwrites
             ? "The existing keys will be overwritten."
             : "These keys will be skipped."}
+          {losing > 0 &&
+            ` ${plural(losing, "of them loses its lease", "of them lose their leases")}.`}
+        </Notice>
+      )}
+      {plan.dropsLeases && plan.leased > 0 && (
+        <Notice tone="warning">
+          {plural(plan.leased, "key")} will be copied without the lease. Such a copy never expires.
         </Notice>
       )}
       {!isDelete && overlaps(plan) && (
@@ -107,9 +127,14 @@ export function PlanView({ plan, keepsLeases }: Props) {
         <small class="muted">And {formatCount(total - rows.length)} more.</small>
       )}
       {isDelete ? (
-        <Command of={{ run: "del --prefix", args: [keyBytes(plan.source)] }} />
+        <>
+          <small class="muted">
+            Unlike the button, this command also deletes keys that change after the preview:
+          </small>
+          <Command of={{ run: "del --prefix", args: [keyBytes(plan.source)] }} />
+        </>
       ) : (
-        steps[0] && <TransferCommand plan={plan} keepsLeases={keepsLeases} step={steps[0]} />
+        steps[0] && <TransferCommand plan={plan} step={steps[0]} />
       )}
     </>
   );

@@ -2,20 +2,24 @@
 
 import type { Key } from "../key.ts";
 
-export type Operation = "copy" | "rename" | "delete";
+export type Operation = "copy" | "rename" | "delete" | "undo" | "import";
 
 export interface Listed {
   key: Key;
   modRevision: number;
-  hasLease: boolean;
+  lease: bigint;
 }
 
 /** The work for one key. It is done only while both keys have the revisions of the preview. */
 export interface Step {
   source: Key;
   sourceRevision: number;
-  /** Absent in a deletion. Its revision is 0 if the key must not exist. */
+  /** Only in a copy or a rename. Its revision is 0 if the key must not exist. */
   target?: { key: Key; revision: number };
+  /** What an undo or an import writes to `source`. A step without this or a target deletes it. */
+  put?: { value: Uint8Array; lease: bigint | "keep" };
+  /** Set if the written key ends up without a lease that it has now, or that its value had. */
+  losesLease?: boolean;
 }
 
 export interface Request {
@@ -23,10 +27,12 @@ export interface Request {
   source: Key;
   target: Key;
   overwrites: boolean;
+  /** Whether the new keys of a copy do not get the leases of their sources. */
+  dropsLeases?: boolean;
 }
 
 export interface Plan extends Request {
-  /** The revision of the preview. */
+  /** The revision of the preview, or 0 if it has read each key at the latest revision. */
   revision: number;
   /** The number of keys with the source prefix. */
   total: number;
@@ -36,6 +42,8 @@ export interface Plan extends Request {
   conflicts: Step[];
   /** How many of the steps have a source with a lease. */
   leased: number;
+  /** The keys that an undo or an import leaves out, each with the reason. */
+  skipped?: { step: Step; note: string }[];
 }
 
 export function overlaps({ source, target }: Request): boolean {
@@ -60,19 +68,21 @@ export function planTransfer(
   sources: Listed[],
   existing: Listed[],
 ): Plan {
-  const occupied = new Map(existing.map(({ key, modRevision }) => [key, modRevision]));
+  const occupied = new Map(existing.map((listed) => [listed.key, listed]));
   const total = sources.length;
   const plan: Plan = { ...request, revision, total, steps: [], conflicts: [], leased: 0 };
-  for (const { key, modRevision, hasLease } of inSafeOrder(request, sources)) {
+  for (const { key, modRevision, lease } of inSafeOrder(request, sources)) {
     const targetKey = request.target + key.slice(request.source.length);
-    const target = { key: targetKey, revision: occupied.get(targetKey) ?? 0 };
-    const step = { source: key, sourceRevision: modRevision, target };
+    const taken = occupied.get(targetKey);
+    const target = { key: targetKey, revision: taken?.modRevision ?? 0 };
+    const losesLease = !!taken?.lease && (request.dropsLeases || taken.lease !== lease);
+    const step = { source: key, sourceRevision: modRevision, target, losesLease };
     if (target.revision !== 0) {
       plan.conflicts.push(step);
       if (!request.overwrites) continue;
     }
     plan.steps.push(step);
-    if (hasLease) plan.leased += 1;
+    if (lease) plan.leased += 1;
     if (request.operation === "rename") occupied.delete(key);
   }
   return plan;

@@ -7,11 +7,13 @@ import { type Listed, type Plan, planTransfer, type Request } from "./plan.ts";
 
 /** The most keys that one operation handles one by one. Their names are held in memory. */
 export const KEYS_MAX = 250_000;
+/** The most bytes of an undo, an export or an import, which hold their values in memory. */
+export const BYTES_MAX = 256_000_000;
 const PAGE_KEYS = 5000;
 /** A deletion is one request for the whole range, so its preview needs only a sample. */
 const SAMPLE_KEYS = 1000;
 
-class TooManyKeys extends Error {
+export class TooManyKeys extends Error {
   constructor(count: number) {
     super(
       `The prefix has ${formatCount(count)} keys, and the console handles at most ` +
@@ -28,7 +30,7 @@ export async function listAll(store: Store, prefix: Key, revision: number, signa
     if (page.count > KEYS_MAX) throw new TooManyKeys(page.count);
     revision ||= page.revision;
     for (const { key, modRevision, lease } of page.entries) {
-      keys.push({ key, modRevision, hasLease: lease !== 0n });
+      keys.push({ key, modRevision, lease });
     }
     const last = page.entries.at(-1);
     if (last === undefined || page.count <= page.entries.length) return { revision, keys };

@@ -3,6 +3,7 @@
 import { toApiError } from "../../api/index.ts";
 import { formatCount, plural } from "../../lib/format.ts";
 import { ErrorNotice, Notice } from "../../ui/index.ts";
+import { download } from "../download.ts";
 import { showKey } from "../key.ts";
 import type { Operation, Plan, Step } from "./plan.ts";
 import { PAST_TENSE, STEPS_SHOWN, StepTable } from "./plan-view.tsx";
@@ -12,6 +13,7 @@ const NOTES: Record<Outcome, string> = {
   done: "done",
   changed: "changed after the preview",
   "too large": "too large for one request",
+  "lease ended": "its lease has ended",
   unknown: "outcome unknown",
 };
 /** The permissions that each operation needs. */
@@ -19,9 +21,9 @@ export const NEEDS: Record<Operation, string> = {
   copy: "You must be allowed to read all keys with either prefix, and to write the new keys.",
   rename: "You must be allowed to read and write all keys with either prefix.",
   delete: "You must be allowed to read and write all keys with the prefix. Choose a longer prefix.",
+  undo: "You must be allowed to read the prefix, and to write the keys and all keys of their leases.",
+  import: "You must be allowed to read and write the imported keys.",
 };
-/** The browser needs the URL until it has started the download. */
-const DOWNLOAD_URL_MS = 60_000;
 
 interface Props {
   plan: Plan;
@@ -37,17 +39,14 @@ function account({ plan, report }: Props): { step: Step; note: string }[] {
       return { step, note: outcome ? NOTES[outcome] : "not started" };
     }),
     ...skipped.map((step) => ({ step, note: "exists, skipped" })),
+    ...(plan.skipped ?? []),
   ];
 }
 
-function download(props: Props) {
+function downloadAccount(props: Props) {
   const line = ({ step, note }: { step: Step; note: string }) =>
     `${note}\t${showKey(step.source)}\t${showKey(step.target?.key ?? "")}\n`;
-  const link = document.createElement("a");
-  link.href = URL.createObjectURL(new Blob(account(props).map(line), { type: "text/plain" }));
-  link.download = `${props.plan.operation}-report.txt`;
-  link.click();
-  setTimeout(() => URL.revokeObjectURL(link.href), DOWNLOAD_URL_MS);
+  download(`${props.plan.operation}-report.txt`, account(props).map(line));
 }
 
 export function Progress({ report }: { report: Report | undefined }) {
@@ -68,6 +67,8 @@ export function ReportView({ plan, report }: Props) {
   const others = Object.entries({
     "changed after the preview, and left alone": counts.changed,
     "too large for one request, and left alone": counts["too large"],
+    "left alone, because the lease ended after the preview": counts["lease ended"],
+    "skipped, as in the preview": plan.skipped?.length ?? 0,
     "skipped, because the new name is taken": plan.overwrites ? 0 : plan.conflicts.length,
     [`in a request whose outcome is unknown, and perhaps ${verb}`]: counts.unknown,
     "not started": notStarted(report),
@@ -92,7 +93,7 @@ export function ReportView({ plan, report }: Props) {
       {open.length > 0 && <StepTable rows={open.slice(0, STEPS_SHOWN)} />}
       {report.steps.length > 0 && (
         <div>
-          <button class="small" onClick={() => download({ plan, report })}>
+          <button class="small" onClick={() => downloadAccount({ plan, report })}>
             Download the list of all keys
           </button>
         </div>

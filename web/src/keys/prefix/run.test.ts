@@ -48,6 +48,10 @@ class MemoryStore implements Store {
     return keys.map((key) => this.entries.get(key));
   }
 
+  async timeToLive() {
+    return 60;
+  }
+
   async commit(guards: Guard[], writes: Write[]) {
     this.beforeCommit();
     const operations = Math.max(guards.length, writes.length);
@@ -83,7 +87,7 @@ function plan(store: Store, operation: Operation, source: string, target = "", o
 }
 
 function execute(store: Store, planned: Plan, signal = new AbortController().signal) {
-  return run(store, planned, { keepsLeases: true, signal, onProgress: () => {} });
+  return run(store, planned, { signal, onProgress: () => {} });
 }
 
 function numbered(prefix: string, count: number, value = "v"): Record<string, string> {
@@ -149,7 +153,13 @@ test("batches adapt to the server's limits, and leases are kept", async () => {
   store.put("a/leased", "x", 7n);
   Object.assign(store, { operationsMax: 10, bytesMax: 100 });
   const report = await execute(store, await plan(store, "rename", "a/", "b/"));
-  assert.deepEqual(report.counts, { done: 5101, changed: 0, "too large": 1, unknown: 0 });
+  assert.deepEqual(report.counts, {
+    done: 5101,
+    changed: 0,
+    "too large": 1,
+    "lease ended": 0,
+    unknown: 0,
+  });
   assert.deepEqual(
     store.under("a/").map(({ key }) => key),
     ["a/huge"],

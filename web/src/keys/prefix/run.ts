@@ -7,7 +7,7 @@
 import { toApiError } from "../../api/error.ts";
 import { equalBytes } from "../../lib/bytes.ts";
 import type { Key } from "../key.ts";
-import { exceededLimit, isRejection } from "../store.ts";
+import { exceededLimit, isLeaseMissing, isRejection } from "../store.ts";
 import type { Entry, KeyGuard, Store, Write } from "../store.ts";
 import { batchLength, type Plan, type Step } from "./plan.ts";
 import { listAll } from "./preview.ts";
@@ -19,7 +19,7 @@ const BATCH_BYTES_MAX = 512 * 1024;
 /** The sizes of the values are unknown at first, so the first read is small. */
 const FIRST_READ_KEYS = 4;
 
-export type Outcome = "done" | "changed" | "too large" | "unknown";
+export type Outcome = "done" | "changed" | "too large" | "lease ended" | "unknown";
 
 export interface Report {
   steps: Step[];
@@ -32,8 +32,6 @@ export interface Report {
 }
 
 export interface Options {
-  /** Whether the new keys get the leases of their sources. */
-  keepsLeases: boolean;
   /** Stops the run between two transactions. */
   signal: AbortSignal;
   onProgress: (report: Report) => void;
@@ -53,7 +51,7 @@ class Run {
   ) {
     const steps = plan.operation === "delete" ? [] : plan.steps;
     const total = plan.operation === "delete" ? plan.total : steps.length;
-    const counts = { done: 0, changed: 0, "too large": 0, unknown: 0 };
+    const counts = { done: 0, changed: 0, "too large": 0, "lease ended": 0, unknown: 0 };
     this.report = { steps, outcomes: new Map(), counts, total };
   }
 
@@ -115,10 +113,14 @@ class Run {
 
   private size(step: Step): number {
     const names = step.source.length + (step.target?.key.length ?? 0);
-    return 2 * names + (this.sources.get(step.source)?.value.length ?? 0);
+    return 2 * names + (this.newValue(step)?.length ?? 0);
   }
 
-  private async applyAll(steps: Step[]): Promise<void> {
+  private newValue(step: Step): Uint8Array | undefined {
+    return (step.put ?? this.sources.get(step.source))?.value;
+  }
+
+  async applyAll(steps: Step[]): Promise<void> {
     for (let at = 0; at < steps.length && !this.options.signal.aborted;) {
       const next = steps.slice(at, at + this.keysMax);
       const length = batchLength(next, (step) => this.size(step), this.bytesMax);
@@ -130,13 +132,20 @@ class Run {
   /** Commits a batch. If a guard fails or a limit is exceeded, its halves are tried separately. */
   private async apply(batch: Step[]): Promise<void> {
     const half = Math.ceil(batch.length / 2);
+    const applyHalves = async () => {
+      await this.applyAll(batch.slice(0, half));
+      await this.applyAll(batch.slice(half));
+    };
     const writes = batch.flatMap((step) =>
-      writesOf(this.plan, step, this.sources.get(step.source), this.options.keepsLeases),
+      writesOf(this.plan, step, this.sources.get(step.source)),
     );
     try {
       if (await this.store.commit(batch.flatMap(guards), writes)) return this.record(batch, "done");
       if (batch.length === 1) return this.record(batch, "changed");
     } catch (error) {
+      if (isLeaseMissing(error)) {
+        return batch.length === 1 ? this.record(batch, "lease ended") : applyHalves();
+      }
       const limit = exceededLimit(error);
       if (limit === undefined && !isRejection(error)) await this.recordFailed(batch, error);
       if (limit === "bytes" && batch.length === 1) return this.record(batch, "too large");
@@ -144,8 +153,7 @@ class Run {
       if (limit === "operations") this.keysMax = half;
       else this.bytesMax = batch.reduce((sum, step) => sum + this.size(step), 0) / 2;
     }
-    await this.applyAll(batch.slice(0, half));
-    await this.applyAll(batch.slice(half));
+    await applyHalves();
   }
 
   /**
@@ -153,16 +161,17 @@ class Run {
    * answer whether it has applied the batch or not, so the new keys are read.
    */
   private async recordFailed(batch: Step[], error: unknown): Promise<void> {
-    const targets = batch.flatMap(({ target }) => target?.key ?? []);
-    const canTell = toApiError(error).kind === "full" && targets.length > 0;
+    const targets = batch.map(({ source, target }) => target?.key ?? source);
+    const canTell = toApiError(error).kind === "full";
     const entries = canTell && (await this.store.read(targets).catch(() => undefined));
     if (!entries) return this.record(batch, "unknown");
-    const isUnchanged = ({ target }: Step, index: number) =>
-      (entries[index]?.modRevision ?? 0) === target?.revision;
+    const isUnchanged = ({ sourceRevision, target }: Step, index: number) =>
+      (entries[index]?.modRevision ?? 0) === (target?.revision ?? sourceRevision);
     if (batch.every(isUnchanged)) return;
     const isWritten = (step: Step, index: number) => {
-      const [source, entry] = [this.sources.get(step.source), entries[index]];
-      return source && entry && !isUnchanged(step, index) && equalBytes(source.value, entry.value);
+      const [value, entry] = [this.newValue(step), entries[index]];
+      if (!value) return !entry;
+      return entry && !isUnchanged(step, index) && equalBytes(value, entry.value);
     };
     this.record(batch, batch.every(isWritten) ? "done" : "unknown");
   }
@@ -178,12 +187,17 @@ export function guards({ source, sourceRevision, target }: Step): KeyGuard[] {
   return [{ key: source, revision: sourceRevision }, ...(target ? [target] : [])];
 }
 
-/** `entry` is the source of the step. A deletion does not need it. */
-export function writesOf(plan: Plan, step: Step, entry: Entry | undefined, keepsLease: boolean) {
+/** `entry` is the source of the step. Only a copy or a rename needs it. */
+export function writesOf(plan: Plan, step: Step, entry: Entry | undefined): Write[] {
+  if (step.put) return [{ put: step.source, ...step.put }];
   const deletion: Write = { delete: step.source };
   if (step.target === undefined) return [deletion];
   if (entry === undefined) throw new Error("A key was not read before it was copied.");
-  const put = { put: step.target.key, value: entry.value, lease: keepsLease ? entry.lease : 0n };
+  const put = {
+    put: step.target.key,
+    value: entry.value,
+    lease: plan.dropsLeases ? 0n : entry.lease,
+  };
   return plan.operation === "rename" ? [put, deletion] : [put];
 }
 
@@ -195,7 +209,9 @@ export function notStarted({ total, counts }: Report): number {
 export async function run(store: Store, plan: Plan, options: Options): Promise<Report> {
   const execution = new Run(store, plan, options);
   try {
-    await (plan.operation === "delete" ? execution.deletePrefix() : execution.transfer());
+    if (plan.operation === "delete") await execution.deletePrefix();
+    else if (plan.operation === "copy" || plan.operation === "rename") await execution.transfer();
+    else await execution.applyAll(plan.steps);
   } catch (error) {
     const isStop = error instanceof Error && error.name === "AbortError";
     if (!isStop) execution.report.error = error;

@@ -3,6 +3,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { api, type ApiError, type FindMatch, type FindRequest } from "../../api/index.ts";
 import { toApiError } from "../../api/index.ts";
+import { browse } from "../quorum.ts";
 
 /** The most matches that are held and shown at a time. */
 export const MATCHES_MAX = 300;
@@ -39,7 +40,7 @@ async function search(
     while (results.next && results.matches.length < MATCHES_MAX) {
       show(results);
       const limit = MATCHES_MAX - results.matches.length;
-      const page = await api.find({ ...request, start: results.next, limit }, signal);
+      const page = await browse(api.find, { ...request, start: results.next, limit }, signal);
       results = {
         ...results,
         matches: [...results.matches, ...page.matches],

@@ -6,11 +6,11 @@ import { isSecret, parseBytes, showBytes, utf8 } from "../../lib/bytes.ts";
 import { formatCount, formatSize, plural } from "../../lib/format.ts";
 import { hrefWith, setParams, useRoute } from "../../lib/router.ts";
 import type { CommandSpec } from "../../lib/shell.ts";
-import { Bytes, Command, Empty, Failure, Field } from "../../ui/index.ts";
+import { Bytes, Empty, Failure, Field } from "../../ui/index.ts";
 import { NO_HISTORY_PARAMS } from "../detail/history.tsx";
 import { KeyDetail } from "../detail/key.tsx";
 import { type Key, toKey } from "../key.ts";
-import { usePage } from "../parts.tsx";
+import { ReadCommand, usePage } from "../parts.tsx";
 import { MATCHES_MAX, type Results, useSearch } from "./use-search.ts";
 
 const KEY_BYTES_SHOWN = 512;
@@ -210,7 +210,7 @@ export function SearchView({ selected }: { selected: Key }) {
               </div>
             )}
           </div>
-          <Command of={commandOf(request)} />
+          <ReadCommand of={commandOf(request)} />
         </>
       ) : (
         <div class="panel grow">

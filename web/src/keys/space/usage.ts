@@ -2,6 +2,7 @@
 
 import { api, type UsageEntry, type UsageResponse } from "../../api/index.ts";
 import { type Key, keyBytes, toKey } from "../key.ts";
+import { browse } from "../quorum.ts";
 
 const ENTRIES_MAX = 100;
 const LARGEST_KEYS = 20;
@@ -17,7 +18,7 @@ export function totalBytes({ live_bytes, history_bytes }: UsageEntry): number {
 export async function loadUsage(prefix: Key, separator: Key, signal: AbortSignal) {
   const level = (prefix: Key, largest: number) => {
     const request = { prefix: keyBytes(prefix), separator: keyBytes(separator), largest };
-    return api.usage({ ...request, limit: ENTRIES_MAX }, signal);
+    return browse(api.usage, { ...request, limit: ENTRIES_MAX }, signal);
   };
   const usage = await level(prefix, LARGEST_KEYS);
   const others = usage.entries.filter(({ key }) => toKey(key) !== separator);

@@ -3,11 +3,11 @@
 import { useMemo } from "preact/hooks";
 import type { UsageEntry, UsageResponse } from "../../api/index.ts";
 import { formatCount, formatPercent, formatSize, plural } from "../../lib/format.ts";
-import { Badge, Command, Empty, Loaded, Panel, Stat } from "../../ui/index.ts";
+import { Badge, Empty, Loaded, Panel, Stat } from "../../ui/index.ts";
 import { levelCommand } from "../commands.ts";
 import { usePageLoad } from "../hooks.ts";
 import { ancestors, type Key, toKey } from "../key.ts";
-import { Name, Path, useLink, usePage } from "../parts.tsx";
+import { Name, Path, ReadCommand, useLink, usePage } from "../parts.tsx";
 import { colourOf, type Share, Treemap } from "./treemap.tsx";
 import { loadUsage, remainder, totalBytes } from "./usage.ts";
 import "./space.css";
@@ -139,7 +139,7 @@ export function SpaceView({ prefix }: { prefix: Key }) {
       <Loaded load={load} needs="Your roles do not allow you to read this prefix.">
         {(usage) => <Usage usage={usage} within={ancestors(prefix, separator).at(-1) ?? ""} />}
       </Loaded>
-      <Command of={levelCommand("du", prefix, separator)} />
+      <ReadCommand of={levelCommand("du", prefix, separator)} />
     </>
   );
 }

@@ -1,0 +1,69 @@
+// Plans an undo or an import: the writes that give keys a wanted state.
+
+import { equalBytes } from "../../lib/bytes.ts";
+import type { Key } from "../key.ts";
+import type { Entry, Store } from "../store.ts";
+import type { Plan, Step } from "./plan.ts";
+import { withEntries } from "./values.ts";
+
+export interface Wanted {
+  key: Key;
+  /** Undefined if the key should not exist. */
+  value: Uint8Array | undefined;
+  /** "lost" is a lease that the key cannot get back. With it or "any", the key keeps its own. */
+  lease: bigint | "any" | "lost";
+  /** If set, the key is written only if this is its revision. */
+  revision?: number;
+}
+
+export interface Rewrite {
+  operation: "undo" | "import";
+  prefix: Key;
+  /** Whether keys with a lost lease are written too. */
+  includesLost: boolean;
+  mayChange: (key: Key) => boolean;
+}
+
+/** Undefined if the key has the wanted state already. */
+function stepFor({ key, value, lease }: Wanted, current: Entry | undefined): Step | undefined {
+  const step = { source: key, sourceRevision: current?.modRevision ?? 0 };
+  if (!value) return current && step;
+  const before = current?.lease ?? 0n;
+  const after = typeof lease === "bigint" ? lease : before;
+  if (current && after === before && equalBytes(current.value, value)) return undefined;
+  const losesLease = before ? after !== before : lease === "lost";
+  return { ...step, put: { value, lease: before && !losesLease ? "keep" : after }, losesLease };
+}
+
+export async function planRewrite(
+  store: Store,
+  request: Rewrite,
+  wanted: Wanted[],
+  signal: AbortSignal,
+): Promise<Plan> {
+  const { operation, prefix, includesLost, mayChange } = request;
+  const steps: Step[] = [];
+  const skipped: Plan["skipped"] = [];
+  const skip = (source: Key, note: string) =>
+    skipped.push({ step: { source, sourceRevision: 0 }, note });
+  const allowed: Wanted[] = [];
+  for (const item of wanted) {
+    if (mayChange(item.key)) allowed.push(item);
+    else skip(item.key, "you may not change it");
+  }
+  for await (const [item, current] of withEntries(store, allowed, 0, signal)) {
+    const step = stepFor(item, current);
+    if (!step) continue;
+    if (item.revision !== undefined && item.revision !== step.sourceRevision) {
+      skip(item.key, "changed again later");
+    } else if (item.lease === "lost" && !includesLost) {
+      skip(item.key, operation === "undo" ? "its lease has ended" : "it had a lease");
+    } else {
+      steps.push(step);
+    }
+  }
+  const conflicts = steps.filter((step) => step.sourceRevision > 0);
+  const counts = { total: wanted.length, leased: steps.filter((step) => step.put?.lease).length };
+  const scope = { operation, source: prefix, target: prefix, overwrites: true, revision: 0 };
+  return { ...scope, ...counts, steps, conflicts, skipped };
+}

@@ -1,0 +1,149 @@
+// The changes of a prefix, newest first, each with a button that undoes it.
+
+import { useState } from "preact/hooks";
+import { api } from "../../api/index.ts";
+import { prefixRange } from "../../lib/bytes.ts";
+import { formatCount } from "../../lib/format.ts";
+import { useLoad } from "../../lib/load.ts";
+import { useRights } from "../../lib/rights.ts";
+import { useIsTabVisible } from "../../live/stream.ts";
+import { Badge, Command, Empty, Failure, Loading } from "../../ui/index.ts";
+import { type Key, keyBytes } from "../key.ts";
+import { Name, TaskButton, useLink, usePage } from "../parts.tsx";
+import { browse, useIsStale } from "../quorum.ts";
+import { keyObstacle, readObstacle } from "../task.ts";
+import {
+  type Change,
+  olderPeriod,
+  type Period,
+  RECENT,
+  type Replay,
+  replayChanges,
+} from "./changes.ts";
+
+const KINDS = [
+  ["created", "good"],
+  ["changed", "neutral"],
+  ["deleted", "bad"],
+] as const;
+
+function ChangeRow({ prefix, change }: { prefix: Key; change: Change }) {
+  const link = useLink();
+  const rights = useRights();
+  const { revision, shared, counts } = change;
+  const isOneKey = counts.created + counts.changed + counts.deleted === 1;
+  const target = isOneKey ? { key: keyBytes(shared), revision } : { prefix: keyBytes(shared) };
+  const obstacle = isOneKey ? keyObstacle(rights, shared) : rights.createObstacle(keyBytes(shared));
+  return (
+    <tr>
+      <td class="number">{revision}</td>
+      <td class="name truncate">
+        <a href={link({ ...target, tab: "history" })}>
+          {shared && <Name of={shared} />}
+          {!isOneKey && "…"}
+        </a>
+      </td>
+      <td class="number">
+        {KINDS.filter(([kind]) => counts[kind] > 0).map(([kind, tone]) => (
+          <>
+            {" "}
+            <Badge tone={tone}>
+              {formatCount(counts[kind])} {kind}
+            </Badge>
+          </>
+        ))}
+      </td>
+      <td class="number">
+        <TaskButton class="small" task={{ kind: "undo", prefix, revision }} obstacle={obstacle}>
+          Undo
+        </TaskButton>
+      </td>
+    </tr>
+  );
+}
+
+function useReplay(prefix: Key, period: Period) {
+  const { generation } = usePage();
+  // The watch holds one of the browser's few connections, which other tabs need too.
+  const isVisible = useIsTabVisible();
+  const [shown, setShown] = useState<{ replay: Replay; period: Period }>();
+  const load = useLoad(
+    async (signal) => {
+      if (!isVisible) return;
+      const request = { key: keyBytes(prefix || "\0"), count_only: true };
+      const last = period.last ?? (await browse(api.range, request, signal)).header.revision;
+      try {
+        await replayChanges(
+          prefix,
+          { ...period, last },
+          (replay) => setShown({ replay, period }),
+          signal,
+        );
+      } catch (error) {
+        if (!signal.aborted) setShown(undefined);
+        throw error;
+      }
+    },
+    [period, generation, isVisible],
+  );
+  return { load, replay: shown?.period === period ? shown.replay : undefined };
+}
+
+function Changes({ prefix }: { prefix: Key }) {
+  const [period, setPeriod] = useState(RECENT);
+  const { load, replay } = useReplay(prefix, period);
+  if (!replay) return load.error ? <Failure error={load.error} retry={load.reload} /> : <Loading />;
+  const { changes, first } = replay;
+  const older = olderPeriod(period, replay);
+  return (
+    <>
+      {changes.length === 0 ? (
+        <Empty title="No changes found so far">
+          Changes appear here while the cluster reads its history.
+        </Empty>
+      ) : (
+        <div class="key-table">
+          <table>
+            <thead>
+              <tr>
+                <th class="number">Revision</th>
+                <th>Keys</th>
+                <th class="number">Change</th>
+                <th class="number">Action</th>
+              </tr>
+            </thead>
+            <tbody>
+              {changes.toReversed().map((change) => (
+                <ChangeRow key={change.revision} prefix={prefix} change={change} />
+              ))}
+            </tbody>
+          </table>
+        </div>
+      )}
+      <div class="row">
+        <small class="muted grow">
+          Changes since revision {replay.isTruncated ? changes[0]?.revision : first}.
+          {!older && replay.isCompacted && " The history before it was compacted."}
+        </small>
+        <button class="small" disabled={!period.last} onClick={() => setPeriod(RECENT)}>
+          Newest
+        </button>
+        <button class="small" disabled={!older} onClick={() => older && setPeriod(older)}>
+          Older
+        </button>
+      </div>
+      <Command of={{ run: `watch --prefix --rev=${first}`, args: [keyBytes(prefix)] }} />
+    </>
+  );
+}
+
+export function PrefixHistory({ prefix }: { prefix: Key }) {
+  const unreadable = readObstacle(useRights(), prefixRange(keyBytes(prefix)));
+  const outage = useIsStale() && "The history of a prefix needs a quorum. That of a key does not.";
+  const obstacle = unreadable ?? outage;
+  return obstacle ? (
+    <Empty title="The history is not available">{obstacle}</Empty>
+  ) : (
+    <Changes prefix={prefix} />
+  );
+}

@@ -1,0 +1,43 @@
+// Finds the state that the keys of a prefix had before a change.
+
+import { formatSize } from "../../lib/format.ts";
+import type { Key } from "../key.ts";
+import { BYTES_MAX, listAll } from "../prefix/preview.ts";
+import type { Wanted } from "../prefix/rewrite.ts";
+import { withEntries } from "../prefix/values.ts";
+import type { Store } from "../store.ts";
+
+export interface Undo {
+  prefix: Key;
+  /** The revision of the change. */
+  revision: number;
+  includesLater: boolean;
+}
+
+/** Returns only the keys that the change has touched. */
+export async function readPast(store: Store, undo: Undo, signal: AbortSignal): Promise<Wanted[]> {
+  const revisionsAt = async (revision: number) => {
+    const { keys } = await listAll(store, undo.prefix, revision, signal);
+    return new Map(keys.map(({ key, modRevision }) => [key, modRevision]));
+  };
+  const before = await revisionsAt(undo.revision - 1);
+  const after = await revisionsAt(undo.includesLater ? 0 : undo.revision);
+  const touched = [...new Set([...before.keys(), ...after.keys()])]
+    .filter((key) => before.get(key) !== after.get(key))
+    .sort()
+    .map((key) => ({ key, revision: after.get(key) ?? 0 }));
+
+  const wanted: Wanted[] = [];
+  const canAttach = new Map([[0n, true]]);
+  let bytes = 0;
+  for await (const [item, old] of withEntries(store, touched, undo.revision - 1, signal)) {
+    bytes += old?.value.length ?? 0;
+    if (bytes > BYTES_MAX) {
+      throw new Error(`The old values exceed ${formatSize(BYTES_MAX)}. Choose a longer prefix.`);
+    }
+    const lease = old?.lease ?? 0n;
+    if (!canAttach.has(lease)) canAttach.set(lease, (await store.timeToLive(lease)) >= 0);
+    wanted.push({ ...item, value: old?.value, lease: canAttach.get(lease) ? lease : "lost" });
+  }
+  return wanted;
+}

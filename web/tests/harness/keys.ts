@@ -1,0 +1,60 @@
+// Steps that the tests of the Keys page share.
+
+import { execFileSync } from "node:child_process";
+import { readFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+
+import type { Page } from "playwright-core";
+
+import { type Api, base64 } from "./api.ts";
+import { settled } from "./browser.ts";
+import { binaries } from "./process.ts";
+
+const editor = (page: Page) => page.getByRole("textbox", { name: "Value" });
+export const closed = (page: Page) => page.getByRole("dialog").waitFor({ state: "detached" });
+
+export async function press(page: Page, ...names: string[]) {
+  for (const name of names) {
+    const dialog = page.getByRole("dialog");
+    const scope = (await dialog.count()) > 0 ? dialog : page;
+    await scope.getByRole("button", { name, exact: true }).click();
+    await settled(page);
+  }
+}
+
+export async function append(page: Page, text: string) {
+  await editor(page).press("Control+End");
+  await page.keyboard.type(text);
+}
+
+export async function stored(api: Api, key: string) {
+  type Response = { kvs: { value: string; lease?: string }[] };
+  const [kv] = (await api.call<Response>("kv/range", { key: base64(key) })).kvs;
+  return { value: Buffer.from(kv?.value ?? "", "base64"), lease: kv?.lease };
+}
+
+/** Runs the dialog's command with the real etcdctl. */
+export async function runShownCommand(page: Page) {
+  const command = await page.locator("dialog .command code").innerText();
+  const env = { PATH: `${dirname(binaries.etcd())}:${process.env.PATH}` };
+  execFileSync("bash", ["--norc", "-c", command], { env });
+}
+
+/** Downloads the file of the open export dialog. */
+export async function downloadExport(page: Page): Promise<string> {
+  const download = page.waitForEvent("download");
+  await press(page, "Download");
+  return readFileSync(await (await download).path(), "utf8");
+}
+
+export async function chooseFile(page: Page, text: string) {
+  const file = { name: "keys.jsonl", mimeType: "text/plain", buffer: Buffer.from(text) };
+  await page.getByLabel("File", { exact: true }).setInputFiles(file);
+  await settled(page);
+}
+
+/** Saves a picture of the page if the variable SCREENSHOTS names a directory. */
+export async function screenshot(page: Page, name: string) {
+  const directory = process.env.SCREENSHOTS;
+  if (directory) await page.screenshot({ path: join(directory, `${name}.png`) });
+}

@@ -1,0 +1,268 @@
+// The Keys page: leases in writes, undo, export and import, permissions, and a lost quorum.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+
+import type { Page } from "playwright-core";
+
+import { type Cluster, binaries, browserTest, checkAccessibility } from "./harness/index.ts";
+import { contentText, eventually, go, prefixRange, settled } from "./harness/index.ts";
+import { shared, waitForText } from "./harness/index.ts";
+import { append, chooseFile, closed, downloadExport, press } from "./harness/keys.ts";
+import { runShownCommand, screenshot, stored } from "./harness/keys.ts";
+
+/** A member's own console for Quorate, and `quorate console` for etcd. */
+const SETUPS = [
+  {
+    product: "quorate",
+    flags: ["--enable-console"],
+    siteOf: async (cluster: Cluster) => cluster.memberConsole(),
+  },
+  { product: "etcd", flags: [], siteOf: (cluster: Cluster) => cluster.startConsole() },
+] as const;
+
+function ctl(cluster: Cluster, ...args: string[]): string {
+  const all = ["ctl", `--endpoints=${cluster.member(0).url}`, "--command-timeout=1m", ...args];
+  return execFileSync(binaries.quorate(), all, { encoding: "utf8", stdio: "pipe" });
+}
+
+/** Waits until exactly these actions on keys are enabled. */
+function expectOffered(page: Page, expected: string[]) {
+  const hasText = /^(Import|Export|New key|Edit|Create|Delete|Undo|.* prefix|.* this value)$/;
+  return eventually(async () => {
+    const names = await page.locator("main button:enabled", { hasText }).allInnerTexts();
+    assert.deepEqual([...new Set(names)], expected);
+  });
+}
+
+async function undo(page: Page, change: string) {
+  await page.getByRole("row").filter({ hasText: change }).first().getByRole("button").click();
+  await settled(page);
+}
+
+browserTest("a restored key gets its lease back, or a warning", async ({ open }) => {
+  const { cluster, site } = await shared.quorate();
+  const { api } = cluster;
+  const [key, lease] = ["/t/restored", await api.grant(3600)];
+  await api.put(key, "held", lease);
+  const page = await open(site, `#/keys?key=${key}&tab=history`);
+  // The page still shows the key with this very value.
+  await api.delete(key);
+  await press(page, "Revert to this value");
+  await screenshot(page, "keys-restore");
+  await runShownCommand(page);
+  assert.equal((await stored(api, key)).lease, lease);
+  await api.delete(key);
+  await press(page, "Save");
+  await closed(page);
+  assert.equal((await stored(api, key)).lease, lease);
+
+  await api.put(key, "newer", lease);
+  await press(page, "Edit");
+  await append(page, "!");
+  await api.delete(key);
+  await press(page, "Review", "Save");
+  await waitForText(page, ["Somebody deleted this key", "Attach the key to its lease"]);
+  await api.call("lease/revoke", { ID: lease });
+  await press(page, "Save");
+  await waitForText(page, ["has ended", "never expires"]);
+  assert.equal(await api.get(key), undefined);
+  await press(page, "Save without a lease");
+  assert.equal(await api.get(key), "newer!");
+
+  await api.put("/t/restored-copy", "", await api.grant(3600));
+  await go(page, `#/keys?prefix=${key}`);
+  await press(page, "Copy prefix");
+  await page.getByLabel("New prefix").fill("/t/restored-copy");
+  await page.getByLabel("Overwrite existing keys").check();
+  await page.getByLabel("Attach each copy").uncheck();
+  await press(page, "Preview");
+  await waitForText(page, ["1 of them loses its lease", "1 key will be copied without the lease"]);
+});
+
+async function createWithTtl(page: Page, { api }: Cluster) {
+  const value = '$HOME `x` \\\\ \\n "!"';
+  const ttlOf = async (key: string) => {
+    const ID = (await stored(api, key)).lease;
+    return (await api.call<{ grantedTTL: string }>("lease/timetolive", { ID })).grantedTTL;
+  };
+  await press(page, "New key");
+  await page.getByRole("textbox", { name: "Key", exact: true }).fill("/ttl");
+  await append(page, value);
+  await page.getByLabel("TTL").fill("1h");
+  await press(page, "Review");
+  await waitForText(page, ["Enter a TTL"]);
+  await screenshot(page, "keys-ttl");
+  await page.getByLabel("TTL").fill("3600");
+  await press(page, "Review");
+  await screenshot(page, "keys-ttl-review");
+  await runShownCommand(page);
+  assert.deepEqual([await api.get("/ttl"), await ttlOf("/ttl")], [value, "3600"]);
+  const { lease } = await stored(api, "/ttl");
+  await press(page, "Save");
+  await waitForText(page, ["exists already", "a new lease instead of"]);
+  assert.deepEqual((await api.call<{ leases: object }>("lease/leases")).leases, [{ ID: lease }]);
+  await press(page, "Overwrite");
+  assert.notEqual((await stored(api, "/ttl")).lease, lease);
+  assert.equal(await ttlOf("/ttl"), "3600");
+}
+
+async function undoDeletion(page: Page, { api }: Cluster) {
+  const [held, ended, late] = [await api.grant(3600), await api.grant(3600), await api.grant(3600)];
+  for (const [name, lease] of Object.entries({ held, ended, late }))
+    await api.put(`/u/${name}`, name, lease);
+  for (const name of ["plain", "again", "racing"]) await api.put(`/u/${name}`, name);
+  const { header } = await api.call<{ header: { revision: string } }>(
+    "kv/deleterange",
+    prefixRange("/u/"),
+  );
+  await api.call("kv/compaction", { revision: Number(header.revision) - 1 });
+  await api.call("lease/revoke", { ID: ended });
+  await api.put("/u/again", "theirs", held);
+  await api.put("/u/new", "new");
+  await go(page, "#/keys?prefix=/u/&tab=history");
+  await waitForText(page, ["6 deleted", "was compacted"]);
+  await screenshot(page, "keys-prefix-history");
+  await undo(page, "6 deleted");
+  await waitForText(page, [
+    "4 to create, 2 to skip",
+    "again changed again later",
+    "ended its lease",
+  ]);
+  await api.put("/u/racing", "theirs");
+  await api.call("lease/revoke", { ID: late });
+  await press(page, "Revert 4 keys");
+  await waitForText(page, ["2 keys were reverted", "1 key: changed after", "lease ended after"]);
+  assert.deepEqual(await stored(api, "/u/held"), { value: Buffer.from("held"), lease: held });
+  for (const key of ["/u/again", "/u/racing"]) assert.equal(await api.get(key), "theirs");
+  await press(page, "Close");
+
+  // The deletion moves to the second page.
+  for (let count = 0; count < 100; count++) await api.put("/u/new", String(count));
+  await go(page, "#/keys?prefix=/u/&tab=history");
+  await press(page, "Older");
+  await undo(page, "6 deleted");
+  await page.getByLabel("all later changes").check();
+  await page.getByLabel("lease has ended").check();
+  await waitForText(page, ["2 to create, 2 to change, 1 to delete", "3 keys lose their leases"]);
+  await page.getByRole("button", { name: "Diff" }).first().click();
+  await waitForText(page, ["theirs"]);
+  await screenshot(page, "keys-undo");
+  await press(page, "Revert 5 keys", "Close");
+  const keys = await api.keys("/u/");
+  assert.equal(keys.length, 6);
+  for (const key of keys) assert.equal(`/u/${await api.get(key)}`, key);
+}
+
+async function exportAndImport(page: Page, cluster: Cluster) {
+  const { api } = cluster;
+  const lease = await api.grant(3600);
+  for (let n = 0; n < 12; n++) await api.put(`/e/${n}`, `é😀\r\n"${n}`);
+  await api.put(Buffer.from("/e/\xff", "latin1"), Uint8Array.of(0, 255));
+  await api.put("/e/leased", "\u0085", await api.grant(3600, "-5"));
+  await api.put("/i/0", "old", lease);
+  await go(page, "#/keys?prefix=/e/");
+  await press(page, "Export");
+  const file = ctl(cluster, "export", "/e/");
+  assert.equal(await downloadExport(page), file);
+
+  await press(page, "Import");
+  await chooseFile(page, file.replace("/e/3", "/e/x"));
+  await waitForText(page, ["the checksum does not match"]);
+  await chooseFile(page, file);
+  await page.getByLabel("Import to prefix").fill("/i/");
+  await press(page, "Preview");
+  await waitForText(page, ["12 to create, 1 to change, 1 to skip", "it had a lease"]);
+  await screenshot(page, "keys-import");
+  await page.getByLabel("had a lease").check();
+  await press(page, "Preview", "Import 14 keys", "Close");
+  assert.equal((await stored(api, "/i/0")).lease, lease);
+  const rows = (text: string) => text.match(/"value\w*":"(\\.|[^"])*"/g);
+  assert.deepEqual(rows(ctl(cluster, "export", "/i/")), rows(file));
+}
+
+for (const { product, flags, siteOf } of SETUPS) {
+  browserTest(`a TTL, undo, export and import work on ${product}`, async ({ open, start }) => {
+    const cluster = await start({ product, flags: [...flags, "--max-txn-ops=5"] });
+    const page = await open(await siteOf(cluster), "#/keys");
+    await createWithTtl(page, cluster);
+    await undoDeletion(page, cluster);
+    await exportAndImport(page, cluster);
+  });
+
+  browserTest(`keys are read without a quorum on ${product}`, async ({ open, start }) => {
+    const cluster = await start({ product, size: 2, flags: [...flags] });
+    await cluster.api.put("/other", "");
+    await cluster.api.put("/app/config", "kept value");
+    const site = await siteOf(cluster);
+    await cluster.member(1).program.kill();
+    const page = await open(site, "#/keys?prefix=/app/");
+    await waitForText(page, ["Possibly stale", "config", "ls --consistency=s"]);
+    await expectOffered(page, ["Export"]);
+    await press(page, "Export");
+    await screenshot(page, "keys-stale");
+    assert.equal(await downloadExport(page), ctl(cluster, "export", "/app/", "--consistency=s"));
+    for (const [query, text] of [
+      ["view=space", "/app/ 1"],
+      ["view=search&q=kept&in=values", "1 match"],
+      ["key=/app/config&tab=history", "kept value"],
+    ] as const) {
+      await go(page, `#/keys?${query}`);
+      await waitForText(page, ["Possibly stale", text]);
+    }
+    cluster.member(1).program = cluster.member(1).program.startAgain();
+    await expectOffered(page, ["Import", "New key", "Edit", "Delete", "Revert to this value"]);
+    assert.doesNotMatch(await contentText(page), /stale|consistency/);
+  });
+}
+
+browserTest("a restricted user is offered only permitted actions on keys", async ({ open }) => {
+  const { cluster, site } = await shared.secured();
+  const { api } = cluster;
+  await api.put("/flags/t-offered/a", "1");
+  const page = await open(site, "#/keys?key=/flags/t-offered/a&tab=history");
+  await expectOffered(page, ["Import"]);
+  await go(page, "#/keys?prefix=/");
+  await expectOffered(page, ["Import", "New key"]);
+  await press(page, "New key", "Review");
+  await waitForText(page, ["You may not write this key"]);
+  await page.getByRole("textbox", { name: "Key", exact: true }).fill("/config/t-offered/ttl");
+  await page.getByLabel("TTL").fill("3600");
+  await press(page, "Review", "Save");
+  assert.ok((await stored(api, "/config/t-offered/ttl")).lease);
+
+  await go(page, "#/keys?prefix=/flags/t-offered/&tab=history");
+  await waitForText(page, ["1 created"]);
+  await expectOffered(page, ["Import", "Export", "Copy prefix"]);
+  await press(page, "Export");
+  const file = await downloadExport(page);
+  await press(page, "Import");
+  await chooseFile(page, file);
+  await press(page, "Preview");
+  await waitForText(page, ["you may not change it", "Import 0 keys"]);
+  await page.getByLabel("Import to prefix").fill("/config/t-offered/");
+  await press(page, "Preview");
+  await checkAccessibility(page);
+  await press(page, "Import 1 key", "Close");
+  assert.equal(await api.get("/config/t-offered/a"), "1");
+  await page.getByRole("link", { name: "History" }).click();
+  await undo(page, "t-offered/a");
+  await press(page, "Revert 1 key");
+  assert.deepEqual(await api.keys("/config/t-offered/"), ["/config/t-offered/ttl"]);
+});
+
+browserTest("a read-only console exports keys, and offers no change", async ({ open, start }) => {
+  const cluster = await start({ flags: ["--enable-console", "--console-read-only"] });
+  await cluster.api.put("/registry/secrets/a", "1");
+  for (const site of [
+    await cluster.startConsole({ flags: ["--read-only"] }),
+    cluster.memberConsole(),
+  ]) {
+    const page = await open(site, "#/keys?prefix=/&tab=history");
+    await waitForText(page, ["1 created"]);
+    await expectOffered(page, ["Export"]);
+    await press(page, "Export");
+    await waitForText(page, ["1 secret"]);
+    assert.equal(await downloadExport(page), ctl(cluster, "export", "/"));
+  }
+});
