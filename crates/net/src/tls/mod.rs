@@ -27,6 +27,7 @@
 mod authority;
 mod certificate;
 mod client;
+mod expiry;
 mod file;
 mod handshakes;
 mod keys;
@@ -49,6 +50,7 @@ use base::go::quoted_list;
 use thiserror::Error;
 
 pub use client::Client;
+pub use expiry::{EXPIRY_WARNING, Expiry};
 pub use names::{Algorithms, Version, check_ciphers};
 pub use refused::{HandshakeError, Refused, RemoteIdentity};
 pub use self_made::SelfMade;

@@ -1,0 +1,67 @@
+//! Reads when certificates expire.
+
+use std::time::Duration;
+
+use base::time::Timestamp;
+
+use super::{TlsError, certificate, file, pem};
+use crate::stream::Stream;
+
+/// How long before a certificate expires the members and the tools begin to warn.
+pub const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+/// The identity of a certificate, and the end of its validity.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Expiry {
+    /// The last moment at which the certificate is valid.
+    pub not_after: Timestamp,
+    /// The distinguished name, such as `CN=root`.
+    pub subject: String,
+    /// The serial number in hexadecimal.
+    pub serial: String,
+    /// Whether the certificate may sign others.
+    pub is_ca: bool,
+}
+
+impl Expiry {
+    /// Reads one certificate in DER format. Returns `None` if it is malformed.
+    pub fn of_der(der: &[u8]) -> Option<Self> {
+        let parsed = certificate::parse(der)?;
+        let seconds = parsed.validity().not_after.timestamp();
+        Some(Self {
+            // RFC 5280 writes "never" as the end of the year 9999, which is just out of range.
+            not_after: Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX),
+            subject: parsed.subject().to_string(),
+            serial: format!("{:x}", parsed.serial),
+            is_ca: parsed.is_ca(),
+        })
+    }
+
+    /// Reads all certificates in PEM text, and ignores other blocks, such as keys.
+    pub fn of_pem(text: &[u8]) -> Result<Vec<Self>, TlsError> {
+        let all = pem::certificates(text).map_err(|()| TlsError::malformed_certificate())?;
+        Ok(all.iter().filter_map(|der| Self::of_der(der)).collect())
+    }
+
+    /// Reads all certificates in a PEM file.
+    pub fn of_file(path: &str) -> Result<Vec<Self>, TlsError> {
+        Self::of_pem(&file::contents(path)?)
+    }
+
+    /// Reads the chain that the other end has presented. It is empty without TLS.
+    pub fn of_remote(stream: &Stream) -> Vec<Self> {
+        let Stream::Tls(tls) = stream else { return Vec::new() };
+        let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
+        chain.iter().filter_map(|der| Self::of_der(der)).collect()
+    }
+
+    /// The remaining validity, which is negative once the certificate has expired.
+    pub fn seconds_left(&self, now: Timestamp) -> i64 {
+        self.not_after.as_second() - now.as_second()
+    }
+
+    /// Whether the certificate has expired, or expires within [`EXPIRY_WARNING`].
+    pub fn is_due(&self, now: Timestamp) -> bool {
+        self.seconds_left(now) < EXPIRY_WARNING.as_secs().cast_signed()
+    }
+}
