@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::file::{self, Reloaded};
 use super::trust::Trust;
-use super::{Note, Report, TlsError, pem};
+use super::{Loaded, Note, Report, TlsError, pem};
 
 type Bundle = Vec<CertificateDer<'static>>;
 
@@ -50,6 +50,14 @@ impl Authority {
         });
         let last_valid = Mutex::new(file.read().value?);
         Ok(Self::File { path: path.to_owned(), file, last_valid, report: Arc::clone(report) })
+    }
+
+    /// The CAs of a configured file. Those of the system are not the operator's to renew.
+    pub(super) fn loaded(&self) -> Vec<Loaded> {
+        match self {
+            Self::Machine(_) => Vec::new(),
+            Self::File { path, .. } => Loaded::all(path, "ca", &self.current().bundle),
+        }
     }
 
     /// Returns the current CAs. While the file is unreadable or empty, as it is during a rewrite,

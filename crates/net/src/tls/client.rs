@@ -14,7 +14,7 @@ use super::keys::{Keys, Side};
 use super::names::Algorithms;
 use super::refused::{HandshakeError, reworded};
 use super::verifier::Verifier;
-use super::{HANDSHAKE_TIMEOUT, Report, Settings, TlsError};
+use super::{HANDSHAKE_TIMEOUT, Loaded, Report, Settings, TlsError};
 use crate::stream::Stream;
 
 /// Performs TLS handshakes with servers, and rejects servers that are not trusted.
@@ -70,13 +70,19 @@ impl Client {
         })
     }
 
+    /// The certificates and CAs that the next handshake would use. Changed files are reloaded.
+    pub fn loaded(&self) -> Vec<Loaded> {
+        let presented = self.keys.iter().flat_map(Keys::loaded);
+        presented.chain(self.authority.iter().flat_map(Authority::loaded)).collect()
+    }
+
     fn config(&self) -> Result<Arc<ClientConfig>, rustls::Error> {
         let verifier = self.verifier.trusting(self.authority.as_ref().map(Authority::current));
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.algorithms.provider))
             .with_protocol_versions(&self.algorithms.versions)?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
-        let mut config = match self.keys.as_ref().and_then(|keys| keys.current().ok()) {
+        let mut config = match self.keys.as_ref().map(Keys::current) {
             None => builder.with_no_client_auth(),
             Some(keys) => builder.with_client_cert_resolver(keys),
         };

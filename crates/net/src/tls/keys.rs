@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::file::Reloaded;
-use super::{Note, Report, TlsError, certificate, pem};
+use super::{Loaded, Note, Report, TlsError, certificate, pem};
 
 /// The side that presents a certificate. It selects the wording of etcd's log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,7 +20,8 @@ pub(super) enum Side {
 
 /// A certificate and its key.
 pub(super) struct Keys {
-    files: Reloaded<SingleCertAndKey>,
+    files: Reloaded<CertifiedKey>,
+    last_valid: Mutex<Arc<CertifiedKey>>,
     cert_file: String,
     key_file: String,
     side: Side,
@@ -36,17 +38,27 @@ impl Keys {
     ) -> Result<Self, TlsError> {
         let paths = vec![cert_file.to_owned(), key_file.to_owned()];
         let files = Reloaded::new(paths, move |contents| match contents {
-            [certificate, key] => pair(certificate, key, &provider).map(Into::into),
+            [certificate, key] => pair(certificate, key, &provider),
             _ => unreachable!("two files are read"),
         });
-        files.read().value?;
+        let last_valid = Mutex::new(files.read().value?);
         let (cert_file, key_file) = (cert_file.to_owned(), key_file.to_owned());
-        Ok(Self { files, cert_file, key_file, side, report })
+        Ok(Self { files, last_valid, cert_file, key_file, side, report })
     }
 
-    /// Returns the current certificate and key. Each new load error is reported once.
-    pub(super) fn current(&self) -> Result<Arc<SingleCertAndKey>, TlsError> {
-        let read = self.files.read();
+    /// Returns the certificate and key for a handshake.
+    pub(super) fn current(&self) -> Arc<SingleCertAndKey> {
+        Arc::new(self.reload().into())
+    }
+
+    pub(super) fn loaded(&self) -> Vec<Loaded> {
+        Loaded::all(&self.cert_file, "certificate", &self.reload().cert)
+    }
+
+    /// Returns the last valid pair, because two files cannot be replaced at the same instant. Each
+    /// new load error is reported once.
+    fn reload(&self) -> Arc<CertifiedKey> {
+        let (mut last_valid, read) = (self.last_valid.lock(), self.files.read());
         if let (Err(error), true) = (&read.value, read.has_changed) {
             let is_missing = [&self.cert_file, &self.key_file]
                 .iter()
@@ -64,10 +76,14 @@ impl Keys {
                     ("cert-file", self.cert_file.clone()),
                     ("key-file", self.key_file.clone()),
                     ("error", error.0.clone()),
+                    ("effect", "the previous certificate remains in use".to_owned()),
                 ],
             });
         }
-        read.value
+        if let Ok(valid) = read.value {
+            *last_valid = valid;
+        }
+        Arc::clone(&last_valid)
     }
 }
 

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ServerConfig;
-use rustls::server::{Acceptor, NoServerSessionStorage, ResolvesServerCertUsingSni};
-use rustls::sign::SingleCertAndKey;
+use rustls::server::{Acceptor, NoServerSessionStorage};
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 
@@ -17,12 +16,14 @@ use super::names::Algorithms;
 use super::refused::{Refused, RemoteIdentity};
 use super::revoked::Revoked;
 use super::verifier::Verifier;
-use super::{HANDSHAKE_TIMEOUT, Report, Settings, TlsError, san};
+use super::{HANDSHAKE_TIMEOUT, Loaded, Report, Settings, TlsError, san};
 use crate::stream::{RemoteAddress, Stream};
 
 /// Performs TLS handshakes with clients, and rejects clients that fail the configured checks.
 pub struct Server {
     keys: Keys,
+    /// The separate certificate for outgoing connections. Here it is only checked and listed.
+    client_keys: Option<Keys>,
     /// The trusted CAs, or `None` if clients need no certificate.
     authority: Option<Authority>,
     revoked: Option<Arc<Revoked>>,
@@ -56,15 +57,15 @@ impl Server {
         let provider = Arc::clone(&algorithms.provider);
         let open = |files, side| Keys::open(files, side, Arc::clone(&provider), Arc::clone(report));
         let keys = open((&settings.cert_file, &settings.key_file), Side::Server)?;
-        if !settings.client_cert_file.is_empty() {
-            // Validate the client certificate now, because the member will need it to dial.
-            open((&settings.client_cert_file, &settings.client_key_file), Side::Client)?;
-        }
+        let client_keys = (!settings.client_cert_file.is_empty())
+            .then(|| open((&settings.client_cert_file, &settings.client_key_file), Side::Client))
+            .transpose()?;
         let authority = settings
             .demands_certificates()
             .then(|| Authority::open(&settings.trusted_ca_file, report));
         let server = Self {
             keys,
+            client_keys,
             authority: authority.transpose()?,
             revoked: (!settings.crl_file.is_empty())
                 .then(|| Arc::new(Revoked::of(&settings.crl_file))),
@@ -76,12 +77,18 @@ impl Server {
             grace_period: None,
             handshake_timeout: HANDSHAKE_TIMEOUT,
         };
-        server.config(None)?;
+        server.config()?;
         Ok(server)
     }
 
+    /// The certificates and CAs that the next handshake would use. Changed files are reloaded.
+    pub fn loaded(&self) -> Vec<Loaded> {
+        let presented = self.client_keys.iter().chain([&self.keys]).flat_map(Keys::loaded);
+        presented.chain(self.authority.iter().flat_map(Authority::loaded)).collect()
+    }
+
     /// Returns the rustls configuration for a new connection.
-    fn config(&self, keys: Option<Arc<SingleCertAndKey>>) -> Result<Arc<ServerConfig>, TlsError> {
+    fn config(&self) -> Result<Arc<ServerConfig>, TlsError> {
         let builder = ServerConfig::builder_with_provider(Arc::clone(&self.algorithms.provider))
             .with_protocol_versions(&self.algorithms.versions)
             .map_err(|error| TlsError(format!("tls: {error}")))?;
@@ -89,11 +96,7 @@ impl Server {
             None => builder.with_no_client_auth(),
             trust => builder.with_client_cert_verifier(self.verifier.trusting(trust)),
         };
-        let mut config = builder.with_cert_resolver(match keys {
-            Some(keys) => keys,
-            // An empty resolver ends the handshake with an alert.
-            None => Arc::new(ResolvesServerCertUsingSni::new()),
-        });
+        let mut config = builder.with_cert_resolver(self.keys.current());
         config.alpn_protocols.clone_from(&self.protocols);
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
@@ -139,11 +142,8 @@ impl Server {
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let server_name = start.client_hello().server_name().unwrap_or_default().to_owned();
         let named = |refused| Refused { server_name: server_name.clone(), ..refused };
-        let keys = self.keys.current();
-        let config =
-            self.config(keys.clone().ok()).map_err(|error| named(Refused::new(error.0)))?;
+        let config = self.config().map_err(|error| named(Refused::new(error.0)))?;
         let stream = start.into_stream(config).await;
-        keys.map_err(|error| named(Refused::new(error.0)))?;
         Ok((stream.map_err(|error| named(error.into()))?, server_name))
     }
 

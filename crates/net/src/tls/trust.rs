@@ -24,7 +24,7 @@ type Signatures = &'static [&'static dyn SignatureVerificationAlgorithm];
 /// The trusted certificates. The three lists have the same order.
 #[derive(Debug, Default)]
 pub(super) struct Trust {
-    bundle: Vec<CertificateDer<'static>>,
+    pub(super) bundle: Vec<CertificateDer<'static>>,
     anchors: Vec<TrustAnchor<'static>>,
     /// These names help a client to choose among its certificates.
     pub(super) subjects: Vec<DistinguishedName>,

@@ -1,0 +1,23 @@
+//! Describes the certificates that a server or a client has in use.
+
+use rustls::pki_types::CertificateDer;
+
+use super::Expiry;
+
+/// A certificate in use. It differs from the contents of its file while those are invalid.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Loaded {
+    /// The path as it was configured.
+    pub file: String,
+    /// `ca` for a file of trusted CAs, and `certificate` for a chain that is presented.
+    pub kind: &'static str,
+    /// The certificate's identity and expiry.
+    pub expiry: Expiry,
+}
+
+impl Loaded {
+    pub(super) fn all(file: &str, kind: &'static str, all: &[CertificateDer<'_>]) -> Vec<Self> {
+        let all = all.iter().filter_map(|der| Expiry::of_der(der));
+        all.map(|expiry| Self { file: file.to_owned(), kind, expiry }).collect()
+    }
+}
