@@ -557,8 +557,8 @@ func deployed(t *testing.T) []deployedQuery {
 		all[i].metrics = metrics[i]
 	}
 	for name := range namedByRules(t) {
-		// Only a member with --backup-to has these metrics. TestAlertsFireOnTheirFaults makes each rule that uses them fire.
-		if !strings.HasPrefix(name, "quorate_backup_") {
+		// Only a member with --backup-to or TLS has these metrics. TestAlertsFireOnTheirFaults makes their rules fire.
+		if !strings.HasPrefix(name, "quorate_backup_") && !strings.HasPrefix(name, "quorate_certificate_") {
 			all = append(all, deployedQuery{"rules", name, []string{name}})
 		}
 	}

@@ -4,18 +4,20 @@
 //! etcd, a missing or invalid certificate for the client ports fails the start before the member
 //! joins its cluster.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use config::Config;
 use logging::Level;
 use net::tls::{
-    Algorithms, Client, HANDSHAKES_MAX, Note, Refused, Report, SelfMade, Server, Settings,
+    Algorithms, Client, HANDSHAKES_MAX, Loaded, Note, Refused, Report, SelfMade, Server, Settings,
     TlsError, Version, check_ciphers,
 };
 use net::{Dialer, Gate, Gates, Lender, Listener, Proxies, RemoteAddress, Url};
+use parking_lot::Mutex;
 use peer::Dial;
 
 use crate::ports::{Port, PortError};
@@ -41,6 +43,8 @@ pub struct Tls {
     algorithms: Algorithms,
     report: Report,
     lender: Lender,
+    /// The TLS clients of the dialers that were handed out.
+    outgoing: Mutex<Vec<Weak<Client>>>,
 }
 
 /// The kind of port that a connection arrived at.
@@ -85,8 +89,24 @@ impl Tls {
         let asked = is_asked(&[&config.listen_metrics_urls]);
         let metrics = server(&client, &CLIENT_PROTOCOLS, handshakes(&gates.clients), asked)?;
         let (clients, metrics) = (clients.map(Arc::new), metrics.map(Arc::new));
-        let lender = gates.lender.clone();
-        Ok(Self { peers, clients, metrics, peer, client, algorithms, report, lender })
+        let (lender, outgoing) = (gates.lender.clone(), Mutex::default());
+        Ok(Self { peers, clients, metrics, peer, client, algorithms, report, lender, outgoing })
+    }
+
+    /// The certificates and CAs of all ports and dialers. Changed files are reloaded.
+    pub fn loaded(&self) -> BTreeSet<Loaded> {
+        let outgoing = Vec::from_iter(self.outgoing.lock().iter().filter_map(Weak::upgrade));
+        let servers = [&self.peers, &self.clients, &self.metrics].into_iter().flatten();
+        let incoming = servers.flat_map(|server| server.loaded());
+        incoming.chain(outgoing.iter().flat_map(|client| client.loaded())).collect()
+    }
+
+    fn new_client(&self, settings: &Settings, protocols: &[&str]) -> Result<Arc<Client>, TlsError> {
+        let client = Arc::new(Client::new(settings, &self.algorithms, protocols, &self.report)?);
+        let mut outgoing = self.outgoing.lock();
+        outgoing.retain(|client| client.strong_count() > 0);
+        outgoing.push(Arc::downgrade(&client));
+        Ok(client)
     }
 
     /// The dialer for the members' client ports, offering these ALPN protocols. Like etcd, it uses
@@ -94,9 +114,8 @@ impl Tls {
     pub fn dial_clients(&self, protocols: &[&str]) -> Result<Dialer, String> {
         let is_set = !self.client.is_empty() || !self.client.trusted_ca_file.is_empty();
         let settings = if is_set { &self.client } else { &self.peer };
-        let client = Client::new(settings, &self.algorithms, protocols, &self.report)
-            .map_err(|error| error.to_string())?;
-        Ok(Dialer::new(Arc::new(client), None).with_proxies(Proxies::of_environment()))
+        let client = self.new_client(settings, protocols).map_err(|error| error.to_string())?;
+        Ok(Dialer::new(client, None).with_proxies(Proxies::of_environment()))
     }
 
     /// The dialer for other members. Call this after SRV discovery has set `peer_server_name`.
@@ -104,10 +123,8 @@ impl Tls {
         let server_name = config.peer_server_name.clone().unwrap_or_default();
         let settings = Settings { server_name, ..self.peer.clone() };
         // Members always speak HTTP/1.1, so no ALPN protocol is offered.
-        let client = Client::new(&settings, &self.algorithms, &[], &self.report)
-            .map_err(|error| error.to_string())?;
-        let dialer =
-            Dialer::new(Arc::new(client), local_address(config)).with_lender(self.lender.clone());
+        let client = self.new_client(&settings, &[]).map_err(|error| error.to_string())?;
+        let dialer = Dialer::new(client, local_address(config)).with_lender(self.lender.clone());
         Ok(Arc::new(dialer.with_proxies(Proxies::of_environment())))
     }
 

@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 use crate::audit::Auditor;
 use crate::auth::Authenticator;
 use crate::backup;
+use crate::certificates::Certificates;
 use crate::core::Core;
 use crate::disk_space::DiskSpace;
 use crate::future_watch::FutureWatches;
@@ -58,6 +59,7 @@ pub(crate) struct Api {
     pub(crate) limits: Option<Arc<Limits>>,
     pub(crate) memory: Arc<Memory>,
     pub(crate) disk_space: Arc<DiskSpace>,
+    pub(crate) certificates: Arc<Certificates>,
     /// The continuous backup, if `--backup-to` is set.
     pub(crate) backup: Option<Arc<backup::Service>>,
     /// Limits the number of calls that wait for a lock or an election.
@@ -103,6 +105,8 @@ impl Api {
         let capacities = &core.options.capacities;
         let memory = Arc::new(Memory::new(memory_limit, capacities, Arc::clone(&core.store)));
         let disk_space = Arc::<DiskSpace>::default();
+        let tls = Arc::new(tls);
+        let certificates = Arc::new(Certificates::new(Arc::clone(&tls)));
         let scraped = Arc::new(Scraped {
             member: core.member.clone(),
             store: Arc::clone(&core.store),
@@ -115,6 +119,7 @@ impl Api {
                 limits.clone(),
                 memory.clone(),
                 disk_space.clone(),
+                certificates.clone(),
                 backup.clone(),
             ),
         });
@@ -126,6 +131,7 @@ impl Api {
             limits,
             memory,
             disk_space,
+            certificates,
             backup,
             lock_waiters: Semaphore::new(LOCK_WAITERS_MAX),
             keepalive_streams: tokio::sync::watch::Sender::new(()),
@@ -148,6 +154,7 @@ fn show_others(
     limits: Option<Arc<Limits>>,
     memory: Arc<Memory>,
     disk_space: Arc<DiskSpace>,
+    certificates: Arc<Certificates>,
     backup: Option<Arc<backup::Service>>,
 ) -> Box<dyn Fn(&mut Page) + Send + Sync> {
     Box::new(move |page| {
@@ -157,6 +164,7 @@ fn show_others(
         page.gauge("quorate_lease_expiry_backlog_seconds", help, backlog.as_secs_f64());
         memory.show(page);
         disk_space.show(page);
+        certificates.show(page);
         backup.iter().for_each(|backup| backup.show(page));
         if let Some(auditor) = &auditor {
             let help = "Audit log lines that were lost.";

@@ -26,6 +26,7 @@ mod auth;
 mod auto_join;
 mod backup;
 mod capacities;
+mod certificates;
 mod cluster;
 mod command;
 mod connection;

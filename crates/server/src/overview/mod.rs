@@ -45,13 +45,13 @@ type Round = (Instant, Vec<MemberState>);
 /// The state that the callers of [`members`] share.
 pub(crate) struct Overview {
     latest: Arc<Mutex<Option<Round>>>,
-    tls: Tls,
+    tls: Arc<Tls>,
     /// The client for the members' client ports. It is created when an etcd member needs it.
     metrics_client: OnceLock<peer::Client>,
 }
 
 impl Overview {
-    pub(crate) fn new(tls: Tls) -> Self {
+    pub(crate) fn new(tls: Arc<Tls>) -> Self {
         Self { latest: Arc::default(), tls, metrics_client: OnceLock::new() }
     }
 

@@ -166,6 +166,25 @@ groups:
           summary: "The {{ $labels.directory }} directory of {{ $labels.instance }} of {{ $labels.job }} has only {{ $value | humanize1024 }}B free."
           description: "The member exits when the disk is full. Enlarge the disk, or remove other files from it."
 
+      # By default, cert-manager renews exactly 30 days ahead. The delay lets the new file arrive.
+      - alert: quorateCertificateExpiring
+        expr: (quorate_certificate_expiry_timestamp_seconds - time()) / 86400 < 30
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} in {{ $labels.file }} of {{ $labels.instance }} of {{ $labels.job }} has {{ $value | printf \"%.1f\" }} days left."
+          description: "New connections fail once it has expired. Renew the certificate or replace the CA, for example with quorate cert, and copy the file to the member."
+
+      - alert: quorateCertificateExpiring
+        expr: (quorate_certificate_expiry_timestamp_seconds - time()) / 86400 < 7
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.subject }} in {{ $labels.file }} of {{ $labels.instance }} of {{ $labels.job }} has {{ $value | printf \"%.1f\" }} days left."
+          description: "New connections fail once it has expired. Renew the certificate or replace the CA, for example with quorate cert, and copy the file to the member."
+
       - alert: etcdNoSpaceAlarm
         expr: max by (job, server_id) (etcd_debugging_server_alarms{alarm_type="NOSPACE"}) > 0
         labels:

@@ -1,0 +1,113 @@
+//! Announces certificates that are about to expire. An expired one breaks only new connections, so
+//! a cluster looks healthy until a member or a client reconnects.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base::time::Timestamp;
+use net::tls::Loaded;
+use parking_lot::Mutex;
+use process::tls::Tls;
+use telemetry::metrics::{Kind, Page};
+
+use crate::tasks::Ticker;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// How often a warning is repeated.
+const REMINDER: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The certificates in use. A scrape does not read their files, because a hung disk would block it.
+pub(crate) struct Certificates {
+    tls: Arc<Tls>,
+    latest: Mutex<BTreeSet<Loaded>>,
+}
+
+impl Certificates {
+    pub(crate) fn new(tls: Arc<Tls>) -> Self {
+        Self { latest: Mutex::new(tls.loaded()), tls }
+    }
+
+    /// Follows the files and warns until the member stops. Returns at once without TLS.
+    pub(crate) async fn watch(self: Arc<Self>) {
+        let (mut ticker, mut warned) = (Ticker::every(INTERVAL), Warned::default());
+        let mut all = self.latest.lock().clone();
+        while !all.is_empty() {
+            let date = base::time::from_unix(platform::clock::since_epoch());
+            for (loaded, message) in warned.due(all, date, Instant::now()) {
+                logging::warn(message)
+                    .field("file", &loaded.file)
+                    .field("kind", loaded.kind)
+                    .field("subject", &loaded.expiry.subject)
+                    .text("not-after", &loaded.expiry.not_after)
+                    .emit();
+            }
+            ticker.tick().await;
+            let tls = Arc::clone(&self.tls);
+            all = grpc::blocking(move || tls.loaded()).await.unwrap_or_default();
+            self.latest.lock().clone_from(&all);
+        }
+    }
+
+    pub(crate) fn show(&self, page: &mut Page) {
+        let (latest, mut shown) = (self.latest.lock(), BTreeSet::new());
+        for Loaded { file, kind, expiry } in latest.iter() {
+            let labels = [
+                ("file", file.as_str()),
+                ("kind", kind),
+                ("serial", &expiry.serial),
+                ("subject", &expiry.subject),
+            ];
+            // Some tools give every CA the same name and number, but a series may occur only once.
+            if shown.insert(labels) {
+                let name = "quorate_certificate_expiry_timestamp_seconds";
+                let help = "Unix time at which a loaded certificate or trusted CA expires.";
+                page.sample(name, help, Kind::Gauge, &labels, expiry.not_after.as_second() as f64);
+            }
+        }
+    }
+}
+
+/// A certificate and its log message.
+type Warning = (Loaded, &'static str);
+
+/// When each warning about a certificate in use was last logged.
+#[derive(Default)]
+struct Warned(BTreeMap<Warning, Instant>);
+
+impl Warned {
+    /// Returns the warnings to log now.
+    fn due(&mut self, all: BTreeSet<Loaded>, date: Timestamp, now: Instant) -> Vec<Warning> {
+        self.0.retain(|(loaded, _), at| all.contains(loaded) && now < *at + REMINDER);
+        let warning = |loaded: Loaded| match loaded.expiry.seconds_left(date) {
+            ..0 => (loaded, "a certificate has expired; replace its file"),
+            _ => (loaded, "a certificate expires soon; replace its file"),
+        };
+        let due = all.into_iter().filter(|it| it.expiry.is_due(date)).map(warning);
+        let due = Vec::from_iter(due.filter(|warning| !self.0.contains_key(warning)));
+        self.0.extend(due.iter().map(|warning| (warning.clone(), now)));
+        due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use net::tls::Expiry;
+
+    use super::*;
+
+    #[test]
+    fn a_warning_begins_30_days_ahead_and_is_repeated_daily_and_at_the_expiry() {
+        let not_after = base::time::from_unix(Duration::from_hours(1_000));
+        let expiry = Expiry { not_after, subject: "CN=a".into(), serial: "1".into(), is_ca: true };
+        let all = BTreeSet::from([Loaded { file: "ca.crt".into(), kind: "ca", expiry }]);
+        let (mut warned, start) = (Warned::default(), Instant::now());
+        let mut hours = vec![279, 281, 282, 304, 305, 999, 1_001, 1_002];
+        hours.retain(|hour| {
+            let time = Duration::from_hours(*hour);
+            !warned.due(all.clone(), base::time::from_unix(time), start + time).is_empty()
+        });
+        assert_eq!(hours, [281, 305, 999, 1_001]);
+    }
+}
