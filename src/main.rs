@@ -21,6 +21,7 @@ enum Product {
     Utl,
     Console,
     Backup,
+    Cert,
     Bench,
     Preflight,
     Gateway,
@@ -28,11 +29,12 @@ enum Product {
 }
 
 /// The first argument that selects each program, and etcd's name for it if it is a separate binary.
-const PROGRAMS: [(Product, &str, Option<&str>); 8] = [
+const PROGRAMS: [(Product, &str, Option<&str>); 9] = [
     (Product::Ctl, "ctl", Some("etcdctl")),
     (Product::Utl, "utl", Some("etcdutl")),
     (Product::Console, "console", None),
     (Product::Backup, "backup", None),
+    (Product::Cert, "cert", None),
     (Product::Bench, "bench", Some("benchmark")),
     (Product::Preflight, "preflight", None),
     (Product::Gateway, "gateway", None),
@@ -62,6 +64,7 @@ fn main() -> ExitCode {
         Product::Utl => utl::main(words.into_iter()),
         Product::Console => console_command::main(words.into_iter()),
         Product::Backup => recovery::main(words.into_iter()),
+        Product::Cert => cert::main(words.into_iter()),
         Product::Bench => bench::main(words.into_iter()),
         Product::Preflight => preflight::main(words.into_iter()),
         Product::Gateway => match gateway::read(words.into_iter()) {
@@ -132,7 +135,9 @@ fn choose(name: &str, mut words: Vec<OsString>) -> (Product, String, Vec<OsStrin
         _ => {}
     }
     match PROGRAMS.iter().find(|(_, word, _)| words.first().is_some_and(|first| first == word)) {
-        Some((product, word, link)) if link.is_some() || *product == Product::Backup => {
+        Some((product, word, link))
+            if link.is_some() || matches!(product, Product::Backup | Product::Cert) =>
+        {
             (*product, format!("{name} {word}"), words.split_off(1))
         }
         // The other programs parse their own name as a command.

@@ -28,8 +28,10 @@ func TestTeamsGuideCommandsWork(t *testing.T) {
 	for _, block := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		blocks[block[1]] += block[2]
 	}
+	// The port after a free port may be taken, so each member also gets a peer port.
+	script := regexp.MustCompile(`=127.0.0.1:([123])2379`).ReplaceAllString(blocks["sh"], "$0:${1}2380")
 	ports := map[string]string{}
-	script := regexp.MustCompile(`\b[123]23(79|80)\b`).ReplaceAllStringFunc(blocks["sh"], func(port string) string {
+	script = regexp.MustCompile(`\b[123]23(79|80)\b`).ReplaceAllStringFunc(script, func(port string) string {
 		if ports[port] == "" {
 			ports[port] = strconv.Itoa(harness.FreePort())
 		}

@@ -104,7 +104,7 @@ func TestArchive(t *testing.T) {
 
 	t.Run("manual pages", func(t *testing.T) {
 		for name, parts := range map[string][]string{
-			"quorate": {"--listen-client-urls", "quorate grpc-proxy start"},
+			"quorate": {"--listen-client-urls", "quorate grpc-proxy start", "quorate cert renew"},
 			"etcd":    {"--listen-client-urls", "etcd gateway start"},
 			"etcdctl": {"etcdctl member add", "--peer-urls", "--dial-timeout"},
 			"etcdutl": {"etcdutl snapshot restore", "--bump-revision"},
@@ -123,6 +123,10 @@ func TestArchive(t *testing.T) {
 		file := filepath.Join(top, "share/bash-completion/completions/etcdctl")
 		if words := run(t, "bash", "-c", script, "bash", file, etcdctl); words != "promote\n" {
 			t.Errorf("`etcdctl member prom` is completed to %q", words)
+		}
+		script = `source "$1"; COMP_WORDS=("$2" cert ren); COMP_CWORD=2; _quorate; echo "${COMPREPLY[@]}"`
+		if words := run(t, "bash", "-c", script, "bash", filepath.Join(file, "../quorate"), etcd); words != "renew\n" {
+			t.Errorf("`quorate cert ren` is completed to %q", words)
 		}
 	})
 

@@ -38,6 +38,7 @@ Commands:
   utl          Restore snapshots and inspect the files of a stopped member (replaces etcdutl)
   console      Explore a Quorate or etcd cluster in a web browser
   backup       List, restore, inspect and verify a continuous backup (see --backup-to)
+  cert         Create, list and renew the certificates of a cluster
   preflight    Check whether Quorate can replace an etcd member, and how
   bench        Generate load and measure a cluster (replaces etcd's benchmark)
   gateway      Forward TCP connections to the members of a cluster

@@ -17,8 +17,8 @@ pub(super) const PROGRAMS: [&str; 4] = ["quorate", "etcd", "etcdctl", "etcdutl"]
 pub(super) const DOCUMENTS: &str = "share/doc/quorate";
 
 /// The completions of `quorate`, in which `COMMANDS` stands for the list of its commands. Those of
-/// `etcdctl` and `etcdutl` complete the words after `ctl` and `utl`, and `backup` uses the same
-/// protocol.
+/// `etcdctl` and `etcdutl` complete the words after `ctl` and `utl`, and `backup` and `cert` use
+/// the same protocol.
 const COMPLETIONS: [(&str, &str); 3] = [
     (
         "share/bash-completion/completions/quorate",
@@ -28,7 +28,7 @@ _quorate() {
     COMPREPLY=()
     if ((COMP_CWORD == 1)); then
         mapfile -t COMPREPLY < <(compgen -W "COMMANDS" -- "${COMP_WORDS[1]}")
-    elif [[ ${COMP_WORDS[1]} == [cu]tl || ${COMP_WORDS[1]} == backup ]]; then
+    elif [[ ${COMP_WORDS[1]} =~ ^(ctl|utl|backup|cert)$ ]]; then
         COMP_WORDS=("${COMP_WORDS[0]} ${COMP_WORDS[1]}" "${COMP_WORDS[@]:2}")
         COMP_CWORD=$((COMP_CWORD - 1))
         _etcdctl
@@ -47,12 +47,12 @@ elif [[ $words[2] == [cu]tl ]]; then
     (( CURRENT-- ))
     words[1]=etcd$words[1]
     _normal
-elif [[ $words[2] == backup ]]; then
-    local program=$words[1]
-    _quorate_backup() { $program backup \"$@\" }
+elif [[ $words[2] == backup || $words[2] == cert ]]; then
+    local program=$words[1] tool=$words[2]
+    _quorate_own() { $program $tool \"$@\" }
     shift words
     (( CURRENT-- ))
-    words[1]=_quorate_backup
+    words[1]=_quorate_own
     _etcdctl
 else
     _files
@@ -66,9 +66,9 @@ function __quorate_tool
     set -l words (commandline -opc | string escape) (commandline -ct)
     complete -C "etcd$words[2..-1]"
 end
-function __quorate_backup
+function __quorate_own
     set -l words (commandline -opc)
-    test "$words[2]" = backup; or return
+    contains -- "$words[2]" backup cert; or return
     set -l current (commandline -ct)
     set -l before (string match -r -- '^-[^=]*=' $current)
     for line in ($words[1..2] __complete $words[3..] "$current" 2>/dev/null)[1..-2]
@@ -77,7 +77,7 @@ function __quorate_backup
 end
 complete -c quorate -f -n __fish_use_subcommand -a 'COMMANDS'
 complete -c quorate -n '__fish_seen_subcommand_from ctl utl' -a '(__quorate_tool)'
-complete -c quorate -n '__fish_seen_subcommand_from backup' -a '(__quorate_backup)'
+complete -c quorate -n '__fish_seen_subcommand_from backup cert' -a '(__quorate_own)'
 "#,
     ),
 ];

@@ -6,7 +6,7 @@
 use super::{File, Finding};
 
 /// Our crates from the bottom up, each with the crates of ours that it may depend on.
-const ARROWS: [(&str, &[&str]); 41] = [
+const ARROWS: [(&str, &[&str]); 42] = [
     ("base", &[]),
     ("platform", &["base"]),
     ("fuzz", &["base"]),
@@ -95,6 +95,7 @@ const ARROWS: [(&str, &[&str]); 41] = [
         ],
     ),
     ("cli", &["base", "platform", "net"]),
+    ("cert", &["base", "platform", "net", "config", "cli"]),
     (
         "utl",
         &[

@@ -1,0 +1,125 @@
+//! Makes the configuration files of members, with keys that etcd knows too.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use cli::command::Call;
+use cli::failure::{Outcome, bad_args, fail};
+use cli::flag::Flag;
+use config::Config;
+use serde_json::Value;
+
+use crate::authority::{MEMBER_NAME, unique_word};
+use crate::directory::{CA_CERTIFICATE, Holder, MEMBER, failed};
+use crate::member::Member;
+
+pub(crate) const FILE: &str = "config.yaml";
+
+pub(crate) const INSTALL_DIR: Flag =
+    Flag::text("install-dir", "", "Directory to which you will copy a member's files");
+pub(crate) const DATA_DIR: Flag =
+    Flag::text("data-dir", "", "Data directory on a member's machine, instead of NAME.etcd");
+
+/// The settings that the members' files share.
+#[derive(Default)]
+pub(crate) struct Cluster {
+    /// The peer URLs of each member.
+    peers: BTreeMap<String, Vec<String>>,
+    /// The client and peer URLs that are taken.
+    urls: BTreeSet<String>,
+    token: String,
+    is_new: bool,
+    install_dir: Option<PathBuf>,
+    data_dir: Option<String>,
+}
+
+impl Cluster {
+    /// Reads the files of the `existing` members. Their directories are the defaults of the flags.
+    pub(crate) fn read(call: &Call, existing: &[Holder]) -> Outcome<Self> {
+        let mut this =
+            Self { token: unique_word()?, is_new: existing.is_empty(), ..Self::default() };
+        for holder in existing {
+            let path = holder.path.join(FILE);
+            let config = Config::from_file(&path.to_string_lossy(), &mut Vec::new());
+            let config = config.map_err(|error| {
+                fail(format!("{error}; correct the file, or delete a removed member's directory"))
+            })?;
+            let peers = &config.initial_advertise_peer_urls;
+            let urls = peers.iter().chain(&config.advertise_client_urls);
+            this.urls.extend(urls.map(ToString::to_string));
+            this.peers.insert(config.name.clone(), peers.iter().map(ToString::to_string).collect());
+            this.token.clone_from(&config.initial_cluster_token);
+            // A directory that is named after its member does not suit another member.
+            let installed = Path::new(&config.peer_tls.cert_file).parent();
+            let own = Path::new("members").join(&holder.name);
+            this.install_dir = installed.filter(|it| !it.ends_with(own)).map(Path::to_owned);
+            this.data_dir = Some(config.data_dir.clone())
+                .filter(|it| !it.is_empty() && *it != format!("{}.etcd", config.name));
+        }
+        let given = |flag: &Flag| Some(call.values.text(flag.name)).filter(|it| !it.is_empty());
+        this.install_dir = given(&INSTALL_DIR).map(PathBuf::from).or(this.install_dir);
+        this.data_dir = given(&DATA_DIR).map(str::to_owned).or(this.data_dir);
+        Ok(this)
+    }
+
+    /// Adds a member, unless its name or one of its ports is taken.
+    pub(crate) fn add(&mut self, member: &Member) -> Outcome {
+        let name = &member.name;
+        if self.peers.insert(name.clone(), vec![member.url(member.peer_port)]).is_some() {
+            return Err(bad_args(format!("two members are named {name}; rename one")));
+        }
+        for url in [member.client_port, member.peer_port].map(|port| member.url(port)) {
+            if let Some(url) = self.urls.replace(url) {
+                let remedy = format!("choose other ports with {name}=HOST:PORT:PEER_PORT");
+                return Err(bad_args(format!("{url} is used twice; {remedy}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// The directory in which a member expects its files.
+    pub(crate) fn installed(&self, holder: &Holder) -> Outcome<PathBuf> {
+        self.install_dir.clone().map_or_else(|| absolute(&holder.path), Ok)
+    }
+
+    /// The configuration file of a member that has been added.
+    pub(crate) fn render(&self, member: &Member, holder: &Holder) -> Outcome<String> {
+        let Member { name, client_port, peer_port, .. } = member;
+        let peers = self.peers.iter();
+        let peers =
+            peers.flat_map(|(name, urls)| urls.iter().map(move |it| format!("{name}={it}")));
+        let mut text = "# For --config-file of Quorate or etcd. You may add settings.\n".to_owned();
+        for (key, value) in [
+            ("name", name.clone()),
+            ("data-dir", self.data_dir.clone().unwrap_or_else(|| format!("{name}.etcd"))),
+            ("listen-client-urls", member.listen_url(*client_port)),
+            ("advertise-client-urls", member.url(*client_port)),
+            ("listen-peer-urls", member.listen_url(*peer_port)),
+            ("initial-advertise-peer-urls", member.url(*peer_port)),
+            ("initial-cluster", Vec::from_iter(peers).join(",")),
+            ("initial-cluster-state", if self.is_new { "new" } else { "existing" }.to_owned()),
+            ("initial-cluster-token", self.token.clone()),
+        ] {
+            // A JSON string is valid YAML, and keeps a name such as `no` or `1` a string.
+            text += &format!("{key}: {}\n", Value::from(value));
+        }
+        let installed = self.installed(holder)?;
+        for port in ["client", "peer"] {
+            text += &format!("{port}-transport-security:\n  client-cert-auth: true\n");
+            for (key, file) in [
+                ("cert-file", MEMBER.certificate),
+                ("key-file", MEMBER.key),
+                ("trusted-ca-file", CA_CERTIFICATE),
+            ] {
+                let path = installed.join(file).display().to_string();
+                text += &format!("  {key}: {}\n", Value::from(path));
+            }
+        }
+        text += "  # Users have certificates of the same CA, and must not reach the peer port.\n";
+        Ok(format!("{text}  allowed-cn: [{MEMBER_NAME}]\n"))
+    }
+}
+
+pub(crate) fn absolute(path: &Path) -> Outcome<PathBuf> {
+    std::path::absolute(path).map_err(|error| failed("locate", path, &error))
+}

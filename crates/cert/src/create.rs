@@ -1,0 +1,184 @@
+//! `init`, `add-member` and `add-user`: the commands that create files and replace none.
+
+use std::time::Duration;
+
+use cli::command::{Args, Call, Command};
+use cli::failure::{Outcome, bad_args};
+use cli::output::print_line;
+
+use crate::authority::{Authority, Identity, MEMBER_NAME, new_key};
+use crate::configuration::{self, Cluster, DATA_DIR, INSTALL_DIR, absolute};
+use crate::directory::{
+    CA_CERTIFICATE, CA_KEY, Directory, Holder, MEMBER, USER, check_name, write,
+};
+use crate::member::Member;
+use crate::{CA_DAYS, DAYS, arguments, shell_word, validity};
+
+pub(crate) static INIT: Command = Command {
+    name: "init",
+    usage: "NAME=HOST...",
+    short: "Create a CA, the files of each member, and a certificate for root",
+    long: "\
+Create a CA, a certificate and a configuration file for each member, and a certificate for root.
+
+A member is NAME=HOST[:PORT[:PEER_PORT]][,HOST...]. PORT is the client port, by default 2379, and
+the peer port is by default the next one. Further hosts, such as a load balancer, go only into the
+certificate. A member that is given by a host name listens on all addresses of its machine.
+
+Without --install-dir, the members use their files where this command creates them.",
+    example: "\
+# Three machines
+{tool} init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 \\
+  --install-dir /etc/quorate --data-dir /var/lib/etcd
+# Three members on this machine
+{tool} init m1=127.0.0.1:12379 m2=127.0.0.1:22379 m3=127.0.0.1:32379",
+    flags: &[DAYS, CA_DAYS, INSTALL_DIR, DATA_DIR],
+    run: Some(|call| Box::pin(async { init(call) })),
+    ..Command::EMPTY
+};
+
+pub(crate) static ADD_MEMBER: Command = Command {
+    name: "add-member",
+    usage: "NAME=HOST",
+    short: "Create the files of a member that joins the cluster",
+    long: "\
+Create the certificate and the configuration file of a member that joins the cluster.
+
+Write the member as for init. Its file lists every member that has a directory, so first delete
+those of removed members. --install-dir and --data-dir default to those of the other members.",
+    example: "{tool} add-member m4=10.0.0.4,etcd.example.com",
+    args: Args::Exactly(1),
+    flags: &[DAYS, INSTALL_DIR, DATA_DIR],
+    run: Some(|call| Box::pin(async { add_member(call) })),
+    ..Command::EMPTY
+};
+
+pub(crate) static ADD_USER: Command = Command {
+    name: "add-user",
+    usage: "NAME",
+    short: "Create a certificate that identifies a user",
+    example: "{tool} add-user ann --days 90",
+    args: Args::Exactly(1),
+    flags: &[DAYS],
+    run: Some(|call| Box::pin(async { add_user(call) })),
+    ..Command::EMPTY
+};
+
+fn init(call: &Call) -> Outcome {
+    let members: Vec<_> =
+        arguments(call).iter().map(|word| Member::parse(word)).collect::<Outcome<_>>()?;
+    if members.is_empty() {
+        return Err(bad_args("no member is named; add arguments such as m1=10.0.0.1"));
+    }
+    let mut cluster = Cluster::read(call, &[])?;
+    members.iter().try_for_each(|member| cluster.add(member))?;
+    let (validity, ca_validity) = (validity(call, &DAYS)?, validity(call, &CA_DAYS)?);
+    if validity > ca_validity && call.values.changed(DAYS.name) {
+        return Err(bad_args("a certificate cannot outlive its CA; raise --ca-days to --days"));
+    }
+    let authority = Authority::generate(ca_validity)?;
+    let directory = Directory::create(call)?;
+    let key = directory.path.join(CA_KEY);
+    write(&key, &authority.key.serialize_pem())?;
+    write(&directory.path.join(CA_CERTIFICATE), &authority.certificate.pem)?;
+    let issuer = Issuer { directory, authority, validity };
+    // Print only at the end, so that a closed pipe cannot leave the directory incomplete.
+    let mut text = format!("Created a CA. Keep {} secret, and off the members.\n", key.display());
+    for member in &members {
+        let holder = issuer.directory.new_holder(MEMBER, &member.name)?;
+        text += &format!("\n{}", issuer.member(&cluster, member, &holder)?);
+    }
+    let (_, variables) = issuer.user("root")?;
+    let endpoints = Vec::from_iter(members.iter().map(|it| it.url(it.client_port))).join(",");
+    print_line(format!(
+        "{text}\n\nThen connect as root, and turn authentication on:\n  \
+         export ETCDCTL_ENDPOINTS={} \\\n    {variables}\n  \
+         quorate ctl user add root --no-password\n  \
+         quorate ctl auth enable",
+        shell_word(endpoints)
+    ))
+}
+
+fn add_member(call: &Call) -> Outcome {
+    let member = Member::parse(&arguments(call)[0])?;
+    let issuer = Issuer::open(call)?;
+    let holder = issuer.directory.new_holder(MEMBER, &member.name)?;
+    let mut cluster = Cluster::read(call, &issuer.directory.holders(&[MEMBER])?)?;
+    cluster.add(&member)?;
+    let start = issuer.member(&cluster, &member, &holder)?;
+    print_line(format!(
+        "Created {}. Announce the member to the cluster:\n  \
+         quorate ctl member add {} --peer-urls {}\n{start}",
+        holder.path.display(),
+        member.name,
+        shell_word(member.url(member.peer_port))
+    ))
+}
+
+fn add_user(call: &Call) -> Outcome {
+    let name = &arguments(call)[0];
+    check_name(name)?;
+    if name == MEMBER_NAME {
+        return Err(bad_args(format!("{name} identifies the members; choose another name")));
+    }
+    let (holder, variables) = Issuer::open(call)?.user(name)?;
+    print_line(format!(
+        "Created {}. As root, add the user and grant it a role:\n  \
+         quorate ctl user add {name} --no-password\n  \
+         quorate ctl user grant-role {name} ROLE\n\
+         To connect as {name}:\n  export {variables}",
+        holder.path.display()
+    ))
+}
+
+/// Creates the directories of members and users.
+struct Issuer {
+    directory: Directory,
+    authority: Authority,
+    validity: Duration,
+}
+
+impl Issuer {
+    fn open(call: &Call) -> Outcome<Self> {
+        let (validity, directory) = (validity(call, &DAYS)?, Directory::open(call)?);
+        Ok(Self { authority: directory.authority_for(validity)?, directory, validity })
+    }
+
+    /// Creates a member's files, and returns the instructions for its start.
+    fn member(&self, cluster: &Cluster, member: &Member, holder: &Holder) -> Outcome<String> {
+        let mut files = self.files(holder, &member.identity())?;
+        files.push((configuration::FILE, cluster.render(member, holder)?));
+        self.directory.add(holder, &files)?;
+        let (installed, name) = (cluster.installed(holder)?, &member.name);
+        let step = if installed == absolute(&holder.path)? {
+            format!("Start {name}")
+        } else {
+            let (from, to) = (holder.path.display(), installed.display());
+            format!("Copy {from}/* to {to} on {name}, and start it there")
+        };
+        let file = shell_word(installed.join(configuration::FILE).display());
+        Ok(format!("{step}:\n  quorate --config-file {file}"))
+    }
+
+    /// Creates a user's files. Also returns the variables with which `ctl` uses them.
+    fn user(&self, name: &str) -> Outcome<(Holder, String)> {
+        let holder = self.directory.new_holder(USER, name)?;
+        let identity = Identity { common_name: name.to_owned(), ..Identity::default() };
+        self.directory.add(&holder, &self.files(&holder, &identity)?)?;
+        let path = absolute(&holder.path)?;
+        let variables = [("CACERT", CA_CERTIFICATE), ("CERT", USER.certificate), ("KEY", USER.key)]
+            .map(|(name, file)| {
+                format!("ETCDCTL_{name}={}", shell_word(path.join(file).display()))
+            });
+        Ok((holder, variables.join(" \\\n    ")))
+    }
+
+    fn files(&self, holder: &Holder, identity: &Identity) -> Outcome<Vec<(&'static str, String)>> {
+        let key = new_key()?;
+        Ok(vec![
+            (CA_CERTIFICATE, self.directory.trusted()?.into_iter().map(|it| it.pem).collect()),
+            (holder.kind.certificate, self.authority.sign(identity, &key, self.validity)?),
+            (holder.kind.key, key.serialize_pem()),
+        ])
+    }
+}

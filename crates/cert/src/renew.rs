@@ -1,0 +1,65 @@
+//! `renew`: signs the certificates of members and users again.
+
+use cli::command::{Call, Command};
+use cli::failure::{Outcome, bad_args};
+use cli::flag::Flag;
+use cli::output::print_line;
+use rcgen::SubjectPublicKeyInfo;
+
+use crate::authority::{new_key, not_created};
+use crate::directory::{Directory, MEMBER, USER, write};
+use crate::{DAYS, arguments, validity};
+
+const NEW_KEYS: Flag = Flag::bool("new-keys", "Replace the private keys too");
+
+pub(crate) static RENEW: Command = Command {
+    name: "renew",
+    usage: "[NAME...]",
+    short: "Renew the certificates of all members and users, or of the named ones",
+    long: "\
+Renew the certificates of all members and users, or of the named ones, even after they expired.
+
+Names, hosts and keys stay the same. Members use a copied certificate without a restart. The old
+certificates remain valid until they expire or their CA is removed.",
+    example: "{tool} renew\n{tool} renew m1 ann --new-keys",
+    flags: &[DAYS, NEW_KEYS],
+    run: Some(|call| Box::pin(async { renew(call) })),
+    ..Command::EMPTY
+};
+
+fn renew(call: &Call) -> Outcome {
+    let (names, validity) = (arguments(call), validity(call, &DAYS)?);
+    let directory = Directory::open(call)?;
+    let mut holders = directory.holders(&[MEMBER, USER])?;
+    if let Some(name) = names.iter().find(|name| holders.iter().all(|it| it.name != **name)) {
+        let list = directory.command("list");
+        return Err(bad_args(format!("no member or user is named {name:?}; see \"{list}\"")));
+    }
+    holders.retain(|holder| names.is_empty() || names.contains(&holder.name));
+    let authority = directory.authority_for(validity)?;
+    // Sign everything first, so that one damaged file changes no other.
+    let mut files = Vec::new();
+    for holder in &holders {
+        let old = holder.certificate()?;
+        let certificate = if call.values.bool(NEW_KEYS.name) {
+            let key = new_key()?;
+            files.push((holder.path.join(holder.kind.key), key.serialize_pem()));
+            authority.sign(&old.identity, &key, validity)?
+        } else {
+            // The private key is not needed, so the operator may delete it after handing it out.
+            let key = SubjectPublicKeyInfo::from_der(&old.public_key).map_err(not_created)?;
+            authority.sign(&old.identity, &key, validity)?
+        };
+        files.push((holder.path.join(holder.kind.certificate), certificate));
+    }
+    let mut text = String::new();
+    for (path, contents) in &files {
+        write(path, contents)?;
+        text += &format!("Renewed {}\n", path.display());
+    }
+    text += "Copy these files to their members and users. Members need no restart.";
+    if directory.trusted()?.len() > 1 {
+        text += &format!("\nWhen all use them, run \"{}\".", directory.command("remove-old-ca"));
+    }
+    print_line(text)
+}

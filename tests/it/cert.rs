@@ -1,0 +1,175 @@
+//! Tests the files and the errors of `quorate cert`. `compat/auth` uses the files in a cluster.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Output;
+
+use base64::Engine as _;
+use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+use serde_json::Value;
+use tempfile::{TempDir, tempdir};
+
+use crate::process::quorate;
+
+/// The working directory of the commands.
+struct Operator(TempDir);
+
+impl Operator {
+    fn new() -> Self {
+        Self(tempdir().unwrap())
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn output(&self, line: &str) -> Output {
+        quorate(&["cert"]).args(line.split(' ')).current_dir(&self.0).output().unwrap()
+    }
+
+    /// Runs a command, and returns the existing files that it has changed or removed.
+    fn changes(&self, line: &str) -> Vec<String> {
+        let (before, output) = (files(self.0.path()), self.output(line));
+        assert!(output.status.success(), "{line}: {output:?}");
+        let changed = before.iter().filter(|(path, old)| fs::read(path).ok().as_ref() != Some(old));
+        let name =
+            |path: &Path| path.strip_prefix(self.path("certs")).unwrap().display().to_string();
+        changed.map(|(path, _)| name(path)).collect()
+    }
+
+    /// Expects a command to fail with one line, and to change nothing.
+    fn refuses(&self, line: &str, words: &str) {
+        let (before, output) = (files(self.0.path()), self.output(line));
+        let text = String::from_utf8(output.stderr).unwrap();
+        assert!(matches!(output.status.code(), Some(1 | 128)), "{line}: {text}");
+        assert!(text.contains(words) && text.lines().count() == 1, "{line}: {text}");
+        assert_eq!(files(self.0.path()), before, "{line}");
+    }
+
+    fn list(&self, paths: &str, field: &str) -> Vec<Value> {
+        let output = self.output(&format!("list -w json {paths}"));
+        let rows: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
+        rows.iter().map(|row| row[field].clone()).collect()
+    }
+}
+
+fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flat_map(|entry| files(&entry.unwrap().path())).collect(),
+        Err(_) => [(path.to_owned(), fs::read(path).unwrap())].into(),
+    }
+}
+
+/// An expired certificate and its key.
+fn expired() -> (String, String) {
+    let (mut parameters, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    parameters.not_after = date_time_ymd(2020, 1, 2);
+    (parameters.self_signed(&key).unwrap().pem(), key.serialize_pem())
+}
+
+#[test]
+fn a_mistake_gets_one_line_and_changes_nothing() {
+    let operator = Operator::new();
+    for (line, words) in [
+        ("init", "m1=10.0.0.1"),
+        ("init a", "NAME=HOST"),
+        ("init a=x,b=y", "blanks"),
+        ("init a=https://x:2380", "instead of a URL"),
+        ("init a=x b=10.0.0.256", "host name or IP"),
+        ("init a=0.0.0.0", "host name or IP"),
+        ("init a=x:65535", "ports from 1"),
+        ("init a=x b=X:2380", "used twice"),
+        ("init a=x a=y", "two members"),
+        ("init a=x --days 0", "use 1 to"),
+        ("init a=x --days 5000", "--ca-days"),
+        ("renew", "cert init"),
+        ("list", "check the path"),
+    ] {
+        operator.refuses(line, words);
+    }
+    operator.changes("init a=x");
+    for (line, words) in [
+        ("init b=y", "already exists"),
+        ("add-member a=y", "already exists"),
+        ("add-member b=x", "used twice"),
+        ("add-user root", "already exists"),
+        ("add-user ../ann", "invalid name"),
+        ("add-user quorate-member", "another name"),
+        ("renew a b", "named \"b\""),
+        ("add-ca --dir certs/users/root", "kubeadm"),
+    ] {
+        operator.refuses(line, words);
+    }
+    fs::write(operator.path("certs/users/root/user.crt"), "").unwrap();
+    operator.refuses("renew", "add root again");
+}
+
+#[test]
+fn keys_are_private_and_only_the_requested_files_change() {
+    let operator = Operator::new();
+    operator.changes("init no=[fd00::1]:1000 b=b.example,*.lb.example --data-dir /d");
+    assert!(operator.changes("add-member 3=c.example").is_empty());
+    assert!(operator.changes("add-user ann").is_empty());
+    assert_eq!(operator.changes("renew b"), ["members/b/member.crt"]);
+    let changed = operator.changes("renew ann --new-keys");
+    assert_eq!(changed, ["users/ann/user.crt", "users/ann/user.key"]);
+    let mut keys = files(operator.0.path());
+    keys.retain(|_, text| String::from_utf8_lossy(text).contains("PRIVATE KEY"));
+    let modes = Vec::from_iter(keys.keys().map(|path| path.metadata().unwrap().mode() & 0o777));
+    assert_eq!(modes, [0o600; 6]);
+    let added = fs::read_to_string(operator.path("certs/members/3/config.yaml")).unwrap();
+    for part in [
+        "name: \"3\"\ndata-dir: \"/d\"\nlisten-client-urls: \"https://0.0.0.0:2379\"",
+        "3=https://c.example:2380,b=https://b.example:2380,no=https://[fd00::1]:1001",
+        "/certs/members/3/member.key",
+    ] {
+        assert!(added.contains(part), "{part}\n{added}");
+    }
+}
+
+#[test]
+fn an_expired_or_lost_ca_is_replaced_in_order() {
+    let operator = Operator::new();
+    operator.changes("init a=x");
+    let (certificate, key) = expired();
+    fs::write(operator.path("certs/ca.key"), key).unwrap();
+    operator.refuses("renew", "does not match");
+    fs::write(operator.path("certs/ca.crt"), certificate).unwrap();
+    operator.refuses("renew", "the CA expired at 2020-01-02");
+    operator.changes("add-ca");
+    operator.refuses("add-ca", "already being replaced");
+    fs::remove_file(operator.path("certs/ca.key")).unwrap();
+    operator.refuses("add-user ann", "add-ca");
+    operator.changes("add-ca --ca-days 20");
+    operator.changes("renew a");
+    operator.refuses("remove-old-ca", "root still needs");
+    assert!(operator.output("renew").stderr.starts_with(b"Warning: the certificates expire with"));
+    let changed = operator.changes("remove-old-ca");
+    assert_eq!(changed, ["ca.crt", "members/a/ca.crt", "old-ca.key", "users/root/ca.crt"]);
+    assert_eq!(operator.list("certs", "status"), ["expiring"; 5]);
+}
+
+#[test]
+fn the_files_of_kubeadm_are_listed_despite_a_damaged_one() {
+    let operator = Operator::new();
+    operator.changes("init a=x --days 29");
+    let read = |name: &str| fs::read_to_string(operator.path(name)).unwrap();
+    let data = base64::engine::general_purpose::STANDARD.encode(read("certs/users/root/user.crt"));
+    fs::create_dir_all(operator.path("k/pki/etcd")).unwrap();
+    for (name, text) in [
+        ("k/admin.conf", format!("users:\n- user:\n    client-certificate-data: {data}\n")),
+        ("k/pki/etcd/ca.crt", read("certs/ca.crt")),
+        ("k/pki/etcd/peer.crt", expired().0),
+        ("k/pki/etcd/peer-key.pem", expired().1),
+        ("k/pki/empty.crt", String::new()),
+    ] {
+        fs::write(operator.path(name), text).unwrap();
+    }
+    operator.refuses("list k", "k/pki/empty.crt");
+    symlink("..", operator.path("k/pki/cycle")).unwrap();
+    let files = ["k/pki/etcd/peer.crt", "k/admin.conf", "k/pki/etcd/ca.crt"];
+    assert_eq!(operator.list("k", "file"), files);
+    assert_eq!(operator.list("k", "status"), ["expired", "expiring", "ok"]);
+}
