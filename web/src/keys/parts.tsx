@@ -115,7 +115,7 @@ export function TaskButton({ task, obstacle, children, class: className }: TaskB
 export function HiddenSecret({ onReveal }: { onReveal: () => void }) {
   return (
     <Empty title="This value is a secret">
-      <p>Values under /registry/secrets/ are hidden until you ask for them.</p>
+      <p>Values in a directory named “secrets” are hidden until you ask for them.</p>
       <button class="reveal" onClick={onReveal}>
         Show value
       </button>

@@ -48,7 +48,10 @@ test("the range of a prefix follows etcd's rules", () => {
   assert.deepEqual(range(0xff), [[0xff], [0]]);
 });
 
-test("only keys below /registry/secrets/ are secrets", () => {
-  assert.ok(isSecret(utf8("/registry/secrets/default/a")));
+test("keys in a directory named secrets are secrets, below any prefix", () => {
+  for (const prefix of ["/registry/", "/kubernetes.io/", "/tenants/\\xff/registry/", "/", ""]) {
+    assert.ok(isSecret(parseBytes(`${prefix}secrets/default/a`)), prefix);
+  }
+  assert.ok(!isSecret(utf8("/registry/sealedsecrets/a")));
   assert.ok(!isSecret(utf8("/registry/secrets")));
 });

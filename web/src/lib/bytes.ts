@@ -54,11 +54,12 @@ export function prefixRange(prefix: Uint8Array): { key: Uint8Array; range_end: U
   return { key: prefix.length ? prefix : Uint8Array.of(0), range_end: prefixEnd(prefix) };
 }
 
-const SECRETS = utf8("/registry/secrets/");
-
-/** Whether the key's value must stay hidden until the user asks for it. */
+/**
+ * Whether the key's value must stay hidden until the user asks for it. Kubernetes stores Secrets in
+ * the directory `secrets` below a prefix that differs between distributions.
+ */
 export function isSecret(key: Uint8Array): boolean {
-  return startsWith(key, SECRETS);
+  return `/${new TextDecoder().decode(key)}`.includes("/secrets/");
 }
 
 export function hexByte(byte: number): string {
