@@ -113,14 +113,18 @@ export function KeysPage() {
   const tabs = VIEWS.map((tab) => ({ ...tab, href: viewLink(tab.id) }));
   return (
     <PageContext.Provider value={context}>
-      <Page title="Keys" actions={actions} fills>
+      <Page
+        title="Keys"
+        actions={actions}
+        tabs={<Tabs label="Views" current={view} tabs={tabs} />}
+        fills
+      >
         {isStale && (
           <Notice tone="warning">
             <strong>Possibly stale.</strong> No quorum answers, so this is one member's state, which
             may lack recent writes. You can browse and export keys, but not change them.
           </Notice>
         )}
-        <Tabs label="Views" current={view} tabs={tabs} />
         {view === "search" && <SearchView selected={key} />}
         {view === "space" && <SpaceView prefix={prefix} />}
         {view === "browse" && (

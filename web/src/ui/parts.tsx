@@ -10,12 +10,19 @@ interface Section {
   children: ComponentChildren;
 }
 
+interface PageProps extends Section {
+  /** The views of the page, next to its title. */
+  tabs?: ComponentChildren;
+  fills?: boolean;
+}
+
 /** With `fills`, the page has the window's height, and its child of class "grow" takes the rest. */
-export function Page({ title, actions, fills, children }: Section & { fills?: boolean }) {
+export function Page({ title, tabs, actions, fills, children }: PageProps) {
   return (
     <div class={fills ? "page fills" : "page"}>
       <div class="page-header">
         <h1>{title}</h1>
+        {tabs}
         <div class="row">{actions}</div>
       </div>
       {children}

@@ -95,8 +95,10 @@ export function KeyDetail({ name }: { name: Key }) {
         <Loaded load={load} needs="Your roles do not allow you to read this key.">
           {({ entry }) => (
             <>
-              {entry && <Facts entry={entry} />}
-              <Tabs label="Key" current={tab} tabs={tabs} />
+              <div class="key-bar">
+                <Tabs label="Key" current={tab} tabs={tabs} />
+                {entry && <Facts entry={entry} />}
+              </div>
               {tab === "value" ? value(entry) : <History {...{ name, entry, hidden }} />}
             </>
           )}
