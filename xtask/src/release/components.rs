@@ -21,6 +21,9 @@ const LICENCE_DEPTH_MAX: usize = 1;
 /// release does not need Node.js.
 const NPM_PACKAGES: &str = "web/dist/packages.json";
 
+/// The field names of Kubernetes objects, which are derived from Kubernetes' source.
+const KUBERNETES_TABLE: &str = "crates/ctl/src/explore/kubernetes/table.json";
+
 /// A library that is linked into the binary.
 pub(super) struct Component {
     pub(super) name: String,
@@ -33,11 +36,12 @@ pub(super) struct Component {
     pub(super) notices: Vec<String>,
 }
 
-/// Lists the system's libraries, the crates in the order of their names, and the npm packages.
+/// Lists the system's libraries, the crates by name, the npm packages and Kubernetes' table.
 pub(super) fn list(staged: &Staged) -> Result<Vec<Component>> {
     let mut components = vec![glibc(staged)?, standard_library(staged)?];
     components.extend(crates(staged)?);
     components.extend(npm_packages(&staged.root)?);
+    components.push(kubernetes_table(&staged.root)?);
     Ok(components)
 }
 
@@ -150,6 +154,18 @@ fn npm_packages(root: &Path) -> Result<Vec<Component>> {
         });
     }
     Ok(components)
+}
+
+fn kubernetes_table(root: &Path) -> Result<Component> {
+    let table: Value = serde_json::from_str(&tool::read(&root.join(KUBERNETES_TABLE))?)?;
+    let field = |key: &str| table[key].as_str().context(KUBERNETES_TABLE);
+    Ok(Component {
+        name: "k8s.io/api".to_owned(),
+        version: field("version")?.to_owned(),
+        licence: "Apache-2.0".to_owned(),
+        purl: format!("pkg:golang/k8s.io/api@{}", field("version")?),
+        notices: vec![field("source")?.to_owned(), tool::read(&root.join("LICENSE"))?],
+    })
 }
 
 /// Parses a line of `cargo tree`, such as `bytes v1.2.3 (*)`.

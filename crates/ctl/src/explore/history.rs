@@ -10,6 +10,7 @@ use proto::quorate::v1::{HistoryRequest, ListRequest};
 use rpc::status::COMPACTED;
 use serde_json::{Value, json};
 
+use super::kubernetes::Object;
 use super::{CONSISTENCY, Context, JsonList, QUOTED, diff, encoded, failed, text};
 use crate::session::is_deletion;
 
@@ -18,9 +19,9 @@ pub(crate) static HISTORY: Command = Command {
     usage: "<key>",
     short: "Show the changes of a key, with the lines that differ",
     long: "Show the changes of a key, newest first, with the lines that differ.\n\n\
-           The history includes deletions, and reaches back to the last compaction. Binary values\n\
-           are shown by size; -w json has the complete values. The exit code is 1 if the key has\n\
-           no history, and 2 after an error.",
+           The history includes deletions, and reaches back to the last compaction. Kubernetes\n\
+           objects are shown as YAML, and other binary values by size; -w json has the complete\n\
+           values. The exit code is 1 if the key has no history, and 2 after an error.",
     example: "{tool} history /app/config\n\
               {tool} history /app/config --limit 3",
     group: Group::KeyValue,
@@ -29,6 +30,8 @@ pub(crate) static HISTORY: Command = Command {
         Flag::int("limit", "Most changes to show; 0 means all"),
         QUOTED,
         Flag::int("rev", "Start at this revision; 0 means the current one"),
+        Flag::bool("show-managed-fields", "Show the managedFields of Kubernetes objects"),
+        Flag::bool("show-secrets", "Show the content of Kubernetes Secrets"),
     ],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
@@ -36,6 +39,14 @@ pub(crate) static HISTORY: Command = Command {
 
 /// The number of changes in a page.
 const PAGE_EVENTS: i64 = 200;
+
+/// How values are shown.
+#[derive(Clone, Copy)]
+struct Style {
+    is_hex: bool,
+    shows_managed_fields: bool,
+    shows_secrets: bool,
+}
 
 async fn run(call: &mut Call) -> Outcome {
     let [key] = call.exactly("history takes one key")?;
@@ -51,6 +62,11 @@ async fn run(call: &mut Call) -> Outcome {
         return Err(bad_args("the key must not be empty"));
     }
     let context = Context::open(call, "Reading changes").await?;
+    let style = Style {
+        is_hex: context.is_hex,
+        shows_managed_fields: call.values.bool("show-managed-fields"),
+        shows_secrets: call.values.bool("show-secrets"),
+    };
     let mut page = context.explorer.history(&request).await.map_err(failed)?;
     if context.is_json {
         let head = json!({"key": encoded(&request.key), "compact_revision": page.compact_revision});
@@ -67,7 +83,7 @@ async fn run(call: &mut Call) -> Outcome {
         let Some(event) = events.pop_front() else { break };
         context.print(&match context.is_json {
             true => list.item(&json(&event)),
-            false => describe(&event, events.front(), context.is_hex),
+            false => describe(&event, events.front(), style),
         })?;
         shown += 1;
         context.bar.add(1);
@@ -116,7 +132,7 @@ async fn no_history(
 }
 
 /// Describes `event`. `older` is the change before it, if that is still stored.
-fn describe(event: &Event, older: Option<&Event>, is_hex: bool) -> String {
+fn describe(event: &Event, older: Option<&Event>, style: Style) -> String {
     let row = event.kv.clone().unwrap_or_default();
     if is_deletion(event) {
         return format!("revision {}: deleted\n\n", row.mod_revision);
@@ -128,12 +144,29 @@ fn describe(event: &Event, older: Option<&Event>, is_hex: bool) -> String {
         (version, None) => format!("version {version}, the oldest that is stored"),
     };
     let lease = if row.lease == 0 { String::new() } else { format!(", lease {:016x}", row.lease) };
-    let body = match is_hex {
+    let body = match style.is_hex {
         true => format!("  {}\n", text::hex(&row.value)),
-        false => diff::render(old.map(|old| &old.value[..]), &row.value),
+        false => compare(old.map(|old| &old.value[..]), &row.value, style),
     };
     let size = text::size(row.value.len() as i64);
     format!("revision {}: {what}, {size}{lease}\n{body}\n", row.mod_revision)
+}
+
+/// Compares two values in the most readable form in which they differ.
+fn compare(old: Option<&[u8]>, new: &[u8], style: Style) -> String {
+    let objects = [old.and_then(Object::decode), Object::decode(new)];
+    if !style.shows_secrets && objects.iter().flatten().any(Object::is_secret) {
+        return "(a Kubernetes Secret; pass --show-secrets to see it)\n".to_owned();
+    }
+    for is_folded in [!style.shows_managed_fields, false] {
+        let [before, after] =
+            objects.each_ref().map(|object| Some(object.as_ref()?.yaml(is_folded).into_bytes()));
+        let (before, after) = (before.as_deref().or(old), after.as_deref().unwrap_or(new));
+        if before != Some(after) {
+            return diff::render(before, after);
+        }
+    }
+    diff::render(old, new)
 }
 
 fn json(event: &Event) -> Value {

@@ -11,6 +11,7 @@ mod diff;
 mod du;
 mod find;
 mod history;
+mod kubernetes;
 mod ls;
 mod screen;
 mod text;
