@@ -84,7 +84,7 @@ browserTest("values are shown in their formats, also large ones", async ({ open 
   await cluster.api.put("/t/view/encrypted", "k8s:enc:aescbc:v1:key1:\x01\x02");
   await cluster.api.put("/t/view/large", JSON.stringify(Array(100_000).fill("item")));
   const page = await open(site, "#/keys?key=/registry/configmaps/shop/billing", { theme: "dark" });
-  await waitForText(page, ["ConfigMap (v1)", "app=billing", "field 1: routes"]);
+  await waitForText(page, ["kind: ConfigMap", "app: billing", "routes: |"]);
   await checkAccessibility(page);
   await go(page, "#/keys?key=/t/view/number");
   await waitForText(page, ['"id": 12345678901234567890']);

@@ -38,6 +38,8 @@ const theme = EditorView.theme({
   ".cm-panels": { background: "var(--surface-muted)", color: "var(--text)" },
   ".cm-button, .cm-textfield": { background: "transparent", color: "inherit" },
   ".cm-specialChar": { background: "var(--warning-soft)", color: "var(--warning)" },
+  // Many fonts lack the library's ornament.
+  ".cm-collapsedLines:before, .cm-collapsedLines:after": { display: "none" },
   ".cm-collapsedLines": { background: "var(--surface-muted)", color: "var(--text-muted)" },
   ".cm-deletedChunk": { background: "var(--bad-soft)" },
   "&.cm-merge-b .cm-changedLine": { background: "var(--good-soft)" },

@@ -1,12 +1,14 @@
 // The editor and the diff as components. Their code is fetched when one of them is first shown.
 
-import { useLayoutEffect, useMemo, useRef } from "preact/hooks";
+import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { ApiError } from "../api/error.ts";
 import { useLoad } from "../lib/load.ts";
 import { Empty, Loaded } from "../ui/index.ts";
 import { FORMAT_NAMES } from "../values/format.ts";
 import type { Syntax } from "../values/highlight.ts";
+import { FoldButton, WithTable } from "../values/object-parts.tsx";
 import { renderPair } from "../values/pair.ts";
+import type { Table } from "../values/schema.ts";
 
 type Library = typeof import("./codemirror.ts");
 type Mount = (library: Library, host: HTMLElement) => { destroy(): void };
@@ -62,8 +64,17 @@ interface DiffProps {
   isExact?: boolean;
 }
 
-export function Diff({ before, after, isExact = false }: DiffProps) {
-  const pair = useMemo(() => renderPair(before, after, isExact), [before, after, isExact]);
+export function Diff(props: DiffProps) {
+  const values = props.isExact ? [] : [props.before, props.after];
+  return <WithTable values={values}>{(table) => <DiffView {...props} table={table} />}</WithTable>;
+}
+
+function DiffView({ before, after, isExact = false, table }: DiffProps & { table: Table }) {
+  const [isFolded, setFolded] = useState(true);
+  const pair = useMemo(
+    () => renderPair(before, after, isExact, { table, isFolded }),
+    [before, after, isExact, table, isFolded],
+  );
   const mount = useMemo<Mount>(
     () => (library, host) => library.mountDiff(host, pair.before, pair.after),
     [pair],
@@ -75,7 +86,10 @@ export function Diff({ before, after, isExact = false }: DiffProps) {
     <>
       <Lazy mount={mount} />
       {pair.format !== "text" && (
-        <small class="muted">Compared as {FORMAT_NAMES[pair.format]}.</small>
+        <div class="row">
+          <small class="muted grow">Compared as {FORMAT_NAMES[pair.format]}.</small>
+          {pair.isFoldable && <FoldButton isFolded={isFolded} onChange={setFolded} />}
+        </div>
       )}
     </>
   );

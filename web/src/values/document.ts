@@ -5,7 +5,8 @@
 
 import { ALL_INVISIBLE, escapeCharacter, INVISIBLE } from "./text.ts";
 
-export type Item = string | { literal: string } | { list: Item[] } | { map: [string, Item][] };
+export type Item = string | { literal: string } | { list: Item[] } | { map: Entry[] };
+export type Entry = [name: string, item: Item];
 
 /** Decoders do not descend further, which bounds their stack and the indentation. */
 export const DEPTH_MAX = 64;
@@ -14,7 +15,8 @@ const PLAIN = /^[A-Za-z_/][\w./@+=-]*(?:[: ][\w./@+=-]+)*$/;
 /** Words that YAML 1.1 or 1.2 reads as a boolean or null. */
 const RESERVED = /^(?:true|false|null|yes|no|on|off|y|n)$/i;
 
-function quote(text: string): string {
+/** Formats a string on one line. */
+export function quote(text: string): string {
   if (text.length < 1000 && PLAIN.test(text) && !RESERVED.test(text)) return text;
   return JSON.stringify(text).replace(ALL_INVISIBLE, escapeCharacter);
 }
@@ -31,11 +33,11 @@ function emit(item: Item, head: string, indent: string, lines: string[]): void {
   if (typeof item === "string") {
     if (!fitsBlock(item) || head === "") return inline(quote(item));
     inline(item.endsWith("\n") ? "|" : "|-");
-    for (const line of item.replace(/\n$/, "").split("\n")) lines.push(indent + line);
+    for (const line of item.replace(/\n$/, "").split("\n")) lines.push(line && indent + line);
     return;
   }
   if ("literal" in item) return inline(item.literal);
-  const children: [string, Item][] =
+  const children: Entry[] =
     "list" in item
       ? item.list.map((child) => ["- ", child])
       : item.map.map(([key, child]) => [`${quote(key)}:`, child]);
@@ -57,6 +59,6 @@ export function child(item: Item | undefined, name: string): Item | undefined {
   return entries(item).find(([key]) => key === name)?.[1];
 }
 
-export function entries(item: Item | undefined): [string, Item][] {
+export function entries(item: Item | undefined): Entry[] {
   return typeof item === "object" && "map" in item ? item.map : [];
 }

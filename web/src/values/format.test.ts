@@ -9,7 +9,10 @@ import { formatHex, hexRow, parseHex } from "./hex.ts";
 import { highlight } from "./highlight.ts";
 import { indentJson } from "./json.ts";
 import { renderPair } from "./pair.ts";
+import { loadTable } from "./schema.ts";
 import { wrapLines } from "./text.ts";
+
+const table = await loadTable();
 
 function field(number: number, ...parts: (string | Uint8Array)[]): Uint8Array {
   const varint = (n: number): number[] => (n < 128 ? [n] : [(n & 127) | 128, ...varint(n >> 7)]);
@@ -47,43 +50,11 @@ test("each kind of value is detected", () => {
   assert.deepEqual(decode(Uint8Array.of(0xe9)).formats, ["hex"]);
 });
 
-test("a built-in object shows its metadata by name and the rest by number", () => {
-  const decoded = decode(DEPLOYMENT);
-  assert.deepEqual(decoded.object?.labels, [["tier", "front"]]);
-  const expected = `apiVersion: apps/v1
-kind: Deployment
-metadata:
-  name: web
-  namespace: shop
-  creationTimestamp: "2023-11-14T22:13:20Z"
-  labels:
-    tier: front
-field 2:
-  field 1: 3
-  field 2:
-    - a
-    - b
-  field 3: !hex ff`;
-  assert.equal(render(decoded, "kubernetes"), expected);
-});
-
-test("owner references are shown by name", () => {
-  const flags = Uint8Array.of(0x30, 1, 0x38, 0);
-  const owner = field(13, field(1, "Job"), field(3, "j"), field(4, "u"), field(5, "v1"), flags);
-  const shown = parse(render(decode(builtIn(field(1, owner))), "kubernetes")) as {
-    metadata: unknown;
-  };
-  const names = { apiVersion: "v1", kind: "Job", name: "j", uid: "u" };
-  assert.deepEqual(shown.metadata, {
-    ownerReferences: [{ ...names, controller: true, blockOwnerDeletion: false }],
-  });
-});
-
 test("an envelope with JSON shows its kind and its JSON", () => {
   const wrap = (json: string) =>
     decode(concatBytes(builtIn(utf8(json)), field(4, "application/json")));
   const decoded = wrap('{"a":1}');
-  assert.equal(decoded.object?.kind, "Deployment");
+  assert.equal(render(decoded, "kubernetes"), "apiVersion: apps/v1\nkind: Deployment\na: 1");
   assert.deepEqual(JSON.parse(render(decoded, "json")), { a: 1 });
   assert.ok(wrap('{"a":').isMalformedObject);
 });
@@ -92,7 +63,7 @@ test("damaged and deeply nested objects are shown without an exception", () => {
   for (let length = 4; length < DEPLOYMENT.length; length++) {
     assert.deepEqual(decode(DEPLOYMENT.subarray(0, length)).formats, ["hex"]);
     assert.ok(decode(DEPLOYMENT.subarray(0, length)).isMalformedObject);
-    const decoded = decode(DEPLOYMENT.with(length, 0xff));
+    const decoded = decode(DEPLOYMENT.with(length, 0xff), table);
     assert.notEqual(render(decoded, decoded.formats[0]), "");
   }
   let nested = field(1, "core");
@@ -144,7 +115,8 @@ test("values that differ never look alike in a diff", () => {
   assert.equal(renderPair(utf8("a\r\n"), utf8("a\n"), true).before, "a‹\\r›\n");
   assert.equal(renderPair(utf8("\r"), utf8("‹\\r›"), true).format, "hex");
   assert.equal(renderPair(new Uint8Array(), DEPLOYMENT, false).format, "kubernetes");
-  assert.equal(renderPair(builtIn(field(1)), builtIn(field(1, field(2))), false).format, "hex");
+  const [absent, empty] = [builtIn(field(1)), builtIn(field(1, field(2)))];
+  assert.equal(renderPair(absent, empty, false, { table }).format, "hex");
 });
 
 test("a small change in a large value gives a small diff", () => {

@@ -1,16 +1,10 @@
 // Detects the format of a value, and renders the value in each format that suits it.
 
-import { toYaml } from "./document.ts";
+import { type Item, toYaml } from "./document.ts";
 import { formatHex } from "./hex.ts";
 import { indentJson, parseJson } from "./json.ts";
-import {
-  decodeBuiltIn,
-  decodeWrappedJson,
-  describeObject,
-  encryption,
-  hasEnvelopePrefix,
-  type KubernetesObject,
-} from "./kubernetes.ts";
+import { encryption, fold, hasEnvelopePrefix, isObject, unwrapEnvelope } from "./kubernetes.ts";
+import { NO_TABLE } from "./schema.ts";
 import { readableText } from "./text.ts";
 
 export type Format = "kubernetes" | "json" | "yaml" | "text" | "hex";
@@ -32,7 +26,7 @@ export interface Decoded {
   wrappedJson?: string;
   /** The value begins like a Kubernetes object, but cannot be decoded as one. */
   isMalformedObject?: boolean;
-  object?: KubernetesObject | undefined;
+  object?: Item | undefined;
   encryption?: { provider: string; key: string } | undefined;
 }
 
@@ -44,33 +38,28 @@ function looksLikeYaml(text: string): boolean {
   return isEntry(content[0] ?? "") && content.filter(isEntry).length >= 2;
 }
 
-export function decode(value: Uint8Array): Decoded {
+export function decode(value: Uint8Array, table = NO_TABLE): Decoded {
   const encrypted = encryption(value);
   if (encrypted) return { value, formats: ["hex"], encryption: encrypted };
-  const wrapped = decodeWrappedJson(value);
-  if (wrapped)
-    return {
-      value,
-      formats: ["kubernetes", "json", "hex"],
-      object: wrapped.object,
-      wrappedJson: wrapped.text,
-    };
-  const builtIn = decodeBuiltIn(value);
-  if (builtIn) return { value, formats: ["kubernetes", "hex"], object: builtIn };
-  if (hasEnvelopePrefix(value)) return { value, formats: ["hex"], isMalformedObject: true };
+  if (hasEnvelopePrefix(value)) {
+    const content = unwrapEnvelope(value, table);
+    if (!content) return { value, formats: ["hex"], isMalformedObject: true };
+    const json: Format[] = content.wrappedJson ? ["json"] : [];
+    return { value, formats: ["kubernetes", ...json, "hex"], ...content };
+  }
   const text = readableText(value);
   if (text === undefined) return { value, formats: ["hex"] };
   const json = /^\s*[{[]/.test(text) ? parseJson(text) : undefined;
-  const object = describeObject(json);
+  const object = isObject(json) && json;
   if (object) return { value, text, object, formats: ["kubernetes", "json", "text", "hex"] };
   if (json) return { value, text, formats: ["json", "yaml", "text", "hex"] };
   return { value, text, formats: looksLikeYaml(text) ? ["yaml", "text", "hex"] : ["text", "hex"] };
 }
 
 /** The value as text in `format`, which is one of `decoded.formats`. */
-export function render(decoded: Decoded, format: Format): string {
+export function render(decoded: Decoded, format: Format, isFolded = false): string {
   const { value, text, object, wrappedJson } = decoded;
-  if (format === "kubernetes" && object) return toYaml(object.document);
+  if (format === "kubernetes" && object) return toYaml(isFolded ? fold(object) : object);
   if (format === "json" && wrappedJson) return indentJson(wrappedJson) ?? wrappedJson;
   if (format === "hex" || text === undefined) return formatHex(value);
   if (format === "json") return indentJson(text) ?? text;

@@ -10,7 +10,7 @@ export interface Token {
 const STRING = String.raw`"[^"\\]*(?:\\.[^"\\]*)*"`;
 const LITERAL = String.raw`true|false|null|-?\d[\d.eE+-]*|0x[\da-f]+`;
 const JSON_TOKEN = new RegExp(`(${STRING}(?=:))|(${STRING})|(${LITERAL})`, "g");
-const YAML_LINE = new RegExp(`^([ -]*)(?:(${STRING}|[\\w./][\\w./ -]*)(:(?: +|$)))?(.*)$`, "s");
+const YAML_LINE = new RegExp(`^([ -]*)(?:(${STRING}|[\\w./][\\w./ :-]*?)(:(?: +|$)))?(.*)$`, "s");
 const YAML_LITERAL = new RegExp(`^(?:${LITERAL})$`);
 /** Longer lines are not coloured, which bounds the work of the expressions above. */
 const LINE_LENGTH_MAX = 2000;

@@ -2,8 +2,10 @@
 
 import { equalBytes } from "../lib/bytes.ts";
 import { formatCount } from "../lib/format.ts";
-import { decode, type Decoded, type Format, render } from "./format.ts";
+import { decode, type Format, render } from "./format.ts";
 import { formatHex } from "./hex.ts";
+import { canFold } from "./kubernetes.ts";
+import { NO_TABLE } from "./schema.ts";
 import { markInvisible } from "./text.ts";
 
 /** How much of a long line is kept before and after the change in it. */
@@ -14,6 +16,8 @@ interface Pair {
   format: Format;
   before: string;
   after: string;
+  /** Whether there are managedFields, and folding them leaves a difference. */
+  isFoldable?: boolean;
 }
 
 /** The lengths of the common beginning and the common end, which do not overlap. */
@@ -57,15 +61,30 @@ function shorten({ format, before, after }: Pair): Pair {
  * Values that differ never render alike: if indenting or decoding hides the difference, a more
  * literal format is used. `isExact` keeps the stored layout, unless that is JSON on a single line.
  */
-export function renderPair(before: Uint8Array, after: Uint8Array, isExact: boolean): Pair {
-  const sides = [decode(before), decode(after)] as const;
+export function renderPair(
+  before: Uint8Array,
+  after: Uint8Array,
+  isExact: boolean,
+  { table = NO_TABLE, isFolded = true } = {},
+): Pair {
+  const sides = [decode(before, table), decode(after, table)] as const;
   const hasLines = before.includes(LINE_FEED) || after.includes(LINE_FEED);
   const exact: Format[] = hasLines ? ["text"] : ["json", "text"];
-  const show = (side: Decoded, format: Format) =>
-    side.value.length > 0 ? markInvisible(render(side, format)) : "";
-  for (const format of isExact ? exact : (["json", "kubernetes", "text"] as const)) {
+  const show = (format: Format, folds: boolean): Pair => {
+    const [before = "", after = ""] = sides.map((side) =>
+      side.value.length > 0 ? markInvisible(render(side, format, folds)) : "",
+    );
+    return { format, before, after };
+  };
+  for (const format of isExact ? exact : (["kubernetes", "json", "text"] as const)) {
     if (!sides.every((side) => side.value.length === 0 || side.formats.includes(format))) continue;
-    const pair = { format, before: show(sides[0], format), after: show(sides[1], format) };
+    const pair = show(format, false);
+    if (format === "kubernetes" && sides.some((side) => canFold(side.object))) {
+      const folded = show(format, true);
+      if (folded.before !== folded.after) {
+        return { ...shorten(isFolded ? folded : pair), isFoldable: true };
+      }
+    }
     if (pair.before !== pair.after || equalBytes(before, after)) return shorten(pair);
   }
   return hexPair(before, after);

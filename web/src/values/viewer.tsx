@@ -1,11 +1,13 @@
 // Shows a value in the formats that suit it. Long values render only their visible rows.
 
 import { useMemo, useState } from "preact/hooks";
-import { Badge, Bytes, CopyButton, Empty, Notice } from "../ui/index.ts";
+import { CopyButton, Empty, Notice } from "../ui/index.ts";
 import { decode, type Format, FORMAT_NAMES, render } from "./format.ts";
 import { hexRow, hexRowCount } from "./hex.ts";
 import { highlight, type Syntax } from "./highlight.ts";
-import type { KubernetesObject } from "./kubernetes.ts";
+import { canFold } from "./kubernetes.ts";
+import { FoldButton, WithTable } from "./object-parts.tsx";
+import type { Table } from "./schema.ts";
 import { escapeCharacter, INVISIBLE, wrapLines } from "./text.ts";
 import { VirtualList } from "./virtual-list.tsx";
 import "./values.css";
@@ -15,7 +17,6 @@ const ROW_HEIGHT = 19;
 const WHOLE_LENGTH_MAX = 32 * 1024;
 const WHOLE_LINES_MAX = 1000;
 const ROW_LENGTH = 100;
-const LABELS_SHOWN_MAX = 40;
 
 const REGION = { class: "code-frame code-view", role: "region", "aria-label": "Value" } as const;
 const SYNTAXES: Partial<Record<Format, Syntax>> = {
@@ -73,50 +74,20 @@ function HexView({ value }: { value: Uint8Array }) {
   return <VirtualList count={count} rowHeight={ROW_HEIGHT} row={row} attributes={REGION} />;
 }
 
-function ObjectSummary({ object }: { object: KubernetesObject }) {
-  const facts = {
-    Kind: `${object.kind} (${object.apiVersion})`,
-    Name: object.name,
-    Namespace: object.namespace,
-    Created: object.created,
-  };
-  const unshown = object.labels.length - LABELS_SHOWN_MAX;
+export function ValueViewer({ value }: { value: Uint8Array }) {
   return (
-    <dl class="facts object-summary">
-      {Object.entries(facts)
-        .filter(([, text]) => text)
-        .map(([name, text]) => (
-          <>
-            <dt>{name}</dt>
-            <dd>
-              <Bytes value={text} limit={256} />
-            </dd>
-          </>
-        ))}
-      {object.labels.length > 0 && (
-        <>
-          <dt>Labels</dt>
-          <dd class="labels">
-            {object.labels.slice(0, LABELS_SHOWN_MAX).map(([name, text]) => (
-              <Badge>
-                <Bytes value={`${name}=${text}`} limit={100} />
-              </Badge>
-            ))}
-            {unshown > 0 && `and ${unshown} more`}
-          </dd>
-        </>
-      )}
-    </dl>
+    <WithTable values={[value]}>{(table) => <Viewer value={value} table={table} />}</WithTable>
   );
 }
 
-export function ValueViewer({ value }: { value: Uint8Array }) {
-  const decoded = useMemo(() => decode(value), [value]);
+function Viewer({ value, table }: { value: Uint8Array; table: Table }) {
+  const decoded = useMemo(() => decode(value, table), [value, table]);
+  const [isFolded, setFolded] = useState(true);
   const [chosen, choose] = useState<Format>();
   const format = chosen && decoded.formats.includes(chosen) ? chosen : decoded.formats[0];
   const text = useMemo(
-    () => (format === "hex" ? undefined : render(decoded, format)),
-    [decoded, format],
+    () => (format === "hex" ? undefined : render(decoded, format, isFolded)),
+    [decoded, format, isFolded],
   );
   if (value.length === 0) return <Empty title="The value is empty" />;
   return (
@@ -130,6 +101,9 @@ export function ValueViewer({ value }: { value: Uint8Array }) {
           ))}
         </div>
         <span class="grow" />
+        {format === "kubernetes" && canFold(decoded.object) && (
+          <FoldButton isFolded={isFolded} onChange={setFolded} />
+        )}
         {text !== undefined && (
           <CopyButton
             text={text}
@@ -150,7 +124,6 @@ export function ValueViewer({ value }: { value: Uint8Array }) {
           unknown encoding.
         </Notice>
       )}
-      {format === "kubernetes" && decoded.object && <ObjectSummary object={decoded.object} />}
       {text === undefined ? (
         <HexView value={value} />
       ) : (
