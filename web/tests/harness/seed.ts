@@ -18,7 +18,7 @@ const suffix = (number: number): string =>
   (Math.imul(number + 7, 0x9e3779b1) >>> 0).toString(36).padStart(5, "0").slice(-5);
 
 /** A length-delimited protobuf field. */
-function field(number: number, ...parts: Data[]): Buffer {
+export function field(number: number, ...parts: Data[]): Buffer {
   const varint = (n: number): number[] => (n < 128 ? [n] : [(n & 127) | 128, ...varint(n >> 7)]);
   const body = Buffer.concat(parts.map((part) => Buffer.from(part)));
   return Buffer.concat([Buffer.from([...varint(number * 8 + 2), ...varint(body.length)]), body]);

@@ -849,6 +849,16 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
+        name: "objects",
+        claim: "`ctl history` and the console decode the objects that kube-apiserver stores to \
+                what it returns.",
+        commands: &[
+            BUILD,
+            line("web", &[], &["npm", "ci", "--ignore-scripts"]),
+            line("web", &[], &["node", "--import", "tsx", "tests/kubernetes/prove.ts"]),
+        ],
+    },
+    Proof {
         name: "chart",
         claim: "kube-apiserver accepts the Helm chart. Its pods lose no acknowledged write through \
                 lost volumes, kills, scaling, upgrades and a takeover from etcd.",
