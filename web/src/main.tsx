@@ -15,4 +15,5 @@ addEventListener("hashchange", () => hasSecret() && location.reload());
 restoreTheme();
 startRouter();
 startShortcuts();
+document.getElementById("not-started")?.remove();
 render(<App secret={secret} />, document.getElementById("app") ?? document.body);

@@ -35,7 +35,8 @@ const JSON_BYTES_PER_BYTE: usize = 2;
 /// The time limit for receiving a body.
 const BODY_TIME_MAX: Duration = Duration::from_secs(60);
 
-const FOREIGN_HOST: &str = "the console answers only for localhost and loopback addresses";
+const FOREIGN_HOST: &str = "the console answers only for localhost and loopback addresses; \
+    behind nginx, serve HTTPS and remove \"proxy_set_header Host\"";
 
 /// The state of the console's server.
 pub(crate) struct Site {
@@ -121,7 +122,10 @@ fn is_loopback(host: &[u8]) -> bool {
 }
 
 fn identity(headers: &HeaderMap) -> Result<Identity, Failure> {
-    let Some(value) = headers.get(header::AUTHORIZATION) else { return Ok(Identity::Flags) };
+    // Basic credentials are meant for a proxy in front of the console.
+    let value =
+        headers.get(header::AUTHORIZATION).filter(|it| !it.as_bytes().starts_with(b"Basic "));
+    let Some(value) = value else { return Ok(Identity::Flags) };
     let token = value.to_str().ok().map(|text| text.strip_prefix("Bearer ").unwrap_or(text));
     let token = token.and_then(|token| token.parse::<Token>().ok());
     token.map(Identity::Browser).ok_or(Failure::constant(16, rpc::status::OUTDATED_TOKEN[0]))

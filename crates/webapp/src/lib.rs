@@ -39,8 +39,11 @@ const SECURITY_HEADERS: [(&str, &str); 6] = [
     ("x-frame-options", "DENY"),
 ];
 
-const CROSS_ORIGIN: Failure =
-    Failure::constant(7, "the console refuses requests from pages of another origin");
+const CROSS_ORIGIN: Failure = Failure::constant(
+    7,
+    "the console refuses requests from pages of another origin; behind nginx, serve HTTPS, or \
+     set \"proxy_set_header Host $http_host;\" for a member",
+);
 const NOT_JSON: Failure =
     Failure::constant(3, "the console's API needs the header Content-Type: application/json");
 
@@ -89,8 +92,13 @@ impl App {
 }
 
 /// Adds the security headers to a response, and forbids caching unless the response allows it.
+/// A stream also asks nginx to pass on each message at once.
 pub fn secure(mut response: Response<Body>) -> Response<Body> {
+    let is_stream = matches!(response.body(), Body::Stream(_));
     let headers = response.headers_mut();
+    if is_stream {
+        headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+    }
     for (name, value) in SECURITY_HEADERS {
         headers.insert(name, HeaderValue::from_static(value));
     }

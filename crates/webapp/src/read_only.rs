@@ -1,8 +1,8 @@
 //! The allowlist of a read-only console.
 //!
 //! *Invariants.* A method that is not listed is refused, so a new method cannot write by oversight.
-//! Snapshots and hashes change nothing, but are not listed: they read the whole database, and the
-//! console does not use them.
+//! Snapshots and hashes change nothing, but are not listed: they read the whole database, and a
+//! snapshot also reveals the hashes of all passwords.
 
 use grpc::json::Failure;
 use prost::Message as _;

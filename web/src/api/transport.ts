@@ -7,6 +7,8 @@ export const credentials = { session: "none", token: "" };
 
 export const connection = createStore({
   isDisconnected: false,
+  /** Whether an HTTP proxy has added its headers to a response. */
+  isProxied: false,
   needsSession: false,
   needsLogin: false,
   /** Increases after a login or a reconnection. Loads that failed are then repeated. */
@@ -37,12 +39,15 @@ export async function* stream<T>(
   try {
     let partial = "";
     for (;;) {
-      const { value } = await overNetwork(reader.read(), signal);
+      const { value } = await reader.read().catch((error: unknown) => {
+        // A proxy cuts idle streams, so only the next request shows whether the server is gone.
+        throw signal?.aborted ? error : interrupted();
+      });
       const lines = (value ?? "\n").split("\n");
       lines[0] = partial + lines[0];
       partial = lines.pop() ?? "";
       for (const line of lines.filter((line) => line.trim())) {
-        const { result, error } = JSON.parse(line) as { result?: unknown; error?: ErrorBody };
+        const { result, error } = parseLine(line);
         if (error) throw noteError(errorFromBody(error), token);
         yield decode(result);
       }
@@ -51,6 +56,17 @@ export async function* stream<T>(
   } finally {
     // Cancelling fails if the stream is already broken, which the loop has reported.
     reader.cancel().catch(() => undefined);
+  }
+}
+
+const interrupted = () => new ApiError("unavailable", "the connection was interrupted");
+
+function parseLine(line: string): { result?: unknown; error?: ErrorBody } {
+  try {
+    return JSON.parse(line) as object;
+  } catch {
+    // Over HTTP/1.0, a proxy cannot tell a broken stream from one that has ended.
+    throw interrupted();
   }
 }
 
@@ -69,6 +85,7 @@ export async function getJson(path: string): Promise<unknown> {
   const response = await overNetwork(fetch(path, { cache: "no-store" }));
   if (!response.ok) throw await readError(response);
   noteAnswer();
+  connection.update({ isProxied: response.headers.has("Server") || response.headers.has("Via") });
   return response.json();
 }
 
@@ -88,6 +105,14 @@ async function post(path: string, request: object, signal?: AbortSignal): Promis
 
 const MAX_ERROR_CHARACTERS = 200;
 
+/** What a status means if a proxy has sent it. */
+const PROXY_ERRORS: Record<number, string> = {
+  401: "the proxy wants its own login, which cannot be combined with the cluster's; in nginx, set auth_basic off",
+  413: "the request is too large for the proxy; in nginx, set client_max_body_size 16m",
+  502: "the proxy cannot reach the server; start the server, or check proxy_pass in nginx",
+  504: "the proxy has stopped waiting for the server; in nginx, set proxy_read_timeout 1h",
+};
+
 async function readError(response: Response): Promise<ApiError> {
   const body = await overNetwork(response.text());
   try {
@@ -98,7 +123,10 @@ async function readError(response: Response): Promise<ApiError> {
     // The response is not from the gateway. A proxy in front of it may have sent it.
     const kind = response.status >= 502 ? "unavailable" : "failed";
     const excerpt = body.trim().slice(0, MAX_ERROR_CHARACTERS);
-    return new ApiError(kind, `HTTP ${response.status} ${excerpt}`.trim());
+    return new ApiError(
+      kind,
+      PROXY_ERRORS[response.status] ?? `HTTP ${response.status} ${excerpt}`.trim(),
+    );
   }
 }
 

@@ -32,8 +32,9 @@ export function useSession(): Session {
   return useStore(session);
 }
 
-const SESSION_ITEM = "quorate-session";
-const LOGIN_ITEM = "quorate-login";
+// One proxy may serve several clusters, and none of them must be sent the token of another.
+const sessionItem = () => `quorate-session ${location.pathname}`;
+const loginItem = () => `quorate-login ${location.pathname}`;
 const configuration = message({ mode: text, read_only: bool });
 const localSession = message({ token: text, endpoints: list(text), command: text });
 const savedLogin = message({ name: text, token: text });
@@ -59,20 +60,24 @@ export async function startSession(secret: string | undefined) {
     if (secret !== undefined) await redeem(secret);
     restoreLocalSession();
     // A new link that is opened in another tab also admits this tab.
-    addEventListener("storage", (event) => event.key === SESSION_ITEM && restoreLocalSession());
+    addEventListener("storage", (event) => event.key === sessionItem() && restoreLocalSession());
   } else {
-    const command = `etcdctl --endpoints ${quote(location.origin)}`;
-    session.update({ isReadOnly, endpoints: [location.origin], command });
+    session.update({ isReadOnly });
+    setMemberEndpoint(location.origin);
   }
-  const { name, token } = savedLogin(readItem("sessionStorage", LOGIN_ITEM));
+  const { name, token } = savedLogin(readItem("sessionStorage", loginItem()));
   credentials.token = token;
   session.update({ user: name, loginName: name });
+}
+
+export function setMemberEndpoint(url: string) {
+  session.update({ endpoints: [url], command: `etcdctl --endpoints ${quote(url)}` });
 }
 
 async function redeem(secret: string) {
   try {
     const granted = await call("session", { secret }, localSession);
-    writeItem("localStorage", SESSION_ITEM, granted);
+    writeItem("localStorage", sessionItem(), granted);
   } catch (thrown) {
     // The link was used before. If this browser used it, the stored session is still valid.
     if (toApiError(thrown).isTransient) throw thrown;
@@ -80,7 +85,7 @@ async function redeem(secret: string) {
 }
 
 function restoreLocalSession() {
-  const { token, endpoints, command } = localSession(readItem("localStorage", SESSION_ITEM));
+  const { token, endpoints, command } = localSession(readItem("localStorage", sessionItem()));
   credentials.session = token || "none";
   session.update({ endpoints, command: command || "etcdctl" });
   connection.update({ needsSession: !token, needsLogin: false });
@@ -91,14 +96,14 @@ export async function logIn(name: string, password: string) {
   credentials.token = "";
   const { token } = await api.authenticate({ name, password });
   credentials.token = token;
-  writeItem("sessionStorage", LOGIN_ITEM, { name, token });
+  writeItem("sessionStorage", loginItem(), { name, token });
   session.update({ user: name, loginName: name });
   connection.update({ needsLogin: false, epoch: connection.get().epoch + 1 });
 }
 
 /** Reloads the page, so that nothing that the user has read stays in memory. */
 export function logOut() {
-  writeItem("sessionStorage", LOGIN_ITEM, undefined);
+  writeItem("sessionStorage", loginItem(), undefined);
   location.reload();
 }
 

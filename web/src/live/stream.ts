@@ -30,19 +30,26 @@ export function useStream<T>(
   useEffect(() => {
     const controller = new AbortController();
     const { signal } = controller;
+    let openedAt: number | undefined;
     const read = async () => {
       const messages = open(signal);
       if (!messages) return;
-      let isOpen = false;
       for await (const message of messages) {
         if (signal.aborted) return;
         receive(message);
-        if (!isOpen) setState({ isOpen: true });
-        isOpen = true;
+        if (openedAt === undefined) setState({ isOpen: true });
+        openedAt ??= performance.now();
       }
       throw new ApiError("unavailable", "the server closed the stream");
     };
-    read().catch((e) => signal.aborted || setState({ isOpen: false, error: toApiError(e) }));
+    read().catch((thrown) => {
+      if (signal.aborted) return;
+      const error = toApiError(thrown);
+      // A proxy ends idle streams. That is an outage only if the next attempt fails too.
+      const hasLasted = openedAt !== undefined && performance.now() - openedAt > RETRY_MS;
+      setState({ isOpen: false, error: error.isTransient && hasLasted ? undefined : error });
+      if (error.isTransient && hasLasted) retry();
+    });
     return () => controller.abort();
   }, [...subject, attempt]);
 
