@@ -29,6 +29,9 @@ use crate::overview::Overview;
 /// The number of lines of a stream that may be queued for the browser.
 const LINES_AHEAD: usize = 2;
 
+const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
+const COMPACT: &str = "/etcdserverpb.KV/Compact";
+
 /// Makes a call with an encoded request.
 pub(crate) async fn call(
     cluster: Cluster,
@@ -36,6 +39,8 @@ pub(crate) async fn call(
     method: &'static Method,
     request: Bytes,
 ) -> Result<Response<Body>, Failure> {
+    let cluster =
+        if matches!(method.path, SNAPSHOT | COMPACT) { cluster.for_long_call() } else { cluster };
     if method.is_server_stream {
         let messages = Messages::open(cluster, method, request).await.map_err(failure_of)?;
         return Ok(stream(method, messages));
@@ -77,7 +82,8 @@ async fn unary(
 }
 
 fn effect(method: &Method, request: &[u8]) -> Effect {
-    if read_only::check(method, request).is_ok() { Effect::Reads } else { Effect::MayWrite }
+    let is_read = method.path == SNAPSHOT || read_only::check(method, request).is_ok();
+    if is_read { Effect::Reads } else { Effect::MayWrite }
 }
 
 /// The encoded responses of a streaming call.
@@ -92,16 +98,19 @@ impl Messages {
             let top = Explorer::new(Arc::new(cluster)).top(&decode(request)?).await?;
             return Ok(Self::Top(Box::new(top)));
         }
-        let (effect, is_watch) =
-            (effect(method, &request), method.path == rpc::watch::WATCH.path());
+        let (effect, path) = (effect(method, &request), method.path);
         let request = EncodedRequest::new(method.path, request);
-        cluster.send(effect, |client| Self::attempt(client, request.clone(), is_watch)).await
+        cluster.send(effect, |client| Self::attempt(client, request.clone(), path)).await
     }
 
     /// Starts a call and waits for its first message, which shows whether the token was accepted.
-    fn attempt(client: Client, request: EncodedRequest, is_watch: bool) -> Pending<'static, Self> {
+    fn attempt(mut client: Client, request: EncodedRequest, path: &str) -> Pending<'static, Self> {
         // A member that is cut off from the leader then ends the stream instead of going silent.
-        let client = client.with_metadata("hasleader", MetadataValue::from_static("true"));
+        // A snapshot is most needed when the quorum is lost.
+        if path != SNAPSHOT {
+            client = client.with_metadata("hasleader", MetadataValue::from_static("true"));
+        }
+        let is_watch = path == rpc::watch::WATCH.path();
         Box::pin(async move {
             let mut rest = Box::new(client.streaming_encoded(request).await?);
             let first = rest.message().await?;

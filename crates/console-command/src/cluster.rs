@@ -129,6 +129,11 @@ impl Cluster {
         Self { time_max, ..self.clone() }
     }
 
+    /// Allows for a call whose duration grows with the database.
+    pub(crate) fn for_long_call(&self) -> Self {
+        self.with_time_max(self.time_max.max(explore::LONG_READ_TIMEOUT))
+    }
+
     /// Records the user to whom the cluster has given `token`. etcd has no call that tells it.
     pub(crate) fn remember_login(&self, token: String, user: String) {
         let mut logins = self.shared.browser_logins.lock();
@@ -297,7 +302,7 @@ impl explore::Cluster for Cluster {
     }
 
     fn read_long(&self, request: EncodedRequest) -> Pending<'_, Bytes> {
-        let patient = self.with_time_max(self.time_max.max(explore::LONG_READ_TIMEOUT));
+        let patient = self.for_long_call();
         Box::pin(async move { patient.unary(Effect::Reads, request).await })
     }
 

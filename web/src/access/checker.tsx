@@ -2,7 +2,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { showBytes, utf8 } from "../lib/bytes.ts";
 import { plural } from "../lib/format.ts";
-import { useLoad } from "../lib/load.ts";
+import { useLoad, type Load } from "../lib/load.ts";
 import { setParams, useRoute } from "../lib/router.ts";
 import { Bytes, Command, Field, Loaded, Notice, Panel } from "../ui/index.ts";
 import { accountIn, loadAccount, type Account, type Directory } from "./load.ts";
@@ -19,7 +19,7 @@ interface Question {
   keys: Keys;
 }
 
-export function Checker({ directory }: { directory: Directory }) {
+export function Checker({ directory, load }: { directory: Directory; load: Load<Directory> }) {
   const route = useRoute();
   const [user, key] = [nameIn(route, "as"), route.bytes("key")];
   const isPrefix = route.params.prefix === "true";
@@ -27,14 +27,14 @@ export function Checker({ directory }: { directory: Directory }) {
     ([name]) => name === route.params.op,
   ) ?? ["get", "READ"];
   const question = { operation, right, keys: requestedKeys(key, isPrefix) };
-  const isAsked = isPrefix || key.length > 0;
+  const canAnswer = (isPrefix || key.length > 0) && !load.isLoading && !load.error;
   const run = isPrefix ? "auth why --prefix" : "auth why";
   return (
     <Panel title="Check a request" class="checker">
       <div class="stack">
-        <QuestionForm directory={directory} operation={operation} />
-        {isAsked && !user && <AllowedUsers directory={directory} question={question} />}
-        {isAsked && user && (
+        <QuestionForm directory={directory} operation={operation} onAsk={load.reload} />
+        {canAnswer && !user && <AllowedUsers directory={directory} question={question} />}
+        {canAnswer && user && (
           <>
             <Answer directory={directory} user={user} question={question} />
             <Command of={{ tool: "quorate", run, args: [user, key, operation] }} />
@@ -45,11 +45,12 @@ export function Checker({ directory }: { directory: Directory }) {
   );
 }
 
-function QuestionForm({ directory, operation }: { directory: Directory; operation: string }) {
+function QuestionForm(props: { directory: Directory; operation: string; onAsk: () => void }) {
+  const { directory, operation, onAsk } = props;
   const { params } = useRoute();
   const own = showBytes(utf8(directory.restrictedTo ?? ""));
   const asked = {
-    as: params.as ?? own,
+    as: own || (params.as ?? ""),
     op: operation,
     key: params.key ?? "",
     prefix: params.prefix === "true",
@@ -61,11 +62,18 @@ function QuestionForm({ directory, operation }: { directory: Directory; operatio
   const onSubmit = (event: Event) => {
     event.preventDefault();
     setParams(draft);
+    onAsk();
   };
   return (
     <form class="question" onSubmit={onSubmit}>
       <Field label="User">
-        <input list="user-names" placeholder="Any user" value={draft.as} onInput={edit("as")} />
+        <input
+          list="user-names"
+          placeholder="Any user"
+          readOnly={own !== ""}
+          value={draft.as}
+          onInput={edit("as")}
+        />
       </Field>
       <Field label="Operation">
         <select value={draft.op} onChange={edit("op")}>

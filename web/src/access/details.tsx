@@ -3,15 +3,11 @@ import { useLoad } from "../lib/load.ts";
 import { setParams } from "../lib/router.ts";
 import type { CommandSpec } from "../lib/shell.ts";
 import { Bytes, Command, Loaded, Panel } from "../ui/index.ts";
+import type { Ask } from "./change.ts";
+import { RoleEditor, UserEditor } from "./editors.tsx";
 import { grantsOf, loadAccount, type Account, type Directory } from "./load.ts";
-import { Grants, Names, type Kind } from "./parts.tsx";
+import type { Kind } from "./parts.tsx";
 import { ROOT, grantCommand } from "./rules.ts";
-
-const MAX_LISTED = 1000;
-
-export function holdersOf(directory: Directory, role: string): string[] {
-  return [...directory.users].filter(([, roles]) => roles.includes(role)).map(([name]) => name);
-}
 
 function creation(kind: Kind, name: string, { roles, grants }: Account): CommandSpec[] {
   const additions =
@@ -21,8 +17,9 @@ function creation(kind: Kind, name: string, { roles, grants }: Account): Command
   return [{ run: `${kind} add`, args: [name] }, ...additions];
 }
 
-export function Details(props: { directory: Directory; kind: Kind; name: string }) {
-  const { directory, kind, name } = props;
+export function Details(props: { directory: Directory; kind: Kind; name: string; ask?: Ask }) {
+  const { directory, kind, name, ask } = props;
+  const Editor = kind === "user" ? UserEditor : RoleEditor;
   const load = useLoad(
     async (signal): Promise<Account> =>
       kind === "user"
@@ -46,14 +43,7 @@ export function Details(props: { directory: Directory; kind: Kind; name: string 
       <Loaded load={load} needs="Without the role root, you see only yourself and your own roles.">
         {(account) => (
           <div class="stack">
-            <h3>{kind === "user" ? "Roles" : "Users"}</h3>
-            {kind === "user" ? (
-              <Names kind="role" names={account.roles} limit={MAX_LISTED} />
-            ) : (
-              <Names kind="user" names={holdersOf(directory, name)} limit={MAX_LISTED} />
-            )}
-            <h3>Permissions</h3>
-            <Grants {...account} limit={MAX_LISTED} showsRole={kind === "user"} />
+            <Editor directory={directory} name={name} account={account} ask={ask} />
             <Command of={{ run: `${kind} get`, args: [name] }} />
             <details>
               <summary>Commands that create this {kind}</summary>

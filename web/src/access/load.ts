@@ -23,19 +23,27 @@ export interface Account {
   grants: Grant[];
 }
 
+/** The last directory of all users, and the state of the cluster that it belongs to. */
+let cached: { version: string; directory: Directory } | undefined;
+
+/** Returns the current directory. It is the same object for as long as nothing has changed. */
 export async function loadDirectory(signal: AbortSignal): Promise<Directory> {
-  let userNames: string[];
   try {
-    userNames = (await api.users({}, signal)).users;
+    // The version is read first, so that a change during the load outdates the result.
+    const { header, enabled, authRevision } = await api.authStatus({}, signal);
+    const version = [header.cluster_id, header.raft_term, enabled, authRevision].join();
+    // This request also shows whether the user may see the cached directory.
+    const userNames = (await api.users({}, signal)).users;
+    if (cached?.version === version) return cached.directory;
+    const roleNames = (await api.roles({}, signal)).roles;
+    const users = await loadEach(userNames.slice(0, MAX_LOADED), (name) => rolesOf(name, signal));
+    const roles = await loadEach(roleNames.slice(0, MAX_LOADED), (role) => grantsOf(role, signal));
+    cached = { version, directory: { isAuthEnabled: enabled, userNames, roleNames, users, roles } };
+    return cached.directory;
   } catch (thrown) {
     if (toApiError(thrown).kind !== "refused") throw thrown;
     return loadOwnDirectory(signal);
   }
-  const isAuthEnabled = (await api.authStatus({}, signal)).enabled;
-  const roleNames = (await api.roles({}, signal)).roles;
-  const users = await loadEach(userNames.slice(0, MAX_LOADED), (name) => rolesOf(name, signal));
-  const roles = await loadEach(roleNames.slice(0, MAX_LOADED), (role) => grantsOf(role, signal));
-  return { isAuthEnabled, userNames, roleNames, users, roles };
 }
 
 async function loadOwnDirectory(signal: AbortSignal): Promise<Directory> {
@@ -48,7 +56,10 @@ async function loadOwnDirectory(signal: AbortSignal): Promise<Directory> {
 
 /** Loads the current permissions of one user. */
 export async function loadAccount(name: string, signal: AbortSignal): Promise<Account> {
-  const roles = await rolesOf(name, signal);
+  return loadRoles(await rolesOf(name, signal), signal);
+}
+
+export async function loadRoles(roles: string[], signal: AbortSignal): Promise<Account> {
   const grants = await loadEach(roles, (role) => grantsOf(role, signal));
   return { roles, grants: [...grants.values()].flat() };
 }
@@ -58,6 +69,10 @@ export function accountIn({ users, roles }: Directory, name: string): Account | 
   const own = users.get(name);
   if (!own?.every((role) => role === ROOT || roles.has(role))) return undefined;
   return { roles: own, grants: own.flatMap((role) => roles.get(role) ?? []) };
+}
+
+export function holdersOf(directory: Directory, role: string): string[] {
+  return [...directory.users].filter(([, roles]) => roles.includes(role)).map(([name]) => name);
 }
 
 async function rolesOf(name: string, signal: AbortSignal): Promise<string[]> {

@@ -1,36 +1,76 @@
-// The page "Users and roles". It changes nothing, and shows the commands that would.
+// The page "Users and roles".
+import { useLayoutEffect, useState } from "preact/hooks";
 import { formatCount, plural } from "../lib/format.ts";
-import { useLoad } from "../lib/load.ts";
+import { refreshBackground, useLoad, type Load } from "../lib/load.ts";
+import { useRights } from "../lib/rights.ts";
 import { hrefWith, setParams, useRoute } from "../lib/router.ts";
 import type { CommandSpec } from "../lib/shell.ts";
+import { Offer } from "../ui/confirm.tsx";
 import { Filter } from "../ui/filter.tsx";
 import { Bytes, Command, Empty, Loaded, Notice, Page, Panel, Tabs } from "../ui/index.ts";
 import { Pager, usePage } from "../ui/pager.tsx";
 import "./access.css";
+import type { Ask } from "./change.ts";
 import { Checker } from "./checker.tsx";
-import { Details, holdersOf } from "./details.tsx";
-import { accountIn, loadDirectory, type Directory } from "./load.ts";
+import { Details } from "./details.tsx";
+import { accountIn, holdersOf, loadDirectory, type Directory } from "./load.ts";
 import { Grants, NameLink, Names, nameIn, type Kind } from "./parts.tsx";
+import { AddRole } from "./role-dialogs.tsx";
 import { ROOT } from "./rules.ts";
+import { AddUser } from "./user-dialogs.tsx";
 
 const ROWS_PER_PAGE = 50;
 const MAX_ITEMS_IN_CELL = 5;
 
 export function AccessPage() {
-  const directory = useLoad(loadDirectory, []);
-  const refresh = (
-    <button type="button" disabled={directory.isLoading} onClick={directory.reload}>
-      Refresh
-    </button>
+  const load = useLoad(loadDirectory, []);
+  const { adminObstacle } = useRights();
+  const { tab, user, role, as, op, key, prefix } = useRoute().params;
+  const [open, setOpen] = useState<{ dialog: Parameters<Ask>[0] }>();
+  const [report, setReport] = useState<{ text: string; hash: string }>();
+  // Each selection and each question is answered from the current state.
+  useLayoutEffect(() => {
+    if (load.data) load.reload();
+  }, [tab, user, role, as, op, key, prefix]);
+  const ask: Ask = (dialog) => {
+    setReport(undefined);
+    setOpen({ dialog });
+  };
+  const onClose = () => {
+    setOpen(undefined);
+    load.reload();
+  };
+  const actions = (
+    <>
+      <button
+        type="button"
+        disabled={load.isLoading}
+        aria-busy={load.isLoading}
+        onClick={() => (load.reload(), refreshBackground())}
+      >
+        Refresh
+      </button>
+      <Offer obstacle={adminObstacle} onClick={() => ask((then) => <AddRole {...then} />)}>
+        New role…
+      </Offer>
+      <Offer obstacle={adminObstacle} onClick={() => ask((then) => <AddUser {...then} />)}>
+        New user…
+      </Offer>
+    </>
   );
   return (
-    <Page title="Users and roles" actions={refresh}>
-      <Loaded load={directory}>{(data) => <Content directory={data} />}</Loaded>
+    <Page title="Users and roles" actions={actions}>
+      {report?.hash === location.hash && <Notice tone="good">{report.text}</Notice>}
+      <Loaded load={load}>
+        {(data) => <Content directory={data} load={load} ask={adminObstacle ? undefined : ask} />}
+      </Loaded>
+      {open?.dialog({ onClose, onDone: (text) => setReport({ text, hash: location.hash }) })}
     </Page>
   );
 }
 
-function Content({ directory }: { directory: Directory }) {
+function Content(props: { directory: Directory; load: Load<Directory>; ask?: Ask }) {
+  const { directory, load, ask } = props;
   const route = useRoute();
   const kind = route.params.tab === "roles" ? "role" : "user";
   const selected = (["user", "role"] as const).find((kind) => nameIn(route, kind));
@@ -49,9 +89,14 @@ function Content({ directory }: { directory: Directory }) {
         <List directory={directory} kind={kind} />
         <div class="stack">
           {selected && (
-            <Details directory={directory} kind={selected} name={nameIn(route, selected)} />
+            <Details
+              directory={directory}
+              kind={selected}
+              name={nameIn(route, selected)}
+              ask={ask}
+            />
           )}
-          <Checker directory={directory} />
+          <Checker directory={directory} load={load} />
         </div>
       </div>
     </>

@@ -1,4 +1,5 @@
 // Shows permissions, and the names of users and roles.
+import type { ComponentChildren } from "preact";
 import type { Permission } from "../api/index.ts";
 import { asText, utf8 } from "../lib/bytes.ts";
 import { formatCount } from "../lib/format.ts";
@@ -8,7 +9,9 @@ import { ROOT, shapeOf, type Grant, type Keys } from "./rules.ts";
 
 export type Kind = "user" | "role";
 
-const RIGHTS = {
+export const MAX_IN_DIALOG = 20;
+
+export const RIGHTS = {
   READ: { label: "Read", tone: "info" },
   WRITE: { label: "Write", tone: "warning" },
   READWRITE: { label: "Read, write", tone: "good" },
@@ -74,9 +77,11 @@ interface GrantsProps {
   grants: Grant[];
   limit: number;
   showsRole?: boolean;
+  /** The buttons after a permission. */
+  actions?: (grant: Grant) => ComponentChildren;
 }
 
-export function Grants({ roles, grants, limit, showsRole }: GrantsProps) {
+export function Grants({ roles, grants, limit, showsRole, actions }: GrantsProps) {
   if (roles.includes(ROOT)) {
     return (
       <ul class="grants">
@@ -93,7 +98,7 @@ export function Grants({ roles, grants, limit, showsRole }: GrantsProps) {
       {grants.slice(0, limit).map((grant, index) => (
         <li key={index}>
           <RightBadge type={grant.permType} />
-          <span>
+          <span class="grow">
             <KeysText keys={grant} />
             {showsRole && (
               <>
@@ -102,6 +107,7 @@ export function Grants({ roles, grants, limit, showsRole }: GrantsProps) {
               </>
             )}
           </span>
+          {actions?.(grant)}
         </li>
       ))}
       <More count={grants.length - limit} />

@@ -29,6 +29,13 @@ export function shapeOf({ key, range_end }: Keys): Shape {
   return equalBytes(range_end, prefixEnd(key)) ? "prefix" : "range";
 }
 
+/** The inverse of `shapeOf`. Only a range uses `end`. */
+export function keysOf(shape: Shape, key: Uint8Array, end: Uint8Array): Keys {
+  if (shape === "range") return { key, range_end: end };
+  if (shape === "from") return { key, range_end: ZERO };
+  return shape === "all" ? { key: ZERO, range_end: ZERO } : requestedKeys(key, shape === "prefix");
+}
+
 /** The keys that etcdctl asks for, with or without `--prefix`. */
 export function requestedKeys(key: Uint8Array, isPrefix: boolean): Keys {
   return isPrefix ? prefixRange(key) : { key, range_end: new Uint8Array() };
@@ -86,7 +93,17 @@ function furthest(grants: Grant[], key: Uint8Array): Grant | undefined {
 
 /** The command that gives a permission to a role. */
 export function grantCommand(role: string, permission: Permission): CommandSpec {
-  const { key, range_end, permType } = permission;
+  const [flag, keys] = commandWords(permission);
+  const right = permission.permType.toLowerCase();
+  return { run: `role grant-permission${flag}`, args: [role, right, ...keys] };
+}
+
+export function revokeCommand(role: string, permission: Keys): CommandSpec {
+  const [flag, keys] = commandWords(permission);
+  return { run: `role revoke-permission${flag}`, args: [role, ...keys] };
+}
+
+function commandWords({ key, range_end }: Keys) {
   const forms: Record<Shape, [flag: string, keys: (string | Uint8Array)[]]> = {
     key: ["", [key]],
     range: ["", [key, range_end]],
@@ -94,6 +111,5 @@ export function grantCommand(role: string, permission: Permission): CommandSpec 
     from: [" --from-key", [key]],
     all: [" --prefix", [""]],
   };
-  const [flag, keys] = forms[shapeOf(permission)];
-  return { run: `role grant-permission${flag}`, args: [role, permType.toLowerCase(), ...keys] };
+  return forms[shapeOf({ key, range_end })];
 }

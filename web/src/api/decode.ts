@@ -45,6 +45,9 @@ export function encode(request: object): string {
 }
 
 export function fromBase64(encoded: string): Uint8Array {
+  // Newer browsers have a faster decoder, which matters for a snapshot.
+  const native = Uint8Array as { fromBase64?: (encoded: string) => Uint8Array };
+  if (native.fromBase64) return native.fromBase64(encoded);
   const binary = atob(encoded);
   const decoded = new Uint8Array(binary.length);
   for (let i = 0; i < binary.length; i++) decoded[i] = binary.charCodeAt(i);

@@ -54,9 +54,10 @@ export function errorFromBody(body: ErrorBody): ApiError {
 }
 
 function classify(code: number, message: string): ErrorKind {
-  const needsLogin = /^(user name is empty|invalid auth token|revision of auth store is old)/;
+  const needsLogin =
+    /^(user name is empty|invalid auth token|revision of auth store is old|authentication failed)/;
   if (code === UNAUTHENTICATED || needsLogin.test(message)) return "login";
-  if (code === PERMISSION_DENIED || message === "permission denied") return "refused";
+  if (code === PERMISSION_DENIED || /^(auth: )?permission denied$/.test(message)) return "refused";
   if (code === UNAVAILABLE || code === DEADLINE_EXCEEDED) return "unavailable";
   if (message === "database space exceeded") return "full";
   return message.endsWith("required revision has been compacted") ? "compacted" : "failed";

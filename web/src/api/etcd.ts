@@ -152,3 +152,8 @@ export const status = message({
 
 export const alarm = message({ memberID: big, alarm: enumeration("NONE", "NOSPACE", "CORRUPT") });
 export type Alarm = Decoded<typeof alarm>;
+export type AlarmRequest = { action: "GET" } | ({ action: "DEACTIVATE" } & Alarm);
+export const alarmResponse = message({ alarms: list(alarm) });
+
+export const snapshotResponse = message({ remaining_bytes: int, blob: bytes });
+export type SnapshotResponse = Decoded<typeof snapshotResponse>;

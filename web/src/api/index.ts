@@ -17,6 +17,11 @@ function unary<Request extends object>(path: string) {
       call(path, request, decode, signal);
 }
 
+/** Defines a call whose response has only a header. */
+function change<Request extends object>(path: string) {
+  return unary<Request>(path)(etcd.emptyResponse);
+}
+
 export const api = {
   range: unary<etcd.RangeRequest>("v3/kv/range")(etcd.rangeResponse),
   put: unary<etcd.PutRequest>("v3/kv/put")(etcd.putResponse),
@@ -40,6 +45,23 @@ export const api = {
   user: unary<{ name: string }>("v3/auth/user/get")(etcd.rolesResponse),
   roles: unary<Empty>("v3/auth/role/list")(etcd.rolesResponse),
   role: unary<{ role: string }>("v3/auth/role/get")(etcd.roleResponse),
+  addUser: change<{ name: string; password?: string; options?: { no_password: boolean } }>(
+    "v3/auth/user/add",
+  ),
+  changePassword: change<{ name: string; password: string }>("v3/auth/user/changepw"),
+  deleteUser: change<{ name: string }>("v3/auth/user/delete"),
+  grantRole: change<{ user: string; role: string }>("v3/auth/user/grant"),
+  revokeRole: change<{ name: string; role: string }>("v3/auth/user/revoke"),
+  addRole: change<{ name: string }>("v3/auth/role/add"),
+  deleteRole: change<{ role: string }>("v3/auth/role/delete"),
+  grantPermission: change<{ name: string; perm: etcd.Permission }>("v3/auth/role/grant"),
+  revokePermission: change<{ role: string } & etcd.KeyRange>("v3/auth/role/revoke"),
+
+  status: unary<Empty>("v3/maintenance/status")(etcd.status),
+  alarm: unary<etcd.AlarmRequest>("v3/maintenance/alarm")(etcd.alarmResponse),
+  compact: change<{ revision: number; physical: boolean }>("v3/kv/compaction"),
+  snapshot: (signal: AbortSignal) =>
+    stream("v3/maintenance/snapshot", {}, etcd.snapshotResponse, signal),
 
   list: unary<explorer.ListRequest>("quorate/v1/list")(explorer.listResponse),
   usage: unary<explorer.UsageRequest>("quorate/v1/usage")(explorer.usageResponse),

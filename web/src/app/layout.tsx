@@ -1,12 +1,13 @@
-// The frame around every page: the navigation, the user, and the banner while disconnected.
+// The frame around every page: the navigation, the user, and the banners.
 import { useEffect, useErrorBoundary, useRef, useState } from "preact/hooks";
 import { toApiError } from "../api/error.ts";
-import { ownAccount } from "../lib/rights.ts";
+import { ownAccount, useRights } from "../lib/rights.ts";
 import { href, navigate, useRoute } from "../lib/router.ts";
 import { logOut, useSession } from "../lib/session.ts";
 import { shortcuts, useShortcut } from "../lib/shortcuts.ts";
 import { useStore } from "../lib/store.ts";
 import { Badge, Bytes, Dialog, Empty, Notice, Page } from "../ui/index.ts";
+import { AlarmBanner } from "./alarms.tsx";
 import { PAGES, type PageEntry } from "./pages.ts";
 import { ThemeSwitch } from "./theme.tsx";
 
@@ -14,6 +15,7 @@ export function Layout({ isDisconnected }: { isDisconnected: boolean }) {
   const { page } = useRoute();
   const { mode } = useSession();
   const { isLoading } = useStore(ownAccount);
+  const { grants } = useRights();
   const current = PAGES.find(({ name }) => name === page);
   const main = useRef<HTMLElement>(null);
   useEffect(() => {
@@ -33,7 +35,7 @@ export function Layout({ isDisconnected }: { isDisconnected: boolean }) {
         </a>
         <Brand />
         <nav aria-label="Pages">
-          {PAGES.map((entry) => (
+          {PAGES.filter(({ needsRoot }) => !(needsRoot && grants)).map((entry) => (
             <PageLink key={entry.name} entry={entry} isCurrent={entry === current} />
           ))}
         </nav>
@@ -48,6 +50,7 @@ export function Layout({ isDisconnected }: { isDisconnected: boolean }) {
             does not answer, so this page may be out of date. The console reconnects by itself.
           </Notice>
         )}
+        <AlarmBanner />
       </header>
       <main id="content" data-page={page} ref={main} tabIndex={-1}>
         <Content key={page} entry={current} />

@@ -5,6 +5,7 @@ import { KeysPage } from "../keys/page.tsx";
 import { LeasesPage } from "../leases/page.tsx";
 import type { PageName } from "../lib/router.ts";
 import { LivePage } from "../live/page.tsx";
+import { MaintenancePage } from "../maintenance/page.tsx";
 import { OverviewPage } from "../overview/page.tsx";
 
 export interface PageEntry {
@@ -12,6 +13,8 @@ export interface PageEntry {
   title: string;
   shortcut: string;
   View: FunctionComponent;
+  /** Whether the navigation leaves the page out for a restricted user. */
+  needsRoot?: boolean;
 }
 
 export const PAGES: PageEntry[] = [
@@ -20,4 +23,11 @@ export const PAGES: PageEntry[] = [
   { name: "live", title: "Live", shortcut: "g v", View: LivePage },
   { name: "leases", title: "Leases and locks", shortcut: "g l", View: LeasesPage },
   { name: "access", title: "Users and roles", shortcut: "g u", View: AccessPage },
+  {
+    name: "maintenance",
+    title: "Maintenance",
+    shortcut: "g m",
+    View: MaintenancePage,
+    needsRoot: true,
+  },
 ];

@@ -122,7 +122,7 @@ function LeaseRow({ id, ask }: { id: bigint; ask: AskRevoke }) {
       </td>
       <td class="number">{lease && formatDuration(lease.grantedTtl * 1000)}</td>
       <td>{lease && <LeaseKeys lease={lease} limit={MAX_KEYS_IN_ROW} />}</td>
-      <td class="number">{lease && <RevokeButton id={id} ask={ask} />}</td>
+      <td class="number">{lease && <RevokeButton id={id} lease={lease} ask={ask} />}</td>
     </tr>
   );
 }
@@ -132,7 +132,10 @@ export function LeaseDetails({ id, ask }: { id: bigint; ask: AskRevoke }) {
   const exists = load.data !== undefined && load.data.ttl >= 0;
   return (
     <>
-      <Panel title={`Lease ${formatId(id)}`} actions={exists && <RevokeButton id={id} ask={ask} />}>
+      <Panel
+        title={`Lease ${formatId(id)}`}
+        actions={exists && load.data && <RevokeButton id={id} lease={load.data} ask={ask} />}
+      >
         <Loaded load={load}>
           {(lease) =>
             exists ? (

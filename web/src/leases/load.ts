@@ -1,5 +1,5 @@
 // Loads leases and searches for locks. Every load is bounded, and reports how far it got.
-import { useRef } from "preact/hooks";
+import { useMemo, useRef } from "preact/hooks";
 import { api, toApiError, type FindMatch, type KeyValue } from "../api/index.ts";
 import { compareBytes, concatBytes, prefixEnd, showBytes, utf8 } from "../lib/bytes.ts";
 import { useLoad, type Load } from "../lib/load.ts";
@@ -11,6 +11,8 @@ export const REFRESH_MS = 4000;
 const MAX_POLLED_ITEMS = 5000;
 /** The keys of a lease are refreshed along with its time only if there are at most this many. */
 const MAX_POLLED_KEYS = 500;
+/** More keys, and refused ones, are requested again after this time. */
+const MAX_KEYS_AGE_MS = 60_000;
 /** A transaction may have 128 operations by default. */
 const KEYS_PER_READ = 100;
 /** etcd reveals a key's lease only together with its value, so larger keys are not examined. */
@@ -116,16 +118,17 @@ export async function getLease(ID: bigint, keys: boolean, signal: AbortSignal): 
 
 /** Loads a lease, and keeps its time up to date. */
 export function useLease(id: bigint, withKeys: boolean): Load<Lease> {
-  const last = useRef<{ id: bigint; lease: Lease } | undefined>(undefined);
+  const last = useMemo<{ lease?: Lease; keysAt: number }>(() => ({ keysAt: 0 }), [id, withKeys]);
   const load = async (signal: AbortSignal) => {
-    const known = last.current?.id === id ? last.current.lease : undefined;
-    // Asking for refused keys again would only fill the audit log.
+    const known = performance.now() - last.keysAt < MAX_KEYS_AGE_MS ? last.lease : undefined;
+    // Asking for refused keys each time would fill the audit log.
     const reusesKeys = known && (!known.keys || known.keys.length > MAX_POLLED_KEYS);
     const fresh = await getLease(id, withKeys && !reusesKeys, signal);
-    last.current = { id, lease: reusesKeys ? { ...fresh, keys: known.keys } : fresh };
-    return last.current.lease;
+    if (!reusesKeys) last.keysAt = fresh.measuredAt;
+    last.lease = reusesKeys ? { ...fresh, keys: known.keys } : fresh;
+    return last.lease;
   };
-  const ttl = last.current?.lease.ttl ?? 0;
+  const ttl = last.lease?.ttl ?? 0;
   return useLoad(load, [id, withKeys], { refreshMs: ttl < 0 ? REFRESH_MS : refreshDelayMs(ttl) });
 }
 

@@ -3,6 +3,7 @@ import { api, type KeyValue, type RangeResponse } from "../api/index.ts";
 import { isSecret, prefixRange, showBytes } from "../lib/bytes.ts";
 import { formatCount, plural } from "../lib/format.ts";
 import { useLoad } from "../lib/load.ts";
+import { useRights } from "../lib/rights.ts";
 import { href, hrefWith, setParams, useRoute } from "../lib/router.ts";
 import type { CommandSpec } from "../lib/shell.ts";
 import { Filter } from "../ui/filter.tsx";
@@ -193,17 +194,17 @@ function Contender({ kv }: { kv: KeyValue }) {
 }
 
 function LeaseCells({ id, ask }: { id: bigint; ask: AskRevoke }) {
+  // The keys decide whether a restricted user may revoke the lease.
+  const load = useLease(id, useRights().grants !== undefined);
   return (
     <>
       <td>
         <LeaseLink id={id} />
       </td>
       <td>
-        <Remaining load={useLease(id, false)} />
+        <Remaining load={load} />
       </td>
-      <td class="number">
-        <RevokeButton id={id} ask={ask} />
-      </td>
+      <td class="number">{load.data && <RevokeButton id={id} lease={load.data} ask={ask} />}</td>
     </>
   );
 }

@@ -1,6 +1,5 @@
 // The page "Leases and locks".
 import { useState } from "preact/hooks";
-import { formatId } from "../lib/format.ts";
 import { href, useRoute } from "../lib/router.ts";
 import { Bytes, Empty, Notice, Page, Tabs } from "../ui/index.ts";
 import "./leases.css";
@@ -19,25 +18,18 @@ const SLASH = 0x2f;
 export function LeasesPage() {
   const route = useRoute();
   const [asked, ask] = useState<bigint | undefined>(undefined);
-  const [revoked, setRevoked] = useState({ count: 0, id: 0n, route });
-  const onRevoked = (id: bigint) => {
-    ask(undefined);
-    setRevoked({ count: revoked.count + 1, id, route });
-  };
+  const [revoked, setRevoked] = useState({ count: 0, report: "", route });
+  const onDone = (report: string) => setRevoked({ count: revoked.count + 1, report, route });
   return (
     <Page title="Leases and locks">
       <Tabs label="Views" tabs={TABS} current={route.params.tab === "locks" ? "locks" : "leases"} />
       {revoked.count > 0 && revoked.route === route && (
-        <Notice tone="good">Lease {formatId(revoked.id)} was revoked.</Notice>
+        <Notice tone="good">{revoked.report}</Notice>
       )}
       {/* A new key makes the view load everything again. */}
       <View key={revoked.count} ask={ask} />
       {asked !== undefined && (
-        <RevokeDialog
-          id={asked}
-          onClose={() => ask(undefined)}
-          onRevoked={() => onRevoked(asked)}
-        />
+        <RevokeDialog id={asked} onClose={() => ask(undefined)} onDone={onDone} />
       )}
     </Page>
   );

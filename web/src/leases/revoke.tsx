@@ -1,9 +1,9 @@
 // Revokes a lease, after showing what that deletes.
 import { api } from "../api/index.ts";
 import { formatId } from "../lib/format.ts";
-import { useAction, useLoad } from "../lib/load.ts";
-import { useSession } from "../lib/session.ts";
-import { Command, Dialog, ErrorNotice, Loaded, Notice } from "../ui/index.ts";
+import { useRights, type Rights } from "../lib/rights.ts";
+import { Confirm, Offer, type Outcome } from "../ui/confirm.tsx";
+import { Command, Notice } from "../ui/index.ts";
 import { getLease, type Lease } from "./load.ts";
 import { contendedName } from "./model.ts";
 import { LeaseKeys } from "./parts.tsx";
@@ -13,52 +13,53 @@ const MAX_SHOWN_KEYS = 8;
 /** Opens the confirmation. The page owns it, because a row may vanish while it is open. */
 export type AskRevoke = (id: bigint) => void;
 
-export function RevokeButton({ id, ask }: { id: bigint; ask: AskRevoke }) {
-  const { isReadOnly } = useSession();
+function obstacleTo({ ttl, keys }: Lease, { grants, may, writeObstacle }: Rights) {
+  if (ttl < 0) return "This lease has already expired or been revoked.";
+  // Keys that are hidden from the user can be writable only through a permission without reading.
+  const mayWrite = keys
+    ? keys.every((key) => may("WRITE", { key }))
+    : (grants?.some(({ permType }) => permType === "WRITE") ?? true);
+  return writeObstacle() ?? (!mayWrite && "You may not write all keys of this lease.");
+}
+
+export function RevokeButton({ id, lease, ask }: { id: bigint; lease: Lease; ask: AskRevoke }) {
   return (
-    <button
-      type="button"
+    <Offer
       class="small"
       aria-label={`Revoke lease ${formatId(id)}`}
-      disabled={isReadOnly}
-      title={isReadOnly ? "The console is read-only." : undefined}
+      obstacle={obstacleTo(lease, useRights())}
       onClick={() => ask(id)}
     >
       Revoke…
-    </button>
+    </Offer>
   );
 }
 
-export function RevokeDialog(props: { id: bigint; onClose: () => void; onRevoked: () => void }) {
-  const { id, onClose, onRevoked } = props;
-  const lease = useLoad((signal) => getLease(id, true, signal), [id]);
-  const action = useAction();
-  const revoke = () => action.run(() => api.revokeLease({ ID: id }).then(onRevoked));
-  const canRevoke = lease.data !== undefined && lease.data.ttl >= 0 && !action.isRunning;
-  const actions = (
-    <>
-      <button type="button" autofocus onClick={onClose}>
-        Cancel
-      </button>
-      <button type="button" class="primary danger" disabled={!canRevoke} onClick={revoke}>
-        Revoke lease
-      </button>
-    </>
-  );
+export function RevokeDialog({ id, ...outcome }: Outcome & { id: bigint }) {
+  const rights = useRights();
   return (
-    <Dialog title={`Revoke lease ${formatId(id)}?`} onClose={onClose} actions={actions}>
-      <Loaded load={lease}>{(data) => <Consequences id={id} lease={data} />}</Loaded>
-      <Command of={{ run: "lease revoke", args: [formatId(id)] }} />
-      <ErrorNotice
-        error={action.error}
-        needs="You must be allowed to write all keys of the lease."
-      />
-    </Dialog>
+    <Confirm
+      {...outcome}
+      title={`Revoke lease ${formatId(id)}?`}
+      verb="Revoke lease"
+      isDangerous
+      read={(signal) => getLease(id, true, signal)}
+      basis={({ ttl, keys }) => [ttl < 0, keys]}
+      obstacle={(lease) => obstacleTo(lease, rights)}
+      apply={() => api.revokeLease({ ID: id }).then(() => `Lease ${formatId(id)} was revoked.`)}
+    >
+      {(lease) => (
+        <>
+          <Consequences id={id} lease={lease} />
+          <Command of={{ run: "lease revoke", args: [formatId(id)] }} />
+        </>
+      )}
+    </Confirm>
   );
 }
 
 function Consequences({ id, lease }: { id: bigint; lease: Lease }) {
-  if (lease.ttl < 0) return <p>This lease has already expired or been revoked.</p>;
+  if (lease.ttl < 0) return null;
   if (lease.keys?.length === 0) return <p>No keys are attached to this lease.</p>;
   return (
     <>

@@ -3,7 +3,7 @@
 import { parseBytes, showBytes } from "./bytes.ts";
 import { createStore, useStore } from "./store.ts";
 
-export type PageName = "overview" | "keys" | "live" | "leases" | "access";
+export type PageName = "overview" | "keys" | "live" | "leases" | "access" | "maintenance";
 
 /** Undefined, false and empty values are left out of the URL. */
 export type Params = Record<string, string | number | boolean | Uint8Array | undefined>;

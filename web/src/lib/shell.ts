@@ -8,6 +8,8 @@ export interface CommandSpec {
   tool?: "etcdctl" | "quorate";
   /** The subcommand and its fixed flags. It is not quoted, so it must not contain stored text. */
   run: string;
+  /** The one member that must get the command, instead of the usual endpoints. */
+  endpoint?: string;
   /** Flags with values, such as `{ "--prefix": key }`. Undefined values are left out. */
   flags?: Record<string, Word | undefined>;
   args?: Word[];
@@ -47,6 +49,13 @@ function escapeByte(byte: number): string {
  * argument contains a NUL byte.
  */
 export function commandLine(prefix: string, spec: CommandSpec): string | undefined {
+  const { endpoint } = spec;
+  if (endpoint) {
+    prefix = prefix.replace(
+      / --endpoints ('[^']*'|\\.|\S)+/,
+      () => ` --endpoints ${quote(endpoint)}`,
+    );
+  }
   const flags = Object.entries(spec.flags ?? {}).flatMap(([name, value]) =>
     value === undefined ? [] : [{ name, value: toBytes(value) }],
   );

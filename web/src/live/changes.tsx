@@ -2,9 +2,10 @@
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { api, toApiError, type WatchResponse } from "../api/index.ts";
 import { credentials, noteError } from "../api/transport.ts";
-import { prefixRange } from "../lib/bytes.ts";
+import { prefixRange, showBytes } from "../lib/bytes.ts";
 import { formatCount, plural } from "../lib/format.ts";
-import { setParams, useRoute } from "../lib/router.ts";
+import { useRights } from "../lib/rights.ts";
+import { hrefWith, setParams, useRoute } from "../lib/router.ts";
 import { Command, Empty, Failure, Field, Loading, Notice, Panel } from "../ui/index.ts";
 import { ChangeTable } from "./change-table.tsx";
 import { PauseButton, PrefixField, StreamBadge } from "./controls.tsx";
@@ -14,7 +15,7 @@ import { useStream, type Stream } from "./stream.ts";
 /** The table is drawn at this interval, however fast the changes arrive. */
 const DRAW_MS = 250;
 
-function useWatch(prefix: Uint8Array, feed: Feed): Stream {
+function useWatch(prefix: Uint8Array, feed: Feed, mayRead: boolean): Stream {
   const [, setDrawn] = useState(0);
   useEffect(() => {
     const timer = setInterval(() => setDrawn(feed.received), DRAW_MS);
@@ -22,7 +23,7 @@ function useWatch(prefix: Uint8Array, feed: Feed): Stream {
   }, [feed]);
   const open = (signal: AbortSignal) => {
     const start = { start_revision: feed.nextRevision, progress_notify: true };
-    return api.watch({ ...prefixRange(prefix), ...start }, signal);
+    return mayRead ? api.watch({ ...prefixRange(prefix), ...start }, signal) : undefined;
   };
   const receive = (response: WatchResponse) => {
     try {
@@ -32,7 +33,7 @@ function useWatch(prefix: Uint8Array, feed: Feed): Stream {
       throw noteError(toApiError(thrown), credentials.token);
     }
   };
-  return useStream(open, receive, [feed]);
+  return useStream(open, receive, [feed, mayRead]);
 }
 
 export function Changes() {
@@ -42,7 +43,8 @@ export function Changes() {
   const [restarts, setRestarts] = useState(0);
   const feed = useMemo(() => new Feed(), [params.prefix, restarts]);
   feed.filter = filter;
-  const stream = useWatch(prefix, feed);
+  const mayRead = useRights().may("READ", prefixRange(prefix));
+  const stream = useWatch(prefix, feed, mayRead);
   // While the table is paused, the watch goes on, so that the server need not keep the changes.
   const [frozen, setFrozen] = useState<{ feed: Feed; changes: Change[]; matched: number }>();
   const paused = frozen?.feed === feed ? frozen : undefined;
@@ -69,11 +71,35 @@ export function Changes() {
         <button onClick={() => setRestarts(restarts + 1)}>Clear</button>
       </div>
       <Gaps feed={feed} />
-      <Panel title="Changes" actions={status} class="grow" flush>
-        <Content stream={stream} changes={changes} isFiltered={feed.received > 0} />
+      <Panel title="Changes" actions={mayRead && status} class="grow" flush>
+        {mayRead ? (
+          <Content stream={stream} changes={changes} isFiltered={feed.received > 0} />
+        ) : (
+          <ReadablePrefixes />
+        )}
       </Panel>
-      <Command of={{ run: "watch --prefix", args: [prefix] }} />
+      {mayRead && <Command of={{ run: "watch --prefix", args: [prefix] }} />}
     </>
+  );
+}
+
+function ReadablePrefixes() {
+  const { grants = [], may } = useRights();
+  const readable = grants.filter(({ key }) => may("READ", prefixRange(key)));
+  const prefixes = [...new Set(readable.map(({ key }) => showBytes(key)))].sort();
+  return (
+    <Empty title="You may not read all of these keys">
+      <div class="stack">
+        {prefixes.length
+          ? "Choose a prefix to watch:"
+          : "None of your roles may read a whole prefix."}
+        {prefixes.map((prefix) => (
+          <a key={prefix} class="bytes" href={hrefWith({ prefix })}>
+            {prefix}
+          </a>
+        ))}
+      </div>
+    </Empty>
   );
 }
 

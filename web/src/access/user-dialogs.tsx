@@ -1,0 +1,194 @@
+// Creates, changes and deletes users.
+import { useState } from "preact/hooks";
+import { api } from "../api/index.ts";
+import { utf8 } from "../lib/bytes.ts";
+import { setParams } from "../lib/router.ts";
+import { useSession } from "../lib/session.ts";
+import { Confirm, type Outcome } from "../ui/confirm.tsx";
+import { Command, Field, Notice } from "../ui/index.ts";
+import { noFacts, shown, typedName, type Change } from "./change.ts";
+import { loadAccount, loadRoles } from "./load.ts";
+import { Grants, MAX_IN_DIALOG } from "./parts.tsx";
+import { ROOT } from "./rules.ts";
+
+function usePassword() {
+  const [password, setPassword] = useState("");
+  const [repeated, setRepeated] = useState("");
+  const common = { type: "password", autocomplete: "new-password", required: true } as const;
+  const problem = password === repeated ? "" : "The passwords differ.";
+  const fields = (
+    <>
+      <Field label="New password">
+        <input {...common} value={password} onInput={(e) => setPassword(e.currentTarget.value)} />
+      </Field>
+      <Field label="Repeat the password">
+        <input
+          {...common}
+          ref={(input) => input?.setCustomValidity(problem)}
+          value={repeated}
+          onInput={(e) => setRepeated(e.currentTarget.value)}
+        />
+      </Field>
+    </>
+  );
+  return { password, fields };
+}
+
+function IfSelf({ name, children }: { name: string; children: string }) {
+  if (useSession().user !== name) return null;
+  return (
+    <Notice tone="warning">
+      <strong>You are this user.</strong> {children}
+    </Notice>
+  );
+}
+
+export function AddUser(outcome: Outcome) {
+  const [typed, setTyped] = useState("");
+  const [hasNoPassword, setNoPassword] = useState(false);
+  const { password, fields } = usePassword();
+  const name = typedName(typed);
+  const apply = async () => {
+    await api.addUser(
+      hasNoPassword ? { name, options: { no_password: true } } : { name, password },
+    );
+    setParams({ user: utf8(name), role: undefined });
+    return `Created the user ${shown(name)}.`;
+  };
+  return (
+    <Confirm {...outcome} title="New user" verb="Create user" read={noFacts} apply={apply}>
+      {() => (
+        <>
+          <Field label="Name">
+            <input
+              required
+              autocomplete="off"
+              value={typed}
+              onInput={(e) => setTyped(e.currentTarget.value)}
+            />
+          </Field>
+          {!hasNoPassword && fields}
+          <label class="check">
+            <input
+              type="checkbox"
+              checked={hasNoPassword}
+              onChange={(e) => setNoPassword(e.currentTarget.checked)}
+            />
+            No password: the user has a client certificate with this name
+          </label>
+          <Command of={{ run: `user add${hasNoPassword ? " --no-password" : ""}`, args: [name] }} />
+        </>
+      )}
+    </Confirm>
+  );
+}
+
+export function ChangePassword({ name, ...outcome }: Change) {
+  const { password, fields } = usePassword();
+  const apply = async () => {
+    await api.changePassword({ name, password });
+    return `Changed the password of ${shown(name)}.`;
+  };
+  return (
+    <Confirm
+      {...outcome}
+      title={`Change the password of ${shown(name)}`}
+      verb="Change password"
+      read={noFacts}
+      apply={apply}
+    >
+      {() => (
+        <>
+          {fields}
+          <p class="muted">
+            A user who was created without a password still cannot log in with one.
+          </p>
+          <IfSelf name={name}>The console may ask you to log in again.</IfSelf>
+          <Command of={{ run: "user passwd", args: [name] }} />
+        </>
+      )}
+    </Confirm>
+  );
+}
+
+export function DeleteUser({ name, ...outcome }: Change) {
+  const apply = async () => {
+    await api.deleteUser({ name });
+    setParams({ user: undefined });
+    return `Deleted the user ${shown(name)}.`;
+  };
+  return (
+    <Confirm
+      {...outcome}
+      title={`Delete the user ${shown(name)}?`}
+      verb="Delete user"
+      isDangerous
+      read={(signal) => loadAccount(name, signal)}
+      apply={apply}
+    >
+      {(account) => (
+        <>
+          <p>Clients can no longer log in as this user, who has these permissions:</p>
+          <Grants {...account} limit={MAX_IN_DIALOG} />
+          <IfSelf name={name}>You will lose your access.</IfSelf>
+          <Command of={{ run: "user delete", args: [name] }} />
+        </>
+      )}
+    </Confirm>
+  );
+}
+
+export function GrantRole({ name, role, ...outcome }: Change & { role: string }) {
+  const apply = async () => {
+    await api.grantRole({ user: name, role });
+    return `Granted the role ${shown(role)} to ${shown(name)}.`;
+  };
+  return (
+    <Confirm
+      {...outcome}
+      title={`Grant the role ${shown(role)} to ${shown(name)}?`}
+      verb="Grant role"
+      read={(signal) => loadRoles([role], signal)}
+      apply={apply}
+    >
+      {(granted) => (
+        <>
+          <p>The role has these permissions:</p>
+          <Grants {...granted} limit={MAX_IN_DIALOG} />
+          <Command of={{ run: "user grant-role", args: [name, role] }} />
+        </>
+      )}
+    </Confirm>
+  );
+}
+
+export function RevokeRole({ name, role, ...outcome }: Change & { role: string }) {
+  const apply = async () => {
+    await api.revokeRole({ name, role });
+    return `Revoked the role ${shown(role)} from ${shown(name)}.`;
+  };
+  return (
+    <Confirm
+      {...outcome}
+      title={`Revoke the role ${shown(role)} from ${shown(name)}?`}
+      verb="Revoke role"
+      isDangerous
+      read={(signal) => loadAccount(name, signal)}
+      obstacle={({ roles }) => !roles.includes(role) && "The user no longer has this role."}
+      apply={apply}
+    >
+      {({ roles, grants }) => (
+        <>
+          <p>The user is left with:</p>
+          <Grants
+            roles={roles.filter((other) => other !== role)}
+            grants={grants.filter((grant) => grant.role !== role)}
+            limit={MAX_IN_DIALOG}
+          />
+          {role === ROOT && <IfSelf name={name}>You will not be able to undo this.</IfSelf>}
+          <Command of={{ run: "user revoke-role", args: [name, role] }} />
+        </>
+      )}
+    </Confirm>
+  );
+}

@@ -1,0 +1,118 @@
+// The page "Maintenance": snapshots, compaction and alarms, with the space of each member.
+import { useState } from "preact/hooks";
+import { api, type MemberState } from "../api/index.ts";
+import { compareNames, formatCount, formatId, formatPercent, formatSize } from "../lib/format.ts";
+import { useBackgroundLoad } from "../lib/load.ts";
+import { useRights } from "../lib/rights.ts";
+import { Offer } from "../ui/confirm.tsx";
+import { Loaded, Meter, Notice, Page, Panel } from "../ui/index.ts";
+import { AlarmList, DisarmDialog } from "./alarms.tsx";
+import { CompactDialog } from "./compact.tsx";
+import "./maintenance.css";
+import { SnapshotDialog } from "./snapshot.tsx";
+import { quotaUsed } from "./space.ts";
+
+const REFRESH_MS = 5000;
+const DIALOGS = { Download: SnapshotDialog, Compact: CompactDialog, Disarm: DisarmDialog };
+type Task = keyof typeof DIALOGS;
+
+export function MaintenancePage() {
+  const load = useBackgroundLoad((signal) => api.overview({}, signal), REFRESH_MS);
+  const { adminObstacle } = useRights();
+  const [task, setTask] = useState<Task>();
+  const [report, setReport] = useState("");
+  const Open = task && DIALOGS[task];
+  const offer = (task: Task, obstacle?: string | false) => (
+    <Offer obstacle={adminObstacle ?? obstacle} onClick={() => (setReport(""), setTask(task))}>
+      {task}…
+    </Offer>
+  );
+  return (
+    <Page title="Maintenance" actions={<span class="muted">{adminObstacle}</span>}>
+      {report && <Notice tone="good">{report}</Notice>}
+      <Loaded load={load}>
+        {({ members, alarms }) => (
+          <>
+            <div class="tasks">
+              <Panel title="Snapshot">
+                <p>
+                  A copy of the whole database in one file, from which a cluster can be restored.
+                </p>
+                {offer("Download")}
+              </Panel>
+              <Panel title="History">
+                <p>
+                  Old revisions of keys take space until they are compacted.{" "}
+                  {members.some((state) => state.status && !state.quorate_version) &&
+                    "etcd counts that space against its quota until it is also defragmented."}
+                </p>
+                {offer("Compact")}
+              </Panel>
+              <Panel title="Alarms">
+                <AlarmList alarms={alarms} members={members} />
+                {!alarms.length && <p>No member reports an alarm.</p>}
+                {offer("Disarm", !alarms.length && "No member reports an alarm.")}
+              </Panel>
+            </div>
+            <Databases members={members} />
+          </>
+        )}
+      </Loaded>
+      {Open && <Open onClose={() => setTask(undefined)} onDone={setReport} />}
+    </Page>
+  );
+}
+
+function Databases({ members }: { members: MemberState[] }) {
+  const sorted = members.toSorted((a, b) => compareNames(a.member.name, b.member.name));
+  return (
+    <Panel title="Databases" flush>
+      <table>
+        <thead>
+          <tr>
+            <th>Member</th>
+            <th class="number">Revision</th>
+            <th class="number">On disk</th>
+            <th class="number">In use</th>
+            <th class="number">Quota</th>
+          </tr>
+        </thead>
+        <tbody>
+          {sorted.map((state) => (
+            <tr key={state.member.ID}>
+              <th scope="row">{state.member.name || formatId(state.member.ID)}</th>
+              <Sizes state={state} />
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </Panel>
+  );
+}
+
+function Sizes({ state }: { state: MemberState }) {
+  const { status } = state;
+  const used = quotaUsed(state);
+  if (!status)
+    return (
+      <td colSpan={4} class="number muted">
+        Not reported
+      </td>
+    );
+  return (
+    <>
+      <td class="number">{formatCount(status.header.revision)}</td>
+      <td class="number">{formatSize(status.dbSize)}</td>
+      <td class="number">{formatSize(status.dbSizeInUse)}</td>
+      <td class="number">
+        {used === undefined ? (
+          "–"
+        ) : (
+          <>
+            {formatPercent(used)} of {formatSize(status.dbSizeQuota)} <Meter fraction={used} />
+          </>
+        )}
+      </td>
+    </>
+  );
+}

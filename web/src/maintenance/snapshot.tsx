@@ -1,0 +1,73 @@
+// Downloads a snapshot. Closing the dialog cancels the transfer.
+import { useLayoutEffect, useMemo, useState } from "preact/hooks";
+import { api } from "../api/index.ts";
+import { formatSize } from "../lib/format.ts";
+import { useAction, useLoad } from "../lib/load.ts";
+import { useSession } from "../lib/session.ts";
+import type { Outcome } from "../ui/confirm.tsx";
+import { Command, Dialog, ErrorNotice, Meter, Notice } from "../ui/index.ts";
+import { receiveSnapshot, type Progress } from "./receive.ts";
+
+/** The time that the browser gets to begin saving the file. */
+const KEEP_MS = 60_000;
+
+function save(file: Blob, name: string) {
+  const href = URL.createObjectURL(file);
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), KEEP_MS);
+}
+
+export function SnapshotDialog({ onClose, onDone }: Outcome) {
+  const status = useLoad((signal) => api.status({}, signal), []).data;
+  const [progress, setProgress] = useState<Progress>();
+  const [endpoint] = useSession().endpoints;
+  const action = useAction();
+  const closing = useMemo(() => new AbortController(), []);
+  useLayoutEffect(() => () => closing.abort(), []);
+  const download = async () => {
+    setProgress(undefined);
+    const name = `snapshot-${new Date().toISOString().replace(/[-:]|\.\d+/g, "")}.db`;
+    const file = await receiveSnapshot(api.snapshot(closing.signal), setProgress);
+    closing.signal.throwIfAborted();
+    save(file, name);
+    onDone(`Received ${name} (${formatSize(file.size)}). See the browser's downloads.`);
+    onClose();
+  };
+  const actions = (
+    <>
+      <button type="button" autofocus onClick={onClose}>
+        Cancel
+      </button>
+      <button class="primary" disabled={action.isRunning} onClick={() => action.run(download)}>
+        Download
+      </button>
+    </>
+  );
+  return (
+    <Dialog title="Download a snapshot?" onClose={onClose} actions={actions}>
+      <p>
+        {status && `The database takes ${formatSize(status.dbSize)}. `}
+        Keep this page open until the transfer ends.
+      </p>
+      <Notice tone="warning">
+        <strong>The file is not encrypted.</strong> It has all keys with their history, including
+        secrets, and the hashes of all passwords.
+      </Notice>
+      {status?.leader === 0n && (
+        <Notice tone="warning">The member has no leader, so it may lack the newest changes.</Notice>
+      )}
+      <Command of={{ run: "snapshot save snapshot.db", endpoint }} />
+      {action.isRunning && (
+        <div class="row transfer">
+          <Meter fraction={progress ? progress.received / progress.total : 0} />
+          <span class="number">
+            {progress
+              ? `${formatSize(progress.received)} of ${formatSize(progress.total)}`
+              : "Starting…"}
+          </span>
+        </div>
+      )}
+      <ErrorNotice error={action.error} />
+    </Dialog>
+  );
+}
