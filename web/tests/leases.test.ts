@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
 
+import { ask, confirm, confirmOutdated } from "./harness/dialogs.ts";
 import { browserTest, checkAccessibility, eventually, go, settled } from "./harness/index.ts";
 import { contentText, shared, waitForText } from "./harness/index.ts";
 
@@ -35,7 +36,11 @@ browserTest("a lease counts down, and is revoked only after a confirmation", asy
   await dialog.waitFor({ state: "detached" });
   assert.equal((await cluster.api.keys("/t/leases/")).length, 2);
 
-  await revoke(page, lease);
+  await ask(page, `Revoke lease ${hex(lease)}`);
+  await cluster.api.put("/t/leases/c", "3", lease);
+  await confirmOutdated(page, "Revoke lease", "/t/leases/c");
+  assert.equal((await cluster.api.keys("/t/leases/")).length, 3);
+  await confirm(page, "Revoke lease");
   assert.deepEqual(await cluster.api.keys("/t/leases/"), []);
   await go(page, `#/leases?id=${hex(lease)}`);
   await waitForText(page, ["No such lease"]);
@@ -97,9 +102,14 @@ browserTest("a restricted user cannot see or revoke the keys of others", async (
   await cluster.api.put("/t/leases/private", "", lease);
   const page = await open(site, `#/leases?filter=${hex(lease)}`);
   await waitForText(page, ["keys that you may read", "50 min", "Hidden"]);
-  await page.getByRole("button", { name: /^Revoke/ }).click();
-  await page.getByRole("dialog").getByRole("button", { name: "Revoke lease" }).click();
-  await page.getByRole("alert").getByText("Permission denied").waitFor();
+  assert.ok(await page.getByRole("button", { name: /^Revoke/ }).isDisabled());
   assert.doesNotMatch(await contentText(page), /private/);
-  assert.equal(await cluster.api.get("/t/leases/private"), "");
+
+  const [readable, own] = [await cluster.api.grant(3000), await cluster.api.grant(3000)];
+  await cluster.api.put("/flags/t-leases", "", readable);
+  await cluster.api.put("/config/t-own-lease", "", own);
+  await go(page, `#/leases?id=${hex(readable)}`);
+  assert.ok(await page.getByRole("button", { name: /^Revoke/ }).isDisabled());
+  await go(page, `#/leases?id=${hex(own)}`);
+  await revoke(page, own);
 });

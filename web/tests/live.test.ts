@@ -65,11 +65,10 @@ browserTest("changes resume after an outage, and a compaction is reported", asyn
   await waitForText(page, ["Revisions between 4 and 5 were compacted"]);
 });
 
-browserTest("a watch that is refused says what to do", async ({ open }) => {
+browserTest("a restricted user is offered the prefixes that they may watch", async ({ open }) => {
   const page = await open((await shared.secured()).site, "#/live");
-  await waitForText(page, ["Refused", "Enter a longer prefix"]);
-  await page.getByLabel("Prefix").fill("/config/");
-  await page.keyboard.press("Enter");
+  await waitForText(page, ["Choose a prefix to watch: /config/ /flags/ /locks/ /services/"]);
+  await page.getByRole("link", { name: "/config/" }).click();
   await waitForText(page, ["No changes yet", "watch --prefix /config/"]);
 });
 

@@ -47,12 +47,15 @@ const DISABLED_FEATURES = [
   "AimEnabled,MediaRouter,NetworkTimeServiceQuerying,OptimizationHints,PreconnectToSearch",
 ];
 
+/** A name of 127.0.0.1 that the browser does not trust as it trusts localhost. */
+export const PUBLIC_HOST = "console.test";
+
 const FLAGS = [
   `--disable-features=${DISABLED_FEATURES.join(",")}`,
   "--disable-gpu",
   "--disable-quic",
   "--no-proxy-server",
-  "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
+  `--host-resolver-rules=MAP ${PUBLIC_HOST} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost`,
 ];
 
 // tsx wraps named functions in calls of `__name`, also those that tests pass to `page.evaluate`.
@@ -84,9 +87,9 @@ export async function blankTab(site: Site, options: VisitOptions = {}): Promise<
     reducedMotion: "reduce",
     locale: "en-US",
     timezoneId: "UTC",
+    ignoreHTTPSErrors: true,
     ...(storage && { storageState: await storage }),
     ...(certificate && {
-      ignoreHTTPSErrors: true,
       clientCertificates: [{ origin, certPath: certificate.cert, keyPath: certificate.key }],
     }),
   });
@@ -165,7 +168,8 @@ async function serveScratchBuild(context: BrowserContext, site: Site): Promise<v
   const base = new URL(site.base).pathname;
   const file = (url: URL) => join(directory, url.pathname.slice(base.length) || "index.html");
   // The server's own policy applies to the scratch build too.
-  const policy = (await context.request.get(site.base)).headers()["content-security-policy"] ?? "";
+  const served = await context.request.get(site.base.replace(PUBLIC_HOST, "127.0.0.1"));
+  const policy = served.headers()["content-security-policy"] ?? "";
   await context.route(
     (url) => url.href.startsWith(site.base) && existsSync(file(url)),
     (route) =>

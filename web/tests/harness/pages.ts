@@ -57,6 +57,7 @@ export const VIEWS: View[] = [
     shows: ["prefix /config/"],
     privileged: ["kubernetes"],
   },
+  { name: "maintenance", route: "#/maintenance", shows: ["Snapshot", "member-1"] },
 ];
 
 /** The text of the page's content, including that in shadow roots, with single spaces. */

@@ -132,6 +132,14 @@ export const binaries = {
     required("QUORATE_BIN", [join(ROOT, "target/release/quorate")], "run `cargo build --release`"),
   etcd: () =>
     required("ETCD_BIN", [join(ROOT, "compat/bin/etcd")], "run `go run ./cmd/prepare` in compat/"),
+  nginx: () => {
+    const directories = [...(process.env.PATH ?? "").split(delimiter), "/usr/sbin"];
+    return required(
+      "NGINX_BIN",
+      directories.map((path) => join(path, "nginx")),
+      "install nginx",
+    );
+  },
   chromium: () => {
     const directories = (process.env.PATH ?? "").split(delimiter);
     // The headless shell has the same engine, and needs less CPU time.

@@ -1,0 +1,50 @@
+// Both consoles behind a real nginx, under a sub-path.
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { ask, button, downloadSnapshot, picture } from "./harness/dialogs.ts";
+import { browserTest, go, shared, waitForText } from "./harness/index.ts";
+import { startNginx } from "./harness/nginx.ts";
+
+const MANUAL = readFileSync(new URL("../../docs/tasks/console.md", import.meta.url), "utf8");
+const HOST_SETTING = "proxy_set_header Host $http_host;";
+
+browserTest("a member's console works behind nginx, or names the setting", async ({ open }) => {
+  const { cluster } = await shared.quorate();
+  const { url } = cluster.member(0);
+  const documented = /```nginx\n(.*?)```/s.exec(MANUAL)?.[1] ?? "";
+  const { http } = await startNginx(`
+    ${documented.replace("http://10.0.0.1:2379", url)}
+    location /etcd/v3/watch { proxy_pass ${url}/console/v3/watch; ${HOST_SETTING} proxy_read_timeout 3s; }
+    location /etcd/v3/auth/role/add { proxy_pass ${url}; client_max_body_size 1; }
+    location /bare/ { proxy_pass ${url}/; }`);
+  const page = await open({ base: `${http}/etcd/` }, "#/live?prefix=/t/nginx/");
+  // nginx ends the idle watch, and the page opens another.
+  await page.waitForRequest("**/v3/watch");
+  await cluster.api.put("/t/nginx/key", "");
+  await waitForText(page, ["/t/nginx/key", `--endpoints ${url} watch`]);
+  await go(page, "#/maintenance");
+  await downloadSnapshot(page);
+
+  await go(page, "#/access");
+  await (await ask(page, "New role…")).getByLabel("Name").fill("large");
+  await button(page, "Create role").click();
+  await waitForText(page, ["set client_max_body_size"]);
+
+  await page.goto(`${http}/bare/console`);
+  await page.getByText(HOST_SETTING).waitFor();
+  await picture(page, "nginx");
+});
+
+browserTest("quorate console works behind nginx with HTTPS", async ({ open }) => {
+  const { cluster } = await shared.secured();
+  const { base, secret } = await cluster.startConsole({ user: "root" });
+  // With auth_basic, nginx passes on such a header.
+  const { https } = await startNginx(`
+    location /a/b/ { proxy_pass ${base}; proxy_set_header Authorization "Basic YTpi"; }
+    location /host/ { proxy_pass ${base}; ${HOST_SETTING} }`);
+  const page = await open({ base: `${https}/a/b/`, secret }, "#/live?prefix=/t/nginx/");
+  await cluster.api.put("/t/nginx/key", "");
+  await waitForText(page, ["/t/nginx/key"]);
+  assert.equal((await page.goto(`${https}/host/`))?.status(), 421);
+  await page.getByText('remove "proxy_set_header Host"').waitFor();
+});
