@@ -756,6 +756,12 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[BUILD, long!("^(TestClientLibraries|TestClientExamplesOfTheManual)$", &[])],
     },
     Proof {
+        name: "kubernetes-storage",
+        claim: "Every test of Kubernetes' etcd3 store and watch cache that passes with etcd also \
+                passes with Quorate.",
+        commands: &[BUILD, line("compat", &[], &["go", "run", "./cmd/kubestorage"])],
+    },
+    Proof {
         name: "v2-users",
         claim: "Programs written for the v2 API work with Quorate: python-etcd, and Patroni, \
                 which manages two PostgreSQL servers and fails over when the primary is lost.",
