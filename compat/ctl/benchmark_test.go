@@ -139,8 +139,14 @@ func TestBenchmarkOutputMatchesEtcd(t *testing.T) {
 			t.Errorf("%s: etcd's tool has %d measurements, ours %d", one.line, expected, count)
 		}
 	}
-	// etcd's tool has no `kubernetes` command, so this one is only checked for errors.
-	args := []string{"bench", "kubernetes", "--nodes=20", "--json", "--endpoints=" + m.Endpoint()}
+	benchmarkKubernetes(t, ours, m, "1.37")
+	benchmarkKubernetes(t, ours, m, "1.38")
+}
+
+// benchmarkKubernetes checks `bench kubernetes` only for errors, because etcd's tool has no such command.
+func benchmarkKubernetes(t *testing.T, ours string, m *harness.Member, version string) {
+	t.Helper()
+	args := []string{"bench", "kubernetes", "--kubernetes-version=" + version, "--nodes=20", "--json", "--endpoints=" + m.Endpoint()}
 	type result struct {
 		Name             string
 		Requests, Failed int

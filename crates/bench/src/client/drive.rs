@@ -18,6 +18,7 @@ use base::grpc::Code;
 use net::Stream;
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::alarm::Alarm;
@@ -58,10 +59,18 @@ pub(crate) fn decode<M: Message + Default>(response: &[u8]) -> Result<M, String>
 /// The next request of a turn, or `None` if the turn is over. The error is the text to count.
 pub(crate) type Next = Result<Option<Call>, String>;
 
+/// A pause within a turn, which counts towards its latency. The error is the text to count.
+pub(crate) type Wait = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+
 /// Generates the requests of the clients on one connection.
 pub(crate) trait Work: Send {
     /// Appends the first request of a client's turn to `message`.
     fn begin(&mut self, client: usize, turn: u64, message: &mut Vec<u8>) -> Call;
+
+    /// Returns what the client must wait for before the response is passed to [`Work::proceed`].
+    fn wait(&self, _client: usize, _response: &[u8]) -> Option<Wait> {
+        None
+    }
 
     /// Examines a response. If the turn continues, appends its next request to `message` and
     /// returns that call. An error is counted like an error from the server.
@@ -173,6 +182,8 @@ pub(crate) struct Driver {
     tallies: Vec<Tally>,
     /// The in-flight request of each client.
     sent: Vec<Option<Sent>>,
+    /// The waits in progress, at most one for each client.
+    waits: JoinSet<Done>,
     /// A reusable buffer for the request being encoded.
     message: Vec<u8>,
     /// The idle clients, longest idle first.
@@ -211,6 +222,7 @@ impl Driver {
             tallies: vec![Tally::default(); common.kinds],
             common,
             sent: vec![None; clients],
+            waits: JoinSet::new(),
             message: Vec::new(),
             free: (0..clients).collect(),
             next: None,
@@ -247,7 +259,15 @@ impl Driver {
             if connection.link.is_over() {
                 return Poll::Ready(Err(io::Error::other("the connection is draining")));
             }
+            while let Poll::Ready(Some(waited)) = self.waits.poll_join_next(context) {
+                done.push(waited?);
+            }
+            if !done.is_empty() {
+                self.receive(&mut connection.link, &mut done);
+                continue;
+            }
             if connection.read(context, &mut done)?.is_ready() {
+                done.retain(|done| !self.start_wait(&connection.link, done));
                 self.receive(&mut connection.link, &mut done);
                 continue;
             }
@@ -289,6 +309,15 @@ impl Driver {
             return None;
         }
         Some(turn)
+    }
+
+    /// Starts the wait that a response calls for, and returns whether there is one.
+    fn start_wait(&mut self, link: &Link, done: &Done) -> bool {
+        let slot = done.slot;
+        let wait = done.result.is_ok().then(|| self.work.wait(slot, link.response(slot)));
+        let Some(wait) = wait.flatten() else { return false };
+        self.waits.spawn(async move { Done { slot, result: wait.await } });
+        true
     }
 
     /// Records the completed turns, and sends the next request of those that continue.
@@ -333,6 +362,7 @@ impl Driver {
 
     /// Fails all in-flight requests after the connection broke.
     fn fail_sent(&mut self, error: &io::Error) {
+        self.waits = JoinSet::new();
         let text = error_text(Code::Unavailable, &go::error_text(error));
         let now = Instant::now();
         let mut ended = 0;

@@ -15,4 +15,4 @@ mod heads;
 mod link;
 
 pub(crate) use alarm::Alarm;
-pub(crate) use drive::{Call, Common, Driver, Next, Work, connect, decode, single};
+pub(crate) use drive::{Call, Common, Driver, Next, Wait, Work, connect, decode, single};

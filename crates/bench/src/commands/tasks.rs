@@ -142,6 +142,16 @@ impl Watchers {
         self.created().await
     }
 
+    /// Returns a function that requests a progress notification on this stream.
+    pub(crate) fn progress_requester(&self) -> impl Fn() + use<> {
+        let requests = self.requests.clone();
+        move || {
+            let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+            // If the stream has ended, `next` reports it.
+            let _ = requests.send(pb::WatchRequest { request_union: Some(progress) });
+        }
+    }
+
     /// Waits until the member confirms a new watcher.
     pub(crate) async fn created(&mut self) -> Result<(), Status> {
         while !self.next().await?.created {}

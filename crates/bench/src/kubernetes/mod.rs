@@ -9,8 +9,9 @@
 //!
 //! *Invariants.* Only keys under [`PREFIX`] are touched. They are deleted before and after the run.
 //!
-//! *Contract.* `k8s.io/apiserver` v0.37: `pkg/storage/etcd3/store.go` and `watcher.go`.
+//! *Contract.* `k8s.io/apiserver` v0.37 and v0.38: `pkg/storage/etcd3` and `pkg/storage/cacher`.
 
+mod cache;
 mod objects;
 mod watchers;
 mod work;
@@ -33,6 +34,7 @@ use crate::global::{Settings, rpc_failure};
 use crate::load::{Load, run};
 use crate::pace::Limits;
 use crate::report::{Section, show};
+use cache::Caches;
 use objects::{Objects, PREFIX};
 use work::{Fill, Mix, RENEWAL, turns_per_renewal};
 
@@ -44,7 +46,11 @@ Simulate the API servers of a Kubernetes cluster.
 
 Renews node leases, creates, updates and deletes pods, and sends gets and paged lists, while
 each API server watches all changes. --clients defaults to 128 here, and --conns to 16. All keys
-are under /quorate-bench/kubernetes/ and are deleted at the end. Quorate only.",
+are under /quorate-bench/kubernetes/ and are deleted at the end. Quorate only.
+
+With --kubernetes-version 1.38, a get or a list reads only the current revision, and then waits
+until the API server's watch has reached it. Transactions do not read after a conflict, and
+watches do not ask for previous values.",
     example: "\
 # Latency at the normal load of 5000 nodes
 {tool} kubernetes --nodes 5000 --rate 500",
@@ -53,6 +59,8 @@ are under /quorate-bench/kubernetes/ and are deleted at the end. Quorate only.",
         int("pods-per-node", "10", "Number of pods on each node"),
         int("pod-size", "4096", "Size of each pod object in bytes"),
         int("api-servers", "2", "Number of API servers, each of which watches every resource"),
+        Flag::text("kubernetes-version", "1.37", "Release whose requests to send: 1.37 or 1.38")
+            .one_of(&["1.37", "1.38"]),
         Flag::bool("only-renewals", "Send only node lease renewals"),
         Flag::duration("duration", "30s", "How long to send requests"),
         Flag::int(
@@ -73,6 +81,13 @@ const RENEWAL_INTERVAL: f64 = 10.0;
 /// The percentiles that the table shows.
 const PERCENTS: [f64; 5] = [50.0, 90.0, 99.0, 99.9, 99.99];
 
+/// Where the API servers read objects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Store,
+    Cache,
+}
+
 async fn kubernetes(call: &mut Call) -> Outcome {
     let values = &call.values;
     let nodes = count(values, "nodes")?;
@@ -82,6 +97,15 @@ async fn kubernetes(call: &mut Call) -> Outcome {
     }
     let pod_size = count(values, "pod-size")?.min(POD_BYTES_MAX) as usize;
     let api_servers = count(values, "api-servers")? as usize;
+    let source = match values.text("kubernetes-version") {
+        "1.37" => Source::Store,
+        "1.38" if api_servers > 0 => Source::Cache,
+        "1.38" => return Err(fail("--kubernetes-version 1.38 needs --api-servers of at least 1")),
+        other => {
+            let text = format!("unknown --kubernetes-version {other:?}; expected 1.37 or 1.38");
+            return Err(fail(text));
+        }
+    };
     let only_renewals = values.bool("only-renewals");
     let rate = count(values, "rate")?.saturating_mul(turns_per_renewal(only_renewals));
     let length = Some(values.duration("duration"));
@@ -97,9 +121,10 @@ async fn kubernetes(call: &mut Call) -> Outcome {
 
     let endpoint = settings.endpoints[0].clone();
     delete_all(&endpoint).await.map_err(rpc_failure)?;
-    let objects = Arc::new(Objects::new(nodes as usize, pods as usize, pod_size));
+    let objects = Arc::new(Objects::new(nodes as usize, pods as usize, pod_size, source));
     fill(&settings, &objects).await?;
-    let mut watchers = watchers::start(&settings, api_servers, objects.epoch)?;
+    let caches: Caches = (0..api_servers).map(|_| Default::default()).collect();
+    let mut watchers = watchers::start(&settings, Arc::clone(&objects), Arc::clone(&caches))?;
     watchers.all().await?;
 
     let began = Instant::now();
@@ -107,7 +132,8 @@ async fn kubernetes(call: &mut Call) -> Outcome {
     let load = Load { methods: work::METHODS.into(), kinds: work::KINDS.len(), limits };
     let clients = settings.clients;
     let measured = run(&settings, load, |share| {
-        Box::new(Mix::new(Arc::clone(&objects), share.clients.clone(), clients, only_renewals))
+        let (objects, caches) = (Arc::clone(&objects), Arc::clone(&caches));
+        Box::new(Mix::new(objects, caches, share.clients.clone(), clients, only_renewals))
     })
     .await?;
     watchers::end(&endpoint).await.map_err(rpc_failure)?;

@@ -10,13 +10,17 @@ use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::CompareResult;
 use proto::etcdserverpb::request_op::Request;
+use proto::mvccpb::KeyValue;
 
+use super::Source;
 use crate::commands::compare_mod;
 
 /// The prefix of all keys.
 pub(super) const PREFIX: &str = "/quorate-bench/kubernetes/";
 /// The key prefix of each resource type, below `PREFIX`. Each has its own watch.
 pub(super) const RESOURCES: [&str; 2] = ["leases/", "pods/"];
+pub(super) const LEASES: usize = 0;
+pub(super) const PODS: usize = 1;
 /// The number of pods in a namespace. A list request reads one namespace.
 pub(super) const PODS_PER_NAMESPACE: usize = 100;
 /// The size of a node's lease object.
@@ -28,10 +32,13 @@ const MAGIC: &[u8; 4] = b"k8s\0";
 pub(super) struct Objects {
     /// Each value contains its send time, relative to this instant.
     pub(super) epoch: Instant,
+    pub(super) source: Source,
     nodes: usize,
     pod_size: usize,
     /// The mod revision of each object, or 0 if it does not exist.
     revisions: Vec<AtomicI64>,
+    /// The revision of the newest event of each object, negated for a deletion.
+    watched: Vec<AtomicI64>,
 }
 
 /// The change that a transaction makes if the object's revision is as expected.
@@ -42,9 +49,16 @@ pub(super) enum Change {
 }
 
 impl Objects {
-    pub(super) fn new(nodes: usize, pods: usize, pod_size: usize) -> Objects {
-        let revisions = (0..nodes + pods).map(|_| AtomicI64::new(0)).collect();
-        Objects { epoch: Instant::now(), nodes, pod_size, revisions }
+    pub(super) fn new(nodes: usize, pods: usize, pod_size: usize, source: Source) -> Objects {
+        let zeros = || (0..nodes + pods).map(|_| AtomicI64::new(0)).collect();
+        Objects {
+            epoch: Instant::now(),
+            source,
+            nodes,
+            pod_size,
+            revisions: zeros(),
+            watched: zeros(),
+        }
     }
 
     pub(super) fn count(&self) -> usize {
@@ -62,6 +76,19 @@ impl Objects {
         }
     }
 
+    /// Records a watch event, unless the watch of another API server is further ahead.
+    pub(super) fn note_event(&self, resource: usize, kv: &KeyValue) {
+        let digits = kv.key.rsplit(|byte| *byte == b'-').next().unwrap_or_default();
+        let number = str::from_utf8(digits).ok().and_then(|digits| digits.parse::<usize>().ok());
+        let first = if resource == PODS { self.nodes } else { 0 };
+        let Some(watched) = number.and_then(|number| self.watched[first..].get(number)) else {
+            return;
+        };
+        let new = if kv.version == 0 { -kv.mod_revision } else { kv.mod_revision };
+        let if_newer = |old: i64| (old.abs() < kv.mod_revision).then_some(new);
+        let _ = watched.fetch_update(Ordering::Relaxed, Ordering::Relaxed, if_newer);
+    }
+
     fn value(&self, object: usize) -> Bytes {
         let size = if object < self.nodes { LEASE_BYTES } else { self.pod_size };
         let nanos = self.epoch.elapsed().as_nanos() as u64;
@@ -71,7 +98,7 @@ impl Objects {
     }
 
     /// Builds a transaction as an API server does: change the object if its revision is as
-    /// expected, and otherwise read it.
+    /// expected, and otherwise read it, unless objects are read from the cache.
     pub(super) fn transaction(&self, object: usize, change: Change) -> pb::TxnRequest {
         let (key, revision) = (self.key(object), self.revisions[object].load(Ordering::Relaxed));
         let compare = compare_mod(&key, CompareResult::Equal, revision);
@@ -87,7 +114,10 @@ impl Objects {
             }
         };
         let one = |request| vec![pb::RequestOp { request: Some(request) }];
-        let failure = one(Request::RequestRange(read));
+        let failure = match self.source {
+            Source::Store => one(Request::RequestRange(read)),
+            Source::Cache => Vec::new(),
+        };
         pb::TxnRequest { compare: vec![compare], success: one(change), failure }
     }
 
@@ -102,7 +132,7 @@ impl Objects {
                 Some(Response::ResponseRange(range)) => {
                     range.kvs.first().map_or(0, |kv| kv.mod_revision)
                 }
-                _ => 0,
+                _ => self.watched[object].load(Ordering::Relaxed).max(0),
             },
         };
         self.revisions[object].store(revision, Ordering::Relaxed);
@@ -129,9 +159,9 @@ mod tests {
 
     #[test]
     fn revisions_follow_the_responses() {
-        let objects = Objects::new(2, 3, 100);
+        let objects = Objects::new(2, 3, 100, Source::Store);
         let response = |succeeded, revision| {
-            let kv = proto::mvccpb::KeyValue { mod_revision: 5, ..Default::default() };
+            let kv = KeyValue { mod_revision: 5, ..Default::default() };
             let range = pb::RangeResponse { kvs: vec![kv], ..Default::default() };
             let read = pb::response_op::Response::ResponseRange(range);
             pb::TxnResponse {

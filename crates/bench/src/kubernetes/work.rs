@@ -7,8 +7,10 @@ use base::key::prefix_end;
 use prost::Message;
 use proto::etcdserverpb as pb;
 
-use super::objects::{Change, Objects, namespace_of};
-use crate::client::{Call, Next, Work, decode};
+use super::Source;
+use super::cache::Caches;
+use super::objects::{Change, LEASES, Objects, PODS, PREFIX, namespace_of};
+use crate::client::{Call, Next, Wait, Work, decode};
 use crate::commands::next_page;
 
 /// The names of the request kinds, as shown in the table.
@@ -83,6 +85,7 @@ struct Client {
 /// A client's in-flight request.
 enum Current {
     Change(usize, Change, Call),
+    /// The read of one pod, or of the revision that the cache must reach.
     Get,
     List(pb::RangeRequest),
 }
@@ -90,6 +93,7 @@ enum Current {
 /// Generates the mix of requests on one connection.
 pub(super) struct Mix {
     objects: Arc<Objects>,
+    caches: Caches,
     clients: Vec<Client>,
     /// The number of clients across all connections.
     count: usize,
@@ -101,6 +105,7 @@ impl Mix {
     /// Creates the mix for the clients in `numbers`, out of `count` clients in total.
     pub(super) fn new(
         objects: Arc<Objects>,
+        caches: Caches,
         numbers: Vec<usize>,
         count: usize,
         only_renewals: bool,
@@ -109,7 +114,7 @@ impl Mix {
         let client = |number| Client { number, leases: 0, pods: number, current: Current::Get };
         let clients = numbers.into_iter().map(client).collect();
         let renewals = if only_renewals { 100 } else { RENEWALS };
-        Mix { objects, clients, count, renewals }
+        Mix { objects, caches, clients, count, renewals }
     }
 
     /// Picks the next object of client `number` among the `total` objects that start at `first`. A
@@ -147,6 +152,13 @@ impl Work for Mix {
             self.renew(client)
         } else if share < RENEWALS + CHANGES {
             self.change_pod(client)
+        } else if self.objects.source == Source::Cache {
+            let key = format!("{PREFIX}pods").into();
+            let range = pb::RangeRequest { key, limit: 1, ..Default::default() };
+            message.extend(range.encode_to_vec());
+            self.clients[client].current = Current::Get;
+            let kind = if share < RENEWALS + CHANGES + GETS { GET } else { LIST };
+            return Call { method: RANGE, kind, reads: true };
         } else if share < RENEWALS + CHANGES + GETS {
             let key = self.objects.key(self.objects.nodes() + pod);
             let range = pb::RangeRequest { key, limit: 1, ..Default::default() };
@@ -166,6 +178,20 @@ impl Work for Mix {
         message.extend(self.objects.transaction(object, change).encode_to_vec());
         self.clients[client].current = Current::Change(object, change, call);
         call
+    }
+
+    fn wait(&self, client: usize, response: &[u8]) -> Option<Wait> {
+        if self.objects.source == Source::Store {
+            return None;
+        }
+        let Client { number, current, .. } = &self.clients[client];
+        let (resource, header) = if let Current::Change(_, _, call) = current {
+            let conflict = decode::<pb::TxnResponse>(response).ok().filter(|txn| !txn.succeeded)?;
+            (if call.kind == RENEWAL { LEASES } else { PODS }, conflict.header)
+        } else {
+            (PODS, decode::<pb::RangeResponse>(response).ok()?.header)
+        };
+        self.caches[number % self.caches.len()][resource].wait_for(header?.revision)
     }
 
     fn proceed(&mut self, client: usize, response: &[u8], message: &mut Vec<u8>) -> Next {
@@ -193,12 +219,52 @@ impl Work for Mix {
 
 #[cfg(test)]
 mod tests {
+    use proto::mvccpb::KeyValue;
+
     use super::*;
 
     #[test]
+    fn reads_and_conflicts_wait_for_the_cache() {
+        let objects = Arc::new(Objects::new(1, 1, 20, Source::Cache));
+        let caches: Caches = Arc::new([Default::default()]);
+        let mut mix = Mix::new(Arc::clone(&objects), Arc::clone(&caches), vec![0], 1, false);
+        for revision in 1..300 {
+            let mut message = Vec::new();
+            let call = mix.begin(0, revision as u64, &mut message);
+            // Each resource has one object, so their numbers are equal.
+            let resource = if call.kind == RENEWAL { LEASES } else { PODS };
+            // These bytes are both a failed transaction and an empty range.
+            let header = Some(pb::ResponseHeader { revision, ..Default::default() });
+            let response = pb::TxnResponse { header, ..Default::default() }.encode_to_vec();
+            assert!(mix.wait(0, &response).is_some());
+            let (key, version) = (objects.key(resource), revision % 2);
+            let kv = KeyValue { key, version, mod_revision: revision, ..Default::default() };
+            objects.note_event(resource, &kv);
+            caches[0][resource].advance(revision);
+            assert!(mix.wait(0, &response).is_none());
+
+            let mut retry = Vec::new();
+            assert_eq!(
+                mix.proceed(0, &response, &mut retry).unwrap().is_some(),
+                call.method == TXN
+            );
+            if call.method == TXN {
+                let retry: pb::TxnRequest = decode(&retry).unwrap();
+                let expected = pb::compare::TargetUnion::ModRevision(revision * version);
+                assert_eq!(retry.compare[0].target_union, Some(expected));
+                assert!(retry.failure.is_empty());
+            } else {
+                let range: pb::RangeRequest = decode(&message).unwrap();
+                assert!(range.key.ends_with(b"/pods") && range.range_end.is_empty());
+            }
+        }
+    }
+
+    #[test]
     fn the_mix_has_its_percentages_and_each_object_has_one_owner() {
-        let objects = Arc::new(Objects::new(10, 25, 20));
-        let clients = |numbers| Mix::new(Arc::clone(&objects), numbers, 4, false);
+        let objects = Arc::new(Objects::new(10, 25, 20, Source::Store));
+        let clients =
+            |numbers| Mix::new(Arc::clone(&objects), Caches::default(), numbers, 4, false);
         let mut mixes = [clients(vec![0, 2]), clients(vec![1, 3])];
         let mut kinds = [0; KINDS.len()];
         let mut owners = vec![None; objects.count()];
