@@ -264,7 +264,10 @@ impl Fatal {
 #[derive(Debug, Error)]
 pub enum OpenError {
     /// The database's cluster version or storage version is newer than this server supports.
-    #[error("{what} version {found} in the database is higher than this server's {own}")]
+    #[error(
+        "{what} version {found} in the database is higher than this server's {own}; \
+         run `etcdctl downgrade enable {own}` on the newer release first"
+    )]
     Version {
         /// Which version is too new: "cluster" or "storage".
         what: &'static str,

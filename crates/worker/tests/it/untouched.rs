@@ -89,7 +89,11 @@ fn rows_of_a_newer_version_keep_a_torn_log_and_leftovers_as_they_are() {
     let version = |text: &'static str| [(schema::name(schema::STORAGE_VERSION), text.into())];
     database(&disk, &version("3.8.0"), schema::META);
     let line = refused(&disk);
-    assert_eq!(line, "storage version 3.8.0 in the database is higher than this server's 3.7");
+    assert_eq!(
+        line,
+        "storage version 3.8.0 in the database is higher than this server's 3.7; \
+         run `etcdctl downgrade enable 3.7` on the newer release first"
+    );
     // With a supported version, the torn log is repaired.
     database(&disk, &version("3.7.0"), schema::META);
     let shared: Arc<dyn Disk> = Arc::new(disk);
