@@ -17,11 +17,11 @@ import (
 )
 
 // TestHalfOpenPeerConnectionsAreReplaced makes all connections of a member half-open, as when a router drops their
-// state: no data arrives, and neither side is notified. Quorate detects this and reconnects. etcd 3.5 to 3.8 does not,
-// because it never uses its dialer with a read timeout, but Quorate members then reach etcd over other connections.
+// state: no data arrives, and neither side is notified. Both products detect this and reconnect. The pinned etcd 3.6
+// does not, because its streams have no read timeout, but Quorate members then reach it over other connections.
 func TestHalfOpenPeerConnectionsAreReplaced(t *testing.T) {
 	harness.Parallel(t)
-	clusters.EachMix(t, deadConnections, "QQQ", "QEQ")
+	clusters.EachMix(t, deadConnections, "QQQ", "QEQ", "Q6Q")
 }
 
 func deadConnections(t *testing.T, m clusters.Mix) {
@@ -43,10 +43,11 @@ func deadConnections(t *testing.T, m clusters.Mix) {
 }
 
 // TestHeldWritesAvoidDeadStream makes the connections of a follower half-open, so that it loses its leader and holds a
-// burst of writes. It sends them when it hears the leader again, and all must arrive.
+// burst of writes. It sends them when it hears the leader again, and all must arrive. A follower of etcd 3.7 is left
+// out: it redials by itself, so it can hear a leader of either product before that leader has redialed.
 func TestHeldWritesAvoidDeadStream(t *testing.T) {
 	harness.Parallel(t)
-	for _, members := range []clusters.Mix{"QEQ", "EQE", "QQQ"} {
+	for _, members := range []clusters.Mix{"Q6Q", "EQE", "QQQ"} {
 		t.Run(string(members), func(t *testing.T) {
 			harness.Parallel(t)
 			c := harness.LaunchCluster(t, true, members.Kinds())

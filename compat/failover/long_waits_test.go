@@ -18,10 +18,11 @@ import (
 )
 
 // TestForwardedWritesOutlastSilentLink holds back the traffic from a follower for more than two read timeouts of a peer
-// stream. All writes that the follower has forwarded meanwhile must be applied afterwards, once each.
+// stream. All writes that the follower has forwarded meanwhile must be applied afterwards, once each. A leader of etcd
+// 3.7 closes the stream and loses them, so the comparison is with the pinned 3.6.
 func TestForwardedWritesOutlastSilentLink(t *testing.T) {
 	harness.Parallel(t)
-	for _, members := range []clusters.Mix{"QQQ", "QEE", "EEE"} {
+	for _, members := range []clusters.Mix{"QQQ", "QEE", "666"} {
 		t.Run(string(members), func(t *testing.T) {
 			harness.Parallel(t)
 			flags := []string{"--election-timeout=3000"}

@@ -88,6 +88,7 @@ impl Reader {
             if is_replacing {
                 self.close_old_writers(begun);
                 self.link.is_replacing.store(false, Ordering::Release);
+                self.link.replacements.fetch_add(1, Ordering::Release);
                 self.link.is_silent.store(false, Ordering::Release);
             }
             match dialed {
@@ -112,7 +113,7 @@ impl Reader {
     }
 
     /// Closes the streams to the member that were open while this stream was silent. They are
-    /// probably dead too, which an etcd member would not notice.
+    /// probably dead too, which an older etcd member would not notice.
     ///
     /// Call this only after dialing the message stream again. As soon as the member hears a leader,
     /// it sends the writes that it has held, and they must not go into the dead stream.

@@ -24,6 +24,8 @@ pub(crate) struct Link {
     /// Whether that stream is being replaced, so that the streams to the member are about to be
     /// reset.
     pub(crate) is_replacing: AtomicBool,
+    /// How often that stream has been replaced.
+    pub(crate) replacements: AtomicU64,
     pub(crate) counters: Counters,
 }
 
@@ -206,6 +208,7 @@ impl Link {
             since,
             is_silent,
             is_replacing,
+            replacements: AtomicU64::new(0),
             counters,
         })
     }
