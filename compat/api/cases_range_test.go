@@ -37,6 +37,15 @@ func init() {
 			c.Put("a=1")
 			c.Range(&R{RangeEnd: kvop.Zero})
 		}},
+		apicase.Case{Name: "empty range end on the wire", Run: func(c *apicase.C) {
+			c.Put("a=1", "b=2", "c=3")
+			// Go's encoder would omit the empty field. The request must delete only "b".
+			c.Raw("/etcdserverpb.KV/DeleteRange", []byte{0x0a, 1, 'b', 0x12, 0})
+			c.All()
+			request := &R{Key: []byte("a")}
+			request.ProtoReflect().SetUnknown([]byte{0x12, 0})
+			c.Range(request)
+		}},
 		apicase.Case{Name: "end before start", Run: func(c *apicase.C) {
 			c.Put("a=1", "b=2")
 			c.Range(&R{Key: []byte("b"), RangeEnd: []byte("a")})

@@ -21,7 +21,7 @@ spec:
     - name: etcd
       # Replace the repository; see docs/getting-started/install.md. The tag must be the etcd
       # version that the image announces, because `kubeadm upgrade` parses it.
-      image: registry.example/quorate/etcd:3.7.4-0
+      image: registry.example/quorate/etcd:3.7.5-0
       imagePullPolicy: IfNotPresent
       # In the image, `etcd` is a link to the Quorate binary.
       command:

@@ -15,4 +15,4 @@ macro_rules! release {
     };
 }
 
-release!(3, 7, 4);
+release!(3, 7, 5);
