@@ -138,6 +138,8 @@ mutants! {
     WatchDropsAtCompaction => "watch-drops-at-compaction",
     /// A watcher gets a progress notification for changes that it has not received.
     WatchProgressEarly => "watch-progress-early",
+    /// An early progress notification overtakes the events in its stream's queue.
+    WatchProgressSkipsQueue => "watch-progress-skips-queue",
     /// The `prev_kv` of a watch event holds the new value instead of the previous one.
     WatchPreviousIsNew => "watch-previous-is-new",
     /// A watcher receives events from before its start revision.

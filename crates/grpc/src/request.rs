@@ -19,6 +19,10 @@ pub const BY_GATEWAY: http::HeaderName = http::HeaderName::from_static("grpcgate
 pub const CLIENT_API_VERSION: http::HeaderName =
     http::HeaderName::from_static("client-api-version");
 
+/// The header with which the gRPC proxy declines early progress notifications for a watch stream.
+pub const NO_EARLY_PROGRESS: http::HeaderName =
+    http::HeaderName::from_static("quorate-no-early-progress");
+
 /// The bytes that are percent-encoded in an invalid path.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')

@@ -54,6 +54,7 @@ pub(crate) struct Options {
     /// Whether the profiling endpoints are served.
     pub(crate) profiles: bool,
     pub(crate) watch: watch::Limits,
+    pub(crate) early_progress: bool,
     pub(crate) capacities: Capacities,
 }
 
@@ -86,6 +87,7 @@ impl Options {
                 .map(|gate| (gate.name(), gate.stage(), config.gate(*gate)))
                 .collect(),
             profiles: config.serves_profiles(),
+            early_progress: config.watch_progress_notify_early,
             watch: watch::Limits {
                 progress_interval,
                 fragment_bytes: config.receive_bytes_max(),
@@ -145,6 +147,7 @@ pub(crate) struct Core {
     pub(crate) explorers: Pool,
     pub(crate) damage: DamageReporter,
     pub(crate) divergence: Divergence,
+    pub(crate) progress_pacer: watch::ProgressPacer,
     /// Changes whenever streams that require a leader must be closed because there is no leader.
     pub(crate) leaderless: sync::watch::Receiver<u64>,
     pub(crate) phase: sync::watch::Receiver<Phase>,
@@ -175,6 +178,7 @@ impl Core {
             explorers: Pool::new("explore", EXPLORE_THREADS),
             damage,
             divergence: Divergence::default(),
+            progress_pacer: watch::ProgressPacer::default(),
             member,
             clock,
             metrics,

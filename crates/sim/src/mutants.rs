@@ -68,6 +68,7 @@ pub const EXPECTED: &[(Mutant, u64)] = &[
     (Mutant::WatchSkipsCompacted, 20),
     (Mutant::WatchDropsAtCompaction, 20),
     (Mutant::WatchProgressEarly, 20),
+    (Mutant::WatchProgressSkipsQueue, 20),
     (Mutant::WatchPreviousIsNew, 20),
     (Mutant::WatchBeforeStart, 20),
     (Mutant::InstallKeepsLeases, 50),
@@ -210,7 +211,12 @@ mod tests {
     fn a_run_fails_with_a_mutant_and_not_without_it() {
         assert_eq!(Mode::Ordinary.run(FIRST_SEED, false).failure, None);
         let seeds = FIRST_SEED..FIRST_SEED + 3;
-        let drawn = [Mutant::ForgetVote, Mutant::ForwardTwice, Mutant::RevokeLeavesRow];
+        let drawn = [
+            Mutant::ForgetVote,
+            Mutant::ForwardTwice,
+            Mutant::RevokeLeavesRow,
+            Mutant::WatchProgressSkipsQueue,
+        ];
         let hunted =
             [Mutant::AloneBeforeApplied, Mutant::RenewalKeepsCheckpoint, Mutant::RestartLeases];
         for mutant in drawn.into_iter().chain(hunted) {

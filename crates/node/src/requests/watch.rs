@@ -8,7 +8,8 @@
 //!
 //! The stream's task calls [`WatchStream::handle`] for each request, and [`WatchStream::tick`]
 //! every [`WatchStream::progress_interval`]. It calls [`WatchStream::poll`] after either of those,
-//! whenever its waker fires, and for as long as the last poll reported more to read.
+//! whenever its waker fires, and for as long as the last poll reported more to read. After a poll,
+//! it may call [`WatchStream::report_early`].
 //!
 //! *Invariants.*
 //! 1. A watcher's `created` comes before its events; nothing comes after its `canceled`.
@@ -39,14 +40,17 @@ use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use store::watch::{Batch, Drained, Events, Filter, Lagging, Queue, SubscriptionId, Watched};
 use store::{ReadError, Shared};
 
+mod early_progress;
 mod expulsion;
 mod history;
 mod reader;
 mod response;
 
+use early_progress::EarlyProgress;
 use history::Held;
 use reader::Reader;
 
+pub use early_progress::ProgressPacer;
 pub use expulsion::Expulsion;
 pub use response::{Part, Response};
 pub use store::watch::Event;
@@ -86,6 +90,8 @@ struct Watcher {
     fragment: bool,
     /// Whether the watcher was sent an event since the last tick.
     was_busy: bool,
+    /// The revision of the last live event or progress notification for this watcher alone.
+    reported: Revision,
 }
 
 /// The parameters of a stream.
@@ -118,6 +124,7 @@ pub struct WatchStream {
     next_id: i64,
     limits: Limits,
     progress_interval: Duration,
+    early: EarlyProgress,
     out: Vec<Response>,
 }
 
@@ -141,6 +148,7 @@ impl WatchStream {
             next_id: 0,
             limits,
             progress_interval: limits.progress_interval + jitter,
+            early: EarlyProgress::default(),
             out: Vec::new(),
         }
     }
@@ -294,8 +302,12 @@ impl WatchStream {
             progress_notify: request.progress_notify,
             fragment: request.fragment,
             was_busy: false,
+            reported: Revision(0),
         };
         self.watchers.insert(id, watcher);
+        if request.progress_notify {
+            self.early.watchers.insert(id);
+        }
         if start > Revision(0) {
             self.starts.insert((start, id));
         }
@@ -336,6 +348,7 @@ impl WatchStream {
         self.catching_up.remove(&id);
         let Some(watcher) = self.watchers.remove(&id) else { return false };
         self.starts.remove(&(watcher.start, id));
+        self.early.watchers.remove(&id);
         if let State::Subscribed(subscription) = watcher.state {
             self.shared.hub().unsubscribe(subscription);
         }
@@ -352,10 +365,12 @@ impl WatchStream {
 
     /// Answers a request for progress, if every watcher has been sent all events.
     fn progress(&mut self) {
+        self.early.is_requested = true;
         let settled = self.settle();
         let are_fed = !self.is_behind() || is_on(Mutant::WatchProgressEarly);
         let have_started = self.starts.last().is_none_or(|(start, _)| *start <= settled);
         if !self.watchers.is_empty() && are_fed && have_started {
+            self.early.answered = settled;
             self.out.push(Response::new(NO_WATCH, settled));
         }
     }
@@ -366,6 +381,7 @@ impl WatchStream {
         for (id, watcher) in &mut self.watchers {
             let was_busy = std::mem::take(&mut watcher.was_busy);
             if watcher.progress_notify && !was_busy && watcher.is_settled(settled) {
+                watcher.reported = settled;
                 self.out.push(Response::new(*id, settled));
             }
         }
@@ -448,6 +464,7 @@ impl WatchStream {
             return;
         }
         watcher.was_busy = true;
+        watcher.reported = batch.revision;
         let response = Response::with_events(batch.watch, batch.revision, batch.events);
         push(&mut self.out, response, watcher.fragment, &self.limits);
     }
@@ -463,6 +480,7 @@ impl Watcher {
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
+        self.end_turn();
         let ids: Vec<WatchId> = self.watchers.keys().copied().collect();
         for id in ids {
             self.remove(id);

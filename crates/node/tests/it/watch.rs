@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use base::{ClusterId, MemberId, Revision, Rng, Term};
-use node::requests::watch::{Limits, Response, WatchStream};
+use base::{ClusterId, MemberId, Moment, Revision, Rng, Term};
+use node::requests::watch::{Limits, ProgressPacer, Response, WatchStream};
 use prost::Message;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
@@ -628,4 +628,30 @@ fn a_watcher_that_lags_by_a_few_revisions_is_not_far_behind() {
     assert!(session.is_behind() && !session.is_far_behind());
     session.handle(watch_prefix("all", 1));
     assert!(session.is_far_behind());
+}
+
+#[test]
+fn early_notifications_are_bounded_with_50_000_watchers() {
+    for (streams, watchers, expected) in [(50_000, 1, 99), (5_000, 10, 90), (1, 50_000, 0)] {
+        let (mut member, pacer) = (Member::new(), ProgressPacer::default());
+        let request =
+            WatchCreateRequest { key: "a".into(), progress_notify: true, ..<_>::default() };
+        let mut sessions = Vec::from_iter((0..streams).map(|_| session(&member.shared())));
+        for session in &mut sessions {
+            (0..watchers).for_each(|_| session.handle(create(request.clone())));
+            session.handle(progress());
+            assert_eq!(drain(session).len(), watchers + 1, "every request is answered");
+            session.report_early(&pacer, Moment::default());
+        }
+        let mut notifications = 0;
+        for now in (0..=100).map(|millis| Moment::default() + Duration::from_millis(millis)) {
+            member.txn(vec![put("other", "")]);
+            sessions.retain_mut(|session| {
+                session.report_early(&pacer, now);
+                notifications += drain(session).len();
+                session.may_report_early()
+            });
+        }
+        assert_eq!((notifications, sessions.len()), (expected, 0), "{streams} streams");
+    }
 }

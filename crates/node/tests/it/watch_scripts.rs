@@ -9,6 +9,7 @@
 //!   `cancel ID`, `progress`: the client's requests. `tick`: the stream's progress timer. A
 //!   command's prefix, if any, selects the stream.
 //! - `slice`: polls once. `drain`: polls until nothing is left. Both print the responses.
+//! - `early MILLISECONDS`: queues the early notifications at that time, and prints the next time.
 //! - `woken`: prints whether the stream was woken since the last `woken`.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by it")]
@@ -21,8 +22,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Wake, Waker};
 use std::time::Duration;
 
-use base::{ClusterId, MemberId, Rng, Term};
-use node::requests::watch::{Limits, Response, WatchStream};
+use base::{ClusterId, MemberId, Moment, Rng, Term};
+use node::requests::watch::{Limits, ProgressPacer, Response, WatchStream};
 use prost::Message;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
@@ -53,11 +54,12 @@ struct Stream {
 struct Runner {
     member: Member,
     streams: BTreeMap<String, Stream>,
+    pacer: Arc<ProgressPacer>,
 }
 
 impl Runner {
     fn new() -> Self {
-        Self { member: Member::new(), streams: BTreeMap::new() }
+        Self { member: Member::new(), streams: BTreeMap::new(), pacer: Arc::default() }
     }
 
     fn stream(&mut self, name: &str) -> &mut Stream {
@@ -216,6 +218,7 @@ impl goldenscript::Runner for Runner {
             writeln!(out, "{}, {} subscribed", shared.revision(), shared.hub().subscriptions())?;
             return Ok(out);
         }
+        let pacer = Arc::clone(&self.pacer);
         let stream = self.stream(context.prefix.as_deref().unwrap_or_default());
         let (session, woken) = (&mut stream.session, &stream.woken);
         let mut handle = |request| session.handle(WatchRequest { request_union: request });
@@ -229,6 +232,13 @@ impl goldenscript::Runner for Runner {
             "progress" => handle(Some(RequestUnion::ProgressRequest(WatchProgressRequest {}))),
             "nothing" => handle(None),
             "tick" => session.tick(),
+            "early" => {
+                let now = Duration::from_millis(args.next_pos().ok_or("time?")?.parse()?);
+                match session.report_early(&pacer, Moment::default() + now) {
+                    Some(next) => writeln!(out, "again at {:?}", next - Moment::default())?,
+                    None => writeln!(out, "no turn")?,
+                }
+            }
             "woken" => writeln!(out, "{}", woken.0.swap(false, Ordering::Relaxed))?,
             "slice" | "drain" => {
                 let waker = Waker::from(Arc::clone(woken));

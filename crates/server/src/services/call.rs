@@ -27,6 +27,7 @@ pub(crate) struct Call {
     pub(super) operation: Operation,
     client_version: Option<HeaderValue>,
     wants_leader: bool,
+    pub(super) accepts_early_progress: bool,
     timeout: Option<Duration>,
     request_bytes: usize,
     is_counted: bool,
@@ -47,6 +48,8 @@ impl Call {
             operation: Operation::new(pipeline, Caller::new(origin, headers), name),
             client_version: headers.get(grpc::CLIENT_API_VERSION).cloned(),
             wants_leader: headers.get(HAS_LEADER).is_some_and(|value| value == "true"),
+            accepts_early_progress: method == Method::Watch
+                && !headers.contains_key(grpc::NO_EARLY_PROGRESS),
             timeout,
             request_bytes: 0,
             is_counted: false,

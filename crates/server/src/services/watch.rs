@@ -9,6 +9,7 @@
 //!    time it was requested.
 //! 4. Existing watchers keep getting events while a new watcher waits for admission.
 
+mod early_progress;
 mod permissions;
 mod resume;
 
@@ -38,6 +39,7 @@ use super::watch_response::{self, Header};
 use crate::api::Api;
 use crate::pipeline::Permit;
 use crate::top::access;
+use early_progress::EarlyProgress;
 use resume::{ResumePoint, ResumePoints};
 
 /// The number of history slices that one pool job may scan without finding an event. That takes a
@@ -277,13 +279,18 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
         owner,
         gauge,
     };
+    let reports_early = api.options.early_progress && stream.call.accepts_early_progress;
+    let mut early = EarlyProgress::default();
     let sender = stream.output.sender();
     let mut rights = api.rights.clone();
     let mut stop = pin!(stream.output.wind_down_at_stop());
     loop {
         let is_behind = session.is_behind();
         let responses = poll_fn(|context| match is_behind {
-            false => session.poll_responses(context.waker()),
+            false => match session.poll_responses(context.waker()) {
+                Poll::Pending if reports_early => early.poll(&api, &mut session, context).map(Ok),
+                polled => polled,
+            },
             true => Poll::Pending,
         });
         let mut next = tokio::select! {

@@ -10,7 +10,8 @@
 //! 2. The events equal those of the log from the start revision on, without a gap, including their
 //!    type, row and previous row.
 //! 3. The events of one revision arrive in one response, or in consecutive fragments.
-//! 4. A progress notification for a revision follows all events up to that revision.
+//! 4. A progress notification for a revision follows all events up to that revision. Unless it
+//!    answers a request, it goes only to a watcher that asked for notifications.
 //! 5. Only an earlier compaction cancels a watcher, and it is above the next event's revision.
 //! 6. A resumed stream begins where the previous one ended: no event is skipped, and no completely
 //!    sent revision is sent again.
@@ -352,6 +353,9 @@ impl<'a> Watcher<'a> {
         if response.fragment || response.compact_revision != 0 || !response.cancel_reason.is_empty()
         {
             return Err("neither events, nor progress, nor canceled".into());
+        }
+        if response.watch_id != NO_WATCH && !self.stream.create.progress_notify {
+            return Err("a progress notification, although none was requested".into());
         }
         if let Some(missing) = self.missing(header) {
             return Err(format!("progress was reported before revision {missing}"));

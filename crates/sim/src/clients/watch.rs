@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base::{ClusterId, MemberId, Moment, Rng, Term};
 use bytes::Bytes;
-use node::requests::watch::{Limits, Response, WatchStream};
+use node::requests::watch::{Limits, ProgressPacer, Response, WatchStream};
 use prost::Message as _;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -41,6 +41,7 @@ pub(super) struct Watcher {
     /// The mean time between two polls.
     interval: Duration,
     ticks_at: Moment,
+    pacer: ProgressPacer,
 }
 
 impl Watcher {
@@ -54,6 +55,7 @@ impl Watcher {
             next: 0,
             interval: Duration::from_millis(*rng.pick(&[4, 30, 700])),
             ticks_at: Moment::default(),
+            pacer: ProgressPacer::default(),
         }
     }
 
@@ -161,6 +163,8 @@ impl World {
             watcher.ticks_at = now + session.progress_interval();
             session.tick();
         }
+        // Events are still queued here, as when they arrive just after a server's poll.
+        session.report_early(&watcher.pacer, now);
         self.see(at, SLICES_MAX)
     }
 

@@ -116,6 +116,8 @@ struct State {
     by_scope: BTreeMap<Scope, GroupId>,
     exact: BTreeMap<Bytes, GroupId>,
     ranges: Intervals<GroupId>,
+    /// The streams that the next revision wakes, even if it has no event for them.
+    awaiting_revision: Vec<Arc<Queue>>,
     events_total: u64,
     lagging_total: u64,
 }
@@ -268,6 +270,9 @@ impl Hub {
         let state = &mut *state;
         assert!(state.revision < revision, "revisions are published once, in order");
         state.revision = revision;
+        while let Some(queue) = state.awaiting_revision.pop() {
+            queue.wake();
+        }
         if state.subscriptions.is_empty() {
             return;
         }
@@ -372,6 +377,22 @@ impl Hub {
         let drained = queue.take();
         let state = gap(Mutant::SettleInTwoSteps, &self.state, state);
         (state.revision, drained)
+    }
+
+    /// Wakes a stream once, when a revision after `seen` is published. Callers must keep the number
+    /// of waiting streams small, because the thread that publishes wakes them.
+    pub fn wake_after(&self, seen: Revision, queue: &Arc<Queue>) {
+        let mut state = self.state.lock();
+        if state.revision > seen {
+            queue.wake();
+        } else if !state.awaiting_revision.iter().any(|other| Arc::ptr_eq(other, queue)) {
+            state.awaiting_revision.push(Arc::clone(queue));
+        }
+    }
+
+    /// Undoes [`Hub::wake_after`].
+    pub fn cancel_wake(&self, queue: &Arc<Queue>) {
+        self.state.lock().awaiting_revision.retain(|other| !Arc::ptr_eq(other, queue));
     }
 
     /// How many watchers are subscribed.

@@ -130,6 +130,11 @@ impl Queue {
         true
     }
 
+    /// Wakes the stream without adding anything.
+    pub(super) fn wake(&self) {
+        wake(self.state.lock());
+    }
+
     pub(super) fn push_lagging(&self, lagging: Lagging) {
         let mut state = self.state.lock();
         state.drained.lagging.push(lagging);

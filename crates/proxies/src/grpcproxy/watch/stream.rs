@@ -22,6 +22,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use grpc::method::Method;
 use grpc::{Status, wire};
+use http::HeaderValue;
 use parking_lot::Mutex;
 use prost::Message as _;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -184,7 +185,11 @@ impl Stream {
     fn open(proxy: &Arc<Proxy>, caller: &Caller) -> Arc<Self> {
         let (requests, messages) = mpsc::channel(REQUESTS_MAX);
         let state = Arc::new(Mutex::new(State::new(requests)));
-        let (proxy, headers, shared) = (Arc::clone(proxy), caller.headers(), Arc::clone(&state));
+        let (proxy, shared) = (Arc::clone(proxy), Arc::clone(&state));
+        // The proxy would copy each early notification to any number of watchers, and could mistake
+        // one for the answer to a later progress request.
+        let mut headers = caller.headers();
+        headers.insert(grpc::NO_EARLY_PROGRESS, HeaderValue::from_static("true"));
         let task = tokio::spawn(async move {
             let received = async {
                 let opened = proxy.upstream.open_stream(Method::Watch, &headers, messages);

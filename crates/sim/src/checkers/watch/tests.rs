@@ -217,6 +217,7 @@ fn progress_promises_that_everything_was_sent() {
     assert!(judge(future).unwrap_err().what.contains("has not begun"));
     let kind = |stream: &mut Stream| response(stream, 7).fragment = true;
     finds(all(2), kind, "neither events, nor progress");
+    finds(all(2), |stream| response(stream, 7).watch_id = 3, "none was requested");
 }
 
 #[test]

@@ -1,0 +1,117 @@
+//! Early progress notifications: a progress request stays in force for 100 ms. Meanwhile, the
+//! stream's watchers with `progress_notify` are told of new revisions (decision 082).
+//!
+//! ```text
+//!  request ─► reserve a turn ─► the turn begins ─► a new revision ─► notify ─┐
+//!                   ▲────────────────────────────────────────────────────────┘
+//! ```
+//!
+//! *Invariants.* A stream notifies, or waits in the hub, only during a turn that it has reserved
+//! with the member's pacer. The member's cost is therefore independent of the number of watchers.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use base::mutant::{Mutant, is_on};
+use base::{Moment, Revision, WatchId};
+
+use super::{Response, WatchStream};
+
+/// How long a progress request stays in force. kube-apiserver waits this long between two requests.
+const REQUEST_LIFETIME: Duration = Duration::from_millis(100);
+
+/// The rate of early notifications over all streams of a member.
+const NOTIFICATIONS_PER_SECOND_MAX: u32 = 1_000;
+
+/// Shares a member's early progress notifications among its streams, first come, first served.
+#[derive(Debug, Default)]
+pub struct ProgressPacer {
+    /// When the turn that was reserved last begins, in nanoseconds.
+    last_turn: AtomicU64,
+}
+
+impl ProgressPacer {
+    /// Reserves the next turn, unless there is nobody to notify or the turn would come too late.
+    fn reserve(&self, watchers: usize, now: Moment, ends: Moment) -> Option<Turn> {
+        let cost = Duration::from_secs(watchers as u64) / NOTIFICATIONS_PER_SECOND_MAX;
+        let begins = |last| Moment::from_nanos(last).max(now) + cost;
+        let advance = |last| (watchers > 0 && begins(last) < ends).then(|| begins(last).as_nanos());
+        let last =
+            self.last_turn.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance).ok()?;
+        Some(Turn { watchers, begins: begins(last), ends })
+    }
+}
+
+/// The right to notify a number of watchers once within a period.
+#[derive(Clone, Copy)]
+struct Turn {
+    watchers: usize,
+    begins: Moment,
+    ends: Moment,
+}
+
+/// A stream's state for early notifications.
+#[derive(Default)]
+pub(super) struct EarlyProgress {
+    /// The watchers with `progress_notify`.
+    pub(super) watchers: BTreeSet<WatchId>,
+    /// Whether a progress request has arrived since the last [`WatchStream::report_early`].
+    pub(super) is_requested: bool,
+    /// The revision in the last answer to a progress request, which addresses all watchers.
+    pub(super) answered: Revision,
+    request_expires: Moment,
+    turn: Option<Turn>,
+}
+
+impl WatchStream {
+    /// Whether [`WatchStream::report_early`] has anything to do.
+    pub fn may_report_early(&self) -> bool {
+        self.early.is_requested || self.early.turn.is_some()
+    }
+
+    /// Queues the early progress notifications that are due, and returns when to call this again.
+    /// If a new revision makes an earlier call useful, it wakes the waker of the last poll.
+    pub fn report_early(&mut self, pacer: &ProgressPacer, now: Moment) -> Option<Moment> {
+        if std::mem::take(&mut self.early.is_requested) {
+            self.early.request_expires = now + REQUEST_LIFETIME;
+        }
+        if let Some(turn) = self.early.turn {
+            if now < turn.begins {
+                return Some(turn.begins);
+            }
+            if now < turn.ends {
+                let skips_queue = is_on(Mutant::WatchProgressSkipsQueue);
+                let settled = if skips_queue { self.shared.revision() } else { self.settle() };
+                if !self.notify(turn, settled) {
+                    self.shared.hub().wake_after(settled, &self.queue);
+                    return Some(turn.ends);
+                }
+            }
+            self.end_turn();
+        }
+        self.early.turn = pacer.reserve(self.early.watchers.len(), now, self.early.request_expires);
+        self.early.turn.map(|turn| turn.begins)
+    }
+
+    /// Reports `settled` to the watchers that do not know it yet. Returns whether there were any.
+    fn notify(&mut self, turn: Turn, settled: Revision) -> bool {
+        let responses_before = self.out.len();
+        for id in self.early.watchers.iter().take(turn.watchers) {
+            if let Some(watcher) = self.watchers.get_mut(id)
+                && watcher.is_settled(settled)
+                && watcher.reported.max(self.early.answered) < settled
+            {
+                watcher.reported = settled;
+                self.out.push(Response::new(*id, settled));
+            }
+        }
+        self.out.len() > responses_before
+    }
+
+    pub(super) fn end_turn(&mut self) {
+        if self.early.turn.take().is_some() {
+            self.shared.hub().cancel_wake(&self.queue);
+        }
+    }
+}
