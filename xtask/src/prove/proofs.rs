@@ -351,6 +351,22 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
+        name: "kubernetes-reads",
+        claim: "No consistent list of a real kube-apiserver misses a preceding write. Measures such \
+                lists, the API server's CPU and the deletion of namespaces beside etcd, as medians \
+                of five rounds. A deletion includes a fixed wait of 5 s in the controller manager.",
+        commands: &[
+            DIST,
+            long!(
+                "^TestMeasureKubernetesReads$",
+                &[
+                    ("QUORATE_BIN", "../../target/dist/quorate"),
+                    ("COMPAT_KUBERNETES_ROUNDS", "5/1")
+                ]
+            ),
+        ],
+    },
+    Proof {
         name: "large",
         claim: "With a 10 GB database and a memory limit of 1 GiB, a member starts, serves a \
                 complete paginated read, and sends the database to a new member.",
