@@ -198,6 +198,11 @@ impl Backup {
     pub(super) fn learn_verifications(&self, times_ms: (u64, u64)) {
         let state = &mut *self.state.lock();
         if times_ms != (0, 0) && std::mem::replace(&mut state.noted_ms, times_ms) != times_ms {
+            let was_damaged = state.status.verification_failed_ms > state.status.verified_ms;
+            if was_damaged && times_ms.0 > state.status.verification_failed_ms.max(times_ms.1) {
+                // A later verification has found that the damage is repaired.
+                state.failures.remove(&Activity::Verify);
+            }
             (state.status.verified_ms, state.status.verification_failed_ms) = times_ms;
         }
     }
