@@ -1,7 +1,7 @@
 //! Collects the state of all members, for etcd and Quorate alike.
 //!
 //! ```text
-//!  Overview call, or etcd's member list ─► the given endpoints ─► advertised URLs ─► alarms
+//!  Overview call, or etcd's member list ─► the given endpoints ─► advertised URLs ─► diagnosis
 //!                                          (status and metrics of members that are incomplete)
 //! ```
 //!
@@ -14,6 +14,8 @@
 use std::time::Duration;
 
 use ctl::MemberMetrics;
+use diagnosis::backup::Reported;
+use diagnosis::{Observer, metrics};
 use explore::Cluster as _;
 use parking_lot::Mutex;
 use proto::etcdserverpb as pb;
@@ -28,6 +30,9 @@ use crate::cluster::{self, Cluster};
 /// The number of a member's advertised URLs that are tried.
 const URLS_MAX: usize = 4;
 
+/// The longest wait for one member, so that the page gets the others before it gives up.
+const PROBE_TIME_MAX: Duration = Duration::from_secs(5);
+
 /// How often etcd is asked whether authentication is enabled. The request goes through its log.
 const AUTH_STATUS_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -36,10 +41,12 @@ const AUTH_STATUS_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) struct Overview {
     /// When etcd was last asked whether authentication is enabled, and the latest answer.
     auth_status: Mutex<Option<(Instant, bool)>>,
+    observer: Mutex<Observer>,
 }
 
 impl Overview {
     pub(crate) async fn read(&self, cluster: &Cluster) -> Result<OverviewResponse, Status> {
+        let now = platform::clock::since_epoch();
         let answer = match cluster.ask(&rpc::explorer::OVERVIEW, &OverviewRequest {}).await {
             Err(status) if status.code() == Code::Unimplemented => self.of_etcd(cluster).await,
             answer => answer,
@@ -53,6 +60,7 @@ impl Overview {
             }
             answer => answer?,
         };
+        let were_read: Vec<_> = overview.members.iter().map(|it| it.readings.is_some()).collect();
         let given = &cluster.settings().endpoints;
         if !overview.members.iter().all(is_complete) {
             probe_all(cluster, given.clone(), &mut overview.members).await;
@@ -62,13 +70,15 @@ impl Overview {
         let urls = urls.flat_map(|member| member.client_ur_ls.iter().take(URLS_MAX));
         let urls = urls.cloned().collect();
         probe_all(cluster, urls, &mut overview.members).await;
-        // The member that has applied most has the current alarms.
-        let statuses = overview.members.iter().filter_map(|state| state.status.as_ref());
-        if let Some(status) = statuses.max_by_key(|status| status.raft_applied_index)
-            && overview.alarms.is_empty()
-        {
-            overview.alarms = ctl::alarms_in(status);
+        // Offsets from a member's clock cannot be compared with offsets from this machine's.
+        for (state, was_read) in overview.members.iter_mut().zip(&were_read) {
+            if let Some(readings) =
+                state.readings.as_mut().filter(|_| !was_read && were_read.contains(&true))
+            {
+                readings.clock = None;
+            }
         }
+        self.observer.lock().complete(&mut overview, now);
         Ok(overview)
     }
 
@@ -90,6 +100,7 @@ impl Overview {
             header: list.header,
             members: list.members.into_iter().map(state).collect(),
             alarms: Vec::new(),
+            diagnosis: None,
             is_auth_enabled,
             user: cluster.user().filter(|_| is_auth_enabled).unwrap_or_default(),
         })
@@ -122,7 +133,7 @@ async fn describe_without_login(cluster: &Cluster) -> String {
         async move {
             let settings = cluster.settings();
             match MemberMetrics::fetch(&settings.tls, &endpoint, settings.dial_timeout).await {
-                Some(metrics) if metrics.has_leader => format!("{endpoint} has a leader"),
+                Some(metrics) if metrics.has_leader() => format!("{endpoint} has a leader"),
                 Some(_) => format!("{endpoint} has no leader"),
                 None => format!("{endpoint} does not answer"),
             }
@@ -135,7 +146,7 @@ async fn describe_without_login(cluster: &Cluster) -> String {
 }
 
 fn is_complete(state: &MemberState) -> bool {
-    state.status.is_some() && state.counters.is_some()
+    state.status.is_some() && state.readings.is_some()
 }
 
 /// The answers from one endpoint.
@@ -158,15 +169,15 @@ async fn probe_all(cluster: &Cluster, endpoints: Vec<String>, members: &mut [Mem
 impl Probe {
     async fn of(cluster: Cluster, endpoint: String) -> Self {
         let settings = cluster.settings();
-        let member =
-            cluster.with_endpoints(vec![endpoint.clone()]).with_time_max(settings.dial_timeout);
+        let time_max = settings.dial_timeout.min(PROBE_TIME_MAX);
+        let member = cluster.with_endpoints(vec![endpoint.clone()]).with_time_max(time_max);
         if let Err(causes) = member.reach().await {
             let status = Err(cluster::unreached(&causes));
             return Self { endpoint, status, metrics: None, is_reachable: false };
         }
         let (status, metrics) = tokio::join!(
             member.ask(&rpc::maintenance::STATUS, &pb::StatusRequest {}),
-            MemberMetrics::fetch(&settings.tls, &endpoint, settings.dial_timeout),
+            MemberMetrics::fetch(&settings.tls, &endpoint, time_max),
         );
         let is_reachable = metrics.is_some() || !status.as_ref().is_err_and(cluster::is_temporary);
         let status = status.map_err(|status| status.message().to_owned());
@@ -176,22 +187,26 @@ impl Probe {
     fn add_to(&self, state: &mut MemberState) {
         let Some(member) = &state.member else { return };
         let (id, is_advertised) = (member.id, member.client_ur_ls.contains(&self.endpoint));
-        let metrics = self.metrics.as_ref().filter(|metrics| metrics.id == id);
-        if let Some(metrics) = metrics.filter(|_| state.counters.is_none()) {
-            (state.counters, state.backup) = (Some(metrics.counters), metrics.backup.clone());
-            state.diverged.clone_from(&metrics.diverged);
+        if let Some(reading) =
+            self.metrics.as_ref().filter(|it| it.id == id && state.readings.is_none())
+        {
+            let page = reading.page();
+            state.counters = Some(page.counters());
+            state.backup = Reported::from_metrics(&page).map(Reported::into_state);
+            state.diverged = metrics::diverged(&page);
+            state.readings = Some(reading.readings.clone());
             state.is_reachable = true;
-            if metrics.is_quorate && state.quorate_version.is_empty() {
+            if metrics::is_quorate(&page) && state.quorate_version.is_empty() {
                 "unknown".clone_into(&mut state.quorate_version);
             }
         }
         if state.status.is_none() {
             self.add_status_to(state, id, is_advertised);
         }
-        if let (Some(status), Some(metrics)) = (&mut state.status, metrics)
-            && status.db_size_quota == 0
+        if state.status.is_none()
+            && let Some(reading) = self.metrics.as_ref().filter(|it| it.id == id)
         {
-            status.db_size_quota = metrics.quota;
+            state.status = metrics::status(&reading.page());
         }
     }
 
@@ -212,35 +227,6 @@ impl Probe {
                 state.is_reachable |= self.is_reachable;
             }
             _ => {}
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proto::quorate::v1::Counters;
-
-    use super::*;
-
-    #[test]
-    fn the_metrics_supply_only_a_quota_that_the_status_lacks() {
-        for (db_size_quota, id, expected) in [(0, 7, 900), (500, 7, 500), (0, 8, 0)] {
-            let header = Some(pb::ResponseHeader { member_id: 7, ..Default::default() });
-            let status = Ok(pb::StatusResponse { header, db_size_quota, ..Default::default() });
-            let metrics = Some(MemberMetrics {
-                id,
-                is_quorate: false,
-                has_leader: true,
-                quota: 900,
-                counters: Counters::default(),
-                backup: None,
-                diverged: Vec::new(),
-            });
-            let member = Some(pb::Member { id: 7, ..Default::default() });
-            let mut state = MemberState { member, ..Default::default() };
-            let probe = Probe { endpoint: String::new(), status, metrics, is_reachable: true };
-            probe.add_to(&mut state);
-            assert_eq!(state.status.unwrap().db_size_quota, expected);
         }
     }
 }

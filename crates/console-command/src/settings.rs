@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cli::command::Call;
 use cli::failure::{Outcome, bad_args};
+use diagnosis::text::shell_word;
 use rpc::{Credentials, Http2, TlsOptions};
 
 /// How the console reaches the cluster.
@@ -81,25 +82,5 @@ impl Settings {
             command += " --insecure-skip-tls-verify";
         }
         command
-    }
-}
-
-/// Quotes `text` for a POSIX shell, if necessary.
-fn shell_word(text: &str) -> String {
-    if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:,@".contains(&byte)) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn words_are_quoted_only_if_a_shell_would_change_them() {
-        assert_eq!(shell_word("https://a:1,b:2"), "https://a:1,b:2");
-        assert_eq!(shell_word("[::1]:2379"), "'[::1]:2379'");
-        assert_eq!(shell_word("ann's $files/ca.pem"), r"'ann'\''s $files/ca.pem'");
     }
 }

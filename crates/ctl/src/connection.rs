@@ -95,6 +95,12 @@ impl Requester {
         Ok(self)
     }
 
+    /// Connects and logs in to one member.
+    pub(crate) async fn to_member(settings: &Settings, endpoint: &[String]) -> Outcome<Self> {
+        let client = Client::connect_to(settings, endpoint, None).await?;
+        Ok(Self { client, settings: settings.clone() })
+    }
+
     /// Sends a request that changes nothing. It is resent while members are unavailable.
     pub async fn read<Q, A>(
         &self,

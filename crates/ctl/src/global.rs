@@ -235,7 +235,7 @@ pub(crate) fn login(user: &str, password: &str, prompt: &str) -> Outcome<Option<
 }
 
 /// The environment variable of a flag: `dial-timeout` becomes `ETCDCTL_DIAL_TIMEOUT`.
-fn variable(flag: &str) -> String {
+pub(crate) fn variable(flag: &str) -> String {
     format!("ETCDCTL_{}", flag.replace('-', "_").to_ascii_uppercase())
 }
 

@@ -27,6 +27,7 @@ mod compaction;
 mod connection;
 mod defrag;
 mod del;
+mod doctor;
 mod downgrade;
 mod elect;
 mod endpoint;
@@ -67,7 +68,7 @@ use cli::failure::Failure;
 use cli::{completion, help, tool};
 
 pub use client::RequestError;
-pub use cluster::state::{MemberMetrics, alarms_in};
+pub use cluster::metrics::MemberMetrics;
 pub use connection::{Connection, GLOBAL_FLAGS, Requester, user_name};
 use print::print;
 
@@ -93,6 +94,7 @@ static ROOT: Command = Command {
         &downgrade::DOWNGRADE,
         &endpoint::ENDPOINT,
         &cluster::CLUSTER,
+        &doctor::DOCTOR,
         &watch::WATCH,
         &version::VERSION,
         &lease::LEASE,
@@ -114,6 +116,7 @@ static ROOT: Command = Command {
         &explore::IMPORT,
         &ABBREVIATIONS[0],
         &ABBREVIATIONS[1],
+        &ABBREVIATIONS[2],
         &OPTIONS,
         &COMPLETION,
         &HELP,
@@ -127,8 +130,9 @@ static COMPLETION: Command = Command { group: Group::Utility, ..completion::COMP
 
 static HELP: Command = Command { group: Group::Utility, ..tool::HELP };
 
-/// The abbreviations that etcdctl accepts, and that `history` and `top` would make ambiguous.
-static ABBREVIATIONS: [Command; 2] = [
+/// The abbreviations that etcdctl accepts, and that our own commands would make ambiguous.
+static ABBREVIATIONS: [Command; 3] = [
+    Command { name: "do", hidden: true, ..downgrade::DOWNGRADE },
     Command { name: "h", hidden: true, ..tool::HELP },
     Command { name: "t", hidden: true, ..txn::TXN },
 ];

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::client::{Client, RequestError};
-use super::cluster::diagnosis;
+use super::cluster::timeouts;
 use super::global::{self, Settings};
 
 /// The name of the superuser, and of the role that it must have.
@@ -61,7 +61,7 @@ async fn reason_to_wait(settings: &Settings, error: &RequestError) -> Outcome<St
         // The server's refusal of a membership change also has the code `Unavailable`.
         UNHEALTHY => Ok(format!("{error}; the voters must have been connected for 5 seconds")),
         _ if error.is_unavailable() => {
-            Ok(format!("{error}: {}", diagnosis::explain(settings, &settings.endpoints).await))
+            Ok(format!("{error}: {}", timeouts::explain(settings, &settings.endpoints).await))
         }
         _ => Ok(error.to_string()),
     }

@@ -239,13 +239,13 @@ impl Client {
     }
 
     /// `GET /members/state`: the member's status and counters, as a `quorate.v1.MemberState`.
-    pub async fn state(&self, url: &Url, within: Duration) -> Result<Bytes, ClientError> {
-        Ok(self.get(url, STATE_PATH, within).await?.body)
+    pub async fn state(&self, url: &Url, within: Duration) -> Result<FullResponse, ClientError> {
+        self.get(url, STATE_PATH, within).await
     }
 
     /// `GET /metrics`. Only client ports serve it, so this client must dial with their TLS.
-    pub async fn metrics(&self, url: &Url, within: Duration) -> Result<Bytes, ClientError> {
-        Ok(self.get(url, "/metrics", within).await?.body)
+    pub async fn metrics(&self, url: &Url, within: Duration) -> Result<FullResponse, ClientError> {
+        self.get(url, "/metrics", within).await
     }
 
     /// `GET /version`: the member's server, cluster and storage versions.

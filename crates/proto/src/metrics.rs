@@ -3,6 +3,7 @@
 use crate::quorate::v1::Counters;
 
 /// A response in the text format of Prometheus.
+#[derive(Debug, Clone, Default)]
 pub struct Page(pub String);
 
 impl Page {

@@ -1,14 +1,13 @@
 //! `cluster`: commands that concern all members at once. etcdctl does not have them.
 
-mod backup;
-pub(crate) mod diagnosis;
-mod metrics;
-mod probe;
-mod render;
+pub(crate) mod certificates;
+pub(crate) mod findings;
+pub(crate) mod metrics;
+pub(crate) mod probe;
+pub(crate) mod render;
 mod shrink;
-pub(crate) mod state;
-mod status;
-mod summary;
+pub(crate) mod status;
+pub(crate) mod timeouts;
 
 use cli::command::{Command, Group};
 

@@ -6,15 +6,17 @@
 
 use std::time::Duration;
 
+use diagnosis::Observed;
+use diagnosis::metrics::{self, Page};
 use proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::backup::Reported;
-use super::diagnosis::check_connection;
-use super::metrics::{self, Latency, Page};
+use super::certificates;
+use super::metrics::MemberMetrics;
+use super::timeouts::check_connection;
 use crate::alarm;
-use crate::client::Client;
+use crate::client::{Client, RequestError};
 use crate::global::Settings;
 
 /// The time between the two readings of the metrics that give the recent disk latency.
@@ -23,84 +25,11 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of a member's endpoints that are tried.
 const ENDPOINTS_MAX: usize = 4;
 
-/// Everything that is known about one member.
-#[derive(Debug, Default)]
-pub(super) struct Probed {
-    pub(super) member: pb::Member,
-    /// `None` if the member did not answer.
-    pub(super) status: Option<Status>,
-    /// The endpoint at which the member answered.
-    pub(super) endpoint: Option<String>,
-    /// The current member list. Only a healthy voter has it.
-    pub(super) confirmed: Option<Vec<pb::Member>>,
-    /// Why the member did not answer, or did not confirm a quorum.
-    pub(super) error: Option<String>,
-    pub(super) priority: Option<String>,
-    pub(super) disk: Option<Latency>,
-    /// The directories whose disks are almost full, with the free bytes.
-    pub(super) low_space: Vec<(String, u64)>,
-    /// The hexadecimal IDs of the members whose data this member has found to differ.
-    pub(super) diverged: Vec<String>,
-    /// Whether any member has found that this member's data differs.
-    pub(super) is_diverged: bool,
-    /// The round-trip times to other members, by their IDs.
-    pub(super) round_trips: Vec<(u64, Latency)>,
-    /// `None` unless the member has `--backup-to`.
-    pub(super) backup: Option<Reported>,
-}
-
-impl Probed {
-    /// Whether the member is a voter that has applied a new entry and served a linearizable read.
-    pub(super) fn is_healthy_voter(&self) -> bool {
-        self.confirmed.is_some()
-    }
-}
-
-/// The raft state of a member.
-#[derive(Debug, Default)]
-pub(super) struct Status {
-    pub(super) version: String,
-    pub(super) is_leader: bool,
-    pub(super) has_leader: bool,
-    pub(super) committed: u64,
-    pub(super) applied: u64,
-    /// The leader's ID and the term. The metrics do not have them.
-    pub(super) leader: Option<(u64, u64)>,
-    /// The member's error texts, which include all alarms of the cluster.
-    pub(super) errors: Vec<String>,
-}
-
-impl From<pb::StatusResponse> for Status {
-    fn from(response: pb::StatusResponse) -> Self {
-        Self {
-            version: response.version,
-            is_leader: response.header.is_some_and(|header| header.member_id == response.leader),
-            has_leader: response.leader != 0,
-            committed: response.raft_index,
-            applied: response.raft_applied_index,
-            leader: (response.leader != 0).then_some((response.leader, response.raft_term)),
-            errors: response.errors,
-        }
-    }
-}
-
-impl Status {
-    /// Reads the status from the metrics. With authentication, the status request needs a login,
-    /// which fails on a learner and on a member without a leader.
-    fn from_metrics(page: &Page) -> Option<Self> {
-        Some(Self {
-            version: page.label("etcd_server_version", "server_version")?.to_owned(),
-            is_leader: page.number("etcd_server_is_leader")? > 0.0,
-            has_leader: page.number("etcd_server_has_leader")? > 0.0,
-            committed: page.number("etcd_server_proposals_committed_total")? as u64,
-            applied: page.number("etcd_server_proposals_applied_total")? as u64,
-            ..Self::default()
-        })
-    }
-}
+/// The number of further log entries that make an idle disk show its latency.
+const SAMPLE_ENTRIES: usize = 3;
 
 /// Whether `list` has exactly the members that were probed.
-pub(super) fn has_same_members(list: &[pb::Member], probed: &[Probed]) -> bool {
+pub(super) fn has_same_members(list: &[pb::Member], probed: &[Observed]) -> bool {
     list.len() == probed.len() && probed.iter().all(|it| list.contains(&it.member))
 }
 
@@ -110,7 +39,7 @@ pub(super) async fn all(
     settings: &Settings,
     members: Vec<pb::Member>,
     source: Option<(u64, &str)>,
-) -> Vec<Probed> {
+) -> Vec<Observed> {
     let mut tasks = JoinSet::new();
     for member in members {
         let mut endpoints = member.client_ur_ls.clone();
@@ -121,93 +50,151 @@ pub(super) async fn all(
         }
         tasks.spawn_local(probe(settings.clone(), member, endpoints));
     }
-    let mut all = tasks.join_all().await;
-    let diverged: Vec<_> = all.iter().flat_map(|it| it.diverged.clone()).collect();
-    for probed in &mut all {
-        probed.is_diverged = diverged.contains(&format!("{:x}", probed.member.id));
-    }
-    all
+    tasks.join_all().await
 }
 
-/// Probes a member at the first of its `endpoints` that answers.
-async fn probe(settings: Settings, member: pb::Member, endpoints: Vec<String>) -> Probed {
-    let mut probed = Probed { member, ..Probed::default() };
-    for endpoint in endpoints.iter().take(ENDPOINTS_MAX) {
-        let asked = ask(&settings, endpoint, &mut probed).await;
-        probed.error = asked.err().map(|reason| format!("{endpoint}: {reason}"));
-        if probed.status.is_some() {
-            probed.endpoint = Some(endpoint.clone());
-            break;
+/// Probes a member at all its `endpoints` at once, and returns the first answer.
+async fn probe(settings: Settings, member: pb::Member, endpoints: Vec<String>) -> Observed {
+    let mut tasks = JoinSet::new();
+    for endpoint in endpoints.into_iter().take(ENDPOINTS_MAX) {
+        let (settings, member) = (settings.clone(), member.clone());
+        tasks.spawn_local(async move {
+            let mut probed = Observed { member, ..Observed::default() };
+            let asked = ask(&settings, &endpoint, &mut probed).await;
+            probed.error = asked.err().map(|reason| format!("{endpoint}: {reason}"));
+            probed.endpoint = probed.status.is_some().then_some(endpoint);
+            probed
+        });
+    }
+    let mut best = Observed { member, ..Observed::default() };
+    while let Some(Ok(probed)) = tasks.join_next().await {
+        if probed.error.is_none() {
+            return probed;
         }
+        if best.status.is_none() {
+            best = probed;
+        }
+    }
+    best
+}
+
+/// Reads the metrics of an endpoint twice. This is all that is possible without the member list.
+pub(crate) async fn without_login(settings: Settings, endpoint: String) -> Observed {
+    let mut probed = Observed::default();
+    probed.member.name.clone_from(&endpoint);
+    probed.member.client_ur_ls.push(endpoint.clone());
+    if let Err(reason) = connect(&settings, &endpoint, &mut probed).await {
+        return Observed { error: Some(reason), ..probed };
+    }
+    let fetch = || MemberMetrics::fetch(&settings.tls, &endpoint, settings.command_timeout / 2);
+    if let Some(first) = fetch().await {
+        sleep(SAMPLE_INTERVAL).await;
+        probed.member.id = first.id;
+        add_metrics(&mut probed, first, fetch().await);
+        probed.member.is_learner = probed.status.as_ref().is_some_and(|it| it.is_learner);
     }
     probed
 }
 
+/// Checks that the endpoint accepts connections. If not, its certificate may be the cause.
+async fn connect(settings: &Settings, endpoint: &str, probed: &mut Observed) -> Result<(), String> {
+    let connected = check_connection(settings, endpoint).await;
+    if connected.is_err() {
+        let expires_at = certificates::presented(settings, endpoint).await;
+        probed.add_certificate("the client port", expires_at);
+    }
+    connected
+}
+
 /// Fills `probed` with the answers from one endpoint.
-async fn ask(settings: &Settings, endpoint: &str, probed: &mut Probed) -> Result<(), String> {
-    check_connection(settings, endpoint).await?;
-    let sample = async {
-        let first = metrics::fetch(settings, endpoint).await?;
-        sleep(SAMPLE_INTERVAL).await;
-        Some((first, metrics::fetch(settings, endpoint).await))
-    };
-    let (asked, pages) = tokio::join!(ask_status(settings, endpoint, probed), sample);
+async fn ask(settings: &Settings, endpoint: &str, probed: &mut Observed) -> Result<(), String> {
+    let (id, time_max) = (probed.member.id, settings.command_timeout);
+    let deadline = Instant::now() + time_max;
+    connect(settings, endpoint, probed).await?;
+    let client = Client::begin(settings, &[endpoint.to_owned()], None)
+        .map_err(|failure| failure.reason().to_owned())?;
+    let fetch = |within| MemberMetrics::fetch(&settings.tls, endpoint, within);
+    let first = fetch(time_max / 2).await.filter(|it| it.id == id);
+    let sampled = Instant::now() + SAMPLE_INTERVAL;
+    probed.is_tested = !probed.member.is_learner;
+    let tested = test(&client, deadline, probed).await;
+    if first.is_none() && probed.status.is_none() {
+        return tested;
+    }
+    if probed.is_healthy_voter() {
+        for _ in 0..SAMPLE_ENTRIES {
+            if timeout_at(sampled, alarm::list(&client)).await.is_err() {
+                break;
+            }
+        }
+    }
+    sleep_until(sampled).await;
     // The probes of all voters add entries, which would appear as lag in the earlier status.
-    if let Ok(client) = &asked
-        && let Ok(status) = status(client, probed.member.id).await
+    let status = client.send(&rpc::maintenance::STATUS, &pb::StatusRequest {});
+    let (status, second) = tokio::join!(timeout(time_max / 4, status), fetch(time_max / 4));
+    if let Ok(Ok(status)) = status
+        && status.header.is_some_and(|header| header.member_id == id)
     {
         probed.status = Some(status);
     }
-    let asked = asked.map(drop);
-    let id = format!("{:x}", probed.member.id);
-    let is_own = |page: &Page| page.label("etcd_server_id", "server_id") == Some(&id);
-    let Some((first, second)) = pages.filter(|(first, _)| is_own(first)) else { return asked };
-    let latest = second.as_ref().filter(|page| is_own(page)).unwrap_or(&first);
-    probed.disk = metrics::disk_latency(latest, &first);
-    probed.low_space = metrics::low_space(latest);
-    probed.diverged = metrics::diverged(latest);
-    probed.round_trips = metrics::round_trips(latest);
-    probed.backup = Reported::from_metrics(latest);
-    // A member without this metric is an etcd member, which has the default priority.
-    let priority = latest.label("quorate_leader_priority", "priority");
-    probed.priority = Some(priority.unwrap_or("0").to_owned());
-    if probed.status.is_none() {
-        probed.status = Status::from_metrics(&first);
-        if probed.status.is_some() && probed.member.is_learner {
-            return Ok(());
-        }
+    if let Some(first) = first {
+        add_metrics(probed, first, second);
     }
-    asked
+    // A learner may reject the login, and needs none for its metrics.
+    if probed.member.is_learner && probed.status.is_some() { Ok(()) } else { tested }
+}
+
+fn add_metrics(probed: &mut Observed, first: MemberMetrics, second: Option<MemberMetrics>) {
+    match second.filter(|it| it.id == first.id) {
+        Some(second) => probed.add_readings(second.readings, first.page()),
+        None => probed.add_readings(first.readings, Page::default()),
+    }
+    // With authentication, the status needs a login, which fails without a leader.
+    if probed.status.is_none() {
+        probed.status = metrics::status(&probed.metrics);
+    }
 }
 
 /// Asks for the member's status and, if it is a voter with a leader, checks its health.
-async fn ask_status(
-    settings: &Settings,
-    endpoint: &str,
-    probed: &mut Probed,
-) -> Result<Client, String> {
-    let deadline = Instant::now() + settings.command_timeout;
-    let client = Client::begin(settings, &[endpoint.to_owned()], Some(deadline))
-        .map_err(|failure| failure.reason().to_owned())?;
-    client.log_in().await.map_err(|error| format!("cannot log in: {error}"))?;
-    let status = probed.status.insert(status(&client, probed.member.id).await?);
-    if status.has_leader && !probed.member.is_learner {
-        // Listing the alarms goes through the log, changes nothing, and works during an alarm.
-        alarm::list(&client).await.map_err(|error| format!("cannot commit an entry: {error}"))?;
-        let request = pb::MemberListRequest { linearizable: true };
-        let list = client.send_repeatable(&rpc::cluster::MEMBER_LIST, &request).await;
-        let list = list.map_err(|error| format!("a linearizable read failed: {error}"))?;
-        probed.confirmed = Some(list.members);
-    }
-    Ok(client)
+async fn test(client: &Client, deadline: Instant, probed: &mut Observed) -> Result<(), String> {
+    let mut step = "cannot log in";
+    let requests = async {
+        client.log_in().await?;
+        step = "cannot read the status";
+        let status = client.send(&rpc::maintenance::STATUS, &pb::StatusRequest {}).await?;
+        let id = status.header.unwrap_or_default().member_id;
+        if id != probed.member.id {
+            // This happens behind a load balancer.
+            return Ok(Err(format!("member {id:x} answers at this address")));
+        }
+        probed.status = Some(status);
+        if probed.has_leader() && !probed.member.is_learner {
+            step = "cannot commit an entry";
+            commit(client, deadline).await?;
+            step = "a linearizable read failed";
+            let request = pb::MemberListRequest { linearizable: true };
+            let list = client.send_repeatable(&rpc::cluster::MEMBER_LIST, &request).await?;
+            probed.confirmed = Some(list.members);
+        }
+        Ok(Ok(()))
+    };
+    let result = timeout_at(deadline, requests).await.unwrap_or(Err(RequestError::Deadline));
+    result.unwrap_or_else(|error| {
+        // A missing permission says nothing about the member.
+        probed.is_tested &= !error.is_refusal();
+        Err(format!("{step}: {error}"))
+    })
 }
 
-/// Reads the status of the member `id`. Behind a load balancer, another member may answer.
-async fn status(client: &Client, id: u64) -> Result<Status, String> {
-    let response = client.send(&rpc::maintenance::STATUS, &pb::StatusRequest {}).await;
-    let response = response.map_err(|error| error.to_string())?;
-    match response.header.unwrap_or_default().member_id {
-        other if other != id => Err(format!("member {other:x} answers at this address")),
-        _ => Ok(response.into()),
+/// Lists the alarms, which goes through the log, changes nothing, and works during an alarm.
+async fn commit(client: &Client, deadline: Instant) -> Result<(), RequestError> {
+    // etcd does not repeat a proposal that it has sent to a leader that has just failed.
+    let again = async {
+        sleep(deadline.saturating_duration_since(Instant::now()) * 2 / 3).await;
+        alarm::list(client).await
+    };
+    tokio::select! {
+        listed = alarm::list(client) => listed.map(drop),
+        listed = again => listed.map(drop),
     }
 }

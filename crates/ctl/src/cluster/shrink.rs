@@ -11,11 +11,11 @@ use std::slice;
 
 use cli::command::{Call, Command, utf8};
 use cli::failure::{Outcome, bad_args};
+use diagnosis::Observed;
 use net::Url;
 use proto::etcdserverpb as pb;
 
-use super::probe::{self, Probed, has_same_members};
-use super::summary::state;
+use super::probe::{self, has_same_members};
 use crate::global::Settings;
 use crate::print::print;
 use crate::unattended::{self, Obstacle, PASSWORD_FILE, Retries, WAIT};
@@ -47,14 +47,14 @@ struct Member {
 }
 
 impl Member {
-    fn of(probed: &Probed, leaving: &[String]) -> Self {
+    fn of(probed: &Observed, leaving: &[String]) -> Self {
         let status = probed.status.as_ref().filter(|_| probed.is_healthy_voter());
         Self {
             is_leaving: is_named(&probed.member, leaving),
             is_learner: probed.member.is_learner,
-            is_leader: status.is_some_and(|status| status.is_leader),
-            priority: probed.priority.as_deref().map_or(Some(0), |text| text.parse().ok()),
-            committed: status.map(|status| status.committed),
+            is_leader: status.is_some() && probed.is_leader(),
+            priority: probed.priority().map_or(Some(0), |text| text.parse().ok()),
+            committed: status.map(|status| status.raft_index),
         }
     }
 }
@@ -140,13 +140,14 @@ async fn advance(
 }
 
 /// Names a member that is not healthy, with the cause.
-fn describe(probed: &Probed) -> String {
-    let cause = probed.error.as_deref().unwrap_or(state(probed));
+fn describe(probed: &Observed) -> String {
+    let state = if probed.status.is_some() { "no leader" } else { "unstarted" };
+    let cause = probed.error.as_deref().unwrap_or(state);
     format!("{:x} {:?} ({cause})", probed.member.id, probed.member.name)
 }
 
 /// Makes one change, and describes it if it was a removal.
-async fn take(settings: &Settings, probed: &[Probed], step: Step) -> Result<String, Obstacle> {
+async fn take(settings: &Settings, probed: &[Observed], step: Step) -> Result<String, Obstacle> {
     match step {
         Step::MoveLeader { from, to } => {
             let client = unattended::connect(settings, probed[from].endpoint.as_slice()).await?;

@@ -11,15 +11,16 @@ use std::rc::Rc;
 
 use cli::command::{Call, Command};
 use cli::failure::{self, Failure, Outcome};
-use cli::output::{Format, print};
+use cli::output::print;
+use diagnosis::{Inspection, Observed, Summary};
 use proto::etcdserverpb as pb;
 use rpc::status::{LEARNER, USER_EMPTY};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::findings::{self, Invocation};
 use super::probe::{self, has_same_members};
-use super::summary::Summary;
-use super::{diagnosis, render};
+use super::{certificates, render, timeouts};
 use crate::client::Client;
 use crate::global::{self, Settings};
 
@@ -30,7 +31,7 @@ pub(super) static STATUS: Command = Command {
            One endpoint is enough, because the other members are found in the member list.\n\
            A voter is healthy if it applies a new log entry, which changes no data, and then\n\
            serves a linearizable read, and no member reports that its data differs.\n\
-           The state of the continuous backup is shown too, but does not affect the exit code.\n\
+           The backup and the findings of doctor are shown too, but do not affect the exit code.\n\
            The exit code is 0 if the cluster has a quorum, 1 if no member can commit an entry,\n\
            and 2 if the member list cannot be read.",
     example: "{tool} cluster status\n\
@@ -41,26 +42,28 @@ pub(super) static STATUS: Command = Command {
 
 async fn run(call: &mut Call) -> Outcome {
     let settings = Rc::new(global::settings(call)?);
-    let render = match Format::of(&call.values)? {
-        Format::Simple | Format::Table => render::table,
-        Format::Json => render::json,
-        Format::Fields | Format::Protobuf => {
-            let reason = "cluster status supports only -w simple, table and json";
-            return Err(Failure::new(failure::BAD_FEATURE, reason));
-        }
-    };
-    let (endpoint, list) = first_member_list(&settings).await?;
+    let render =
+        if findings::is_json(call, "cluster status")? { render::json } else { render::table };
+    let inspection =
+        Inspection { certificates: certificates::own(&settings.tls), ..Inspection::default() };
+    let summary = Summary::of(survey(&settings).await?, inspection);
+    let diagnosis = diagnosis::diagnose(&summary, platform::clock::since_epoch());
+    print(render(&summary, &diagnosis, &Invocation::of(call, &settings)).as_bytes())?;
+    if summary.has_quorum { Ok(()) } else { Err(Failure::silent(failure::ERROR)) }
+}
+
+/// Finds and probes all members. Fails if no endpoint gives the member list.
+pub(crate) async fn survey(settings: &Rc<Settings>) -> Outcome<Vec<Observed>> {
+    let (endpoint, list) = first_member_list(settings).await?;
     let source = Some((list.header.unwrap_or_default().member_id, endpoint.as_str()));
-    let mut probed = probe::all(&settings, list.members, source).await;
+    let mut probed = probe::all(settings, list.members, source).await;
     // The first list is outdated if it came from a member that is cut off from the others.
     if let Some(current) = probed.iter().find_map(|it| it.confirmed.clone())
         && !has_same_members(&current, &probed)
     {
-        probed = probe::all(&settings, current, source).await;
+        probed = probe::all(settings, current, source).await;
     }
-    let summary = Summary::of(probed);
-    print(render(&summary).as_bytes())?;
-    if summary.has_quorum { Ok(()) } else { Err(Failure::silent(failure::ERROR)) }
+    Ok(probed)
 }
 
 /// Asks all endpoints for their local member list, and returns the first answer with its endpoint.
@@ -108,7 +111,7 @@ async fn member_list(
             format!("{error}; authentication is on, so set --user")
         }
         Err(error) if error.is_unavailable() => {
-            return Err(diagnosis::explain(settings, &[endpoint.to_owned()]).await);
+            return Err(timeouts::explain(settings, &[endpoint.to_owned()]).await);
         }
         Err(error) => error.to_string(),
     };

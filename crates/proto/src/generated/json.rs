@@ -847,6 +847,13 @@ pub static QUORATE_V1_BACKUPSTATE: Message = Message {
     Field { number: 5, name: "verified_at", json_name: "verifiedAt", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 6, name: "verification_failed_at", json_name: "verificationFailedAt", kind: Kind::Int64, is_repeated: false, oneof: None },
 ] };
+/// `quorate.v1.ClockOffset`.
+pub static QUORATE_V1_CLOCKOFFSET: Message = Message {
+    name: "quorate.v1.ClockOffset",
+    fields: &[
+    Field { number: 1, name: "min_ms", json_name: "minMs", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 2, name: "max_ms", json_name: "maxMs", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
 /// `quorate.v1.Counters`.
 pub static QUORATE_V1_COUNTERS: Message = Message {
     name: "quorate.v1.Counters",
@@ -861,6 +868,18 @@ pub static QUORATE_V1_COUNTERS: Message = Message {
     Field { number: 8, name: "database_commits", json_name: "databaseCommits", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 9, name: "database_commit_us", json_name: "databaseCommitUs", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 10, name: "leader_changes", json_name: "leaderChanges", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.Diagnosis`.
+pub static QUORATE_V1_DIAGNOSIS: Message = Message {
+    name: "quorate.v1.Diagnosis",
+    fields: &[
+    Field { number: 1, name: "title", json_name: "title", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 2, name: "findings", json_name: "findings", kind: Kind::Message(&QUORATE_V1_FINDING), is_repeated: true, oneof: None },
+    Field { number: 3, name: "unchecked", json_name: "unchecked", kind: Kind::String, is_repeated: true, oneof: None },
+    Field { number: 4, name: "voters", json_name: "voters", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 5, name: "healthy_voters", json_name: "healthyVoters", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 6, name: "quorum", json_name: "quorum", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 7, name: "may_fail", json_name: "mayFail", kind: Kind::Int64, is_repeated: false, oneof: None },
 ] };
 /// `quorate.v1.FindMatch`.
 pub static QUORATE_V1_FINDMATCH: Message = Message {
@@ -894,6 +913,16 @@ pub static QUORATE_V1_FINDRESPONSE: Message = Message {
     Field { number: 3, name: "next", json_name: "next", kind: Kind::Bytes, is_repeated: false, oneof: None },
     Field { number: 4, name: "searched", json_name: "searched", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 5, name: "keys", json_name: "keys", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.Finding`.
+pub static QUORATE_V1_FINDING: Message = Message {
+    name: "quorate.v1.Finding",
+    fields: &[
+    Field { number: 1, name: "kind", json_name: "kind", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 2, name: "severity", json_name: "severity", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 3, name: "summary", json_name: "summary", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 4, name: "evidence", json_name: "evidence", kind: Kind::String, is_repeated: true, oneof: None },
+    Field { number: 5, name: "remedy", json_name: "remedy", kind: Kind::Message(&QUORATE_V1_REMEDYSTEP), is_repeated: true, oneof: None },
 ] };
 /// `quorate.v1.HistoryRequest`.
 pub static QUORATE_V1_HISTORYREQUEST: Message = Message {
@@ -956,6 +985,11 @@ pub static QUORATE_V1_MEMBERSTATE: Message = Message {
     Field { number: 6, name: "counters", json_name: "counters", kind: Kind::Message(&QUORATE_V1_COUNTERS), is_repeated: false, oneof: None },
     Field { number: 7, name: "backup", json_name: "backup", kind: Kind::Message(&QUORATE_V1_BACKUPSTATE), is_repeated: false, oneof: None },
     Field { number: 8, name: "diverged", json_name: "diverged", kind: Kind::String, is_repeated: true, oneof: None },
+    Field { number: 9, name: "readings", json_name: "readings", kind: Kind::Message(&QUORATE_V1_READINGS), is_repeated: false, oneof: None },
+    Field { number: 10, name: "condition", json_name: "condition", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 11, name: "role", json_name: "role", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 12, name: "lag", json_name: "lag", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 13, name: "quota_used", json_name: "quotaUsed", kind: Kind::Int64, is_repeated: false, oneof: None },
 ] };
 /// `quorate.v1.OverviewRequest`.
 pub static QUORATE_V1_OVERVIEWREQUEST: Message = Message {
@@ -971,6 +1005,31 @@ pub static QUORATE_V1_OVERVIEWRESPONSE: Message = Message {
     Field { number: 3, name: "alarms", json_name: "alarms", kind: Kind::Message(&ETCDSERVERPB_ALARMMEMBER), is_repeated: true, oneof: None },
     Field { number: 4, name: "is_auth_enabled", json_name: "isAuthEnabled", kind: Kind::Bool, is_repeated: false, oneof: None },
     Field { number: 5, name: "user", json_name: "user", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 6, name: "diagnosis", json_name: "diagnosis", kind: Kind::Message(&QUORATE_V1_DIAGNOSIS), is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.Readings`.
+pub static QUORATE_V1_READINGS: Message = Message {
+    name: "quorate.v1.Readings",
+    fields: &[
+    Field { number: 1, name: "metrics", json_name: "metrics", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 2, name: "clock", json_name: "clock", kind: Kind::Message(&QUORATE_V1_CLOCKOFFSET), is_repeated: false, oneof: None },
+    Field { number: 3, name: "certificate_expires_at", json_name: "certificateExpiresAt", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "endpoint", json_name: "endpoint", kind: Kind::String, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.RemedyCommand`.
+pub static QUORATE_V1_REMEDYCOMMAND: Message = Message {
+    name: "quorate.v1.RemedyCommand",
+    fields: &[
+    Field { number: 1, name: "arguments", json_name: "arguments", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 2, name: "endpoint", json_name: "endpoint", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 3, name: "timeout", json_name: "timeout", kind: Kind::String, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.RemedyStep`.
+pub static QUORATE_V1_REMEDYSTEP: Message = Message {
+    name: "quorate.v1.RemedyStep",
+    fields: &[
+    Field { number: 1, name: "text", json_name: "text", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 2, name: "commands", json_name: "commands", kind: Kind::Message(&QUORATE_V1_REMEDYCOMMAND), is_repeated: true, oneof: None },
 ] };
 /// `quorate.v1.SlowRequest`.
 pub static QUORATE_V1_SLOWREQUEST: Message = Message {

@@ -317,6 +317,8 @@ pub struct OverviewResponse {
     pub is_auth_enabled: bool,
     #[prost(string, tag = "5")]
     pub user: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "6")]
+    pub diagnosis: ::core::option::Option<Diagnosis>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberState {
@@ -336,6 +338,16 @@ pub struct MemberState {
     pub backup: ::core::option::Option<BackupState>,
     #[prost(string, repeated, tag = "8")]
     pub diverged: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "9")]
+    pub readings: ::core::option::Option<Readings>,
+    #[prost(string, tag = "10")]
+    pub condition: ::prost::alloc::string::String,
+    #[prost(string, tag = "11")]
+    pub role: ::prost::alloc::string::String,
+    #[prost(int64, tag = "12")]
+    pub lag: i64,
+    #[prost(int64, tag = "13")]
+    pub quota_used: i64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Counters {
@@ -374,4 +386,68 @@ pub struct BackupState {
     pub verified_at: i64,
     #[prost(int64, tag = "6")]
     pub verification_failed_at: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Readings {
+    #[prost(string, tag = "1")]
+    pub metrics: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub clock: ::core::option::Option<ClockOffset>,
+    #[prost(int64, tag = "3")]
+    pub certificate_expires_at: i64,
+    #[prost(string, tag = "4")]
+    pub endpoint: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClockOffset {
+    #[prost(int64, tag = "1")]
+    pub min_ms: i64,
+    #[prost(int64, tag = "2")]
+    pub max_ms: i64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Diagnosis {
+    #[prost(string, tag = "1")]
+    pub title: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub findings: ::prost::alloc::vec::Vec<Finding>,
+    #[prost(string, repeated, tag = "3")]
+    pub unchecked: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(int64, tag = "4")]
+    pub voters: i64,
+    #[prost(int64, tag = "5")]
+    pub healthy_voters: i64,
+    #[prost(int64, tag = "6")]
+    pub quorum: i64,
+    #[prost(int64, tag = "7")]
+    pub may_fail: i64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Finding {
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub severity: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub summary: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "4")]
+    pub evidence: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "5")]
+    pub remedy: ::prost::alloc::vec::Vec<RemedyStep>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RemedyStep {
+    #[prost(string, tag = "1")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub commands: ::prost::alloc::vec::Vec<RemedyCommand>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemedyCommand {
+    #[prost(string, tag = "1")]
+    pub arguments: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub endpoint: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub timeout: ::prost::alloc::string::String,
 }

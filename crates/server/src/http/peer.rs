@@ -38,7 +38,7 @@ pub(super) async fn probe(api: &Api, method: &Method, path: &str) -> Option<Resp
             response::with_type(JSON, api.backup.as_ref()?.report())
         }
         STATE_PATH if method == Method::GET => {
-            response::with_type(PROTOBUF, overview::own::state(api).encode_to_vec())
+            response::with_type(PROTOBUF, overview::own::state(api).await.encode_to_vec())
         }
         _ if method == Method::GET => {
             let id = MemberId(path.strip_prefix(PROMOTABLE)?.parse().ok()?);

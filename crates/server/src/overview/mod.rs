@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  this member ─► own::state
-//!  another ─────► GET /members/state on its peer port ─ 404 ─► GET /metrics on its client port
+//!  another ─────► GET /members/state on its peer port ─ fails ─► GET /metrics on its client port
 //! ```
 //!
 //! *Invariants.*
@@ -20,11 +20,13 @@ use base::MemberId;
 use bytes::Bytes;
 use discovery::peers::readable;
 use net::Url;
+use net::http1::FullResponse;
 use node::requests::Rejected;
 use peer::client::ClientError;
+use platform::clock::since_epoch;
 use process::tls::Tls;
 use prost::Message as _;
-use proto::quorate::v1::MemberState;
+use proto::quorate::v1::{MemberState, OverviewResponse};
 use tokio::sync::Mutex;
 
 use crate::api::Api;
@@ -40,11 +42,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
 const URLS_MAX: usize = 3;
 
 /// The end and the result of a round.
-type Round = (Instant, Vec<MemberState>);
+type Round = (Instant, OverviewResponse);
 
 /// The state that the callers of [`members`] share.
 pub(crate) struct Overview {
     latest: Arc<Mutex<Option<Round>>>,
+    observer: parking_lot::Mutex<diagnosis::Observer>,
     tls: Arc<Tls>,
     /// The client for the members' client ports. It is created when an etcd member needs it.
     metrics_client: OnceLock<peer::Client>,
@@ -52,7 +55,12 @@ pub(crate) struct Overview {
 
 impl Overview {
     pub(crate) fn new(tls: Arc<Tls>) -> Self {
-        Self { latest: Arc::default(), tls, metrics_client: OnceLock::new() }
+        Self {
+            latest: Arc::default(),
+            observer: parking_lot::Mutex::default(),
+            tls,
+            metrics_client: OnceLock::new(),
+        }
     }
 
     fn metrics_client(&self) -> Result<&peer::Client, String> {
@@ -64,21 +72,23 @@ impl Overview {
     }
 }
 
-/// The recent state of every member, in the order of the member list.
-pub(crate) async fn members(api: &Arc<Api>) -> Result<Vec<MemberState>, Rejected> {
+/// The recent state of every member, in the order of the member list, and the diagnosis.
+pub(crate) async fn members(api: &Arc<Api>) -> Result<OverviewResponse, Rejected> {
     let asked = Instant::now();
     let mut latest = Arc::clone(&api.overview.latest).lock_owned().await;
-    if let Some((ended, states)) = &*latest
+    if let Some((ended, overview)) = &*latest
         && asked < *ended + REUSE_TIME
     {
-        return Ok(states.clone());
+        return Ok(overview.clone());
     }
     // The task holds the lock, so a caller that gives up does not cause another round.
     let api = Arc::clone(api);
     let round = tokio::spawn(async move {
-        let states = ask_all(&api).await;
-        *latest = Some((Instant::now(), states.clone()));
-        states
+        let (now, members) = (since_epoch(), ask_all(&api).await);
+        let mut overview = OverviewResponse { members, ..OverviewResponse::default() };
+        api.overview.observer.lock().complete(&mut overview, now);
+        *latest = Some((Instant::now(), overview.clone()));
+        overview
     });
     round.await.map_err(|_| Rejected::Stopped)
 }
@@ -103,14 +113,15 @@ fn unknown(is_reachable: bool, error: String) -> MemberState {
 
 async fn ask(api: Arc<Api>, member: store::Member) -> MemberState {
     if member.id == api.member.id() {
-        return own::state(&api);
+        return own::state(&api).await;
     }
     let mut state = unknown(false, "the member has no valid peer URL".to_owned());
     let Some(client) = api.member.peers() else { return state };
     for (url, within) in attempts(&member.peer_urls) {
+        let sent = since_epoch();
         state = match client.state(&url, within).await {
-            Ok(body) => match read_state(body, &api, member.id) {
-                Some(state) => return state,
+            Ok(response) => match read_state(response.body.clone(), &api, member.id) {
+                Some(state) => return with_clock(state, &response, sent),
                 None => unknown(false, format!("{url}: another server answers at this address")),
             },
             Err(ClientError::Refused { status: 404, .. }) => {
@@ -123,6 +134,15 @@ async fn ask(api: Arc<Api>, member: store::Member) -> MemberState {
             }
             Err(error) => unknown(false, describe(&url, &error)),
         };
+    }
+    // The client port tells a member that is cut off from one that is down.
+    ask_metrics(&api, &member).await.unwrap_or(state)
+}
+
+/// Adds the member's time, from its response to a request of the time `sent`.
+fn with_clock(mut state: MemberState, response: &FullResponse, sent: Duration) -> MemberState {
+    if let Some(readings) = &mut state.readings {
+        readings.clock = diagnosis::clock_offset(response.header("date"), sent, since_epoch());
     }
     state
 }
@@ -140,11 +160,17 @@ async fn ask_metrics(api: &Api, member: &store::Member) -> Result<MemberState, S
     let client = api.overview.metrics_client()?;
     let mut failure = "it has no valid client URL".to_owned();
     for (url, within) in attempts(&member.client_urls) {
+        let sent = since_epoch();
         failure = match client.metrics(&url, within).await {
-            Ok(body) => {
+            Ok(response) => {
                 let (cluster, leader) = (api.member.cluster_id(), api.member.status().leader);
-                match metrics::state(&String::from_utf8_lossy(&body), cluster, member.id, leader) {
-                    Some(state) => return Ok(state),
+                match metrics::state(
+                    &String::from_utf8_lossy(&response.body),
+                    cluster,
+                    member.id,
+                    leader,
+                ) {
+                    Some(state) => return Ok(with_clock(state, &response, sent)),
                     None => format!("{url}: another server answers at this address"),
                 }
             }

@@ -1,14 +1,16 @@
 //! This member's state. It has nothing that `Status` and `/metrics` do not have.
 
-use proto::quorate::v1::{Counters, MemberState};
+use proto::quorate::v1::{ClockOffset, Counters, MemberState, Readings};
 use telemetry::metrics::Histogram;
 
 use crate::api::Api;
 use crate::services::own_status;
 
 /// The state without the entry of the member list, which the asking member adds.
-pub(crate) fn state(api: &Api) -> MemberState {
+pub(crate) async fn state(api: &Api) -> MemberState {
+    let readings = readings(api).await;
     MemberState {
+        readings,
         status: Some(own_status(api)),
         is_reachable: true,
         quorate_version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -17,6 +19,14 @@ pub(crate) fn state(api: &Api) -> MemberState {
         diverged: api.divergence.ids(),
         ..MemberState::default()
     }
+}
+
+async fn readings(api: &Api) -> Option<Readings> {
+    let scrape = telemetry::metrics::scrape(&api.scraped);
+    let mut text = tokio::time::timeout(super::ANSWER_TIMEOUT / 2, scrape).await.ok()??;
+    let bytes = std::iter::from_fn(|| text.next_piece()).collect::<Vec<_>>().concat();
+    let metrics = diagnosis::metrics::select(&String::from_utf8_lossy(&bytes)).0;
+    Some(Readings { metrics, clock: Some(ClockOffset::default()), ..Readings::default() })
 }
 
 fn counters(api: &Api) -> Counters {

@@ -9,10 +9,11 @@ use crate::overview;
 pub(super) async fn overview(
     (permit, _): Admitted<'_, OverviewRequest>,
 ) -> Result<EncodedResponse, Status> {
-    let members = overview::members(permit).await?;
+    let OverviewResponse { members, diagnosis, .. } = overview::members(permit).await?;
     Ok(EncodedResponse::of(&OverviewResponse {
         header: Some(permit.header()),
         members,
+        diagnosis,
         alarms: permit.store.alarms(),
         is_auth_enabled: permit.store.auth().is_enabled(),
         user: permit.user_name().to_owned(),

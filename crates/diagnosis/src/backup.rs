@@ -1,23 +1,67 @@
 //! Derives the state of the continuous backup from the members' metrics.
 //!
-//! *Invariants.* This state is only shown. It affects neither the health of a member nor the exit
-//! code, because a cluster serves its clients without a backup.
+//! *Invariants.* This state affects neither the health of a member nor the quorum,
+//! because a cluster serves its clients without a backup.
 
 use std::time::Duration;
 
 use proto::quorate::v1::BackupState;
 use serde_json::{Value, json};
 
-use super::metrics::Page;
-use super::probe::Probed;
-use super::render::safe;
+use crate::metrics::Page;
+use crate::remedy::{long, on};
+use crate::report::{Report, Severity};
+use crate::text::{age, safe};
+use crate::{Observed, Summary};
 
 /// A larger lag is a problem. The alert `quorateBackupBehind` has the same limit.
 const LAG_MAX: Duration = Duration::from_secs(60);
 
+/// How late a verification may be after two intervals, as in `quorateBackupVerificationOverdue`.
+const VERIFICATION_TIME_MAX: Duration = Duration::from_secs(30 * 60);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Problem {
+    Failing,
+    Behind,
+    Damaged,
+    Unverified,
+}
+
+/// Reports the problems of the backup as findings.
+pub(crate) fn check(cluster: &Summary, report: &mut Report) {
+    let Some(backup) = Backup::of(&cluster.members, report.now) else {
+        let text = "Backups: no member reports a continuous backup, and snapshots are not tracked";
+        return report.unchecked.push(text.to_owned());
+    };
+    let problems = backup.problems();
+    let is_behind = problems.iter().any(|(problem, _)| *problem == Problem::Behind);
+    let repair = "Make the store in --backup-to reachable and writable. The members' logs have the \
+                  cause, and the backup then catches up by itself.";
+    let verify = "Run \"quorate backup verify --backup-from URL\" with the URL in --backup-to. \
+                  After damage, repeat that until it succeeds: the cluster starts a new base, and \
+                  notices a verification, each within five minutes.";
+    for (problem, text) in problems {
+        let (severity, kind, step) = match problem {
+            Problem::Failing if is_behind => (Severity::Critical, "backup-failing", repair),
+            Problem::Failing => (Severity::Warning, "backup-failing", repair),
+            Problem::Behind => (Severity::Critical, "backup-behind", repair),
+            Problem::Damaged => (Severity::Critical, "backup-damaged", verify),
+            Problem::Unverified => (Severity::Warning, "backup-unverified", verify),
+        };
+        let draft = report.add(severity, kind, format!("Backup problem: {text}."));
+        if problem == Problem::Damaged {
+            let save = |it: &&Observed| long(on(cluster, it, "snapshot save snapshot.db"));
+            draft.run("Save a snapshot now.", cluster.healthy().iter().take(1).map(save).collect());
+        }
+        draft.step(step);
+        draft.finding.evidence = backup.lines();
+    }
+}
+
 /// What the metrics of one member say about the backup.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Reported {
+pub struct Reported {
     is_uploading: bool,
     timeline: Option<String>,
     revision: Option<u64>,
@@ -27,6 +71,8 @@ pub(super) struct Reported {
     verified: Option<Duration>,
     /// When the last failed verification ended.
     verification_failed: Option<Duration>,
+    /// `None` unless the member verifies regularly.
+    verify_interval: Option<Duration>,
     /// Whether the last verification found damage.
     is_damaged: bool,
     /// The activities whose last attempt failed.
@@ -35,7 +81,7 @@ pub(super) struct Reported {
 
 impl Reported {
     /// `None` if the member has no `--backup-to`.
-    pub(super) fn from_metrics(page: &Page) -> Option<Self> {
+    pub fn from_metrics(page: &Page) -> Option<Self> {
         let seconds = |name| Duration::try_from_secs_f64(page.number(name)?).ok();
         let time = |name| seconds(name).filter(|time| !time.is_zero());
         let labels = |name, label| {
@@ -52,13 +98,14 @@ impl Reported {
             lag: seconds("quorate_backup_lag_seconds")?,
             verified,
             verification_failed,
+            verify_interval: time("quorate_backup_verify_interval_seconds"),
             is_damaged: verification_failed > verified,
             failing: labels("quorate_backup_failing", "activity").collect(),
         })
     }
 
     /// The same state in the form of the `Overview` call.
-    pub(super) fn into_state(self) -> BackupState {
+    pub fn into_state(self) -> BackupState {
         let seconds = |time: Option<Duration>| time.map_or(0, |time| time.as_secs() as i64);
         BackupState {
             is_uploading: self.is_uploading,
@@ -72,25 +119,27 @@ impl Reported {
 }
 
 /// The state of the cluster's backup.
-pub(super) struct Backup<'a> {
+pub struct Backup {
     /// The members that have `--backup-to`, by their IDs.
-    members: Vec<(u64, &'a Reported)>,
+    members: Vec<(u64, Reported)>,
     /// The time since the Unix epoch.
     now: Duration,
 }
 
-impl<'a> Backup<'a> {
+impl Backup {
     /// `None` if no member reports a backup.
-    pub(super) fn of(probed: &'a [Probed], now: Duration) -> Option<Self> {
-        let members: Vec<_> =
-            probed.iter().filter_map(|it| Some((it.member.id, it.backup.as_ref()?))).collect();
+    pub fn of(observed: &[Observed], now: Duration) -> Option<Self> {
+        let members: Vec<_> = observed
+            .iter()
+            .filter_map(|it| Some((it.member.id, Reported::from_metrics(&it.metrics)?)))
+            .collect();
         (!members.is_empty()).then_some(Self { members, now })
     }
 
     /// The members that upload. There are several if they use different stores. If there is none,
     /// this is the member that has waited longest for a change to become restorable.
-    fn sources(&self) -> Vec<(u64, &'a Reported)> {
-        let all = self.members.iter().copied();
+    fn sources(&self) -> Vec<(u64, &Reported)> {
+        let all = self.members.iter().map(|(id, it)| (*id, it));
         let uploaders: Vec<_> = all.clone().filter(|(_, it)| it.is_uploading).collect();
         match uploaders.is_empty() {
             true => all.max_by_key(|(_, it)| it.lag).into_iter().collect(),
@@ -100,8 +149,8 @@ impl<'a> Backup<'a> {
 
     /// The members that write to the same timeline as `source`. The one that verifies knows the
     /// result before the others.
-    fn sharing(&self, source: &Reported) -> impl Iterator<Item = &'a Reported> {
-        self.members.iter().map(|(_, it)| *it).filter(|it| it.timeline == source.timeline)
+    fn sharing(&self, source: &Reported) -> impl Iterator<Item = &Reported> {
+        self.members.iter().map(|(_, it)| it).filter(|it| it.timeline == source.timeline)
     }
 
     /// Damage withdraws what was known about a timeline, until a verification succeeds.
@@ -118,28 +167,39 @@ impl<'a> Backup<'a> {
         (!self.is_damaged(source)).then(|| self.now.saturating_sub(verified))
     }
 
-    fn problems(&self) -> Vec<String> {
+    fn problems(&self) -> Vec<(Problem, String)> {
         let mut problems = Vec::new();
         for (id, member) in &self.members {
             problems.extend(member.failing.iter().map(|activity| {
                 let activity = safe(activity);
-                format!("{activity} fails on member {id:x}; see \"backup: failed\" in its log")
+                let log = "see \"backup: failed\" in its log";
+                (Problem::Failing, format!("{activity} fails on member {id:x}; {log}"))
             }));
         }
         if let Some(lag) = self.sources().iter().map(|(_, it)| it.lag).max()
             && lag > LAG_MAX
         {
-            problems.push(format!("the changes of the last {} cannot be restored", age(lag)));
+            let problem = format!("the changes of the last {} cannot be restored", age(lag));
+            problems.push((Problem::Behind, problem));
         }
         if self.members.iter().any(|(_, it)| it.is_damaged) {
             let problem = "the last verification found damage; run `quorate backup verify --all`";
-            problems.push(problem.to_owned());
+            problems.push((Problem::Damaged, problem.to_owned()));
+        }
+        for (_, source) in self.sources() {
+            let interval = self.sharing(source).filter_map(|it| it.verify_interval).max();
+            if let Some((time, interval)) = self.verification_age(source).zip(interval)
+                && time.saturating_sub(VERIFICATION_TIME_MAX) / 2 > interval
+            {
+                let problem = format!("no verification has succeeded for {}", age(time));
+                problems.push((Problem::Unverified, problem));
+            }
         }
         problems
     }
 
-    /// One line for each member that uploads, and one for each problem.
-    pub(super) fn lines(&self) -> Vec<String> {
+    /// One line for each member that uploads.
+    pub fn lines(&self) -> Vec<String> {
         let line = |(id, it): (u64, &Reported)| {
             let who = if it.is_uploading { format!("member {id:x}") } else { "no member".into() };
             let timeline = it.timeline.as_deref().map(|id| format!(" to timeline {}", safe(id)));
@@ -160,12 +220,11 @@ impl<'a> Backup<'a> {
             let timeline = timeline.unwrap_or_default();
             format!("Backup: {who} uploads{timeline}. {restorable} {verified}")
         };
-        let problems = self.problems().into_iter().map(|it| format!("Backup problem: {it}."));
-        self.sources().into_iter().map(line).chain(problems).collect()
+        self.sources().into_iter().map(line).collect()
     }
 
     /// The same facts as [`Self::lines`]. Unknown values are `null`.
-    pub(super) fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         let timeline = |(id, it): (u64, &Reported)| {
             json!({
                 "id": it.timeline,
@@ -176,16 +235,8 @@ impl<'a> Backup<'a> {
             })
         };
         let timelines: Value = self.sources().into_iter().map(timeline).collect();
-        json!({ "timelines": timelines, "problems": self.problems() })
-    }
-}
-
-/// Formats a duration in the largest unit of which it has at least two.
-fn age(time: Duration) -> String {
-    let units = [(86_400, "days"), (3600, "hours"), (60, "minutes")];
-    match units.into_iter().find(|(seconds, _)| time.as_secs() >= 2 * seconds) {
-        Some((seconds, unit)) => format!("{} {unit}", time.as_secs() / seconds),
-        None => format!("{:.1} s", time.as_secs_f64()),
+        let problems: Value = self.problems().into_iter().map(|(_, text)| text).collect();
+        json!({ "timelines": timelines, "problems": problems })
     }
 }
 
@@ -199,7 +250,7 @@ mod tests {
     const NOW: Duration = Duration::from_secs(1_800_000_000);
 
     /// A member with these samples, which are given without the prefix of their names.
-    fn member(id: u64, samples: &[&str]) -> Probed {
+    fn member(id: u64, samples: &[&str]) -> Observed {
         let defaults = [
             "is_uploading 0",
             "lag_seconds 0",
@@ -209,18 +260,25 @@ mod tests {
             "failing{activity=\"delete\"} 0",
         ];
         let lines = samples.iter().chain(&defaults).map(|it| format!("quorate_backup_{it}\n"));
-        let backup = Reported::from_metrics(&Page(lines.collect()));
-        Probed { member: pb::Member { id, ..pb::Member::default() }, backup, ..Probed::default() }
+        let metrics = Page(lines.collect());
+        Observed {
+            member: pb::Member { id, ..pb::Member::default() },
+            metrics,
+            ..Observed::default()
+        }
     }
 
-    fn text(members: &[Probed]) -> String {
-        Backup::of(members, NOW).unwrap().lines().join("\n") + "\n"
+    fn text(members: &[Observed]) -> String {
+        let backup = Backup::of(members, NOW).unwrap();
+        let problems =
+            backup.problems().into_iter().map(|(_, it)| format!("Backup problem: {it}.\n"));
+        backup.lines().join("\n") + "\n" + &problems.collect::<String>()
     }
 
     #[test]
     fn members_without_the_metrics_have_no_backup() {
         assert_eq!(Reported::from_metrics(&Page("etcd_server_has_leader 1\n".to_owned())), None);
-        assert!(Backup::of(&[Probed::default()], NOW).is_none());
+        assert!(Backup::of(&[Observed::default()], NOW).is_none());
     }
 
     #[test]
@@ -231,7 +289,7 @@ mod tests {
         let members = [
             member(10, &[timeline, "is_uploading 1", "lag_seconds 0.4", "restorable_revision 7"]),
             member(11, &[timeline, "lag_seconds 900", verified, earlier_damage]),
-            Probed::default(),
+            Observed::default(),
         ];
         expect![[r#"
             Backup: member a uploads to timeline 00000000000000aa. Restorable up to 0.4 s ago (revision 7). Verified 3 hours ago.

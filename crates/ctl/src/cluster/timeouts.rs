@@ -6,7 +6,7 @@ use base::go;
 use rpc::Target;
 use tokio::time::timeout;
 
-use super::metrics;
+use super::metrics::MemberMetrics;
 use crate::global::Settings;
 
 /// The number of endpoints that are examined.
@@ -26,8 +26,8 @@ pub(crate) async fn explain(settings: &Settings, endpoints: &[String]) -> String
 
 /// Reads the member's state from its metrics, which need neither a login nor a quorum.
 async fn examine(settings: &Settings, endpoint: &str) -> &'static str {
-    let page = metrics::fetch(settings, endpoint).await;
-    match page.and_then(|page| page.number("etcd_server_has_leader")).map(|value| value > 0.0) {
+    let metrics = MemberMetrics::fetch(&settings.tls, endpoint, settings.command_timeout / 2).await;
+    match metrics.map(|it| it.has_leader()) {
         Some(false) => {
             "the member has no leader, and this request needs a quorum; start or reconnect a \
              majority of the voters"

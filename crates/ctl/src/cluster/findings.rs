@@ -1,0 +1,113 @@
+//! Prints findings, with commands that connect in the same way as the running one.
+//!
+//! *Invariants.* No password or token is printed.
+
+use cli::command::Call;
+use cli::failure::{self, Failure, Outcome};
+use cli::output::Format;
+use diagnosis::text::shell_word;
+use proto::quorate::v1::{Diagnosis, Finding, RemedyCommand, RemedyStep};
+use serde_json::{Value, json};
+
+use crate::global::{Credentials, Settings, variable};
+
+/// The flags that a printed command inherits, if they were given.
+const INHERITED: [&str; 6] =
+    ["cacert", "cert", "key", "insecure-transport", "insecure-skip-tls-verify", "dial-timeout"];
+
+/// How the user has called the tool. The default reveals nothing about the user.
+#[derive(Default)]
+pub(crate) struct Invocation {
+    tool: Option<String>,
+    endpoints: String,
+    /// The names of flags, with their quoted values.
+    flags: Vec<(&'static str, String)>,
+}
+
+impl Invocation {
+    pub(crate) fn of(call: &Call, settings: &Settings) -> Self {
+        let given = INHERITED.into_iter().filter(|name| call.values.changed(name));
+        let mut flags: Vec<_> =
+            given.map(|name| (name, shell_word(&call.values.show(name)))).collect();
+        let login = settings.credentials.as_ref().map(|credentials| match credentials {
+            Credentials::Password { user, .. } => ("user", shell_word(user)),
+            Credentials::Token(_) => ("auth-jwt-token", "\"${TOKEN:?}\"".to_owned()),
+        });
+        // A variable may hold the secret, so it is left as it is.
+        flags.extend(login.filter(|(name, _)| !is_in_environment(name)));
+        // The program may not be in the search path.
+        let tool = std::env::args_os().next().map(|program| {
+            let name = program.to_string_lossy();
+            let is_link = !cli::tool::name_or("etcdctl").ends_with(" ctl");
+            shell_word(&name) + if is_link { "" } else { " ctl" }
+        });
+        Self { tool, endpoints: settings.endpoints.join(","), flags }
+    }
+
+    fn line(&self, command: &RemedyCommand) -> String {
+        let endpoints =
+            if command.endpoint.is_empty() { &self.endpoints } else { &command.endpoint };
+        let own = [("endpoints", endpoints), ("command-timeout", &command.timeout)];
+        let own = own.into_iter().filter(|(_, value)| !value.is_empty());
+        let own = own.map(|(name, value)| (name, shell_word(value)));
+        let mut line = self.tool.clone().unwrap_or_else(|| "quorate ctl".to_owned());
+        for (name, value) in own.chain(self.flags.iter().cloned()) {
+            // A flag is an error while its variable is set.
+            line = match is_in_environment(name) {
+                true => format!("{}={value} {line}", variable(name)),
+                false => format!("{line} --{name}={value}"),
+            };
+        }
+        format!("{line} {}", command.arguments)
+    }
+}
+
+fn is_in_environment(flag: &str) -> bool {
+    std::env::var_os(variable(flag)).is_some()
+}
+
+/// Whether `--write-out` asks for JSON. Fails for a format that `command` does not have.
+pub(crate) fn is_json(call: &Call, command: &str) -> Outcome<bool> {
+    match Format::of(&call.values)? {
+        Format::Simple | Format::Table => Ok(false),
+        Format::Json => Ok(true),
+        Format::Fields | Format::Protobuf => {
+            let reason = format!("{command} supports only -w simple, table and json");
+            Err(Failure::new(failure::BAD_FEATURE, reason))
+        }
+    }
+}
+
+/// Renders each finding as a paragraph.
+pub(crate) fn text(diagnosis: &Diagnosis, invocation: &Invocation) -> String {
+    let mut text = String::new();
+    for finding in &diagnosis.findings {
+        let Finding { severity, summary, kind, .. } = finding;
+        text += &format!("{}: {summary} [{kind}]\n", severity.to_uppercase());
+        text.extend(finding.evidence.iter().map(|line| format!("  {line}\n")));
+        for (number, step) in (1..).zip(&finding.remedy) {
+            text += &format!("  {number}. {}\n", step.text);
+            text.extend(step.commands.iter().map(|it| format!("       {}\n", invocation.line(it))));
+        }
+        text.push('\n');
+    }
+    text
+}
+
+/// Renders the findings as a list.
+pub(crate) fn json(diagnosis: &Diagnosis, invocation: &Invocation) -> Value {
+    let step = |step: &RemedyStep| {
+        let commands: Value = step.commands.iter().map(|it| invocation.line(it)).collect();
+        json!({ "text": step.text, "commands": commands })
+    };
+    let finding = |finding: &Finding| {
+        json!({
+            "kind": finding.kind,
+            "severity": finding.severity,
+            "summary": finding.summary,
+            "evidence": finding.evidence,
+            "remedy": finding.remedy.iter().map(step).collect::<Value>(),
+        })
+    };
+    diagnosis.findings.iter().map(finding).collect()
+}

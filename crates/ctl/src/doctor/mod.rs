@@ -1,0 +1,185 @@
+//! `doctor`: says what is wrong with a cluster, and how to fix it. etcdctl does not have it.
+//!
+//! ```text
+//!  probes of `cluster status` ─► hashes, largest prefix, peer certificates ─► diagnosis ─► print
+//!       └─ no member list ─► the metrics of the given endpoints ─────────────────┘     └─► bundle
+//! ```
+//!
+//! *Invariants.* No request changes data. A measurement that misses the deadline is reported as
+//! unchecked, and the others still count.
+
+mod bundle;
+mod hashes;
+mod prefix;
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use cli::command::{Call, Command, Group};
+use cli::failure::{self, Failure, Outcome, bad_args};
+use cli::flag::Flag;
+use cli::output::print;
+use diagnosis::{Inspection, Observed, Summary, diagnose, needs_action};
+use platform::clock::since_epoch;
+use proto::quorate::v1::Diagnosis;
+use serde_json::json;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+use crate::cluster::findings::{self, Invocation};
+use crate::cluster::{certificates, probe, status};
+use crate::global::{self, Settings};
+
+pub(crate) static DOCTOR: Command = Command {
+    name: "doctor",
+    short: "Find what is wrong with a cluster, and print how to fix it",
+    long: "Find what is wrong with a Quorate or etcd cluster, and print how to fix it.\n\n\
+           The worst finding comes first. The command changes no data, needs no quorum, and\n\
+           says what it could not check. It takes up to twice --command-timeout.\n\
+           The exit code is 0 if nothing needs action, 1 if something does, and 2 if the\n\
+           member list cannot be read and the members' metrics show no cause.",
+    example: "{tool} doctor\n\
+              {tool} doctor -w json\n\
+              {tool} doctor --bundle report.tar.gz",
+    group: Group::Maintenance,
+    flags: &[
+        Flag::text(
+            "bundle",
+            "",
+            "Also write a .tar.gz file for a bug report, without values or credentials",
+        ),
+        Flag::bool("bundle-key-names", "Include the name of the largest prefix in the bundle"),
+        Flag::bool("skip-hashes", "Do not compare hashes, for which each member reads all data"),
+    ],
+    run: Some(|call| Box::pin(run(call))),
+    ..Command::EMPTY
+};
+
+/// The reason for a measurement that has missed the deadline.
+const TOO_SLOW: &str = "no result in time; raise --command-timeout";
+
+async fn run(call: &mut Call) -> Outcome {
+    let [] = call.exactly("doctor takes no arguments; name members with --endpoints")?;
+    let mut settings = global::settings(call)?;
+    settings.endpoints.iter_mut().for_each(remove_user_info);
+    settings.tls.dialer(&settings.endpoints).map_err(bad_args)?;
+    let settings = Rc::new(settings);
+    let is_json = findings::is_json(call, "doctor")?;
+    let (path, has_key_names) = (call.values.text("bundle"), call.values.bool("bundle-key-names"));
+    if has_key_names && path.is_empty() {
+        return Err(bad_args("--bundle-key-names needs --bundle FILE"));
+    }
+    let file = (!path.is_empty()).then(|| bundle::create(path)).transpose()?;
+
+    let deadline = Instant::now() + settings.command_timeout * 9 / 5;
+    let summary = survey(&settings).await;
+    let wants_prefix = has_key_names || summary.is_short_of_space();
+    let Summary { mut members, mut inspection, .. } = summary;
+    let ((hashes, unhashed), largest, peer_certificates, metrics) = tokio::join!(
+        hashes::compare(&settings, &members, call.values.bool("skip-hashes"), deadline),
+        async {
+            if wants_prefix {
+                Some(prefix::largest(&settings, &members, deadline).await)
+            } else {
+                None
+            }
+        },
+        peer_certificates(&settings, &members, deadline),
+        bundle::metrics(&settings, if file.is_some() { &members } else { &[] }, deadline),
+    );
+    inspection.hashes = Some(hashes);
+    inspection.unchecked.extend(unhashed);
+    match largest {
+        Some(Ok(sentence)) => inspection.largest_prefix = sentence,
+        Some(Err(reason)) => inspection.unchecked.push(format!("The largest prefix: {reason}")),
+        None => {}
+    }
+    for (index, expires_at) in peer_certificates {
+        members[index].add_certificate("the peer port", expires_at);
+    }
+
+    let mut summary = Summary::of(members, inspection);
+    let diagnosis = diagnose(&summary, since_epoch());
+    let code = exit_code(&summary, &diagnosis);
+    let render = if is_json { json } else { text };
+    print(render(&diagnosis, &Invocation::of(call, &settings), code).as_bytes())?;
+    if let Some(file) = file {
+        summary.inspection.largest_prefix.take_if(|_| !has_key_names);
+        bundle::write(file, path, &summary, &metrics)?;
+    }
+    if code == 0 { Ok(()) } else { Err(Failure::silent(code)) }
+}
+
+/// A password in a URL has no effect, but would be printed.
+fn remove_user_info(endpoint: &mut String) {
+    if let Some((scheme @ ("http" | "https"), rest)) = endpoint.split_once("://")
+        && let Some((_, address)) = rest.rsplit_once('@')
+    {
+        *endpoint = format!("{scheme}://{address}");
+    }
+}
+
+/// Probes all members or, if their list is unknown, the given endpoints.
+async fn survey(settings: &Rc<Settings>) -> Summary {
+    // These start at once, because the request for the list may use up the time.
+    let mut given = JoinSet::new();
+    for endpoint in &settings.endpoints {
+        given.spawn_local(probe::without_login(Settings::clone(settings), endpoint.clone()));
+    }
+    let (mut members, list_error) = match status::survey(settings).await {
+        Ok(members) => (members, None),
+        Err(failure) => (given.join_all().await, Some(failure.reason().to_owned())),
+    };
+    let mut seen = BTreeSet::new();
+    members.retain(|it| it.status.is_none() || seen.insert(it.member.id));
+    let certificates = certificates::own(&settings.tls);
+    Summary::of(members, Inspection { list_error, certificates, ..Inspection::default() })
+}
+
+/// The positions of the etcd members, each with the expiry of its peer port's certificate.
+async fn peer_certificates(
+    settings: &Rc<Settings>,
+    members: &[Observed],
+    deadline: Instant,
+) -> Vec<(usize, i64)> {
+    let mut tasks = JoinSet::new();
+    for (index, member) in members.iter().enumerate().filter(|(_, it)| !it.is_quorate) {
+        let (settings, url) = (Rc::clone(settings), member.member.peer_ur_ls.first().cloned());
+        let Some(url) = url else { continue };
+        tasks.spawn_local(async move {
+            let presented = certificates::presented(&settings, &url);
+            (index, timeout_at(deadline, presented).await.unwrap_or(0))
+        });
+    }
+    tasks.join_all().await
+}
+
+fn exit_code(summary: &Summary, diagnosis: &Diagnosis) -> u8 {
+    let has_answer = summary.members.iter().any(|it| it.status.is_some());
+    match has_answer && diagnosis.findings.iter().any(needs_action) {
+        true => failure::ERROR,
+        false if !has_answer || summary.inspection.list_error.is_some() => failure::BAD_CONNECTION,
+        false => 0,
+    }
+}
+
+fn text(diagnosis: &Diagnosis, invocation: &Invocation, code: u8) -> String {
+    let mut text = findings::text(diagnosis, invocation);
+    if !diagnosis.unchecked.is_empty() {
+        text += &format!("Not checked:\n  {}\n\n", diagnosis.unchecked.join("\n  "));
+    }
+    let Diagnosis { healthy_voters, voters, .. } = diagnosis;
+    let verdict = match diagnosis.findings.iter().filter(|it| needs_action(it)).count() {
+        _ if code == failure::BAD_CONNECTION => "The cluster could not be examined.".to_owned(),
+        0 => format!("Nothing needs action. Healthy voters: {healthy_voters} of {voters}."),
+        1 => "1 finding needs action.".to_owned(),
+        count => format!("{count} findings need action. The first may be the cause of others."),
+    };
+    format!("{text}{verdict}\n")
+}
+
+fn json(diagnosis: &Diagnosis, invocation: &Invocation, code: u8) -> String {
+    let findings = findings::json(diagnosis, invocation);
+    let object = json!({ "ok": code == 0, "findings": findings, "unchecked": diagnosis.unchecked });
+    format!("{object}\n")
+}

@@ -1,0 +1,94 @@
+//! Checks when certificates expire.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::metrics::samples;
+use crate::report::Severity::{Critical, Warning};
+use crate::report::{Draft, Report};
+use crate::text::{age, safe};
+use crate::{Certificate, Observed, Summary};
+
+/// The limits of the alerts on certificates.
+const WARNING_SECONDS: i64 = 30 * 86_400;
+const CRITICAL_SECONDS: i64 = 7 * 86_400;
+
+pub(super) fn expired(cluster: &Summary, report: &mut Report) {
+    let due = due(cluster, report.now, &(i64::MIN..0));
+    if !due.is_empty() {
+        let summary = "A certificate has expired, so new connections that need it fail.";
+        describe(report.add(Critical, "certificate-expired", summary.into()), &due);
+    }
+}
+
+pub(super) fn expiring(cluster: &Summary, report: &mut Report) {
+    let due = due(cluster, report.now, &(0..WARNING_SECONDS));
+    if let Some(&(left, _)) = due.first() {
+        let severity = if left < CRITICAL_SECONDS { Critical } else { Warning };
+        let summary = "A certificate expires soon.";
+        describe(report.add(severity, "certificate-expiry", summary.into()), &due);
+    }
+    for member in cluster.select(&|it| it.status.is_some() && loaded(it).is_empty()) {
+        let mut urls = member.member.client_ur_ls.iter().chain(&member.member.peer_ur_ls);
+        if urls.any(|url| url.starts_with("https:")) {
+            let seen: Vec<_> = member.certificates.iter().map(|it| it.place.as_str()).collect();
+            let seen = if seen.is_empty() { "none".to_owned() } else { seen.join(", ") };
+            let reason = format!(
+                "not in the metrics (seen in handshakes: {seen}); run \"quorate cert list\" there"
+            );
+            report.skip("The certificate files", &[member], &reason);
+        }
+    }
+}
+
+/// The certificates that a Quorate member reports.
+fn loaded(member: &Observed) -> Vec<Certificate> {
+    let all = samples(&member.metrics, "quorate_certificate_expiry_timestamp_seconds");
+    let all = all.iter().map(|it| Certificate {
+        place: format!("{} ({})", it.label("file"), it.label("subject")),
+        expires_at: it.value as i64,
+        is_ca: it.label("kind") == "ca",
+    });
+    all.collect()
+}
+
+/// The certificates whose remaining seconds are in `range`, with these seconds, the least first.
+fn due(cluster: &Summary, now: Duration, range: &Range<i64>) -> Vec<(i64, Certificate)> {
+    let mut all = cluster.inspection.certificates.clone();
+    for member in &cluster.members {
+        let mut own = loaded(member);
+        let mut presented = member.certificates.clone();
+        presented.retain(|it| own.iter().all(|known| known.expires_at != it.expires_at));
+        own.extend(presented);
+        let named = |it: Certificate| Certificate {
+            place: format!("{} of {}", it.place, member.name()),
+            ..it
+        };
+        all.extend(own.into_iter().map(named));
+    }
+    all.sort_by_key(|it| it.expires_at);
+    let left = |it: Certificate| (it.expires_at.saturating_sub(now.as_secs().cast_signed()), it);
+    all.into_iter().map(left).filter(|(left, _)| range.contains(left)).collect()
+}
+
+fn describe(draft: &mut Draft, due: &[(i64, Certificate)]) {
+    for (left, certificate) in due {
+        let time = age(Duration::from_secs(left.unsigned_abs()));
+        let when =
+            if *left < 0 { format!("Expired {time} ago") } else { format!("Expires in {time}") };
+        draft.evidence(format!("{when}: {}.", safe(&certificate.place)));
+    }
+    if due.iter().any(|(_, it)| !it.is_ca) {
+        draft.step(
+            "Renew it where the CA's key is, with \"quorate cert renew\" or the tool that issued \
+             it, and replace the file. Members need no restart.",
+        );
+    }
+    if due.iter().any(|(_, it)| it.is_ca) {
+        draft.step(
+            "Replace the CA with \"quorate cert add-ca\", \"quorate cert renew\" and \"quorate \
+             cert remove-old-ca\". After each, copy the .crt files to members and clients, and \
+             restart any etcd members.",
+        );
+    }
+}

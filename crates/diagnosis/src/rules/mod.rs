@@ -1,0 +1,73 @@
+//! The checks, and their order.
+
+mod certificates;
+mod data;
+mod disks;
+mod members;
+mod network;
+mod space;
+
+use std::time::Duration;
+
+use proto::quorate::v1::{Diagnosis, Finding};
+
+use crate::report::Report;
+use crate::{Summary, backup, needs_action};
+
+pub(crate) use space::QUOTA_WARNING;
+
+/// Findings of equal severity keep this order, in which a cause precedes its effects.
+const RULES: &[fn(&Summary, &mut Report)] = &[
+    certificates::expired,
+    data::equal,
+    disks::stalled,
+    network::cut,
+    members::quorum,
+    disks::space,
+    space::quota,
+    members::absent,
+    disks::slow,
+    network::slow,
+    members::behind,
+    backup::check,
+    certificates::expiring,
+    network::clocks,
+    space::compaction,
+    members::leader_changes,
+    data::watchers,
+    members::versions,
+    members::count,
+    members::coverage,
+];
+
+/// Runs all checks. `now` is the time since the Unix epoch.
+pub fn diagnose(cluster: &Summary, now: Duration) -> Diagnosis {
+    let unchecked = cluster.inspection.unchecked.clone();
+    let mut report = Report { now, unchecked, ..Report::default() };
+    for rule in RULES {
+        rule(cluster, &mut report);
+    }
+    let findings: Vec<_> = report.drafts.into_iter().map(|draft| draft.finding).collect();
+    Diagnosis {
+        title: title(cluster, &findings).to_owned(),
+        findings,
+        unchecked: report.unchecked,
+        voters: cluster.voters as i64,
+        healthy_voters: cluster.healthy_voters as i64,
+        quorum: cluster.quorum() as i64,
+        may_fail: cluster.may_fail() as i64,
+    }
+}
+
+fn title(cluster: &Summary, findings: &[Finding]) -> &'static str {
+    let titles = [
+        (cluster.members.iter().all(|it| it.status.is_none()), "Unknown"),
+        (cluster.members.iter().any(|it| cluster.is_diverged(it)), "Data differs"),
+        (!cluster.has_quorum, "No quorum"),
+        (!cluster.alarms.is_empty(), "Alarm"),
+        (cluster.healthy_voters < cluster.quorum(), "Quorum unconfirmed"),
+        (cluster.healthy_voters < cluster.voters, "Degraded"),
+        (findings.iter().any(needs_action), "Needs action"),
+    ];
+    titles.into_iter().find(|(applies, _)| *applies).map_or("Healthy", |(_, title)| title)
+}

@@ -1,0 +1,123 @@
+//! Tests the limits of the rules. compat/monitoring injects each fault into real clusters.
+
+use std::time::Duration;
+
+use proto::etcdserverpb as pb;
+use proto::quorate::v1::{Diagnosis, MemberState, OverviewResponse, Readings};
+
+use crate::metrics::{self, Page};
+use crate::{Inspection, Observed, Observer, Summary, clock_offset, diagnose};
+
+const NOW: Duration = Duration::from_secs(1_000_000);
+
+/// A healthy member of three. `samples` override its metrics in both readings.
+fn member(id: u64, samples: &str) -> Observed {
+    let link = |to| format!("etcd_network_active_peers{{Local=\"{id}\",Remote=\"{to}\"}} 1\n");
+    let page = metrics::select(&format!(
+        "etcd_server_id{{server_id=\"{id}\"}} 1\n{samples}\netcd_server_has_leader 1\n\
+         etcd_server_version{{server_version=\"3.7.1\"}} 1\nprocess_start_time_seconds 1000\n\
+         etcd_server_quota_backend_bytes 100\netcd_debugging_mvcc_compact_revision 0\n{}",
+        [1, 2, 3].map(link).concat()
+    ));
+    let (name, client_ur_ls) = (format!("m{id}"), vec![format!("http://m{id}:2379")]);
+    Observed {
+        member: pb::Member { id, name, client_ur_ls, ..pb::Member::default() },
+        status: metrics::status(&page),
+        is_quorate: metrics::is_quorate(&page),
+        metrics: page.clone(),
+        earlier: page,
+        ..Observed::default()
+    }
+}
+
+fn with_third(third: Observed, inspection: Inspection) -> Diagnosis {
+    diagnose(&Summary::of(vec![member(1, ""), member(2, ""), third], inspection), NOW)
+}
+
+fn kinds(third: Observed) -> String {
+    let findings = with_third(third, Inspection::default()).findings;
+    findings.iter().map(|it| format!("{} {}", it.severity, it.kind)).collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn findings_begin_at_their_limits() {
+    let revisions = "etcd_debugging_mvcc_current_revision 20000";
+    let compacted = format!("{revisions}\netcd_debugging_mvcc_compact_revision 5");
+    let changes = "etcd_server_leader_changes_seen_total 5";
+    let expiry = "quorate_certificate_expiry_timestamp_seconds{kind=\"ca\"}";
+    let backup = "quorate_backup_is_uploading 1\nquorate_backup_verify_interval_seconds 3600\n\
+                  quorate_backup_lag_seconds 0\nquorate_backup_verified_timestamp_seconds";
+    for (samples, expected) in [
+        ("etcd_mvcc_db_total_size_in_bytes 80", ""),
+        ("etcd_mvcc_db_total_size_in_bytes 81", "warning quota"),
+        ("etcd_mvcc_db_total_size_in_bytes 96", "critical quota"),
+        ("etcd_mvcc_db_total_size_in_bytes 96\nquorate_disk_stalled_seconds 0", ""),
+        ("quorate_disk_stalled_seconds 3", "critical disk-stalled, warning lag"),
+        (revisions, "advice compaction"),
+        (&format!("{revisions}\netcd_debugging_mvcc_keys_total 15000"), ""),
+        (&compacted, "advice compaction"),
+        (&format!("{compacted}\netcd_debugging_mvcc_db_compaction_last 999000"), ""),
+        (changes, ""),
+        (&format!("{changes}\nprocess_start_time_seconds 999200"), "warning leader-changes"),
+        ("etcd_debugging_mvcc_slow_watcher_total 1", ""),
+        ("etcd_server_version{server_version=\"3.7.9\"} 1", ""),
+        (&format!("{expiry} 4e+06"), ""),
+        (&format!("{expiry} 3e+06"), "warning certificate-expiry"),
+        (&format!("{expiry} 1.1e+06"), "critical certificate-expiry"),
+        (&format!("{expiry} 999999"), "critical certificate-expired"),
+        (&format!("{backup} 992000"), ""),
+        (&format!("{backup} 990000"), "warning backup-unverified"),
+    ] {
+        assert_eq!(kinds(member(3, samples)), expected, "{samples}");
+    }
+}
+
+#[test]
+fn a_removal_needs_a_majority_that_agrees() {
+    let removes = |hashes: &[&str]| {
+        let hashes = Some((1..).zip(hashes.iter().map(|it| (*it).to_owned())).collect());
+        let found = with_third(member(3, ""), Inspection { hashes, ..Inspection::default() });
+        found.findings.first().map(|it| format!("{it:?}").contains("member remove"))
+    };
+    assert_eq!(removes(&["a", "a", "b"]), Some(true));
+    assert_eq!(removes(&["a", "b", "c"]), Some(false));
+    assert_eq!(removes(&["a", "b"]), Some(false));
+    assert_eq!(removes(&["a"]), None);
+}
+
+#[test]
+fn a_member_that_its_peers_reach_is_not_replaced() {
+    let hidden = Observed { status: None, metrics: Page::default(), ..member(3, "") };
+    let found = with_third(hidden, Inspection::default());
+    assert_eq!((&*found.title, &*found.findings[0].kind), ("Degraded", "unreachable"));
+    assert!(found.findings[0].remedy.iter().all(|step| step.commands.is_empty()));
+}
+
+#[test]
+fn a_slow_response_widens_the_bounds_of_a_clock() {
+    let date = Some("Thu, 01 Jan 1970 00:01:40 GMT");
+    let offset = clock_offset(date, Duration::from_secs(97), Duration::from_secs(102)).unwrap();
+    assert_eq!((offset.min_ms, offset.max_ms), (-2000, 4000));
+}
+
+#[test]
+fn the_console_reports_a_lag_only_if_it_lasts() {
+    let state = |(id, applied)| {
+        let samples = format!(
+            "etcd_server_proposals_committed_total 9\netcd_server_proposals_applied_total {applied}"
+        );
+        let Observed { member, mut status, metrics, .. } = member(id, &samples);
+        status.as_mut().unwrap().db_size_quota = 0;
+        let readings = Some(Readings { metrics: metrics.0, ..Readings::default() });
+        MemberState { member: Some(member), status, readings, ..MemberState::default() }
+    };
+    let members = [(1, 9), (2, 9), (3, 8)].map(state).to_vec();
+    let mut overview = OverviewResponse { members, ..OverviewResponse::default() };
+    let mut observer = Observer::default();
+    for (seconds, expected) in [(0, "healthy"), (4, "healthy"), (5, "not serving"), (99, "healthy")]
+    {
+        observer.complete(&mut overview, NOW + Duration::from_secs(seconds));
+        assert_eq!(overview.members[2].condition, expected, "after {seconds} s");
+    }
+    assert_eq!(overview.members[0].status.as_ref().unwrap().db_size_quota, 100);
+}

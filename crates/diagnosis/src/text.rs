@@ -1,0 +1,56 @@
+//! Formats text for terminals and shells.
+
+use std::time::Duration;
+
+use base::go;
+
+/// Quotes text from a member if it has characters that could break a line or control a terminal.
+pub fn safe(text: &str) -> String {
+    let quoted = go::quote(text.as_bytes());
+    let unquoted = quoted[1..quoted.len() - 1].replace("\\\"", "\"");
+    if unquoted == text { unquoted } else { quoted }
+}
+
+/// Quotes `text` as one argument for bash or zsh, if necessary.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:,@".contains(&byte);
+    if !text.is_empty() && text.bytes().all(is_plain) {
+        return text.to_owned();
+    }
+    if safe(text) == text {
+        return format!("'{}'", text.replace('\'', r"'\''"));
+    }
+    let escape = |byte| match is_plain(byte) {
+        true => char::from(byte).to_string(),
+        false => format!("\\x{byte:02x}"),
+    };
+    format!("$'{}'", text.bytes().map(escape).collect::<String>())
+}
+
+/// Formats a number of bytes.
+pub fn size(bytes: i64) -> String {
+    go::human_bytes(bytes.max(0).cast_unsigned())
+}
+
+/// Formats a duration in the largest unit of which it has at least two.
+pub(crate) fn age(time: Duration) -> String {
+    let units = [(86_400, "days"), (3600, "hours"), (60, "minutes")];
+    match units.into_iter().find(|(seconds, _)| time.as_secs() >= 2 * seconds) {
+        Some((seconds, unit)) => format!("{} {unit}", time.as_secs() / seconds),
+        None => format!("{:.1} s", time.as_secs_f64()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_are_quoted_only_if_a_shell_would_change_them() {
+        assert_eq!(shell_word("https://a:1,b:2"), "https://a:1,b:2");
+        assert_eq!(shell_word("[::1]:2379"), "'[::1]:2379'");
+        assert_eq!(shell_word("ann's $files/ca.pem"), r"'ann'\''s $files/ca.pem'");
+        assert_eq!(shell_word("a\n'\u{1b}"), r"$'a\x0a\x27\x1b'");
+        assert_eq!(shell_word(""), "''");
+    }
+}
