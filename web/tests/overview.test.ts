@@ -1,5 +1,8 @@
 // The Overview page while members fail and alarms are raised.
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { promisify } from "node:util";
+import { binaries } from "./harness/process.ts";
 import { browserTest, checkAccessibility, waitForText } from "./harness/index.ts";
 
 browserTest("the overview follows a cluster from healthy to gone", async ({ open, start }) => {
@@ -17,7 +20,7 @@ browserTest("the overview follows a cluster from healthy to gone", async ({ open
   await page.getByRole("row", { name: /member-3 unreachable/ }).waitFor();
 
   await cluster.member(1).program.kill();
-  await waitForText(page, ["No quorum", "Leader None", "but only 1 answers", "utl rescue"]);
+  await waitForText(page, ["No quorum", "Leader None", "Answering: 1", "utl rescue"]);
   await checkAccessibility(page);
 
   await cluster.member(0).program.kill();
@@ -25,14 +28,37 @@ browserTest("the overview follows a cluster from healthy to gone", async ({ open
   await waitForText(page, ["Status Unknown", "member-1 was no leader"]);
 });
 
-browserTest("a full quota is shown with its remedy", async ({ open, start }) => {
-  const flags = ["--enable-console", "--quota-backend-bytes=1000000"];
-  const cluster = await start({ flags: [...flags, "--auto-disarm-nospace=false"] });
-  await assert.rejects(async () => {
-    for (let i = 0; i < 100; i++) await cluster.api.put(`/large/${i}`, "x".repeat(100_000));
-  }, /database space exceeded/);
-  const page = await open(cluster.memberConsole(), "#/overview");
-  await waitForText(page, ["Status Alarm", "NOSPACE from member-1", "compaction", "alarm disarm"]);
-  await page.getByRole("link", { name: "See what takes the space" }).click();
-  await waitForText(page, ["large/", "History"]);
-});
+for (const product of ["quorate", "etcd"] as const) {
+  browserTest(
+    `the remedy for a full quota works as pasted on ${product}`,
+    async ({ open, start }) => {
+      const isEtcd = product === "etcd";
+      const own = isEtcd ? [] : ["--enable-console", "--auto-disarm-nospace=false"];
+      const flags = ["--quota-backend-bytes=2000000", ...own];
+      const cluster = await start({ product, flags, size: isEtcd ? 3 : 1, tls: isEtcd });
+      await assert.rejects(async () => {
+        for (let i = 0; i < 1000; i++) await cluster.api.put("/large/a", "x".repeat(50_000));
+      }, /database space exceeded/);
+      const page = await open(
+        isEtcd ? await cluster.startConsole() : cluster.memberConsole(),
+        "#/overview",
+      );
+      await waitForText(page, [
+        "Status Alarm",
+        "rejects writes",
+        "compaction --physical",
+        "alarm disarm",
+      ]);
+      await checkAccessibility(page);
+      const commands = await page.locator(".finding code").allInnerTexts();
+      await page.getByRole("link", { name: "See what takes the space" }).click();
+      await waitForText(page, ["large/"]);
+
+      const script = ['quorate() { "$0" "$@"; }', ...commands].join("\n");
+      await promisify(execFile)("bash", ["-ec", script, binaries.quorate()]);
+      await cluster.api.put("/after", "1");
+      await page.getByRole("link", { name: "Overview", exact: true }).first().click();
+      await waitForText(page, ["Status Healthy"]);
+    },
+  );
+}

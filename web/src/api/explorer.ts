@@ -151,13 +151,37 @@ const memberState = message({
   quorate_version: text,
   counters: optional(counters),
   backup: optional(backupState),
-  diverged: list(text),
+  condition: text,
+  role: text,
+  lag: int,
+  quota_used: int,
 });
 export type MemberState = Decoded<typeof memberState>;
+const remedyCommand = message({ arguments: text, endpoint: text, timeout: text });
+export type RemedyCommand = Decoded<typeof remedyCommand>;
+const finding = message({
+  kind: text,
+  severity: text,
+  summary: text,
+  evidence: list(text),
+  remedy: list(message({ text, commands: list(remedyCommand) })),
+});
+export type Finding = Decoded<typeof finding>;
+const diagnosis = message({
+  title: text,
+  findings: list(finding),
+  unchecked: list(text),
+  voters: int,
+  healthy_voters: int,
+  quorum: int,
+  may_fail: int,
+});
+export type Diagnosis = Decoded<typeof diagnosis>;
 export const overviewResponse = message({
   header,
   members: list(memberState),
   alarms: list(alarm),
+  diagnosis,
   is_auth_enabled: bool,
   user: text,
 });

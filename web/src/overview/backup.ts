@@ -1,46 +1,39 @@
-// Derives the state of the continuous backup, by the rules of `ctl cluster status`.
-import type { BackupState } from "../api/index.ts";
+// Describes the continuous backup for its figure.
+import type { BackupState, Finding } from "../api/index.ts";
 import { formatDuration } from "../lib/format.ts";
-
-/** A larger lag is a problem. The alert `quorateBackupBehind` has the same limit. */
-const MAX_LAG_MS = 60_000;
 
 export interface BackupSummary {
   /** The names of the members that upload. */
   uploaders: string[];
-  lagMs: number;
+  state: string;
   /** 0 if nothing is known to be restorable. */
   revision: number;
   /** Seconds since the Unix epoch, or 0 for never. */
   verifiedAt: number;
-  problems: string[];
+  isDamaged: boolean;
 }
 
 /** Returns undefined if no member reports a backup. */
 export function summarizeBackup(
   members: { name: string; backup?: BackupState }[],
+  findings: Finding[],
 ): BackupSummary | undefined {
   const all = members.flatMap(({ name, backup }) => (backup ? [{ name, ...backup }] : []));
   const uploaders = all.filter((member) => member.is_uploading);
   // Without an uploader, the member that has waited longest describes the backup.
   const [source] = (uploaders.length ? uploaders : all).toSorted((a, b) => b.lag_ms - a.lag_ms);
   if (!source) return undefined;
-  const problems = [...new Set(all.flatMap(({ failing }) => failing))].map((activity) => {
-    const names = all.filter(({ failing }) => failing.includes(activity)).map(({ name }) => name);
-    const log = names.length > 1 ? "each member's log" : "the member's log";
-    return `${activity} fails on ${names.join(", ")}; ${log} has the error, at "backup: failed"`;
-  });
-  if (source.lag_ms > MAX_LAG_MS) {
-    problems.push(`the changes of the last ${formatDuration(source.lag_ms)} cannot be restored`);
-  }
-  if (all.some((member) => member.verification_failed_at > member.verified_at)) {
-    problems.push('the last verification found damage; run "quorate backup verify --all"');
-  }
+  const isDamaged = findings.some(({ kind }) => kind === "backup-damaged");
+  const revision = isDamaged ? 0 : source.restorable_revision;
+  // Whole seconds keep the figure from changing with every poll.
+  const lag = formatDuration(Math.ceil(source.lag_ms / 1000) * 1000);
+  const restorable = source.lag_ms ? `${lag} behind` : "Up to date";
+  const unrestorable = isDamaged ? "Damaged" : "Not restorable";
   return {
     uploaders: uploaders.map(({ name }) => name),
-    lagMs: source.lag_ms,
-    revision: source.restorable_revision,
+    state: revision ? restorable : unrestorable,
+    revision,
     verifiedAt: Math.max(...all.map((member) => member.verified_at)),
-    problems,
+    isDamaged,
   };
 }

@@ -2,9 +2,9 @@
 import { formatCount, formatId, formatPercent, formatSize } from "../lib/format.ts";
 import { Badge, Meter, type Tone } from "../ui/index.ts";
 import { seriesColor, Swatch } from "./chart.tsx";
-import { quotaFraction, quotaTone, type Condition, type MemberSummary } from "./summary.ts";
+import { quotaFraction, type MemberSummary } from "./summary.ts";
 
-const TONES: Record<Condition, Tone> = {
+const TONES: Record<string, Tone> = {
   healthy: "good",
   unstarted: "warning",
   unknown: "warning",
@@ -71,14 +71,14 @@ function MemberRow({ of, color, isStale }: { of: MemberSummary; color: string; i
           (of.quorate_version ? `Quorate ${of.quorate_version}` : `etcd ${status.version}`)}
       </td>
       <td class="number" title="Committed log entries that the member has not applied">
-        {lag === undefined ? UNKNOWN : formatCount(lag)}
+        {status ? formatCount(lag) : UNKNOWN}
       </td>
       <td class="number">{counters ? formatCount(counters.watchers) : UNKNOWN}</td>
       <td class="number">{space ? formatSize(space.used) : UNKNOWN}</td>
       <td>
         {space?.quota ? (
           <>
-            <Meter fraction={fraction} tone={quotaTone(fraction)} /> {formatPercent(fraction)}
+            <Meter fraction={fraction} /> {formatPercent(fraction)}
           </>
         ) : (
           UNKNOWN

@@ -2,15 +2,15 @@
 import { api, type OverviewResponse } from "../api/index.ts";
 import * as format from "../lib/format.ts";
 import { useLoad } from "../lib/load.ts";
-import { Command, Loaded, Page, Panel, Stat } from "../ui/index.ts";
-import { summarizeBackup, type BackupSummary } from "./backup.ts";
+import { Command, Loaded, Page, Panel, Stat, type Tone } from "../ui/index.ts";
+import { summarizeBackup } from "./backup.ts";
 import { Chart, seriesColor } from "./chart.tsx";
 import { MemberTable } from "./members.tsx";
-import { Problems } from "./problems.tsx";
-import { addSample, committedEarlier, latency, measured, POLL_MS, rate, sizes } from "./samples.ts";
+import { Notes, Problems } from "./problems.tsx";
+import { addSample, latency, measured, POLL_MS, rate, sizes } from "./samples.ts";
 import type { Measure, Sample } from "./samples.ts";
-import { quotaFraction, quotaTone, summarize, verdict } from "./summary.ts";
-import type { MemberSummary, Summary, Verdict } from "./summary.ts";
+import { isAboutSpace, quotaFraction, summarize, toneOf } from "./summary.ts";
+import type { MemberSummary, Summary } from "./summary.ts";
 import "./overview.css";
 
 /** The samples outlive the page, so that a visit to another page does not empty the charts. */
@@ -47,29 +47,36 @@ export function OverviewPage() {
   );
 }
 
+interface Verdict {
+  tone: Tone;
+  title: string;
+  detail: string;
+}
+
 function Cluster(props: { overview: OverviewResponse; samples: Sample[]; isStale: boolean }) {
   const { overview, samples, isStale } = props;
-  const summary = summarize(overview, committedEarlier(samples));
-  const backup = summarizeBackup(summary.members);
+  const summary = summarize(overview);
   const lastSeen = `Last answer at ${format.formatTime(samples.at(-1)?.time ?? 0)}`;
+  const detail = `${summary.healthy_voters} of ${format.plural(summary.voters, "voter")} healthy`;
   const health: Verdict = isStale
     ? { tone: "neutral", title: "Unknown", detail: lastSeen }
-    : verdict(summary, overview.alarms.length);
+    : { tone: toneOf(summary.findings) ?? "good", title: summary.title, detail };
   return (
     <>
-      <Figures summary={summary} health={health} backup={backup} />
-      <Problems summary={summary} alarms={overview.alarms} backup={backup} />
+      <Figures summary={summary} health={health} />
+      {!isStale && <Problems diagnosis={summary} />}
       <Panel title="Members" flush>
         <MemberTable members={summary.members} isStale={isStale} />
       </Panel>
       <Charts members={summary.members} samples={samples} />
+      {!isStale && <Notes diagnosis={summary} />}
     </>
   );
 }
 
-function Figures(props: { summary: Summary; health: Verdict; backup?: BackupSummary }) {
-  const { summary, health, backup } = props;
-  const { members, leader, mayFail, quorum, voters } = summary;
+function Figures(props: { summary: Summary; health: Verdict }) {
+  const { summary, health } = props;
+  const { members, leader, may_fail: mayFail, quorum, voters } = summary;
   const latest = (of: (member: MemberSummary) => number | undefined) => {
     const values = members.flatMap((member) => of(member) ?? []);
     return values.length ? format.formatCount(Math.max(...values)) : "–";
@@ -90,13 +97,13 @@ function Figures(props: { summary: Summary; health: Verdict; backup?: BackupSumm
       <Stat label="Keys" detail={`Revision ${latest(({ status }) => status?.header.revision)}`}>
         {keys === undefined ? "–" : format.formatCount(keys)}
       </Stat>
-      <SpaceFigure members={members} />
-      <BackupFigure backup={backup} />
+      <SpaceFigure {...summary} />
+      <BackupFigure {...summary} />
     </dl>
   );
 }
 
-function SpaceFigure({ members }: { members: MemberSummary[] }) {
+function SpaceFigure({ members, findings }: Summary) {
   const [fullest] = members
     .filter(({ space }) => space)
     .sort((a, b) => quotaFraction(b) - quotaFraction(a));
@@ -107,13 +114,14 @@ function SpaceFigure({ members }: { members: MemberSummary[] }) {
     ? `${format.formatPercent(fraction)} of the ${format.formatSize(quota)} quota`
     : "No quota is reported";
   return (
-    <Stat label="Database" tone={quotaTone(fraction)} detail={detail}>
+    <Stat label="Database" tone={toneOf(findings.filter(isAboutSpace))} detail={detail}>
       {format.formatSize(used)}
     </Stat>
   );
 }
 
-function BackupFigure({ backup }: { backup?: BackupSummary }) {
+function BackupFigure({ members, findings }: Summary) {
+  const backup = summarizeBackup(members, findings);
   if (!backup) {
     return (
       <Stat label="Continuous backup" tone="neutral" detail="No member reports a backup">
@@ -121,8 +129,9 @@ function BackupFigure({ backup }: { backup?: BackupSummary }) {
       </Stat>
     );
   }
-  const { uploaders, lagMs, revision, verifiedAt, problems } = backup;
+  const { uploaders, state, revision, verifiedAt, isDamaged } = backup;
   const age = format.formatDuration(Date.now() - verifiedAt * 1000);
+  const verified = verifiedAt ? `Verified ${age} ago` : "Never verified";
   const detail = (
     <>
       <div>
@@ -130,15 +139,13 @@ function BackupFigure({ backup }: { backup?: BackupSummary }) {
         {revision > 0 &&
           `${uploaders.length ? "," : "; restorable"} to revision ${format.formatCount(revision)}`}
       </div>
-      <div>{verifiedAt ? `Verified ${age} ago` : "Never verified"}</div>
+      <div>{isDamaged ? "The last verification failed" : verified}</div>
     </>
   );
-  // Whole seconds keep the figure from changing with every poll.
-  const lag = format.formatDuration(Math.ceil(lagMs / 1000) * 1000);
-  const state = lagMs ? `${lag} behind` : "Up to date";
+  const tone = toneOf(findings.filter(({ kind }) => kind.startsWith("backup-")));
   return (
-    <Stat label="Continuous backup" tone={problems.length ? "warning" : undefined} detail={detail}>
-      {revision ? state : "Not restorable"}
+    <Stat label="Continuous backup" tone={tone} detail={detail}>
+      {state}
     </Stat>
   );
 }

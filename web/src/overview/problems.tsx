@@ -1,114 +1,81 @@
-// Everything that needs the operator, each with its remedy.
-import type { Alarm } from "../api/index.ts";
-import { formatId, formatPercent } from "../lib/format.ts";
+// Shows the findings of the diagnosis, each with its evidence and its remedy.
+import type { Diagnosis, Finding, RemedyCommand } from "../api/index.ts";
 import { href } from "../lib/router.ts";
+import { useSession } from "../lib/session.ts";
+import type { CommandSpec } from "../lib/shell.ts";
 import { Command, Notice } from "../ui/index.ts";
-import type { BackupSummary } from "./backup.ts";
-import { quorumProblem, quotaFraction, quotaTone } from "./summary.ts";
-import type { Condition, MemberSummary, Summary } from "./summary.ts";
+import { isAboutSpace, toneOf } from "./summary.ts";
 
-const REMEDIES: Record<Exclude<Condition, "healthy">, [problem: string, remedy: string]> = {
-  unstarted: ["was added but has never started", "Start it, or remove it from the cluster."],
-  unreachable: ["is unreachable", "Start it, or check the network and its TLS settings."],
-  unknown: ["does not report its state", "It is not counted as healthy."],
-  "no leader": ["has no leader", "Check its connections to the other members."],
-  "not serving": ["does not keep up with the leader", "Check its disk and its network."],
-  diverged: [
-    "has different data than other members",
-    "If most members are healthy, replace it. Otherwise, first find out which data is right.",
-  ],
-};
-
-interface Props {
-  summary: Summary;
-  alarms: Alarm[];
-  backup: BackupSummary | undefined;
-}
-
-export function Problems({ summary, alarms, backup }: Props) {
-  const { members, healthyVoters, quorum } = summary;
-  const raisers = (kind: Alarm["alarm"]) =>
-    alarms
-      .filter(({ alarm }) => alarm === kind)
-      .map(({ memberID: id }) => members.find((m) => m.member.ID === id)?.name ?? formatId(id))
-      .join(", ");
-  const diverged = members.filter((m) => m.condition === "diverged" && m.role !== "learner");
-  const nearlyFull = members.filter((member) => quotaTone(quotaFraction(member)));
+export function Problems({ diagnosis }: { diagnosis: Diagnosis }) {
+  const problems = diagnosis.findings.filter((finding) => toneOf([finding]));
   return (
     <>
-      {healthyVoters + diverged.length < quorum && (
-        <Notice tone="bad">
-          <strong>{quorumProblem(summary)}</strong> Start or reconnect the members. If a majority is
-          lost for good, <code>quorate utl rescue</code> creates a new cluster from the data
-          directory of a surviving member. If no directory is left, restore a backup.
-        </Notice>
-      )}
-      {raisers("CORRUPT") && (
-        <Notice tone="bad">
-          <strong>Alarm CORRUPT for {raisers("CORRUPT")}: the members' data differs.</strong> The
-          log names the member whose data differs. Stop that member, remove it, and add it again
-          with an empty data directory. Keep its old directory until the removal has succeeded.
-        </Notice>
-      )}
-      {raisers("NOSPACE") ? (
-        <NoSpace raisers={raisers("NOSPACE")} members={members} />
-      ) : (
-        nearlyFull.length > 0 && <NearlyFull members={nearlyFull} />
-      )}
-      {members.map(({ member, name, condition, error }) => {
-        if (condition === "healthy") return null;
-        const [problem, remedy] = REMEDIES[condition];
-        return (
-          <Notice key={member.ID} tone={condition === "diverged" ? "bad" : "warning"}>
-            <strong>
-              {name} {problem}.
-            </strong>{" "}
-            {remedy} <span class="mono muted">{error}</span>
-          </Notice>
-        );
-      })}
-      {backup?.problems.map((problem) => (
-        <Notice tone="warning">
-          <strong>Backup problem:</strong> {problem}.
-        </Notice>
+      {problems.map((finding) => (
+        <Problem finding={finding} />
       ))}
     </>
   );
 }
 
-const SPACE_LINK = <a href={href("keys", { view: "space" })}>See what takes the space</a>;
-
-function NearlyFull({ members }: { members: MemberSummary[] }) {
-  const fraction = Math.max(...members.map(quotaFraction));
+/** What needs no action: advice, and the checks that could not be made. */
+export function Notes({ diagnosis: { findings, unchecked } }: { diagnosis: Diagnosis }) {
+  const advice = findings.filter((finding) => !toneOf([finding]));
   return (
-    <Notice tone={quotaTone(fraction)}>
-      <strong>The database takes {formatPercent(fraction)} of its quota.</strong> At the quota, the
-      cluster rejects writes. {SPACE_LINK}, then delete keys, compact the history or raise{" "}
-      <code>--quota-backend-bytes</code>.
+    <>
+      {advice.map((finding) => (
+        <Problem finding={finding} />
+      ))}
+      {unchecked.length > 0 && (
+        <details>
+          <summary>What was not checked</summary>
+          <ul>
+            {unchecked.map((line) => (
+              <li>{line}</li>
+            ))}
+          </ul>
+        </details>
+      )}
+    </>
+  );
+}
+
+function Problem({ finding }: { finding: Finding }) {
+  const { summary, evidence, remedy } = finding;
+  // A member does not know where the user keeps the certificates.
+  const lacksTlsFlags = useSession().mode !== "local" && location.protocol === "https:";
+  return (
+    <Notice tone={toneOf([finding])}>
+      <div class="finding">
+        <strong>{summary}</strong>
+        {evidence.map((line) => (
+          <div>{line}</div>
+        ))}
+        {isAboutSpace(finding) && (
+          <a href={href("keys", { view: "space" })}>See what takes the space</a>
+        )}
+        <ol>
+          {remedy.map(({ text, commands }) => (
+            <li>
+              {text}
+              {commands.length > 0 && <Command of={commands.map(specOf)} />}
+            </li>
+          ))}
+        </ol>
+        {lacksTlsFlags && remedy.some(({ commands }) => commands.length > 0) && (
+          <p>
+            First set ETCDCTL_CACERT and, for a client certificate, ETCDCTL_CERT and ETCDCTL_KEY.
+          </p>
+        )}
+      </div>
     </Notice>
   );
 }
 
-function NoSpace({ raisers, members }: { raisers: string; members: MemberSummary[] }) {
-  const hasEtcd = members.some(({ status, quorate_version }) => status && !quorate_version);
-  const revision = Math.max(...members.map(({ status }) => status?.header.revision ?? 0));
-  return (
-    <Notice tone="bad">
-      <div class="stack">
-        <p>
-          <strong>Alarm NOSPACE from {raisers}: the cluster rejects writes.</strong> {SPACE_LINK},
-          then delete keys or raise <code>--quota-backend-bytes</code>. The commands below remove
-          all history up to now and clear the alarm.{" "}
-          {!hasEtcd && "By default, a member clears its alarm by itself below 90% of the quota."}
-        </p>
-        <Command
-          of={[
-            { run: `compaction ${revision}` },
-            ...(hasEtcd ? [{ run: "defrag --cluster" }] : []),
-            { run: "alarm disarm" },
-          ]}
-        />
-      </div>
-    </Notice>
-  );
+/** The server has quoted the arguments. */
+function specOf({ arguments: rest, endpoint, timeout }: RemedyCommand): CommandSpec {
+  return {
+    tool: "quorate",
+    endpoint,
+    run: timeout ? `--command-timeout ${timeout} ${rest}` : rest,
+  };
 }

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { overviewResponse } from "../api/explorer.ts";
-import { addSample, committedEarlier, latency, MAX_AGE_MS, measured, rate } from "./samples.ts";
+import { addSample, latency, MAX_AGE_MS, measured, rate } from "./samples.ts";
 import type { Measure, Sample } from "./samples.ts";
 import { linePath, roundTop } from "./scale.ts";
 
@@ -10,7 +10,7 @@ type Poll = [seconds: number, counters?: object];
 
 function record(...polls: Poll[]): Sample[] {
   return polls.reduce((samples: Sample[], [seconds, counters]) => {
-    const members = [{ member: { ID: 1 }, counters, status: { raftIndex: seconds } }];
+    const members = [{ member: { ID: 1 }, counters }];
     return addSample(samples, overviewResponse({ members }), seconds * 1000);
   }, []);
 }
@@ -42,11 +42,6 @@ test("an interval without operations has no latency", () => {
 test("old samples are dropped, and so are those ahead of a clock that was set back", () => {
   assert.equal(record([0], [2], [MAX_AGE_MS / 1000 + 1]).length, 2);
   assert.equal(record([10], [12], [11]).length, 2);
-});
-
-test("members get five seconds to apply an entry", () => {
-  assert.equal(committedEarlier(record([1], [3])), 0);
-  assert.equal(committedEarlier(record([1], [3], [5], [7], [9])), 3);
 });
 
 test("a line is interrupted at a gap, below a round top", () => {

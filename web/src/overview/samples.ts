@@ -1,17 +1,14 @@
 // Turns the members' counters, which the page polls, into rates and latencies over time.
 import type { Counters, OverviewResponse } from "../api/index.ts";
-import { committedIndex, spaceOf } from "./summary.ts";
+import { spaceOf } from "./summary.ts";
 
 export const POLL_MS = 2000;
 export const MAX_AGE_MS = 10 * 60_000;
 /** A longer time between two samples is drawn as a gap. */
 const MAX_INTERVAL_MS = 15_000;
-/** The time that a healthy member may take to apply an entry. It is etcdctl's default timeout. */
-const APPLY_TIMEOUT_MS = 5000;
 
 export interface Sample {
   time: number;
-  committed: number;
   members: Map<bigint, { counters?: Counters; size?: number }>;
 }
 
@@ -28,13 +25,7 @@ export function addSample(samples: Sample[], overview: OverviewResponse, time: n
   }
   // The second condition keeps the samples in order if the clock is set back.
   const kept = samples.filter((sample) => sample.time >= time - MAX_AGE_MS && sample.time < time);
-  return [...kept, { time, committed: committedIndex(overview), members }];
-}
-
-/** A commit index that every healthy member has applied by the time of the last sample. */
-export function committedEarlier(samples: Sample[]): number {
-  const limit = (samples.at(-1)?.time ?? 0) - APPLY_TIMEOUT_MS;
-  return samples.findLast(({ time }) => time <= limit)?.committed ?? 0;
+  return [...kept, { time, members }];
 }
 
 /** Computes a value from the counters at the start and at the end of an interval. */

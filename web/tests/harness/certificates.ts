@@ -19,7 +19,7 @@ function issue(name: string, subject: string, args: string[]): Certificate {
   directory ??= temporaryDirectory();
   const [cert, key] = [join(directory, `${name}.crt`), join(directory, `${name}.key`)];
   if (!existsSync(cert)) {
-    const request = "req -x509 -days 2 -nodes -newkey ec -pkeyopt ec_paramgen_curve:prime256v1";
+    const request = "req -x509 -days 90 -nodes -newkey ec -pkeyopt ec_paramgen_curve:prime256v1";
     const words = [...request.split(" "), "-subj", subject, "-out", cert, "-keyout", key, ...args];
     execFileSync("openssl", words, { stdio: "pipe" });
   }
