@@ -881,6 +881,30 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
+        name: "doctor",
+        claim: "`ctl doctor` names each injected fault first, on Quorate and on etcd, and its \
+                remedy clears it. It finds nothing under load, and answers within 10 s with a \
+                million keys and a silent member.",
+        commands: &[
+            BUILD,
+            line(
+                "compat",
+                &[],
+                &[
+                    "go",
+                    "test",
+                    "-v",
+                    "-count=1",
+                    "-timeout=1h",
+                    "-parallel=8",
+                    "-run",
+                    "^TestDoctor$",
+                ],
+            ),
+            long!("^TestDoctorUnderLoad$", &[("COMPAT_DOCTOR_KEYS", "1000000/10000")]),
+        ],
+    },
+    Proof {
         name: "chart",
         claim: "kube-apiserver accepts the Helm chart. Its pods lose no acknowledged write through \
                 lost volumes, kills, scaling, upgrades and a takeover from etcd.",

@@ -1,0 +1,190 @@
+package monitoring
+
+import (
+	"encoding/json"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"quorate/compat/harness"
+	"quorate/compat/internal/expect"
+	"quorate/compat/internal/fixture"
+)
+
+// A finding has commands of type C: whole lines from ctl, and their parts from a console.
+type finding[C any] struct {
+	Kind, Severity, Summary string
+	Evidence                []string
+	Remedy                  []struct {
+		Text     string
+		Commands []C
+	}
+}
+
+type commandParts struct{ Arguments, Endpoint, Timeout string }
+
+// doctorReport is the JSON output of `ctl doctor` or `ctl cluster status`, with the exit code.
+type doctorReport struct {
+	OK        bool
+	Findings  []finding[string]
+	Unchecked []string
+	code      int
+}
+
+// A doctorCase is a cluster of one product, and the way in which a user reaches its first member.
+type doctorCase struct {
+	*harness.Cluster
+	t          *testing.T
+	kind       harness.Kind
+	flags, env []string
+}
+
+// prepare creates the members. They do not sync, so that other tests cannot make their disks slow.
+func (d *doctorCase) prepare(size int, flags ...string) {
+	flags = append([]string{"--unsafe-no-fsync", "--strict-reconfig-check=false", "--election-timeout=2000", "--bcrypt-cost=4"}, flags...)
+	if d.kind == harness.Ours {
+		flags = append(flags, "--enable-console", "--auto-disarm-nospace=false")
+	}
+	d.Cluster = harness.NewCluster(d.t, false, slices.Repeat([]harness.Kind{d.kind}, size), slices.Clip(flags)...)
+	for _, m := range d.Members {
+		m.Env = []string{"ETCD_VERIFY="}
+	}
+	d.flags = []string{"--endpoints=" + d.Members[0].ClientURL()}
+}
+
+// start starts the members, of which the first leads, and returns the last.
+func (d *doctorCase) start() *harness.Member {
+	d.Start(d.Members...)
+	d.MoveLeader(d.Members[0])
+	return d.Members[len(d.Members)-1]
+}
+
+func (d *doctorCase) must(err error) {
+	d.t.Helper()
+	if err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+func (d *doctorCase) command(program string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(d.t.Context(), program, args...)
+	cmd.Env, cmd.Stderr, cmd.Dir = append(harness.CleanEnv(), d.env...), d.t.Output(), filepath.Dir(d.Members[0].Dir)
+	return cmd
+}
+
+// quorate runs a command that must succeed.
+func (d *doctorCase) quorate(args ...string) {
+	d.t.Helper()
+	d.must(d.command(fixture.OwnTools(d.t).Ours, args...).Run())
+}
+
+func (d *doctorCase) report(args ...string) (report doctorReport) {
+	d.t.Helper()
+	cmd := d.command(fixture.OwnTools(d.t).Ours, slices.Concat([]string{"ctl", "-w=json"}, d.flags, args)...)
+	out, _ := cmd.Output()
+	report.code = cmd.ProcessState.ExitCode()
+	d.t.Logf("%s exits with %d: %s", args, report.code, out)
+	if args[0] != "doctor" && report.code == 2 {
+		return report
+	}
+	d.must(json.Unmarshal(out, &report))
+	needsAction := len(report.Findings) > 0 && report.Findings[0].Severity != "advice"
+	if args[0] == "doctor" && (report.OK != (report.code == 0) || report.code != 2 && needsAction == report.OK) {
+		d.t.Fatal("the exit code contradicts the findings")
+	}
+	return report
+}
+
+// finds waits until doctor's first finding has this kind, and contains all parts.
+func (d *doctorCase) finds(kind string, parts ...string) (first finding[string]) {
+	d.t.Helper()
+	expect.Eventually(d.t, fmt.Sprint("the first finding is ", kind, parts), func() bool {
+		first = append(d.report("doctor").Findings, finding[string]{})[0]
+		return first.Kind == kind && expect.ContainsAll(fmt.Sprint(first), parts)
+	})
+	if len(first.Evidence) == 0 || len(first.Remedy) == 0 {
+		d.t.Fatal("the finding lacks evidence or a remedy")
+	}
+	return first
+}
+
+// allFind is like finds. It also requires the same finding and remedy from `cluster status` and from both consoles.
+func (d *doctorCase) allFind(kind string, parts ...string) finding[string] {
+	d.t.Helper()
+	want := d.finds(kind, parts...)
+	expect.Eventually(d.t, "cluster status agrees", func() bool {
+		all := d.report("cluster", "status").Findings
+		return len(all) > 0 && all[0].Kind == kind && fmt.Sprint(all[0].Remedy) == fmt.Sprint(want.Remedy)
+	})
+	consoles := []*webConsole{localConsole(d.t, d.flags...)}
+	if first := d.Members[0]; first.Kind == harness.Ours && first.Root == "" {
+		consoles = append(consoles, memberConsole(d.t, first.ClientURL(), nil))
+	}
+	polls := time.Tick(time.Second)
+	expect.Eventually(d.t, "the consoles agree", func() bool {
+		consoles = slices.DeleteFunc(consoles, func(c *webConsole) bool {
+			var overview struct {
+				Diagnosis struct{ Findings []finding[commandParts] }
+			}
+			d.must(json.Unmarshal([]byte(c.post("quorate/v1/overview", "{}").body), &overview))
+			all := overview.Diagnosis.Findings
+			d.t.Log(c.base, all)
+			return len(all) > 0 && isSameFinding(all[0], want)
+		})
+		if len(consoles) > 0 {
+			<-polls
+		}
+		return len(consoles) == 0
+	})
+	return want
+}
+
+func isSameFinding(shown finding[commandParts], printed finding[string]) bool {
+	isSame := shown.Kind == printed.Kind && len(shown.Remedy) == len(printed.Remedy)
+	for i, step := range shown.Remedy {
+		isSame = isSame && step.Text == printed.Remedy[i].Text &&
+			slices.EqualFunc(step.Commands, printed.Remedy[i].Commands, func(parts commandParts, line string) bool {
+				return strings.HasSuffix(line, " "+parts.Arguments) && expect.ContainsAll(line, []string{parts.Endpoint, parts.Timeout})
+			})
+	}
+	return isSame
+}
+
+// follow pastes all commands of a finding into a shell, and returns their output.
+func (d *doctorCase) follow(f finding[string], env ...string) string {
+	d.t.Helper()
+	var lines []string
+	for _, step := range f.Remedy {
+		lines = append(lines, step.Commands...)
+	}
+	cmd := d.command("bash", "-exc", strings.Join(lines, "\n"))
+	cmd.Env = append(cmd.Env, env...)
+	out, err := cmd.Output()
+	if err != nil || len(lines) == 0 {
+		d.t.Fatalf("the commands %q failed: %v\n%s", lines, err, out)
+	}
+	return string(out)
+}
+
+// replace follows a finding that replaces a member, and starts that member with the printed settings.
+func (d *doctorCase) replace(f finding[string], m *harness.Member) {
+	d.t.Helper()
+	m.Initial = regexp.MustCompile(`ETCD_INITIAL_CLUSTER="(.*)"`).FindStringSubmatch(d.follow(f))[1]
+	m.Kill()
+	m.Dir, m.Existing = m.Dir+".new", true
+	d.Start(m)
+}
+
+// awaitHealth waits until there is no finding but the advice on the number of voters.
+func (d *doctorCase) awaitHealth() {
+	d.t.Helper()
+	expect.Eventually(d.t, "doctor finds nothing", func() bool {
+		report := d.report("doctor")
+		return report.OK && (len(report.Findings) == 0 || report.Findings[0].Kind == "voters")
+	})
+}
