@@ -314,7 +314,7 @@ func TestConsoleThroughTunnel(t *testing.T) {
 		c := localConsole(t, "--endpoints="+cluster.Running()[0].Endpoint())
 		expect.Eventually(t, fmt.Sprint("the overview has the state of ", known, " members of ", kind), func() bool {
 			body := c.post("quorate/v1/overview", "{}").expect(t, 200).body
-			return strings.Count(body, `"counters":`) == known && strings.Count(body, "connection refused") == 2-known
+			return strings.Count(body, `"counters":`) == known && strings.Count(body, `"error":"cannot connect`) == 2-known
 		})
 		c.post("quorate/v1/top", `{"interval_ms":100}`).expect(t, 200, `{"result":`)
 	}

@@ -64,7 +64,7 @@ func doctorUnstarted(d *doctorCase) {
 	d.follow(d.allFind("unstarted"))
 }
 
-// A linkFault may delay or change a piece of a response. It returns false to close the connection.
+// A linkFault may delay or change a piece of a response. It gets nil for a new connection, and returns false to close it.
 type linkFault func(piece []byte) bool
 
 // relay returns a URL that leads to another one. pass also gets the start of the connection's first request.
@@ -77,6 +77,9 @@ func (d *doctorCase) relay(to string, pass func(request string, piece []byte) bo
 		buffer := make([]byte, 8<<10)
 		n, _ := client.Read(buffer)
 		request := string(buffer[:n])
+		if !pass(request, nil) {
+			return
+		}
 		server, err := net.Dial("tcp", strings.TrimPrefix(to, "http://"))
 		if err != nil {
 			return
@@ -125,8 +128,10 @@ func doctorSlowLinks(d *doctorCase) {
 	var isSlow atomic.Bool
 	isSlow.Store(true)
 	for _, m := range d.Members {
-		d.disturb(m, nil, &isSlow, func([]byte) bool {
-			time.Sleep(600 * time.Millisecond)
+		d.disturb(m, nil, &isSlow, func(piece []byte) bool {
+			if piece != nil {
+				time.Sleep(450 * time.Millisecond)
+			}
 			return true
 		})
 	}
@@ -142,9 +147,11 @@ func doctorSlowLinks(d *doctorCase) {
 func doctorLag(d *doctorCase) {
 	d.prepare(3)
 	d.attachDisk(d.Members[2])
+	// Bytes per second. A stream is closed if a write blocks for too long: on Quorate at a lower rate, on etcd with more data.
+	rate := map[harness.Kind]int{harness.Real: 10_000, harness.Ours: 50_000}[d.kind]
 	var isNarrow atomic.Bool
 	d.disturb(d.Members[0], d.Members[2], &isNarrow, func(piece []byte) bool {
-		time.Sleep(time.Duration(len(piece)) * time.Second / 10_000)
+		time.Sleep(time.Duration(len(piece)) * time.Second / time.Duration(rate))
 		return true
 	})
 	d.start()
@@ -152,7 +159,7 @@ func doctorLag(d *doctorCase) {
 	isNarrow.Store(true)
 	client := d.ClientOf(d.Members[0])
 	for range 200 {
-		fixture.MustPut(d.t, client, "key", strings.Repeat("x", 4000))
+		fixture.MustPut(d.t, client, "key", strings.Repeat("x", rate*2/5))
 	}
 	d.allFind("lag", "m3 does not keep up")
 	isNarrow.Store(false)

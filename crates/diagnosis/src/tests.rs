@@ -43,7 +43,6 @@ fn kinds(third: Observed) -> String {
 fn findings_begin_at_their_limits() {
     let revisions = "etcd_debugging_mvcc_current_revision 20000";
     let compacted = format!("{revisions}\netcd_debugging_mvcc_compact_revision 5");
-    let changes = "etcd_server_leader_changes_seen_total 5";
     let expiry = "quorate_certificate_expiry_timestamp_seconds{kind=\"ca\"}";
     let backup = "quorate_backup_is_uploading 1\nquorate_backup_verify_interval_seconds 3600\n\
                   quorate_backup_lag_seconds 0\nquorate_backup_verified_timestamp_seconds";
@@ -57,8 +56,6 @@ fn findings_begin_at_their_limits() {
         (&format!("{revisions}\netcd_debugging_mvcc_keys_total 15000"), ""),
         (&compacted, "advice compaction"),
         (&format!("{compacted}\netcd_debugging_mvcc_db_compaction_last 999000"), ""),
-        (changes, ""),
-        (&format!("{changes}\nprocess_start_time_seconds 999200"), "warning leader-changes"),
         ("etcd_debugging_mvcc_slow_watcher_total 1", ""),
         ("etcd_server_version{server_version=\"3.7.9\"} 1", ""),
         (&format!("{expiry} 4e+06"), ""),
@@ -120,4 +117,14 @@ fn the_console_reports_a_lag_only_if_it_lasts() {
         assert_eq!(overview.members[2].condition, expected, "after {seconds} s");
     }
     assert_eq!(overview.members[0].status.as_ref().unwrap().db_size_quota, 100);
+}
+
+#[test]
+fn most_members_must_have_seen_frequent_leader_changes() {
+    for (starts, findings) in [([999_200, 999_200, 1000], 1), ([999_200, 1000, 1000], 0)] {
+        let seen = "etcd_server_leader_changes_seen_total 5\nprocess_start_time_seconds";
+        let members = (1..).zip(starts).map(|(id, start)| member(id, &format!("{seen} {start}")));
+        let summary = Summary::of(members.collect(), Inspection::default());
+        assert_eq!(diagnose(&summary, NOW).findings.len(), findings);
+    }
 }

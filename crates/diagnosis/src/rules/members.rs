@@ -101,7 +101,8 @@ pub(super) fn leader_changes(cluster: &Summary, report: &mut Report) {
             .then(|| format!("{name} has seen {changes} changes in {uptime}{latest}."))
     };
     let evidence: Vec<_> = cluster.members.iter().filter_map(evidence).collect();
-    if !evidence.is_empty() {
+    // A member with a bad link also counts each time that it finds the same leader again.
+    if evidence.len() > cluster.select(&Observed::has_metrics).len() / 2 {
         let draft = report.add(Warning, "leader-changes", "The leader changes often.".into());
         draft.finding.evidence = evidence;
         draft.step("If planned restarts or transfers were the cause, wait: the finding expires.");
