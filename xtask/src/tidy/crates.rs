@@ -6,7 +6,7 @@
 use super::{File, Finding};
 
 /// Our crates from the bottom up, each with the crates of ours that it may depend on.
-const ARROWS: [(&str, &[&str]); 42] = [
+const ARROWS: [(&str, &[&str]); 43] = [
     ("base", &[]),
     ("platform", &["base"]),
     ("fuzz", &["base"]),

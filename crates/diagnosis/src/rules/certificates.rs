@@ -81,7 +81,7 @@ fn describe(draft: &mut Draft, due: &[(i64, Certificate)]) {
     if due.iter().any(|(_, it)| !it.is_ca) {
         draft.step(
             "Renew it where the CA's key is, with \"quorate cert renew\" or the tool that issued \
-             it, and replace the file. Members need no restart.",
+             it, and replace the file. Members load it within seconds, without a restart.",
         );
     }
     if due.iter().any(|(_, it)| it.is_ca) {
