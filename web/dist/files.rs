@@ -7,5 +7,6 @@
     ("codemirror.js", include_bytes!("codemirror.js")),
     ("icon.svg", include_bytes!("icon.svg")),
     ("index.html", include_bytes!("index.html")),
+    ("table.js", include_bytes!("table.js")),
     ("validate.js", include_bytes!("validate.js")),
 ]
