@@ -279,6 +279,19 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[DIST, line(".", &[], &["cargo", "xtask", "bench", "go-client", "5/1"])],
     },
     Proof {
+        name: "write-path",
+        claim: "Measures writes with etcd's Go client beside etcd: the busiest serial thread, \
+                Kubernetes updates on three members with mutual TLS, large puts, and the latency \
+                of writes among large reads at the same offered rate.",
+        commands: &[
+            DIST,
+            long!(
+                "^TestMeasureWritePath$",
+                &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_ROUNDS", "5/1")]
+            ),
+        ],
+    },
+    Proof {
         name: "restarts",
         claim: "Sixteen writers and four readers use etcd's Go client with all endpoints of three \
                 members, while the leader is stopped or killed. A planned stop of Quorate fails \
