@@ -21,6 +21,7 @@ mod gate;
 pub mod http1;
 mod listener;
 pub mod places;
+mod read_ahead;
 mod stream;
 mod task;
 mod timeouts;

@@ -12,6 +12,8 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsStream;
 
+use crate::read_ahead::ReadAhead;
+
 /// The limit of [`Stream::limit_unsent`]. A blocked write continues when half of it is left, which
 /// takes about a second at 1 Mbit/s.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
@@ -24,7 +26,7 @@ pub enum Stream {
     /// A Unix socket connection.
     Unix(UnixStream),
     /// TLS on top of another stream.
-    Tls(Box<TlsStream<Self>>),
+    Tls(Box<TlsStream<ReadAhead>>),
 }
 
 impl Stream {
@@ -40,7 +42,7 @@ impl Stream {
             // Without the option, a slow connection is merely replaced more often.
             Self::Tcp(stream) => drop(platform::limit_unsent(stream.as_fd(), UNSENT_BYTES_MAX)),
             Self::Unix(_) => {}
-            Self::Tls(stream) => stream.get_ref().0.limit_unsent(),
+            Self::Tls(stream) => stream.get_ref().0.stream.limit_unsent(),
         }
     }
 
@@ -55,7 +57,7 @@ impl Stream {
             // This fails only if the connection has already ended.
             Self::Tcp(stream) => drop(stream.set_zero_linger()),
             Self::Unix(_) => {}
-            Self::Tls(stream) => stream.get_ref().0.set_zero_linger(),
+            Self::Tls(stream) => stream.get_ref().0.stream.set_zero_linger(),
         }
     }
 

@@ -15,6 +15,7 @@ use super::names::Algorithms;
 use super::refused::{HandshakeError, reworded};
 use super::verifier::Verifier;
 use super::{HANDSHAKE_TIMEOUT, Loaded, Report, Settings, TlsError};
+use crate::read_ahead::ReadAhead;
 use crate::stream::Stream;
 
 /// Performs TLS handshakes with servers, and rejects servers that are not trusted.
@@ -100,7 +101,7 @@ impl Client {
             io::Error::new(io::ErrorKind::InvalidInput, HandshakeError::Other(text))
         })?;
         let config = self.config().map_err(io::Error::other)?;
-        let handshake = TlsConnector::from(config).connect(name, stream);
+        let handshake = TlsConnector::from(config).connect(name, ReadAhead::new(stream));
         let timed_out =
             || io::Error::new(io::ErrorKind::TimedOut, "net/http: TLS handshake timeout");
         let result = timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| timed_out())?;

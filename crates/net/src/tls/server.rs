@@ -17,6 +17,7 @@ use super::refused::{Refused, RemoteIdentity};
 use super::revoked::Revoked;
 use super::verifier::Verifier;
 use super::{HANDSHAKE_TIMEOUT, Loaded, Report, Settings, TlsError, san};
+use crate::read_ahead::ReadAhead;
 use crate::stream::{RemoteAddress, Stream};
 
 /// Performs TLS handshakes with clients, and rejects clients that fail the configured checks.
@@ -138,8 +139,8 @@ impl Server {
     async fn handshake(
         &self,
         stream: Stream,
-    ) -> Result<(tokio_rustls::server::TlsStream<Stream>, String), Refused> {
-        let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+    ) -> Result<(tokio_rustls::server::TlsStream<ReadAhead>, String), Refused> {
+        let start = LazyConfigAcceptor::new(Acceptor::default(), ReadAhead::new(stream)).await?;
         let server_name = start.client_hello().server_name().unwrap_or_default().to_owned();
         let named = |refused| Refused { server_name: server_name.clone(), ..refused };
         let config = self.config().map_err(|error| named(Refused::new(error.0)))?;
@@ -150,7 +151,7 @@ impl Server {
     /// Checks the client's address and the revocation list, after the chain has been verified.
     async fn check_identity(
         &self,
-        stream: &tokio_rustls::server::TlsStream<Stream>,
+        stream: &tokio_rustls::server::TlsStream<ReadAhead>,
         peer: RemoteAddress,
     ) -> Result<RemoteIdentity, Refused> {
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
