@@ -432,23 +432,22 @@ impl Database {
         page[..encoded.len()].copy_from_slice(&encoded);
         meta::set_root_sum(&mut page, root_sum);
         self.pager.seal.lock().iter().for_each(|seal| seal.write(&mut page));
-        self.write_at(&page, offset)?;
+        self.write_at(&[&page], offset)?;
         self.sync(PageId(slot))
     }
 
     /// Writes pages in file order, combining adjacent ones, and syncs them.
     fn write_pages(&self, pages: &BTreeMap<u64, Page>) -> Result<(), Error> {
-        let mut buffer: Vec<u8> = Vec::new();
+        let mut adjacent: Vec<&[u8]> = Vec::new();
         let all: usize = pages.values().map(|page| page.bytes().len()).sum();
         let unsynced_max = SYNC_BYTES.max(all.div_ceil(SYNCS_MAX));
-        let (mut start, mut unsynced) = (0, 0);
+        let (mut start, mut end, mut unsynced) = (0, 0, 0);
         for (id, page) in pages {
             let offset = PageId(*id).offset(self.pager.page_size);
             let bytes = page.bytes();
-            let next = start + buffer.len() as u64;
-            if offset != next || buffer.len() + bytes.len() > WRITE_BYTES_MAX {
-                self.write_at(&buffer, start)?;
-                buffer.clear();
+            if offset != end || (end - start) as usize + bytes.len() > WRITE_BYTES_MAX {
+                self.write_at(&adjacent, start)?;
+                adjacent.clear();
                 start = offset;
                 if unsynced >= unsynced_max {
                     self.sync(PageId(*id))?;
@@ -456,25 +455,21 @@ impl Database {
                 }
             }
             unsynced += bytes.len();
-            if bytes.len() >= WRITE_BYTES_MAX {
-                self.write_at(bytes, offset)?;
-                start = offset + bytes.len() as u64;
-            } else {
-                buffer.extend_from_slice(bytes);
-            }
+            end = offset + bytes.len() as u64;
+            adjacent.push(bytes);
         }
-        self.write_at(&buffer, start)?;
+        self.write_at(&adjacent, start)?;
         if pages.is_empty() || is_on(Mutant::MetaBeforePages) {
             return Ok(());
         }
         self.sync(PageId(0))
     }
 
-    fn write_at(&self, bytes: &[u8], offset: u64) -> Result<(), Error> {
-        if bytes.is_empty() {
+    fn write_at(&self, parts: &[&[u8]], offset: u64) -> Result<(), Error> {
+        if parts.is_empty() {
             return Ok(());
         }
-        let written = self.pager.file.write_all_at(bytes, offset);
+        let written = self.pager.file.write_parts_at(parts, offset);
         written.map_err(|source| self.pager.io("write", offset, source))
     }
 

@@ -107,6 +107,10 @@ pub trait File: Send + Sync {
     fn unwritten(&self, offset: u64) -> io::Result<Range<u64>>;
     /// Writes all of `bytes` at `offset`, growing the file when needed.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
+    /// Writes the concatenation of `parts` at `offset`. A real file needs no copy for this.
+    fn write_parts_at(&self, parts: &[&[u8]], offset: u64) -> io::Result<()> {
+        self.write_all_at(&parts.concat(), offset)
+    }
     /// Truncates the file, or extends it with zeros, to `len` bytes.
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Extends the file to `len` bytes and reserves the disk space for later writes.

@@ -6,13 +6,14 @@
 //! for file systems without preallocation or open file description locks.
 
 use std::fs::{self, OpenOptions};
-use std::io;
+use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use platform::{Seek, lock_description, seek, unlock_description};
+use rustix::io::{pwritev, retry_on_intr};
 
 use super::{Disk, File, Lock, Open};
 
@@ -115,6 +116,21 @@ impl File for RealFile {
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.0.write_all_at(bytes, offset)
+    }
+
+    fn write_parts_at(&self, parts: &[&[u8]], mut offset: u64) -> io::Result<()> {
+        let parts = parts.iter().filter(|part| !part.is_empty());
+        let mut slices = Vec::from_iter(parts.map(|part| IoSlice::new(part)));
+        let mut rest = &mut slices[..];
+        while !rest.is_empty() {
+            let written = retry_on_intr(|| pwritev(&self.0, rest, offset))?;
+            if written == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            IoSlice::advance_slices(&mut rest, written);
+            offset += written as u64;
+        }
+        Ok(())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -316,5 +332,15 @@ mod tests {
         }
         Real.remove_dir_all(&dir.path().join("x")).unwrap();
         assert!(!Real.exists(&inner).unwrap());
+    }
+
+    #[test]
+    fn more_parts_than_one_system_call_takes_are_written_in_order() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        let bytes = Vec::from_iter((0..251).cycle().take(10_000));
+        let parts = Vec::from_iter(bytes.chunks(3).flat_map(|part| [part, &[]]));
+        Real.open(&path, Open::Create).unwrap().write_parts_at(&parts, 5).unwrap();
+        assert_eq!(fs::read(&path).unwrap()[5..], bytes);
     }
 }

@@ -117,7 +117,7 @@ mod tests {
         for len in 1..40 {
             encoder.bytes(Kind::Metadata, &vec![7; len]);
         }
-        let padded = encoder.frames().to_vec();
+        let padded = encoder.frames();
         let (mut unpadded, mut rest) = (Vec::new(), &padded[..]);
         while let Some((field, behind)) = rest.split_first_chunk::<8>() {
             let (record, padding) = split_length(u64::from_le_bytes(*field));

@@ -322,7 +322,7 @@ impl Wal {
                 self.last
             );
             self.last = self.encoder.entry(entry);
-            if self.encoder.frames().len() >= BUFFER_BYTES_MAX {
+            if self.encoder.len() >= BUFFER_BYTES_MAX {
                 self.flush()?;
             }
         }
@@ -414,7 +414,7 @@ impl Wal {
 
     /// The offset in the tail of the next record.
     fn end(&self) -> u64 {
-        self.offset + self.encoder.frames().len() as u64
+        self.offset + self.encoder.len() as u64
     }
 
     fn check(&self) -> Result<(), Error> {
@@ -429,11 +429,11 @@ impl Wal {
     /// Writes the buffered records to the tail segment without syncing.
     fn flush(&mut self) -> Result<(), Error> {
         self.check()?;
-        if self.encoder.frames().is_empty() {
+        if self.encoder.len() == 0 {
             return Ok(());
         }
         let tail = self.tail();
-        let written = tail.file.write_all_at(self.encoder.frames(), self.offset);
+        let written = tail.file.write_parts_at(&self.encoder.parts(), self.offset);
         let written = written.context("write", &tail.path);
         self.stop_on_failure(written)?;
         self.offset = self.end();

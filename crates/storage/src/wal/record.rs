@@ -25,6 +25,9 @@ pub(super) const LENGTH_BYTES: u64 = 8;
 /// Every frame starts at a multiple of this many bytes.
 pub(super) const ALIGNMENT: u64 = 8;
 
+/// A payload of at least this size is written from its own memory, without a copy.
+const SHARED_BYTES_MIN: usize = 2048;
+
 const TAG_KIND: u8 = 0x08;
 const TAG_CRC: u8 = 0x10;
 const TAG_DATA: u8 = 0x1a;
@@ -193,8 +196,11 @@ impl<'a> EntryView<'a> {
 #[derive(Debug)]
 pub(super) struct Encoder {
     crc: u32,
-    /// Frames not yet written to the file.
+    /// Frames not yet written to the file, without their large payloads.
     frames: Vec<u8>,
+    /// The large payloads, each with the position in `frames` at which it belongs.
+    shared: Vec<(usize, Bytes)>,
+    shared_bytes: usize,
     /// A reusable buffer for the fields that precede an entry's payload.
     scratch: Vec<u8>,
 }
@@ -202,17 +208,35 @@ pub(super) struct Encoder {
 impl Encoder {
     /// Creates an encoder that continues the checksum chain from `crc`.
     pub(super) const fn new(crc: u32) -> Self {
-        Self { crc, frames: Vec::new(), scratch: Vec::new() }
+        Self { crc, frames: Vec::new(), shared: Vec::new(), shared_bytes: 0, scratch: Vec::new() }
     }
 
-    /// The frames since the last [`Self::clear`].
-    pub(super) fn frames(&self) -> &[u8] {
-        &self.frames
+    /// The size of the frames since the last [`Self::clear`].
+    pub(super) fn len(&self) -> usize {
+        self.frames.len() + self.shared_bytes
+    }
+
+    /// The frames since the last [`Self::clear`], in consecutive parts.
+    pub(super) fn parts(&self) -> Vec<&[u8]> {
+        let (mut parts, mut from) = (Vec::with_capacity(2 * self.shared.len() + 1), 0);
+        for (at, payload) in &self.shared {
+            parts.extend([&self.frames[from..*at], &payload[..]]);
+            from = *at;
+        }
+        parts.push(&self.frames[from..]);
+        parts
+    }
+
+    #[cfg(test)]
+    pub(super) fn frames(&self) -> Vec<u8> {
+        self.parts().concat()
     }
 
     /// Discards the frames after they have been written, and frees memory beyond `keep_bytes`.
     pub(super) fn clear(&mut self, keep_bytes: usize) {
         self.frames.clear();
+        self.shared.clear();
+        self.shared_bytes = 0;
         self.frames.shrink_to(keep_bytes);
         self.scratch.shrink_to(keep_bytes);
     }
@@ -224,15 +248,15 @@ impl Encoder {
 
     /// Appends a record whose data is already encoded.
     pub(super) fn bytes(&mut self, kind: Kind, data: &[u8]) {
-        self.frame(kind, &[], Some(data));
+        self.frame(kind, &[], Some(&Bytes::copy_from_slice(data)));
     }
 
     /// Appends a record that holds a small protobuf message.
     pub(super) fn message(&mut self, kind: Kind, message: &impl prost::Message) {
-        self.frame(kind, &[], Some(&message.encode_to_vec()));
+        self.frame(kind, &[], Some(&message.encode_to_vec().into()));
     }
 
-    /// Appends an entry record, copying the payload only once, and returns the entry's index.
+    /// Appends an entry record, and returns the entry's index.
     pub(super) fn entry(&mut self, entry: &raftpb::Entry) -> LogIndex {
         let mut head = std::mem::take(&mut self.scratch);
         head.clear();
@@ -249,16 +273,16 @@ impl Encoder {
             head.push(ENTRY_TAGS[3]);
             encode_varint(payload.len() as u64, &mut head);
         }
-        self.frame(Kind::Entry, &head, Some(payload.map_or(&[], |bytes| bytes)));
+        self.frame(Kind::Entry, &head, Some(payload.unwrap_or(&Bytes::new())));
         self.scratch = head;
         LogIndex(entry.index())
     }
 
     /// Appends a frame whose data is `head` followed by `body`. A `body` of `None` omits the data.
-    fn frame(&mut self, kind: Kind, head: &[u8], body: Option<&[u8]>) {
-        let data_bytes = (head.len() + body.map_or(0, <[u8]>::len)) as u64;
+    fn frame(&mut self, kind: Kind, head: &[u8], body: Option<&Bytes>) {
+        let data_bytes = (head.len() + body.map_or(0, Bytes::len)) as u64;
         self.crc = crc32c::crc32c_append(self.crc, head);
-        self.crc = crc32c::crc32c_append(self.crc, body.unwrap_or(&[]));
+        self.crc = crc32c::crc32c_append(self.crc, body.map_or(&[], |bytes| bytes));
         let mut record = 2 + 1 + encoded_len_varint(u64::from(self.crc)) as u64;
         if body.is_some() {
             record += 1 + encoded_len_varint(data_bytes) as u64 + data_bytes;
@@ -272,7 +296,12 @@ impl Encoder {
             self.frames.push(TAG_DATA);
             encode_varint(data_bytes, &mut self.frames);
             self.frames.extend_from_slice(head);
-            self.frames.extend_from_slice(body);
+            if body.len() < SHARED_BYTES_MIN {
+                self.frames.extend_from_slice(body);
+            } else {
+                self.shared.push((self.frames.len(), body.clone()));
+                self.shared_bytes += body.len();
+            }
         }
         self.frames.extend_from_slice(&[0; ALIGNMENT as usize][..padding as usize]);
     }
@@ -450,5 +479,24 @@ mod tests {
             assert_eq!(head.map(|_| ()), parse(&bytes).map(|_| ()));
             Ok(())
         });
+    }
+
+    #[test]
+    fn large_payloads_are_framed_without_a_copy() {
+        let payloads = [SHARED_BYTES_MIN, 3, 5001].map(|len| Bytes::from(vec![7; len]));
+        let entries = payloads.map(|data| raftpb::Entry { data: Some(data), ..<_>::default() });
+        let mut encoder = Encoder::new(0);
+        for entry in &entries {
+            encoder.entry(entry);
+        }
+        assert_eq!(encoder.parts()[3].as_ptr(), entries[2].data().as_ptr());
+        let (frames, mut at) = (encoder.frames(), 0);
+        for entry in &entries {
+            let (length, rest) = frames[at..].split_first_chunk().unwrap();
+            let (record, padding) = split_length(u64::from_le_bytes(*length)).unwrap();
+            assert_eq!(parse(&rest[..record as usize]).unwrap().data, entry.encode_to_vec());
+            at += (LENGTH_BYTES + record + padding) as usize;
+        }
+        assert_eq!((frames.len(), encoder.len()), (at, at));
     }
 }

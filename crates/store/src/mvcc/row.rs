@@ -85,7 +85,7 @@ impl<'a> Parts<'a> {
             + number_len(self.lease.0)
     }
 
-    /// Encodes the row canonically. This is the only copy of the value on the write path.
+    /// Encodes the row canonically. This is the only copy of the value while applying.
     pub fn to_row(self) -> Bytes {
         let mut out = Vec::with_capacity(self.row_bytes());
         self.write(&mut out);

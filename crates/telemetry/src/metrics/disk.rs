@@ -186,11 +186,15 @@ impl File for MeasuredFile {
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let (written, took) = self.time(|| self.inner.write_all_at(bytes, offset));
+        self.write_parts_at(&[bytes], offset)
+    }
+
+    fn write_parts_at(&self, parts: &[&[u8]], offset: u64) -> io::Result<()> {
+        let (written, took) = self.time(|| self.inner.write_parts_at(parts, offset));
         match self.kind {
             FileKind::Log => {
                 self.metrics.wal_write_seconds.observe(took);
-                self.metrics.wal_write_bytes.add(bytes.len() as u64);
+                self.metrics.wal_write_bytes.add(parts.iter().map(|part| part.len() as u64).sum());
             }
             FileKind::Database => self.metrics.database_written(took),
             FileKind::Snapshot | FileKind::Received | FileKind::Other => {}
