@@ -38,11 +38,11 @@ use proto::membershippb::{
 use proto::raftpb::{ConfChange, Entry, EntryType};
 
 use crate::auth::AuthAnswer;
+use crate::decoded::Decoded;
 use crate::error::{ApplyError, ConfChangeError, Fatal};
 use crate::legacy;
 use crate::membership::{Downgrade, InvalidEntry, Member};
 use crate::mvcc::deferred::{DeferredRows, Deferring};
-use crate::mvcc::row::bodies;
 use crate::mvcc::txn::TxnError;
 use crate::mvcc::write::Writer;
 use crate::operation::{Counts, Operation};
@@ -167,6 +167,16 @@ fn outcome<T>(
 impl Store {
     /// Applies the next entry. After an error the state is undefined and the process must stop.
     pub fn apply(&mut self, entry: &Entry, now: Moment) -> Result<Applied, Fatal> {
+        self.apply_decoded(entry, &Decoded::of(entry), now)
+    }
+
+    /// Like [`Self::apply`], for an entry that the caller has decoded.
+    pub fn apply_decoded(
+        &mut self,
+        entry: &Entry,
+        decoded: &Decoded,
+        now: Moment,
+    ) -> Result<Applied, Fatal> {
         let (index, term) = (LogIndex(entry.index()), Term(entry.term()));
         let mut applied = Applied {
             index,
@@ -200,7 +210,7 @@ impl Store {
             Ok(EntryType::EntryNormal) if data.is_empty() => applied.is_empty = true,
             Ok(EntryType::EntryNormal) => match legacy {
                 Some(request) => self.apply_cluster(&request, &mut applied).unwrap_or(Ok(()))?,
-                None => self.apply_normal(data, &mut applied, now)?,
+                None => self.apply_normal(decoded, &mut applied, now)?,
             },
             Ok(EntryType::EntryConfChange) => self.apply_conf_change(data, &mut applied)?,
             Ok(EntryType::EntryConfChangeV2) | Err(_) => {
@@ -247,29 +257,27 @@ impl Store {
 
     fn apply_normal(
         &mut self,
-        data: Bytes,
+        decoded: &Decoded,
         applied: &mut Applied,
         now: Moment,
     ) -> Result<(), Fatal> {
         let index = applied.index;
-        check_nesting(&data).map_err(|what| fatal(index, what))?;
-        let request: InternalRaftRequest =
-            proto::decode(data).map_err(|error| fatal(index, format!("not a request: {error}")))?;
+        let request = decoded.0.as_ref().map_err(|what| fatal(index, what.clone()))?;
         applied.request = Some(match (request.id, &request.header) {
             (0, None) => return Err(fatal(index, "the request has no ID".into())),
             (0, Some(header)) => RequestId(header.id),
             (id, _) => RequestId(id),
         });
-        applied.operation = Operation::of(&request);
-        if let Some(result) = self.apply_cluster(&request, applied) {
+        applied.operation = Operation::of(request);
+        if let Some(result) = self.apply_cluster(request, applied) {
             return result;
         }
         let no_space_before = self.shared.is_raised(AlarmType::Nospace);
-        applied.result = match self.refusal(&request) {
+        applied.result = match self.refusal(request) {
             Err(error) => Err(error),
             Ok(()) => {
-                let fits = self.fits_quota(&request);
-                match self.apply_request(&request, applied, now)? {
+                let fits = self.fits_quota(request);
+                match self.apply_request(request, applied, now)? {
                     // The request was applied anyway: the quota is local to this member, but the
                     // state must be the same on all members.
                     Ok(_) if !fits => Err(ApplyError::NoSpace),
@@ -595,12 +603,4 @@ const fn reads_auth(request: &InternalRaftRequest) -> bool {
         || request.auth_user_list.is_some()
         || request.auth_role_get.is_some()
         || request.auth_role_list.is_some()
-}
-
-/// Limits the nesting depth of a transaction before the recursive decoder parses it.
-fn check_nesting(data: &[u8]) -> Result<(), String> {
-    const TXN: u64 = 6;
-    bodies(data, TXN).try_for_each(|txn| {
-        proto::check_nesting(txn, base::limits::TXN_DEPTH_MAX).map_err(|error| error.to_string())
-    })
 }

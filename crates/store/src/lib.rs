@@ -14,7 +14,8 @@ pub mod alarm;
 pub mod apply;
 pub mod auth;
 mod backend;
-pub mod error;
+pub mod decoded;
+mod error;
 pub mod identity;
 pub mod lease;
 mod legacy;
@@ -36,6 +37,7 @@ mod version;
 pub mod watch;
 
 pub use apply::{Applied, ConfChanged, NATIVE_MARK, Response};
+pub use decoded::Decoded;
 pub use error::{ApplyError, ConfChangeError, Damage, Fatal, OpenError, ReadError};
 pub use legacy::{is_legacy_entry, is_native, is_of_users};
 pub use load::history;

@@ -24,12 +24,15 @@ use node::{ApplyEffect, ApplyReceipt, Finder, Input, Pending};
 use proto::etcdserverpb::AlarmType;
 use proto::raftpb::{ConfState, Entry, Snapshot};
 use storage::snap::Document;
-use store::{Applied, ApplyError, ConfChangeError, Member, Response, Shared, Store, Swept};
+use store::{
+    Applied, ApplyError, ConfChangeError, Decoded, Member, Response, Shared, Store, Swept,
+};
 
 use crate::Fatal;
 use crate::alarm::SpaceAlarm;
 use crate::exchange::{Exchange, FrozenState};
 use crate::install::{DataFiles, ReceivedError, put_in_place};
+use crate::job::ApplyJob;
 use crate::old_members;
 use crate::sweep::{Sweep, SweepBounds};
 
@@ -153,7 +156,7 @@ impl ApplyWorker {
     /// Executes one effect, reports its receipt, and continues a compaction if that is due.
     pub fn run(
         &mut self,
-        effect: ApplyEffect,
+        ApplyJob { effect, decoded }: ApplyJob,
         now: Moment,
         listener: &mut dyn Listener,
     ) -> Result<(), Fatal> {
@@ -164,7 +167,7 @@ impl ApplyWorker {
                     waiting.push(last);
                     return Ok(());
                 }
-                match self.apply(&entries, now, listener) {
+                match self.apply(&entries, &decoded, now, listener) {
                     Ok(receipt) => receipt,
                     Err(error) => return self.halt(error, vec![last], listener),
                 }
@@ -301,6 +304,7 @@ impl ApplyWorker {
     fn apply(
         &mut self,
         entries: &[Entry],
+        decoded: &[Decoded],
         now: Moment,
         listener: &mut dyn Listener,
     ) -> Result<ApplyReceipt, Fatal> {
@@ -308,11 +312,15 @@ impl ApplyWorker {
         let (mut conf_changes, mut finished) = (Vec::new(), Vec::with_capacity(entries.len()));
         let mut force_snapshot = false;
         let changes_before = self.store.changes_pending();
-        for entry in entries {
-            if !is_put(entry) {
+        for (at, entry) in entries.iter().enumerate() {
+            let decoded = match decoded.get(at) {
+                Some(decoded) => decoded,
+                None => &Decoded::of(entry),
+            };
+            if !decoded.is_short() {
                 listener.flush();
             }
-            let applied = self.store.apply(entry, now)?;
+            let applied = self.store.apply_decoded(entry, decoded, now)?;
             index = applied.index;
             listener.applied(&applied, entry);
             force_snapshot |= applied.force_snapshot;
@@ -411,13 +419,6 @@ impl ApplyWorker {
         let changes = self.store.changes_pending().max(usize::from(swept));
         Pending { changes, bytes: self.store.bytes_pending() }
     }
-}
-
-/// Whether the entry is a put, which never takes long. Only the first encoded byte is checked.
-fn is_put(entry: &Entry) -> bool {
-    /// The protobuf key of `InternalRaftRequest.put`: field 4, length-delimited.
-    const PUT: u8 = 4 << 3 | 2;
-    entry.data().first() == Some(&PUT)
 }
 
 fn changes_members(receipt: &ApplyReceipt) -> bool {

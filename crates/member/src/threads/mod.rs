@@ -25,10 +25,12 @@ use std::thread::{self, JoinHandle};
 
 use base::{Clock, Moment, RequestIds};
 use net::Wakes;
-use node::{ApplyEffect, CommitEffect, Input, LogEffect, Node, NodeConfig, Started};
+use node::{CommitEffect, Input, LogEffect, Node, NodeConfig, Started};
 use worker::bootstrap::{Opened, StartError};
 use worker::pump::Pump;
-use worker::{ApplyOptions, ApplyWorker, CommitWorker, DataFiles, Exchange, Fatal, LogWorker};
+use worker::{
+    ApplyJob, ApplyOptions, ApplyWorker, CommitWorker, DataFiles, Exchange, Fatal, LogWorker,
+};
 
 use super::heartbeats::Heartbeats;
 use super::inbox::Inbox;
@@ -54,7 +56,7 @@ pub(super) struct Parts {
 struct Queues {
     log: Inbox<LogEffect>,
     /// Each effect comes with the time at which it was queued.
-    apply: Inbox<(Moment, ApplyEffect)>,
+    apply: Inbox<(Moment, ApplyJob)>,
     commit: Inbox<CommitEffect>,
 }
 

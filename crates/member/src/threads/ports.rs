@@ -56,7 +56,7 @@ impl Outputs for Ports {
     fn apply(&mut self, effects: Vec<ApplyEffect>) {
         let now = self.context.clock.now();
         for effect in effects {
-            self.context.queues.apply.push((now, effect));
+            self.context.queues.apply.push((now, effect.into()));
         }
     }
 

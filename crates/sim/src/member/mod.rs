@@ -424,7 +424,7 @@ impl Member {
         };
         let (inbox, notifications) = (&mut self.inbox, &mut self.outside.notifications);
         let time_ms = self.clock.unix_ms();
-        self.apply.run(effect, self.clock.now(), &mut Applier { inbox, notifications })?;
+        self.apply.run(effect.into(), self.clock.now(), &mut Applier { inbox, notifications })?;
         if self.apply.is_halted() {
             return Ok(());
         }

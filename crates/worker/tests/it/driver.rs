@@ -517,7 +517,7 @@ impl Member {
             history.applied = history.applied.max(last.index());
         }
         let mut applier = Applier { inbox: &mut self.inbox, history };
-        self.apply.run(effect, self.time.now(), &mut applier)
+        self.apply.run(effect.into(), self.time.now(), &mut applier)
     }
 
     fn run_commit(&mut self) -> Result<(), Fatal> {
