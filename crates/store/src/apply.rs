@@ -461,7 +461,7 @@ impl Store {
         self.counts = writer.counts();
         let answer = answer?;
         let (changes, has_more) = writer.into_changes();
-        self.publish_changes(&changes, has_more);
+        self.publish_changes(changes, has_more);
         Ok(answer)
     }
 

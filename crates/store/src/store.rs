@@ -171,6 +171,8 @@ pub struct Store {
     /// A compaction requested while another is in progress. A later request replaces it, because
     /// that removes at least the same rows and neither one's hash would be cached.
     waiting: Option<Revision>,
+    /// See [`Self::postpone_events`].
+    postpones_events: bool,
 }
 
 impl std::fmt::Debug for Store {
@@ -214,6 +216,7 @@ impl Store {
             swept: loaded.swept,
             removing: None,
             waiting: None,
+            postpones_events: false,
             counts: Counts::default(),
             last_slice: Swept::Nothing,
         };
@@ -357,16 +360,27 @@ impl Store {
     }
 
     /// Publishes the changes of an entry, then notifies the watchers.
-    pub(crate) fn publish_changes(&mut self, changes: &[Change], has_more: bool) {
+    pub(crate) fn publish_changes(&mut self, changes: Vec<Change>, has_more: bool) {
         if changes.is_empty() {
             return;
         }
         self.publish(self.view.revision().next());
-        self.shared.hub.publish(&self.view, changes, has_more);
+        if self.postpones_events {
+            self.shared.hub.publish_later(&self.view, changes, has_more);
+        } else {
+            self.shared.hub.publish(&self.view, &changes, has_more);
+        }
+    }
+
+    /// From now on, the caller must have [`Hub::publish_backlog`] called after applying entries.
+    pub fn postpone_events(&mut self) {
+        self.postpones_events = true;
     }
 
     /// Starts a compaction that the caller has validated. Later slices remove its rows.
     pub(crate) fn begin_compaction(&mut self, at: Revision) {
+        // Events may need the index to find previous values, which this compaction removes.
+        self.shared.hub.publish_backlog();
         if is_on(Mutant::MarkBeforeView) {
             self.core.index.write().set_compacted(at);
         }

@@ -14,6 +14,7 @@
 //!    node does not accept the next change.
 //! 5. After damage is found, nothing is applied or frozen until another database is installed. That
 //!    database includes every entry that was waiting to be applied.
+//! 6. The watch hub's backlog holds the revisions of at most two batches of entries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +43,7 @@ pub trait Listener {
     fn input(&mut self, input: Input);
     /// Delivers the result of an applied request. The request may have no caller on this member.
     fn answer(&mut self, id: RequestId, result: Result<Response, ApplyError>);
-    /// Wakes the callers that were answered so far, because the next entry may take long.
+    /// Wakes the callers and watchers of the entries so far, because the next entry may take long.
     fn flush(&mut self) {}
     /// Reports an applied physical compaction, which is answered once its rows are removed.
     fn removing(&mut self, _: RequestId) {}
@@ -110,17 +111,21 @@ pub struct ApplyWorker {
     /// Set while the database is damaged: the last index of each batch that waits for a replacement
     /// database. The node hands out only a few batches at a time.
     halted: Option<Vec<LogIndex>>,
+    /// The revision before the last batch of entries.
+    before_last_batch: Revision,
 }
 
 impl ApplyWorker {
-    /// Creates a worker for an open store whose database is in `files`.
+    /// Creates a worker for an open store whose database is in `files`. After each effect, the
+    /// caller must have [`store::watch::Hub::publish_backlog`] called, on any thread.
     pub fn new(
-        store: Store,
+        mut store: Store,
         exchange: Arc<Exchange>,
         files: DataFiles,
         options: ApplyOptions,
     ) -> Self {
         let ApplyOptions { member, ids, clock, compaction_pause: pause } = options;
+        store.postpone_events();
         Self {
             store,
             exchange,
@@ -133,6 +138,7 @@ impl ApplyWorker {
             conf_changed: Vec::new(),
             physical: Vec::new(),
             halted: None,
+            before_last_batch: Revision::default(),
         }
     }
 
@@ -311,6 +317,9 @@ impl ApplyWorker {
         let mut index = LogIndex::default();
         let (mut conf_changes, mut finished) = (Vec::new(), Vec::with_capacity(entries.len()));
         let mut force_snapshot = false;
+        let shared = self.store.handle();
+        shared.hub().shorten_backlog(self.before_last_batch);
+        self.before_last_batch = shared.revision();
         let changes_before = self.store.changes_pending();
         for (at, entry) in entries.iter().enumerate() {
             let decoded = match decoded.get(at) {

@@ -34,10 +34,10 @@ pub(super) fn run(
             if !worker.is_halted() {
                 observer.batch_applied(worker.position(), begun_unix_ms);
             }
-            responder.wakes.send();
+            responder.flush();
         }
         worker.sweep(&mut responder)?;
-        responder.wakes.send();
+        responder.flush();
     }
 }
 
@@ -111,12 +111,16 @@ impl Listener for Responder {
         }
         links.proposals.respond(id.get(), answer.map_err(Rejected::from), &mut self.wakes);
         if self.wakes.len() >= WAKES_MAX {
-            self.wakes.send();
+            self.flush();
         }
     }
 
     fn flush(&mut self) {
         self.wakes.send();
+        if self.shared.hub().has_backlog() {
+            // One pending signal is enough for any backlog.
+            self.context.queues.watch.offer((), 1);
+        }
     }
 
     fn removing(&mut self, id: RequestId) {

@@ -1,4 +1,4 @@
-//! The four threads of a member, and a temporary thread that helps to load the database.
+//! The five threads of a member, and a temporary thread that helps to load the database.
 //!
 //! ```text
 //!  Links::inbox ─► pump ─┬─► Queues::log ────► log thread ─────┐
@@ -6,6 +6,8 @@
 //!        │               └─► Queues::commit ─► commit thread ──┤
 //!        └─────────────────────────────────────────────────────┘
 //! ```
+//!
+//! The watch thread matches and encodes the events of the revisions that the apply thread made.
 //!
 //! *Invariants.* If a thread fails, its error is published and the other threads exit.
 //!
@@ -26,6 +28,7 @@ use std::thread::{self, JoinHandle};
 use base::{Clock, Moment, RequestIds};
 use net::Wakes;
 use node::{CommitEffect, Input, LogEffect, Node, NodeConfig, Started};
+use store::watch::Hub;
 use worker::bootstrap::{Opened, StartError};
 use worker::pump::Pump;
 use worker::{
@@ -58,6 +61,8 @@ struct Queues {
     /// Each effect comes with the time at which it was queued.
     apply: Inbox<(Moment, ApplyJob)>,
     commit: Inbox<CommitEffect>,
+    /// Signals that the watch hub has a backlog.
+    watch: Inbox<()>,
 }
 
 impl Queues {
@@ -66,6 +71,7 @@ impl Queues {
         self.log.close();
         self.apply.close();
         self.commit.close();
+        self.watch.close();
     }
 }
 
@@ -131,7 +137,7 @@ pub(super) fn spawn(
         peers,
         wakes: Wakes::default(),
     };
-    let member = node.member;
+    let (member, watched) = (node.member, Arc::clone(&shared));
     let node = Node::new(node, started, ids, Box::new(shared))?.with_priority(config.priority);
     let core = Pump::new(node, member, exchange);
 
@@ -145,6 +151,7 @@ pub(super) fn spawn(
     Ok(vec![
         start("log", Box::new(move |context| log::run(log, context)))?,
         start("apply", Box::new(move |context| apply::run(apply, responder, context)))?,
+        start("watch", Box::new(move |context| watch(watched.hub(), context)))?,
         start("commit", Box::new(move |context| commit::run(commit, context)))?,
         start("pump", Box::new(move |context| pump(core, ports, context)))?,
     ])
@@ -172,6 +179,14 @@ fn start(name: &str, run: Run, context: Context) -> io::Result<JoinHandle<()>> {
         }
     };
     thread::Builder::new().name(name.to_owned()).spawn(body)
+}
+
+/// Publishes applied revisions to their watchers until the queue is closed.
+fn watch(hub: &Hub, context: &Context) -> Result<(), Fatal> {
+    while context.queues.watch.take(None).is_some() {
+        hub.publish_backlog();
+    }
+    Ok(())
 }
 
 /// Feeds all inputs to the node until the node stops. Never inlined, so that profiles show it.

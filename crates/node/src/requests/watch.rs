@@ -356,7 +356,7 @@ impl WatchStream {
     }
 
     /// Delivers the queued events, and returns the revision up to which no event is outstanding.
-    fn settle(&mut self) -> Revision {
+    pub fn settle(&mut self) -> Revision {
         let shared = Arc::clone(&self.shared);
         let (settled, drained) = shared.hub().settle(&self.queue);
         self.deliver_all(drained);

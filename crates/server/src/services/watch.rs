@@ -313,7 +313,13 @@ pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), S
         match next {
             Next::Slice => {}
             Next::Stop => return wind_down(stream, &mut requests, &mut session).await,
-            Next::Request(request) => requests.handle(&mut stream.call, &mut session, request)?,
+            Next::Request(request) => {
+                // The events of writes that were answered before this request precede its response.
+                if !is_behind {
+                    session.settle();
+                }
+                requests.handle(&mut stream.call, &mut session, request)?;
+            }
             Next::Tick => {
                 let begun = Instant::now();
                 session.tick();
@@ -341,6 +347,7 @@ async fn wind_down(
     session: &mut WatchStream,
 ) -> Result<(), Status> {
     let api = Arc::clone(&requests.owner);
+    api.store.hub().publish_backlog();
     // With a lagging watcher, a poll would read history, which the next member can do as well.
     if !session.is_behind() {
         session.poll(Waker::noop()).map_err(|error| api.damage.status(error))?;

@@ -65,6 +65,8 @@ pub enum Task {
     Commit,
     /// Compacted rows are removed.
     Sweep,
+    /// Applied revisions are published to their watchers.
+    Watch,
 }
 
 /// A message for another member.
@@ -330,6 +332,7 @@ impl Member {
             && self.outside.commit.is_empty()
             && self.inbox.is_empty()
             && self.apply.next_sweep().is_none()
+            && !self.has_work(Task::Watch)
     }
 
     /// Whether a task has something to do.
@@ -340,6 +343,7 @@ impl Member {
             Task::Apply => !self.outside.apply.is_empty(),
             Task::Commit => !self.outside.commit.is_empty(),
             Task::Sweep => self.apply.next_sweep().is_some(),
+            Task::Watch => self.shared().hub().has_backlog(),
         }
     }
 
@@ -366,6 +370,10 @@ impl Member {
             Task::Log => self.run_log(rng),
             Task::Apply => self.run_apply(),
             Task::Commit => self.run_commit(),
+            Task::Watch => {
+                self.shared().hub().publish_backlog();
+                Ok(())
+            }
             Task::Sweep => {
                 let (inbox, notifications) = (&mut self.inbox, &mut self.outside.notifications);
                 self.apply.sweep(&mut Applier { inbox, notifications })

@@ -287,7 +287,7 @@ impl Slot {
             member: None,
             absence: Absence::Down,
             life: 0,
-            planned: [false; 5],
+            planned: [false; 6],
             pump_at: None,
             paused_until: never,
             stalled_until: never,
@@ -309,7 +309,7 @@ impl Slot {
 
     fn begin_life(&mut self) {
         self.life += 1;
-        self.planned = [false; 5];
+        self.planned = [false; 6];
         self.pump_at = None;
         let never = Moment::default();
         (self.paused_until, self.stalled_until) = (never, never);

@@ -130,7 +130,7 @@ struct Slot {
     /// The process generation. Events for an earlier generation are ignored.
     life: u32,
     /// Whether each task's next run is scheduled. The pump uses `pump_at` instead.
-    planned: [bool; 5],
+    planned: [bool; 6],
     pump_at: Option<Moment>,
     paused_until: Moment,
     stalled_until: Moment,
@@ -579,6 +579,7 @@ impl Slot {
             (Task::Apply, apply),
             (Task::Commit, pace.commit),
             (Task::Sweep, SWEEP_PAUSE),
+            (Task::Watch, pace.apply),
         ];
         let due: Vec<(Task, Moment)> = tasks
             .into_iter()

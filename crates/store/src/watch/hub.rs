@@ -6,6 +6,8 @@
 //! *Invariants.*
 //! 1. `revision` is the newest published revision, and every subscription starts after it.
 //! 2. Every group has at least one member, and is listed in either `exact` or `ranges`.
+//! 3. A revision leaves the backlog and is published under one lock, so any thread may publish.
+//!    A method whose result depends on the published revisions first publishes the backlog.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,6 +16,7 @@ use base::mutant::{Mutant, is_on};
 use base::{Revision, WatchId};
 use bytes::Bytes;
 
+use super::backlog::{Backlog, Unpublished};
 use super::event::{Filter, encode_event};
 use super::events::{Event, Events};
 use super::intervals::{Interval, Intervals};
@@ -21,7 +24,7 @@ use super::queue::{Batch, Drained, Lagging, Queue, Waiting};
 use super::stored::Stored;
 use crate::ReadError;
 use crate::mvcc::{Change, RevKey, View};
-use crate::sync::{AtomicUsize, Mutex, Ordering, gap};
+use crate::sync::{AtomicBool, AtomicUsize, Mutex, MutexGuard, Ordering, gap};
 
 /// The parameters of a subscription.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -125,6 +128,9 @@ struct State {
 /// The watch hub. The store publishes changes to it, and watch streams subscribe to it.
 pub struct Hub {
     state: Mutex<State>,
+    backlog: Backlog,
+    /// Whether the last published revision found subscriptions. A stale value costs only time.
+    is_watched: AtomicBool,
     waiting: Waiting,
     memory: Arc<EventMemory>,
 }
@@ -230,7 +236,13 @@ impl Hub {
     pub fn new(revision: Revision) -> Self {
         let state = Mutex::new(State { revision, ..State::default() });
         let memory = EventMemory { bytes: AtomicUsize::new(0), bytes_max: EVENT_BYTES_MAX.into() };
-        Self { state, waiting: Waiting::default(), memory: Arc::new(memory) }
+        Self {
+            state,
+            backlog: Backlog::default(),
+            is_watched: AtomicBool::new(false),
+            waiting: Waiting::default(),
+            memory: Arc::new(memory),
+        }
     }
 
     /// Creates the queue for a new watch stream.
@@ -265,14 +277,54 @@ impl Hub {
     ///
     /// This calls the streams' wakers, which must do no more than schedule a task.
     pub fn publish(&self, view: &Arc<View>, changes: &[Change], has_more: bool) {
+        self.publish_to(&mut self.current(), view, changes, has_more);
+    }
+
+    /// Leaves [`Self::publish`] to the next [`Self::publish_backlog`], unless nobody watches.
+    pub(crate) fn publish_later(&self, view: &Arc<View>, changes: Vec<Change>, has_more: bool) {
+        if self.is_watched.load(Ordering::Relaxed) {
+            self.backlog.push(Unpublished { view: Arc::clone(view), changes, has_more });
+        } else {
+            self.publish(view, &changes, has_more);
+        }
+    }
+
+    /// Whether [`Self::publish_backlog`] has work.
+    pub fn has_backlog(&self) -> bool {
+        self.backlog.newest().is_some()
+    }
+
+    /// Publishes every revision that was applied before this call.
+    pub fn publish_backlog(&self) {
+        drop(self.current());
+    }
+
+    /// Publishes the backlog until only the revisions after `revision` remain in it.
+    pub fn shorten_backlog(&self, revision: Revision) {
+        while self.backlog.oldest().is_some_and(|oldest| oldest <= revision) {
+            let mut state = self.state.lock();
+            if let Some(Unpublished { view, changes, has_more }) = self.backlog.pop() {
+                self.publish_to(&mut state, &view, &changes, has_more);
+            }
+        }
+    }
+
+    /// Locks the state once it includes every revision that was applied before this call.
+    fn current(&self) -> MutexGuard<'_, State> {
+        if let Some(newest) = self.backlog.newest() {
+            self.shorten_backlog(newest);
+        }
+        self.state.lock()
+    }
+
+    fn publish_to(&self, state: &mut State, view: &Arc<View>, changes: &[Change], has_more: bool) {
         let Some(revision) = changes.first().map(|change| change.at.main) else { return };
-        let mut state = self.state.lock();
-        let state = &mut *state;
         assert!(state.revision < revision, "revisions are published once, in order");
         state.revision = revision;
         while let Some(queue) = state.awaiting_revision.pop() {
             queue.wake();
         }
+        self.is_watched.store(!state.subscriptions.is_empty(), Ordering::Relaxed);
         if state.subscriptions.is_empty() {
             return;
         }
@@ -328,7 +380,7 @@ impl Hub {
         watched: &Watched,
         from: Revision,
     ) -> Result<SubscriptionId, Behind> {
-        let mut state = self.state.lock();
+        let mut state = self.current();
         if state.has_published(from) {
             return Err(Behind);
         }
@@ -351,7 +403,7 @@ impl Hub {
         if is_on(Mutant::InstallForgetsWatchers) {
             return;
         }
-        let mut state = self.state.lock();
+        let mut state = self.current();
         assert!(revision >= state.revision, "revisions must not decrease");
         let previous = std::mem::replace(&mut state.revision, revision);
         let all: Vec<SubscriptionId> = state.subscriptions.keys().copied().collect();
@@ -373,7 +425,7 @@ impl Hub {
     /// Atomically drains `queue` and returns the newest published revision with the queue's
     /// content. No event of that revision or an earlier one can be queued afterwards.
     pub fn settle(&self, queue: &Queue) -> (Revision, Drained) {
-        let state = self.state.lock();
+        let state = self.current();
         let drained = queue.take();
         let state = gap(Mutant::SettleInTwoSteps, &self.state, state);
         (state.revision, drained)
@@ -402,7 +454,7 @@ impl Hub {
 
     /// The total number of events queued for watchers, and of times that a watcher fell behind.
     pub fn totals(&self) -> (u64, u64) {
-        let state = self.state.lock();
+        let state = self.current();
         (state.events_total, state.lagging_total)
     }
 }

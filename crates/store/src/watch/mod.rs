@@ -19,6 +19,7 @@
 //!
 //! *Contract.* `server/storage/mvcc/watchable_store.go` of etcd v3.7.
 
+mod backlog;
 mod event;
 mod events;
 mod hub;

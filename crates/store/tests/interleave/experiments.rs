@@ -33,9 +33,11 @@ fn compact(member: &mut Member) {
 }
 
 fn write_all(member: &mut Member) {
+    member.store().postpone_events();
     for _ in FIRST.get()..=LAST.get() {
         put(member, "k");
     }
+    member.shared().hub().publish_backlog();
 }
 
 fn everything() -> Watched {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::{Revision, WatchId};
 use bytes::Bytes;
-use proto::etcdserverpb::{DeleteRangeRequest, InternalRaftRequest, PutRequest};
+use proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, InternalRaftRequest, PutRequest};
 use store::StoreOptions;
 use store::watch::{Filter, Hub, Watched};
 
@@ -110,4 +110,36 @@ fn a_stalled_stream_pins_the_views_of_only_a_few_large_deletions() {
         assert_eq!(deletions.iter().filter(|(_, view)| view.strong_count() > 0).count(), 4);
         assert!(queue.take().lagging.iter().map(|it| it.from).eq([deletions[4].0; 2]));
     }
+}
+
+#[test]
+fn postponed_events_are_the_same_after_a_compaction_and_precede_progress() {
+    let [immediate, postponed] = [false, true].map(|postpones| {
+        let mut member = Member::new(StoreOptions::default());
+        if postpones {
+            member.store().postpone_events();
+        }
+        let shared = member.shared();
+        let (hub, filter) = (shared.hub(), Filter::default());
+        // Without memory, events are references, which find their previous values in the index.
+        hub.set_event_bytes_max(0);
+        let watched = Watched { key: "k".into(), range_end: Bytes::new(), filter, prev_kv: true };
+        let queue = hub.queue();
+        hub.subscribe(&queue, WatchId(0), &watched, Revision(2)).expect("nothing is written");
+        put(&mut member);
+        let _occupies_memory = queue.take();
+        [false, true].map(|compacts| {
+            put(&mut member);
+            assert_eq!(hub.has_backlog(), postpones);
+            if compacts {
+                let compaction = Some(CompactionRequest { revision: 4, physical: false });
+                member.apply(InternalRaftRequest { compaction, ..<_>::default() });
+                member.sweep();
+            }
+            let (settled, drained) = hub.settle(&queue);
+            assert_eq!(settled, member.revision());
+            Vec::from_iter(drained.batches[0].events.iter().map(|it| it.load().expect("intact")))
+        })
+    });
+    assert!(immediate == postponed);
 }
