@@ -82,17 +82,25 @@ func (c *cluster) must(err error) {
 
 func (c *cluster) client(i int) *clientv3.Client { return c.clients[i%len(c.clients)] }
 
+func (c *cluster) revision() int64 {
+	response, err := c.client(0).Get(c.ctx, "ready")
+	c.must(err)
+	return response.Header.Revision
+}
+
 // cost is what a load took. CPU is in microseconds per operation, summed over the members.
 type cost struct {
 	perSecond, cpu float64
 	threads        map[string]float64
 }
 
-// costOf runs a load of this many operations. Its CPU includes the database commit of the last writes.
-func (c *cluster) costOf(operations int, load func()) cost {
+// costOf runs a load, whose operations are the revisions that it makes. Its CPU includes the last database commit.
+func (c *cluster) costOf(load func()) cost {
+	first := c.revision()
 	cpuBefore, threadsBefore := c.cpu()
 	begun := time.Now()
 	load()
+	operations := c.revision() - first
 	result := cost{perSecond: float64(operations) / time.Since(begun).Seconds(), threads: map[string]float64{}}
 	// No cheap request waits for a commit. Both products start one every 100 ms.
 	time.Sleep(300 * time.Millisecond)

@@ -4,6 +4,7 @@ package performance
 
 import (
 	"fmt"
+	"os/exec"
 	"slices"
 	"sync"
 	"testing"
@@ -26,10 +27,29 @@ var serialThreads = []string{"pump", "log", "apply", "watch", "commit"}
 
 // renewals updates node leases on one member, which two API servers watch.
 func renewals(t *testing.T, s server) []figure {
-	cost, _ := updateObjects(launch(t, s, 1, 16, false), 2, 400, 30)
+	cost, _ := updateObjects(launch(t, s, 1, 16, false), 2, 400, 15)
+	return byThread(t, s, "renewal, Go client", cost)
+}
+
+// renewalsAtFullLoad sends the same requests with `quorate bench`. On a few shared cores, the Go client cannot keep
+// Quorate busy, so its threads spend their time on wake-ups and on the syncs of small batches.
+func renewalsAtFullLoad(t *testing.T, s server) []figure {
+	c := launch(t, s, 1, 1, false)
+	tools, err := harness.LoadTools()
+	c.must(err)
+	return byThread(t, s, "renewal, full load", c.costOf(func() {
+		output, err := exec.CommandContext(c.ctx, tools.Ours, "bench", "kubernetes", "--only-renewals",
+			"--pods-per-node=1", "--duration=3s", "--endpoints="+c.members[0].Endpoint()).CombinedOutput()
+		if err != nil {
+			t.Fatalf("%v: %s", err, output)
+		}
+	}))
+}
+
+func byThread(t *testing.T, s server, load string, cost cost) []figure {
 	figures := []figure{
-		{"renewal: busiest serial thread (etcd: all CPU), us", cost.cpu},
-		{"renewal: all CPU, us", cost.cpu},
+		{load + ": busiest serial thread (etcd: all CPU), us", cost.cpu},
+		{load + ": all CPU, us", cost.cpu},
 	}
 	if s.kind == harness.Real {
 		return figures
@@ -40,7 +60,7 @@ func renewals(t *testing.T, s server) []figure {
 	figures[0].value = 0
 	for _, name := range serialThreads {
 		figures[0].value = max(figures[0].value, cost.threads[name])
-		figures = append(figures, figure{"renewal: thread " + name + ", us", cost.threads[name]})
+		figures = append(figures, figure{load + ": thread " + name + ", us", cost.threads[name]})
 	}
 	return figures
 }
@@ -48,7 +68,7 @@ func renewals(t *testing.T, s server) []figure {
 // updatesOverTLS updates pods on three members, each of which has its own API server.
 func updatesOverTLS(t *testing.T, s server) []figure {
 	c := launch(t, s, 3, 3, true)
-	cost, latencies := updateObjects(c, 3, 4096, 15)
+	cost, latencies := updateObjects(c, 3, 4096, 12)
 	return []figure{
 		{"mutual TLS: CPU per update of 4 KiB, us", cost.cpu},
 		{"mutual TLS: updates per second", cost.perSecond},
@@ -76,7 +96,7 @@ func updateObjects(c *cluster, watchers, size, passes int) (result cost, sorted 
 			c.t.Errorf("a watch ended with %d events missing", missing)
 		})
 	}
-	result = c.costOf(objects*passes, func() {
+	result = c.costOf(func() {
 		sorted = writeObjects(c, revisions, value, passes)
 		watching.Wait()
 	})

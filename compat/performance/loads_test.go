@@ -32,7 +32,7 @@ func putKeys(c *cluster, keys int, value string) {
 func largePuts(t *testing.T, s server) []figure {
 	const puts = 20000
 	c := launch(t, s, 1, 16, false)
-	cost := c.costOf(puts, func() { putKeys(c, puts, randomValue(4096)) })
+	cost := c.costOf(func() { putKeys(c, puts, randomValue(4096)) })
 	return []figure{{"one member: CPU per put of 4 KiB, us", cost.cpu}}
 }
 
@@ -43,7 +43,7 @@ type mixedLoad struct {
 }
 
 func (l *mixedLoad) run(t *testing.T, s server) []figure {
-	const keys, seconds, calibration = 1000, 7, 1500
+	const keys, seconds, calibration = 1000, 6, 900
 	c, value := launch(t, s, 1, 16, false), randomValue(256)
 	putKeys(c, keys, value)
 	send := func(i int) error {

@@ -38,7 +38,10 @@ func TestMeasureWritePath(t *testing.T) {
 	loads := []struct {
 		name string
 		run  func(*testing.T, server) []figure
-	}{{"renewals", renewals}, {"tls", updatesOverTLS}, {"puts", largePuts}, {"mixed", new(mixedLoad).run}}
+	}{
+		{"full", renewalsAtFullLoad}, {"renewals", renewals}, {"tls", updatesOverTLS}, {"puts", largePuts},
+		{"mixed", new(mixedLoad).run},
+	}
 
 	var rows []string
 	values := map[[2]string][]float64{}
