@@ -70,6 +70,16 @@ impl<T> Inbox<T> {
         self.offer(item, usize::MAX);
     }
 
+    /// Like [`Self::push`] for several items, which the reader gets together.
+    pub(super) fn push_all(&self, items: impl IntoIterator<Item = T>) {
+        let mut state = self.state.lock();
+        if !state.is_closed {
+            state.items.extend(items);
+        }
+        drop(state);
+        self.notify();
+    }
+
     /// The number of queued items.
     pub(super) fn len(&self) -> usize {
         self.state.lock().items.len()

@@ -145,8 +145,12 @@ impl Mailbox {
     /// Queues an input for the pump unless the inbox is full. Returns whether it was queued.
     fn offer(&self, input: Input) -> bool {
         let max = INBOX_MAX + MESSAGES_MAX;
-        match self.links.inbox.offer(input, max) {
-            Offered::Taken => true,
+        match self.links.inbox.offer_quietly(input, max) {
+            Offered::Taken => {
+                // Proposals that arrive together then share their appends, syncs and responses.
+                crate::burst::notify(&self.links);
+                true
+            }
             Offered::Full => {
                 self.drop_one();
                 false

@@ -21,7 +21,7 @@ use crate::core::kind_name;
 use crate::event::Event;
 use crate::limits;
 use crate::status::{Link, count};
-use crate::stream_queue::{Generation, Lost, Pushed, StreamQueue};
+use crate::stream_queue::{Generation, Lost, Pushed, StreamQueue, memory_size};
 
 /// The two kinds of stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -270,6 +270,8 @@ impl http_body::Body for StreamBody {
                 let _armed = this.heartbeat.as_mut().poll(context);
             }
         }
+        // Growing the buffer step by step would copy large entries again.
+        this.buffer.reserve(this.batch.iter().map(memory_size).sum());
         for message in this.batch.drain(..) {
             this.encoder.encode(&message, &mut this.buffer);
         }

@@ -29,9 +29,7 @@ pub(super) fn run(mut worker: LogWorker, context: &Context) -> Result<(), Fatal>
         for index in logged.recorded {
             observer.snapshot_recorded(index);
         }
-        for input in logged.receipts.into_iter().map(Input::Logged).chain(logged.read) {
-            links.inbox.push(input);
-        }
+        links.inbox.push_all(logged.receipts.into_iter().map(Input::Logged).chain(logged.read));
     }
     worker.close()?;
     links.stopped.send_replace(true);

@@ -48,9 +48,7 @@ impl Outputs for Ports {
     }
 
     fn log(&mut self, effects: Vec<LogEffect>) {
-        for effect in effects {
-            self.context.queues.log.push(effect);
-        }
+        self.context.queues.log.push_all(effects);
     }
 
     fn apply(&mut self, effects: Vec<ApplyEffect>) {
