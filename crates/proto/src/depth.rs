@@ -26,6 +26,10 @@ const REQUEST_TXN: u64 = 4;
 /// A transaction without nested ones has depth 1. Malformed input ends the scan without an error,
 /// because the decoder reports it afterwards. Each byte is examined at most once per level.
 pub fn check_nesting(encoded: &[u8], max: usize) -> Result<(), DepthError> {
+    // Each further level takes two tags and two lengths.
+    if encoded.len() / 4 < max {
+        return Ok(());
+    }
     // The stack holds the unread bytes of each enclosing message. Transactions are at even
     // positions and operations at odd positions.
     let mut open: Vec<&[u8]> = vec![encoded];

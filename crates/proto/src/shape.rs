@@ -67,7 +67,9 @@ pub fn check_depth<M: Shaped>(encoded: &[u8]) -> Result<(), DepthError> {
 }
 
 fn check_shape(encoded: &[u8], shape: &'static Shape) -> Result<(), DepthError> {
-    let mut open = vec![(encoded, shape)];
+    // An entry with a transaction has four levels.
+    let mut open = Vec::with_capacity(4);
+    open.push((encoded, shape));
     while let Some((rest, Shape { nested })) = open.last_mut() {
         let mut ahead = *rest;
         if let Ok(tag) = decode_varint(&mut ahead)

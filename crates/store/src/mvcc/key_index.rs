@@ -141,6 +141,10 @@ impl Generation {
 
     /// The position of the newest revision at or below `at`.
     fn newest(&self, at: Revision) -> Option<usize> {
+        // Writes and most reads want the last revision, and a search would miss the CPU cache.
+        if self.revs.last()?.main <= at {
+            return Some(self.revs.len() - 1);
+        }
         self.revs.partition_point(|rev| rev.main <= at).checked_sub(1)
     }
 

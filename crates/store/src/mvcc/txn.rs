@@ -366,9 +366,10 @@ fn holds(view: &View, compare: &Compare) -> Result<bool, ReadError> {
             }
             all && next.is_none()
         })?;
-        let mut reader = view.tables.reader();
+        let mut reader = None;
         for at in rows.drain(..) {
             view.report_progress();
+            let reader = reader.get_or_insert_with(|| view.tables.reader());
             let row = reader.row(at)?.ok_or(Damage::RowMissing(at))?;
             let parts = Parts::read(&row).ok_or(Damage::RowMalformed(at))?;
             if !satisfies(compare, &parts) {
