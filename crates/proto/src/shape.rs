@@ -72,8 +72,9 @@ fn check_shape(encoded: &[u8], shape: &'static Shape) -> Result<(), DepthError> 
     open.push((encoded, shape));
     while let Some((rest, Shape { nested })) = open.last_mut() {
         let mut ahead = *rest;
-        if let Ok(tag) = decode_varint(&mut ahead)
-            && tag & 7 == START_GROUP
+        // The wire type is in the first byte of a tag.
+        if ahead.first().is_some_and(|byte| u64::from(byte & 7) == START_GROUP)
+            && let Ok(tag) = decode_varint(&mut ahead)
         {
             *rest = ahead;
             if !skip_group(tag >> 3, rest)? {

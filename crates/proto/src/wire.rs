@@ -6,6 +6,8 @@ use prost::encoding::decode_varint;
 /// bytes. Returns `None` at the end of the input or on malformed input. Protobuf groups count as
 /// malformed, because no etcd message has them.
 pub fn next_field<'a>(rest: &mut &'a [u8]) -> Option<(u64, Option<&'a [u8]>)> {
+    // The decoder would allocate an error at the end of every message.
+    rest.first()?;
     let tag = decode_varint(rest).ok()?;
     let body = match tag & 7 {
         0 => {
