@@ -213,6 +213,7 @@ impl ClusterState {
 }
 
 impl Default for Config {
+    #[expect(clippy::too_many_lines, reason = "one line for each setting")]
     fn default() -> Self {
         let urls = |text: &str| Url::parse(text).into_iter().collect::<Vec<_>>();
         let all = || BTreeSet::from(["*".to_owned()]);
