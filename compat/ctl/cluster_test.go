@@ -116,7 +116,7 @@ func TestCtlClusterShowsTheBackup(t *testing.T) {
 	c.Start(c.Members...)
 	wanted := []string{
 		fmt.Sprintf("Backup: member %x uploads to timeline ", c.MustID(working)), "Restorable up to ", "Verified ",
-		fmt.Sprintf("Backup problem: upload fails on member %x;", c.MustID(c.Members[1])), "Healthy voters: 3 of 3.",
+		fmt.Sprintf("\nBackup problem: upload fails on member %x;", c.MustID(c.Members[1])), "Healthy voters: 3 of 3.",
 	}
 	expect.Eventually(t, "the status shows the backup and its problem", func() bool {
 		cmd := exec.CommandContext(t.Context(), fixture.OwnTools(t).Ours, "ctl", "cluster", "status", "--endpoints="+working.Endpoint())

@@ -198,6 +198,11 @@ impl Backup {
         problems
     }
 
+    /// One line for each problem.
+    pub fn problem_lines(&self) -> Vec<String> {
+        self.problems().iter().map(|(_, text)| format!("Backup problem: {text}.")).collect()
+    }
+
     /// One line for each member that uploads.
     pub fn lines(&self) -> Vec<String> {
         let line = |(id, it): (u64, &Reported)| {

@@ -23,7 +23,17 @@ pub(crate) fn table(summary: &Summary, diagnosis: &Diagnosis, invocation: &Invoc
     if latencies.flatten().any(|latency| !latency.is_recent) {
         lines.push("~ marks an average since the member started.".to_owned());
     }
-    lines.extend(backup(summary).iter().flat_map(Backup::lines));
+    // The findings repeat some of these lines, but scripts search for them in this form.
+    for probed in &summary.members {
+        let id = probed.member.id;
+        lines.extend(probed.error.as_ref().map(|error| format!("Member {id:x}: {}", safe(error))));
+    }
+    for (id, alarm) in &summary.alarms {
+        lines.push(format!("Alarm {} was raised by member {id:x}.", safe(alarm)));
+    }
+    if let Some(backup) = backup(summary) {
+        lines.extend(backup.lines().into_iter().chain(backup.problem_lines()));
+    }
     let mut verdict = verdict(summary);
     if !summary.alarms.is_empty() {
         verdict += " An alarm is active, so writes are rejected.";
@@ -175,6 +185,8 @@ mod tests {
             │           m6 │  6 │  learner │     healthy │   3.7.1 │        ? │   0 │         ? │       ? │
             └──────────────┴────┴──────────┴─────────────┴─────────┴──────────┴─────┴───────────┴─────────┘
             ~ marks an average since the member started.
+            Member 1: a linearizable read failed
+            Alarm NOSPACE was raised by member 3.
             The cluster has a quorum. Healthy voters: 3 of 5. No more members may fail. An alarm is active, so writes are rejected.
         "#]].assert_eq(&table(&summary(members), &Diagnosis::default(), &Invocation::default()));
     }
