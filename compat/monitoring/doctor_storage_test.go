@@ -159,7 +159,7 @@ func doctorCorruptAlarm(d *doctorCase) {
 	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: d.MustID(m), Alarm: pb.AlarmType_CORRUPT}
 	maintenance := pb.NewMaintenanceClient(d.ClientOf(d.Members[0]).ActiveConnection())
 	expect.Succeeds(d.t)(maintenance.Alarm(d.t.Context(), alarm))
-	d.replace(d.allFind("corrupt", "Replace m3"), m)
+	d.replace(d.finds("corrupt", "Replace m3"), m)
 	d.awaitHealth()
 	expect.Succeeds(d.t)(maintenance.Alarm(d.t.Context(), alarm))
 	d.follow(d.allFind("corrupt", "has been removed"))

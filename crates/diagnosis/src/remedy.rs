@@ -59,6 +59,7 @@ pub(crate) fn replace(
     text: &str,
     old: &Observed,
     majority: &[&Observed],
+    disarms: bool,
 ) {
     let member = &old.member;
     let learner = if member.is_learner { " --learner" } else { "" };
@@ -70,7 +71,7 @@ pub(crate) fn replace(
         majority[0],
         &format!("member add{learner} --peer-urls {urls} -- {name}"),
     ));
-    if cluster.alarmed("CORRUPT").contains(&member.id) {
+    if disarms {
         commands.push(on(cluster, majority[0], "alarm disarm"));
     }
     draft.run(text, commands).step(&format!(

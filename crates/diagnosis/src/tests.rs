@@ -39,6 +39,11 @@ fn kinds(third: Observed) -> String {
     findings.iter().map(|it| format!("{} {}", it.severity, it.kind)).collect::<Vec<_>>().join(", ")
 }
 
+fn commands(diagnosis: &Diagnosis) -> Vec<String> {
+    let steps = diagnosis.findings.iter().flat_map(|it| &it.remedy);
+    steps.flat_map(|it| &it.commands).map(|it| it.arguments.clone()).collect()
+}
+
 #[test]
 fn findings_begin_at_their_limits() {
     let revisions = "etcd_debugging_mvcc_current_revision 20000";
@@ -80,6 +85,21 @@ fn a_removal_needs_a_majority_that_agrees() {
     assert_eq!(removes(&["a", "b", "c"]), Some(false));
     assert_eq!(removes(&["a", "b"]), Some(false));
     assert_eq!(removes(&["a"]), None);
+}
+
+#[test]
+fn an_alarm_alone_removes_no_member() {
+    let alarm =
+        |name| format!("etcd_debugging_server_alarms{{alarm_type=\"{name}\",server_id=\"3\"}} 1\n");
+    let remedy = |hashes: &[&str]| {
+        let hashes = Some((1..).zip(hashes.iter().map(|it| (*it).to_owned())).collect());
+        let third = member(3, &["CORRUPT", "NOSPACE"].map(alarm).concat());
+        commands(&with_third(third, Inspection { hashes, ..Inspection::default() }))
+    };
+    assert_eq!(remedy(&[]), ["doctor", "du"]);
+    assert_eq!(remedy(&["a", "a", "a"])[0], "member remove 3");
+    let overruled = remedy(&["b", "a", "a"]);
+    assert_eq!([&overruled[0], &overruled[2]], ["member remove 1", "alarm disarm"]);
 }
 
 #[test]

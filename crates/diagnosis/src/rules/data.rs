@@ -13,7 +13,12 @@ pub(super) fn equal(cluster: &Summary, report: &mut Report) {
         report.unchecked.push(text.into());
     }
     let alarmed = cluster.alarmed("CORRUPT");
-    let faulty = cluster.select(&|it| cluster.is_diverged(it) || alarmed.contains(&it.member.id));
+    // A corrupt leader raises the alarm for an intact follower, so a comparison overrules the alarm.
+    let mut faulty = cluster.select(&|it| cluster.is_diverged(it));
+    let is_compared = !faulty.is_empty() || hashes.is_some_and(|all| all.len() >= cluster.quorum());
+    if faulty.is_empty() {
+        faulty = cluster.select(&|it| alarmed.contains(&it.member.id));
+    }
     let draft = if !alarmed.is_empty() {
         let summary = "The cluster has found corrupt data, and rejects reads and writes.";
         report.add(Critical, "corrupt", summary.into())
@@ -38,9 +43,16 @@ pub(super) fn equal(cluster: &Summary, report: &mut Report) {
     // An alarm for the ID 0 says that no majority agreed.
     let majority = majority_without(cluster, &faulty).filter(|_| !alarmed.contains(&0));
     match (majority, faulty.first()) {
+        (Some(_), Some(_)) if !is_compared => {
+            let text = "The alarm may name an intact member, so compare the hashes first. That \
+                        needs the role root, and a higher --command-timeout for a large database.";
+            draft.run(text, vec![anywhere(cluster, "doctor")]);
+        }
         (Some(majority), Some(member)) => {
             let text = format!("Replace {}, and then check again.", member.name());
-            replace(cluster, draft, &text, member, &majority);
+            // "alarm disarm" clears all alarms, so it waits for the last faulty member.
+            let disarms = !alarmed.is_empty() && faulty.len() == 1;
+            replace(cluster, draft, &text, member, &majority, disarms);
         }
         (Some(_), None) => {
             let disarm = anywhere(cluster, "alarm disarm");

@@ -29,6 +29,9 @@ pub(super) fn quorum(cluster: &Summary, report: &mut Report) {
     for member in &cluster.members {
         draft.evidence(format!("{}: {}", member.name(), cluster.condition(member).name()));
     }
+    if cluster.inspection.list_error.is_some() || cluster.voters - answering >= cluster.quorum() {
+        draft.step("Check from another member's machine too: only this side may be cut off.");
+    }
     draft.step("Start or reconnect a majority of the voters.").step(
         "If a majority is lost for good, stop all members. \"quorate utl rescue\" then makes a new \
          cluster from the data directory of a survivor. If none is left, restore a backup.",
@@ -63,7 +66,8 @@ pub(super) fn absent(cluster: &Summary, report: &mut Report) {
         // A member may be out of reach only from here, which is no reason to remove it.
         let is_gone = connected.is_empty() && !member.is_reachable;
         if let Some(majority) = majority.filter(|all| is_gone && all[0].has_metrics()) {
-            replace(cluster, draft, "Only if its data is lost, replace it.", member, &majority);
+            let text = "Only if its data is lost, replace it.";
+            replace(cluster, draft, text, member, &majority, false);
         }
     }
 }
