@@ -81,13 +81,20 @@ pub(crate) fn replace(
     ));
 }
 
-/// Adds the steps that remove the history, and that shrink the files of etcd members.
-pub(crate) fn free_space(cluster: &Summary, draft: &mut Draft) {
+/// Adds the steps that remove the history, and that shrink the files of etcd members. Unless the
+/// finding is `for_history`, the history stays if shrinking is enough.
+pub(crate) fn free_space(cluster: &Summary, draft: &mut Draft, for_history: bool) {
     let revision = cluster.members.iter().map(Observed::revision).max().unwrap_or(0);
     let compacted = cluster.members.iter().filter_map(Observed::compact_revision).max();
     let mut etcd = cluster.select(&|it| it.has_leader() && !it.is_quorate && !it.member.is_learner);
     etcd.sort_by_key(|it| it.is_leader());
-    if compacted < Some(revision) {
+    // A file that is mostly free pages needs only a defragmentation.
+    let is_in_use = |it: &Observed| {
+        it.status.as_ref().is_some_and(|status| status.db_size_in_use > status.db_size / 2)
+    };
+    let is_needed =
+        for_history || etcd.len() < cluster.voters || cluster.members.iter().any(is_in_use);
+    if is_needed && compacted < Some(revision) {
         let compact = format!("compaction --physical {revision}");
         let first = match etcd.first() {
             Some(member) => on(cluster, member, &compact),

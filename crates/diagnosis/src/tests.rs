@@ -59,6 +59,7 @@ fn findings_begin_at_their_limits() {
         ("quorate_disk_stalled_seconds 3", "critical disk-stalled, warning lag"),
         (revisions, "advice compaction"),
         (&format!("{revisions}\netcd_debugging_mvcc_keys_total 15000"), ""),
+        (&format!("{revisions}\nprocess_start_time_seconds 999000"), ""),
         (&compacted, "advice compaction"),
         (&format!("{compacted}\netcd_debugging_mvcc_db_compaction_last 999000"), ""),
         ("etcd_debugging_mvcc_slow_watcher_total 1", ""),
@@ -100,6 +101,17 @@ fn an_alarm_alone_removes_no_member() {
     assert_eq!(remedy(&["a", "a", "a"])[0], "member remove 3");
     let overruled = remedy(&["b", "a", "a"]);
     assert_eq!([&overruled[0], &overruled[2]], ["member remove 1", "alarm disarm"]);
+}
+
+#[test]
+fn the_history_stays_if_a_defragmentation_is_enough() {
+    for (in_use, first) in [(10, "defrag"), (80, "compaction --physical 7")] {
+        let samples = format!(
+            "etcd_mvcc_db_total_size_in_bytes 90\netcd_debugging_mvcc_current_revision 7\n\
+             etcd_mvcc_db_total_size_in_use_in_bytes {in_use}"
+        );
+        assert_eq!(commands(&with_third(member(3, &samples), Inspection::default()))[0], first);
+    }
 }
 
 #[test]

@@ -88,7 +88,7 @@ fn describe(draft: &mut Draft, due: &[(i64, Certificate)]) {
         draft.step(
             "Replace the CA with \"quorate cert add-ca\", \"quorate cert renew\" and \"quorate \
              cert remove-old-ca\". After each, copy the .crt files to members and clients, and \
-             restart any etcd members.",
+             restart any etcd members. If the CA is no longer used, only remove it from the file.",
         );
     }
 }

@@ -47,7 +47,7 @@ pub(super) fn quota(cluster: &Summary, report: &mut Report) {
     // After the space has been freed, the history need not be given up.
     let is_full = fraction > QUOTA_WARNING || member.quota().is_none();
     if is_full {
-        free_space(cluster, draft);
+        free_space(cluster, draft, false);
     }
     // The command clears all alarms.
     if !alarmed.is_empty() && cluster.alarmed("CORRUPT").is_empty() {
@@ -67,19 +67,20 @@ pub(super) fn compaction(cluster: &Summary, report: &mut Report) {
     // The time of the last compaction is lost in a restart.
     let times = ["etcd_debugging_mvcc_db_compaction_last", STARTED];
     let last = times.iter().filter_map(|name| member.metrics.number(name)).fold(0.0, f64::max);
-    let is_recent = compacted > 0 && report.now.as_secs_f64() - last < COMPACTION_SECONDS_MAX;
+    let is_recent = report.now.as_secs_f64() - last < COMPACTION_SECONDS_MAX;
     let keys = member.metrics.counters().keys;
     let obsolete = member.revision().saturating_sub(compacted).saturating_sub(keys);
     let severity = match member.quota_fraction() > HISTORY_QUOTA_WARNING {
-        _ if is_recent || obsolete <= keys => return,
+        _ if (is_recent && compacted > 0) || obsolete <= keys => return,
         true => Warning,
-        false if obsolete >= HISTORY_REVISIONS_ADVICE => Advice,
+        // The first automatic compaction of a new cluster may still come.
+        false if !is_recent && obsolete >= HISTORY_REVISIONS_ADVICE => Advice,
         false => return,
     };
     let summary = "The history is not being compacted, so the database keeps growing.";
     let draft = report.add(severity, "compaction", summary.into());
     draft.finding.evidence.extend(history(member).into_iter().chain(sizes(member)));
-    free_space(cluster, draft);
+    free_space(cluster, draft, true);
     draft.step(AUTO_COMPACTION);
 }
 
