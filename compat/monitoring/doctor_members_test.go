@@ -64,6 +64,21 @@ func doctorUnstarted(d *doctorCase) {
 	d.follow(d.allFind("unstarted"))
 }
 
+// doctorEndpoints reaches members only at other addresses than they advertise, as with a container's published ports.
+func doctorEndpoints(d *doctorCase) {
+	d.prepare(3)
+	for _, m := range d.Members {
+		m.Flags = append(m.Flags, "--advertise-client-urls="+fixture.LocalURL("http", harness.FreePort()))
+	}
+	d.start()
+	own := "--endpoints=" + strings.Join(harness.Endpoints(d.Members), ",")
+	other := &doctorCase{t: d.t, kind: d.kind}
+	other.prepare(1)
+	d.flags = []string{own + "," + other.start().Endpoint()}
+	d.finds("several-clusters")
+	d.flags = []string{own}
+}
+
 // A linkFault may delay or change a piece of a response. It gets nil for a new connection, and returns false to close it.
 type linkFault func(piece []byte) bool
 

@@ -32,6 +32,7 @@ func TestDoctor(t *testing.T) {
 		{"unreachable", both, true, doctorLostMember},
 		{"no-quorum", both, false, doctorNoQuorum},
 		{"unstarted", both, false, doctorUnstarted},
+		{"endpoints", both, false, doctorEndpoints},
 		{"link-down", both, false, doctorCutLinks},
 		{"link-slow", both, false, doctorSlowLinks},
 		{"lag", both, false, doctorLag},

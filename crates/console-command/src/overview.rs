@@ -1,7 +1,7 @@
 //! Collects the state of all members, for etcd and Quorate alike.
 //!
 //! ```text
-//!  Overview call, or etcd's member list ─► the given endpoints ─► advertised URLs ─► diagnosis
+//!  Overview call, or etcd's member list ─► the given endpoints and advertised URLs ─► diagnosis
 //!                                          (status and metrics of members that are incomplete)
 //! ```
 //!
@@ -61,15 +61,20 @@ impl Overview {
             answer => answer?,
         };
         let were_read: Vec<_> = overview.members.iter().map(|it| it.readings.is_some()).collect();
-        let given = &cluster.settings().endpoints;
-        if !overview.members.iter().all(is_complete) {
-            probe_all(cluster, given.clone(), &mut overview.members).await;
-        }
         let members = overview.members.iter().filter(|state| !is_complete(state));
         let urls = members.filter_map(|state| state.member.as_ref());
         let urls = urls.flat_map(|member| member.client_ur_ls.iter().take(URLS_MAX));
-        let urls = urls.cloned().collect();
-        probe_all(cluster, urls, &mut overview.members).await;
+        let mut rounds = [cluster.settings().endpoints.clone(), urls.cloned().collect()];
+        // With fewer endpoints than members, one may be a load balancer, which would pass a remedy
+        // to any member.
+        if rounds[0].len() < overview.members.len() {
+            rounds.reverse();
+        }
+        for endpoints in rounds {
+            if !overview.members.iter().all(is_complete) {
+                probe_all(cluster, endpoints, &mut overview.members).await;
+            }
+        }
         // Offsets from a member's clock cannot be compared with offsets from this machine's.
         for (state, was_read) in overview.members.iter_mut().zip(&were_read) {
             if let Some(readings) =

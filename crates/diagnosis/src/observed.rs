@@ -56,6 +56,8 @@ pub struct Certificate {
 pub struct Inspection {
     /// Why the member list is unknown. The members are then only those of the given endpoints.
     pub list_error: Option<String>,
+    /// A sentence for each given endpoint that belongs to another cluster than the examined one.
+    pub other_clusters: Vec<String>,
     /// For each member that was compared, a description of its data at one revision. Equal data
     /// has equal descriptions. `None` if no comparison was tried.
     pub hashes: Option<BTreeMap<u64, String>>,

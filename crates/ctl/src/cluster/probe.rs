@@ -33,27 +33,28 @@ pub(super) fn has_same_members(list: &[pb::Member], probed: &[Observed]) -> bool
     list.len() == probed.len() && probed.iter().all(|it| list.contains(&it.member))
 }
 
-/// Probes all members concurrently. `source` is the member that sent the list, and the endpoint
-/// that reached it, which may be a tunnel or a load balancer rather than an advertised URL.
+/// Probes all members concurrently. `given` has the endpoints at which members have answered, which
+/// may be tunnels or load balancers rather than advertised URLs.
 pub(super) async fn all(
     settings: &Settings,
     members: Vec<pb::Member>,
-    source: Option<(u64, &str)>,
+    given: &[(u64, String)],
 ) -> Vec<Observed> {
     let mut tasks = JoinSet::new();
     for member in members {
         let mut endpoints = member.client_ur_ls.clone();
-        if let Some((_, endpoint)) = source.filter(|(id, _)| *id == member.id)
-            && !endpoints.iter().any(|url| url == endpoint)
+        if let Some((_, endpoint)) = given.iter().find(|(id, _)| *id == member.id)
+            && !endpoints.contains(endpoint)
         {
-            endpoints.insert(0, endpoint.to_owned());
+            endpoints.insert(0, endpoint.clone());
         }
         tasks.spawn_local(probe(settings.clone(), member, endpoints));
     }
     tasks.join_all().await
 }
 
-/// Probes a member at all its `endpoints` at once, and returns the first answer.
+/// Probes a member at all its `endpoints` at once, and prefers an advertised URL, because a
+/// load balancer would pass later requests and the remedies to any member.
 async fn probe(settings: Settings, member: pb::Member, endpoints: Vec<String>) -> Observed {
     let mut tasks = JoinSet::new();
     for endpoint in endpoints.into_iter().take(ENDPOINTS_MAX) {
@@ -66,12 +67,16 @@ async fn probe(settings: Settings, member: pb::Member, endpoints: Vec<String>) -
             probed
         });
     }
+    let rank = |it: &Observed| {
+        let is_advertised = it.endpoint.iter().any(|url| it.member.client_ur_ls.contains(url));
+        (it.status.is_some() && it.error.is_none(), it.status.is_some(), is_advertised)
+    };
     let mut best = Observed { member, ..Observed::default() };
     while let Some(Ok(probed)) = tasks.join_next().await {
-        if probed.error.is_none() {
+        if rank(&probed) == (true, true, true) {
             return probed;
         }
-        if best.status.is_none() {
+        if rank(&probed) >= rank(&best) {
             best = probed;
         }
     }

@@ -12,11 +12,11 @@ use std::rc::Rc;
 use cli::command::{Call, Command};
 use cli::failure::{self, Failure, Outcome};
 use cli::output::print;
-use diagnosis::{Inspection, Observed, Summary};
+use diagnosis::{Inspection, Summary};
 use proto::etcdserverpb as pb;
 use rpc::status::{LEARNER, USER_EMPTY};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::findings::{self, Invocation};
 use super::probe::{self, has_same_members};
@@ -44,30 +44,42 @@ async fn run(call: &mut Call) -> Outcome {
     let settings = Rc::new(global::settings(call)?);
     let render =
         if findings::is_json(call, "cluster status")? { render::json } else { render::table };
-    let inspection =
-        Inspection { certificates: certificates::own(&settings.tls), ..Inspection::default() };
-    let summary = Summary::of(survey(&settings).await?, inspection);
+    let summary = survey(&settings).await?;
     let diagnosis = diagnosis::diagnose(&summary, platform::clock::since_epoch());
     print(render(&summary, &diagnosis, &Invocation::of(call, &settings)).as_bytes())?;
     if summary.has_quorum { Ok(()) } else { Err(Failure::silent(failure::ERROR)) }
 }
 
 /// Finds and probes all members. Fails if no endpoint gives the member list.
-pub(crate) async fn survey(settings: &Rc<Settings>) -> Outcome<Vec<Observed>> {
-    let (endpoint, list) = first_member_list(settings).await?;
-    let source = Some((list.header.unwrap_or_default().member_id, endpoint.as_str()));
-    let mut probed = probe::all(settings, list.members, source).await;
+pub(crate) async fn survey(settings: &Rc<Settings>) -> Outcome<Summary> {
+    let lists = member_lists(settings).await?;
+    let (first_endpoint, first) = &lists[0];
+    let cluster = first.header.unwrap_or_default().cluster_id;
+    let (mut given, mut inspection) = (Vec::new(), Inspection::default());
+    for (endpoint, list) in &lists {
+        let pb::ResponseHeader { cluster_id, member_id, .. } = list.header.unwrap_or_default();
+        if cluster_id == cluster {
+            given.push((member_id, endpoint.clone()));
+        } else {
+            inspection.other_clusters.push(format!(
+                "{endpoint} is in cluster {cluster_id:x}, but {first_endpoint} is in {cluster:x}."
+            ));
+        }
+    }
+    inspection.certificates = certificates::own(&settings.tls);
+    let mut probed = probe::all(settings, first.members.clone(), &given).await;
     // The first list is outdated if it came from a member that is cut off from the others.
     if let Some(current) = probed.iter().find_map(|it| it.confirmed.clone())
         && !has_same_members(&current, &probed)
     {
-        probed = probe::all(settings, current, source).await;
+        probed = probe::all(settings, current, &given).await;
     }
-    Ok(probed)
+    Ok(Summary::of(probed, inspection))
 }
 
-/// Asks all endpoints for their local member list, and returns the first answer with its endpoint.
-async fn first_member_list(settings: &Rc<Settings>) -> Outcome<(String, pb::MemberListResponse)> {
+/// Asks all endpoints for their local member list, and returns at least one answer. After the first,
+/// it waits briefly for the endpoints that this list does not explain.
+async fn member_lists(settings: &Rc<Settings>) -> Outcome<Vec<(String, pb::MemberListResponse)>> {
     let mut tasks = JoinSet::new();
     for endpoint in settings.endpoints.iter().cloned() {
         let deadline = Instant::now() + settings.command_timeout;
@@ -81,7 +93,20 @@ async fn first_member_list(settings: &Rc<Settings>) -> Outcome<(String, pb::Memb
     let mut reasons = Vec::new();
     while let Some(result) = tasks.join_next().await {
         match result.map_err(failure::fail)? {
-            (endpoint, Ok(list)) => return Ok((endpoint, list)),
+            (endpoint, Ok(list)) => {
+                let urls = || list.members.iter().flat_map(|it| &it.client_ur_ls);
+                let is_explained =
+                    settings.endpoints.iter().all(|it| urls().any(|url| url.ends_with(it)));
+                let deadline = Instant::now() + settings.command_timeout / 5;
+                let mut lists = vec![(endpoint, list)];
+                while !is_explained
+                    && let Ok(Some(Ok((endpoint, list)))) =
+                        timeout_at(deadline, tasks.join_next()).await
+                {
+                    lists.extend(list.ok().map(|list| (endpoint, list)));
+                }
+                return Ok(lists);
+            }
             (_, Err(reason)) => reasons.push(reason),
         }
     }
@@ -103,6 +128,9 @@ async fn member_list(
     };
     let reason = match listed.await {
         Ok(list) if list.members.is_empty() => "it has not joined yet".to_owned(),
+        Ok(list) if list.members.iter().all(|it| it.id == 0) => {
+            "a gRPC proxy does not list members; name a member in --endpoints".to_owned()
+        }
         Ok(list) => return Ok(list),
         Err(error) if error.message() == LEARNER => {
             "a learner does not list members; name a voter in --endpoints".to_owned()

@@ -126,10 +126,11 @@ async fn survey(settings: &Rc<Settings>) -> Summary {
     for endpoint in &settings.endpoints {
         given.spawn_local(probe::without_login(Settings::clone(settings), endpoint.clone()));
     }
-    let (mut members, list_error) = match status::survey(settings).await {
-        Ok(members) => (members, None),
-        Err(failure) => (given.join_all().await, Some(failure.reason().to_owned())),
+    let list_error = match status::survey(settings).await {
+        Ok(summary) => return summary,
+        Err(failure) => Some(failure.reason().to_owned()),
     };
+    let mut members = given.join_all().await;
     let mut seen = BTreeSet::new();
     members.retain(|it| it.status.is_none() || seen.insert(it.member.id));
     let certificates = certificates::own(&settings.tls);

@@ -15,6 +15,18 @@ use crate::{Condition, Observed, Summary};
 const LEADER_CHANGES: f64 = 4.0;
 const LEADER_CHANGES_SECONDS: f64 = 900.0;
 
+pub(super) fn split(cluster: &Summary, report: &mut Report) {
+    if !cluster.inspection.other_clusters.is_empty() {
+        let summary = "The endpoints belong to different clusters, which do not share data.";
+        let draft = report.add(Critical, "several-clusters", summary.into());
+        draft.finding.evidence.clone_from(&cluster.inspection.other_clusters);
+        draft.step(
+            "Correct --endpoints. If these should be one cluster, save a snapshot of each, choose \
+             one, and add the other machines to it as new members with empty data directories.",
+        );
+    }
+}
+
 pub(super) fn quorum(cluster: &Summary, report: &mut Report) {
     let answering = cluster.select(&|it| it.status.is_some() && !it.member.is_learner).len();
     if cluster.has_quorum || answering == 0 {

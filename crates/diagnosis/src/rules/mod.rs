@@ -19,6 +19,7 @@ pub(crate) use space::QUOTA_WARNING;
 /// Findings of equal severity keep this order, in which a cause precedes its effects.
 const RULES: &[fn(&Summary, &mut Report)] = &[
     certificates::expired,
+    members::split,
     data::equal,
     disks::stalled,
     network::cut,
