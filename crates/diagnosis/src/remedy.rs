@@ -5,7 +5,7 @@
 use proto::quorate::v1::RemedyCommand;
 
 use crate::report::Draft;
-use crate::text::shell_word;
+use crate::text::{safe, shell_word};
 use crate::{Observed, Summary};
 
 /// The timeout of a command whose duration grows with the database.
@@ -84,6 +84,9 @@ pub(crate) fn replace(
 /// Adds the steps that remove the history, and that shrink the files of etcd members. Unless the
 /// finding is `for_history`, the history stays if shrinking is enough.
 pub(crate) fn free_space(cluster: &Summary, draft: &mut Draft, for_history: bool) {
+    if let Some(error) = &cluster.inspection.list_error {
+        draft.step(&format!("First correct this, and check again: {}.", safe(error)));
+    }
     let revision = cluster.members.iter().map(Observed::revision).max().unwrap_or(0);
     let compacted = cluster.members.iter().filter_map(Observed::compact_revision).max();
     let mut etcd = cluster.select(&|it| it.has_leader() && !it.is_quorate && !it.member.is_learner);

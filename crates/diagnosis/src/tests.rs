@@ -115,6 +115,13 @@ fn the_history_stays_if_a_defragmentation_is_enough() {
 }
 
 #[test]
+fn freeing_space_begins_with_the_member_list() {
+    let inspection = Inspection { list_error: Some("set --user".into()), ..Inspection::default() };
+    let found = with_third(member(3, "etcd_mvcc_db_total_size_in_bytes 90"), inspection);
+    assert!(found.findings[0].remedy[0].text.contains("set --user"));
+}
+
+#[test]
 fn a_member_that_its_peers_reach_is_not_replaced() {
     let hidden = Observed { status: None, metrics: Page::default(), ..member(3, "") };
     let found = with_third(hidden, Inspection::default());

@@ -77,8 +77,8 @@ pub(crate) async fn survey(settings: &Rc<Settings>) -> Outcome<Summary> {
     Ok(Summary::of(probed, inspection))
 }
 
-/// Asks all endpoints for their local member list, and returns at least one answer. After the first,
-/// it waits briefly for the endpoints that this list does not explain.
+/// Asks all endpoints for their local member list, and returns at least one answer. After the
+/// first, it waits briefly for the endpoints that this list does not explain.
 async fn member_lists(settings: &Rc<Settings>) -> Outcome<Vec<(String, pb::MemberListResponse)>> {
     let mut tasks = JoinSet::new();
     for endpoint in settings.endpoints.iter().cloned() {

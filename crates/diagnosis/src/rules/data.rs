@@ -13,7 +13,7 @@ pub(super) fn equal(cluster: &Summary, report: &mut Report) {
         report.unchecked.push(text.into());
     }
     let alarmed = cluster.alarmed("CORRUPT");
-    // A corrupt leader raises the alarm for an intact follower, so a comparison overrules the alarm.
+    // A corrupt leader raises the alarm for an intact follower, so a comparison overrules it.
     let mut faulty = cluster.select(&|it| cluster.is_diverged(it));
     let is_compared = !faulty.is_empty() || hashes.is_some_and(|all| all.len() >= cluster.quorum());
     if faulty.is_empty() {
