@@ -4,12 +4,10 @@ use std::pin::{Pin, pin};
 use std::sync::{Arc, Barrier};
 use std::task::{Context, Poll, Wake, Waker};
 
-use base::WatchId;
 use node::requests::plan::Entry;
 use proto::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest,
 };
-use store::watch::Watched;
 
 use crate::api::Api;
 pub(crate) use crate::run::with_member;
@@ -57,16 +55,18 @@ pub(crate) async fn while_roles_change<T>(
     api: &Api,
     request: impl Future<Output = T>,
 ) -> (T, usize) {
-    let (hub, pause) = (api.store.hub(), Arc::new(Pause(Barrier::new(2))));
-    let (key, range_end, filter) = ("pause".into(), <_>::default(), <_>::default());
-    let (queue, watched) = (hub.queue(), Watched { key, range_end, filter, prev_kv: false });
-    hub.subscribe(&queue, WatchId(0), &watched, api.store.revision().next()).unwrap();
+    let pause = Arc::new(Pause(Barrier::new(2)));
+    let waker = Waker::from(Arc::clone(&pause));
     let mut request = pin!(request);
     for proposals in 0..1_000 {
-        // The apply thread pauses in the watcher's waker, after it has answered the last proposal.
-        queue.drain(&Arc::clone(&pause).into());
-        let mut trigger = pin!(apply(api, put("pause")));
-        assert!(poll_once(trigger.as_mut()).is_pending());
+        // The apply thread pauses in the waker of a put, after it has answered the last proposal.
+        // A put that is answered during its first poll calls no waker, so it is repeated.
+        let _trigger = loop {
+            let mut trigger = Box::pin(tokio::task::unconstrained(apply(api, put("pause"))));
+            if trigger.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
+                break trigger;
+            }
+        };
         pause.0.wait();
         let mut change = pin!(apply(api, AuthRoleAddRequest { name: proposals.to_string() }));
         assert!(poll_once(change.as_mut()).is_pending());
