@@ -183,31 +183,10 @@ fn the_members_of_the_procfile_are_one_cluster() {
 
 #[test]
 fn the_manual_for_operators_names_only_existing_flags() {
-    // These flags belong to the tools or to other programs, not to the server.
-    let others = [
-        "cluster",
-        "endpoints",
-        "learner",
-        "listen-addr",
-        "help",
-        "flag",
-        "bump-revision",
-        "mark-compacted",
-        "skip-hash-check",
-        "output-dir",
-        "dry-run",
-        "backup-from",
-        "timeline",
-        "install-dir",
-        "days",
-        "ca-days",
-        "new-keys",
-        "no-password",
-        "cacert",
-        "cert",
-        "key",
-        "prefix",
-    ];
+    let commands = read("docs/reference/commands.md");
+    let words = commands.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
+    // The flags of the tools, and the placeholder `--flag`.
+    let others = Vec::from_iter(words.filter_map(|word| word.strip_prefix("--")).chain(["flag"]));
     let pages = ["operations", "security", "limits", "monitoring", "backup", "troubleshooting"];
     let text = pages.map(|page| read(&format!("docs/tasks/{page}.md"))).concat();
     let mut known = 0;
@@ -216,15 +195,10 @@ fn the_manual_for_operators_names_only_existing_flags() {
         let rest = &text[at + 2..];
         let end = rest.find(|c: char| !(c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-'));
         let name = &rest[..end.unwrap_or(rest.len())];
-        if name.is_empty()
-            || name.starts_with('-')
-            || before == '-'
-            || before.is_alphanumeric()
-            || others.contains(&name)
-        {
+        if name.is_empty() || name.starts_with('-') || before == '-' || before.is_alphanumeric() {
             continue;
         }
-        assert!(config::is_flag(name), "--{name} at {at}: {rest:.40}");
+        assert!(config::is_flag(name) || others.contains(&name), "--{name} at {at}: {rest:.40}");
         known += 1;
     }
     assert!(known > 50, "{known} flags were found");
