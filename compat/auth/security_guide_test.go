@@ -37,9 +37,13 @@ type securityGuide struct {
 func newSecurityGuide(t *testing.T) *securityGuide {
 	tools := fixture.OwnTools(t)
 	g := &securityGuide{t: t, dir: t.TempDir()}
-	// Like the real scp, this one overwrites one file after another in place.
+	// Like the real rsync, this one renames one complete file after another.
 	g.prelude = fmt.Sprintf(`quorate() { %q "$@"; }; etcdctl() { %q "$@"; }
-scp() { local to=${!#}; cp "${@:1:$#-1}" "${to/://}"; }
+rsync() {
+  local file to=${!#}
+  to=${to/://}
+  for file in "${@:1:$#-1}"; do [[ $file = -* ]] || { cp "$file" "$to.new" && mv "$to.new" "$to${file##*/}"; }; done
+}
 `, tools.Ours, tools.Etcdctl)
 	changes := []string{"/etc/quorate", "etc/quorate", "/var/lib/etcd", "var/lib/etcd"}
 	for i := 1; i <= 4; i++ {
@@ -239,11 +243,7 @@ func TestSecurityGuideCommandsWork(t *testing.T) {
 	old := g.files("users/ann/user")
 	handOut, stop := g.load()
 	defer stop()
-	copyInPieces := []string{"quorate cert renew --new-keys"}
-	for _, step := range []string{": > $to.crt", "head -c 300 $from.crt > $to.crt", "cp $from.crt $to.crt", "rm $to.key", "cp $from.key $to.key"} {
-		copyInPieces = append(copyInPieces, "for m in m1 m2 m3; do from=certs/members/$m/member to=$m/etc/quorate/member; "+step+"; done")
-	}
-	for _, commands := range [][]string{g.blocks("Renew certificates")[0], copyInPieces, g.blocks("Replace the CA")[0]} {
+	for _, commands := range [][]string{g.blocks("Renew certificates")[0], g.blocks("Replace the CA")[0]} {
 		g.expectRenewal(func() {
 			for _, command := range commands {
 				g.run(command)
@@ -270,7 +270,7 @@ func TestSecurityGuideCommandsWork(t *testing.T) {
 		return err == nil
 	})
 	added := g.members[3]
-	g.run("scp certs/members/m4/* m4:etc/quorate/", "export ETCDCTL_ENDPOINTS=https://"+added.Endpoint())
+	g.run("rsync certs/members/m4/* m4:etc/quorate/", "export ETCDCTL_ENDPOINTS=https://"+added.Endpoint())
 	g.start(added, harness.Ours)
 	g.awaitServing(added)
 	added.Kill()

@@ -52,7 +52,7 @@ func alertCertificate(t *testing.T) {
 	check(29, "quorateCertificateExpiring")
 	fixture.WaitLogged(t, m, "a certificate expires soon")
 
-	// The peer certificate is renewed without its key, so the old one stays in use.
+	// The peer certificate is renewed without its key, so the metric keeps the old one.
 	s.Write("peer.pem", s.Authority("c", nil, lasts(300)).Pem)
 	s.Issue("server", nil, lasts(200))
 	check(200)

@@ -119,6 +119,8 @@ func TestTLSClientCertificatesMatchEtcd(t *testing.T) {
 		look("at first")
 		s.Issue("server", nil, func(c *x509.Certificate) { c.SerialNumber = big.NewInt(0xa2) })
 		look("another certificate")
+		s.Write("server-key.pem", []byte("nonsense"))
+		look("a broken key")
 		s.Issue("server", nil, func(c *x509.Certificate) { c.SerialNumber = big.NewInt(0xa3) })
 		look("a third certificate")
 		s.Write("crl.der", []byte("nonsense"))

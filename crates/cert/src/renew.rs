@@ -20,7 +20,9 @@ pub(crate) static RENEW: Command = Command {
 Renew the certificates of all members and users, or of the named ones, even after they expired.
 
 Names, hosts and keys stay the same. Members use a copied certificate without a restart. The old
-certificates remain valid until they expire or their CA is removed.",
+certificates remain valid until they expire or their CA is removed.
+
+With --new-keys, a member rejects new connections while it has only one of its two new files.",
     example: "{tool} renew\n{tool} renew m1 ann --new-keys",
     flags: &[DAYS, NEW_KEYS],
     run: Some(|call| Box::pin(async { renew(call) })),

@@ -26,7 +26,7 @@ Begin to replace the CA: create a new one, and add it to every ca.crt.
 
 The new CA signs from now on, and ca.key becomes old-ca.key. This also works if the old key is
 lost. To avoid downtime, copy the files to all members and users after each of the three steps.",
-    example: "{tool} add-ca\n{tool} renew --new-keys\n{tool} remove-old-ca",
+    example: "{tool} add-ca\n{tool} renew\n{tool} remove-old-ca",
     args: Args::Exactly(0),
     flags: &[CA_DAYS],
     run: Some(|call| Box::pin(async { add(call) })),

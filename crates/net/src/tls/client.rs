@@ -71,7 +71,7 @@ impl Client {
         })
     }
 
-    /// The certificates and CAs that the next handshake would use. Changed files are reloaded.
+    /// The last valid certificates and CAs. Changed files are reloaded.
     pub fn loaded(&self) -> Vec<Loaded> {
         let presented = self.keys.iter().flat_map(Keys::loaded);
         presented.chain(self.authority.iter().flat_map(Authority::loaded)).collect()
@@ -83,7 +83,7 @@ impl Client {
             .with_protocol_versions(&self.algorithms.versions)?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
-        let mut config = match self.keys.as_ref().map(Keys::current) {
+        let mut config = match self.keys.as_ref().and_then(|keys| keys.current().ok()) {
             None => builder.with_no_client_auth(),
             Some(keys) => builder.with_client_cert_resolver(keys),
         };

@@ -21,6 +21,7 @@ pub(super) enum Side {
 /// A certificate and its key.
 pub(super) struct Keys {
     files: Reloaded<CertifiedKey>,
+    /// Only for [`Self::loaded`]. No handshake uses it.
     last_valid: Mutex<Arc<CertifiedKey>>,
     cert_file: String,
     key_file: String,
@@ -47,18 +48,22 @@ impl Keys {
     }
 
     /// Returns the certificate and key for a handshake.
-    pub(super) fn current(&self) -> Arc<SingleCertAndKey> {
-        Arc::new(self.reload().into())
+    pub(super) fn current(&self) -> Result<Arc<SingleCertAndKey>, TlsError> {
+        Ok(Arc::new(self.reload()?.into()))
     }
 
+    /// Lists the last valid chain, so that a failed renewal does not end the warnings.
     pub(super) fn loaded(&self) -> Vec<Loaded> {
-        Loaded::all(&self.cert_file, "certificate", &self.reload().cert)
+        let mut last_valid = self.last_valid.lock();
+        if let Ok(valid) = self.reload() {
+            *last_valid = valid;
+        }
+        Loaded::all(&self.cert_file, "certificate", &last_valid.cert)
     }
 
-    /// Returns the last valid pair, because two files cannot be replaced at the same instant. Each
-    /// new load error is reported once.
-    fn reload(&self) -> Arc<CertifiedKey> {
-        let (mut last_valid, read) = (self.last_valid.lock(), self.files.read());
+    /// Each new load error is reported once.
+    fn reload(&self) -> Result<Arc<CertifiedKey>, TlsError> {
+        let read = self.files.read();
         if let (Err(error), true) = (&read.value, read.has_changed) {
             let is_missing = [&self.cert_file, &self.key_file]
                 .iter()
@@ -76,14 +81,10 @@ impl Keys {
                     ("cert-file", self.cert_file.clone()),
                     ("key-file", self.key_file.clone()),
                     ("error", error.0.clone()),
-                    ("effect", "the previous certificate remains in use".to_owned()),
                 ],
             });
         }
-        if let Ok(valid) = read.value {
-            *last_valid = valid;
-        }
-        Arc::clone(&last_valid)
+        read.value
     }
 }
 

@@ -4,7 +4,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::Expiry;
 
-/// A certificate in use. It differs from the contents of its file while those are invalid.
+/// A loaded certificate. It differs from the contents of its file while those are invalid.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Loaded {
     /// The path as it was configured.

@@ -12,8 +12,8 @@
 //! 1. A [`Server`] returns a stream only if the client passes every configured check. Sessions are
 //!    never resumed, so a revoked or no longer trusted certificate cannot open a new connection.
 //! 2. A changed file is reloaded before the next handshake, and an invalid file never stops the
-//!    process. While the certificate, its key or the CA file is invalid, the previous contents
-//!    remain in use. While the revocation list is invalid, connections are rejected.
+//!    process. While the certificate or the revocation list is invalid, connections are rejected.
+//!    While the CA file is invalid, the previous CAs remain trusted.
 //! 3. A handshake times out after [`HANDSHAKE_TIMEOUT`], and at most [`HANDSHAKES_MAX`] run at once
 //!    on one kind of port. One more cancels the oldest, so that clients which only open connections
 //!    cannot delay others. [`Server::with_grace_period`] delays that cancellation.

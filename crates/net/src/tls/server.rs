@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ServerConfig;
-use rustls::server::{Acceptor, NoServerSessionStorage};
+use rustls::server::{Acceptor, NoServerSessionStorage, ResolvesServerCertUsingSni};
+use rustls::sign::SingleCertAndKey;
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 
@@ -78,18 +79,18 @@ impl Server {
             grace_period: None,
             handshake_timeout: HANDSHAKE_TIMEOUT,
         };
-        server.config()?;
+        server.config(None)?;
         Ok(server)
     }
 
-    /// The certificates and CAs that the next handshake would use. Changed files are reloaded.
+    /// The last valid certificates and CAs. Changed files are reloaded.
     pub fn loaded(&self) -> Vec<Loaded> {
         let presented = self.client_keys.iter().chain([&self.keys]).flat_map(Keys::loaded);
         presented.chain(self.authority.iter().flat_map(Authority::loaded)).collect()
     }
 
     /// Returns the rustls configuration for a new connection.
-    fn config(&self) -> Result<Arc<ServerConfig>, TlsError> {
+    fn config(&self, keys: Option<Arc<SingleCertAndKey>>) -> Result<Arc<ServerConfig>, TlsError> {
         let builder = ServerConfig::builder_with_provider(Arc::clone(&self.algorithms.provider))
             .with_protocol_versions(&self.algorithms.versions)
             .map_err(|error| TlsError(format!("tls: {error}")))?;
@@ -97,7 +98,11 @@ impl Server {
             None => builder.with_no_client_auth(),
             trust => builder.with_client_cert_verifier(self.verifier.trusting(trust)),
         };
-        let mut config = builder.with_cert_resolver(self.keys.current());
+        let mut config = builder.with_cert_resolver(match keys {
+            Some(keys) => keys,
+            // An empty resolver ends the handshake with an alert.
+            None => Arc::new(ResolvesServerCertUsingSni::new()),
+        });
         config.alpn_protocols.clone_from(&self.protocols);
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
@@ -143,8 +148,11 @@ impl Server {
         let start = LazyConfigAcceptor::new(Acceptor::default(), ReadAhead::new(stream)).await?;
         let server_name = start.client_hello().server_name().unwrap_or_default().to_owned();
         let named = |refused| Refused { server_name: server_name.clone(), ..refused };
-        let config = self.config().map_err(|error| named(Refused::new(error.0)))?;
+        let keys = self.keys.current();
+        let config =
+            self.config(keys.clone().ok()).map_err(|error| named(Refused::new(error.0)))?;
         let stream = start.into_stream(config).await;
+        keys.map_err(|error| named(Refused::new(error.0)))?;
         Ok((stream.map_err(|error| named(error.into()))?, server_name))
     }
 

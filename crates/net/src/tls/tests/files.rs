@@ -91,19 +91,18 @@ async fn files_that_are_replaced_hold_for_the_next_connection() {
     assert!(!handshake(&server, &client, "127.0.0.1").await.is_served());
     pki.write("ca.pem", other.pem());
 
-    // A mismatched key leaves the previous pair in use, and so does a missing key.
-    let loaded = server.loaded();
+    // A mismatched key rejects all connections until the right key is restored.
     let original = std::fs::read(pki.path("good-key.pem")).expect("a key");
     pki.write("good-key.pem", key().serialize_pem());
     for _ in 0..2 {
-        assert!(handshake(&server, &client, "127.0.0.1").await.is_served());
+        let outcome = handshake(&server, &client, "127.0.0.1").await;
+        assert_eq!(outcome.refusal(), "tls: private key does not match public key");
     }
     let reported = pki.reported();
     let count = reported.iter().filter(|msg| **msg == "failed to create peer certificate").count();
     assert_eq!(count, 1, "{reported:?}");
     std::fs::remove_file(pki.path("good-key.pem")).expect("removed");
-    assert_eq!(server.loaded(), loaded);
-    assert!(handshake(&server, &client, "127.0.0.1").await.is_served());
+    assert!(!handshake(&server, &client, "127.0.0.1").await.is_served());
     assert!(pki.reported().contains(&"failed to find peer cert files"));
     pki.write("good-key.pem", original);
     assert!(handshake(&server, &client, "127.0.0.1").await.is_served());

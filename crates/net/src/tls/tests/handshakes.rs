@@ -22,7 +22,7 @@ async fn a_client_shows_its_certificate_each_time_whatever_it_remembers() {
         any().provider,
         pki.report(),
     )
-    .map(|keys| keys.current());
+    .and_then(|keys| keys.current());
     for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
         let server = pki.server(&settings).expect("settings");
         let verifier = Verifier::new(&settings, &any());
