@@ -130,6 +130,14 @@ fn keys_are_private_and_only_the_requested_files_change() {
 }
 
 #[test]
+fn a_renewal_that_shortens_the_validity_warns() {
+    let operator = Operator::new();
+    operator.changes("init a=x --days 3000");
+    assert!(operator.output("renew").stderr.ends_with(b"renew with --days\n"));
+    assert!(operator.output("renew").stderr.is_empty());
+}
+
+#[test]
 fn an_expired_or_lost_ca_is_replaced_in_order() {
     let operator = Operator::new();
     operator.changes("init a=x");

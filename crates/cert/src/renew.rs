@@ -1,9 +1,11 @@
 //! `renew`: signs the certificates of members and users again.
 
+use std::time::SystemTime;
+
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, bad_args};
 use cli::flag::Flag;
-use cli::output::print_line;
+use cli::output::{print_line, report};
 use rcgen::SubjectPublicKeyInfo;
 
 use crate::authority::{new_key, not_created};
@@ -40,9 +42,10 @@ fn renew(call: &Call) -> Outcome {
     holders.retain(|holder| names.is_empty() || names.contains(&holder.name));
     let authority = directory.authority_for(validity)?;
     // Sign everything first, so that one damaged file changes no other.
-    let mut files = Vec::new();
+    let (mut files, mut is_shortened) = (Vec::new(), false);
     for holder in &holders {
         let old = holder.certificate()?;
+        is_shortened |= old.not_after > SystemTime::now() + validity;
         let certificate = if call.values.bool(NEW_KEYS.name) {
             let key = new_key()?;
             files.push((holder.path.join(holder.kind.key), key.serialize_pem()));
@@ -58,6 +61,13 @@ fn renew(call: &Call) -> Outcome {
     for (path, contents) in &files {
         write(path, contents)?;
         text += &format!("Renewed {}\n", path.display());
+    }
+    if is_shortened && !call.values.changed(DAYS.name) {
+        report(format!(
+            "Warning: a certificate now expires earlier than before; to get more than {} days, \
+             renew with --days",
+            DAYS.default
+        ));
     }
     text += "Copy these files to their members and users. Members need no restart.";
     if directory.trusted()?.len() > 1 {
