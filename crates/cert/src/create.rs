@@ -107,7 +107,8 @@ fn add_member(call: &Call) -> Outcome {
     cluster.add(&member)?;
     let start = issuer.member(&cluster, &member, &holder)?;
     print_line(format!(
-        "Created {}. Announce the member to the cluster:\n  \
+        "Created {}. Copy any settings that you have added on the other members.\n\
+         Unless it has auto-join, announce the member to the cluster:\n  \
          quorate ctl member add {} --peer-urls {}\n{start}",
         holder.path.display(),
         member.name,
