@@ -46,6 +46,8 @@ func TestTutorialPrintsWhatItShows(t *testing.T) {
 			}
 		}
 	}
+	// A variable that is left behind would conflict with the flags on the next page.
+	fmt.Fprintln(input, `if env | grep -E "^ETCD(_|CTL_ENDPOINTS)" >&2; then exit 1; fi`)
 	input.Close()
 	if err := shell.Wait(); err != nil {
 		t.Fatal(err)
