@@ -69,16 +69,18 @@ browserTest("a restored key gets its lease back, or a warning", async ({ open })
   assert.equal(await api.get(key), undefined);
   await press(page, "Save without a lease");
   assert.equal(await api.get(key), "newer!");
+});
 
-  await api.put("/t/restored-copy", "", await api.grant(3600));
-  await go(page, `#/keys?prefix=${key}`);
+async function copyOverLease(page: Page, { api }: Cluster) {
+  for (const key of ["/c/from/a", "/c/to/a"]) await api.put(key, "", await api.grant(3600));
+  await go(page, "#/keys?prefix=/c/from/");
   await press(page, "Copy prefix");
-  await page.getByLabel("New prefix").fill("/t/restored-copy");
+  await page.getByLabel("New prefix").fill("/c/to/");
   await page.getByLabel("Overwrite existing keys").check();
   await page.getByLabel("Attach each copy").uncheck();
   await press(page, "Preview");
   await waitForText(page, ["1 of them loses its lease", "1 key will be copied without the lease"]);
-});
+}
 
 async function createWithTtl(page: Page, { api }: Cluster) {
   const value = '$HOME `x` \\\\ \\n "!"';
@@ -182,12 +184,13 @@ async function exportAndImport(page: Page, cluster: Cluster) {
 }
 
 for (const { product, flags, siteOf } of SETUPS) {
-  browserTest(`a TTL, undo, export and import work on ${product}`, async ({ open, start }) => {
+  browserTest(`a TTL, undo, export, import and copy work on ${product}`, async ({ open, start }) => {
     const cluster = await start({ product, flags: [...flags, "--max-txn-ops=5"] });
     const page = await open(await siteOf(cluster), "#/keys");
     await createWithTtl(page, cluster);
     await undoDeletion(page, cluster);
     await exportAndImport(page, cluster);
+    await copyOverLease(page, cluster);
   });
 
   browserTest(`keys are read without a quorum on ${product}`, async ({ open, start }) => {

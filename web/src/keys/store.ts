@@ -36,8 +36,8 @@ export interface ScanPage {
   revision: number;
   /** The number of keys from the start of the page to the end of the prefix. */
   count: number;
-  /** Without their values. */
-  entries: Entry[];
+  /** etcd 3.7 tells a key's lease only together with its value. */
+  entries: Pick<Entry, "key" | "modRevision">[];
 }
 
 export interface Store {

@@ -61,7 +61,7 @@ function inSafeOrder(request: Request, sources: Listed[]): Listed[] {
   return [...sources].sort((a, b) => (b.key.length - a.key.length) * growth);
 }
 
-/** Plans a copy or a rename. `existing` lists the keys with the target prefix. */
+/** Plans a copy or a rename. `existing` lists the targets that exist. */
 export function planTransfer(
   request: Request,
   revision: number,

@@ -2,8 +2,9 @@
 
 import { formatCount } from "../../lib/format.ts";
 import type { Key } from "../key.ts";
-import type { Store } from "../store.ts";
+import type { ScanPage, Store } from "../store.ts";
 import { type Listed, type Plan, planTransfer, type Request } from "./plan.ts";
+import { withEntries } from "./values.ts";
 
 /** The most keys that one operation handles one by one. Their names are held in memory. */
 export const KEYS_MAX = 250_000;
@@ -24,18 +25,25 @@ export class TooManyKeys extends Error {
 
 /** All keys with the prefix at `revision`, or at the latest revision if that is 0. */
 export async function listAll(store: Store, prefix: Key, revision: number, signal: AbortSignal) {
-  const keys: Listed[] = [];
+  const keys: ScanPage["entries"] = [];
   for (let start = prefix; ;) {
     const page = await store.scan({ prefix, start, limit: PAGE_KEYS, revision }, signal);
     if (page.count > KEYS_MAX) throw new TooManyKeys(page.count);
     revision ||= page.revision;
-    for (const { key, modRevision, lease } of page.entries) {
-      keys.push({ key, modRevision, lease });
-    }
+    for (const { key, modRevision } of page.entries) keys.push({ key, modRevision });
     const last = page.entries.at(-1);
     if (last === undefined || page.count <= page.entries.length) return { revision, keys };
     start = `${last.key}\0`;
   }
+}
+
+/** A key whose lease has changed since the listing has a new revision, so the run skips it. */
+async function withLeases(store: Store, keys: ScanPage["entries"], signal: AbortSignal) {
+  const listed: Listed[] = [];
+  for await (const [item, entry] of withEntries(store, keys, 0, signal)) {
+    listed.push({ ...item, lease: entry?.lease ?? 0n });
+  }
+  return listed;
 }
 
 export async function preview(store: Store, request: Request, signal: AbortSignal): Promise<Plan> {
@@ -55,5 +63,8 @@ export async function preview(store: Store, request: Request, signal: AbortSigna
     throw new Error("One key equals the prefix, and its new name would be empty. Choose a prefix.");
   }
   const existing = await listAll(store, request.target, revision, signal);
-  return planTransfer(request, revision, keys, existing.keys);
+  const targets = new Set(keys.map(({ key }) => request.target + key.slice(prefix.length)));
+  const taken = existing.keys.filter(({ key }) => targets.has(key));
+  const sources = await withLeases(store, keys, signal);
+  return planTransfer(request, revision, sources, await withLeases(store, taken, signal));
 }
