@@ -73,7 +73,7 @@ browserTest("both decoders show unknown fields and kinds by number", async () =>
   );
 });
 
-browserTest("ctl history compares objects as YAML, and hides Secrets", async () => {
+browserTest("ctl history compares objects as YAML, except Secrets", async () => {
   const { api } = (await shared.etcd()).cluster;
   const change = async (...values: Buffer[]) => {
     for (const value of values) await api.put("/t/objects/history", value);
@@ -86,9 +86,10 @@ browserTest("ctl history compares objects as YAML, and hides Secrets", async () 
   assert.match(await change(scaled.subarray(0, 99)), /binary value of 99 bytes, before \d+/);
   assert.match(await change(custom, edited(custom, ":0.1", ":0.2")), /^\+ +ratio: 0.2$/m);
   assert.match(await change(custom, edited(custom, "{", "{ ")), /^\+ \{ "apiVersion"/m);
-  for (const value of [stored("Secret"), Buffer.from("replaces a Secret")]) {
-    assert.match(await change(value), /^revision .*\n\(a Kubernetes Secret; .*\)\n\n/);
-  }
+  assert.match(await change(stored("Secret")), /^revision .*\n\(binary .*\n.*--show-secrets.*\n\n/);
+  assert.match(await change(Buffer.from("text")), /^revision .*\n\(replaces a binary .*\n\+ text\n/);
+  const json = '{"apiVersion":"v1","kind":"Secret","metadata":{}}';
+  assert.ok((await change(Buffer.from(json))).includes(`+ ${json}\n`));
 });
 
 browserTest("an object fills the window, with its managedFields folded", async ({ open }) => {

@@ -31,7 +31,7 @@ pub(crate) static HISTORY: Command = Command {
         QUOTED,
         Flag::int("rev", "Start at this revision; 0 means the current one"),
         Flag::bool("show-managed-fields", "Show the managedFields of Kubernetes objects"),
-        Flag::bool("show-secrets", "Show the content of Kubernetes Secrets"),
+        Flag::bool("show-secrets", "Show Kubernetes Secrets as YAML too"),
     ],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
@@ -156,7 +156,7 @@ fn describe(event: &Event, older: Option<&Event>, style: Style) -> String {
 fn compare(old: Option<&[u8]>, new: &[u8], style: Style) -> String {
     let objects = [old.and_then(Object::decode), Object::decode(new)];
     if !style.shows_secrets && objects.iter().flatten().any(Object::is_secret) {
-        return "(a Kubernetes Secret; pass --show-secrets to see it)\n".to_owned();
+        return diff::render(old, new) + "(a Kubernetes Secret; --show-secrets decodes it)\n";
     }
     for is_folded in [!style.shows_managed_fields, false] {
         let [before, after] =
