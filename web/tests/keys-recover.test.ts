@@ -169,9 +169,10 @@ async function exportAndImport(page: Page, cluster: Cluster) {
   assert.equal(await downloadExport(page), file);
 
   await press(page, "Import");
-  await chooseFile(page, file.replace("/e/3", "/e/x"));
+  await page.getByLabel("File", { exact: true }).dispatchEvent("cancel");
+  const path = await chooseFile(page, file.replace("/e/3", "/e/x"));
   await waitForText(page, ["the checksum does not match"]);
-  await chooseFile(page, file);
+  await chooseFile(page, file, path);
   await page.getByLabel("Import to prefix").fill("/i/");
   await press(page, "Preview");
   await waitForText(page, ["12 to create, 1 to change, 1 to skip", "it had a lease"]);
@@ -184,14 +185,17 @@ async function exportAndImport(page: Page, cluster: Cluster) {
 }
 
 for (const { product, flags, siteOf } of SETUPS) {
-  browserTest(`a TTL, undo, export, import and copy work on ${product}`, async ({ open, start }) => {
-    const cluster = await start({ product, flags: [...flags, "--max-txn-ops=5"] });
-    const page = await open(await siteOf(cluster), "#/keys");
-    await createWithTtl(page, cluster);
-    await undoDeletion(page, cluster);
-    await exportAndImport(page, cluster);
-    await copyOverLease(page, cluster);
-  });
+  browserTest(
+    `a TTL, undo, export, import and copy work on ${product}`,
+    async ({ open, start }) => {
+      const cluster = await start({ product, flags: [...flags, "--max-txn-ops=5"] });
+      const page = await open(await siteOf(cluster), "#/keys");
+      await createWithTtl(page, cluster);
+      await undoDeletion(page, cluster);
+      await exportAndImport(page, cluster);
+      await copyOverLease(page, cluster);
+    },
+  );
 
   browserTest(`keys are read without a quorum on ${product}`, async ({ open, start }) => {
     const cluster = await start({ product, size: 2, flags: [...flags] });

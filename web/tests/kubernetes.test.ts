@@ -87,7 +87,10 @@ browserTest("ctl history compares objects as YAML, except Secrets", async () => 
   assert.match(await change(custom, edited(custom, ":0.1", ":0.2")), /^\+ +ratio: 0.2$/m);
   assert.match(await change(custom, edited(custom, "{", "{ ")), /^\+ \{ "apiVersion"/m);
   assert.match(await change(stored("Secret")), /^revision .*\n\(binary .*\n.*--show-secrets.*\n\n/);
-  assert.match(await change(Buffer.from("text")), /^revision .*\n\(replaces a binary .*\n\+ text\n/);
+  assert.match(
+    await change(Buffer.from("text")),
+    /^revision .*\n\(replaces a binary .*\n\+ text\n/,
+  );
   const json = '{"apiVersion":"v1","kind":"Secret","metadata":{}}';
   assert.ok((await change(Buffer.from(json))).includes(`+ ${json}\n`));
 });

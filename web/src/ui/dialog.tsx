@@ -21,6 +21,8 @@ export function Dialog({ title, onClose, isWide, actions, children }: Props) {
     return () => dialog?.close();
   }, []);
   const onCancel = (event: Event) => {
+    // A file input sends this event too, when its picker is dismissed.
+    if (event.target !== event.currentTarget) return;
     event.preventDefault();
     onClose();
   };

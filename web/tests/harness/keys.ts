@@ -1,14 +1,14 @@
 // Steps that the tests of the Keys page share.
 
 import { execFileSync } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 
 import type { Page } from "playwright-core";
 
 import { type Api, base64 } from "./api.ts";
 import { settled } from "./browser.ts";
-import { binaries } from "./process.ts";
+import { binaries, temporaryDirectory } from "./process.ts";
 
 const editor = (page: Page) => page.getByRole("textbox", { name: "Value" });
 export const closed = (page: Page) => page.getByRole("dialog").waitFor({ state: "detached" });
@@ -47,10 +47,18 @@ export async function downloadExport(page: Page): Promise<string> {
   return readFileSync(await (await download).path(), "utf8");
 }
 
-export async function chooseFile(page: Page, text: string) {
-  const file = { name: "keys.jsonl", mimeType: "text/plain", buffer: Buffer.from(text) };
-  await page.getByLabel("File", { exact: true }).setInputFiles(file);
+/** Writes `text` to a file, chooses that in the import dialog, and returns its path. */
+export async function chooseFile(
+  page: Page,
+  text: string,
+  path = join(temporaryDirectory(), "keys.jsonl"),
+) {
+  writeFileSync(path, text);
+  const picker = page.waitForEvent("filechooser");
+  await page.getByLabel("File", { exact: true }).click();
+  await (await picker).setFiles(path);
   await settled(page);
+  return path;
 }
 
 /** Saves a picture of the page if the variable SCREENSHOTS names a directory. */

@@ -66,6 +66,11 @@ export function ImportDialog({ onClose }: { onClose: (destination?: Key) => void
         <input
           type="file"
           disabled={isLocked}
+          // Choosing the same file again, after correcting it, would not count as a change.
+          onClick={(event) => {
+            event.currentTarget.value = "";
+            choose(undefined);
+          }}
           onChange={(event) => {
             choose(event.currentTarget.files?.[0]);
             setTyped(undefined);
