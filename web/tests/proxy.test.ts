@@ -1,8 +1,16 @@
 // Both consoles behind a real nginx, under a sub-path.
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { ask, button, downloadSnapshot, picture } from "./harness/dialogs.ts";
-import { browserTest, go, shared, waitForText } from "./harness/index.ts";
+import { ask, button, confirm, downloadSnapshot, picture } from "./harness/dialogs.ts";
+import {
+  addUser,
+  browserTest,
+  contentText,
+  go,
+  logIn,
+  shared,
+  waitForText,
+} from "./harness/index.ts";
 import { startNginx } from "./harness/nginx.ts";
 
 const MANUAL = readFileSync(new URL("../../docs/tasks/console.md", import.meta.url), "utf8");
@@ -47,4 +55,29 @@ browserTest("quorate console works behind nginx with HTTPS", async ({ open }) =>
   await waitForText(page, ["/t/nginx/key"]);
   assert.equal((await page.goto(`${https}/host/`))?.status(), 421);
   await page.getByText('remove "proxy_set_header Host"').waitFor();
+});
+
+browserTest("a remedy fits the user, and the member behind nginx", async ({ open, start }) => {
+  const cluster = await start({ flags: ["--enable-console", "--auto-disarm-nospace=false"] });
+  await addUser(cluster.api, "root", ["root"]);
+  await addUser(cluster.api, "ann", []);
+  await cluster.api.call("kv/compaction", { revision: 1 });
+  await cluster.enableAuth();
+  const alarm = { action: "ACTIVATE", alarm: "NOSPACE", memberID: 7 };
+  await cluster.api.call("maintenance/alarm", alarm);
+  const { https } = await startNginx(`location / { proxy_pass ${cluster.memberConsole().base}; }`);
+  const page = await open({ base: `${https}/` }, "#/overview");
+  await logIn(page, "ann");
+  await page.getByRole("banner").getByText("The alarm NOSPACE is active").waitFor();
+  await waitForText(page, ["Ask a user with the role root"]);
+  assert.doesNotMatch(await contentText(page), /alarm disarm/);
+
+  await button(page, "Log out").click();
+  await logIn(page, "root");
+  await waitForText(page, [`--endpoints ${cluster.member(0).url} --user root`, "alarm disarm"]);
+  assert.doesNotMatch(await contentText(page), /ETCDCTL_CACERT/);
+  await go(page, "#/maintenance");
+  await ask(page, "Compact…");
+  await confirm(page, "Compact");
+  await waitForText(page, ["had already been removed"]);
 });

@@ -1,6 +1,6 @@
 // Compacts the history before a revision that the user has seen.
 import { useState } from "preact/hooks";
-import { api } from "../api/index.ts";
+import { api, toApiError } from "../api/index.ts";
 import { formatCount } from "../lib/format.ts";
 import { Confirm, type Outcome } from "../ui/confirm.tsx";
 import { Command, Field, Notice } from "../ui/index.ts";
@@ -8,6 +8,17 @@ import { Command, Field, Notice } from "../ui/index.ts";
 /** A read is linearizable, whereas the status may come from a member that lags. */
 async function read(signal: AbortSignal) {
   return (await api.range({ key: Uint8Array.of(0), count_only: true }, signal)).header;
+}
+
+async function compact(revision: number): Promise<string> {
+  const history = `The history before revision ${formatCount(revision)}`;
+  try {
+    await api.compact({ revision, physical: true });
+    return `${history} was removed.`;
+  } catch (thrown) {
+    if (toApiError(thrown).kind !== "compacted") throw thrown;
+    return `${history} had already been removed.`;
+  }
 }
 
 export function CompactDialog(outcome: Outcome) {
@@ -21,11 +32,7 @@ export function CompactDialog(outcome: Outcome) {
       read={read}
       // Later writes do not change what is removed.
       basis={({ cluster_id }) => cluster_id}
-      apply={async (shown) => {
-        const revision = Number(typed ?? shown.revision);
-        await api.compact({ revision, physical: true });
-        return `The history before revision ${formatCount(revision)} was removed.`;
-      }}
+      apply={(shown) => compact(Number(typed ?? shown.revision))}
     >
       {({ revision }) => (
         <>

@@ -1,5 +1,6 @@
 // Shows the findings of the diagnosis, each with its evidence and its remedy.
 import type { Diagnosis, Finding, RemedyCommand } from "../api/index.ts";
+import { useRights } from "../lib/rights.ts";
 import { href } from "../lib/router.ts";
 import { useSession } from "../lib/session.ts";
 import type { CommandSpec } from "../lib/shell.ts";
@@ -41,8 +42,11 @@ export function Notes({ diagnosis: { findings, unchecked } }: { diagnosis: Diagn
 
 function Problem({ finding }: { finding: Finding }) {
   const { summary, evidence, remedy } = finding;
+  const { mode, endpoints } = useSession();
+  const isRestricted = useRights().grants !== undefined;
+  const hasCommands = remedy.some(({ commands }) => commands.length > 0);
   // A member does not know where the user keeps the certificates.
-  const lacksTlsFlags = useSession().mode !== "local" && location.protocol === "https:";
+  const lacksTlsFlags = mode !== "local" && endpoints[0]?.startsWith("https:");
   return (
     <Notice tone={toneOf([finding])}>
       <div class="finding">
@@ -57,11 +61,12 @@ function Problem({ finding }: { finding: Finding }) {
           {remedy.map(({ text, commands }) => (
             <li>
               {text}
-              {commands.length > 0 && <Command of={commands.map(specOf)} />}
+              {!isRestricted && commands.length > 0 && <Command of={commands.map(specOf)} />}
             </li>
           ))}
         </ol>
-        {lacksTlsFlags && remedy.some(({ commands }) => commands.length > 0) && (
+        {hasCommands && isRestricted && <p>Ask a user with the role root to do this.</p>}
+        {hasCommands && !isRestricted && lacksTlsFlags && (
           <p>
             First set ETCDCTL_CACERT and, for a client certificate, ETCDCTL_CERT and ETCDCTL_KEY.
           </p>
