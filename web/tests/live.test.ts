@@ -68,8 +68,8 @@ browserTest("changes resume after an outage, and a compaction is reported", asyn
 browserTest("a restricted user is offered the prefixes that they may watch", async ({ open }) => {
   const page = await open((await shared.secured()).site, "#/live");
   await waitForText(page, ["Choose a prefix to watch: /config/ /flags/ /locks/ /services/"]);
-  await page.getByRole("link", { name: "/config/" }).click();
-  await waitForText(page, ["No changes yet", "watch --prefix /config/"]);
+  await page.getByRole("link", { name: "/services/" }).click();
+  await waitForText(page, ["No changes yet", "watch --prefix /services/"]);
 });
 
 browserTest("top leads from a busy prefix to its keys", async ({ open }) => {

@@ -3,8 +3,9 @@
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
 
+import { visit } from "./harness/browser.ts";
 import { MARKUP, VIEWS, base64, browserTest, checkAccessibility, go } from "./harness/index.ts";
-import { blankTab, logIn, seed, shared, show, waitForText, type Api } from "./harness/index.ts";
+import { logIn, seed, shared, show, waitForText, type Api } from "./harness/index.ts";
 import { firstVisit } from "./harness/transfer.ts";
 
 const FIRST_PAGE_BYTES_MAX = 300_000;
@@ -157,8 +158,7 @@ browserTest("the first page transfers less than 300 KB", async () => {
 
 browserTest("the harness notices what no page may do", async () => {
   const site = (await shared.quorate()).cluster.memberConsole();
-  const { page, close } = await blankTab(site);
-  await go(page, "#/overview");
+  const { page, close } = await visit(site, "#/overview");
   const errorSeen = page.waitForEvent("pageerror");
   await page.evaluate(() => {
     setTimeout(() => reportError(new Error("deliberate")));

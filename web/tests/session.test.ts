@@ -51,8 +51,9 @@ browserTest("a user logs in, renews an invalid token, and logs out", async ({ op
   assert.equal(await page.evaluate(() => sessionStorage.length), 0);
 });
 
-browserTest("the keyboard reaches every page, and the theme is remembered", async ({ open }) => {
-  const page = await open((await shared.quorate()).cluster.memberConsole(), "#/overview");
+browserTest("the keyboard reaches every page, and the theme is remembered", async (tools) => {
+  const cluster = await tools.start({ flags: ["--enable-console"] });
+  const page = await tools.open(cluster.memberConsole(), "#/overview");
   const heading = (name: string) => page.getByRole("heading", { name, level: 1 }).waitFor();
   await page.keyboard.press("Tab");
   await page.keyboard.press("Enter");

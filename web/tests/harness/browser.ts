@@ -10,7 +10,7 @@ import axe from "axe-core";
 import { type Browser, type BrowserContext, type Page, chromium } from "playwright-core";
 
 import type { Certificate } from "./certificates.ts";
-import { PATIENCE_MS, binaries } from "./process.ts";
+import { PATIENCE_MS, binaries, eventually } from "./process.ts";
 
 /** A running console. */
 export interface Site {
@@ -19,7 +19,7 @@ export interface Site {
   /** The one-time secret of `quorate console`, which the first visit uses. */
   secret?: string;
   /** The browser's storage after that visit. It holds the session. */
-  storage?: ReturnType<BrowserContext["storageState"]>;
+  storage?: Promise<Record<string, string>>;
   /** The client certificate that the browser presents. */
   certificate?: Certificate;
 }
@@ -31,7 +31,7 @@ export interface VisitOptions {
   scale?: number;
 }
 
-/** A tab with a profile of its own. */
+/** A tab that shares no storage with other visits. */
 export interface Visit {
   page: Page;
   /** Closes the tab. Fails if it had a script error, a dialog, a CSP violation or a foreign request. */
@@ -52,7 +52,13 @@ export const PUBLIC_HOST = "console.test";
 
 const FLAGS = [
   `--disable-features=${DISABLED_FEATURES.join(",")}`,
+  "--enable-features=CDPScreenshotNewSurface,NetworkServiceInProcess2",
   "--disable-gpu",
+  "--in-process-gpu",
+  "--disable-software-rasterizer",
+  // All tabs of a profile share one process, which compiles each script only once.
+  "--renderer-process-limit=1",
+  "--disable-site-isolation-trials",
   "--disable-quic",
   "--no-proxy-server",
   `--host-resolver-rules=MAP ${PUBLIC_HOST} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost`,
@@ -65,22 +71,34 @@ const INIT_SCRIPT = `
     reportProblem('CSP violation: ' + event.violatedDirective + ' ' + event.blockedURI);
   }, true);`;
 
+/** A browser context, which serves one visit at a time. */
+interface Profile {
+  context: BrowserContext;
+  /** The URL of the console that is being visited. */
+  base: string;
+  problems: string[];
+}
+
 let browser: Promise<Browser> | undefined;
+const profiles = new WeakMap<BrowserContext, Profile>();
+/** Profiles with the default options and an empty storage. */
+const spareProfiles: Profile[] = [];
 
 export async function closeBrowser(): Promise<void> {
   await (await browser)?.close();
   browser = undefined;
+  spareProfiles.length = 0;
 }
 
-/** Creates a tab for `site` that has not loaded anything yet. */
-export async function blankTab(site: Site, options: VisitOptions = {}): Promise<Visit> {
+async function newProfile(
+  { base, certificate }: Site,
+  options: VisitOptions = {},
+): Promise<Profile> {
   browser ??= chromium.launch({ executablePath: binaries.chromium(), args: FLAGS });
-  const { origin } = new URL(site.base);
-  const { certificate, storage } = site;
+  const { origin } = new URL(base);
   const context = await (
     await browser
   ).newContext({
-    baseURL: site.base,
     colorScheme: options.theme ?? "light",
     viewport: options.viewport ?? { width: 1360, height: 850 },
     deviceScaleFactor: options.scale ?? 1,
@@ -88,48 +106,94 @@ export async function blankTab(site: Site, options: VisitOptions = {}): Promise<
     locale: "en-US",
     timezoneId: "UTC",
     ignoreHTTPSErrors: true,
-    ...(storage && { storageState: await storage }),
     ...(certificate && {
       clientCertificates: [{ origin, certPath: certificate.cert, keyPath: certificate.key }],
     }),
   });
   context.setDefaultTimeout(PATIENCE_MS);
-  const problems = await watch(context, origin);
-  await serveScratchBuild(context, site);
+  const profile = { context, base, problems: [] };
+  profiles.set(context, profile);
+  await watch(profile);
+  return profile;
+}
+
+async function newTab(profile: Profile, site: Site): Promise<Page> {
+  profile.base = site.base;
+  await serveScratchBuild(profile.context, site);
+  return profile.context.newPage();
+}
+
+/** Creates a tab for `site` in a new profile, whose cache is empty. */
+export async function blankTab(site: Site, options?: VisitOptions): Promise<Visit> {
+  const profile = await newProfile(site, options);
   const close = async () => {
-    await context.close();
-    assert.deepEqual(problems, []);
+    await profile.context.close();
+    assert.deepEqual(profile.problems, []);
   };
-  return { page: await context.newPage(), close };
+  return { page: await newTab(profile, site), close };
+}
+
+/** Like `blankTab`, but reuses the process and the cache of an earlier visit. */
+async function warmTab(site: Site): Promise<Visit> {
+  const profile = spareProfiles.pop() ?? (await newProfile(site));
+  const { context, problems } = profile;
+  // The first tab stays empty, and keeps the process alive.
+  const keeper = context.pages()[0] ?? (await context.newPage());
+  const close = async () => {
+    for (const page of context.pages().filter((page) => page !== keeper)) {
+      await page.evaluate(() => localStorage.clear());
+      await page.close();
+    }
+    await context.unrouteAll();
+    assert.deepEqual(problems, []);
+    spareProfiles.push(profile);
+  };
+  return { page: await newTab(profile, site), close };
+}
+
+/** Follows the one-time link, and returns the storage that holds the session. */
+async function redeem(page: Page, { base, secret }: Site): Promise<Record<string, string>> {
+  await page.goto(`${base}#secret=${secret}`);
+  return eventually(async () => {
+    const items = await page.evaluate(() => ({ ...localStorage }));
+    assert.notDeepEqual(items, {}, "the link has opened no session");
+    return items;
+  });
 }
 
 /** Opens a route such as `#/keys` in a new tab, and waits until the page has loaded its data. */
 export async function visit(site: Site, route: string, options?: VisitOptions): Promise<Visit> {
-  const opening = blankTab(site, options);
-  if (site.secret !== undefined) {
-    // This is set before any `await`, so that a concurrent visit waits for the same session.
-    site.storage ??= opening.then(async ({ page }) => {
-      await go(page, `#secret=${site.secret}`);
-      return page.context().storageState();
-    });
+  const tab = await (options || site.certificate ? blankTab(site, options) : warmTab(site));
+  if (site.storage) {
+    await tab.page.addInitScript(
+      (items) => void Object.assign(localStorage, items),
+      await site.storage,
+    );
+  } else if (site.secret !== undefined) {
+    await (site.storage = redeem(tab.page, site));
   }
-  const [tab] = await Promise.all([opening, site.storage]);
   await go(tab.page, route);
   return tab;
 }
 
 export async function go(page: Page, route: string): Promise<void> {
-  await page.goto(route);
+  await page.goto(new URL(route, profiles.get(page.context())?.base).href);
   await settled(page);
 }
 
 /** Waits until the page has a heading, and nothing on it is loading. */
-export async function settled(page: Page): Promise<void> {
-  // The page reacts to a click or a new route by the next frame.
-  await page.evaluate(
-    () => new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done))),
-  );
-  await page.locator('body:has(h1):not(:has([aria-busy="true"]))').waitFor({ state: "attached" });
+export function settled(page: Page): Promise<void> {
+  return eventually(async () => {
+    const isSettled = await page.evaluate(async () => {
+      const isIdle = () =>
+        document.querySelector("h1") && !document.querySelector('[aria-busy="true"]');
+      if (!isIdle()) return false;
+      // The page reacts to a click or a new route by the next frame.
+      await new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)));
+      return Boolean(isIdle());
+    });
+    assert.ok(isSettled, `${page.url()} is still loading`);
+  });
 }
 
 /** Fails if axe finds a serious or critical problem on the page as it is now. */
@@ -145,8 +209,8 @@ export async function checkAccessibility(page: Page, onlyRules?: string[]): Prom
   assert.deepEqual(serious, [], `on ${page.url()}:\n${serious.join("\n")}`);
 }
 
-async function watch(context: BrowserContext, origin: string): Promise<string[]> {
-  const problems: string[] = [];
+async function watch(profile: Profile): Promise<void> {
+  const { context, problems } = profile;
   await context.exposeFunction("reportProblem", (problem: string) => problems.push(problem));
   await context.addInitScript(INIT_SCRIPT);
   context.on("weberror", (event) => problems.push(event.error().stack ?? event.error().message));
@@ -156,10 +220,9 @@ async function watch(context: BrowserContext, origin: string): Promise<string[]>
   });
   context.on("request", (request) => {
     const url = new URL(request.url());
-    const isOwn = url.protocol === "data:" || url.origin === origin;
+    const isOwn = url.protocol === "data:" || url.origin === new URL(profile.base).origin;
     if (!isOwn) problems.push(`request to another host: ${url.href}`);
   });
-  return problems;
 }
 
 async function serveScratchBuild(context: BrowserContext, site: Site): Promise<void> {

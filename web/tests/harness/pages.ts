@@ -62,7 +62,9 @@ export const VIEWS: View[] = [
 
 /** The text of the page's content, including that in shadow roots, with single spaces. */
 export function contentText(page: Page): Promise<string> {
-  return page.locator("main").evaluate((main: HTMLElement) => {
+  return page.evaluate(() => {
+    const main = document.querySelector("main");
+    if (!main) throw new Error("the page has no content");
     const shadows = [...main.querySelectorAll("*")].map((host) => host.shadowRoot?.textContent);
     return [main.innerText, ...shadows].join(" ").replace(/\s+/g, " ");
   });

@@ -15,7 +15,8 @@ export const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 /** How long anything may take before it counts as hanging. This is not a performance target. */
 export const PATIENCE_MS = Number(process.env.TEST_TIMEOUT_MS ?? 60_000);
 
-const POLL_MS = 50;
+/** The pause between two attempts grows, so that a long wait takes little CPU time. */
+const POLL_MS = { first: 30, max: 300 };
 const OUTPUT_CHARS_MAX = 100_000;
 
 /** These ports are below the range from which the kernel picks those of outgoing connections. */
@@ -91,13 +92,13 @@ export async function killAll(): Promise<void> {
 /** Repeats `check` until it no longer throws, and returns its result. */
 export async function eventually<T>(check: () => Promise<T> | T): Promise<T> {
   const deadline = performance.now() + PATIENCE_MS;
-  for (;;) {
+  for (let pause = POLL_MS.first; ; pause = Math.min(1.5 * pause, POLL_MS.max)) {
     try {
       return await check();
     } catch (error) {
       if (performance.now() > deadline) throw error;
     }
-    await sleep(POLL_MS);
+    await sleep(pause);
   }
 }
 
