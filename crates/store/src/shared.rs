@@ -50,6 +50,16 @@ impl Shared {
         Arc::clone(&self.view.read())
     }
 
+    /// Replaces the newest view and informs the hub in one step. Otherwise a watcher could read a
+    /// revision from the view, and then get a progress notification for an earlier one.
+    ///
+    /// The view's lock is taken before the hub's locks. The hub never takes it.
+    pub(crate) fn set_view(&self, view: &Arc<View>, inform: impl FnOnce(&Hub)) {
+        let mut newest = self.view.write();
+        *newest = Arc::clone(view);
+        inform(&self.hub);
+    }
+
     /// The lessor, which manages all leases.
     pub fn lessor(&self) -> &Lessor {
         &self.lessor

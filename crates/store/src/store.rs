@@ -252,8 +252,9 @@ impl Store {
         shared.auth.write(|auth| auth.replace(loaded.auth));
         *shared.storage_version.write() = loaded.storage_version;
         shared.v2.replace(loaded.v2);
-        *shared.view.write() = Arc::clone(&first);
-        shared.hub.restart(first.revision());
+        // Readers wait during the restart, so leave it no backlog.
+        shared.hub.publish_backlog();
+        shared.set_view(&first, |hub| hub.restart(first.revision()));
         (self.core, self.tables, self.view) = (loaded.core, loaded.tables, first);
         (self.applied, self.frozen) = (loaded.applied, loaded.applied.0);
         self.missing_buckets = loaded.missing_buckets;
@@ -353,10 +354,14 @@ impl Store {
 
     /// Publishes the state at `revision`.
     pub(crate) fn publish(&mut self, revision: Revision) {
+        self.renew_view(revision);
+        self.shared.set_view(&self.view, |_| {});
+    }
+
+    fn renew_view(&mut self, revision: Revision) {
         assert!(revision >= self.view.revision(), "revisions must not decrease");
         let (core, tables) = (Arc::clone(&self.core), Arc::clone(&self.tables));
         self.view = Arc::new(View::new(core, tables, revision, self.compacted, self.swept));
-        *self.shared.view.write() = Arc::clone(&self.view);
     }
 
     /// Publishes the changes of an entry, then notifies the watchers.
@@ -364,11 +369,10 @@ impl Store {
         if changes.is_empty() {
             return;
         }
-        self.publish(self.view.revision().next());
-        if self.postpones_events {
-            self.shared.hub.publish_later(&self.view, changes, has_more);
-        } else {
-            self.shared.hub.publish(&self.view, &changes, has_more);
+        self.renew_view(self.view.revision().next());
+        self.shared.set_view(&self.view, |hub| hub.publish_later(&self.view, changes, has_more));
+        if !self.postpones_events || !self.shared.hub.is_watched() {
+            self.shared.hub.shorten_backlog(self.view.revision());
         }
     }
 

@@ -280,13 +280,14 @@ impl Hub {
         self.publish_to(&mut self.current(), view, changes, has_more);
     }
 
-    /// Leaves [`Self::publish`] to the next [`Self::publish_backlog`], unless nobody watches.
+    /// Leaves [`Self::publish`] to the next [`Self::publish_backlog`].
     pub(crate) fn publish_later(&self, view: &Arc<View>, changes: Vec<Change>, has_more: bool) {
-        if self.is_watched.load(Ordering::Relaxed) {
-            self.backlog.push(Unpublished { view: Arc::clone(view), changes, has_more });
-        } else {
-            self.publish(view, &changes, has_more);
-        }
+        self.backlog.push(Unpublished { view: Arc::clone(view), changes, has_more });
+    }
+
+    /// Whether publishing is likely to be more work than waking another thread for it.
+    pub(crate) fn is_watched(&self) -> bool {
+        self.is_watched.load(Ordering::Relaxed)
     }
 
     /// Whether [`Self::publish_backlog`] has work.

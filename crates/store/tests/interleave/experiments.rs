@@ -92,7 +92,9 @@ pub(crate) fn no_event_arrives_after_its_revision_is_settled() {
     let watcher = thread::spawn(move || {
         let mut received = Vec::new();
         while received.last() != Some(&LAST) {
+            let read = shared.revision();
             let (settled, drained) = shared.hub().settle(&queue);
+            assert!(settled >= read, "progress is behind a revision that was read");
             received.extend(drained.batches.iter().map(|batch| batch.revision));
             assert_eq!(received, revisions(FIRST, settled));
             thread::yield_now();
