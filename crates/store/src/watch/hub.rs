@@ -7,7 +7,7 @@
 //! 1. `revision` is the newest published revision, and every subscription starts after it.
 //! 2. Every group has at least one member, and is listed in either `exact` or `ranges`.
 //! 3. A revision leaves the backlog and is published under one lock, so any thread may publish.
-//!    A method whose result depends on the published revisions first publishes the backlog.
+//!    A method that reports on the published revisions first publishes the backlog.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -381,7 +381,7 @@ impl Hub {
         watched: &Watched,
         from: Revision,
     ) -> Result<SubscriptionId, Behind> {
-        let mut state = self.current();
+        let mut state = self.state.lock();
         if state.has_published(from) {
             return Err(Behind);
         }

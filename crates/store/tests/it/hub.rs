@@ -143,3 +143,17 @@ fn postponed_events_are_the_same_after_a_compaction_and_precede_progress() {
     });
     assert!(immediate == postponed);
 }
+
+#[test]
+fn a_watcher_can_subscribe_within_the_backlog() {
+    let mut member = Member::new(StoreOptions::default());
+    member.store().postpone_events();
+    let shared = member.shared();
+    let (hub, filter) = (shared.hub(), Filter::default());
+    let watched = Watched { key: "k".into(), range_end: Bytes::new(), filter, prev_kv: false };
+    hub.subscribe(&hub.queue(), WatchId(0), &watched, Revision(2)).expect("nothing is written");
+    (2..=5).for_each(|_| put(&mut member));
+    let queue = hub.queue();
+    hub.subscribe(&queue, WatchId(0), &watched, Revision(4)).expect("4 is not published");
+    assert!(hub.settle(&queue).1.batches.iter().map(|it| it.revision.get()).eq([4, 5]));
+}
