@@ -69,7 +69,7 @@ func TestMeasureWritePath(t *testing.T) {
 
 // table shows each server's median, and its ratios to the first server within the rounds.
 func table(rows []string, servers []server, values map[[2]string][]float64) string {
-	text := "\n| measurement | server | median | ratio to etcd (range) |\n|---|---|---|---|\n"
+	text := "\nevidence: | measurement | server | median | ratio to etcd (range) |\nevidence: |---|---|---|---|\n"
 	for _, row := range rows {
 		base := values[[2]string{row, servers[0].name}]
 		for i, s := range servers {
@@ -85,7 +85,7 @@ func table(rows []string, servers []server, values map[[2]string][]float64) stri
 				}
 				ratio = fmt.Sprintf("x%.3f (%.3f to %.3f)", measure.MedianOf(ratios), slices.Min(ratios), slices.Max(ratios))
 			}
-			text += fmt.Sprintf("| %s | %s | %.2f | %s |\n", row, s.name, measure.MedianOf(own), ratio)
+			text += fmt.Sprintf("evidence: | %s | %s | %.2f | %s |\n", row, s.name, measure.MedianOf(own), ratio)
 		}
 	}
 	return text
