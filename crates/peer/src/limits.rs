@@ -12,7 +12,11 @@ pub const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a stream sends a heartbeat. This is a third of [`CONNECTION_TIMEOUT`], as in etcd.
 pub const LINK_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(5_000 / 3);
 
-/// The longest that a silent stream stays open after its member has responded on a new connection.
+/// The time between the read timeout of a stream and the first probe of its member. It lets the
+/// stream outlast TCP's fifth retransmission, which comes about 6.5 s after the first loss.
+pub(crate) const SILENT_STREAM_PROBE_DELAY: Duration = Duration::from_millis(1_500);
+
+/// How long a silent stream stays open after its member has responded on a new connection.
 pub(crate) const SILENT_STREAM_GRACE: Duration = Duration::from_millis(500);
 
 /// The minimum time between two attempts to dial a stream (etcd: `DialRetryFrequency`).

@@ -88,7 +88,6 @@ impl Reader {
             if is_replacing {
                 self.close_old_writers(begun);
                 self.link.is_replacing.store(false, Ordering::Release);
-                self.link.replacements.fetch_add(1, Ordering::Release);
                 self.link.is_silent.store(false, Ordering::Release);
             }
             match dialed {

@@ -8,8 +8,7 @@
 //! 2. The append stream is replaced after the other streams. An append makes this member send its
 //!    waiting writes, which must not go into a dead stream.
 //!
-//! *Contract.* If new connections work, a dead stream is replaced at the read timeout, as in etcd.
-//! Older etcd releases never close a silent stream. See decision 076.
+//! *Contract.* None; etcd closes a silent stream by a timeout alone, or never. See decision 076.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -31,7 +30,6 @@ pub(crate) async fn unless_dead<T>(
     read: impl Future<Output = T>,
 ) -> Option<T> {
     let mut read = pin!(read);
-    let replacements = link.replacements.load(Ordering::Acquire);
     while let Some(end) = timer.next_wait_end() {
         let result = timeout_at(end, &mut read).await.ok();
         timer.wait_ended(result.is_some(), Instant::now());
@@ -55,14 +53,13 @@ pub(crate) async fn unless_dead<T>(
             Some(result)
         }
         // Box this rare path, so that it does not enlarge the future of every read.
-        () = Box::pin(wait_until_overdue(link, kind, replacements)) => None,
+        () = Box::pin(wait_until_overdue(link, kind)) => None,
     }
 }
 
 /// Waits until the member is reachable, and a working stream would have delivered data.
-/// `replacements` is [`Link::replacements`] at the start of the silence.
-async fn wait_until_overdue(link: &Link, kind: StreamKind, replacements: u64) {
-    let timed_out = Instant::now();
+async fn wait_until_overdue(link: &Link, kind: StreamKind) {
+    sleep(limits::SILENT_STREAM_PROBE_DELAY).await;
     loop {
         let begun = Instant::now();
         if responds(link).await {
@@ -70,15 +67,8 @@ async fn wait_until_overdue(link: &Link, kind: StreamKind, replacements: u64) {
         }
         sleep_until(begun + limits::DIAL_INTERVAL).await;
     }
-    // A late response marks the end of a partition or a pause, after which the stream may recover.
-    sleep(timed_out.elapsed().min(limits::SILENT_STREAM_GRACE)).await;
-    // An idle append stream times out up to one link heartbeat before the message stream does.
-    let both_timed_out = timed_out + limits::LINK_HEARTBEAT_INTERVAL + limits::SILENT_STREAM_GRACE;
-    let is_other_in_doubt = || {
-        let is_replaced = link.replacements.load(Ordering::Acquire) != replacements;
-        link.is_silent.load(Ordering::Acquire) || (!is_replaced && Instant::now() < both_timed_out)
-    };
-    while kind == StreamKind::App && is_other_in_doubt() {
+    sleep(limits::SILENT_STREAM_GRACE).await;
+    while kind == StreamKind::App && link.is_silent.load(Ordering::Acquire) {
         sleep(limits::QUICK_DIAL_INTERVAL).await;
     }
 }

@@ -24,8 +24,6 @@ pub(crate) struct Link {
     /// Whether that stream is being replaced, so that the streams to the member are about to be
     /// reset.
     pub(crate) is_replacing: AtomicBool,
-    /// How often that stream has been replaced.
-    pub(crate) replacements: AtomicU64,
     pub(crate) counters: Counters,
 }
 
@@ -208,7 +206,6 @@ impl Link {
             since,
             is_silent,
             is_replacing,
-            replacements: AtomicU64::new(0),
             counters,
         })
     }
