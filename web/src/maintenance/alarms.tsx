@@ -2,9 +2,9 @@
 import { api, type Alarm, type MemberState } from "../api/index.ts";
 import { formatId, plural } from "../lib/format.ts";
 import { href } from "../lib/router.ts";
+import { isAboutSpace } from "../overview/summary.ts";
 import { Confirm, type Outcome } from "../ui/confirm.tsx";
 import { Badge, Command, Notice } from "../ui/index.ts";
-import { quotaUsed } from "./space.ts";
 
 export const ALARM_KINDS = ["CORRUPT", "NOSPACE"] as const;
 
@@ -12,8 +12,6 @@ export const ALARM_EFFECTS = {
   CORRUPT: "A member's data is damaged or differs, so requests may be rejected.",
   NOSPACE: "The database has reached its quota, so keys can only be read and deleted.",
 };
-
-const NEARLY_FULL = 0.9;
 
 export function AlarmList({ alarms, members }: { alarms: Alarm[]; members: MemberState[] }) {
   const nameOf = (id: bigint) => members.find(({ member }) => member.ID === id)?.member.name;
@@ -29,11 +27,11 @@ export function AlarmList({ alarms, members }: { alarms: Alarm[]; members: Membe
 }
 
 async function read(signal: AbortSignal) {
-  const { members } = await api.overview({}, signal);
+  const { members, diagnosis } = await api.overview({}, signal);
   const { alarms } = await api.alarm({ action: "GET" }, signal);
   // etcd lists the alarms in a random order.
   alarms.sort((a, b) => a.alarm.localeCompare(b.alarm) || Number(a.memberID - b.memberID));
-  return { members, alarms };
+  return { members, alarms, space: diagnosis.findings.find(isAboutSpace) };
 }
 
 export function DisarmDialog(outcome: Outcome) {
@@ -51,7 +49,7 @@ export function DisarmDialog(outcome: Outcome) {
         return `Disarmed ${plural(alarms.length, "alarm")}.`;
       }}
     >
-      {({ alarms, members }) => (
+      {({ alarms, members, space }) => (
         <>
           <AlarmList alarms={alarms} members={members} />
           <p>Disarming does not remove the cause of an alarm.</p>
@@ -60,9 +58,12 @@ export function DisarmDialog(outcome: Outcome) {
               Unless the damaged member has been replaced, clients may then read wrong data.
             </Notice>
           )}
-          {members.some((member) => (quotaUsed(member) ?? 0) > NEARLY_FULL) && (
+          {space && (
             <Notice tone="warning">
-              A member is still at or near its quota, so NOSPACE will probably return. The{" "}
+              {space.evidence.map((line) => (
+                <div>{line}</div>
+              ))}
+              While the database is full, NOSPACE returns. The{" "}
               <a href={href("overview")}>overview</a> shows how to free space.
             </Notice>
           )}
