@@ -1,6 +1,6 @@
 // Changes of users and roles, and the page "Maintenance".
 import assert from "node:assert/strict";
-import type { Page } from "playwright-core";
+import type { Page, Route } from "playwright-core";
 import { ask, button, confirm, confirmOutdated } from "./harness/dialogs.ts";
 import { downloadSnapshot, picture, runCommands } from "./harness/dialogs.ts";
 import { addUser, base64, browserTest, checkAccessibility, go, logIn } from "./harness/index.ts";
@@ -69,6 +69,21 @@ async function removeAccess(page: Page, api: Api) {
   await assert.rejects(api.call("auth/role/get", { role: "shop" }), /not found/);
 }
 
+async function failAfterClosing(page: Page) {
+  const held = new Promise<Route>((hold) => void page.route("**/kv/compaction", hold));
+  await ask(page, "Compact…");
+  await button(page, "Compact").click();
+  const request = await held;
+  await button(page, "Close").click();
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+  await request.fulfill({ status: 500, json: { code: 13, message: "too late" } });
+  const failure = page.getByText('"Compact" ended with an error: too late');
+  await failure.waitFor();
+  await picture(page, "late-failure");
+  await button(page, "Dismiss").click();
+  await failure.waitFor({ state: "detached" });
+}
+
 async function maintain(page: Page, api: Api) {
   const raise = (memberID: number) =>
     api.call("maintenance/alarm", { action: "ACTIVATE", alarm: "NOSPACE", memberID });
@@ -89,7 +104,9 @@ async function maintain(page: Page, api: Api) {
     await banner.waitFor();
   }
   await picture(page, "alarm");
-  await ask(page, "Disarm…");
+  await failAfterClosing(page);
+  const dialog = await ask(page, "Disarm…");
+  await dialog.getByText("Alarm NOSPACE was raised by member 7.").waitFor();
   await raise(8);
   await confirmOutdated(page, "Disarm", "NOSPACE on member 8");
   await confirm(page, "Disarm");

@@ -7,6 +7,7 @@ import { logOut, useSession } from "../lib/session.ts";
 import { shortcuts, useShortcut } from "../lib/shortcuts.ts";
 import { useStore } from "../lib/store.ts";
 import { Badge, Bytes, Dialog, Empty, Notice, Page } from "../ui/index.ts";
+import { LateFailures } from "../ui/late-failures.tsx";
 import { AlarmBanner } from "./alarms.tsx";
 import { PAGES, type PageEntry } from "./pages.ts";
 import { ThemeSwitch } from "./theme.tsx";
@@ -51,6 +52,7 @@ export function Layout({ isDisconnected }: { isDisconnected: boolean }) {
           </Notice>
         )}
         <AlarmBanner />
+        <LateFailures />
       </header>
       <main id="content" data-page={page} ref={main} tabIndex={-1}>
         <Content key={page} entry={current} />

@@ -6,6 +6,7 @@ import { useId, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks"
 import { encode } from "../api/decode.ts";
 import { refreshBackground, useAction, useLoad } from "../lib/load.ts";
 import { Dialog } from "./dialog.tsx";
+import { reportLateFailure } from "./late-failures.tsx";
 import { Notice } from "./parts.tsx";
 import { ErrorNotice, Loaded } from "./states.tsx";
 
@@ -37,6 +38,8 @@ export function Confirm<Facts extends object>(props: Props<Facts>) {
   const facts = newer ?? first.data;
   const obstacle = facts && props.obstacle?.(facts);
   const action = useAction();
+  // Until the change is sent, closing the dialog cancels it.
+  const [isApplying, setApplying] = useState(false);
   const form = useRef<HTMLFormElement>(null);
   const formId = useId();
   const closing = useMemo(() => new AbortController(), []);
@@ -45,14 +48,20 @@ export function Confirm<Facts extends object>(props: Props<Facts>) {
     // A dangerous dialog keeps the focus on Cancel, so that a repeated Enter does no harm.
     if (!props.isDangerous) form.current?.querySelector<HTMLElement>("input, select")?.focus();
   }, [first.data]);
+  const fail = (thrown: unknown) => {
+    if (closing.signal.aborted) reportLateFailure(props.verb, thrown);
+    throw thrown;
+  };
   const submit = (event: Event) => {
     event.preventDefault();
     if (!facts) return;
     action.run(async () => {
+      setApplying(false);
       const current = await read(closing.signal);
       if (encode([basis(current)]) !== encode([basis(facts)])) return setNewer(current);
       closing.signal.throwIfAborted();
-      props.onDone(await props.apply(facts));
+      setApplying(true);
+      props.onDone(await props.apply(facts).catch(fail));
       refreshBackground();
       if (!closing.signal.aborted) onClose();
     });
@@ -60,7 +69,7 @@ export function Confirm<Facts extends object>(props: Props<Facts>) {
   const actions = (
     <>
       <button type="button" autofocus onClick={onClose}>
-        {action.isRunning ? "Close" : "Cancel"}
+        {action.isRunning && isApplying ? "Close" : "Cancel"}
       </button>
       <button
         form={formId}
