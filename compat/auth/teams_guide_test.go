@@ -13,19 +13,19 @@ import (
 	"time"
 
 	"quorate/compat/harness"
-	"quorate/compat/internal/fixture"
+	"quorate/compat/internal/page"
 )
 
 // TestTeamsGuideCommandsWork runs the commands of docs/getting-started/teams.md on free ports, and expects the output
 // that it shows.
 func TestTeamsGuideCommandsWork(t *testing.T) {
 	harness.Parallel(t)
-	page, err := os.ReadFile(filepath.Join(harness.Root(), "../docs/getting-started/teams.md"))
+	text, err := os.ReadFile(filepath.Join(harness.Root(), "../docs/getting-started/teams.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	blocks := map[string]string{}
-	for _, block := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
+	for _, block := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(string(text), -1) {
 		blocks[block[1]] += block[2]
 	}
 	// The port after a free port may be taken, so each member also gets a peer port.
@@ -37,14 +37,10 @@ func TestTeamsGuideCommandsWork(t *testing.T) {
 		}
 		return ports[port]
 	})
-	dir, programs := t.TempDir(), t.TempDir()
-	if err := os.Symlink(fixture.ServerBinaries(t)[1], filepath.Join(programs, "quorate")); err != nil {
-		t.Fatal(err)
-	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	shell := exec.CommandContext(ctx, "bash", "-c", script)
-	shell.Dir, shell.Env = dir, append(harness.CleanEnv(), "PATH="+programs+":"+os.Getenv("PATH"))
+	shell.Dir, shell.Env = t.TempDir(), page.Environment(t)
 	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	shell.Cancel = func() error { return syscall.Kill(-shell.Process.Pid, syscall.SIGKILL) }
 	output, err := shell.CombinedOutput()
