@@ -79,6 +79,21 @@ func doctorEndpoints(d *doctorCase) {
 	d.flags = []string{own}
 }
 
+// doctorForcedSplit makes a cluster of its own from a member that the others cannot reach.
+func doctorForcedSplit(d *doctorCase) {
+	d.prepare(3)
+	forced := d.start()
+	for _, m := range d.Members {
+		m.Kill()
+	}
+	forced.Flags = append(forced.Flags, "--force-new-cluster", "--listen-peer-urls="+fixture.LocalURL("http", harness.FreePort()))
+	harness.MustStart(d.t, forced)
+	d.Start(d.Members[:2]...)
+	d.flags = []string{"--endpoints=" + strings.Join(harness.Endpoints(d.Members), ",")}
+	d.finds("several-clusters", "does not list it")
+	d.flags = []string{"--endpoints=" + forced.Endpoint()}
+}
+
 // A linkFault may delay or change a piece of a response. It gets nil for a new connection, and returns false to close it.
 type linkFault func(piece []byte) bool
 

@@ -162,7 +162,7 @@ func doctorCorruptAlarm(d *doctorCase) {
 	d.replace(d.finds("corrupt", "Replace m3"), m)
 	d.awaitHealth()
 	expect.Succeeds(d.t)(maintenance.Alarm(d.t.Context(), alarm))
-	d.follow(d.allFind("corrupt", "has been removed"))
+	d.follow(d.finds("corrupt", "has been removed"))
 }
 
 func doctorBackupOutage(d *doctorCase) {

@@ -97,7 +97,7 @@ fn an_alarm_alone_removes_no_member() {
         let third = member(3, &["CORRUPT", "NOSPACE"].map(alarm).concat());
         commands(&with_third(third, Inspection { hashes, ..Inspection::default() }))
     };
-    assert_eq!(remedy(&[]), ["doctor", "du"]);
+    assert_eq!(remedy(&[]), ["doctor"]);
     assert_eq!(remedy(&["a", "a", "a"])[0], "member remove 3");
     let overruled = remedy(&["b", "a", "a"]);
     assert_eq!([&overruled[0], &overruled[2]], ["member remove 1", "alarm disarm"]);
@@ -112,6 +112,14 @@ fn the_history_stays_if_a_defragmentation_is_enough() {
         );
         assert_eq!(commands(&with_third(member(3, &samples), Inspection::default()))[0], first);
     }
+}
+
+#[test]
+fn endpoints_of_several_clusters_get_no_commands() {
+    let full = || member(3, "etcd_mvcc_db_total_size_in_bytes 90");
+    assert!(!commands(&with_third(full(), Inspection::default())).is_empty());
+    let inspection = Inspection { other_clusters: vec!["b".into()], ..Inspection::default() };
+    assert!(commands(&with_third(full(), inspection)).is_empty());
 }
 
 #[test]

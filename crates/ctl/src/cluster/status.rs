@@ -52,7 +52,8 @@ async fn run(call: &mut Call) -> Outcome {
 
 /// Finds and probes all members. Fails if no endpoint gives the member list.
 pub(crate) async fn survey(settings: &Rc<Settings>) -> Outcome<Summary> {
-    let lists = member_lists(settings).await?;
+    let mut lists = member_lists(settings).await?;
+    lists.sort_by_key(|(_, list)| std::cmp::Reverse(list.members.len()));
     let (first_endpoint, first) = &lists[0];
     let cluster = first.header.unwrap_or_default().cluster_id;
     let (mut given, mut inspection) = (Vec::new(), Inspection::default());
@@ -68,6 +69,14 @@ pub(crate) async fn survey(settings: &Rc<Settings>) -> Outcome<Summary> {
     }
     inspection.certificates = certificates::own(&settings.tls);
     let mut probed = probe::all(settings, first.members.clone(), &given).await;
+    // A member that was started with --force-new-cluster keeps the cluster ID.
+    let serving = || probed.iter().filter_map(|it| Some((it, it.confirmed.as_ref()?)));
+    for (one, list) in serving() {
+        for (other, _) in serving().filter(|(it, _)| list.iter().all(|m| m.id != it.member.id)) {
+            let (one, other) = (one.name(), other.name());
+            inspection.other_clusters.push(format!("{other} serves, but {one} does not list it."));
+        }
+    }
     // The first list is outdated if it came from a member that is cut off from the others.
     if let Some(current) = probed.iter().find_map(|it| it.confirmed.clone())
         && !has_same_members(&current, &probed)

@@ -15,7 +15,9 @@ pub(super) fn equal(cluster: &Summary, report: &mut Report) {
     let alarmed = cluster.alarmed("CORRUPT");
     // A corrupt leader raises the alarm for an intact follower, so a comparison overrules it.
     let mut faulty = cluster.select(&|it| cluster.is_diverged(it));
-    let is_compared = !faulty.is_empty() || hashes.is_some_and(|all| all.len() >= cluster.quorum());
+    // A single voter is its own majority.
+    let is_compared =
+        !faulty.is_empty() || hashes.map_or(1, |all| all.len().max(1)) >= cluster.quorum();
     if faulty.is_empty() {
         faulty = cluster.select(&|it| alarmed.contains(&it.member.id));
     }
@@ -43,7 +45,7 @@ pub(super) fn equal(cluster: &Summary, report: &mut Report) {
     // An alarm for the ID 0 says that no majority agreed.
     let majority = majority_without(cluster, &faulty).filter(|_| !alarmed.contains(&0));
     match (majority, faulty.first()) {
-        (Some(_), Some(_)) if !is_compared => {
+        (Some(_), _) if !is_compared => {
             let text = "The alarm may name an intact member, so compare the hashes first. That \
                         needs the role root, and a higher --command-timeout for a large database.";
             draft.run(text, vec![anywhere(cluster, "doctor")]);

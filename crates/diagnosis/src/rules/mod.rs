@@ -1,4 +1,7 @@
 //! The checks, and their order.
+//!
+//! *Invariants.* Remedies assume one cluster with equal data. While a finding contradicts that, no
+//! later finding has commands, because they could compact, remove or unblock the wrong copy.
 
 mod certificates;
 mod data;
@@ -41,12 +44,24 @@ const RULES: &[fn(&Summary, &mut Report)] = &[
     members::coverage,
 ];
 
+/// The kinds of findings after which it is unknown which copy of the data is right.
+const DOUBTS: [&str; 3] = ["several-clusters", "corrupt", "diverged"];
+
 /// Runs all checks. `now` is the time since the Unix epoch.
 pub fn diagnose(cluster: &Summary, now: Duration) -> Diagnosis {
     let unchecked = cluster.inspection.unchecked.clone();
     let mut report = Report { now, unchecked, ..Report::default() };
     for rule in RULES {
         rule(cluster, &mut report);
+    }
+    let mut drafts = report.drafts.iter_mut();
+    if drafts.any(|draft| DOUBTS.contains(&&*draft.finding.kind)) {
+        for draft in drafts {
+            if draft.finding.remedy.iter().any(|step| !step.commands.is_empty()) {
+                draft.finding.remedy.clear();
+                draft.step("Resolve the findings above first, and then check again.");
+            }
+        }
     }
     let findings: Vec<_> = report.drafts.into_iter().map(|draft| draft.finding).collect();
     Diagnosis {

@@ -49,8 +49,7 @@ pub(super) fn quota(cluster: &Summary, report: &mut Report) {
     if is_full {
         free_space(cluster, draft, false);
     }
-    // The command clears all alarms.
-    if !alarmed.is_empty() && cluster.alarmed("CORRUPT").is_empty() {
+    if !alarmed.is_empty() {
         draft.run("Clear the alarm.", vec![anywhere(cluster, "alarm disarm")]);
     }
     let text = "If the database stays full, see which keys take the space. Delete some and check \
