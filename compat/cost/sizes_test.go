@@ -131,6 +131,8 @@ func newSession(t *testing.T) *session {
 	// Each write is committed at once, so that the commit counts as its work. Timers are slow, because they add noise.
 	s.member, s.counter = launchCounted(t, "--backend-batch-limit=1", "--unsafe-no-fsync", "--bcrypt-cost=4",
 		"--heartbeat-interval=1000", "--election-timeout=10000", "--compaction-sleep-interval=1ms", "--log-level=error",
+		// On a busy machine, the log line for a slow request would count as its work.
+		"--warning-apply-duration=1h", "--warning-unary-request-duration=1h",
 		"--auth-token-ttl=86400", "--max-txn-ops=1000000", "--max-request-bytes=10000000")
 	s.root = client{t: t, paths: servedMethods(t)}
 	s.root = s.connect()
