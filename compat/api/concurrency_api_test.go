@@ -145,8 +145,11 @@ func init() {
 			c.Must(err)
 			mine := c.Conn
 			c.Conn = other
-			_ = c.Lock(c.Ctx, "l", 2)
+			second := c.Lock(c.Ctx, "l", 2)
 			c.Present("l/2", true)
+			// Both products keep the key if the call ends before it has seen the result of its write.
+			c.Grants(3)
+			c.Silent("second", second)
 			other.Close()
 			c.Conn = mine
 			c.Present("l/2", false)
