@@ -397,7 +397,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Features "compaction-batch-limit" "1000" set!(count compaction_batch_limit), "How many revisions a compaction processes in one batch.";
     Features "compaction-sleep-interval" "10ms" set!(duration compaction_sleep_interval), "How long a compaction pauses between two batches.";
     Features "watch-progress-notify-interval" "10m" set!(duration watch_progress_notify_interval), "How often an idle watch gets a progress notification, if it asked for them.";
-    Features "watch-progress-notify-early" "true" set!(bool watch_progress_notify_early), "For 100 ms after a progress request, report new revisions to the stream's watches that asked for notifications. Speeds up Kubernetes' consistent reads. Not in etcd.";
+    Features "watch-progress-notify-early" "true" set!(bool watch_progress_notify_early), "While a stream requests progress repeatedly, report new revisions to its watches that asked for notifications. Speeds up Kubernetes' consistent reads. Not in etcd.";
     Features "warning-apply-duration" "100ms" set!(duration warning_apply_duration), "Log a warning for each request that takes longer than this to apply.";
     Features "downgrade-check-time" "5s" set!(duration downgrade_check_time), "Has no effect: the end of a downgrade is detected when members report their versions.";
     Features "bootstrap-defrag-threshold-megabytes" "0"

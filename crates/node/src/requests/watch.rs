@@ -365,7 +365,7 @@ impl WatchStream {
 
     /// Answers a request for progress, if every watcher has been sent all events.
     fn progress(&mut self) {
-        self.early.is_requested = true;
+        self.early.new_requests += 1;
         let settled = self.settle();
         let are_fed = !self.is_behind() || is_on(Mutant::WatchProgressEarly);
         let have_started = self.starts.last().is_none_or(|(start, _)| *start <= settled);

@@ -639,8 +639,8 @@ fn early_notifications_are_bounded_with_50_000_watchers() {
         let mut sessions = Vec::from_iter((0..streams).map(|_| session(&member.shared())));
         for session in &mut sessions {
             (0..watchers).for_each(|_| session.handle(create(request.clone())));
-            session.handle(progress());
-            assert_eq!(drain(session).len(), watchers + 1, "every request is answered");
+            (0..3).for_each(|_| session.handle(progress()));
+            assert_eq!(drain(session).len(), watchers + 3, "every request is answered");
             session.report_early(&pacer, Moment::default());
         }
         let mut notifications = 0;

@@ -156,8 +156,11 @@ impl World {
         let watcher = &mut self.clients.watchers[at];
         let Some((_, session)) = &mut watcher.session else { return Ok(()) };
         if (40..60).contains(&fate) {
-            let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
-            session.handle(WatchRequest { request_union: Some(progress) });
+            // Three requests in succession start the early notifications.
+            for _ in 0..3 {
+                let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
+                session.handle(WatchRequest { request_union: Some(progress) });
+            }
         }
         if now >= watcher.ticks_at {
             watcher.ticks_at = now + session.progress_interval();

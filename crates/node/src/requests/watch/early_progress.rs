@@ -1,5 +1,6 @@
-//! Early progress notifications: a progress request stays in force for 100 ms. Meanwhile, the
-//! stream's watchers with `progress_notify` are told of new revisions (decision 082).
+//! Early progress notifications: while a client polls for progress, each request stays in force for
+//! 100 ms. Meanwhile, the stream's watchers with `progress_notify` are told of new revisions
+//! (decision 082).
 //!
 //! ```text
 //!  request ─► reserve a turn ─► the turn begins ─► a new revision ─► notify ─┐
@@ -20,6 +21,10 @@ use super::{Response, WatchStream};
 
 /// How long a progress request stays in force. kube-apiserver waits this long between two requests.
 const REQUEST_LIFETIME: Duration = Duration::from_millis(100);
+
+/// A client polls once it has sent this many requests, each within the gap after the previous one.
+const POLLING_REQUESTS: u64 = 3;
+const POLLING_GAP: Duration = Duration::from_secs(1);
 
 /// The rate of early notifications over all streams of a member.
 const NOTIFICATIONS_PER_SECOND_MAX: u32 = 1_000;
@@ -56,25 +61,40 @@ struct Turn {
 pub(super) struct EarlyProgress {
     /// The watchers with `progress_notify`.
     pub(super) watchers: BTreeSet<WatchId>,
-    /// Whether a progress request has arrived since the last [`WatchStream::report_early`].
-    pub(super) is_requested: bool,
+    /// The number of progress requests since the last [`WatchStream::report_early`].
+    pub(super) new_requests: u64,
+    requests_in_succession: u64,
+    last_request: Moment,
     /// The revision in the last answer to a progress request, which addresses all watchers.
     pub(super) answered: Revision,
     request_expires: Moment,
     turn: Option<Turn>,
 }
 
+impl EarlyProgress {
+    fn count_requests(&mut self, now: Moment) {
+        if now > self.last_request + POLLING_GAP {
+            self.requests_in_succession = 0;
+        }
+        self.last_request = now;
+        self.requests_in_succession += std::mem::take(&mut self.new_requests);
+        if self.requests_in_succession >= POLLING_REQUESTS {
+            self.request_expires = now + REQUEST_LIFETIME;
+        }
+    }
+}
+
 impl WatchStream {
     /// Whether [`WatchStream::report_early`] has anything to do.
     pub fn may_report_early(&self) -> bool {
-        self.early.is_requested || self.early.turn.is_some()
+        self.early.new_requests > 0 || self.early.turn.is_some()
     }
 
     /// Queues the early progress notifications that are due, and returns when to call this again.
     /// If a new revision makes an earlier call useful, it wakes the waker of the last poll.
     pub fn report_early(&mut self, pacer: &ProgressPacer, now: Moment) -> Option<Moment> {
-        if std::mem::take(&mut self.early.is_requested) {
-            self.early.request_expires = now + REQUEST_LIFETIME;
+        if self.early.new_requests > 0 {
+            self.early.count_requests(now);
         }
         if let Some(turn) = self.early.turn {
             if now < turn.begins {
