@@ -1,5 +1,5 @@
 // Rivals runs the same load on three members of Quorate, etcd, ZooKeeper or Consul, and prints a row of a Markdown
-// table. It reads /proc, so it needs Linux. docs/reference/comparison.md describes the method.
+// table. It reads /proc, so it needs Linux. docs/internals/rivals.md describes the method.
 package main
 
 import (
