@@ -56,7 +56,7 @@ func fillRevisions(t *testing.T, client *clientv3.Client, revisions int) int64 {
 }
 
 // TestMeasureCompactionImpactOnWrites measures on both products how long compacting COMPAT_COMPACTED revisions takes,
-// and how much it delays writes. Only the responses are checked; the figures are for docs/internals/performance.md.
+// and how much it delays writes. Only the responses are checked.
 func TestMeasureCompactionImpactOnWrites(t *testing.T) {
 	harness.Parallel(t)
 	revisions := harness.EnvInt(t, "COMPAT_COMPACTED", 1000)

@@ -39,7 +39,7 @@ type churnMember struct {
 
 // TestDatabaseSizeLevelsOffUnderSteadyWrites writes at a steady rate for COMPAT_CHURN seconds. The database file of a
 // Quorate member that is compacted continually must be at most twice the size in use, plus churnSlack. The test also
-// reports write latency with and without compaction, for docs/internals/performance.md.
+// reports write latency with and without compaction.
 func TestDatabaseSizeLevelsOffUnderSteadyWrites(t *testing.T) {
 	harness.Parallel(t)
 	length := time.Duration(harness.EnvInt(t, "COMPAT_CHURN", 4)) * time.Second

@@ -11,7 +11,7 @@ import (
 )
 
 // TestSoak runs three members under load and faults for COMPAT_SOAK_MINUTES. The build tag keeps it
-// out of the ordinary run. `cargo xtask prove soak` publishes the plots.
+// out of the ordinary run.
 func TestSoak(t *testing.T) {
 	duration := time.Duration(harness.EnvInt(t, "COMPAT_SOAK_MINUTES", 120)) * time.Minute
 	if duration <= 0 {

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 /// The number of log lines that are shown when a quiet program fails.
 const TAIL_LINES_MAX: usize = 300;
 
-/// The text after this marker in an output line goes on the evidence page.
+/// The text after this marker in an output line is a result, which a proof repeats at its end.
 const EVIDENCE: &str = "evidence: ";
 
 /// The test results that cargo, Go and Node.js report.

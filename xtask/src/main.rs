@@ -47,8 +47,9 @@ const USAGE: &str = "usage: cargo xtask TASK
   bench go-client ROUNDS  compare CPU and memory with etcd, under the load of etcd's Go client
   fuzz SECONDS [TARGET ...]  coverage-guided fuzzing of the sockets: grpc, gateway, v2, peer
   upstream VERSION     list the differences from an etcd release; needs Go and a release build
-  prove [NAME [SEED]]  run a full-size check and write docs/evidence/NAME.md
-    --small for a trial  --built to use the binary in target/dist/ or target/release/ as it is";
+  prove [NAME [SEED]]  run a full-size check and record it in docs/internals/evidence.md
+    --small for a trial  --percent N for a part of the full size
+    --built to use the binary in target/dist/ or target/release/ as it is";
 
 /// The root of the workspace.
 fn root() -> PathBuf {

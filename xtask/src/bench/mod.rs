@@ -32,10 +32,8 @@ use report::{Report, median_of};
 use server::{Server, fetch};
 use sizes::Sizes;
 
-pub(crate) use plot::escaped;
-
 /// The path of the generated plot, relative to the workspace root.
-pub(crate) const PLOT: &str = "target/bench.svg";
+const PLOT: &str = "target/bench.svg";
 
 /// A server binary to measure, and its name in the report.
 #[derive(Debug, PartialEq, Eq)]

@@ -30,7 +30,7 @@ fn offset(ratio: f64) -> f64 {
 }
 
 /// Escapes text for SVG.
-pub(crate) fn escaped(text: &str) -> String {
+fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 

@@ -1,4 +1,4 @@
-//! Tabulates the CPU time per request by cluster size, in the form that `prove::curves` plots.
+//! Tabulates the CPU time per request by cluster size.
 
 use std::fmt::Write as _;
 

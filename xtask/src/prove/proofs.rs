@@ -5,8 +5,7 @@ pub(super) struct Proof {
     pub(super) name: &'static str,
     /// The claim that holds if the check passes.
     pub(super) claim: &'static str,
-    /// The commands, in order. In a setting, `SEED` is replaced by the seed, and `200/4` means 200
-    /// in a full run and 4 in a trial.
+    /// The commands, in order. [`super::options`] explains `SEED` and sizes such as `200/4`.
     pub(super) commands: &'static [Line],
 }
 
@@ -142,7 +141,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 &[
                     ("COMPAT_STRESS_SEEDS", "SEED"),
                     ("COMPAT_STRESS_COUNT", "40/1"),
-                    ("COMPAT_STRESS_EPISODES", "3/2"),
+                    ("COMPAT_STRESS_EPISODES", "3/3"),
                 ],
                 &[
                     "go",
@@ -227,7 +226,7 @@ pub(super) const PROOFS: &[Proof] = &[
             ),
             line(
                 ".",
-                &[("CRASH_SEED", "SEED"), ("CRASH_SEEDS", "500/20"), ("CRASH_EVERY", "1/50")],
+                &[("CRASH_SEED", "SEED"), ("CRASH_SEEDS", "500/20"), ("CRASH_EVERY", "1")],
                 CRASH_TESTS,
             ),
             failing(
@@ -717,7 +716,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 reproduce known bugs of etcd and Quorate.",
         commands: &[
             sim!("--", "scenario", "all"),
-            sim!("--", "--seeds", "1..20001/1..301", "-j", "2"),
+            sim!("--", "--seeds", "SEED+20000/300", "-j", "2"),
         ],
     },
     Proof {
@@ -726,20 +725,20 @@ pub(super) const PROOFS: &[Proof] = &[
                 and lose disks for good, no acknowledged write is lost, no second cluster forms, \
                 and no member ID is used twice. Whenever a quorum of disks survives, the cluster \
                 returns to full strength without an operator.",
-        commands: &[sim!("--", "--auto-join", "--seeds", "1..10001/1..201", "-j", "2")],
+        commands: &[sim!("--", "--auto-join", "--seeds", "SEED+10000/200", "-j", "2")],
     },
     Proof {
         name: "backup-sim",
         claim: "In 2,000 simulated clusters with jumping clocks and a backup to a store that \
                 fails, the backup catches up, and restores to random moments equal the true \
                 state. After damage to an object, a restore is right or reports the damage.",
-        commands: &[sim!("--", "--backup", "--seeds", "1..2001/1..41", "-j", "2")],
+        commands: &[sim!("--", "--backup", "--seeds", "SEED+2000/40", "-j", "2")],
     },
     Proof {
         name: "backlog-sim",
         claim: "In 2,000 simulated clusters with slow links, small bounds and writes that never \
                 pause, every member catches up, and every backlog stays bounded.",
-        commands: &[sim!("--", "--backlog", "--seeds", "1..2001/1..17", "-j", "2")],
+        commands: &[sim!("--", "--backlog", "--seeds", "SEED+2000/16", "-j", "2")],
     },
     Proof {
         name: "mutants",

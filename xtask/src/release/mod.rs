@@ -38,6 +38,7 @@ use self::arch::Arch;
 use self::options::{Options, Source};
 use self::stage::Staged;
 use crate::job::Job;
+use crate::prove::PAGE;
 
 /// The default output directory.
 pub(crate) const ARTIFACTS: &str = "target/release-artifacts";
@@ -55,7 +56,7 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<()> {
     let epoch = epoch(root)?;
     let out = prepare_output(root, options.out.as_deref())?;
     if options.twice && matches!(options.source, Source::Build { .. }) {
-        let status = ["status", "--porcelain", "--untracked-files=no", "--", ":!docs/evidence"];
+        let status = ["status", "--porcelain", "--untracked-files=no", &format!(":!{PAGE}")];
         let changes = tool::output(Command::new("git").args(status).current_dir(root))?;
         ensure!(changes.is_empty(), "--twice builds a clone of HEAD; commit your changes first");
     }

@@ -16,11 +16,10 @@ const GO_MODULES: [(&str, &str); 2] = [
 const POD: &str = "deploy/kubernetes/etcd.yaml";
 
 /// The files that may name a release: records of history or measurements, and lists of modules.
-const HISTORY: [&str; 6] = [
+const HISTORY: [&str; 5] = [
     "CHANGELOG.md",
     "bench/rivals/go.",
     "compat/go.",
-    "docs/evidence/",
     "docs/internals/performance.md",
     "Cargo.lock",
 ];
