@@ -14,15 +14,16 @@ import (
 
 // The soak adds this data and load to the regular clients, whose histories must stay short enough to be checked.
 const (
-	bulkKeys       = 200_000
-	bulkHotKeys    = 10_000 // the keys that are overwritten
-	bulkValueBytes = 1024
-	bulkBatchKeys  = 100
-	bulkQuotaBytes = 640 << 20
-	bulkClients    = 64
-	bulkWriteShare = 0.2
+	bulkKeys        = 200_000
+	bulkHotKeys     = 10_000 // the keys that are overwritten
+	bulkValueBytes  = 1024
+	bulkBatchKeys   = 100
+	bulkStoredBytes = 280 << 20 // in the database, without history
+	bulkQuotaBytes  = 400 << 20
+	bulkClients     = 256
+	bulkWriteShare  = 0.1
 	// Faults stop the clients for a part of the time, so they offer more than the rate that the soak requires.
-	bulkOfferedRate = 2000
+	bulkOfferedRate = 2400
 	bulkRateMin     = 1000
 )
 

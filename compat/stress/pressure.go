@@ -97,7 +97,11 @@ func (r *run) defragment(ctx context.Context, m *harness.Member) error {
 		return err
 	}
 	status, err := m.Status()
-	if err == nil && status.DbSizeInUse > r.quota()/2 {
+	var permanent int64
+	if r.settings.bulk {
+		permanent = bulkStoredBytes
+	}
+	if err == nil && status.DbSizeInUse > (permanent+r.quota())/2 {
 		return fmt.Errorf("%s still uses %d bytes after a compaction", m.Name, status.DbSizeInUse)
 	}
 	return err

@@ -31,20 +31,22 @@ const (
 type gauge struct {
 	name, unit string
 	slack      float64 // the growth from the middle third of a soak to the last one that counts as noise
+	quantile   float64 // selects the sample that stands for a third of the soak
 	read       func(*harness.Member) (float64, error)
 }
 
 var gauges = []gauge{
 	// In a soak of two hours the thirds are 40 minutes apart, so this admits 6 MiB an hour.
-	{"memory", "MiB", 4, func(m *harness.Member) (float64, error) {
+	// Bursts raise the memory for about half of the time, whereas a leak also raises the low samples.
+	{"memory", "MiB", 4, 0.25, func(m *harness.Member) (float64, error) {
 		resident, _, err := m.Memory()
 		return float64(resident), err
 	}},
-	{"descriptors", "open", 4, countProcessEntries("fd")},
-	{"threads", "running", 4, countProcessEntries("task")},
+	{"descriptors", "open", 4, 0.5, countProcessEntries("fd")},
+	{"threads", "running", 4, 0.5, countProcessEntries("task")},
 	// The history between two compactions takes about 24 MiB. The log grows by segments.
-	{"database", "MiB", 24, sumFileSizes("snap")},
-	{"log", "MiB", 64, sumFileSizes("wal")},
+	{"database", "MiB", 24, 0.5, sumFileSizes("snap")},
+	{"log", "MiB", 64, 0.5, sumFileSizes("wal")},
 }
 
 func countProcessEntries(directory string) func(*harness.Member) (float64, error) {
@@ -76,8 +78,8 @@ type sample struct {
 // A series has the samples of one gauge on one member.
 type series []sample
 
-// median of the samples from one time up to another; false if there are none.
-func (s series) median(from, to time.Duration) (float64, bool) {
+// quantile of the samples from one time up to another; false if there are none.
+func (s series) quantile(share float64, from, to time.Duration) (float64, bool) {
 	var values []float64
 	for _, sample := range s {
 		if from <= sample.at && sample.at < to {
@@ -88,7 +90,7 @@ func (s series) median(from, to time.Duration) (float64, bool) {
 		return 0, false
 	}
 	slices.Sort(values)
-	return values[len(values)/2], true
+	return values[int(share*float64(len(values)))], true
 }
 
 func (s series) withLeak(perHour float64) (leaking series) {
@@ -98,10 +100,10 @@ func (s series) withLeak(perHour float64) (leaking series) {
 	return leaking
 }
 
-// levelsOff compares the medians of the middle and the last third, which ignore bursts.
+// levelsOff compares the middle and the last third.
 func (g gauge) levelsOff(s series, duration time.Duration) (middle, last float64, ok bool) {
-	middle, hasMiddle := s.median(duration/3, 2*duration/3)
-	last, hasLast := s.median(2*duration/3, duration)
+	middle, hasMiddle := s.quantile(g.quantile, duration/3, 2*duration/3)
+	last, hasLast := s.quantile(g.quantile, 2*duration/3, duration)
 	return middle, last, hasMiddle && hasLast && last <= middle+g.slack
 }
 
@@ -186,11 +188,13 @@ func (r *run) reportGauges(t *testing.T, samples [][]series, duration time.Durat
 		t.Logf("growth is reported but not judged, because the soak is shorter than %s", levelingMin)
 	}
 	for i, g := range gauges {
-		text := fmt.Sprintf("%s (%s), medians of the middle and the last third:", g.name, g.unit)
+		text := fmt.Sprintf("%s (%s) in the middle and the last third:", g.name, g.unit)
 		for j, m := range r.Members {
 			middle, last, ok := g.levelsOff(samples[i][j], duration)
 			text += fmt.Sprintf(" %s %.1f and %.1f;", m.Name, middle, last)
-			if !ok && duration >= levelingMin {
+			// The memory of the other members depends on how recently they have started.
+			isJudged := g.name != "memory" || m == r.neverRestarted
+			if !ok && isJudged && duration >= levelingMin {
 				t.Errorf("%s of %s did not level off: %.1f, then %.1f %s", g.name, m.Name, middle, last, g.unit)
 			}
 		}

@@ -181,7 +181,7 @@ func TestSoakTellsGrowthFromNoise(t *testing.T) {
 			s = append(s, sample{time.Duration(minute) * time.Minute, float64(c.value(minute))})
 		}
 		if middle, last, ok := c.gauge.levelsOff(s, minutes*time.Minute); ok != c.expected {
-			t.Errorf("%s: medians %v and %v, levels off: %v", name, middle, last, ok)
+			t.Errorf("%s: levels %v and %v, levels off: %v", name, middle, last, ok)
 		}
 		if err := xml.Unmarshal([]byte(plot(c.gauge, []series{s}, minutes*time.Minute)), &struct{}{}); err != nil {
 			t.Errorf("%s: the plot is not XML: %v", name, err)
