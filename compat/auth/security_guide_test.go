@@ -23,14 +23,15 @@ import (
 	"quorate/compat/harness"
 	"quorate/compat/internal/expect"
 	"quorate/compat/internal/fixture"
+	"quorate/compat/internal/page"
 )
 
 // A securityGuide runs the commands of docs/tasks/security.md. Each member's machine is a directory.
 type securityGuide struct {
 	t       *testing.T
 	dir     string
-	page    string // with this test's addresses and paths
-	prelude string // the functions and variables of the operator's shell
+	local   *strings.Replacer // inserts this test's addresses and paths
+	prelude string            // the functions and variables of the operator's shell
 	members []*harness.Member
 }
 
@@ -54,17 +55,16 @@ rsync() {
 		changes = append(changes, fmt.Sprintf("10.0.0.%d:2379", i), m.Endpoint(),
 			fmt.Sprint("10.0.0.", i), fmt.Sprint(m.Endpoint(), ":", fixture.PortOf(m.PeerURL())))
 	}
-	page := expect.ResultOf(os.ReadFile(filepath.Join(harness.Root(), "../docs/tasks/security.md")))(t)
-	g.page = strings.NewReplacer(append(changes, "\\\n", "")...).Replace(string(page))
+	g.local = strings.NewReplacer(append(changes, "\\\n", "")...)
 	return g
 }
 
 // blocks returns the commands under a heading, by code block.
 func (g *securityGuide) blocks(heading string) (blocks [][]string) {
-	_, section, _ := strings.Cut(g.page, "\n## "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)\n```").FindAllStringSubmatch(section, -1) {
-		blocks = append(blocks, expect.SplitLines(block[1]))
+	for _, block := range page.Blocks(g.t, "tasks/security.md") {
+		if block.Heading == heading {
+			blocks = append(blocks, expect.SplitLines(g.local.Replace(strings.TrimSpace(block.Text))))
+		}
 	}
 	if len(blocks) == 0 {
 		g.t.Fatalf("the manual has no commands under %q", heading)
@@ -260,7 +260,7 @@ func TestSecurityGuideCommandsWork(t *testing.T) {
 	}
 
 	// The new member also makes the others open and accept peer connections with their new files.
-	advice := g.run(regexp.MustCompile("quorate cert add-member [^`]+").FindString(g.page))
+	advice := g.run(g.blocks("Add a member")[0]...)
 	expect.Eventually(t, "the members have been connected for long enough to add one", func() bool {
 		output, err := g.try(regexp.MustCompile("quorate ctl member add .*").FindString(advice))
 		if err != nil {

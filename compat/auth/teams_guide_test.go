@@ -2,9 +2,7 @@ package auth
 
 import (
 	"context"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -20,22 +18,13 @@ import (
 // that it shows.
 func TestTeamsGuideCommandsWork(t *testing.T) {
 	harness.Parallel(t)
-	text, err := os.ReadFile(filepath.Join(harness.Root(), "../docs/getting-started/teams.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
 	blocks := map[string]string{}
-	for _, block := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(string(text), -1) {
-		blocks[block[1]] += block[2]
+	for _, block := range page.Blocks(t, "getting-started/teams.md") {
+		blocks[block.Language] += block.Text
 	}
 	// The port after a free port may be taken, so each member also gets a peer port.
-	script := regexp.MustCompile(`=127.0.0.1:([123])2379`).ReplaceAllString(blocks["sh"], "$0:${1}2380")
-	ports := map[string]string{}
-	script = regexp.MustCompile(`\b[123]23(79|80)\b`).ReplaceAllStringFunc(script, func(port string) string {
-		if ports[port] == "" {
-			ports[port] = strconv.Itoa(harness.FreePort())
-		}
-		return ports[port]
+	script := regexp.MustCompile(`m\d=127.0.0.1:\d+`).ReplaceAllStringFunc(blocks["sh"], func(member string) string {
+		return member + ":" + strconv.Itoa(harness.FreePort())
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()

@@ -12,8 +12,8 @@ import (
 	"quorate/compat/internal/fixture"
 )
 
-// A Block is a fenced code block.
-type Block struct{ Language, Text string }
+// A Block is a fenced code block, with the last heading before it.
+type Block struct{ Heading, Language, Text string }
 
 // Blocks returns the blocks of a page below docs/. Free ports replace those of the manual's three local members.
 func Blocks(t *testing.T, name string) (blocks []Block) {
@@ -28,8 +28,13 @@ func Blocks(t *testing.T, name string) (blocks []Block) {
 		}
 		return ports[port]
 	})
-	for _, match := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(text, -1) {
-		blocks = append(blocks, Block{match[1], match[2]})
+	heading := ""
+	for _, match := range regexp.MustCompile("(?ms)^#+ ([^\n]+)|```(\\w+)\n(.*?)```").FindAllStringSubmatch(text, -1) {
+		if match[1] != "" {
+			heading = match[1]
+		} else {
+			blocks = append(blocks, Block{heading, match[2], match[3]})
+		}
 	}
 	if len(blocks) == 0 {
 		t.Fatalf("%s has no code blocks", name)
