@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -212,7 +213,7 @@ func (g *securityGuide) expectGuarded(m *harness.Member) {
 	if err := get(m.PeerURL(), member); err != nil {
 		g.t.Errorf("%s: the peer port rejects a member: %v", m.Name, err)
 	}
-	if get(m.PeerURL(), ann) == nil {
+	if get(m.PeerURL(), ann) == nil || get(m.PeerURL(), g.files("users/proxy/user")) == nil {
 		g.t.Errorf("%s: the peer port serves a user", m.Name)
 	}
 	if get(m.ClientURL(), &tls.Config{RootCAs: ann.RootCAs}) == nil {
@@ -235,7 +236,7 @@ func TestSecurityGuideCommandsWork(t *testing.T) {
 	}
 	g.awaitServing(g.members[:3]...)
 	g.run(create[2]...)
-	g.run(g.blocks("Add a user")[0]...)
+	g.run(slices.Concat(g.blocks("Add a user")...)...)
 	g.awaitServing(g.members[:3]...) // a write shows that a member has applied ann's permission
 	g.expectGuarded(g.members[0])
 	g.expectAcceptedByOtherTools()

@@ -33,6 +33,7 @@ func TestDoctor(t *testing.T) {
 		{"no-quorum", both, false, doctorNoQuorum},
 		{"unstarted", both, false, doctorUnstarted},
 		{"endpoints", both, false, doctorEndpoints},
+		{"common-name", both, false, doctorCommonName},
 		{"forced-split", both, false, doctorForcedSplit},
 		{"link-down", both, false, doctorCutLinks},
 		{"link-slow", both, false, doctorSlowLinks},

@@ -130,6 +130,15 @@ fn keys_are_private_and_only_the_requested_files_change() {
 }
 
 #[test]
+fn a_renewal_adds_no_common_name() {
+    let operator = Operator::new();
+    for line in ["init a=x", "add-user proxy --no-common-name", "renew"] {
+        operator.changes(line);
+    }
+    assert_eq!(operator.list("certs/users/proxy/user.crt", "subject"), ["OU=proxy"]);
+}
+
+#[test]
 fn a_renewal_that_shortens_the_validity_warns() {
     let operator = Operator::new();
     operator.changes("init a=x --days 3000");

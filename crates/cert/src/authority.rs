@@ -23,11 +23,18 @@ const BACKDATING: Duration = Duration::from_secs(60 * 60);
 /// The names in a certificate.
 #[derive(Default)]
 pub(crate) struct Identity {
+    /// Empty if the certificate identifies no user.
     pub(crate) common_name: String,
-    /// The name of a member.
+    /// The name of a member, or of a client without a common name.
     pub(crate) unit: Option<String>,
     /// Host names and IP addresses. A certificate without any cannot authenticate a server.
     pub(crate) hosts: Vec<String>,
+}
+
+impl Identity {
+    pub(crate) fn of_user(name: &str) -> Self {
+        Self { common_name: name.to_owned(), ..Self::default() }
+    }
 }
 
 /// The fields of an existing certificate.
@@ -129,7 +136,9 @@ fn parameters(identity: &Identity, end: SystemTime) -> Outcome<CertificateParams
     if let Some(unit) = &identity.unit {
         parameters.distinguished_name.push(DnType::OrganizationalUnitName, unit.as_str());
     }
-    parameters.distinguished_name.push(DnType::CommonName, identity.common_name.as_str());
+    if !identity.common_name.is_empty() {
+        parameters.distinguished_name.push(DnType::CommonName, identity.common_name.as_str());
+    }
     // rcgen would derive the number from the key, which a renewal keeps.
     parameters.serial_number = Some(SerialNumber::from_slice(&random::<16>()?));
     parameters.not_before = (SystemTime::now() - BACKDATING).into();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cli::command::{Args, Call, Command};
 use cli::failure::{Outcome, bad_args};
+use cli::flag::Flag;
 use cli::output::print_line;
 
 use crate::authority::{Authority, Identity, MEMBER_NAME, new_key};
@@ -13,6 +14,9 @@ use crate::directory::{
 };
 use crate::member::Member;
 use crate::{CA_DAYS, DAYS, arguments, shell_word, validity};
+
+const NO_COMMON_NAME: Flag =
+    Flag::bool("no-common-name", "Identify no user, as a gRPC proxy and etcd's JSON API require");
 
 pub(crate) static INIT: Command = Command {
     name: "init",
@@ -57,9 +61,9 @@ pub(crate) static ADD_USER: Command = Command {
     name: "add-user",
     usage: "NAME",
     short: "Create a certificate that identifies a user",
-    example: "{tool} add-user ann --days 90",
+    example: "{tool} add-user ann --days 90\n{tool} add-user proxy --no-common-name",
     args: Args::Exactly(1),
-    flags: &[DAYS],
+    flags: &[DAYS, NO_COMMON_NAME],
     run: Some(|call| Box::pin(async { add_user(call) })),
     ..Command::EMPTY
 };
@@ -88,7 +92,7 @@ fn init(call: &Call) -> Outcome {
         let holder = issuer.directory.new_holder(MEMBER, &member.name)?;
         text += &format!("\n{}", issuer.member(&cluster, member, &holder)?);
     }
-    let (_, variables) = issuer.user("root")?;
+    let (_, variables) = issuer.user("root", &Identity::of_user("root"))?;
     let endpoints = Vec::from_iter(members.iter().map(|it| it.url(it.client_port))).join(",");
     print_line(format!(
         "{text}\n\nThen connect as root, and turn authentication on:\n  \
@@ -122,7 +126,17 @@ fn add_user(call: &Call) -> Outcome {
     if name == MEMBER_NAME {
         return Err(bad_args(format!("{name} identifies the members; choose another name")));
     }
-    let (holder, variables) = Issuer::open(call)?.user(name)?;
+    let issuer = Issuer::open(call)?;
+    if call.values.bool(NO_COMMON_NAME.name) {
+        // RFC 5280 does not allow an empty subject here.
+        let identity = Identity { unit: Some(name.clone()), ..Identity::default() };
+        let (holder, _) = issuer.user(name, &identity)?;
+        return print_line(format!(
+            "Created {}. The certificate names no user, so clients log in with a password.",
+            holder.path.display()
+        ));
+    }
+    let (holder, variables) = issuer.user(name, &Identity::of_user(name))?;
     print_line(format!(
         "Created {}. As root, add the user and grant it a role:\n  \
          quorate ctl user add {name} --no-password\n  \
@@ -162,10 +176,9 @@ impl Issuer {
     }
 
     /// Creates a user's files. Also returns the variables with which `ctl` uses them.
-    fn user(&self, name: &str) -> Outcome<(Holder, String)> {
+    fn user(&self, name: &str, identity: &Identity) -> Outcome<(Holder, String)> {
         let holder = self.directory.new_holder(USER, name)?;
-        let identity = Identity { common_name: name.to_owned(), ..Identity::default() };
-        self.directory.add(&holder, &self.files(&holder, &identity)?)?;
+        self.directory.add(&holder, &self.files(&holder, identity)?)?;
         let path = absolute(&holder.path)?;
         let variables = [("CACERT", CA_CERTIFICATE), ("CERT", USER.certificate), ("KEY", USER.key)]
             .map(|(name, file)| {

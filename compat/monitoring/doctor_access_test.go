@@ -1,0 +1,42 @@
+package monitoring
+
+import (
+	"path/filepath"
+	"strings"
+
+	"quorate/compat/harness"
+	"quorate/compat/internal/expect"
+	"quorate/compat/internal/fixture"
+)
+
+// doctorCommonName uses the files of `quorate cert` with authentication on. The tools work with a common name, and the
+// JSON API and the gRPC proxy without one.
+func doctorCommonName(d *doctorCase) {
+	dir, url := d.t.TempDir(), fixture.LocalURL("https", harness.FreePort())
+	d.prepare(1, "--quota-backend-bytes=2000000", "--client-cert-auth", "--trusted-ca-file="+dir+"/ca.crt",
+		"--cert-file="+dir+"/members/m1/member.crt", "--key-file="+dir+"/members/m1/member.key")
+	for _, line := range []string{"init m1=127.0.0.1", "add-user proxy --no-common-name", "renew"} {
+		d.quorate(append([]string{"cert", "--dir=" + dir}, strings.Fields(line)...)...)
+	}
+	files := func(user string) []string {
+		stem := filepath.Join(dir, "users", user, "user")
+		return []string{"--cacert", dir + "/ca.crt", "--cert", stem + ".crt", "--key", stem + ".key"}
+	}
+	m := d.Members[0]
+	m.Flags = append(m.Flags, "--listen-client-urls="+m.ClientURL()+","+url, "--advertise-client-urls="+url)
+	d.start()
+	fixture.EnableRoot(d.t, d.Cluster, "pw")
+	d.fill("/app/", 8, 2500)
+	d.flags = append(files("root"), "--endpoints="+url)
+	d.follow(d.allFind("no-space", `"/app/"`, "never been compacted"))
+	localConsole(d.t, d.flags...).post("v3/kv/put", `{"key":"YQ=="}`).expect(d.t, 200)
+
+	for user, isServed := range map[string]bool{"proxy": true, "root": d.kind == harness.Ours} {
+		login := append(files(user), "-sS", "--noproxy", "*", url+"/v3/auth/authenticate", "-d", `{"name":"root","password":"pw"}`)
+		if out := expect.ResultOf(d.command("curl", login...).Output())(d.t); strings.Contains(string(out), `"token"`) != isServed {
+			d.t.Errorf("a JSON login with the certificate of %s: %s", user, out)
+		}
+	}
+	proxy := fixture.StartProxy(d.t, fixture.BinaryOf(d.t, d.kind), []string{url}, files("proxy")...)
+	d.quorate("ctl", "--endpoints="+proxy.Address, "--user=root:pw", "--dial-timeout=1m", "--command-timeout=1m", "put", "k", "v")
+}
