@@ -34,6 +34,7 @@ func TestDoctor(t *testing.T) {
 		{"unstarted", both, false, doctorUnstarted},
 		{"endpoints", both, false, doctorEndpoints},
 		{"common-name", both, false, doctorCommonName},
+		{"status-codes", []harness.Kind{harness.Real35}, true, doctorStatusCodes},
 		{"forced-split", both, false, doctorForcedSplit},
 		{"link-down", both, false, doctorCutLinks},
 		{"link-slow", both, false, doctorSlowLinks},

@@ -92,6 +92,11 @@ impl Summary {
         summary
     }
 
+    /// Whether a test has proved the quorum. [`Self::has_quorum`] may rest on the members' reports.
+    pub fn has_committed(&self) -> bool {
+        self.members.iter().any(Observed::is_healthy_voter)
+    }
+
     /// The healthy voters.
     pub(crate) fn healthy(&self) -> Vec<&Observed> {
         self.select(&|it| !it.member.is_learner && self.condition(it) == Condition::Healthy)

@@ -76,6 +76,9 @@ fn verdict(summary: &Summary) -> String {
             "No quorum: no member can commit an entry. It takes {quorum} of {voters} voters."
         );
     }
+    if !summary.has_committed() {
+        return "The quorum is unconfirmed, because the check was refused. Run it as root.".into();
+    }
     if healthy < quorum {
         return format!(
             "The cluster committed an entry, but too few voters passed the check: {healthy} of \
@@ -112,12 +115,13 @@ pub(crate) fn json(summary: &Summary, diagnosis: &Diagnosis, invocation: &Invoca
         })
     };
     let alarm = |(id, alarm): &(u64, String)| json!({ "member": hex(*id), "alarm": alarm });
+    let confirmed = |count| if summary.has_committed() { count } else { 0 };
     let object = json!({
-        "hasQuorum": summary.has_quorum,
+        "hasQuorum": summary.has_committed(),
         "leader": summary.leader.map(hex),
         "voters": summary.voters,
-        "healthyVoters": summary.healthy_voters,
-        "mayFail": summary.may_fail(),
+        "healthyVoters": confirmed(summary.healthy_voters),
+        "mayFail": confirmed(summary.may_fail()),
         "alarms": summary.alarms.iter().map(alarm).collect::<Value>(),
         "backup": backup(summary).map(|backup| backup.json()),
         "findings": findings::json(diagnosis, invocation),

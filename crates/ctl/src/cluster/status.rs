@@ -32,8 +32,8 @@ pub(super) static STATUS: Command = Command {
            A voter is healthy if it applies a new log entry, which changes no data, and then\n\
            serves a linearizable read, and no member reports that its data differs.\n\
            The backup and the findings of doctor are shown too, but do not affect the exit code.\n\
-           The exit code is 0 if the cluster has a quorum, 1 if no member can commit an entry,\n\
-           and 2 if the member list cannot be read.",
+           The exit code is 0 if a voter has committed the entry, 1 if none has (also through a\n\
+           gRPC proxy or without permission), and 2 if the member list cannot be read.",
     example: "{tool} cluster status\n\
               {tool} cluster status -w json",
     run: Some(|call| Box::pin(run(call))),
@@ -47,7 +47,7 @@ async fn run(call: &mut Call) -> Outcome {
     let summary = survey(&settings).await?;
     let diagnosis = diagnosis::diagnose(&summary, platform::clock::since_epoch());
     print(render(&summary, &diagnosis, &Invocation::of(call, &settings)).as_bytes())?;
-    if summary.has_quorum { Ok(()) } else { Err(Failure::silent(failure::ERROR)) }
+    if summary.has_committed() { Ok(()) } else { Err(Failure::silent(failure::ERROR)) }
 }
 
 /// Finds and probes all members. Fails if no endpoint gives the member list.
@@ -99,7 +99,7 @@ async fn member_lists(settings: &Rc<Settings>) -> Outcome<Vec<(String, pb::Membe
             (endpoint, list)
         });
     }
-    let mut reasons = Vec::new();
+    let (mut reasons, mut code) = (Vec::new(), failure::BAD_CONNECTION);
     while let Some(result) = tasks.join_next().await {
         match result.map_err(failure::fail)? {
             (endpoint, Ok(list)) => {
@@ -116,12 +116,15 @@ async fn member_lists(settings: &Rc<Settings>) -> Outcome<Vec<(String, pb::Membe
                 }
                 return Ok(lists);
             }
-            (_, Err(reason)) => reasons.push(reason),
+            (_, Err(failure)) => {
+                reasons.push(failure.reason().to_owned());
+                code = code.min(failure.code);
+            }
         }
     }
     reasons.sort();
     let reason = format!("cannot read the member list: {}", reasons.join("; "));
-    Err(Failure::new(failure::BAD_CONNECTION, reason))
+    Err(Failure::new(code, reason))
 }
 
 /// Reads one endpoint's member list. The error names the endpoint, the cause and the remedy.
@@ -129,7 +132,7 @@ async fn member_list(
     settings: &Settings,
     client: &Client,
     endpoint: &str,
-) -> Result<pb::MemberListResponse, String> {
+) -> Outcome<pb::MemberListResponse> {
     let request = pb::MemberListRequest { linearizable: false };
     let listed = async {
         client.log_in().await?;
@@ -137,8 +140,11 @@ async fn member_list(
     };
     let reason = match listed.await {
         Ok(list) if list.members.is_empty() => "it has not joined yet".to_owned(),
+        // The proxy has answered, so the connection is not at fault.
         Ok(list) if list.members.iter().all(|it| it.id == 0) => {
-            "a gRPC proxy does not list members; name a member in --endpoints".to_owned()
+            return Err(failure::fail(format!(
+                "{endpoint}: a gRPC proxy does not list members; name a member in --endpoints"
+            )));
         }
         Ok(list) => return Ok(list),
         Err(error) if error.message() == LEARNER => {
@@ -148,9 +154,10 @@ async fn member_list(
             format!("{error}; authentication is on, so set --user")
         }
         Err(error) if error.is_unavailable() => {
-            return Err(timeouts::explain(settings, &[endpoint.to_owned()]).await);
+            let reason = timeouts::explain(settings, &[endpoint.to_owned()]).await;
+            return Err(Failure::new(failure::BAD_CONNECTION, reason));
         }
         Err(error) => error.to_string(),
     };
-    Err(format!("{endpoint}: {reason}"))
+    Err(Failure::new(failure::BAD_CONNECTION, format!("{endpoint}: {reason}")))
 }
