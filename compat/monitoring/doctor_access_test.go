@@ -1,6 +1,7 @@
 package monitoring
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 
@@ -60,4 +61,32 @@ func doctorStatusCodes(d *doctorCase) {
 	expectCode(2, "authentication failed", m.Endpoint(), "--user=root:wrong")
 	expectCode(0, "has a quorum", m.Endpoint(), "--user=root:pw")
 	d.flags = append(d.flags, "--user=root:pw")
+}
+
+// doctorHTTPPort has members whose client ports serve only gRPC.
+func doctorHTTPPort(d *doctorCase) {
+	d.prepare(2)
+	var urls []string
+	for i, m := range d.Members {
+		urls = append(urls, fixture.LocalURL("http", harness.FreePort()))
+		m.Flags = append(m.Flags, "--listen-client-http-urls="+urls[i])
+	}
+	last := d.start()
+	expect.Eventually(d.t, "doctor asks for the HTTP ports, which Quorate needs only for the clocks", func() bool {
+		unchecked := fmt.Sprint(d.report("doctor").Unchecked)
+		return strings.Contains(unchecked, "--metrics-endpoints") && strings.Contains(unchecked, "watchers") == (d.kind == harness.Real)
+	})
+	d.flags = append(d.flags, "--metrics-endpoints="+urls[1]+","+urls[0])
+	expect.Eventually(d.t, "doctor reads all metrics", func() bool {
+		file := filepath.Join(d.t.TempDir(), "bundle.tar.gz")
+		unchecked := fmt.Sprint(d.report("doctor", "--bundle="+file).Unchecked)
+		bundle := string(expect.ResultOf(d.command("tar", "-xzOf", file).Output())(d.t))
+		return !strings.Contains(unchecked, "--metrics-endpoints") && strings.Count(bundle, "\netcd_mvcc_put_total ") == 2
+	})
+	// Without a quorum the login fails, so the metrics are the only source.
+	fixture.EnableRoot(d.t, d.Cluster, "pw")
+	d.flags = append(d.flags, "--user=root:pw")
+	harness.MustStop(d.t, last)
+	d.finds("no-quorum")
+	d.Start(last)
 }

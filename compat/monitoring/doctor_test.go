@@ -35,6 +35,7 @@ func TestDoctor(t *testing.T) {
 		{"endpoints", both, false, doctorEndpoints},
 		{"common-name", both, false, doctorCommonName},
 		{"status-codes", []harness.Kind{harness.Real35}, true, doctorStatusCodes},
+		{"http-port", both, false, doctorHTTPPort},
 		{"forced-split", both, false, doctorForcedSplit},
 		{"link-down", both, false, doctorCutLinks},
 		{"link-slow", both, false, doctorSlowLinks},

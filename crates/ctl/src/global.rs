@@ -71,6 +71,8 @@ const WATCH_VARIABLES: [&str; 2] = ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_EN
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) endpoints: Vec<String>,
+    /// Further URLs at which members serve `/metrics`.
+    pub(crate) metrics_endpoints: Vec<String>,
     pub(crate) dial_timeout: Duration,
     pub(crate) command_timeout: Duration,
     pub(crate) keepalive_time: Duration,
@@ -100,6 +102,7 @@ pub(crate) fn settings(call: &mut Call) -> Outcome<Settings> {
     let limit = |name| usize::try_from(values.int(name)).ok().filter(|given| *given > 0);
     Ok(Settings {
         endpoints,
+        metrics_endpoints: Vec::new(),
         dial_timeout: values.duration("dial-timeout"),
         command_timeout: values.duration("command-timeout"),
         keepalive_time: values.duration("keepalive-time"),

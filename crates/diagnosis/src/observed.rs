@@ -18,6 +18,8 @@ pub struct Observed {
     pub status: Option<pb::StatusResponse>,
     /// The endpoint at which the member answered.
     pub endpoint: Option<String>,
+    /// The endpoint that has served `/metrics`. It may not serve gRPC.
+    pub metrics_endpoint: Option<String>,
     /// Whether the member answered, if only with a refusal.
     pub is_reachable: bool,
     /// False if the member runs etcd, or if its product is unknown.
@@ -81,13 +83,14 @@ impl Observed {
         self.is_quorate |= metrics::is_quorate(&self.metrics);
         self.diverged = metrics::diverged(&self.metrics);
         self.clock = readings.clock;
-        self.endpoint = Some(readings.endpoint).filter(|it| !it.is_empty());
+        self.metrics_endpoint = Some(readings.endpoint).filter(|it| !it.is_empty());
         self.add_certificate("the client port", readings.certificate_expires_at);
     }
 
-    /// Records a presented certificate, unless its expiry is 0, which means unknown.
+    /// Records a presented certificate once, unless its expiry is 0, which means unknown.
     pub fn add_certificate(&mut self, place: &str, expires_at: i64) {
-        if expires_at != 0 {
+        let is_same = |it: &Certificate| it.place == place && it.expires_at == expires_at;
+        if expires_at != 0 && !self.certificates.iter().any(is_same) {
             self.certificates.push(Certificate { place: place.into(), expires_at, is_ca: false });
         }
     }

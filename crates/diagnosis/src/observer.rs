@@ -69,6 +69,7 @@ fn observed(state: &MemberState, earlier: Option<&BTreeMap<u64, Page>>) -> Obser
     if let Some(readings) = &state.readings {
         let earlier = earlier.and_then(|pages| pages.get(&observed.member.id));
         observed.add_readings(readings.clone(), earlier.cloned().unwrap_or_default());
+        observed.endpoint.clone_from(&observed.metrics_endpoint);
     }
     observed
 }

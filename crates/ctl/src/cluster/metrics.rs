@@ -1,14 +1,27 @@
 //! Fetches a member's `/metrics`, which need neither a login nor a quorum.
+//!
+//! *Invariants.* Metrics count for the member whose ID they have, whichever URL has served them.
 
 use std::time::Duration;
 
+use cli::flag::{Flag, Kind};
 use diagnosis::metrics::{self, Page};
 use net::http1::{self, Connection};
 use platform::clock::since_epoch;
-use proto::quorate::v1::Readings;
+use proto::quorate::v1::{OverviewRequest, Readings};
 use rpc::{Target, TlsOptions};
+use tokio::task::JoinSet;
 
 use super::certificates;
+use crate::client::Client;
+use crate::global::Settings;
+
+pub(crate) const METRICS_ENDPOINTS: Flag = Flag::new(
+    "metrics-endpoints",
+    Kind::Words,
+    "",
+    "URLs of the members' HTTP or metrics ports, if their client ports serve only gRPC",
+);
 
 /// The size limit of the response.
 const PAGE_BYTES_MAX: u64 = 64 << 20;
@@ -28,6 +41,39 @@ impl MemberMetrics {
         let all = tokio::time::timeout(time_max, fetch_all(tls, endpoint)).await.ok()??;
         let page = metrics::select(&all.metrics);
         Some(Self { id: metrics::member_id(&page)?, readings: Readings { metrics: page.0, ..all } })
+    }
+
+    /// The metrics of member `id`, from its `endpoint` or from one of `--metrics-endpoints`.
+    pub(super) async fn find(
+        settings: &Settings,
+        endpoint: &str,
+        id: u64,
+        time_max: Duration,
+    ) -> Option<Self> {
+        let mut tasks = JoinSet::new();
+        for url in settings.metrics_endpoints.iter().cloned().chain([endpoint.to_owned()]) {
+            let tls = settings.tls.clone();
+            tasks.spawn_local(async move { Self::fetch(&tls, &url, time_max).await });
+        }
+        while let Some(result) = tasks.join_next().await {
+            if let Some(found) = result.ok().flatten().filter(|it| it.id == id) {
+                return Some(found);
+            }
+        }
+        None
+    }
+
+    /// The metrics that a Quorate member also serves over gRPC, after a login.
+    pub(super) async fn from_overview(
+        client: &Client,
+        id: u64,
+        time_max: Duration,
+    ) -> Option<Self> {
+        let overview = client.send(&rpc::explorer::OVERVIEW, &OverviewRequest {});
+        let mut states = tokio::time::timeout(time_max, overview).await.ok()?.ok()?.members;
+        states.retain(|it| it.member.as_ref().is_some_and(|member| member.id == id));
+        // The overview has no offset from this machine's clock.
+        Some(Self { id, readings: Readings { clock: None, ..states.pop()?.readings? } })
     }
 
     /// The selected metrics.

@@ -97,18 +97,22 @@ pub(crate) async fn without_login(settings: Settings, endpoint: String) -> Obser
         probed.member.id = first.id;
         add_metrics(&mut probed, first, fetch().await);
         probed.member.is_learner = probed.status.as_ref().is_some_and(|it| it.is_learner);
+    } else {
+        let hint = "It serves no metrics. If it has a separate HTTP port, set --metrics-endpoints.";
+        probed.error = Some(hint.to_owned());
     }
     probed
 }
 
-/// Checks that the endpoint accepts connections. If not, its certificate may be the cause.
+/// Checks that the endpoint accepts connections. Its certificate is read either way.
 async fn connect(settings: &Settings, endpoint: &str, probed: &mut Observed) -> Result<(), String> {
     let connected = check_connection(settings, endpoint).await;
-    if connected.is_err() {
-        let expires_at = certificates::presented(settings, endpoint).await;
-        probed.add_certificate("the client port", expires_at);
-    }
-    connected
+    let expires_at = match &connected {
+        Ok(stream) => certificates::expiry(stream),
+        Err(_) => certificates::presented(settings, endpoint).await,
+    };
+    probed.add_certificate("the client port", expires_at);
+    connected.map(drop)
 }
 
 /// Fills `probed` with the answers from one endpoint.
@@ -118,13 +122,18 @@ async fn ask(settings: &Settings, endpoint: &str, probed: &mut Observed) -> Resu
     connect(settings, endpoint, probed).await?;
     let client = Client::begin(settings, &[endpoint.to_owned()], None)
         .map_err(|failure| failure.reason().to_owned())?;
-    let fetch = |within| MemberMetrics::fetch(&settings.tls, endpoint, within);
-    let first = fetch(time_max / 2).await.filter(|it| it.id == id);
-    let sampled = Instant::now() + SAMPLE_INTERVAL;
+    let mut first = MemberMetrics::find(settings, endpoint, id, time_max / 2).await;
+    let metrics_url = first.as_ref().map(|it| it.readings.endpoint.clone());
+    let mut sampled = Instant::now() + SAMPLE_INTERVAL;
     probed.is_tested = !probed.member.is_learner;
     let tested = test(&client, deadline, probed).await;
-    if first.is_none() && probed.status.is_none() {
-        return tested;
+    if first.is_none() {
+        if probed.status.is_none() {
+            return tested;
+        }
+        let left = deadline.saturating_duration_since(Instant::now());
+        first = MemberMetrics::from_overview(&client, id, left).await;
+        sampled = Instant::now() + SAMPLE_INTERVAL;
     }
     if probed.is_healthy_voter() {
         for _ in 0..SAMPLE_ENTRIES {
@@ -136,7 +145,13 @@ async fn ask(settings: &Settings, endpoint: &str, probed: &mut Observed) -> Resu
     sleep_until(sampled).await;
     // The probes of all voters add entries, which would appear as lag in the earlier status.
     let status = client.send(&rpc::maintenance::STATUS, &pb::StatusRequest {});
-    let (status, second) = tokio::join!(timeout(time_max / 4, status), fetch(time_max / 4));
+    let second = async {
+        match &metrics_url {
+            Some(url) => MemberMetrics::fetch(&settings.tls, url, time_max / 4).await,
+            None => MemberMetrics::from_overview(&client, first.as_ref()?.id, time_max / 4).await,
+        }
+    };
+    let (status, second) = tokio::join!(timeout(time_max / 4, status), second);
     if let Ok(Ok(status)) = status
         && status.header.is_some_and(|header| header.member_id == id)
     {

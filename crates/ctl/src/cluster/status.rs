@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::findings::{self, Invocation};
+use super::metrics::METRICS_ENDPOINTS;
 use super::probe::{self, has_same_members};
 use super::{certificates, render, timeouts};
 use crate::client::Client;
@@ -36,18 +37,36 @@ pub(super) static STATUS: Command = Command {
            gRPC proxy or without permission), and 2 if the member list cannot be read.",
     example: "{tool} cluster status\n\
               {tool} cluster status -w json",
+    flags: &[METRICS_ENDPOINTS],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
 
 async fn run(call: &mut Call) -> Outcome {
-    let settings = Rc::new(global::settings(call)?);
+    let settings = settings(call)?;
     let render =
         if findings::is_json(call, "cluster status")? { render::json } else { render::table };
     let summary = survey(&settings).await?;
     let diagnosis = diagnosis::diagnose(&summary, platform::clock::since_epoch());
     print(render(&summary, &diagnosis, &Invocation::of(call, &settings)).as_bytes())?;
     if summary.has_committed() { Ok(()) } else { Err(Failure::silent(failure::ERROR)) }
+}
+
+/// The settings for [`survey`].
+pub(crate) fn settings(call: &mut Call) -> Outcome<Rc<Settings>> {
+    let mut settings = global::settings(call)?;
+    settings.metrics_endpoints = call.values.words(METRICS_ENDPOINTS.name).to_vec();
+    settings.endpoints.iter_mut().chain(&mut settings.metrics_endpoints).for_each(remove_user_info);
+    Ok(Rc::new(settings))
+}
+
+/// A password in a URL has no effect, but would be printed.
+fn remove_user_info(endpoint: &mut String) {
+    if let Some((scheme @ ("http" | "https"), rest)) = endpoint.split_once("://")
+        && let Some((_, address)) = rest.rsplit_once('@')
+    {
+        *endpoint = format!("{scheme}://{address}");
+    }
 }
 
 /// Finds and probes all members. Fails if no endpoint gives the member list.

@@ -16,7 +16,7 @@ const ENDPOINTS_MAX: usize = 4;
 pub(crate) async fn explain(settings: &Settings, endpoints: &[String]) -> String {
     let mut refusals = Vec::new();
     for endpoint in endpoints.iter().take(ENDPOINTS_MAX) {
-        match check_connection(settings, endpoint).await {
+        match check_connection(settings, endpoint).await.map(drop) {
             Ok(()) => return format!("{endpoint}: {}", examine(settings, endpoint).await),
             Err(reason) => refusals.push(format!("{endpoint}: {reason}")),
         }
@@ -45,14 +45,17 @@ async fn examine(settings: &Settings, endpoint: &str) -> &'static str {
 
 /// Fails at once, and with the cause, if the endpoint accepts no connection. A gRPC request would
 /// wait for its deadline instead.
-pub(super) async fn check_connection(settings: &Settings, endpoint: &str) -> Result<(), String> {
+pub(super) async fn check_connection(
+    settings: &Settings,
+    endpoint: &str,
+) -> Result<net::Stream, String> {
     let dialer = settings.tls.dialer(&[endpoint.to_owned()]).map_err(|error| error.to_string())?;
     let within = match settings.dial_timeout {
         Duration::ZERO => settings.command_timeout,
         given => given,
     };
     match timeout(within, Target::new(endpoint, dialer).connect()).await {
-        Ok(connected) => connected.map(drop).map_err(|error| go::error_text(&error)),
+        Ok(connected) => connected.map_err(|error| go::error_text(&error)),
         Err(_) => Err(format!("no connection within {}", go::format_duration(within))),
     }
 }

@@ -46,15 +46,15 @@ pub(super) async fn metrics(
     deadline: Instant,
 ) -> Vec<(u64, String)> {
     let mut tasks = JoinSet::new();
-    for member in members {
-        let (settings, id, endpoint) =
-            (Rc::clone(settings), member.member.id, member.endpoint.clone());
+    for member in members.iter().filter(|it| !it.metrics.0.is_empty()) {
+        let (settings, id) = (Rc::clone(settings), member.member.id);
+        let (url, selected) = (member.metrics_endpoint.clone(), member.metrics.0.clone());
         tasks.spawn_local(async move {
-            let all = timeout_at(deadline, fetch_all(&settings.tls, &endpoint?)).await.ok()??;
-            Some((id, harmless(&all.metrics)))
+            let all = timeout_at(deadline, async { fetch_all(&settings.tls, &url?).await }).await;
+            (id, harmless(&all.ok().flatten().map_or(selected, |all| all.metrics)))
         });
     }
-    tasks.join_all().await.into_iter().flatten().collect()
+    tasks.join_all().await
 }
 
 fn harmless(metrics: &str) -> String {

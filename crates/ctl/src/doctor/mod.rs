@@ -27,8 +27,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::findings::{self, Invocation};
+use crate::cluster::metrics::METRICS_ENDPOINTS;
 use crate::cluster::{certificates, probe, status};
-use crate::global::{self, Settings};
+use crate::global::Settings;
 
 pub(crate) static DOCTOR: Command = Command {
     name: "doctor",
@@ -49,6 +50,7 @@ pub(crate) static DOCTOR: Command = Command {
             "Also write a .tar.gz file for a bug report, without values or credentials",
         ),
         Flag::bool("bundle-key-names", "Include the name of the largest prefix in the bundle"),
+        METRICS_ENDPOINTS,
         Flag::bool("skip-hashes", "Do not compare hashes, for which each member reads all data"),
     ],
     run: Some(|call| Box::pin(run(call))),
@@ -60,10 +62,8 @@ const TOO_SLOW: &str = "no result in time; raise --command-timeout";
 
 async fn run(call: &mut Call) -> Outcome {
     let [] = call.exactly("doctor takes no arguments; name members with --endpoints")?;
-    let mut settings = global::settings(call)?;
-    settings.endpoints.iter_mut().for_each(remove_user_info);
+    let settings = status::settings(call)?;
     settings.tls.dialer(&settings.endpoints).map_err(bad_args)?;
-    let settings = Rc::new(settings);
     let is_json = findings::is_json(call, "doctor")?;
     let (path, has_key_names) = (call.values.text("bundle"), call.values.bool("bundle-key-names"));
     if has_key_names && path.is_empty() {
@@ -110,20 +110,12 @@ async fn run(call: &mut Call) -> Outcome {
     if code == 0 { Ok(()) } else { Err(Failure::silent(code)) }
 }
 
-/// A password in a URL has no effect, but would be printed.
-fn remove_user_info(endpoint: &mut String) {
-    if let Some((scheme @ ("http" | "https"), rest)) = endpoint.split_once("://")
-        && let Some((_, address)) = rest.rsplit_once('@')
-    {
-        *endpoint = format!("{scheme}://{address}");
-    }
-}
-
 /// Probes all members or, if their list is unknown, the given endpoints.
 async fn survey(settings: &Rc<Settings>) -> Summary {
     // These start at once, because the request for the list may use up the time.
     let mut given = JoinSet::new();
-    for endpoint in &settings.endpoints {
+    let Settings { endpoints, metrics_endpoints, .. } = &**settings;
+    for endpoint in if metrics_endpoints.is_empty() { endpoints } else { metrics_endpoints } {
         given.spawn_local(probe::without_login(Settings::clone(settings), endpoint.clone()));
     }
     let list_error = match status::survey(settings).await {

@@ -35,7 +35,7 @@ pub(super) async fn largest(
 ) -> Result<Option<String>, String> {
     let answering = members.iter().filter(|it| it.endpoint.is_some() && !it.member.is_learner);
     let member = answering.max_by_key(|it| (it.is_healthy_voter(), it.is_quorate, !it.is_leader()));
-    let member = member.ok_or("no voter answers")?;
+    let member = member.ok_or("no voter answers requests")?;
     let mut found = None;
     let result = timeout_at(deadline, descend(settings, member, &mut found)).await;
     let Some(entry) = found else {

@@ -177,7 +177,7 @@ pub(super) fn coverage(cluster: &Summary, report: &mut Report) {
     report.skip(
         "Disks, links, clocks, leader changes, compaction, watchers and the backup",
         &cluster.select(&|it| it.status.is_some() && !it.has_metrics()),
-        "the metrics cannot be read",
+        super::NO_METRICS,
     );
     report.skip(
         "Disk latency, links and watchers",

@@ -19,6 +19,10 @@ use crate::{Summary, backup, needs_action};
 
 pub(crate) use space::QUOTA_WARNING;
 
+/// Why a check lacks its measurement, with the remedy.
+const NO_METRICS: &str = "/metrics cannot be read; give \"quorate ctl doctor --metrics-endpoints\" \
+                          each member's --listen-client-http-urls or --listen-metrics-urls";
+
 /// Findings of equal severity keep this order, in which a cause precedes its effects.
 const RULES: &[fn(&Summary, &mut Report)] = &[
     certificates::expired,

@@ -114,5 +114,5 @@ pub(super) fn clocks(cluster: &Summary, report: &mut Report) {
         draft.step("Synchronize the clocks with NTP. Tokens and certificates depend on the time.");
     }
     let unknown = cluster.select(&|it| it.has_metrics() && it.clock.is_none());
-    report.skip("The clock", &unknown, "the time could not be read");
+    report.skip("The clock", &unknown, super::NO_METRICS);
 }
