@@ -91,6 +91,9 @@ func doctorForcedSplit(d *doctorCase) {
 	d.Start(d.Members[:2]...)
 	d.flags = []string{"--endpoints=" + strings.Join(harness.Endpoints(d.Members), ",")}
 	d.finds("several-clusters", "does not list it")
+	// The old cluster still counts after it has lost its quorum.
+	d.Members[1].Kill()
+	d.finds("several-clusters", "m1 runs, but m3 does not list it")
 	d.flags = []string{"--endpoints=" + forced.Endpoint()}
 }
 

@@ -81,6 +81,25 @@ func doctorNoSpace(d *doctorCase) {
 	fixture.MustPut(d.t, d.Client(), "after", "1")
 }
 
+// doctorFullLearner has an etcd learner, whose file would raise the alarm again.
+func doctorFullLearner(d *doctorCase) {
+	d.prepare(1, "--quota-backend-bytes=2000000")
+	voter := d.start()
+	learner := d.Join(harness.Real, true)
+	d.fill("/app/", 8, 2500)
+	if d.command(fixture.OwnTools(d.t).Ours, "ctl", d.flags[0], "compaction", "--if-needed", "999999").Run() == nil {
+		d.t.Error("--if-needed hides that a revision does not exist")
+	}
+	steps := d.allFind("no-space", "learner m2", "utl defrag --data-dir").Remedy
+	d.follow(finding[string]{Remedy: steps[:2]})
+	fixture.WaitForMessage(d.t, learner, "finished scheduled compaction")
+	harness.MustStop(d.t, learner)
+	d.quorate("utl", "defrag", "--data-dir", learner.Dir)
+	d.must(learner.StartMember(true))
+	d.follow(finding[string]{Remedy: steps[3:]})
+	fixture.MustPut(d.t, d.ClientOf(voter), "after", "1")
+}
+
 // doctorQuota fills the database first with history, and then with keys that have to be deleted.
 func doctorQuota(d *doctorCase) {
 	d.prepare(1, "--quota-backend-bytes=8000000")
@@ -159,10 +178,15 @@ func doctorCorruptAlarm(d *doctorCase) {
 	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: d.MustID(m), Alarm: pb.AlarmType_CORRUPT}
 	maintenance := pb.NewMaintenanceClient(d.ClientOf(d.Members[0]).ActiveConnection())
 	expect.Succeeds(d.t)(maintenance.Alarm(d.t.Context(), alarm))
+	d.follow(d.finds("corrupt", "No voter's data differs"))
+	d.awaitHealth()
+	// Now no hash can show that the member is intact.
+	m.Kill()
+	expect.Succeeds(d.t)(maintenance.Alarm(d.t.Context(), alarm))
 	d.replace(d.finds("corrupt", "Replace m3"), m)
 	d.awaitHealth()
 	expect.Succeeds(d.t)(maintenance.Alarm(d.t.Context(), alarm))
-	d.follow(d.finds("corrupt", "has been removed"))
+	d.follow(d.finds("corrupt", "No voter's data differs"))
 }
 
 func doctorBackupOutage(d *doctorCase) {

@@ -47,6 +47,7 @@ func TestDoctor(t *testing.T) {
 		{"disk-speed", both, false, doctorDiskSpeed},
 		{"disk-space", ours, false, doctorDiskSpace},
 		{"no-space", both, false, doctorNoSpace},
+		{"full-learner", both[:1], false, doctorFullLearner},
 		{"quota", both, false, doctorQuota},
 		{"slow-watchers", both, false, doctorSlowWatcher},
 		{"diverged", both, false, func(d *doctorCase) { doctorDiverged(d, "a", "x") }},

@@ -35,7 +35,7 @@ var quorateOnly = []string{
 	"etcdctl auth init", "etcdctl cluster", "etcdctl help cluster", "etcdctl doctor", "etcdctl help doctor",
 	"etcdctl ls", "etcdctl du", "etcdctl find", "etcdctl top", "etcdctl history", "etcdctl export", "etcdctl import",
 	"etcdctl help ls", "etcdctl help du", "etcdctl help find", "etcdctl help top", "etcdctl help history",
-	"etcdctl help export", "etcdctl help import",
+	"etcdctl help export", "etcdctl help import", "etcdctl compaction --if-needed",
 	"etcdutl inspect", "etcdutl native-exit", "etcdutl rescue", "etcdutl v2-to-v3",
 }
 

@@ -5,6 +5,7 @@ use cli::command::{Call, Command, Group};
 use cli::failure::{self, Outcome};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
+use rpc::status::COMPACTED;
 
 use super::global;
 use super::print::print;
@@ -18,7 +19,10 @@ pub(crate) static COMPACTION: Command = Command {
            freed space; run defrag to shrink the file.",
     example: "{tool} compaction 12000",
     group: Group::KeyValue,
-    flags: &[Flag::bool("physical", "Wait until the old revisions are deleted from the database")],
+    flags: &[
+        Flag::bool("if-needed", "Also succeed if the revision has already been compacted"),
+        Flag::bool("physical", "Wait until the old revisions are deleted from the database"),
+    ],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
@@ -28,6 +32,12 @@ async fn run(call: &mut Call) -> Outcome {
     let revision = go::parse_int(&String::from_utf8_lossy(revision), 10).map_err(failure::fail)?;
     let request = pb::CompactionRequest { revision, physical: call.values.bool("physical") };
     let client = global::connect(call).await?;
-    client.send(&rpc::kv::COMPACT, &request).await?;
-    print(format!("compacted revision {revision}\n").as_bytes())
+    match client.send(&rpc::kv::COMPACT, &request).await {
+        Ok(_) => print(format!("compacted revision {revision}\n").as_bytes()),
+        // With --physical, etcd sends this error only after the earlier compaction has ended.
+        Err(error) if error.message() == COMPACTED && call.values.bool("if-needed") => {
+            print(format!("revision {revision} is already compacted\n").as_bytes())
+        }
+        Err(error) => Err(error.into()),
+    }
 }

@@ -1,11 +1,14 @@
 //! The commands that several findings share.
 //!
-//! *Invariants.* A removal is suggested only while the other healthy voters form a quorum.
+//! *Invariants.*
+//! 1. A removal is suggested only while the other healthy voters form a quorum.
+//! 2. A command goes to the endpoint at which a member was examined, if there is one. The caller's
+//!    other endpoints may belong to another cluster.
 
 use proto::quorate::v1::RemedyCommand;
 
 use crate::report::Draft;
-use crate::text::{safe, shell_word};
+use crate::text::shell_word;
 use crate::{Observed, Summary};
 
 /// The timeout of a command whose duration grows with the database.
@@ -13,18 +16,26 @@ const LONG_TIMEOUT: &str = "30m";
 
 /// A command for one member.
 pub(crate) fn on(cluster: &Summary, member: &Observed, arguments: &str) -> RemedyCommand {
-    let endpoint = member.endpoint.as_ref().or(member.member.client_ur_ls.first());
     // The caller's own endpoint certainly reaches a single member.
-    let endpoint = endpoint.filter(|_| cluster.members.len() > 1).cloned().unwrap_or_default();
+    let advertised = member.member.client_ur_ls.first().filter(|_| cluster.members.len() > 1);
+    let endpoint = member.endpoint.as_ref().or(advertised).cloned().unwrap_or_default();
     RemedyCommand { arguments: arguments.to_owned(), endpoint, timeout: String::new() }
 }
 
 /// A command for any member that works.
 pub(crate) fn anywhere(cluster: &Summary, arguments: &str) -> RemedyCommand {
-    match cluster.healthy().first().filter(|_| cluster.healthy_voters < cluster.members.len()) {
+    let is_degraded = cluster.healthy_voters < cluster.members.len();
+    let answering = cluster.select(&|it| it.status.is_some());
+    let mut members = cluster.healthy().into_iter().chain(answering);
+    match members.find(|it| it.endpoint.is_some() || is_degraded) {
         Some(member) => on(cluster, member, arguments),
-        None => RemedyCommand { arguments: arguments.to_owned(), ..RemedyCommand::default() },
+        None => as_called(arguments),
     }
+}
+
+/// A command for the caller's own endpoints.
+pub(crate) fn as_called(arguments: &str) -> RemedyCommand {
+    RemedyCommand { arguments: arguments.to_owned(), ..RemedyCommand::default() }
 }
 
 pub(crate) fn long(command: RemedyCommand) -> RemedyCommand {
@@ -49,7 +60,7 @@ pub(crate) fn majority_without<'a>(
 ) -> Option<Vec<&'a Observed>> {
     let mut others = cluster.healthy();
     others.retain(|it| faulty.iter().all(|faulty| faulty.member.id != it.member.id));
-    (others.len() >= cluster.quorum() && cluster.inspection.list_error.is_none()).then_some(others)
+    (others.len() >= cluster.quorum()).then_some(others)
 }
 
 /// Adds the steps that replace a member. `majority` is the result of [`majority_without`].
@@ -79,43 +90,4 @@ pub(crate) fn replace(
          \"member add\" has printed. Keep the old directory until the cluster is healthy.",
         old.name()
     ));
-}
-
-/// Adds the steps that remove the history, and that shrink the files of etcd members. Unless the
-/// finding is `for_history`, the history stays if shrinking is enough.
-pub(crate) fn free_space(cluster: &Summary, draft: &mut Draft, for_history: bool) {
-    if let Some(error) = &cluster.inspection.list_error {
-        draft.step(&format!("First correct this, and check again: {}.", safe(error)));
-    }
-    let revision = cluster.members.iter().map(Observed::revision).max().unwrap_or(0);
-    let compacted = cluster.members.iter().filter_map(Observed::compact_revision).max();
-    let mut etcd = cluster.select(&|it| it.has_leader() && !it.is_quorate && !it.member.is_learner);
-    etcd.sort_by_key(|it| it.is_leader());
-    // A file that is mostly free pages needs only a defragmentation.
-    let is_in_use = |it: &Observed| {
-        it.status.as_ref().is_some_and(|status| status.db_size_in_use > status.db_size / 2)
-    };
-    let is_needed =
-        for_history || etcd.len() < cluster.voters || cluster.members.iter().any(is_in_use);
-    if is_needed && compacted < Some(revision) {
-        let compact = format!("compaction --physical {revision}");
-        let first = match etcd.first() {
-            Some(member) => on(cluster, member, &compact),
-            None => anywhere(cluster, &compact),
-        };
-        let text = "Remove the history. Earlier revisions can then no longer be read or watched.";
-        draft.run(text, vec![long(first)]);
-        // --physical waits only for the member that is asked, and a defragmentation before the end
-        // of a compaction frees too little. etcd rejects a repeated one after the first has ended.
-        let wait = |it: &&Observed| long(on(cluster, it, &format!("{compact} || true")));
-        if etcd.len() > 1 {
-            let text = "Wait until the other etcd members have removed it too. Each then answers \
-                        that the revision has been compacted.";
-            draft.run(text, etcd[1..].iter().map(wait).collect());
-        }
-    }
-    if !etcd.is_empty() {
-        let text = "Shrink the files. An etcd member serves no requests while it does that.";
-        draft.run(text, etcd.iter().map(|it| long(on(cluster, it, "defrag"))).collect());
-    }
 }

@@ -93,19 +93,23 @@ fn an_alarm_alone_removes_no_member() {
     let alarm =
         |name| format!("etcd_debugging_server_alarms{{alarm_type=\"{name}\",server_id=\"3\"}} 1\n");
     let remedy = |hashes: &[&str]| {
-        let hashes = Some((1..).zip(hashes.iter().map(|it| (*it).to_owned())).collect());
+        let hashes = (1..).zip(hashes.iter().map(|it| (*it).to_owned()));
+        let hashes = Some(hashes.filter(|(_, hash)| hash != "?").collect());
         let third = member(3, &["CORRUPT", "NOSPACE"].map(alarm).concat());
         commands(&with_third(third, Inspection { hashes, ..Inspection::default() }))
     };
     assert_eq!(remedy(&[]), ["doctor"]);
-    assert_eq!(remedy(&["a", "a", "a"])[0], "member remove 3");
+    assert_eq!(remedy(&["?", "a", "a"]), ["doctor"]);
+    assert_eq!(remedy(&["a", "a", "a"]), ["alarm disarm"]);
+    assert_eq!(remedy(&["a", "a", "?"])[0], "member remove 3");
+    assert!(!remedy(&["a", "b", "?"]).concat().contains("remove"));
     let overruled = remedy(&["b", "a", "a"]);
     assert_eq!([&overruled[0], &overruled[2]], ["member remove 1", "alarm disarm"]);
 }
 
 #[test]
 fn the_history_stays_if_a_defragmentation_is_enough() {
-    for (in_use, first) in [(10, "defrag"), (80, "compaction --physical 7")] {
+    for (in_use, first) in [(10, "defrag"), (80, "compaction --physical --if-needed 7")] {
         let samples = format!(
             "etcd_mvcc_db_total_size_in_bytes 90\netcd_debugging_mvcc_current_revision 7\n\
              etcd_mvcc_db_total_size_in_use_in_bytes {in_use}"
@@ -127,6 +131,16 @@ fn freeing_space_begins_with_the_member_list() {
     let inspection = Inspection { list_error: Some("set --user".into()), ..Inspection::default() };
     let found = with_third(member(3, "etcd_mvcc_db_total_size_in_bytes 90"), inspection);
     assert!(found.findings[0].remedy[0].text.contains("set --user"));
+    assert!(commands(&found).is_empty());
+}
+
+#[test]
+fn commands_go_only_to_an_examined_endpoint() {
+    let full = member(1, "etcd_mvcc_db_total_size_in_bytes 90");
+    let members = vec![Observed { endpoint: Some("tunnel".into()), ..full }];
+    let found = diagnose(&Summary::of(members, Inspection::default()), NOW);
+    let commands = found.findings[0].remedy.iter().flat_map(|it| &it.commands);
+    assert_eq!(Vec::from_iter(commands.map(|it| &*it.endpoint)), ["tunnel"; 2]);
 }
 
 #[test]

@@ -89,11 +89,11 @@ pub(crate) async fn survey(settings: &Rc<Settings>) -> Outcome<Summary> {
     inspection.certificates = certificates::own(&settings.tls);
     let mut probed = probe::all(settings, first.members.clone(), &given).await;
     // A member that was started with --force-new-cluster keeps the cluster ID.
-    let serving = || probed.iter().filter_map(|it| Some((it, it.confirmed.as_ref()?)));
-    for (one, list) in serving() {
-        for (other, _) in serving().filter(|(it, _)| list.iter().all(|m| m.id != it.member.id)) {
+    for (one, list) in probed.iter().filter_map(|it| Some((it, it.confirmed.as_ref()?))) {
+        let running = probed.iter().filter(|it| it.status.is_some());
+        for other in running.filter(|it| list.iter().all(|listed| listed.id != it.member.id)) {
             let (one, other) = (one.name(), other.name());
-            inspection.other_clusters.push(format!("{other} serves, but {one} does not list it."));
+            inspection.other_clusters.push(format!("{other} runs, but {one} does not list it."));
         }
     }
     // The first list is outdated if it came from a member that is cut off from the others.
@@ -101,6 +101,12 @@ pub(crate) async fn survey(settings: &Rc<Settings>) -> Outcome<Summary> {
         && !has_same_members(&current, &probed)
     {
         probed = probe::all(settings, current, &given).await;
+    }
+    for endpoint in &settings.endpoints {
+        let mut urls = probed.iter().flat_map(|it| &it.member.client_ur_ls);
+        if lists.iter().all(|(it, _)| it != endpoint) && !urls.any(|url| url.ends_with(endpoint)) {
+            inspection.unchecked.push(format!("The cluster of {endpoint}: it sent no member list"));
+        }
     }
     Ok(Summary::of(probed, inspection))
 }

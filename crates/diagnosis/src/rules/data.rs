@@ -1,10 +1,14 @@
 //! Checks that the members have the same data, and that watchers receive it.
+//!
+//! *Invariants.* Only a comparison shows which data is right, because a corrupt leader raises the
+//! alarm for an intact follower. A replacement needs a compared quorum, and disarming needs all
+//! remaining voters compared.
 
-use crate::Summary;
-use crate::remedy::{anywhere, long, majority_without, on, replace};
+use crate::remedy::{anywhere, as_called, long, majority_without, on, replace};
 use crate::report::Severity::{Critical, Warning};
-use crate::report::{Report, names};
+use crate::report::{Draft, Report, names};
 use crate::text::safe;
+use crate::{Observed, Summary};
 
 pub(super) fn equal(cluster: &Summary, report: &mut Report) {
     let hashes = cluster.inspection.hashes.as_ref();
@@ -13,19 +17,13 @@ pub(super) fn equal(cluster: &Summary, report: &mut Report) {
         report.unchecked.push(text.into());
     }
     let alarmed = cluster.alarmed("CORRUPT");
-    // A corrupt leader raises the alarm for an intact follower, so a comparison overrules it.
-    let mut faulty = cluster.select(&|it| cluster.is_diverged(it));
-    // A single voter is its own majority.
-    let is_compared =
-        !faulty.is_empty() || hashes.map_or(1, |all| all.len().max(1)) >= cluster.quorum();
-    if faulty.is_empty() {
-        faulty = cluster.select(&|it| alarmed.contains(&it.member.id));
-    }
+    let diverged = cluster.select(&|it| cluster.is_diverged(it));
     let draft = if !alarmed.is_empty() {
         let summary = "The cluster has found corrupt data, and rejects reads and writes.";
         report.add(Critical, "corrupt", summary.into())
-    } else if !faulty.is_empty() {
-        let summary = format!("The data of {} differs from that of other members.", names(&faulty));
+    } else if !diverged.is_empty() {
+        let summary =
+            format!("The data of {} differs from that of other members.", names(&diverged));
         report.add(Critical, "diverged", summary)
     } else {
         return;
@@ -42,40 +40,57 @@ pub(super) fn equal(cluster: &Summary, report: &mut Report) {
             draft.evidence(format!("{} reports different data on {ids}.", member.name()));
         }
     }
-    // An alarm for the ID 0 says that no majority agreed.
-    let majority = majority_without(cluster, &faulty).filter(|_| !alarmed.contains(&0));
-    match (majority, faulty.first()) {
-        (Some(_), _) if !is_compared => {
-            let text = "The alarm may name an intact member, so compare the hashes first. That \
-                        needs the role root, and a higher --command-timeout for a large database.";
-            draft.run(text, vec![anywhere(cluster, "doctor")]);
-        }
-        (Some(majority), Some(member)) => {
-            let text = format!("Replace {}, and then check again.", member.name());
-            // "alarm disarm" clears all alarms, so it waits for the last faulty member.
-            let disarms = !alarmed.is_empty() && faulty.len() == 1;
-            replace(cluster, draft, &text, member, &majority, disarms);
-        }
-        (Some(_), None) => {
-            let disarm = anywhere(cluster, "alarm disarm");
-            draft.run("That member has been removed, so clear its alarm.", vec![disarm]);
-        }
-        (None, _) => {
-            let voters = cluster.select(&|it| it.status.is_some() && !it.member.is_learner);
-            let save = voters.iter().map(|it| {
-                long(on(cluster, it, &format!("snapshot save member-{:x}.db", it.member.id)))
-            });
-            if voters.len() < cluster.voters {
-                draft.step(
-                    "First start the missing voters and check again: they may form a majority.",
-                );
-            }
-            let text = "No healthy majority agrees, so remove no member. Save the data of each.";
-            draft.run(text, save.collect()).step(
-                "Find out which data is right, and restore all members from that snapshot or from \
-                 a backup, with \"quorate utl snapshot restore\".",
-            );
-        }
+    repair(cluster, draft, &alarmed, &diverged);
+}
+
+/// Whether doctor or the members themselves have compared this member's data.
+fn is_compared(cluster: &Summary, member: &Observed) -> bool {
+    let is_reported = cluster.members.iter().any(|it| !it.diverged.is_empty());
+    let hashes = cluster.inspection.hashes.as_ref();
+    hashes.is_some_and(|all| all.contains_key(&member.member.id))
+        || (is_reported && member.status.is_some())
+}
+
+fn repair(cluster: &Summary, draft: &mut Draft, alarmed: &[u64], diverged: &[&Observed]) {
+    // A single voter cannot be compared.
+    let is_alone = cluster.voters == 1;
+    let unknown =
+        cluster.select(&|it| !is_alone && !it.member.is_learner && !is_compared(cluster, it));
+    let mut faulty = cluster.select(&|it| {
+        cluster.is_diverged(it) || (alarmed.contains(&it.member.id) && !is_compared(cluster, it))
+    });
+    faulty.sort_by_key(|it| !cluster.is_diverged(it));
+    let doubtful = [faulty.as_slice(), &unknown].concat();
+    if doubtful.is_empty() {
+        let text = "No voter's data differs now, so clear the alarm.";
+        draft.run(text, vec![anywhere(cluster, "alarm disarm")]);
+        return;
+    }
+    if let Some((member, majority)) = faulty.first().zip(majority_without(cluster, &doubtful)) {
+        let text = format!("Replace {}, and then check again.", member.name());
+        // "alarm disarm" clears all alarms, so it waits for the last doubtful member.
+        let is_last = doubtful.iter().all(|it| it.member.id == member.member.id);
+        return replace(cluster, draft, &text, member, &majority, is_last && !alarmed.is_empty());
+    }
+    if !unknown.is_empty() {
+        let text = format!(
+            "First compare the hashes of {}. That needs the role root, and a higher \
+             --command-timeout for a large database. Start any stopped voter, or remove it if it \
+             is lost for good.",
+            names(&unknown)
+        );
+        draft.run(&text, vec![as_called("doctor")]);
+    }
+    if unknown.is_empty() || !diverged.is_empty() {
+        let voters = cluster.select(&|it| it.status.is_some() && !it.member.is_learner);
+        let save = voters.iter().map(|it| {
+            long(on(cluster, it, &format!("snapshot save member-{:x}.db", it.member.id)))
+        });
+        let text = "While no healthy majority agrees, remove no member that has data. Save each.";
+        draft.run(text, save.collect()).step(
+            "Find out which data is right, and restore all members from that snapshot or from \
+             a backup, with \"quorate utl snapshot restore\".",
+        );
     }
 }
 

@@ -1,7 +1,7 @@
 //! The checks, and their order.
 //!
-//! *Invariants.* Remedies assume one cluster with equal data. While a finding contradicts that, no
-//! later finding has commands, because they could compact, remove or unblock the wrong copy.
+//! *Invariants.* Commands assume one known cluster with equal data. While that is in doubt, only
+//! the finding about the doubt has any: others could compact, remove or unblock the wrong copy.
 
 mod certificates;
 mod data;
@@ -12,9 +12,10 @@ mod space;
 
 use std::time::Duration;
 
-use proto::quorate::v1::{Diagnosis, Finding};
+use proto::quorate::v1::{Diagnosis, Finding, RemedyStep};
 
 use crate::report::Report;
+use crate::text::safe;
 use crate::{Summary, backup, needs_action};
 
 pub(crate) use space::QUOTA_WARNING;
@@ -58,16 +59,19 @@ pub fn diagnose(cluster: &Summary, now: Duration) -> Diagnosis {
     for rule in RULES {
         rule(cluster, &mut report);
     }
-    let mut drafts = report.drafts.iter_mut();
-    if drafts.any(|draft| DOUBTS.contains(&&*draft.finding.kind)) {
-        for draft in drafts {
-            if draft.finding.remedy.iter().any(|step| !step.commands.is_empty()) {
-                draft.finding.remedy.clear();
-                draft.step("Resolve the findings above first, and then check again.");
-            }
-        }
+    let mut findings: Vec<_> = report.drafts.into_iter().map(|draft| draft.finding).collect();
+    if let Some(error) = &cluster.inspection.list_error {
+        let text = format!("First correct this, and check again: {}.", safe(error));
+        findings.iter_mut().for_each(|it| withhold_commands(it, &text));
+    } else if let Some(doubt) =
+        DOUBTS.into_iter().find(|kind| findings.iter().any(|it| it.kind == *kind))
+    {
+        let text = "Resolve the findings above first, and then check again.";
+        findings
+            .iter_mut()
+            .filter(|it| it.kind != doubt)
+            .for_each(|it| withhold_commands(it, text));
     }
-    let findings: Vec<_> = report.drafts.into_iter().map(|draft| draft.finding).collect();
     Diagnosis {
         title: title(cluster, &findings).to_owned(),
         findings,
@@ -76,6 +80,14 @@ pub fn diagnose(cluster: &Summary, now: Duration) -> Diagnosis {
         healthy_voters: cluster.healthy_voters as i64,
         quorum: cluster.quorum() as i64,
         may_fail: cluster.may_fail() as i64,
+    }
+}
+
+/// Replaces a remedy with `text`, from its first command on.
+fn withhold_commands(finding: &mut Finding, text: &str) {
+    if let Some(first) = finding.remedy.iter().position(|step| !step.commands.is_empty()) {
+        finding.remedy.truncate(first);
+        finding.remedy.push(RemedyStep { text: text.to_owned(), commands: Vec::new() });
     }
 }
 

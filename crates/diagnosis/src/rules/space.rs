@@ -1,9 +1,9 @@
 //! Checks the quota, and that the history is compacted.
 
 use crate::metrics::STARTED;
-use crate::remedy::{anywhere, free_space};
-use crate::report::Report;
+use crate::remedy::{anywhere, long, on};
 use crate::report::Severity::{Advice, Critical, Warning};
+use crate::report::{Draft, Report};
 use crate::text::size;
 use crate::{Observed, Summary};
 
@@ -47,7 +47,10 @@ pub(super) fn quota(cluster: &Summary, report: &mut Report) {
     // After the space has been freed, the history need not be given up.
     let is_full = fraction > QUOTA_WARNING || member.quota().is_none();
     if is_full {
-        free_space(cluster, draft, false);
+        if !cluster.members.iter().all(fits_after_shrinking) {
+            remove_history(cluster, draft);
+        }
+        shrink_files(cluster, draft);
     }
     if !alarmed.is_empty() {
         draft.run("Clear the alarm.", vec![anywhere(cluster, "alarm disarm")]);
@@ -79,15 +82,61 @@ pub(super) fn compaction(cluster: &Summary, report: &mut Report) {
     let summary = "The history is not being compacted, so the database keeps growing.";
     let draft = report.add(severity, "compaction", summary.into());
     draft.finding.evidence.extend(history(member).into_iter().chain(sizes(member)));
-    free_space(cluster, draft, true);
+    remove_history(cluster, draft);
+    shrink_files(cluster, draft);
     draft.step(AUTO_COMPACTION);
+}
+
+/// Whether a defragmentation alone leaves half of the quota free.
+fn fits_after_shrinking(member: &Observed) -> bool {
+    let status = member.status.as_ref();
+    status.is_none_or(|it| it.db_size_in_use <= member.quota().unwrap_or(it.db_size) / 2)
+}
+
+/// The running etcd voters, with the leader last.
+fn etcd_voters(cluster: &Summary) -> Vec<&Observed> {
+    let mut all = cluster.select(&|it| it.has_leader() && !it.is_quorate && !it.member.is_learner);
+    all.sort_by_key(|it| it.is_leader());
+    all
+}
+
+fn remove_history(cluster: &Summary, draft: &mut Draft) {
+    let revision = cluster.members.iter().map(Observed::revision).max().unwrap_or(0);
+    let compact = format!("compaction --physical --if-needed {revision}");
+    // --physical waits only for the member that is asked, and a defragmentation before the end of
+    // a compaction frees too little.
+    let mut commands =
+        Vec::from_iter(etcd_voters(cluster).iter().map(|it| on(cluster, it, &compact)));
+    if commands.is_empty() {
+        commands.push(anywhere(cluster, &compact));
+    }
+    let text = "Remove the history. Earlier revisions can then no longer be read or watched.";
+    draft.run(text, commands.into_iter().map(long).collect());
+}
+
+/// Only etcd counts the free pages of its file against the quota.
+fn shrink_files(cluster: &Summary, draft: &mut Draft) {
+    let voters = etcd_voters(cluster);
+    if !voters.is_empty() {
+        let text = "Shrink the files. An etcd member serves no requests while it does that.";
+        draft.run(text, voters.iter().map(|it| long(on(cluster, it, "defrag"))).collect());
+    }
+    for learner in
+        cluster.select(&|it| it.status.is_some() && !it.is_quorate && it.member.is_learner)
+    {
+        draft.step(&format!(
+            "The etcd learner {} rejects \"defrag\". Once its log shows that any compaction has \
+             finished, stop it, run \"quorate utl defrag --data-dir DIR\" there, and start it.",
+            learner.name()
+        ));
+    }
 }
 
 fn sizes(member: &Observed) -> Option<String> {
     let (status, quota) = (member.status.as_ref()?, size(member.quota()?));
     let (name, file, used) = (member.name(), size(status.db_size), size(status.db_size_in_use));
     Some(format!(
-        "The file of {name} has {file}, of which {used} are in use. The quota is {quota}."
+        "The database file of {name} is {file}, with {used} in use. The quota is {quota}."
     ))
 }
 
