@@ -10,35 +10,65 @@ import (
 	"quorate/compat/internal/fixture"
 )
 
+// cert runs `quorate cert` in the cluster's directory.
+func (d *doctorCase) cert(line string) { d.quorate(strings.Fields("cert " + line)...) }
+
+func (d *doctorCase) certPath(name string) string {
+	return filepath.Join(filepath.Dir(d.Members[0].Dir), "certs", name)
+}
+
+// certFlags returns the TLS flags of a user, for ctl, curl or a proxy.
+func (d *doctorCase) certFlags(user string) []string {
+	dir := d.certPath("users/" + user)
+	return []string{"--cacert", dir + "/ca.crt", "--cert", dir + "/user.crt", "--key", dir + "/user.key"}
+}
+
+// startWithCert starts the only member with the files of `quorate cert`, and returns its TLS URL.
+func (d *doctorCase) startWithCert() string {
+	m, dir, url := d.Members[0], d.certPath("members/m1"), fixture.LocalURL("https", harness.FreePort())
+	m.Flags = append(m.Flags, "--listen-client-urls="+m.ClientURL()+","+url, "--advertise-client-urls="+url, "--client-cert-auth",
+		"--trusted-ca-file="+dir+"/ca.crt", "--cert-file="+dir+"/member.crt", "--key-file="+dir+"/member.key")
+	d.flags = append(d.certFlags("root"), "--endpoints="+url)
+	d.start()
+	return url
+}
+
+func doctorExpiringCA(d *doctorCase) {
+	d.prepare(1)
+	d.cert("init m1=127.0.0.1 --ca-days 5")
+	d.startWithCert()
+	d.finds("certificate-expiry", "critical", "4 days", "--cacert", "cert add-ca")
+	for _, step := range []string{"add-ca", "renew", "remove-old-ca"} {
+		d.cert(step)
+		if d.kind == harness.Real {
+			harness.MustStop(d.t, d.Members[0])
+			d.start()
+		} else if step == "renew" {
+			d.allFind("old-ca", "warning", "remove-old-ca")
+		}
+	}
+}
+
 // doctorCommonName uses the files of `quorate cert` with authentication on. The tools work with a common name, and the
 // JSON API and the gRPC proxy without one.
 func doctorCommonName(d *doctorCase) {
-	dir, url := d.t.TempDir(), fixture.LocalURL("https", harness.FreePort())
-	d.prepare(1, "--quota-backend-bytes=2000000", "--client-cert-auth", "--trusted-ca-file="+dir+"/ca.crt",
-		"--cert-file="+dir+"/members/m1/member.crt", "--key-file="+dir+"/members/m1/member.key")
-	for _, line := range []string{"init m1=127.0.0.1", "add-user proxy --no-common-name", "renew"} {
-		d.quorate(append([]string{"cert", "--dir=" + dir}, strings.Fields(line)...)...)
-	}
-	files := func(user string) []string {
-		stem := filepath.Join(dir, "users", user, "user")
-		return []string{"--cacert", dir + "/ca.crt", "--cert", stem + ".crt", "--key", stem + ".key"}
-	}
-	m := d.Members[0]
-	m.Flags = append(m.Flags, "--listen-client-urls="+m.ClientURL()+","+url, "--advertise-client-urls="+url)
-	d.start()
+	d.prepare(1, "--quota-backend-bytes=2000000")
+	d.cert("init m1=127.0.0.1")
+	d.cert("add-user proxy --no-common-name")
+	d.cert("renew")
+	url := d.startWithCert()
 	fixture.EnableRoot(d.t, d.Cluster, "pw")
 	d.fill("/app/", 8, 2500)
-	d.flags = append(files("root"), "--endpoints="+url)
 	d.follow(d.allFind("no-space", `"/app/"`, "never been compacted"))
 	localConsole(d.t, d.flags...).post("v3/kv/put", `{"key":"YQ=="}`).expect(d.t, 200)
 
 	for user, isServed := range map[string]bool{"proxy": true, "root": d.kind == harness.Ours} {
-		login := append(files(user), "-sS", "--noproxy", "*", url+"/v3/auth/authenticate", "-d", `{"name":"root","password":"pw"}`)
+		login := append(d.certFlags(user), "-sS", "--noproxy", "*", url+"/v3/auth/authenticate", "-d", `{"name":"root","password":"pw"}`)
 		if out := expect.ResultOf(d.command("curl", login...).Output())(d.t); strings.Contains(string(out), `"token"`) != isServed {
 			d.t.Errorf("a JSON login with the certificate of %s: %s", user, out)
 		}
 	}
-	proxy := fixture.StartProxy(d.t, fixture.BinaryOf(d.t, d.kind), []string{url}, files("proxy")...)
+	proxy := fixture.StartProxy(d.t, fixture.BinaryOf(d.t, d.kind), []string{url}, d.certFlags("proxy")...)
 	d.quorate("ctl", "--endpoints="+proxy.Address, "--user=root:pw", "--dial-timeout=1m", "--command-timeout=1m", "put", "k", "v")
 }
 

@@ -197,6 +197,36 @@ func doctorBackupOutage(d *doctorCase) {
 	d.must(os.Remove(store))
 }
 
+func doctorLateBackup(d *doctorCase) {
+	d.prepare(1, "--backup-to=file://"+d.t.TempDir(), "--backup-interval=1h")
+	m := d.start()
+	client, polls := d.Client(), time.Tick(time.Second)
+	// One wait lasts a minute at most.
+	for _, seconds := range []float64{30, 60} {
+		expect.Eventually(d.t, "the backup falls behind", func() bool {
+			<-polls
+			fixture.MustPut(d.t, client, "key", "value")
+			return observe.Scrape(m)["quorate_backup_lag_seconds"] > seconds
+		})
+	}
+	d.allFind("backup-behind", "--backup-interval")
+	harness.MustStop(d.t, m)
+	m.Flags = append(m.Flags, "--backup-interval=1s")
+	d.Start(m)
+	awaitBackupGauge(d.t, m, "quorate_backup_restorable_revision")
+}
+
+// doctorUnverifiedBackup backdates the note of a verification. The member does not verify again for five minutes.
+func doctorUnverifiedBackup(d *doctorCase) {
+	store := d.t.TempDir()
+	d.prepare(1, "--backup-to=file://"+store, "--backup-verify-interval=1h", "--backup-retention=6s")
+	awaitBackupGauge(d.t, d.start(), "quorate_backup_verified_timestamp_seconds")
+	note := expect.ResultOf(filepath.Glob(filepath.Join(store, "notes", "*", "verified-t*")))(d.t)[0]
+	d.must(os.Rename(note, fmt.Sprint(filepath.Dir(note), "/verified-t", time.Now().Add(-5*time.Hour).UnixMilli())))
+	d.allFind("backup-unverified", "5 hours", "backup verify --backup-from")
+	d.quorate("backup", "verify", "--backup-from=file://"+store)
+}
+
 func doctorBackupDamage(d *doctorCase) {
 	store := d.t.TempDir()
 	d.prepare(1, "--backup-to=file://"+store)

@@ -28,6 +28,7 @@ func TestDoctor(t *testing.T) {
 		isQuick bool
 		run     func(*doctorCase)
 	}{
+		{"backup-behind", ours, false, doctorLateBackup}, // first, because it waits for a minute
 		{"secured", both, true, doctorSecured},
 		{"unreachable", both, true, doctorLostMember},
 		{"no-quorum", both, false, doctorNoQuorum},
@@ -44,6 +45,7 @@ func TestDoctor(t *testing.T) {
 		{"leader-changes", both, false, doctorLeaderChanges},
 		{"versions", both, false, doctorVersions},
 		{"certificates", both, false, doctorCertificates},
+		{"ca", both, false, doctorExpiringCA},
 		{"disk-speed", both, false, doctorDiskSpeed},
 		{"disk-space", ours, false, doctorDiskSpace},
 		{"no-space", both, false, doctorNoSpace},
@@ -55,6 +57,7 @@ func TestDoctor(t *testing.T) {
 		{"no-majority", both, false, doctorNoMajority},
 		{"corrupt", both, false, doctorCorruptAlarm},
 		{"backup-failing", ours, false, doctorBackupOutage},
+		{"backup-unverified", ours, false, doctorUnverifiedBackup},
 		{"backup-damaged", ours, false, doctorBackupDamage},
 	} {
 		if !c.isQuick && !harness.Full() {

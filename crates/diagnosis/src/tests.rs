@@ -49,6 +49,7 @@ fn findings_begin_at_their_limits() {
     let revisions = "etcd_debugging_mvcc_current_revision 20000";
     let compacted = format!("{revisions}\netcd_debugging_mvcc_compact_revision 5");
     let expiry = "quorate_certificate_expiry_timestamp_seconds{kind=\"ca\"}";
+    let other_file = expiry.replace('{', "{file=\"b\",");
     let backup = "quorate_backup_is_uploading 1\nquorate_backup_verify_interval_seconds 3600\n\
                   quorate_backup_lag_seconds 0\nquorate_backup_verified_timestamp_seconds";
     for (samples, expected) in [
@@ -68,6 +69,8 @@ fn findings_begin_at_their_limits() {
         (&format!("{expiry} 3e+06"), "warning certificate-expiry"),
         (&format!("{expiry} 1.1e+06"), "critical certificate-expiry"),
         (&format!("{expiry} 999999"), "critical certificate-expired"),
+        (&format!("{expiry} 999999\n{expiry} 4e+06"), "warning old-ca"),
+        (&format!("{expiry} 999999\n{other_file} 4e+06"), "critical certificate-expired"),
         (&format!("{backup} 992000"), ""),
         (&format!("{backup} 990000"), "warning backup-unverified"),
     ] {

@@ -3,11 +3,13 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::metrics::samples;
+use crate::metrics::{Sample, samples};
 use crate::report::Severity::{Critical, Warning};
 use crate::report::{Draft, Report};
 use crate::text::{age, safe};
 use crate::{Certificate, Observed, Summary};
+
+const EXPIRY: &str = "quorate_certificate_expiry_timestamp_seconds";
 
 /// The limits of the alerts on certificates.
 const WARNING_SECONDS: i64 = 30 * 86_400;
@@ -28,7 +30,9 @@ pub(super) fn expiring(cluster: &Summary, report: &mut Report) {
         let summary = "A certificate expires soon.";
         describe(report.add(severity, "certificate-expiry", summary.into()), &due);
     }
-    for member in cluster.select(&|it| it.status.is_some() && loaded(it).is_empty()) {
+    for member in
+        cluster.select(&|it| it.status.is_some() && samples(&it.metrics, EXPIRY).is_empty())
+    {
         let mut urls = member.member.client_ur_ls.iter().chain(&member.member.peer_ur_ls);
         if urls.any(|url| url.starts_with("https:")) {
             let seen: Vec<_> = member.certificates.iter().map(|it| it.place.as_str()).collect();
@@ -41,22 +45,54 @@ pub(super) fn expiring(cluster: &Summary, report: &mut Report) {
     }
 }
 
-/// The certificates that a Quorate member reports.
-fn loaded(member: &Observed) -> Vec<Certificate> {
-    let all = samples(&member.metrics, "quorate_certificate_expiry_timestamp_seconds");
-    let all = all.iter().map(|it| Certificate {
-        place: format!("{} ({})", it.label("file"), it.label("subject")),
-        expires_at: it.value as i64,
-        is_ca: it.label("kind") == "ca",
-    });
-    all.collect()
+/// The metrics do not say whether an old CA is still in use, so this is only a warning.
+pub(super) fn old_authorities(cluster: &Summary, report: &mut Report) {
+    let mut evidence = Vec::new();
+    for member in &cluster.members {
+        for old in loaded(member, report.now).0 {
+            let left = old.expires_at.saturating_sub(report.now.as_secs().cast_signed());
+            evidence.push(format!("{}: {} of {}.", when(left), safe(&old.place), member.name()));
+        }
+    }
+    if !evidence.is_empty() {
+        let summary = "An expired or expiring CA is still listed beside a newer one.";
+        let draft = report.add(Warning, "old-ca", summary.into());
+        draft.finding.evidence = evidence;
+        draft.step(
+            "Renew any certificates that still depend on it. Then remove it from the file, with \
+             \"quorate cert remove-old-ca\" or an editor.",
+        );
+    }
+}
+
+/// The certificates that a Quorate member reports: the expired or expiring CAs whose file also has
+/// a lasting one, and all others.
+fn loaded(member: &Observed, now: Duration) -> (Vec<Certificate>, Vec<Certificate>) {
+    let all = samples(&member.metrics, EXPIRY);
+    let is_ca = |it: &Sample<'_>| it.label("kind") == "ca";
+    let lasts = |it: &Sample<'_>| it.value - now.as_secs_f64() >= WARNING_SECONDS as f64;
+    let (mut old, mut others) = (Vec::new(), Vec::new());
+    for sample in &all {
+        let file = sample.label("file");
+        let has_successor = all.iter().any(|it| is_ca(it) && lasts(it) && it.label("file") == file);
+        let is_old = is_ca(sample) && !lasts(sample) && has_successor;
+        let list = if is_old { &mut old } else { &mut others };
+        let place = format!("{file} ({})", sample.label("subject"));
+        list.push(Certificate { place, expires_at: sample.value as i64, is_ca: is_ca(sample) });
+    }
+    (old, others)
+}
+
+fn when(seconds_left: i64) -> String {
+    let time = age(Duration::from_secs(seconds_left.unsigned_abs()));
+    if seconds_left < 0 { format!("Expired {time} ago") } else { format!("Expires in {time}") }
 }
 
 /// The certificates whose remaining seconds are in `range`, with these seconds, the least first.
 fn due(cluster: &Summary, now: Duration, range: &Range<i64>) -> Vec<(i64, Certificate)> {
     let mut all = cluster.inspection.certificates.clone();
     for member in &cluster.members {
-        let mut own = loaded(member);
+        let (_, mut own) = loaded(member, now);
         let mut presented = member.certificates.clone();
         presented.retain(|it| own.iter().all(|known| known.expires_at != it.expires_at));
         own.extend(presented);
@@ -73,10 +109,7 @@ fn due(cluster: &Summary, now: Duration, range: &Range<i64>) -> Vec<(i64, Certif
 
 fn describe(draft: &mut Draft, due: &[(i64, Certificate)]) {
     for (left, certificate) in due {
-        let time = age(Duration::from_secs(left.unsigned_abs()));
-        let when =
-            if *left < 0 { format!("Expired {time} ago") } else { format!("Expires in {time}") };
-        draft.evidence(format!("{when}: {}.", safe(&certificate.place)));
+        draft.evidence(format!("{}: {}.", when(*left), safe(&certificate.place)));
     }
     if due.iter().any(|(_, it)| !it.is_ca) {
         draft.step(
@@ -88,7 +121,7 @@ fn describe(draft: &mut Draft, due: &[(i64, Certificate)]) {
         draft.step(
             "Replace the CA with \"quorate cert add-ca\", \"quorate cert renew\" and \"quorate \
              cert remove-old-ca\". After each, copy the .crt files to members and clients, and \
-             restart any etcd members. If the CA is no longer used, only remove it from the file.",
+             restart any etcd members.",
         );
     }
 }

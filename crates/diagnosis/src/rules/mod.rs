@@ -40,6 +40,7 @@ const RULES: &[fn(&Summary, &mut Report)] = &[
     members::behind,
     backup::check,
     certificates::expiring,
+    certificates::old_authorities,
     network::clocks,
     space::compaction,
     members::leader_changes,
