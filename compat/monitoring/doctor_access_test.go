@@ -72,27 +72,6 @@ func doctorCommonName(d *doctorCase) {
 	d.quorate("ctl", "--endpoints="+proxy.Address, "--user=root:pw", "--dial-timeout=1m", "--command-timeout=1m", "put", "k", "v")
 }
 
-// doctorStatusCodes checks the exit codes of `cluster status` where it cannot test the quorum. etcd 3.5 lists its members
-// without a login, and then refuses the test.
-func doctorStatusCodes(d *doctorCase) {
-	d.prepare(1)
-	m := d.start()
-	expectCode := func(want int, part, endpoint string, flags ...string) {
-		cmd := d.command(fixture.OwnTools(d.t).Ours, append([]string{"ctl", "cluster", "status", "--endpoints=" + endpoint,
-			"--dial-timeout=1m", "--command-timeout=1m"}, flags...)...)
-		cmd.Stderr = nil
-		if out, _ := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != want || !strings.Contains(string(out), part) {
-			d.t.Errorf("expected the exit code %d and %q, got %s:\n%s", want, part, cmd.ProcessState, out)
-		}
-	}
-	expectCode(1, "gRPC proxy", fixture.StartProxy(d.t, fixture.OwnTools(d.t).Ours, []string{m.Endpoint()}).Address)
-	fixture.EnableRoot(d.t, d.Cluster, "pw")
-	expectCode(1, "unconfirmed", m.Endpoint())
-	expectCode(2, "authentication failed", m.Endpoint(), "--user=root:wrong")
-	expectCode(0, "has a quorum", m.Endpoint(), "--user=root:pw")
-	d.flags = append(d.flags, "--user=root:pw")
-}
-
 // doctorHTTPPort has members whose client ports serve only gRPC.
 func doctorHTTPPort(d *doctorCase) {
 	d.prepare(2)

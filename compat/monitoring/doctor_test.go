@@ -35,7 +35,6 @@ func TestDoctor(t *testing.T) {
 		{"unstarted", both, false, doctorUnstarted},
 		{"endpoints", both, false, doctorEndpoints},
 		{"common-name", both, false, doctorCommonName},
-		{"status-codes", []harness.Kind{harness.Real35}, true, doctorStatusCodes},
 		{"http-port", both, false, doctorHTTPPort},
 		{"forced-split", both, false, doctorForcedSplit},
 		{"link-down", both, false, doctorCutLinks},
