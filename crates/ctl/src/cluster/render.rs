@@ -71,6 +71,9 @@ fn row(summary: &Summary, probed: &Observed) -> Vec<String> {
 
 fn verdict(summary: &Summary) -> String {
     let (healthy, voters, quorum) = (summary.healthy_voters, summary.voters, summary.quorum());
+    if !summary.inspection.other_clusters.is_empty() {
+        return "Several clusters answer, so it is unknown how many members may fail.".into();
+    }
     if !summary.has_quorum {
         return format!(
             "No quorum: no member can commit an entry. It takes {quorum} of {voters} voters."
@@ -193,6 +196,13 @@ mod tests {
             Alarm NOSPACE was raised by member 3.
             The cluster has a quorum. Healthy voters: 3 of 5. No more members may fail. An alarm is active, so writes are rejected.
         "#]].assert_eq(&table(&summary(members), &Diagnosis::default(), &Invocation::default()));
+    }
+
+    #[test]
+    fn a_split_cluster_is_not_called_healthy() {
+        let mut split = summary(vec![voter(1, (1, 7), 60)]);
+        split.inspection.other_clusters.push("m2".into());
+        assert!(verdict(&split).starts_with("Several clusters"));
     }
 
     #[test]

@@ -86,7 +86,7 @@ fn repair(cluster: &Summary, draft: &mut Draft, alarmed: &[u64], diverged: &[&Ob
         let save = voters.iter().map(|it| {
             long(on(cluster, it, &format!("snapshot save member-{:x}.db", it.member.id)))
         });
-        let text = "While no healthy majority agrees, remove no member that has data. Save each.";
+        let text = "No healthy majority agrees, so remove no member that has data. Save snapshots.";
         draft.run(text, save.collect()).step(
             "Find out which data is right, and restore all members from that snapshot or from \
              a backup, with \"quorate utl snapshot restore\".",

@@ -21,9 +21,8 @@ pub(super) fn split(cluster: &Summary, report: &mut Report) {
         let draft = report.add(Critical, "several-clusters", summary.into());
         draft.finding.evidence.clone_from(&cluster.inspection.other_clusters);
         draft.step(
-            "Correct --endpoints, and stop any removed member. If these should be one cluster, \
-             save a snapshot of each, choose one, and add the other machines to it as new members \
-             with empty data directories.",
+            "Correct --endpoints. If these should be one cluster, save a snapshot of each, choose \
+             one, and add the other machines to it as new members with empty data directories.",
         );
     }
 }
