@@ -7,7 +7,7 @@ import type { Page } from "playwright-core";
 
 import { type Cluster, binaries, browserTest, checkAccessibility } from "./harness/index.ts";
 import { contentText, eventually, go, prefixRange, settled } from "./harness/index.ts";
-import { shared, waitForText } from "./harness/index.ts";
+import { addRole, addUser, logIn, shared, waitForText } from "./harness/index.ts";
 import { append, chooseFile, closed, downloadExport, press } from "./harness/keys.ts";
 import { runShownCommand, screenshot, stored } from "./harness/keys.ts";
 
@@ -145,7 +145,7 @@ async function undoDeletion(page: Page, { api }: Cluster) {
   await press(page, "Older");
   await undo(page, "6 deleted");
   await page.getByLabel("all later changes").check();
-  await page.getByLabel("lease has ended").check();
+  await page.getByLabel("cannot get their lease").check();
   await waitForText(page, ["2 to create, 2 to change, 1 to delete", "3 keys lose their leases"]);
   await page.getByRole("button", { name: "Diff" }).first().click();
   await waitForText(page, ["theirs"]);
@@ -184,6 +184,65 @@ async function exportAndImport(page: Page, cluster: Cluster) {
   assert.deepEqual(rows(ctl(cluster, "export", "/i/")), rows(file));
 }
 
+/** A user who may write only /s/ has keys whose leases also have a readable or a hidden key. */
+async function useSharedLeases(page: Page, cluster: Cluster) {
+  await addRole(cluster.api, "team", [
+    ["READWRITE", prefixRange("/s/")],
+    ["READ", prefixRange("/readable/")],
+  ]);
+  await addUser(cluster.api, "ann", ["team"]);
+  await addUser(cluster.api, "root", ["root"]);
+  await cluster.enableAuth();
+  const { api } = cluster;
+  const leases = { own: "11", readable: "12", hidden: "13" };
+  for (const [name, id] of Object.entries(leases))
+    await api.put(`/s/a/${name}`, name, await api.grant(3600, id));
+  await api.put("/readable/key", "", leases.readable);
+  await api.put("/hidden/key", "", leases.hidden);
+  await api.call("kv/deleterange", prefixRange("/s/"));
+  for (const value of ["old", "new"]) await api.put("/s/a/kept", value, leases.hidden);
+  await page.reload();
+  await logIn(page, "ann");
+  await go(page, "#/keys?prefix=/s/a/&tab=history");
+  await undo(page, "1 changed");
+  await press(page, "Revert 1 key", "Close");
+  const kept = { value: Buffer.from("old"), lease: leases.hidden };
+  assert.deepEqual(await stored(api, "/s/a/kept"), kept);
+
+  await go(page, "#/keys?prefix=/s/a/&tab=history");
+  await undo(page, "3 deleted");
+  await waitForText(page, ["1 to create, 2 to skip", "hidden its lease is shared"]);
+  await screenshot(page, "keys-shared-undo");
+  await page.getByLabel("cannot get their lease").check();
+  await waitForText(page, ["2 keys lose their leases"]);
+  await press(page, "Revert 3 keys", "Close");
+  assert.equal((await stored(api, "/s/a/own")).lease, leases.own);
+
+  for (const action of ["Rename prefix", "Copy prefix"]) {
+    await page.keyboard.press("Escape");
+    await closed(page);
+    await press(page, action);
+    await page.getByLabel("New prefix").fill("/s/b/");
+    await press(page, "Preview");
+    await waitForText(page, ["The lease of /s/a/kept is shared"]);
+  }
+  await screenshot(page, "keys-shared-copy");
+  await page.getByLabel("Attach each copy").uncheck();
+  await press(page, "Preview", "Copy 4 keys", "Close");
+  assert.equal((await api.keys("/s/b/")).length, 4);
+
+  await api.delete("/s/a/own");
+  await go(page, "#/keys?key=/s/a/own&tab=history");
+  await press(page, "Restore this value");
+  await waitForText(page, ["Attach the key to its lease"]);
+  await api.put("/hidden/late", "", leases.own);
+  await press(page, "Save");
+  await waitForText(page, ["of this value is shared"]);
+  await screenshot(page, "keys-shared-restore");
+  await press(page, "Cancel", "Restore this value", "Save without a lease");
+  assert.equal(await api.get("/s/a/own"), "own");
+}
+
 for (const { product, flags, siteOf } of SETUPS) {
   browserTest(
     `a TTL, undo, export, import and copy work on ${product}`,
@@ -194,6 +253,7 @@ for (const { product, flags, siteOf } of SETUPS) {
       await undoDeletion(page, cluster);
       await exportAndImport(page, cluster);
       await copyOverLease(page, cluster);
+      await useSharedLeases(page, cluster);
     },
   );
 

@@ -41,9 +41,6 @@ export const cluster: Store = {
     const { responses } = await api.txn({ success });
     return responses.map(({ response_range }) => response_range?.kvs.map(toEntry)[0]);
   },
-  async timeToLive(ID) {
-    return (await api.timeToLive({ ID })).TTL;
-  },
   async commit(guards, writes) {
     const request = { compare: guards.map(toCompare), success: writes.map(toOperation) };
     const { succeeded, responses } = await api.txn(request);

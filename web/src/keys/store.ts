@@ -44,8 +44,6 @@ export interface Store {
   scan(scan: Scan, signal: AbortSignal): Promise<ScanPage>;
   /** Reads the keys in one transaction, by default at the latest revision. */
   read(keys: Key[], revision?: number): Promise<(Entry | undefined)[]>;
-  /** The seconds that a lease has left. Negative if it has ended. */
-  timeToLive(lease: bigint): Promise<number>;
   /** Applies all writes if all guards hold. Otherwise it applies none, and returns undefined. */
   commit(guards: Guard[], writes: Write[]): Promise<{ deleted: number } | undefined>;
 }

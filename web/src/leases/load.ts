@@ -101,7 +101,7 @@ export interface Lease {
   keys: Uint8Array[] | undefined;
 }
 
-export async function getLease(ID: bigint, keys: boolean, signal: AbortSignal): Promise<Lease> {
+export async function getLease(ID: bigint, keys: boolean, signal?: AbortSignal): Promise<Lease> {
   try {
     const lease = await api.timeToLive({ ID, keys }, signal);
     return {

@@ -13,13 +13,8 @@ const MAX_SHOWN_KEYS = 8;
 /** Opens the confirmation. The page owns it, because a row may vanish while it is open. */
 export type AskRevoke = (id: bigint) => void;
 
-function obstacleTo({ ttl, keys }: Lease, { grants, may, writeObstacle }: Rights) {
-  if (ttl < 0) return "This lease has already expired or been revoked.";
-  // Keys that are hidden from the user can be writable only through a permission without reading.
-  const mayWrite = keys
-    ? keys.every((key) => may("WRITE", { key }))
-    : (grants?.some(({ permType }) => permType === "WRITE") ?? true);
-  return writeObstacle() ?? (!mayWrite && "You may not write all keys of this lease.");
+function obstacleTo({ ttl, keys }: Lease, { leaseObstacle }: Rights) {
+  return ttl < 0 ? "This lease has already expired or been revoked." : leaseObstacle(keys);
 }
 
 export function RevokeButton({ id, lease, ask }: { id: bigint; lease: Lease; ask: AskRevoke }) {

@@ -18,10 +18,15 @@ export interface Rights {
   /** The user's permissions. Undefined if no restriction is known. */
   grants: Grant[] | undefined;
   may: (right: Right, keys: KeyRange) => boolean;
-  /** The obstacle to writing all of these ranges. */
-  writeObstacle: (...ranges: KeyRange[]) => string | undefined;
-  /** The obstacle to writing at least one key with this prefix. */
+  /** The obstacle to writing all keys of the range. */
+  writeObstacle: (keys: KeyRange) => string | undefined;
+  /** The obstacle to reading and writing at least one key with this prefix. */
   createObstacle: (prefix: Uint8Array) => string | undefined;
+  /**
+   * The obstacle to revoking a lease or attaching a key to it, for which all of its keys must be
+   * writable. `keys` is undefined if they are hidden from the user.
+   */
+  leaseObstacle: (keys: Uint8Array[] | undefined) => string | undefined;
   /** The obstacle to an action that needs the role root. */
   adminObstacle: string | undefined;
 }
@@ -30,6 +35,7 @@ export function rightsOf({ isLoading, account }: OwnAccount, isReadOnly: boolean
   const grants = account?.roles.includes(ROOT) ? undefined : account?.grants;
   const may = (right: Right, { key, range_end = new Uint8Array() }: KeyRange) =>
     !grants || judge([], grants, right, { key, range_end }).isAllowed;
+  const mayChange = (key: Uint8Array) => may("READ", { key }) && may("WRITE", { key });
   const unless = (isAllowed: boolean, reason: string) => {
     if (isReadOnly) return "The console is read-only.";
     if (isLoading) return "Your permissions are being loaded.";
@@ -38,16 +44,19 @@ export function rightsOf({ isLoading, account }: OwnAccount, isReadOnly: boolean
   return {
     grants,
     may,
-    writeObstacle(...ranges) {
-      const isOneKey = ranges.length === 1 && !ranges[0]?.range_end?.length;
-      const isAllowed = ranges.every((range) => may("WRITE", range));
-      return unless(isAllowed, `You may not write ${isOneKey ? "this key" : "all of these keys"}.`);
+    writeObstacle(keys) {
+      const subject = keys.range_end?.length ? "all of these keys" : "this key";
+      return unless(may("WRITE", keys), `You may not write ${subject}.`);
     },
     createObstacle(prefix) {
-      // The first writable key with the prefix is the prefix itself or the start of a permission.
+      // The first such key is the prefix itself or the start of a permission.
       const starts = (grants ?? []).map(({ key }) => key).filter((key) => startsWith(key, prefix));
-      const isAllowed = [prefix, ...starts].some((key) => may("WRITE", { key }));
-      return unless(isAllowed, "You may not write any key here.");
+      const isAllowed = [prefix, ...starts].some(mayChange);
+      return unless(isAllowed, "You may not read and write any key here.");
+    },
+    leaseObstacle(keys) {
+      const isAllowed = keys?.every(mayChange) ?? !grants;
+      return unless(isAllowed, "You may not read and write all keys of this lease.");
     },
     adminObstacle: unless(!grants, "This needs the role root."),
   };

@@ -1,17 +1,17 @@
 // The write of one key: which lease the key gets, the transaction, and the equivalent commands.
 
 import { api } from "../../api/index.ts";
+import type { Rights } from "../../lib/rights.ts";
 import type { CommandSpec } from "../../lib/shell.ts";
+import { type Attachment, checkLease } from "../attach.ts";
 import { cluster } from "../cluster.ts";
 import { expiringPutCommands, txnCommand } from "../commands.ts";
 import type { Key } from "../key.ts";
 import { type Entry, isRejection, type KeyGuard, type Write } from "../store.ts";
 
 /** A lease that the value had, and that the key does not have now. */
-export interface FormerLease {
+export interface FormerLease extends Attachment {
   id: bigint;
-  /** Negative if the lease has ended. */
-  ttl: number;
   isAttached: boolean;
 }
 
@@ -27,14 +27,15 @@ export interface Change {
   conflict?: { seen: Entry | undefined };
 }
 
-/** A key that has a lease keeps it. Any other key gets the lease `id` back, while that exists. */
+/** A key that has a lease keeps it. Any other key gets the lease `id` back, if possible. */
 export async function formerLease(
+  rights: Rights,
   id: bigint,
   base: Entry | undefined,
 ): Promise<FormerLease | undefined> {
   if (!id || base?.lease) return undefined;
-  const ttl = await cluster.timeToLive(id);
-  return { id, ttl, isAttached: ttl >= 0 };
+  const lease = await checkLease(rights, id);
+  return { ...lease, id, isAttached: !lease.obstacle };
 }
 
 function guardOf({ key, base }: Change): KeyGuard {

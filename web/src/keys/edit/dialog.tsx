@@ -2,6 +2,7 @@
 
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { useLoad } from "../../lib/load.ts";
+import { useRights } from "../../lib/rights.ts";
 import { Dialog, ErrorNotice, Field, Loaded, Notice } from "../../ui/index.ts";
 import { useLeaveGuard } from "../hooks.ts";
 import type { Key } from "../key.ts";
@@ -79,7 +80,7 @@ function StartedDialog(props: Props & { start: Start }) {
   const subject = useRef<HTMLParagraphElement>(null);
   useEffect(
     () => change && subject.current?.focus(),
-    [change?.value, change?.conflict, change?.former?.ttl],
+    [change?.value, change?.conflict, change?.former?.obstacle],
   );
   const onCancel = () => {
     if (edit.isDirty) setLeaving(!isLeaving);
@@ -143,7 +144,8 @@ function StartedDialog(props: Props & { start: Start }) {
 }
 
 export function EditDialog(props: Props) {
-  const load = useLoad((signal) => readStart(props, signal), []);
+  const rights = useRights();
+  const load = useLoad((signal) => readStart(rights, props, signal), []);
   if (load.data) return <StartedDialog {...props} start={load.data} />;
   const cancel = <button onClick={props.onClose}>Cancel</button>;
   return (

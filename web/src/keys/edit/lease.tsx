@@ -19,11 +19,14 @@ export function LeaseOutcome(props: { change: Change; onChange: (change: Change)
   }
   if (!former) return current ? <Notice>The key keeps its lease {current}.</Notice> : null;
   const id = formatId(former.id);
-  if (former.ttl < 0) {
+  if (former.obstacle) {
     return (
       <Notice tone="warning">
-        <strong>The lease {id} of this value has ended.</strong> Without it the key never expires.
-        If it is a lock, the lock stays taken until somebody deletes the key.
+        <strong>
+          The lease {id} of this value {former.obstacle}.
+        </strong>{" "}
+        Without it the key never expires. If it is a lock, the lock stays taken until somebody
+        deletes the key.
       </Notice>
     );
   }

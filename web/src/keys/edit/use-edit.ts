@@ -5,12 +5,12 @@ import { fromDraft, toDraft } from "../../editor/draft.ts";
 import { equalBytes } from "../../lib/bytes.ts";
 import { formatCount } from "../../lib/format.ts";
 import { useAction } from "../../lib/load.ts";
-import { useRights } from "../../lib/rights.ts";
+import { type Rights, useRights } from "../../lib/rights.ts";
 import { decode } from "../../values/format.ts";
 import type { Syntax } from "../../values/highlight.ts";
 import { readKey } from "../cluster.ts";
 import { type Key, parseKey, showKey } from "../key.ts";
-import { type Entry, isLeaseMissing } from "../store.ts";
+import { type Entry, isRejection } from "../store.ts";
 import { keyObstacle } from "../task.ts";
 import { type Change, commit, formerLease } from "./change.ts";
 
@@ -29,13 +29,14 @@ export type Start = Pick<Change, "base" | "former">;
 
 /** Reads the key again, because the page may have been open for a long time. */
 export async function readStart(
+  rights: Rights,
   { name, base, revert }: EditRequest,
   signal: AbortSignal,
 ): Promise<Start> {
   if (!base && !revert) return { base };
   const current = await readKey(name, signal);
   // The value of a key that has been deleted can still be edited. The save reports the deletion.
-  return { base: current ?? base, former: await formerLease(revert?.lease ?? 0n, current) };
+  return { base: current ?? base, former: await formerLease(rights, revert?.lease ?? 0n, current) };
 }
 
 function syntaxOf(value: Uint8Array): Syntax {
@@ -76,7 +77,7 @@ export function useEdit({ name, revert }: EditRequest, start: Start, onSaved: (k
     if (isSame && (await readKey(name))?.modRevision === seen.modRevision) {
       return setProblem("The value has not changed.");
     }
-    setChange({ ...drafted, former: await formerLease(lease, seen) });
+    setChange({ ...drafted, former: await formerLease(rights, lease, seen) });
   };
   const review = () => {
     try {
@@ -93,8 +94,11 @@ export function useEdit({ name, revert }: EditRequest, start: Start, onSaved: (k
       try {
         if (await commit(change)) return onSaved(change.key);
       } catch (error) {
-        if (!change.former || !isLeaseMissing(error)) throw error;
-        return setChange({ ...change, former: { ...change.former, ttl: -1, isAttached: false } });
+        if (!change.former?.isAttached || !isRejection(error)) throw error;
+        // The lease may have ended, or got another key, since the review.
+        const former = await formerLease(rights, change.former.id, undefined);
+        if (!former?.obstacle) throw error;
+        return setChange({ ...change, former });
       }
       const base = await readKey(change.key);
       // An earlier attempt whose answer was lost may have saved the value.
@@ -102,7 +106,8 @@ export function useEdit({ name, revert }: EditRequest, start: Start, onSaved: (k
       if (saving.error && base && !lacksLease && equalBytes(base.value, change.value)) {
         return onSaved(change.key);
       }
-      setChange({ ...change, base, former: await formerLease(lease, base), conflict: { seen } });
+      const former = await formerLease(rights, lease, base);
+      setChange({ ...change, base, former, conflict: { seen } });
     });
   const merge = (change: Change, value: Uint8Array) => {
     setDraft(toDraft(value));

@@ -2,13 +2,14 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { ApiError } from "../../api/index.ts";
-import { useRights } from "../../lib/rights.ts";
+import { type Rights, useRights } from "../../lib/rights.ts";
 import { Field } from "../../ui/index.ts";
+import { leaseObstacles, SHARED } from "../attach.ts";
 import { cluster } from "../cluster.ts";
 import { type Key, parseKey, showKey } from "../key.ts";
 import { Check, KEY_HINT, Name } from "../parts.tsx";
 import { keyObstacle } from "../task.ts";
-import type { Operation } from "./plan.ts";
+import type { Operation, Plan } from "./plan.ts";
 import { PlanView } from "./plan-view.tsx";
 import { preview } from "./preview.ts";
 import { StagedDialog, useStages, VERBS } from "./stages.tsx";
@@ -57,6 +58,20 @@ function ChoicesForm({ operation, choices, isLocked, onChange, onSubmit }: FormP
   );
 }
 
+/** Rejects the whole plan, so that a missing permission does not leave a prefix half renamed. */
+async function checkPermissions(rights: Rights, plan: Plan, signal: AbortSignal) {
+  const obstacleOf = leaseObstacles(rights, signal);
+  for (const { source, sourceLease = 0n, target } of plan.steps) {
+    if (target && keyObstacle(rights, target.key)) {
+      throw new ApiError("refused", `you may not write ${showKey(target.key)}`);
+    }
+    if (!plan.dropsLeases && (await obstacleOf(sourceLease)) === SHARED) {
+      const cause = `the lease of ${showKey(source)} ${SHARED}`;
+      throw new ApiError("refused", `${cause}; you can copy the keys without their leases`);
+    }
+  }
+}
+
 interface Props {
   operation: Operation;
   prefix: Key;
@@ -72,10 +87,7 @@ export function PrefixDialog({ operation, prefix, onClose }: Props) {
   const rights = useRights();
   const stages = useStages(async (signal) => {
     const plan = await preview(cluster, { ...request, dropsLeases: !keepsLeases }, signal);
-    const denied = plan.steps.find(
-      ({ target }) => target && keyObstacle(rights, target.key),
-    )?.target;
-    if (denied) throw new ApiError("refused", `you may not write ${showKey(denied.key)}`);
+    if (rights.grants) await checkPermissions(rights, plan, signal);
     return plan;
   });
   useEffect(() => {

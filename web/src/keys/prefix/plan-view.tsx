@@ -79,6 +79,7 @@ interface Props {
 export function PlanView({ plan }: Props) {
   const { operation, steps, conflicts, total } = plan;
   const isDelete = operation === "delete";
+  const leased = steps.filter((step) => step.sourceLease).length;
   const losing = steps.filter((step) => step.losesLease).length;
   const note = (step: Step) =>
     !plan.overwrites
@@ -99,9 +100,7 @@ export function PlanView({ plan }: Props) {
         <strong>
           {plural(isDelete ? total : steps.length, "key")} will be {PAST_TENSE[operation]}.
         </strong>{" "}
-        {plan.leased > 0 &&
-          !plan.dropsLeases &&
-          `${plural(plan.leased, "key")} will keep the lease. `}
+        {leased > 0 && !plan.dropsLeases && `${plural(leased, "key")} will keep the lease. `}
         Keys that change after this preview, at revision {plan.revision}, are left as they are.
       </p>
       {conflicts.length > 0 && (
@@ -114,9 +113,9 @@ export function PlanView({ plan }: Props) {
             ` ${plural(losing, "of them loses its lease", "of them lose their leases")}.`}
         </Notice>
       )}
-      {plan.dropsLeases && plan.leased > 0 && (
+      {plan.dropsLeases && leased > 0 && (
         <Notice tone="warning">
-          {plural(plan.leased, "key")} will be copied without the lease. Such a copy never expires.
+          {plural(leased, "key")} will be copied without the lease. Such a copy never expires.
         </Notice>
       )}
       {!isDelete && overlaps(plan) && (

@@ -16,6 +16,8 @@ export interface Step {
   sourceRevision: number;
   /** Only in a copy or a rename. Its revision is 0 if the key must not exist. */
   target?: { key: Key; revision: number };
+  /** Only in a copy or a rename. 0 if the source has no lease. */
+  sourceLease?: bigint;
   /** What an undo or an import writes to `source`. A step without this or a target deletes it. */
   put?: { value: Uint8Array; lease: bigint | "keep" };
   /** Set if the written key ends up without a lease that it has now, or that its value had. */
@@ -40,8 +42,6 @@ export interface Plan extends Request {
   steps: Step[];
   /** The steps whose target exists. They are also in `steps` if the request overwrites. */
   conflicts: Step[];
-  /** How many of the steps have a source with a lease. */
-  leased: number;
   /** The keys that an undo or an import leaves out, each with the reason. */
   skipped?: { step: Step; note: string }[];
 }
@@ -70,19 +70,19 @@ export function planTransfer(
 ): Plan {
   const occupied = new Map(existing.map((listed) => [listed.key, listed]));
   const total = sources.length;
-  const plan: Plan = { ...request, revision, total, steps: [], conflicts: [], leased: 0 };
+  const plan: Plan = { ...request, revision, total, steps: [], conflicts: [] };
   for (const { key, modRevision, lease } of inSafeOrder(request, sources)) {
     const targetKey = request.target + key.slice(request.source.length);
     const taken = occupied.get(targetKey);
     const target = { key: targetKey, revision: taken?.modRevision ?? 0 };
     const losesLease = !!taken?.lease && (request.dropsLeases || taken.lease !== lease);
-    const step = { source: key, sourceRevision: modRevision, target, losesLease };
+    const source = { source: key, sourceRevision: modRevision, sourceLease: lease };
+    const step = { ...source, target, losesLease };
     if (target.revision !== 0) {
       plan.conflicts.push(step);
       if (!request.overwrites) continue;
     }
     plan.steps.push(step);
-    if (lease) plan.leased += 1;
     if (request.operation === "rename") occupied.delete(key);
   }
   return plan;

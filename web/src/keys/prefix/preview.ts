@@ -55,7 +55,7 @@ export async function preview(store: Store, request: Request, signal: AbortSigna
       source: entry.key,
       sourceRevision: entry.modRevision,
     }));
-    return { ...request, revision, total: count, steps, conflicts: [], leased: 0 };
+    return { ...request, revision, total: count, steps, conflicts: [] };
   }
   if (request.target === prefix) throw new Error("The two prefixes are equal. Choose another one.");
   const { revision, keys } = await listAll(store, prefix, 0, signal);

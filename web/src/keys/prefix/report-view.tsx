@@ -18,8 +18,8 @@ const NOTES: Record<Outcome, string> = {
 };
 /** The permissions that each operation needs. */
 export const NEEDS: Record<Operation, string> = {
-  copy: "You must be allowed to read all keys with either prefix, and to write the new keys.",
-  rename: "You must be allowed to read and write all keys with either prefix.",
+  copy: "You must be allowed to read all keys with either prefix, and to write the new keys and all keys of their leases.",
+  rename: "You must be allowed to read and write both prefixes, and all keys of their leases.",
   delete: "You must be allowed to read and write all keys with the prefix. Choose a longer prefix.",
   undo: "You must be allowed to read the prefix, and to write the keys and all keys of their leases.",
   import: "You must be allowed to read and write the imported keys.",

@@ -1,8 +1,11 @@
 // Plans an undo or an import: the writes that give keys a wanted state.
 
 import { equalBytes } from "../../lib/bytes.ts";
+import type { Rights } from "../../lib/rights.ts";
+import { leaseObstacles } from "../attach.ts";
 import type { Key } from "../key.ts";
 import type { Entry, Store } from "../store.ts";
+import { keyObstacle } from "../task.ts";
 import type { Plan, Step } from "./plan.ts";
 import { withEntries } from "./values.ts";
 
@@ -21,7 +24,7 @@ export interface Rewrite {
   prefix: Key;
   /** Whether keys with a lost lease are written too. */
   includesLost: boolean;
-  mayChange: (key: Key) => boolean;
+  rights: Rights;
 }
 
 /** Undefined if the key has the wanted state already. */
@@ -41,29 +44,34 @@ export async function planRewrite(
   wanted: Wanted[],
   signal: AbortSignal,
 ): Promise<Plan> {
-  const { operation, prefix, includesLost, mayChange } = request;
+  const { operation, prefix, includesLost, rights } = request;
   const steps: Step[] = [];
   const skipped: Plan["skipped"] = [];
   const skip = (source: Key, note: string) =>
     skipped.push({ step: { source, sourceRevision: 0 }, note });
   const allowed: Wanted[] = [];
   for (const item of wanted) {
-    if (mayChange(item.key)) allowed.push(item);
+    if (!keyObstacle(rights, item.key)) allowed.push(item);
     else skip(item.key, "you may not change it");
   }
+  const obstacleOf = leaseObstacles(rights, signal);
   for await (const [item, current] of withEntries(store, allowed, 0, signal)) {
     const step = stepFor(item, current);
     if (!step) continue;
     if (item.revision !== undefined && item.revision !== step.sourceRevision) {
       skip(item.key, "changed again later");
-    } else if (item.lease === "lost" && !includesLost) {
-      skip(item.key, operation === "undo" ? "its lease has ended" : "it had a lease");
-    } else {
-      steps.push(step);
+      continue;
     }
+    const obstacle = typeof step.put?.lease === "bigint" && (await obstacleOf(step.put.lease));
+    if (!obstacle && item.lease !== "lost") {
+      steps.push(step);
+      continue;
+    }
+    const withoutLease = includesLost && stepFor({ ...item, lease: "lost" }, current);
+    if (withoutLease) steps.push(withoutLease);
+    else skip(item.key, obstacle ? `its lease ${obstacle}` : "it had a lease");
   }
   const conflicts = steps.filter((step) => step.sourceRevision > 0);
-  const counts = { total: wanted.length, leased: steps.filter((step) => step.put?.lease).length };
   const scope = { operation, source: prefix, target: prefix, overwrites: true, revision: 0 };
-  return { ...scope, ...counts, steps, conflicts, skipped };
+  return { ...scope, total: wanted.length, steps, conflicts, skipped };
 }

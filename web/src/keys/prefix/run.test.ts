@@ -48,10 +48,6 @@ class MemoryStore implements Store {
     return keys.map((key) => this.entries.get(key));
   }
 
-  async timeToLive() {
-    return 60;
-  }
-
   async commit(guards: Guard[], writes: Write[]) {
     this.beforeCommit();
     const operations = Math.max(guards.length, writes.length);

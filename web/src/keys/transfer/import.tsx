@@ -13,7 +13,6 @@ import { BYTES_MAX, KEYS_MAX } from "../prefix/preview.ts";
 import { planRewrite, type Wanted } from "../prefix/rewrite.ts";
 import { RewriteView } from "../prefix/rewrite-view.tsx";
 import { StagedDialog, useStages } from "../prefix/stages.tsx";
-import { keyObstacle } from "../task.ts";
 import { type ExportFile, parseExport } from "./format.ts";
 
 async function readFile(file: File): Promise<ExportFile> {
@@ -42,8 +41,7 @@ export function ImportDialog({ onClose }: { onClose: (destination?: Key) => void
   const file = load.data;
   const origin = file?.prefix ?? "";
   const prefix = typed === undefined ? origin : parseKey(typed);
-  const mayChange = (key: Key) => !keyObstacle(rights, key);
-  const request = { operation: "import", prefix, includesLost, mayChange } as const;
+  const request = { operation: "import", prefix, includesLost, rights } as const;
   const stages = useStages(
     file && ((signal) => planRewrite(cluster, request, wantedKeys(file, prefix), signal)),
   );

@@ -8,7 +8,6 @@ import { Check, Name } from "../parts.tsx";
 import { planRewrite } from "../prefix/rewrite.ts";
 import { RewriteView } from "../prefix/rewrite-view.tsx";
 import { StagedDialog, useStages } from "../prefix/stages.tsx";
-import { keyObstacle } from "../task.ts";
 import { readPast } from "./past.ts";
 
 interface Props {
@@ -23,13 +22,8 @@ export function UndoDialog({ prefix, revision, onClose }: Props) {
   const [includesLost, setIncludesLost] = useState(false);
   const stages = useStages(async (signal) => {
     const wanted = await readPast(cluster, { prefix, revision, includesLater }, signal);
-    const mayChange = (key: Key) => !keyObstacle(rights, key);
-    return planRewrite(
-      cluster,
-      { operation: "undo", prefix, includesLost, mayChange },
-      wanted,
-      signal,
-    );
+    const request = { operation: "undo", prefix, includesLost, rights } as const;
+    return planRewrite(cluster, request, wanted, signal);
   });
   useLayoutEffect(stages.showPreview, [includesLater, includesLost]);
   const isLocked = stages.previewing.isRunning;
@@ -46,7 +40,7 @@ export function UndoDialog({ prefix, revision, onClose }: Props) {
           Also undo all later changes of this prefix
         </Check>
         <Check isChecked={includesLost} isLocked={isLocked} onChange={setIncludesLost}>
-          Include keys whose lease has ended
+          Include keys that cannot get their lease back
         </Check>
       </div>
       <small class="muted">

@@ -28,16 +28,13 @@ export async function readPast(store: Store, undo: Undo, signal: AbortSignal): P
     .map((key) => ({ key, revision: after.get(key) ?? 0 }));
 
   const wanted: Wanted[] = [];
-  const canAttach = new Map([[0n, true]]);
   let bytes = 0;
   for await (const [item, old] of withEntries(store, touched, undo.revision - 1, signal)) {
     bytes += old?.value.length ?? 0;
     if (bytes > BYTES_MAX) {
       throw new Error(`The old values exceed ${formatSize(BYTES_MAX)}. Choose a longer prefix.`);
     }
-    const lease = old?.lease ?? 0n;
-    if (!canAttach.has(lease)) canAttach.set(lease, (await store.timeToLive(lease)) >= 0);
-    wanted.push({ ...item, value: old?.value, lease: canAttach.get(lease) ? lease : "lost" });
+    wanted.push({ ...item, value: old?.value, lease: old?.lease ?? 0n });
   }
   return wanted;
 }
