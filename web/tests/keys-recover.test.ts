@@ -5,11 +5,12 @@ import { execFileSync } from "node:child_process";
 
 import type { Page } from "playwright-core";
 
+import { picture } from "./harness/dialogs.ts";
 import { type Cluster, binaries, browserTest, checkAccessibility } from "./harness/index.ts";
 import { contentText, eventually, go, prefixRange, settled } from "./harness/index.ts";
 import { addRole, addUser, logIn, shared, waitForText } from "./harness/index.ts";
 import { append, chooseFile, closed, downloadExport, press } from "./harness/keys.ts";
-import { runShownCommand, screenshot, stored } from "./harness/keys.ts";
+import { runShownCommand, stored } from "./harness/keys.ts";
 
 /** A member's own console for Quorate, and `quorate console` for etcd. */
 const SETUPS = [
@@ -49,7 +50,7 @@ browserTest("a restored key gets its lease back, or a warning", async ({ open })
   // The page still shows the key with this very value.
   await api.delete(key);
   await press(page, "Revert to this value");
-  await screenshot(page, "keys-restore");
+  await picture(page, "keys-restore");
   await runShownCommand(page);
   assert.equal((await stored(api, key)).lease, lease);
   await api.delete(key);
@@ -94,10 +95,10 @@ async function createWithTtl(page: Page, { api }: Cluster) {
   await page.getByLabel("TTL").fill("1h");
   await press(page, "Review");
   await waitForText(page, ["Enter a TTL"]);
-  await screenshot(page, "keys-ttl");
+  await picture(page, "keys-ttl");
   await page.getByLabel("TTL").fill("3600");
   await press(page, "Review");
-  await screenshot(page, "keys-ttl-review");
+  await picture(page, "keys-ttl-review");
   await runShownCommand(page);
   assert.deepEqual([await api.get("/ttl"), await ttlOf("/ttl")], [value, "3600"]);
   const { lease } = await stored(api, "/ttl");
@@ -124,7 +125,7 @@ async function undoDeletion(page: Page, { api }: Cluster) {
   await api.put("/u/new", "new");
   await go(page, "#/keys?prefix=/u/&tab=history");
   await waitForText(page, ["6 deleted", "was compacted"]);
-  await screenshot(page, "keys-prefix-history");
+  await picture(page, "keys-prefix-history");
   await undo(page, "6 deleted");
   await waitForText(page, [
     "4 to create, 2 to skip",
@@ -149,7 +150,7 @@ async function undoDeletion(page: Page, { api }: Cluster) {
   await waitForText(page, ["2 to create, 2 to change, 1 to delete", "3 keys lose their leases"]);
   await page.getByRole("button", { name: "Diff" }).first().click();
   await waitForText(page, ["theirs"]);
-  await screenshot(page, "keys-undo");
+  await picture(page, "keys-undo");
   await press(page, "Revert 5 keys", "Close");
   const keys = await api.keys("/u/");
   assert.equal(keys.length, 6);
@@ -176,7 +177,7 @@ async function exportAndImport(page: Page, cluster: Cluster) {
   await page.getByLabel("Import to prefix").fill("/i/");
   await press(page, "Preview");
   await waitForText(page, ["12 to create, 1 to change, 1 to skip", "it had a lease"]);
-  await screenshot(page, "keys-import");
+  await picture(page, "keys-import");
   await page.getByLabel("had a lease").check();
   await press(page, "Preview", "Import 14 keys", "Close");
   assert.equal((await stored(api, "/i/0")).lease, lease);
@@ -212,7 +213,7 @@ async function useSharedLeases(page: Page, cluster: Cluster) {
   await go(page, "#/keys?prefix=/s/a/&tab=history");
   await undo(page, "3 deleted");
   await waitForText(page, ["1 to create, 2 to skip", "hidden its lease is shared"]);
-  await screenshot(page, "keys-shared-undo");
+  await picture(page, "keys-shared-undo");
   await page.getByLabel("cannot get their lease").check();
   await waitForText(page, ["2 keys lose their leases"]);
   await press(page, "Revert 3 keys", "Close");
@@ -226,7 +227,7 @@ async function useSharedLeases(page: Page, cluster: Cluster) {
     await press(page, "Preview");
     await waitForText(page, ["The lease of /s/a/kept is shared"]);
   }
-  await screenshot(page, "keys-shared-copy");
+  await picture(page, "keys-shared-copy");
   await page.getByLabel("Attach each copy").uncheck();
   await press(page, "Preview", "Copy 4 keys", "Close");
   assert.equal((await api.keys("/s/b/")).length, 4);
@@ -238,7 +239,7 @@ async function useSharedLeases(page: Page, cluster: Cluster) {
   await api.put("/hidden/late", "", leases.own);
   await press(page, "Save");
   await waitForText(page, ["of this value is shared"]);
-  await screenshot(page, "keys-shared-restore");
+  await picture(page, "keys-shared-restore");
   await press(page, "Cancel", "Restore this value", "Save without a lease");
   assert.equal(await api.get("/s/a/own"), "own");
 }
@@ -267,7 +268,7 @@ for (const { product, flags, siteOf } of SETUPS) {
     await waitForText(page, ["Possibly stale", "config", "ls --consistency=s"]);
     await expectOffered(page, ["Export"]);
     await press(page, "Export");
-    await screenshot(page, "keys-stale");
+    await picture(page, "keys-stale");
     assert.equal(await downloadExport(page), ctl(cluster, "export", "/app/", "--consistency=s"));
     for (const [query, text] of [
       ["view=space", "/app/ 1"],

@@ -137,7 +137,7 @@ for (const product of ["quorate", "etcd"] as const) {
 
 browserTest("a rename that loses its connection accounts for every key", async ({ open }) => {
   const { cluster, site } = await shared.quorate();
-  await cluster.api.putAll(Array.from({ length: 20 }, (_, n) => [`/t/cut/${10 + n}`, "v"]));
+  await cluster.api.putAll(Array.from({ length: 30 }, (_, n) => [`/t/cut/${10 + n}`, "v"]));
   const page = await open(site, "#/keys?prefix=/t/cut/");
   let writes = 0;
   await page.route("**/txn", (route) => {
@@ -146,8 +146,8 @@ browserTest("a rename that loses its connection accounts for every key", async (
   });
   await press(page, "Rename prefix");
   await page.getByLabel("New prefix").fill("/t/moved/");
-  await press(page, "Preview", "Rename 20 keys");
-  await waitForText(page, ["4 keys were renamed", "8 keys: in a request", "8 keys: not started"]);
+  await press(page, "Preview", "Rename 30 keys");
+  await waitForText(page, ["8 keys were renamed", "16 keys: in a request", "6 keys: not started"]);
   await checkAccessibility(page);
   const download = page.waitForEvent("download");
   await press(page, "Download the list of all keys");
@@ -158,7 +158,7 @@ browserTest("a rename that loses its connection accounts for every key", async (
 
 for (const product of ["quorate", "etcd"] as const) {
   browserTest(`a rename that fills ${product} says what it did`, async ({ open, start }) => {
-    const cluster = await start({ product, flags: ["--quota-backend-bytes=1500000"] });
+    const cluster = await start({ product, flags: ["--quota-backend-bytes=1600000"] });
     const { api } = cluster;
     // Use one transaction: after separate puts, etcd's file size depends on when it committed them.
     await api.putAll(Array.from({ length: 10 }, (_, n) => [`/a/${n}`, "x".repeat(100_000)]));

@@ -24,8 +24,6 @@ function change<Request extends object>(path: string) {
 
 export const api = {
   range: unary<etcd.RangeRequest>("v3/kv/range")(etcd.rangeResponse),
-  put: unary<etcd.PutRequest>("v3/kv/put")(etcd.putResponse),
-  deleteRange: unary<etcd.DeleteRequest>("v3/kv/deleterange")(etcd.deleteResponse),
   txn: unary<etcd.TxnRequest>("v3/kv/txn")(etcd.txnResponse),
   watch: (request: etcd.WatchRequest, signal?: AbortSignal) =>
     stream("v3/watch", { create_request: request }, etcd.watchResponse, signal),

@@ -1,23 +1,28 @@
 // The page "Maintenance": snapshots, compaction and alarms, with the space of each member.
 import { useState } from "preact/hooks";
-import { api, type MemberState } from "../api/index.ts";
-import { compareNames, formatCount, formatId, formatPercent, formatSize } from "../lib/format.ts";
+import { api } from "../api/index.ts";
+import { formatCount, formatPercent, formatSize } from "../lib/format.ts";
 import { useBackgroundLoad } from "../lib/load.ts";
 import { useRights } from "../lib/rights.ts";
+import { type MemberSummary, quotaFraction, summarize } from "../overview/summary.ts";
 import { Offer } from "../ui/confirm.tsx";
 import { Loaded, Meter, Notice, Page, Panel } from "../ui/index.ts";
 import { AlarmList, DisarmDialog } from "./alarms.tsx";
 import { CompactDialog } from "./compact.tsx";
 import "./maintenance.css";
 import { SnapshotDialog } from "./snapshot.tsx";
-import { quotaUsed } from "./space.ts";
 
 const REFRESH_MS = 5000;
 const DIALOGS = { Download: SnapshotDialog, Compact: CompactDialog, Disarm: DisarmDialog };
 type Task = keyof typeof DIALOGS;
 
+async function read(signal: AbortSignal) {
+  const overview = await api.overview({}, signal);
+  return { members: summarize(overview).members, alarms: overview.alarms };
+}
+
 export function MaintenancePage() {
-  const load = useBackgroundLoad((signal) => api.overview({}, signal), REFRESH_MS);
+  const load = useBackgroundLoad(read, REFRESH_MS);
   const { adminObstacle } = useRights();
   const [task, setTask] = useState<Task>();
   const [report, setReport] = useState("");
@@ -63,8 +68,7 @@ export function MaintenancePage() {
   );
 }
 
-function Databases({ members }: { members: MemberState[] }) {
-  const sorted = members.toSorted((a, b) => compareNames(a.member.name, b.member.name));
+function Databases({ members }: { members: MemberSummary[] }) {
   return (
     <Panel title="Databases" flush>
       <table>
@@ -78,9 +82,9 @@ function Databases({ members }: { members: MemberState[] }) {
           </tr>
         </thead>
         <tbody>
-          {sorted.map((state) => (
+          {members.map((state) => (
             <tr key={state.member.ID}>
-              <th scope="row">{state.member.name || formatId(state.member.ID)}</th>
+              <th scope="row">{state.name}</th>
               <Sizes state={state} />
             </tr>
           ))}
@@ -90,9 +94,9 @@ function Databases({ members }: { members: MemberState[] }) {
   );
 }
 
-function Sizes({ state }: { state: MemberState }) {
+function Sizes({ state }: { state: MemberSummary }) {
   const { status } = state;
-  const used = quotaUsed(state);
+  const used = quotaFraction(state);
   if (!status)
     return (
       <td colSpan={4} class="number muted">
@@ -105,7 +109,7 @@ function Sizes({ state }: { state: MemberState }) {
       <td class="number">{formatSize(status.dbSize)}</td>
       <td class="number">{formatSize(status.dbSizeInUse)}</td>
       <td class="number">
-        {used === undefined ? (
+        {!state.space?.quota ? (
           "–"
         ) : (
           <>

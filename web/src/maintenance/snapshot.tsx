@@ -1,21 +1,13 @@
 // Downloads a snapshot. Closing the dialog cancels the transfer.
 import { useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { api } from "../api/index.ts";
+import { download } from "../lib/download.ts";
 import { formatSize } from "../lib/format.ts";
 import { useAction, useLoad } from "../lib/load.ts";
 import { useSession } from "../lib/session.ts";
 import type { Outcome } from "../ui/confirm.tsx";
 import { Command, Dialog, ErrorNotice, Meter, Notice } from "../ui/index.ts";
 import { receiveSnapshot, type Progress } from "./receive.ts";
-
-/** The time that the browser gets to begin saving the file. */
-const KEEP_MS = 60_000;
-
-function save(file: Blob, name: string) {
-  const href = URL.createObjectURL(file);
-  Object.assign(document.createElement("a"), { href, download: name }).click();
-  setTimeout(() => URL.revokeObjectURL(href), KEEP_MS);
-}
 
 export function SnapshotDialog({ onClose, onDone }: Outcome) {
   const status = useLoad((signal) => api.status({}, signal), []).data;
@@ -24,12 +16,12 @@ export function SnapshotDialog({ onClose, onDone }: Outcome) {
   const action = useAction();
   const closing = useMemo(() => new AbortController(), []);
   useLayoutEffect(() => () => closing.abort(), []);
-  const download = async () => {
+  const receive = async () => {
     setProgress(undefined);
     const name = `snapshot-${new Date().toISOString().replace(/[-:]|\.\d+/g, "")}.db`;
     const file = await receiveSnapshot(api.snapshot(closing.signal), setProgress);
     closing.signal.throwIfAborted();
-    save(file, name);
+    download(name, [file]);
     onDone(`Received ${name} (${formatSize(file.size)}). See the browser's downloads.`);
     onClose();
   };
@@ -38,7 +30,7 @@ export function SnapshotDialog({ onClose, onDone }: Outcome) {
       <button type="button" autofocus onClick={onClose}>
         Cancel
       </button>
-      <button class="primary" disabled={action.isRunning} onClick={() => action.run(download)}>
+      <button class="primary" disabled={action.isRunning} onClick={() => action.run(receive)}>
         Download
       </button>
     </>

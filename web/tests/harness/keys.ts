@@ -60,9 +60,3 @@ export async function chooseFile(
   await settled(page);
   return path;
 }
-
-/** Saves a picture of the page if the variable SCREENSHOTS names a directory. */
-export async function screenshot(page: Page, name: string) {
-  const directory = process.env.SCREENSHOTS;
-  if (directory) await page.screenshot({ path: join(directory, `${name}.png`) });
-}

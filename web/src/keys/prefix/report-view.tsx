@@ -1,9 +1,9 @@
 // The progress of an operation on a prefix, and afterwards the account of what it did.
 
 import { toApiError } from "../../api/index.ts";
+import { download } from "../../lib/download.ts";
 import { formatCount, plural } from "../../lib/format.ts";
 import { ErrorNotice, Notice } from "../../ui/index.ts";
-import { download } from "../download.ts";
 import { showKey } from "../key.ts";
 import type { Operation, Plan, Step } from "./plan.ts";
 import { PAST_TENSE, STEPS_SHOWN, StepTable } from "./plan-view.tsx";

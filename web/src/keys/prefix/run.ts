@@ -11,13 +11,12 @@ import { exceededLimit, isLeaseMissing, isRejection } from "../store.ts";
 import type { Entry, KeyGuard, Store, Write } from "../store.ts";
 import { batchLength, type Plan, type Step } from "./plan.ts";
 import { listAll } from "./preview.ts";
+import { entryPages } from "./values.ts";
 
 /** The default of `--max-txn-ops` is 128, and a key takes up to two comparisons and operations. */
 const BATCH_KEYS_MAX = 64;
 /** A third of the default of `--max-request-bytes`. */
 const BATCH_BYTES_MAX = 512 * 1024;
-/** The sizes of the values are unknown at first, so the first read is small. */
-const FIRST_READ_KEYS = 4;
 
 export type Outcome = "done" | "changed" | "too large" | "lease ended" | "unknown";
 
@@ -41,7 +40,6 @@ class Run {
   readonly report: Report;
   private keysMax = BATCH_KEYS_MAX;
   private bytesMax = BATCH_BYTES_MAX;
-  private readKeys = FIRST_READ_KEYS;
   private sources = new Map<Key, Entry | undefined>();
 
   constructor(
@@ -81,10 +79,10 @@ class Run {
   }
 
   async transfer(): Promise<void> {
-    const { steps } = this.plan;
-    for (let at = 0; at < steps.length && !this.options.signal.aborted;) {
-      const window = await this.readSources(steps.slice(at, at + this.readKeys));
-      at += window.length;
+    const items = this.plan.steps.map((step) => ({ key: step.source, step }));
+    for await (const page of entryPages(this.store, items, 0, this.options.signal)) {
+      this.sources = new Map(page.map(([{ key }, entry]) => [key, entry]));
+      const window = page.map(([{ step }]) => step);
       const isSame = (step: Step) =>
         this.sources.get(step.source)?.modRevision === step.sourceRevision;
       this.record(
@@ -93,22 +91,6 @@ class Run {
       );
       await this.applyAll(window.filter(isSame));
     }
-  }
-
-  /** Reads the values of a first part of `steps`, and returns that part. */
-  private async readSources(steps: Step[]): Promise<Step[]> {
-    try {
-      const entries = await this.store.read(steps.map((step) => step.source));
-      this.sources = new Map(steps.map((step, index) => [step.source, entries[index]]));
-    } catch (error) {
-      if (exceededLimit(error) === undefined || steps.length === 1) throw error;
-      this.keysMax = steps.length >> 1;
-      return this.readSources(steps.slice(0, this.keysMax));
-    }
-    const bytes = steps.reduce((sum, step) => sum + this.size(step), 0);
-    const fitting = Math.ceil((steps.length * BATCH_BYTES_MAX) / bytes);
-    this.readKeys = Math.min(fitting, steps.length * 2, this.keysMax);
-    return steps;
   }
 
   private size(step: Step): number {

@@ -28,13 +28,13 @@ export class PageSize {
   }
 }
 
-/** Yields each item with its key's entry at `revision`, or at the latest revision if that is 0. */
-export async function* withEntries<T extends { key: Key }>(
+/** Yields pages of items, each with its key's entry at `revision`. 0 is the latest revision. */
+export async function* entryPages<T extends { key: Key }>(
   store: Store,
   items: T[],
   revision: number,
   signal: AbortSignal,
-): AsyncGenerator<[T, Entry | undefined]> {
+): AsyncGenerator<[T, Entry | undefined][]> {
   const size = new PageSize(TXN_KEYS_MAX);
   for (let at = 0; at < items.length;) {
     signal.throwIfAborted();
@@ -44,6 +44,13 @@ export async function* withEntries<T extends { key: Key }>(
     if (!entries) continue;
     size.adapt(entries);
     at += page.length;
-    for (const [index, item] of page.entries()) yield [item, entries[index]];
+    yield page.map((item, index) => [item, entries[index]]);
   }
+}
+
+/** Like `entryPages`, one item at a time. */
+export async function* withEntries<T extends { key: Key }>(
+  ...request: Parameters<typeof entryPages<T>>
+) {
+  for await (const page of entryPages(...request)) yield* page;
 }

@@ -3,10 +3,10 @@
 import { useState } from "preact/hooks";
 import { api } from "../../api/index.ts";
 import { concatBytes, isSecret, prefixRange } from "../../lib/bytes.ts";
+import { download } from "../../lib/download.ts";
 import { formatCount, formatSize, plural } from "../../lib/format.ts";
 import { useLoad } from "../../lib/load.ts";
 import { Dialog, Loaded, Loading, Notice } from "../../ui/index.ts";
-import { download } from "../download.ts";
 import { type Key, keyBytes } from "../key.ts";
 import { Name, ReadCommand } from "../parts.tsx";
 import { BYTES_MAX, KEYS_MAX, TooManyKeys } from "../prefix/preview.ts";

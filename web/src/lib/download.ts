@@ -1,4 +1,4 @@
-// Hands a text file to the browser.
+// Hands a file to the browser.
 
 /** The browser needs the URL until it has started the download. */
 const DOWNLOAD_URL_MS = 60_000;
