@@ -30,6 +30,9 @@ browserTest("a member's console works behind nginx, or names the setting", async
   await page.waitForRequest("**/v3/watch");
   await cluster.api.put("/t/nginx/key", "");
   await waitForText(page, ["/t/nginx/key", `--endpoints ${url} watch`]);
+  // The history of a prefix stays on the screen when its watch is cut.
+  await go(page, "#/keys?prefix=/t/nginx/&tab=history");
+  await waitForText(page, ["may be out of date", "1 created"]);
   await go(page, "#/maintenance");
   await downloadSnapshot(page);
 

@@ -160,6 +160,7 @@ test("batches adapt to the server's limits, and leases are kept", async () => {
     store.under("a/").map(({ key }) => key),
     ["a/huge"],
   );
+  assert.match(String(report.error), /request is too large/);
   assert.equal(store.entries.get("b/leased")?.lease, 7n);
 });
 

@@ -26,7 +26,7 @@ export interface Report {
   outcomes: Map<Step, Outcome>;
   counts: Record<Outcome, number>;
   total: number;
-  /** Why the run ended early, unless the user stopped it. */
+  /** The error that ended the run, or else the limit for which a key was too large. */
   error?: unknown;
 }
 
@@ -130,7 +130,10 @@ class Run {
       }
       const limit = exceededLimit(error);
       if (limit === undefined && !isRejection(error)) await this.recordFailed(batch, error);
-      if (limit === "bytes" && batch.length === 1) return this.record(batch, "too large");
+      if (limit === "bytes" && batch.length === 1) {
+        this.report.error = error;
+        return this.record(batch, "too large");
+      }
       if (limit === undefined || batch.length === 1) throw error;
       if (limit === "operations") this.keysMax = half;
       else this.bytesMax = batch.reduce((sum, step) => sum + this.size(step), 0) / 2;

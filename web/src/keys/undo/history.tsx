@@ -7,7 +7,7 @@ import { formatCount } from "../../lib/format.ts";
 import { useLoad } from "../../lib/load.ts";
 import { useRights } from "../../lib/rights.ts";
 import { useIsTabVisible } from "../../live/stream.ts";
-import { Badge, Command, Empty, Failure, Loading } from "../../ui/index.ts";
+import { Badge, Command, Empty, Loaded } from "../../ui/index.ts";
 import { type Key, keyBytes } from "../key.ts";
 import { Name, TaskButton, useLink, usePage } from "../parts.tsx";
 import { browse, useIsStale } from "../quorum.ts";
@@ -72,27 +72,33 @@ function useReplay(prefix: Key, period: Period) {
       if (!isVisible) return;
       const request = { key: keyBytes(prefix || "\0"), count_only: true };
       const last = period.last ?? (await browse(api.range, request, signal)).header.revision;
-      try {
-        await replayChanges(
-          prefix,
-          { ...period, last },
-          (replay) => setShown({ replay, period }),
-          signal,
-        );
-      } catch (error) {
-        if (!signal.aborted) setShown(undefined);
-        throw error;
-      }
+      const show = (replay: Replay) => setShown({ replay, period });
+      await replayChanges(prefix, { ...period, last }, show, signal);
     },
     [period, generation, isVisible],
   );
-  return { load, replay: shown?.period === period ? shown.replay : undefined };
+  // A load lasts as long as its watch, so a new attempt has to hide the error of the last one.
+  const error = load.isLoading ? undefined : load.error;
+  return { ...load, error, data: shown?.period === period ? shown.replay : undefined };
 }
 
 function Changes({ prefix }: { prefix: Key }) {
   const [period, setPeriod] = useState(RECENT);
-  const { load, replay } = useReplay(prefix, period);
-  if (!replay) return load.error ? <Failure error={load.error} retry={load.reload} /> : <Loading />;
+  return (
+    <Loaded load={useReplay(prefix, period)}>
+      {(replay) => <ChangeTable {...{ prefix, period, setPeriod, replay }} />}
+    </Loaded>
+  );
+}
+
+interface TableProps {
+  prefix: Key;
+  period: Period;
+  setPeriod: (period: Period) => void;
+  replay: Replay;
+}
+
+function ChangeTable({ prefix, period, setPeriod, replay }: TableProps) {
   const { changes, first } = replay;
   const older = olderPeriod(period, replay);
   return (
