@@ -106,7 +106,9 @@ func TestConsoleRefusesOtherOrigins(t *testing.T) {
 		for _, header := range []string{"Origin: http://other.example", "Origin: http://127.0.0.1:1", "Origin: null",
 			"Sec-Fetch-Site: cross-site", "Sec-Fetch-Site: same-site"} {
 			for _, method := range []string{"POST", "OPTIONS", "GET"} {
-				c.send(method, "v3/kv/put", consolePut, header).expect(t, 403, "another origin")
+				for _, path := range []string{"v3/kv/put", "/v3/kv/put", "v3/kv/put?slash.js"} {
+					c.send(method, path, consolePut, header).expect(t, 403, "another origin")
+				}
 			}
 		}
 		c.post("v3/kv/put", consolePut, "Content-Type: text/plain").expect(t, 400, "application/json")
@@ -144,6 +146,7 @@ func TestConsoleReadOnly(t *testing.T) {
 		for _, action := range []string{"ACTIVATE", "DEACTIVATE"} {
 			c.post("v3/maintenance/alarm", `{"action":"`+action+`","alarm":"NOSPACE"}`).expect(t, 403)
 		}
+		c.post("/v3/kv/put", consolePut).expect(t, 403, "read-only")
 		// Other spellings of a path, a second request in the body, and a websocket must not write either.
 		for _, path := range []string{"v3beta/kv/put", "v3/kv/p%75t", "v3//kv/put", "v3/kv/range/../put"} {
 			c.post(path, consolePut).expect(t, 404)
@@ -164,9 +167,7 @@ func TestConsoleFollowsMemberFlags(t *testing.T) {
 
 	m := harness.Launch(t, harness.Ours, "--enable-console", "--enable-grpc-gateway=false", "--host-whitelist=127.0.0.1")
 	c := &webConsole{t: t, base: m.ClientURL(), session: "none", client: off.client}
-	if to := c.send("GET", "/console", "").expect(t, http.StatusTemporaryRedirect).header.Get("Location"); to != "console/" {
-		t.Errorf("redirected to %q", to)
-	}
+	c.send("GET", "/console", "").expect(t, 200, "?slash.js")
 	c.post("/v3/kv/range", consoleKey).expect(t, 404)
 	c.post("/console/v3/kv/range", consoleKey, "Host: other.example").expect(t, http.StatusMisdirectedRequest)
 }

@@ -7,6 +7,7 @@
     ("codemirror.js", include_bytes!("codemirror.js")),
     ("icon.svg", include_bytes!("icon.svg")),
     ("index.html", include_bytes!("index.html")),
+    ("slash.js", include_bytes!("slash.js")),
     ("table.js", include_bytes!("table.js")),
     ("validate.js", include_bytes!("validate.js")),
 ]

@@ -53,7 +53,7 @@ function forward(path: string, incoming: IncomingMessage, response: ServerRespon
 }
 
 const server = createServer((incoming, response) => {
-  const path = incoming.url?.split("?")[0] ?? "/";
+  const path = incoming.url?.replace("?slash.js", "slash.js").split("?")[0] ?? "/";
   response.setHeader("Content-Security-Policy", POLICY);
   // The Host header stops DNS rebinding, and the custom header stops other sites' forms.
   const isLocal = /^(127\.0\.0\.1|localhost):\d+$/.test(incoming.headers.host ?? "");

@@ -60,6 +60,37 @@ browserTest("quorate console works behind nginx with HTTPS", async ({ open }) =>
   await page.getByText('remove "proxy_set_header Host"').waitFor();
 });
 
+for (const mode of ["member", "local"]) {
+  browserTest(`a missing final slash is added or named, in ${mode} mode`, async ({ open }) => {
+    const { cluster } = await shared.quorate();
+    const isMember = mode === "member";
+    const { base, secret } = isMember ? cluster.memberConsole() : await cluster.startConsole();
+    const { https } = await startNginx(`
+      location /both/ { proxy_pass ${base}; }
+      location /pass { proxy_pass ${base}; }
+      location /location/ { proxy_pass ${base.slice(0, -1)}; }
+      location /neither { proxy_pass ${base.slice(0, -1)}; }
+      location /origin/ { proxy_pass ${new URL(base).origin}; }`);
+    // The secret and the route survive the added slash.
+    const page = await open({ base: `${https}/pass`, secret }, "#/keys?prefix=/config/");
+    await waitForText(page, ["checkout/"]);
+    const started = isMember ? "member-1" : "Each link works only once";
+    const notFound = "end proxy_pass with that path";
+    for (const [path, text] of Object.entries({
+      both: started,
+      pass: "member-1",
+      location: isMember ? "needs both final slashes" : notFound,
+      neither: isMember ? started : notFound,
+      origin: notFound,
+    })) {
+      // nginx or the page adds the slash, so this also covers the URL that has it.
+      await page.goto(`${https}/${path}`);
+      await page.getByText(text).first().waitFor();
+      await picture(page, `slash-${mode}-${path}`);
+    }
+  });
+}
+
 browserTest("a remedy fits the user, and the member behind nginx", async ({ open, start }) => {
   const cluster = await start({ flags: ["--enable-console", "--auto-disarm-nospace=false"] });
   await addUser(cluster.api, "root", ["root"]);

@@ -64,19 +64,18 @@ impl Site {
         if !head.headers.get(header::HOST).is_some_and(|host| is_loopback(host.as_bytes())) {
             return Ok(response::error(StatusCode::MISDIRECTED_REQUEST, FOREIGN_HOST));
         }
-        let path = head.uri.path();
-        if let Some(response) = self.app.answer(head, path.strip_prefix('/').unwrap_or(path)).await
-        {
+        let name = webapp::name_of(head.uri.path());
+        if let Some(response) = self.app.answer(head, name).await {
             return Ok(response);
         }
-        if path == "/session" {
+        if name == "session" {
             return self.open_session(&read(body, SESSION_BYTES_MAX).await?);
         }
         let token = head.headers.get(webapp::SESSION);
         if !token.is_some_and(|token| self.sessions.lock().is_open(token.as_bytes())) {
             return Ok(no_session("this browser has no session"));
         }
-        let method = routes::find(path).ok_or(Failure::NOT_FOUND)?;
+        let method = routes::find(&format!("/{name}")).ok_or(Failure::NOT_FOUND)?;
         let bytes_max = self.cluster.settings().request_bytes_max;
         let text = read(body, bytes_max.saturating_mul(JSON_BYTES_PER_BYTE)).await?;
         let text = if text.trim_ascii().is_empty() { &b"{}"[..] } else { &text };

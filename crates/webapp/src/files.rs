@@ -53,7 +53,7 @@ impl Prepared {
 pub(crate) async fn serve(name: &str, request: &HeaderMap) -> Response<Body> {
     let name = if name.is_empty() { "index.html" } else { name };
     let Some(index) = FILES.iter().position(|(known, _)| *known == name) else {
-        return response::not_found();
+        return crate::not_found();
     };
     let content = FILES[index].1;
     let prepare = move || PREPARED[index].get_or_init(|| Prepared::of(content));

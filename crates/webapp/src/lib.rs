@@ -47,6 +47,13 @@ const CROSS_ORIGIN: Failure = Failure::constant(
 const NOT_JSON: Failure =
     Failure::constant(3, "the console's API needs the header Content-Type: application/json");
 
+const NOT_FOUND: &str = "404 page not found; the console is at /console/ of a member, and at / of \
+    quorate console; behind nginx, end proxy_pass with that path, and location with a slash";
+
+/// The script that adds a missing final slash to the page's URL. The page names it in a query,
+/// because no relative path reaches the console while that slash is missing.
+const SLASH_SCRIPT: &str = "slash.js";
+
 /// The program that serves the console.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
@@ -67,11 +74,12 @@ pub struct App {
 
 impl App {
     /// Answers a request, or returns `None` for a POST of JSON from the console's own origin, which
-    /// the caller serves. `name` is the path below the console's base.
+    /// the caller serves. `name` comes from [`name_of`].
     pub async fn answer(self, request: &request::Parts, name: &str) -> Option<Response<Body>> {
         if !origin::is_allowed(request) {
             return Some(failure(&CROSS_ORIGIN));
         }
+        let name = request.uri.query().filter(|query| *query == SLASH_SCRIPT).unwrap_or(name);
         match request.method {
             Method::POST if is_json(&request.headers) => None,
             Method::POST => Some(failure(&NOT_JSON)),
@@ -89,6 +97,17 @@ impl App {
         let text = format!(r#"{{"mode":"{mode}","read_only":{}}}"#, self.is_read_only);
         response::json(StatusCode::OK, text)
     }
+}
+
+/// The file or the call that a path below the console's base names. nginx drops or doubles the
+/// first slash if only one of `location` and `proxy_pass` ends with a slash.
+pub fn name_of(path: &str) -> &str {
+    path.trim_start_matches('/')
+}
+
+/// The 404 response for a browser, which says how to reach the console.
+pub fn not_found() -> Response<Body> {
+    response::error(StatusCode::NOT_FOUND, NOT_FOUND)
 }
 
 /// Adds the security headers to a response, and forbids caching unless the response allows it.

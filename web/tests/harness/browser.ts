@@ -234,7 +234,7 @@ async function serveScratchBuild(context: BrowserContext, site: Site): Promise<v
   const served = await context.request.get(site.base.replace(PUBLIC_HOST, "127.0.0.1"));
   const policy = served.headers()["content-security-policy"] ?? "";
   await context.route(
-    (url) => url.href.startsWith(site.base) && existsSync(file(url)),
+    (url) => url.href.startsWith(site.base) && !url.search && existsSync(file(url)),
     (route) =>
       route.fulfill({
         path: file(new URL(route.request().url())),

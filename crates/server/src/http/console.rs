@@ -7,9 +7,9 @@
 //! *Absent.* Websockets, because their messages would bypass the check of a read-only console.
 
 use grpc::json::{Failure, failure, routes};
-use grpc::plain::response::redirect;
+use grpc::plain::header_items;
 use grpc::{Body, Source};
-use http::{Request, Response, StatusCode, request};
+use http::{HeaderMap, Request, Response, StatusCode, header, request};
 use webapp::{App, read_only};
 
 use crate::auth::Origin;
@@ -22,6 +22,12 @@ const NO_SESSION: Failure =
 /// Whether `path` belongs to the console.
 pub(super) fn serves(path: &str) -> bool {
     path == "/console" || path.starts_with("/console/")
+}
+
+/// Whether a browser has opened an unknown path, as it does behind a proxy with a wrong setting.
+pub(super) fn is_missed(request: &HeaderMap, status: StatusCode) -> bool {
+    status == StatusCode::NOT_FOUND
+        && header_items(request, header::ACCEPT).any(|kind| kind == "text/html")
 }
 
 /// Serves a request for which [`serves`] is true.
@@ -55,10 +61,7 @@ async fn admit(
     body: &mut Source,
 ) -> Result<String, Box<Response<Body>>> {
     let answered = |response| Err(Box::new(response));
-    let Some(name) = head.uri.path().strip_prefix("/console/") else {
-        // The location is relative, so that it is also right behind a proxy that adds a prefix.
-        return answered(redirect(StatusCode::TEMPORARY_REDIRECT, &head.method, "console/"));
-    };
+    let name = webapp::name_of(head.uri.path().strip_prefix("/console").unwrap_or_default());
     if let Some(response) = app.answer(head, name).await {
         return answered(response);
     }

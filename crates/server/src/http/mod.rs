@@ -83,7 +83,12 @@ pub(crate) async fn serve(
         }
         v2::not_enabled()
     } else {
-        probes.serve(offer, &path.route, &mut request).await
+        let response = probes.serve(offer, &path.route, &mut request).await;
+        if pipeline.options().console.is_some() && console::is_missed(&headers, response.status()) {
+            webapp::not_found()
+        } else {
+            response
+        }
     };
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         access.allow(&headers, response.headers_mut());
