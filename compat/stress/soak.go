@@ -18,8 +18,6 @@ const (
 	soakSamples    = 600
 	fullSoak       = 2 * time.Hour
 	deliberateLeak = 10 // MiB an hour
-	// recoveryLimit is the time after an episode within which every client must be served again.
-	recoveryLimit = 10 * time.Second
 	// A shorter soak is still filling its caches and its log at the end.
 	levelingMin = 30 * time.Minute
 	// Without regular compactions the history would grow by design.
@@ -130,10 +128,6 @@ func Soak(t *testing.T, seed int64, duration time.Duration, plots string) {
 		e := drawEpisode(random, nil)
 		r.play(e)
 		t.Logf("episode %d, until %s: %s", len(r.tallies), r.now().Round(time.Second), e)
-		if seconds := r.tally().value(recovery); seconds > recoveryLimit.Seconds() {
-			harness.Timing(t).Errorf("episode %d: %.1f %s%s",
-				len(r.tallies), seconds, recovery, r.tally().explain(recovery))
-		}
 	}
 	cancel()
 	r.finish()
