@@ -14,6 +14,11 @@ use crate::{Observed, Summary};
 /// The timeout of a command whose duration grows with the database.
 const LONG_TIMEOUT: &str = "30m";
 
+/// How an added member joins. With a configuration file, it ignores flags and variables.
+pub(crate) const JOIN_SETTINGS: &str = "Set \"initial-cluster-state: existing\", and \
+    \"initial-cluster\" as \"member add\" has printed it, in its configuration file. If it has \
+    none, use the flags or variables of these names.";
+
 /// A command for one member.
 pub(crate) fn on(cluster: &Summary, member: &Observed, arguments: &str) -> RemedyCommand {
     // The caller's own endpoint certainly reaches a single member.
@@ -86,8 +91,8 @@ pub(crate) fn replace(
         commands.push(on(cluster, majority[0], "alarm disarm"));
     }
     draft.run(text, commands).step(&format!(
-        "After these commands, start {} with an empty data directory and the settings that \
-         \"member add\" has printed. Keep the old directory until the cluster is healthy.",
+        "After these commands, start {} with an empty data directory. {JOIN_SETTINGS} Keep the \
+         old directory until the cluster is healthy.",
         old.name()
     ));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::network::is_connected;
 use crate::metrics::STARTED;
-use crate::remedy::{majority_without, on, replace};
+use crate::remedy::{JOIN_SETTINGS, majority_without, on, replace};
 use crate::report::Severity::{Advice, Critical, Warning};
 use crate::report::{Report, names};
 use crate::text::{age, safe};
@@ -59,7 +59,7 @@ pub(super) fn absent(cluster: &Summary, report: &mut Report) {
             let urls = safe(&member.member.peer_ur_ls.join(", "));
             let draft = report.add(Warning, "unstarted", summary);
             draft.evidence(format!("It has the peer URL {urls}, and no client URL."));
-            draft.step("Start it with --initial-cluster-state existing.");
+            draft.step(&format!("Start it. {JOIN_SETTINGS}"));
             if let Some(majority) = majority {
                 let remove = on(cluster, majority[0], &format!("member remove {name}"));
                 draft.run("If it was added by mistake, remove it instead.", vec![remove]);
