@@ -34,6 +34,14 @@ pub(crate) fn check(cluster: &Summary, report: &mut Report) {
         let text = "Backups: no member reports a continuous backup, and snapshots are not tracked";
         return report.unchecked.push(text.to_owned());
     };
+    // Verification is optional, and a failed attempt is a problem of its own.
+    let is_untried =
+        |it: &Reported| !backup.is_damaged(it) && backup.verification_age(it).is_none();
+    if backup.sources().into_iter().any(|(_, it)| is_untried(it)) {
+        let text = "Restoring the backup: it has not been verified yet; run \"quorate backup \
+                    verify\", or set --backup-verify-interval";
+        report.unchecked.push(text.to_owned());
+    }
     let problems = backup.problems();
     let is_behind = problems.iter().any(|(problem, _)| *problem == Problem::Behind);
     let repair = "Make the store in --backup-to reachable and writable. The members' logs have the \

@@ -79,6 +79,19 @@ fn findings_begin_at_their_limits() {
 }
 
 #[test]
+fn a_backup_is_unchecked_until_it_is_verified() {
+    for (verified, is_unchecked) in [(0, true), (999_000, false)] {
+        let samples = format!(
+            "quorate_backup_is_uploading 1\nquorate_backup_lag_seconds 0\n\
+             quorate_backup_verified_timestamp_seconds {verified}"
+        );
+        let found = with_third(member(3, &samples), Inspection::default());
+        assert!(found.findings.is_empty());
+        assert_eq!(found.unchecked.concat().contains("backup verify"), is_unchecked);
+    }
+}
+
+#[test]
 fn a_removal_needs_a_majority_that_agrees() {
     let removes = |hashes: &[&str]| {
         let hashes = Some((1..).zip(hashes.iter().map(|it| (*it).to_owned())).collect());
