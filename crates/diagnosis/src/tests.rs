@@ -124,13 +124,15 @@ fn an_alarm_alone_removes_no_member() {
 }
 
 #[test]
-fn the_history_stays_if_a_defragmentation_is_enough() {
-    for (in_use, first) in [(10, "defrag"), (80, "compaction --physical --if-needed 7")] {
+fn the_history_is_given_up_only_after_other_remedies() {
+    let compaction = "compaction --physical --if-needed 7";
+    for (in_use, first) in [(10, &["defrag"][..]), (80, &["du", compaction])] {
         let samples = format!(
             "etcd_mvcc_db_total_size_in_bytes 90\netcd_debugging_mvcc_current_revision 7\n\
              etcd_mvcc_db_total_size_in_use_in_bytes {in_use}"
         );
-        assert_eq!(commands(&with_third(member(3, &samples), Inspection::default()))[0], first);
+        let all = commands(&with_third(member(3, &samples), Inspection::default()));
+        assert_eq!(all[..first.len()], *first);
     }
 }
 
@@ -152,11 +154,12 @@ fn freeing_space_begins_with_the_member_list() {
 
 #[test]
 fn commands_go_only_to_an_examined_endpoint() {
-    let full = member(1, "etcd_mvcc_db_total_size_in_bytes 90");
+    let samples = "etcd_mvcc_db_total_size_in_bytes 90\netcd_mvcc_db_total_size_in_use_in_bytes 80";
+    let full = member(1, samples);
     let members = vec![Observed { endpoint: Some("tunnel".into()), ..full }];
     let found = diagnose(&Summary::of(members, Inspection::default()), NOW);
     let commands = found.findings[0].remedy.iter().flat_map(|it| &it.commands);
-    assert_eq!(Vec::from_iter(commands.map(|it| &*it.endpoint)), ["tunnel"; 2]);
+    assert_eq!(Vec::from_iter(commands.map(|it| &*it.endpoint)), ["tunnel"; 3]);
 }
 
 #[test]

@@ -48,6 +48,11 @@ pub(super) fn quota(cluster: &Summary, report: &mut Report) {
     let is_full = fraction > QUOTA_WARNING || member.quota().is_none();
     if is_full {
         if !cluster.members.iter().all(fits_after_shrinking) {
+            // A compaction cannot be undone, and frees nothing that live keys take.
+            let text = "See which keys take the space. If their current values fill the quota, \
+                        delete some keys or raise --quota-backend-bytes on all members, and check \
+                        again before the next step.";
+            draft.run(text, vec![anywhere(cluster, "du")]);
             remove_history(cluster, draft);
         }
         shrink_files(cluster, draft);
@@ -55,9 +60,6 @@ pub(super) fn quota(cluster: &Summary, report: &mut Report) {
     if !alarmed.is_empty() {
         draft.run("Clear the alarm.", vec![anywhere(cluster, "alarm disarm")]);
     }
-    let text = "If the database stays full, see which keys take the space. Delete some and check \
-                again, or raise --quota-backend-bytes on all members.";
-    draft.run(text, vec![anywhere(cluster, "du")]);
     if member.compact_revision() == Some(0) {
         draft.step(AUTO_COMPACTION);
     }
