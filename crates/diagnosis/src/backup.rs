@@ -9,7 +9,7 @@ use proto::quorate::v1::BackupState;
 use serde_json::{Value, json};
 
 use crate::metrics::Page;
-use crate::remedy::{long, on};
+use crate::remedy::{IN_THE_FILE, long, on};
 use crate::report::{Report, Severity};
 use crate::text::{age, safe};
 use crate::{Observed, Summary};
@@ -46,8 +46,10 @@ pub(crate) fn check(cluster: &Summary, report: &mut Report) {
     let is_behind = problems.iter().any(|(problem, _)| *problem == Problem::Behind);
     let repair = "Make the store in --backup-to reachable and writable. The members' logs have the \
                   cause, and the backup then catches up by itself.";
-    let catch_up = "Set --backup-interval to less than a minute. If it already is, the store in \
-                    --backup-to is slow or fails, and the members' logs have the cause.";
+    let catch_up = format!(
+        "Set --backup-interval to less than a minute. If it already is, the store in --backup-to \
+         is slow or fails, and the members' logs have the cause. {IN_THE_FILE}"
+    );
     let verify = "Run \"quorate backup verify --backup-from URL\" with the URL in --backup-to. \
                   After damage, repeat that until it succeeds: the cluster starts a new base, and \
                   notices a verification, each within five minutes.";
@@ -55,7 +57,7 @@ pub(crate) fn check(cluster: &Summary, report: &mut Report) {
         let (severity, kind, step) = match problem {
             Problem::Failing if is_behind => (Severity::Critical, "backup-failing", repair),
             Problem::Failing => (Severity::Warning, "backup-failing", repair),
-            Problem::Behind => (Severity::Critical, "backup-behind", catch_up),
+            Problem::Behind => (Severity::Critical, "backup-behind", catch_up.as_str()),
             Problem::Damaged => (Severity::Critical, "backup-damaged", verify),
             Problem::Unverified => (Severity::Warning, "backup-unverified", verify),
         };

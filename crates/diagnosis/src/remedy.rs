@@ -14,6 +14,10 @@ use crate::{Observed, Summary};
 /// The timeout of a command whose duration grows with the database.
 const LONG_TIMEOUT: &str = "30m";
 
+/// Ends each step that changes a flag of the members.
+pub(crate) const IN_THE_FILE: &str =
+    "A member with a configuration file ignores flags, so change the setting in that file.";
+
 /// How an added member joins. With a configuration file, it ignores flags and variables.
 pub(crate) const JOIN_SETTINGS: &str = "Set \"initial-cluster-state: existing\", and \
     \"initial-cluster\" as \"member add\" has printed it, in its configuration file. If it has \

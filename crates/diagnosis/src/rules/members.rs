@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::network::is_connected;
 use crate::metrics::STARTED;
-use crate::remedy::{JOIN_SETTINGS, majority_without, on, replace};
+use crate::remedy::{IN_THE_FILE, JOIN_SETTINGS, majority_without, on, replace};
 use crate::report::Severity::{Advice, Critical, Warning};
 use crate::report::{Report, names};
 use crate::text::{age, safe};
@@ -122,10 +122,11 @@ pub(super) fn leader_changes(cluster: &Summary, report: &mut Report) {
         let draft = report.add(Warning, "leader-changes", "The leader changes often.".into());
         draft.finding.evidence = evidence;
         draft.step("If planned restarts or transfers were the cause, wait: the finding expires.");
-        draft.step(
+        draft.step(&format!(
             "Otherwise look for slow disks, lost packets and a lack of CPU time. If you cannot \
-             remove the cause, restart one member at a time with a higher --election-timeout.",
-        );
+             remove the cause, restart one member at a time with a higher --election-timeout. \
+             {IN_THE_FILE}"
+        ));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Checks the quota, and that the history is compacted.
 
 use crate::metrics::STARTED;
-use crate::remedy::{anywhere, long, on};
+use crate::remedy::{IN_THE_FILE, anywhere, long, on};
 use crate::report::Severity::{Advice, Critical, Warning};
 use crate::report::{Draft, Report};
 use crate::text::size;
@@ -17,9 +17,6 @@ const HISTORY_QUOTA_WARNING: f64 = 0.5;
 const HISTORY_REVISIONS_ADVICE: i64 = 10_000;
 /// Compaction is missing if there was none for this long.
 const COMPACTION_SECONDS_MAX: f64 = 86_400.0;
-
-const AUTO_COMPACTION: &str = "Unless a client such as Kubernetes compacts the history, give all \
-                               members --auto-compaction-retention 1h.";
 
 fn fullest(cluster: &Summary) -> Option<&Observed> {
     let answering = cluster.members.iter().filter(|it| it.status.is_some());
@@ -49,10 +46,12 @@ pub(super) fn quota(cluster: &Summary, report: &mut Report) {
     if is_full {
         if !cluster.members.iter().all(fits_after_shrinking) {
             // A compaction cannot be undone, and frees nothing that live keys take.
-            let text = "See which keys take the space. If their current values fill the quota, \
-                        delete some keys or raise --quota-backend-bytes on all members, and check \
-                        again before the next step.";
-            draft.run(text, vec![anywhere(cluster, "du")]);
+            let text = format!(
+                "See which keys take the space. If their current values fill the quota, stop here: \
+                 delete some keys or raise --quota-backend-bytes on all members, and check again. \
+                 {IN_THE_FILE}"
+            );
+            draft.run(&text, vec![anywhere(cluster, "du")]);
             remove_history(cluster, draft);
         }
         shrink_files(cluster, draft);
@@ -61,7 +60,7 @@ pub(super) fn quota(cluster: &Summary, report: &mut Report) {
         draft.run("Clear the alarm.", vec![anywhere(cluster, "alarm disarm")]);
     }
     if member.compact_revision() == Some(0) {
-        draft.step(AUTO_COMPACTION);
+        compact_regularly(draft);
     }
 }
 
@@ -86,7 +85,7 @@ pub(super) fn compaction(cluster: &Summary, report: &mut Report) {
     draft.finding.evidence.extend(history(member).into_iter().chain(sizes(member)));
     remove_history(cluster, draft);
     shrink_files(cluster, draft);
-    draft.step(AUTO_COMPACTION);
+    compact_regularly(draft);
 }
 
 /// Whether a defragmentation alone leaves half of the quota free.
@@ -114,6 +113,13 @@ fn remove_history(cluster: &Summary, draft: &mut Draft) {
     }
     let text = "Remove the history. Earlier revisions can then no longer be read or watched.";
     draft.run(text, commands.into_iter().map(long).collect());
+}
+
+fn compact_regularly(draft: &mut Draft) {
+    draft.step(&format!(
+        "Unless a client such as Kubernetes compacts the history, give all members \
+         --auto-compaction-retention 1h. {IN_THE_FILE}"
+    ));
 }
 
 /// Only etcd counts the free pages of its file against the quota.
