@@ -98,7 +98,9 @@ pub(crate) async fn without_login(settings: Settings, endpoint: String) -> Obser
         add_metrics(&mut probed, first, fetch().await);
         probed.member.is_learner = probed.status.as_ref().is_some_and(|it| it.is_learner);
     } else {
-        let hint = "It serves no metrics. If it has a separate HTTP port, set --metrics-endpoints.";
+        let hint = "It accepts connections, but its metrics cannot be read. With TLS, check \
+                    https://, --cert and --key. If it has a separate HTTP port, set \
+                    --metrics-endpoints.";
         probed.error = Some(hint.to_owned());
     }
     probed
