@@ -99,8 +99,8 @@ pub struct Observer {
 impl Observer {
     /// Waits for the next leader, or the next value that it proclaims.
     ///
-    /// The last value of each leader is returned; earlier values may be skipped after a long
-    /// disconnection. This is cancel-safe, and can be called again after an error.
+    /// The current leader's latest value is always returned. Values and leaders that have already
+    /// been replaced may be skipped. This is cancel-safe, and can be called again after an error.
     pub async fn next(&mut self) -> Result<Leader> {
         loop {
             let Some(changes) = &mut self.changes else {
