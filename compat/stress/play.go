@@ -219,11 +219,15 @@ func (r *run) mustSucceed(action string, err error) {
 	}
 }
 
-// retry repeats a request until it succeeds or ctx ends, and returns its last error.
+// retry repeats a request until it succeeds or ctx ends, and returns its last error. An attempt that times out doubles the
+// timeout. Otherwise a step whose work grows with the database, such as a physical compaction, might never have enough time.
 func retry(ctx context.Context, request func(context.Context) error) error {
-	for {
-		attempt, cancel := context.WithTimeout(ctx, requestTimeout)
+	for timeout := requestTimeout; ; {
+		attempt, cancel := context.WithTimeout(ctx, timeout)
 		err := request(attempt)
+		if attempt.Err() != nil {
+			timeout *= 2
+		}
 		cancel()
 		if err == nil || !sleep(ctx, retryInterval) {
 			return err

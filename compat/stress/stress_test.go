@@ -1,6 +1,7 @@
 package stress
 
 import (
+	"context"
 	"encoding/xml"
 	"fmt"
 	"math"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"quorate/compat/harness"
@@ -202,4 +204,15 @@ func TestRenewalsKeepTheirOffsets(t *testing.T) {
 			t.Errorf("after %s with offset %s: waits %s instead of %s", c.elapsed, c.offset, actual, c.expected)
 		}
 	}
+}
+
+func TestRetryOutlastsASlowStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*hangTimeout)
+		defer cancel()
+		must(t, retry(ctx, func(ctx context.Context) error {
+			sleep(ctx, 3*requestTimeout)
+			return ctx.Err()
+		}))
+	})
 }
