@@ -132,6 +132,9 @@ func Soak(t *testing.T, seed int64, duration time.Duration, plots string) {
 	cancel()
 	r.finish()
 	r.report(t)
+	if r.isBroken() {
+		t.Fatalf("the soak ended early, after %d episodes", len(r.tallies))
+	}
 	r.reportTotals(t, duration)
 	rate := float64(served.Load()) / duration.Seconds()
 	t.Logf("evidence: %.0f operations a second on %d MB of values", rate, bulkKeys*bulkValueBytes/1_000_000)
