@@ -168,6 +168,26 @@ prefixes:
 	})
 }
 
+// TestPrefixLimitCountsAnAnsweredDeletion frees a full prefix with a deletion that has many events. The member answers the
+// deletion before it has delivered them to the counter of the prefix.
+func TestPrefixLimitCountsAnAnsweredDeletion(t *testing.T) {
+	harness.Parallel(t)
+	const keys, rounds = 2000, 10
+	file := fixture.WriteFile(t, filepath.Join(t.TempDir(), "limits"), fmt.Sprintf("prefixes: [{prefix: /full/, keys: %d}]", keys))
+	m := harness.Launch(t, harness.Ours, "--limits="+file, fmt.Sprint("--max-txn-ops=", keys))
+	client := m.Client()
+	defer client.Close()
+	var puts []clientv3.Op
+	for i := range keys - 1 {
+		puts = append(puts, clientv3.OpPut(fmt.Sprint("/full/", i), "value"))
+	}
+	for range rounds {
+		fixture.MustPut(t, client, "/full/first", "value")
+		expect.Succeeds(t)(client.Txn(t.Context()).Then(puts...).Commit())
+		expect.Succeeds(t)(client.Delete(t.Context(), "/full/", clientv3.WithPrefix()))
+	}
+}
+
 // TestLimitsSpareSessions puts a user in debt for a minute. Her logins, leases, locks and watches go on,
 // and the events that she receives are not charged.
 func TestLimitsSpareSessions(t *testing.T) {

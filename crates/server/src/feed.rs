@@ -11,6 +11,7 @@ use node::requests::watch::{Limits, Response, WatchStream};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use proto::mvccpb::Event;
+use store::Shared;
 use telemetry::metrics::Metrics;
 
 use crate::core::Core;
@@ -22,6 +23,7 @@ const STEP_BYTES: usize = 256 << 10;
 /// Watches a key range from a start revision, and yields one event at a time.
 pub(crate) struct Feed {
     session: WatchStream,
+    store: Arc<Shared>,
     metrics: Arc<Metrics>,
     damage: DamageReporter,
     /// The received responses whose events are not decoded yet.
@@ -42,8 +44,16 @@ impl Feed {
         session.handle(WatchRequest { request_union });
         let metrics = Arc::clone(&core.metrics);
         metrics.watchers.increment();
-        let (damage, responses, events) = (core.damage.clone(), VecDeque::new(), VecDeque::new());
-        Self { session, metrics, damage, responses, events, revision: Revision(0), is_over: false }
+        Self {
+            session,
+            store: Arc::clone(&core.store),
+            metrics,
+            damage: core.damage.clone(),
+            responses: VecDeque::new(),
+            events: VecDeque::new(),
+            revision: Revision(0),
+            is_over: false,
+        }
     }
 
     /// Waits for the next event and the revision of its response. Returns `None` if the watch was
@@ -62,6 +72,8 @@ impl Feed {
             && !self.is_over
             && (self.revision < revision || self.session.is_behind() || !self.responses.is_empty())
         {
+            // The poll does not see revisions that are applied, but still in the hub's backlog.
+            self.store.hub().publish_backlog();
             match poll_fn(|context| Poll::Ready(self.poll(context.waker()))).await {
                 Poll::Ready(polled) => polled?,
                 Poll::Pending => break,
