@@ -8,10 +8,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	epb "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"quorate/compat/harness"
 	"quorate/compat/internal/apicase"
+	"quorate/compat/internal/expect"
 	"quorate/compat/internal/fixture"
+	"quorate/compat/internal/observe"
 )
 
 // longCalls are the streaming and blocking calls of user ann, on a member whose signed tokens become outdated with
@@ -87,6 +90,49 @@ func TestLongCallsEndWithThePermission(t *testing.T) {
 	} {
 		if !strings.Contains(reason, "etcdserver: permission denied") {
 			t.Errorf("the %s ended with %q", name, reason)
+		}
+	}
+}
+
+// TestCancelledWatcherGetsNoForbiddenEvent revokes a permission while the client does not read. The client then cancels
+// the watcher, before the member has checked it again, and uses its ID for a permitted key.
+func TestCancelledWatcherGetsNoForbiddenEvent(t *testing.T) {
+	harness.Parallel(t)
+	m := harness.Launch(t, harness.Ours, fixture.CheapBcrypt...)
+	c := apicase.NewCaller(t, m)
+	c.Guarded("role grant r rw s/ s0", "role add other", "role grant other rw t/ t0", "user grant ann other")
+	conn := expect.ResultOf(m.Dial(grpc.WithStaticStreamWindowSize(1 << 16)))(t)
+	defer conn.Close()
+	stream := expect.ResultOf(pb.NewWatchClient(conn).Watch(fixture.WithToken(c.Ctx, c.Login("ann", "ann!"))))(t)
+	create := func(id int64, key string, watchers float64) {
+		request := &pb.WatchCreateRequest{WatchId: id, Key: []byte(key)}
+		c.Must(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: request}}))
+		expect.Eventually(t, "the watcher exists", func() bool {
+			return observe.Scrape(m)["etcd_debugging_mvcc_watcher_total"] == watchers
+		})
+	}
+	put := func(key, value string) {
+		c.As("root", func() { expect.Succeeds(t)(c.KV.Put(c.Ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(value)})) })
+	}
+	create(1, "s/key", 1)
+	for range 20 {
+		put("s/key", strings.Repeat("x", 500_000))
+	}
+	c.As("root", func() { c.Prepare("user revoke ann r") })
+	put("s/key", "forbidden")
+	c.Must(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}))
+	c.Must(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: 1}}}))
+	create(1, "t/key", 1)
+	create(2, "t/other", 2)
+	put("t/key", "permitted")
+	for {
+		for _, event := range expect.ResultOf(stream.Recv())(t).Events {
+			switch string(event.Kv.Value) {
+			case "forbidden":
+				t.Fatal("the watcher has received an event from after the revocation")
+			case "permitted":
+				return
+			}
 		}
 	}
 }

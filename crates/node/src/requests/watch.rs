@@ -246,6 +246,24 @@ impl WatchStream {
         }
     }
 
+    /// Drops the unsent events of the watchers that have been cancelled, both here and in `taken`.
+    /// A later watcher with the same ID keeps its events.
+    pub fn withhold_cancelled(&mut self, taken: &mut Vec<Response>) {
+        let mut cancelled = BTreeSet::new();
+        for responses in [&mut self.out, taken] {
+            // Go from the newest response to the oldest, to meet each cancellation first.
+            responses.reverse();
+            responses.retain(|it| {
+                if it.canceled && !it.created {
+                    // A progress notification for the whole stream would hide the gap.
+                    cancelled.extend([it.watch, NO_WATCH]);
+                }
+                it.created || it.canceled || !cancelled.contains(&it.watch)
+            });
+            responses.reverse();
+        }
+    }
+
     /// Handles one request of the client.
     pub fn handle(&mut self, request: WatchRequest) {
         match request.request_union {

@@ -37,6 +37,8 @@ pub(super) async fn recheck(
     if !requests.owner.has_changed_since(std::mem::replace(&mut requests.checked_at, changes)) {
         return Ok(());
     }
+    // A cancelled watcher has no keys left to check, but its events may still wait to be sent.
+    session.withhold_cancelled(unsent);
     let rejected = rejected_watchers(&requests.owner, session).await;
     let Some(first_reason) = rejected.values().next() else { return Ok(()) };
 
