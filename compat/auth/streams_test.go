@@ -95,7 +95,8 @@ func TestLongCallsEndWithThePermission(t *testing.T) {
 }
 
 // TestCancelledWatcherGetsNoForbiddenEvent revokes a permission while the client does not read. The client then cancels
-// the watcher, before the member has checked it again, and uses its ID for a permitted key.
+// the watcher, before the member has checked it again, and uses its ID for a permitted key. A watcher with the ID -1,
+// which also marks responses for the entire stream, must lose no event.
 func TestCancelledWatcherGetsNoForbiddenEvent(t *testing.T) {
 	harness.Parallel(t)
 	m := harness.Launch(t, harness.Ours, fixture.CheapBcrypt...)
@@ -115,25 +116,26 @@ func TestCancelledWatcherGetsNoForbiddenEvent(t *testing.T) {
 		c.As("root", func() { expect.Succeeds(t)(c.KV.Put(c.Ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(value)})) })
 	}
 	create(1, "s/key", 1)
+	create(-1, "t/other", 2)
 	for range 20 {
 		put("s/key", strings.Repeat("x", 500_000))
 	}
 	c.As("root", func() { c.Prepare("user revoke ann r") })
 	put("s/key", "forbidden")
+	put("t/other", "unaffected")
 	c.Must(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}))
 	c.Must(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: 1}}}))
-	create(1, "t/key", 1)
-	create(2, "t/other", 2)
+	create(1, "t/key", 2)
+	create(2, "t/last", 3)
 	put("t/key", "permitted")
-	for {
+	received := map[string]bool{}
+	for !received["permitted"] {
 		for _, event := range expect.ResultOf(stream.Recv())(t).Events {
-			switch string(event.Kv.Value) {
-			case "forbidden":
-				t.Fatal("the watcher has received an event from after the revocation")
-			case "permitted":
-				return
-			}
+			received[string(event.Kv.Value)] = true
 		}
+	}
+	if received["forbidden"] || !received["unaffected"] {
+		t.Errorf("received the forbidden event: %t; the unaffected one: %t", received["forbidden"], received["unaffected"])
 	}
 }
 

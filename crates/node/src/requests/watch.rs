@@ -128,6 +128,15 @@ pub struct WatchStream {
     out: Vec<Response>,
 }
 
+/// Whether a response is still sent if the events of the watchers `withheld` are dropped. A
+/// progress notification that covers such a watcher is not, because it would hide the gap.
+fn is_sent_despite(withheld: &BTreeSet<WatchId>, response: &Response) -> bool {
+    // A client may also give a watcher the ID that stands for the entire stream.
+    let covers_all = response.watch == NO_WATCH && response.events.is_empty();
+    let has_gap = withheld.contains(&response.watch) || covers_all && !withheld.is_empty();
+    response.created || response.canceled || !has_gap
+}
+
 impl WatchStream {
     /// Creates a stream without watchers.
     pub fn new(shared: Arc<Shared>, limits: Limits, rng: &mut Rng) -> Self {
@@ -231,14 +240,8 @@ impl WatchStream {
         let with_events = taken.iter().chain(&self.out).filter(|it| !it.events.is_empty());
         let missing: BTreeSet<_> =
             with_events.map(|it| it.watch).filter(|id| ids.contains(id)).collect();
-        // A progress notification after dropped events would hide the gap from the client.
-        let is_sent = |it: &Response| {
-            let has_gap =
-                missing.contains(&it.watch) || it.watch == NO_WATCH && !missing.is_empty();
-            it.created || it.canceled || !has_gap
-        };
-        taken.retain(is_sent);
-        self.out.retain(is_sent);
+        taken.retain(|it| is_sent_despite(&missing, it));
+        self.out.retain(|it| is_sent_despite(&missing, it));
         for id in ids.difference(&missing) {
             if reports_progress && self.watchers.get(id).is_some_and(|it| it.is_settled(settled)) {
                 self.out.push(Response::new(*id, settled));
@@ -255,10 +258,9 @@ impl WatchStream {
             responses.reverse();
             responses.retain(|it| {
                 if it.canceled && !it.created {
-                    // A progress notification for the whole stream would hide the gap.
-                    cancelled.extend([it.watch, NO_WATCH]);
+                    cancelled.insert(it.watch);
                 }
-                it.created || it.canceled || !cancelled.contains(&it.watch)
+                is_sent_despite(&cancelled, it)
             });
             responses.reverse();
         }
