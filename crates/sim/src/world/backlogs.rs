@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use base::{LogIndex, MemberId};
+use base::{LeaseId, LogIndex, MemberId};
 use proto::etcdserverpb::{CompactionRequest, LeaseGrantRequest};
 
 use super::{Failure, World};
@@ -34,6 +34,10 @@ const STEADY_ROUNDS: u64 = 4 * Writes::ROUNDS;
 
 /// A member has caught up if it has applied what was committed this many rounds ago.
 const LAG_ROUNDS_MAX: usize = 4;
+
+/// New writes no longer queue behind older ones if the newest lease was requested at most this many
+/// rounds ago.
+const GRANT_AGE_ROUNDS_MAX: u64 = 3 * Writes::ROUNDS / LEASES_PER_SECOND;
 
 /// A world with its writer.
 struct Run<'a> {
@@ -98,10 +102,14 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Whether writes are being committed, and every member keeps up with them.
+    /// Whether writes are committed without queuing, and every member keeps up with them.
     fn all_keep_up(&self) -> bool {
         let earlier = self.committed.front();
+        // The ID of a lease is the round in which it was requested.
+        let recent = LeaseId(self.round.saturating_sub(GRANT_AGE_ROUNDS_MAX).cast_signed());
+        let has_recent = |it: &Member| it.shared().lessor().leases().iter().any(|id| *id >= recent);
         earlier < self.committed.back()
+            && self.world.running().any(has_recent)
             && self.world.ids().into_iter().all(|id| Some(&self.world.applied(id)) >= earlier)
     }
 
