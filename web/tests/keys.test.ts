@@ -95,6 +95,7 @@ browserTest("values are shown in their formats, also large ones", async ({ open 
   await go(page, "#/keys?key=/t/view/encrypted");
   await waitForText(page, ["encrypted this value with the provider aescbc:v1"]);
   await go(page, "#/keys?key=/t/view/large");
+  await waitForText(page, ['"item"']);
   await page.getByRole("region", { name: "Value" }).press("End");
   await page.locator('[data-number="100002"]').waitFor();
   assert.ok((await page.locator(".code-line").count()) < 100);
