@@ -204,7 +204,22 @@ pub(crate) fn start(limits: &Arc<Limits>, core: &Arc<Core>) {
 
 #[cfg(test)]
 mod tests {
+    use proto::v3electionpb::ResignRequest;
+    use proto::v3lockpb::{LockRequest, UnlockRequest};
+
     use super::*;
+    use crate::tests::with_member;
+
+    #[tokio::test]
+    async fn a_release_does_not_wait_behind_requests_for_the_lock() {
+        with_member(<_>::default(), async |api| {
+            let class = |request: &dyn Request| request.rate_class(&api.store);
+            assert_eq!(class(&LockRequest::default()), RateClass::Lock);
+            assert_eq!(class(&UnlockRequest::default()), RateClass::Release);
+            assert_eq!(class(&ResignRequest::default()), RateClass::Release);
+        })
+        .await;
+    }
 
     #[test]
     fn a_full_table_of_accounts_keeps_only_users_in_debt() {

@@ -279,7 +279,7 @@ impl Request for LeaseRevokeRequest {
         Subject::lease(self.id)
     }
 
-    /// Revoking an existing lease counts as a lock request, because closing a session releases its
+    /// Revoking an existing lease counts as a release, because closing a session releases its
     /// locks.
     fn rate_class(&self, store: &Shared) -> RateClass {
         if store.lessor().exists(LeaseId(self.id)) {

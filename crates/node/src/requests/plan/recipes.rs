@@ -83,7 +83,7 @@ fn leader_lease(leader: Option<&LeaderKey>) -> Subject<'_> {
 simple_plans! {
     ProclaimRequest: Here [Lock],
         |it| write_leader(it.leader.as_ref()), |it| leader_lease(it.leader.as_ref());
-    ResignRequest: Here [Lock],
+    ResignRequest: Here [Release],
         |it| write_leader(it.leader.as_ref()), |it| leader_lease(it.leader.as_ref());
-    UnlockRequest: Here [Lock], |it| write(&it.key, &[]);
+    UnlockRequest: Here [Release], |it| write(&it.key, &[]);
 }
