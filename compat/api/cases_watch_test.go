@@ -47,7 +47,7 @@ func init() {
 			w.Create(&W{Key: []byte("g")})
 		}},
 		apicase.Case{Name: "negative ids", Run: func(c *apicase.C) {
-			c.Watch(&W{Key: []byte("a"), WatchId: -7}, &W{Key: []byte("a"), WatchId: -1}, &W{Key: []byte("a")})
+			c.Watch(&W{Key: []byte("a"), WatchId: -7}, &W{Key: []byte("a"), WatchId: -2}, &W{Key: []byte("a")})
 		}},
 		apicase.Case{Name: "duplicate id", Run: func(c *apicase.C) {
 			w := c.Watch(&W{Key: []byte("a"), WatchId: 4}, &W{Key: []byte("b"), WatchId: 4})

@@ -1,6 +1,7 @@
 package proxies
 
 import (
+	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -43,5 +44,23 @@ func TestEarlyProgressComesOnlyFromMembers(t *testing.T) {
 			}
 			expect.Succeeds(t)(writer.Put(ctx, "other", ""))
 		}
+	}
+}
+
+// TestNoWatcherHasTheIDOfTheWholeStream checks a member and its gRPC proxy. The progress notifications of such a watcher
+// would seem to cover the other watchers too.
+func TestNoWatcherHasTheIDOfTheWholeStream(t *testing.T) {
+	harness.Parallel(t)
+	m := harness.Launch(t, harness.Ours)
+	for name, conn := range map[string]*grpc.ClientConn{
+		"member": expect.ResultOf(m.Plain())(t),
+		"proxy":  fixture.StartProxy(t, fixture.ServerBinaries(t)[1], []string{m.Endpoint()}).Dial(),
+	} {
+		watch := openProxyWatch(t, proxyContext(t), conn)
+		watch.request(&pb.WatchCreateRequest{Key: []byte("key"), WatchId: -1})
+		if response := watch.next(); !response.Canceled || !strings.Contains(response.CancelReason, "choose another ID") {
+			t.Errorf("%s: the watcher is not refused: %v", name, response)
+		}
+		watch.create("key")
 	}
 }

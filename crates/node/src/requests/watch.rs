@@ -18,6 +18,7 @@
 //! 4. The memory for unsent history events is bounded, per stream and across all streams. Events
 //!    over the limit are read again when they are sent (`history::event`).
 //! 5. After a progress notification for revision `r`, every event is newer than `r`.
+//! 6. No watcher has the ID -1, so a response with that ID concerns the entire stream.
 //!
 //! *Absent.* Permission checks: the owner of the stream makes them, and calls `refuse` or `expel`.
 //! The encoding of events, which is in `store::watch`.
@@ -60,6 +61,10 @@ const NO_WATCH: WatchId = WatchId(-1);
 
 /// A watcher that lags by at most this many revisions is cheap to catch up.
 const NEAR_REVISIONS_MAX: i64 = 64;
+
+/// Why a watcher cannot have the ID -1. etcd accepts it, but a client would then mistake that
+/// watcher's progress notifications for those of all watchers.
+pub const RESERVED_ID: &str = "the watch ID -1 stands for the entire stream; choose another ID";
 
 const RANGE_EMPTY: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
@@ -131,8 +136,7 @@ pub struct WatchStream {
 /// Whether a response is still sent if the events of the watchers `withheld` are dropped. A
 /// progress notification that covers such a watcher is not, because it would hide the gap.
 fn is_sent_despite(withheld: &BTreeSet<WatchId>, response: &Response) -> bool {
-    // A client may also give a watcher the ID that stands for the entire stream.
-    let covers_all = response.watch == NO_WATCH && response.events.is_empty();
+    let covers_all = response.watch == NO_WATCH;
     let has_gap = withheld.contains(&response.watch) || covers_all && !withheld.is_empty();
     response.created || response.canceled || !has_gap
 }
@@ -288,6 +292,8 @@ impl WatchStream {
             Some(COMPACTED)
         } else if is_empty {
             Some(RANGE_EMPTY)
+        } else if WatchId(request.watch_id) == NO_WATCH {
+            Some(RESERVED_ID)
         } else if request.watch_id != 0 && self.watchers.contains_key(&WatchId(request.watch_id)) {
             Some(DUPLICATE_ID)
         } else {

@@ -10,6 +10,7 @@ use grpc::method::Method;
 use grpc::wire::{self, Messages};
 use grpc::{Source, Status};
 use http::{HeaderMap, Response};
+use node::requests::watch::RESERVED_ID;
 use node::requests::{Code, Rejected};
 use parking_lot::Mutex;
 use proto::etcdserverpb::request_op::Request;
@@ -170,6 +171,9 @@ impl Client {
     }
 
     async fn create(&self, create: WatchCreateRequest) -> Result<(), Status> {
+        if create.watch_id == NO_WATCH {
+            return self.refuse(RESERVED_ID).await;
+        }
         let Some(id) = self.watchers.lock().choose_id(create.watch_id) else {
             return self.refuse(DUPLICATE_ID).await;
         };
