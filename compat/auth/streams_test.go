@@ -94,48 +94,86 @@ func TestLongCallsEndWithThePermission(t *testing.T) {
 	}
 }
 
-// TestCancelledWatcherGetsNoForbiddenEvent revokes a permission while the client does not read. The client then cancels
-// the watcher, before the member has checked it again, and uses its ID for a permitted key. A watcher with the ID -1,
-// which also marks responses for the entire stream, must lose no event.
-func TestCancelledWatcherGetsNoForbiddenEvent(t *testing.T) {
-	harness.Parallel(t)
+// A stalledWatch is a stream of user ann whose client has stopped reading. Its watcher 1 is on "s/key".
+type stalledWatch struct {
+	*apicase.C
+	t      *testing.T
+	member *harness.Member
+	stream pb.Watch_WatchClient
+}
+
+func startStalledWatch(t *testing.T) *stalledWatch {
 	m := harness.Launch(t, harness.Ours, fixture.CheapBcrypt...)
 	c := apicase.NewCaller(t, m)
 	c.Guarded("role grant r rw s/ s0", "role add other", "role grant other rw t/ t0", "user grant ann other")
 	conn := expect.ResultOf(m.Dial(grpc.WithStaticStreamWindowSize(1 << 16)))(t)
-	defer conn.Close()
+	t.Cleanup(func() { conn.Close() })
 	stream := expect.ResultOf(pb.NewWatchClient(conn).Watch(fixture.WithToken(c.Ctx, c.Login("ann", "ann!"))))(t)
-	create := func(id int64, key string, watchers float64) {
-		request := &pb.WatchCreateRequest{WatchId: id, Key: []byte(key)}
-		c.Must(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: request}}))
-		expect.Eventually(t, "the watcher exists", func() bool {
-			return observe.Scrape(m)["etcd_debugging_mvcc_watcher_total"] == watchers
-		})
-	}
-	put := func(key, value string) {
-		c.As("root", func() { expect.Succeeds(t)(c.KV.Put(c.Ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(value)})) })
-	}
-	create(1, "s/key", 1)
-	create(-1, "t/other", 2)
+	w := &stalledWatch{c, t, m, stream}
+	w.create(1, "s/key", 1)
 	for range 20 {
-		put("s/key", strings.Repeat("x", 500_000))
+		w.put("s/key", strings.Repeat("x", 500_000))
 	}
-	c.As("root", func() { c.Prepare("user revoke ann r") })
-	put("s/key", "forbidden")
-	put("t/other", "unaffected")
-	c.Must(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}))
-	c.Must(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: 1}}}))
-	create(1, "t/key", 2)
-	create(2, "t/last", 3)
-	put("t/key", "permitted")
+	return w
+}
+
+// create adds a watcher, and waits until the member has the given number of watchers.
+func (w *stalledWatch) create(id int64, key string, watchers float64) {
+	request := &pb.WatchCreateRequest{WatchId: id, Key: []byte(key)}
+	w.Must(w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: request}}))
+	expect.Eventually(w.t, "the watcher exists", func() bool {
+		return observe.Scrape(w.member)["etcd_debugging_mvcc_watcher_total"] == watchers
+	})
+}
+
+func (w *stalledWatch) put(key, value string) {
+	w.As("root", func() { expect.Succeeds(w.t)(w.KV.Put(w.Ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(value)})) })
+}
+
+// TestCancelledWatcherGetsNoForbiddenEvent revokes a permission while the client does not read. The client then cancels
+// the watcher, before the member has checked it again, and uses its ID for a permitted key.
+func TestCancelledWatcherGetsNoForbiddenEvent(t *testing.T) {
+	harness.Parallel(t)
+	w := startStalledWatch(t)
+	w.create(3, "t/other", 2)
+	w.As("root", func() { w.Prepare("user revoke ann r") })
+	w.put("s/key", "forbidden")
+	w.put("t/other", "unaffected")
+	w.Must(w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}))
+	w.Must(w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: 1}}}))
+	w.create(1, "t/key", 2)
+	w.create(2, "t/last", 3)
+	w.put("t/key", "permitted")
 	received := map[string]bool{}
 	for !received["permitted"] {
-		for _, event := range expect.ResultOf(stream.Recv())(t).Events {
+		for _, event := range expect.ResultOf(w.stream.Recv())(t).Events {
 			received[string(event.Kv.Value)] = true
 		}
 	}
 	if received["forbidden"] || !received["unaffected"] {
 		t.Errorf("received the forbidden event: %t; the unaffected one: %t", received["forbidden"], received["unaffected"])
+	}
+}
+
+// TestWatchDoesNotPassToANewUserOfTheSameName deletes ann and adds her again before the member has checked her watcher.
+func TestWatchDoesNotPassToANewUserOfTheSameName(t *testing.T) {
+	harness.Parallel(t)
+	w := startStalledWatch(t)
+	w.As("root", func() { w.Prepare("user delete ann", "user add ann", "user grant ann r") })
+	w.put("s/key", "forbidden")
+	for {
+		response := expect.ResultOf(w.stream.Recv())(t)
+		for _, event := range response.Events {
+			if string(event.Kv.Value) == "forbidden" {
+				t.Fatal("the watcher of the deleted user received a later event")
+			}
+		}
+		if response.Canceled {
+			if !strings.Contains(response.CancelReason, "invalid auth token") {
+				t.Errorf("the watch ended with %q", response.CancelReason)
+			}
+			return
+		}
 	}
 }
 

@@ -158,8 +158,11 @@ impl Authenticator {
             let revision = core.store.auth().read(store::auth::Auth::revision);
             AuthInfo { user, revision, is_signed: false }
         };
-        if let Some(user) = caller.admitted_user() {
-            return Some(here(Arc::clone(user)));
+        if let Some(admitted) = caller.admitted() {
+            let user = here(Arc::clone(&admitted.user));
+            // A running call does not pass to a new user of the same name.
+            let is_replaced = core.store.auth().read(|auth| auth.is_replaced(admitted.identity()));
+            return (!is_replaced).then_some(user);
         }
         let Some(token) = caller.token() else {
             let name = caller.certificate().filter(|_| self.takes_certificates);

@@ -71,7 +71,8 @@ impl Permit {
     #[cfg(test)]
     pub(crate) fn of(api: &Arc<Api>, user: &str) -> Self {
         let origin = crate::auth::Origin::new(net::RemoteAddress::Unix, None);
-        let caller = Caller::new(origin, &http::HeaderMap::new()).admitted_as(&user.into());
+        let user = AuthInfo { user: user.into(), revision: u64::MAX, is_signed: false };
+        let caller = Caller::new(origin, &http::HeaderMap::new()).admitted_as(&user);
         Self { pipeline: Pipeline::new(Arc::clone(api)), caller, auth_info: None, checked_at: 0 }
     }
 
@@ -84,7 +85,7 @@ impl Permit {
     /// after the token expires or becomes stale.
     pub(crate) fn for_long_call(&self) -> Self {
         let caller = match &self.auth_info {
-            Some(auth_info) => self.caller.admitted_as(&auth_info.user),
+            Some(auth_info) => self.caller.admitted_as(auth_info),
             None => self.caller.clone(),
         };
         Self {

@@ -101,7 +101,9 @@ impl Change<'_> {
     fn put_user(&mut self, row: authpb::User) {
         let value = Bytes::from(row.encode_to_vec());
         self.table.put(schema::AUTH_USERS, row.name.clone(), value);
-        self.auth.insert_user(row.name.clone(), row);
+        let earlier = self.auth.users.get(&row.name);
+        let added_at = earlier.map_or(self.auth.revision + 1, |user| user.added_at);
+        self.auth.insert_user(row.name.clone(), row, added_at);
     }
 
     /// Stores a role and clears its users' cached permissions, which are rebuilt on demand.

@@ -63,6 +63,8 @@ struct User {
     grants: OnceLock<Grants>,
     /// The number of the last change of the user or of the user's roles.
     changed_at: u64,
+    /// The auth revision since which the user is known to exist; 0 if loaded at the start.
+    added_at: u64,
 }
 
 impl User {
@@ -131,21 +133,27 @@ impl Auth {
             changes: 0,
             all_changed_at: 0,
         };
-        users.into_iter().for_each(|(name, row)| auth.insert_user(name, row));
+        users.into_iter().for_each(|(name, row)| auth.insert_user(name, row, 0));
         Ok(auth)
     }
 
     /// Continues with the state of an installed snapshot.
-    pub(crate) fn replace(&mut self, loaded: Self) {
+    pub(crate) fn replace(&mut self, mut loaded: Self) {
+        for (name, user) in &mut loaded.users {
+            // Another password hash may mean that the user was deleted and added again.
+            let same = self.users.get(name).filter(|it| it.row.password == user.row.password);
+            user.added_at = same.map_or(loaded.revision, |it| it.added_at);
+        }
         *self = Self { changes: self.changes, all_changed_at: self.changes, ..loaded };
     }
 
-    fn insert_user(&mut self, name: Bytes, row: authpb::User) {
+    fn insert_user(&mut self, name: Bytes, row: authpb::User, added_at: u64) {
         self.remove_user(&name);
         for role in &row.roles {
             self.holders.entry(role.clone()).or_default().insert(name.clone());
         }
-        self.users.insert(name, User { row, grants: OnceLock::new(), changed_at: self.changes });
+        let user = User { row, grants: OnceLock::new(), changed_at: self.changes, added_at };
+        self.users.insert(name, user);
     }
 
     /// Removes a user, and returns the key of the user's row.
@@ -163,6 +171,11 @@ impl Auth {
     pub fn has_changed_for(&self, user: &str, changes: u64) -> bool {
         let has_changed = |user: &User| user.changed_at.max(self.all_changed_at) > changes;
         self.is_enabled && self.user(user).is_none_or(has_changed)
+    }
+
+    /// Whether the caller's name now belongs to a user who was added after the caller's revision.
+    pub fn is_replaced(&self, who: Identity<'_>) -> bool {
+        self.user(who.user).is_some_and(|user| user.added_at > who.revision)
     }
 
     /// Whether authentication is on.

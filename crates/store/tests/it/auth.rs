@@ -3,6 +3,7 @@
 use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use store::StoreOptions;
+use store::auth::{Auth, Identity};
 
 use crate::member::Member;
 
@@ -54,4 +55,27 @@ fn a_change_concerns_exactly_the_users_whose_permissions_it_touches() {
     assert!(apply!(member, auth_role_add, name = "ann").is_empty());
     assert_eq!(apply!(member, auth_user_delete, name = "bob"), ["bob"]);
     assert_eq!(apply!(member, auth_role_delete, role = "bob"), ["bob"], "a missing user");
+}
+
+#[test]
+fn only_a_new_user_of_the_same_name_replaces_a_caller() {
+    let (mut member, mut lagging) = (with_users(), with_users());
+    let now = |member: &Member| member.shared().auth().read(Auth::revision);
+    let replaced = |member: &Member, revision| -> Vec<_> {
+        let shared = member.shared();
+        let is_replaced =
+            |user| shared.auth().read(|it| it.is_replaced(Identity { user, revision }));
+        USERS.into_iter().filter(|user| is_replaced(*user)).collect()
+    };
+    let before = now(&member);
+    apply!(member, auth_user_change_password, name = "bob");
+    apply!(member, auth_user_grant_role, user = "bob", role = "ann");
+    apply!(member, auth_user_delete, name = "ann");
+    apply!(member, auth_user_add, name = "ann", hashed_password = "aGFzaA==");
+    member.flush();
+    lagging.replace(&member).unwrap();
+    for member in [&member, &lagging] {
+        assert_eq!(replaced(member, before), ["ann"]);
+        assert!(replaced(member, now(member)).is_empty());
+    }
 }

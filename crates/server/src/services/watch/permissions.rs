@@ -1,8 +1,9 @@
 //! Checks the watchers of a stream again after users or roles have changed.
 //!
-//! *Invariants.* 1. A watcher gets no event after it has lost its permission. 2. If the stream has
-//! a user, its permitted watchers are not affected. A stream that was opened before `auth enable`
-//! has no user, so all its watchers end, and the client must log in to resume them.
+//! *Invariants.* 1. An event is sent only after a check of permissions that is at least as recent
+//! as the event. 2. If the stream has a user, its permitted watchers are not affected. A stream
+//! that was opened before `auth enable` has no user, so all its watchers end, and the client must
+//! log in to resume them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
