@@ -206,3 +206,42 @@ func TestTokenAfterSnapshot(t *testing.T) {
 		harness.Timing(t).Errorf("no snapshot was needed")
 	}
 }
+
+// TestOutdatedJWTDownloadsAfterSnapshot lets a member learn of an administrator only through a snapshot. As in etcd, the
+// administrator's JWT still works for a download after other users have changed.
+func TestOutdatedJWTDownloadsAfterSnapshot(t *testing.T) {
+	harness.Parallel(t)
+	options, _, _ := writeSigningKeys(t, "HS256")
+	flags := slices.Concat(clusters.LagFlags, fixture.CheapBcrypt, []string{"--auth-token=" + options})
+	c := harness.LaunchCluster(t, true, clusters.Mix("QQQ").Kinds(), flags...)
+	leader := c.WaitLeader()
+	lagging := c.Others(leader)[0]
+	root, behind := apicase.NewCaller(t, leader), apicase.NewCaller(t, lagging)
+	root.Guarded()
+	c.Net.Isolate(lagging, harness.Link{Cut: true})
+	root.As("root", func() { root.Prepare("user add admin", "user grant admin root") })
+	token := root.Login("admin", "admin!")
+	root.As("root", func() { root.Prepare("user add other") })
+	root.As("root", func() {
+		for range clusters.LagEntries {
+			root.Put("key=value")
+		}
+	})
+	c.Net.Heal()
+	ctx := fixture.WithToken(behind.Ctx, token)
+	expect.Eventually(t, "the member knows the administrator", func() bool {
+		_, err := behind.Auth().UserList(ctx, &pb.AuthUserListRequest{})
+		return err == nil
+	})
+	conn := expect.ResultOf(lagging.Plain())(t)
+	download, err := pb.NewMaintenanceClient(conn).Snapshot(ctx, &pb.SnapshotRequest{})
+	for err == nil {
+		_, err = download.Recv()
+	}
+	if err != io.EOF {
+		t.Errorf("the download: %v", err)
+	}
+	if clusters.SnapshotsInstalled(t, lagging) == 0 {
+		harness.Timing(t).Errorf("no snapshot was needed")
+	}
+}
