@@ -56,6 +56,8 @@ const FLAGS = [
   "--disable-gpu",
   "--in-process-gpu",
   "--disable-software-rasterizer",
+  // Chromium aborts the animated scrolling of an element that it has not drawn yet.
+  "--disable-smooth-scrolling",
   // All tabs of a profile share one process, which compiles each script only once.
   "--renderer-process-limit=1",
   "--disable-site-isolation-trials",
