@@ -364,7 +364,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Backup "backup-base-interval" "24h" set!(days backup.base_interval), "How often a full snapshot is uploaded, if anything has changed. Not in etcd.";
     Backup "backup-retention" "7d" set!(days backup.retention), "How far back a restore must be able to go; older objects are deleted (0: keep everything). Not in etcd.";
     Backup "backup-encrypt-to" "" Effect::Value(Form::Text, add_backup_keys), "Encrypt the backup to these age public keys, or files with such keys, separated by commas. Not in etcd.";
-    Backup "backup-verify-interval" "0s" set!(days backup.verify_interval), "How often a follower restores the backup for a trial and checks its hash (0: never). Not in etcd.";
+    Backup "backup-verify-interval" "0s" set!(days backup.verify_interval), "How often a member restores the backup as a test and checks its hash (0: never). Not in etcd.";
     Backup "backup-identity-file" "" set!(text backup.identity_file), "The file with an age secret key. Only the verification of an encrypted backup needs it. Not in etcd.";
 
     Profiling "enable-pprof" "false" set!(bool enable_pprof), "Serve CPU and memory profiles under /debug/pprof/.";

@@ -69,9 +69,6 @@ pub(crate) struct AuthInfo {
     pub(crate) revision: u64,
     /// Whether the revision comes from a signed token rather than from this member's state.
     pub(crate) is_signed: bool,
-    /// The newest auth revision that was known when the user was identified. It is higher than
-    /// `revision` for an outdated JWT, which requests that need only the role root accept.
-    pub(crate) identified_at: u64,
 }
 
 impl AuthInfo {
@@ -157,16 +154,13 @@ impl Authenticator {
     /// Looks up the user of a call in this member's current state. Returns `None` for an unknown
     /// token.
     pub(crate) fn known(&self, core: &Core, caller: &Caller) -> Option<AuthInfo> {
-        let current = || core.store.auth().read(store::auth::Auth::revision);
-        let here = |user: Arc<str>| {
-            let revision = current();
-            AuthInfo { user, revision, is_signed: false, identified_at: revision }
-        };
+        let (revision, is_replaced) = core.store.auth().read(|auth| {
+            (auth.revision(), caller.admitted().is_some_and(|it| auth.is_replaced(it.identity())))
+        });
+        let here = |user: Arc<str>| AuthInfo { user, revision, is_signed: false };
         if let Some(admitted) = caller.admitted() {
-            let user = here(Arc::clone(&admitted.user));
             // A running call does not pass to a new user of the same name.
-            let then = Identity { user: &admitted.user, revision: admitted.identified_at };
-            return (!core.store.auth().read(|auth| auth.is_replaced(then))).then_some(user);
+            return (!is_replaced).then(|| here(Arc::clone(&admitted.user)));
         }
         let Some(token) = caller.token() else {
             let name = caller.certificate().filter(|_| self.takes_certificates);
@@ -174,10 +168,7 @@ impl Authenticator {
         };
         match &self.tokens {
             Tokens::Simple => core.store.tokens().user(token, core.now()).map(here),
-            Tokens::Signed(signed) => {
-                let user = signed.check(token, core.clock.unix_ms() / 1_000)?;
-                Some(AuthInfo { identified_at: user.identified_at.max(current()), ..user })
-            }
+            Tokens::Signed(signed) => signed.check(token, core.clock.unix_ms() / 1_000),
             Tokens::None => None,
         }
     }

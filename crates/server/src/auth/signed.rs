@@ -128,13 +128,7 @@ impl Signed {
     pub(super) fn check(&self, token: &str, now: u64) -> Option<AuthInfo> {
         let auth_info = |user: Arc<str>, claims: &Claims| {
             let is_valid = claims.expires.is_none_or(|at| now < at);
-            let revision = claims.revision;
-            is_valid.then_some(AuthInfo {
-                user,
-                revision,
-                is_signed: true,
-                identified_at: revision,
-            })
+            is_valid.then_some(AuthInfo { user, revision: claims.revision, is_signed: true })
         };
         if let Some((user, claims)) = self.verified.read().get(token) {
             return auth_info(Arc::clone(user), claims);

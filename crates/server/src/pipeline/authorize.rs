@@ -1,12 +1,17 @@
 //! Identifies the user of a request and checks the user's permissions.
 //!
-//! *Invariants.* A request is never rejected just because this member lags. Before it denies
-//! permission, the member waits for a read index and checks again.
+//! *Invariants.*
+//! 1. A request is never rejected just because this member lags. Before it denies permission, the
+//!    member waits for a read index and checks again.
+//! 2. A token permits nothing unless this member knows that it was issued for its user's current
+//!    password.
+//! 3. No change is permitted just because this member lags. If applying its entry would not notice
+//!    a revoked token, the member waits for a read index and checks again.
 
 use std::sync::Arc;
 
 use node::requests::Rejected;
-use node::requests::plan::{self, Request};
+use node::requests::plan::{self, Request, Way};
 use peer::BoxFuture;
 use store::ApplyError;
 use store::auth::Need;
@@ -33,7 +38,7 @@ pub(super) async fn authorize(
     caller: &Caller,
     request: &dyn Request,
 ) -> Verdict<Option<AuthInfo>> {
-    let mut has_caught_up = false;
+    let mut read_index: Option<Result<(), Rejected>> = None;
     loop {
         if !api.store.auth().is_enabled() {
             return Verdict { user: Arc::default(), result: Ok(None) };
@@ -43,18 +48,22 @@ pub(super) async fn authorize(
             Err(reason) => return Verdict { user: Arc::default(), result: Err(reason) },
         };
         let user = Arc::clone(&auth_info.user);
-        let Err((error, need)) = judge(api, &auth_info, request) else {
-            return Verdict { user, result: Ok(Some(auth_info)) };
+        let result = match (judge(api, &auth_info, request), read_index) {
+            (Ok(()), _) if !is_decided_here(request) => Ok(Some(auth_info)),
+            // Permissions may have changed in an entry that is not applied here yet.
+            (_, None) => {
+                read_index = Some(api.bounded_read_index().await);
+                continue;
+            }
+            (Ok(()), Some(confirmed)) => confirmed.map(|()| Some(auth_info)),
+            // A refusal stands even if the read index has failed.
+            (Err((error, need)), Some(_)) => {
+                let reason = Rejected::from(error);
+                api.auth.log_refusal(&auth_info, &need, &reason);
+                Err(reason)
+            }
         };
-        if has_caught_up {
-            let reason = Rejected::from(error);
-            api.auth.log_refusal(&auth_info, &need, &reason);
-            return Verdict { user, result: Err(reason) };
-        }
-        // The permission may have been granted in an entry that is not applied here yet. If the
-        // read index fails, this member's current state decides.
-        let _newest = api.bounded_read_index().await;
-        has_caught_up = true;
+        return Verdict { user, result };
     }
 }
 
@@ -63,14 +72,29 @@ fn judge(
     auth_info: &AuthInfo,
     request: &dyn Request,
 ) -> Result<(), (ApplyError, String)> {
-    let (lessor, mut refused) = (api.store.lessor(), String::new());
+    let (who, lessor, mut refused) = (auth_info.identity(), api.store.lessor(), String::new());
     let judged = api.store.auth().read(|auth| {
         plan::rights(request, &mut |need| {
-            let judged = auth.judge(auth_info.identity(), need, lessor);
+            let judged = match auth.predates_password(who) {
+                true => Err(ApplyError::AuthOldRevision),
+                false => auth.judge(who, need, lessor),
+            };
             judged.inspect_err(|_| refused = describe(need))
         })
     });
     judged.map_err(|error| (error, refused))
+}
+
+/// Whether a request is a change whose token only this member can judge. As in etcd, applying an
+/// entry checks the auth revision only together with a permission for keys.
+fn is_decided_here(request: &dyn Request) -> bool {
+    let (mut needs_keys, mut needs_role) = (false, false);
+    let mut note = |need: Need<'_>| {
+        needs_keys |= matches!(need, Need::Keys(..));
+        needs_role |= matches!(need, Need::Root | Need::Leased(..));
+        Ok(())
+    };
+    request.way() == Way::Propose && request.needs(&mut note).is_ok() && needs_role && !needs_keys
 }
 
 /// Describes a required permission for the log.

@@ -71,7 +71,7 @@ impl Permit {
     #[cfg(test)]
     pub(crate) fn of(api: &Arc<Api>, user: &str) -> Self {
         let origin = crate::auth::Origin::new(net::RemoteAddress::Unix, None);
-        let user = AuthInfo { user: user.into(), identified_at: u64::MAX, ..AuthInfo::default() };
+        let user = AuthInfo { user: user.into(), revision: u64::MAX, ..AuthInfo::default() };
         let caller = Caller::new(origin, &http::HeaderMap::new()).admitted_as(&user);
         Self { pipeline: Pipeline::new(Arc::clone(api)), caller, auth_info: None, checked_at: 0 }
     }

@@ -63,7 +63,7 @@ impl Demand<'_> {
 
 impl plan::Request for Demand<'_> {
     fn way(&self) -> Way {
-        Way::Here
+        if self.changes_members() { Way::Propose } else { Way::Here }
     }
 
     fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {

@@ -16,7 +16,7 @@ use proto::etcdserverpb::{
 };
 
 use super::ranges::is_open;
-use super::{Auth, ROOT, password};
+use super::{Auth, ROOT, Since, password};
 use crate::backend::Memtable;
 use crate::error::ApplyError;
 use crate::schema;
@@ -101,9 +101,13 @@ impl Change<'_> {
     fn put_user(&mut self, row: authpb::User) {
         let value = Bytes::from(row.encode_to_vec());
         self.table.put(schema::AUTH_USERS, row.name.clone(), value);
-        let earlier = self.auth.users.get(&row.name);
-        let added_at = earlier.map_or(self.auth.revision + 1, |user| user.added_at);
-        self.auth.insert_user(row.name.clone(), row, added_at);
+        let next = self.auth.revision + 1;
+        let since = match self.auth.users.get(&row.name) {
+            None => Since::at(next),
+            Some(user) if user.row.password == row.password => user.since,
+            Some(user) => Since { password: next, ..user.since },
+        };
+        self.auth.insert_user(row.name.clone(), row, since);
     }
 
     /// Stores a role and clears its users' cached permissions, which are rebuilt on demand.

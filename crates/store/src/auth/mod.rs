@@ -63,8 +63,21 @@ struct User {
     grants: OnceLock<Grants>,
     /// The number of the last change of the user or of the user's roles.
     changed_at: u64,
-    /// The auth revision since which the user is known to exist; 0 if loaded at the start.
-    added_at: u64,
+    since: Since,
+}
+
+/// The auth revisions since which this member knows a user, and the user's current password. The
+/// database does not record them, so both begin at the revision that was loaded.
+#[derive(Clone, Copy)]
+struct Since {
+    user: u64,
+    password: u64,
+}
+
+impl Since {
+    fn at(revision: u64) -> Self {
+        Self { user: revision, password: revision }
+    }
 }
 
 impl User {
@@ -133,7 +146,7 @@ impl Auth {
             changes: 0,
             all_changed_at: 0,
         };
-        users.into_iter().for_each(|(name, row)| auth.insert_user(name, row, 0));
+        users.into_iter().for_each(|(name, row)| auth.insert_user(name, row, Since::at(revision)));
         Ok(auth)
     }
 
@@ -141,18 +154,21 @@ impl Auth {
     pub(crate) fn replace(&mut self, mut loaded: Self) {
         for (name, user) in &mut loaded.users {
             // Another password hash may mean that the user was deleted and added again.
-            let same = self.users.get(name).filter(|it| it.row.password == user.row.password);
-            user.added_at = same.map_or(loaded.revision, |it| it.added_at);
+            user.since = self.with_same_password(name, user).map_or(user.since, |it| it.since);
         }
         *self = Self { changes: self.changes, all_changed_at: self.changes, ..loaded };
     }
 
-    fn insert_user(&mut self, name: Bytes, row: authpb::User, added_at: u64) {
+    fn with_same_password(&self, name: &[u8], other: &User) -> Option<&User> {
+        self.users.get(name).filter(|user| user.row.password == other.row.password)
+    }
+
+    fn insert_user(&mut self, name: Bytes, row: authpb::User, since: Since) {
         self.remove_user(&name);
         for role in &row.roles {
             self.holders.entry(role.clone()).or_default().insert(name.clone());
         }
-        let user = User { row, grants: OnceLock::new(), changed_at: self.changes, added_at };
+        let user = User { row, grants: OnceLock::new(), changed_at: self.changes, since };
         self.users.insert(name, user);
     }
 
@@ -175,7 +191,12 @@ impl Auth {
 
     /// Whether the caller's name now belongs to a user who was added after the caller's revision.
     pub fn is_replaced(&self, who: Identity<'_>) -> bool {
-        self.user(who.user).is_some_and(|user| user.added_at > who.revision)
+        self.user(who.user).is_some_and(|user| user.since.user > who.revision)
+    }
+
+    /// Whether the caller may have logged in with an earlier password of this user name.
+    pub fn predates_password(&self, who: Identity<'_>) -> bool {
+        self.user(who.user).is_some_and(|user| user.since.password > who.revision)
     }
 
     /// Whether authentication is on.
@@ -290,8 +311,8 @@ impl Auth {
     /// Whether the tokens that a user obtained in the `earlier` state are still valid. They are not
     /// if the entries between the two states would have revoked them.
     pub(crate) fn keeps_tokens(&self, earlier: &Self, name: &str) -> bool {
-        let password = |auth: &Self| auth.user(name).map(|user| user.row.password.clone());
-        self.is_enabled && password(self).is_some() && password(self) == password(earlier)
+        let is_same = |user| earlier.with_same_password(name.as_bytes(), user).is_some();
+        self.is_enabled && self.user(name).is_some_and(is_same)
     }
 
     /// Whether users and roles have changed since the caller was authenticated.

@@ -79,3 +79,29 @@ fn only_a_new_user_of_the_same_name_replaces_a_caller() {
         assert!(replaced(member, now(member)).is_empty());
     }
 }
+
+#[test]
+fn a_login_predates_each_password_that_the_member_has_learned_since() {
+    let (mut member, mut lagging) = (with_users(), with_users());
+    let now = |member: &Member| member.shared().auth().read(Auth::revision);
+    let predated = |member: &Member, revision| -> Vec<_> {
+        let shared = member.shared();
+        let predates =
+            |user| shared.auth().read(|it| it.predates_password(Identity { user, revision }));
+        USERS.into_iter().filter(|user| predates(*user)).collect()
+    };
+    let before = now(&member);
+    apply!(member, auth_user_grant_role, user = "bob", role = "ann");
+    assert!(predated(&member, before).is_empty());
+    apply!(member, auth_user_delete, name = "ann");
+    apply!(member, auth_user_add, name = "ann", hashed_password = "b25l");
+    let with_first_password = now(&member);
+    apply!(member, auth_user_change_password, name = "ann", hashed_password = "dHdv");
+    member.flush();
+    lagging.replace(&member).unwrap();
+    for member in [&member, &lagging] {
+        assert_eq!(predated(member, before), ["ann"]);
+        assert_eq!(predated(member, with_first_password), ["ann"]);
+        assert!(predated(member, now(member)).is_empty());
+    }
+}

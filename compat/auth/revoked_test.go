@@ -1,0 +1,157 @@
+package auth
+
+import (
+	"context"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"quorate/compat/harness"
+	"quorate/compat/internal/apicase"
+	"quorate/compat/internal/clusters"
+	"quorate/compat/internal/expect"
+	"quorate/compat/internal/fixture"
+)
+
+// revocations are the ways to end the tokens of the administrator "admin" while that name keeps the role root.
+var revocations = map[string][]string{
+	"new password": {"user passwd admin admin!"},
+	"new user":     {"user delete admin", "user add admin", "user grant admin root"},
+}
+
+// administer makes the requests for which etcd ignores a token's auth revision, and returns their errors.
+func administer(c *apicase.C, token string, lease int64) map[string]error {
+	ctx := fixture.WithToken(c.Ctx, token)
+	_, added := c.Auth().RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "added"})
+	_, listed := pb.NewLeaseClient(c.Conn).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: lease, Keys: true})
+	_, revoked := pb.NewLeaseClient(c.Conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease})
+	download, downloaded := pb.NewMaintenanceClient(c.Conn).Snapshot(ctx, &pb.SnapshotRequest{})
+	for downloaded == nil {
+		_, downloaded = download.Recv()
+	}
+	if downloaded == io.EOF {
+		downloaded = nil
+	}
+	return map[string]error{"role add": added, "keys of a lease": listed, "lease revoke": revoked, "snapshot": downloaded}
+}
+
+// withAdmin starts three members with the administrator "admin" and a leased key. It returns a caller with root's token at
+// the leader, a follower, and the lease.
+func withAdmin(t *testing.T, tokens string) (*harness.Cluster, *apicase.C, *harness.Member, int64) {
+	flags := slices.Concat(clusters.LagFlags, fixture.CheapBcrypt, []string{"--auth-token=" + tokens})
+	c := harness.LaunchCluster(t, true, clusters.Mix("QQQ").Kinds(), flags...)
+	leader := c.WaitLeader()
+	root := apicase.NewCaller(t, leader)
+	lease := expect.ResultOf(pb.NewLeaseClient(root.Conn).LeaseGrant(root.Ctx, &pb.LeaseGrantRequest{TTL: 3600}))(t).ID
+	expect.ResultOf(root.KV.Put(root.Ctx, &pb.PutRequest{Key: []byte("leased"), Lease: lease}))(t)
+	root.Guarded("user add admin", "user grant admin root")
+	root.Ctx = fixture.WithToken(root.Ctx, root.Login("root", "root!"))
+	for _, m := range c.Members {
+		m.Root = "root!"
+		m.Reconnect()
+	}
+	return c, root, c.Others(leader)[0], lease
+}
+
+// awaitUsers waits until a member has applied all changes of users.
+func awaitUsers(t *testing.T, c *apicase.C) {
+	expect.Eventually(t, "a login at the member", func() bool { return c.Login("root", "root!") != "" })
+}
+
+// TestJWTEndsWithItsPassword revokes an administrator's JWT. A member learns of that from the log, from a snapshot, or from
+// its own database after a restart. A JWT that is outdated only by changes of other users keeps working, as in etcd.
+func TestJWTEndsWithItsPassword(t *testing.T) {
+	harness.Parallel(t)
+	for name, revocation := range revocations {
+		for _, source := range []string{"log", "snapshot", "restart"} {
+			t.Run(name+"/"+source, func(t *testing.T) {
+				harness.Parallel(t)
+				options, _, _ := writeSigningKeys(t, "HS256")
+				c, root, member, lease := withAdmin(t, options)
+				caller := apicase.NewCaller(t, member)
+				old := caller.Login("admin", "admin!")
+				if source == "snapshot" {
+					c.Net.Isolate(member, harness.Link{Cut: true})
+				}
+				root.Prepare(revocation...)
+				switch source {
+				case "snapshot":
+					clusters.FillLog(t, c, c.WaitLeader(), clusters.LagEntries)
+					c.Net.Heal()
+				case "restart":
+					awaitUsers(t, caller)
+					harness.MustStop(t, member)
+					harness.MustStart(t, member)
+					caller = apicase.NewCaller(t, member)
+				}
+				awaitUsers(t, caller)
+				for request, err := range administer(caller, old, lease) {
+					if !strings.Contains(harness.Error(err), "revision of auth store is old") {
+						t.Errorf("%s with the revoked token: %v", request, err)
+					}
+				}
+				outdated := caller.Login("admin", "admin!")
+				root.Prepare("user add other")
+				for request, err := range administer(caller, outdated, lease) {
+					if err != nil {
+						t.Errorf("%s with the new token: %v", request, err)
+					}
+				}
+				if source == "snapshot" && clusters.SnapshotsInstalled(t, member) == 0 {
+					harness.Timing(t).Errorf("no snapshot was needed")
+				}
+			})
+		}
+	}
+}
+
+// TestLaggingMemberProposesNothingForARevokedToken holds back the revocation from a member that can still send proposals.
+func TestLaggingMemberProposesNothingForARevokedToken(t *testing.T) {
+	harness.Parallel(t)
+	for name, revocation := range revocations {
+		for _, kind := range []string{"simple", "jwt"} {
+			t.Run(name+"/"+kind, func(t *testing.T) {
+				harness.Parallel(t)
+				tokens := kind
+				if kind == "jwt" {
+					tokens, _, _ = writeSigningKeys(t, "HS256")
+				}
+				c, root, member, lease := withAdmin(t, tokens)
+				caller := apicase.NewCaller(t, member)
+				old := fixture.WithToken(caller.Ctx, caller.Login("admin", "admin!"))
+				moved := &pb.MemberUpdateRequest{
+					ID: c.MustID(member), PeerURLs: []string{member.PeerURL(), fixture.LocalURL("http", harness.FreePort())},
+				}
+				for _, other := range c.Others(member) {
+					c.Net.Set(other, member, harness.Link{Hold: true})
+				}
+				root.Prepare(revocation...)
+				ctx, cancel := context.WithTimeout(old, 500*time.Millisecond)
+				defer cancel()
+				// The member cannot respond, so only the effects count.
+				var sent sync.WaitGroup
+				sent.Go(func() { _, _ = caller.Auth().RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "added"}) })
+				sent.Go(func() { _, _ = pb.NewLeaseClient(caller.Conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}) })
+				sent.Go(func() { _, _ = caller.Cluster.MemberUpdate(ctx, moved) })
+				sent.Wait()
+				c.Net.Heal()
+				awaitUsers(t, caller)
+				members := expect.ResultOf(caller.Cluster.MemberList(root.Ctx, &pb.MemberListRequest{Linearizable: true}))(t)
+				if strings.Contains(members.String(), moved.PeerURLs[1]) {
+					t.Errorf("the revoked token has changed a member: %v", members)
+				}
+				// These requests fail if the earlier ones took effect.
+				for request, err := range administer(caller, caller.Login("admin", "admin!"), lease) {
+					if err != nil {
+						t.Errorf("%s with a new token: %v", request, err)
+					}
+				}
+			})
+		}
+	}
+}
