@@ -64,7 +64,7 @@ func awaitUsers(t *testing.T, c *apicase.C) {
 }
 
 // TestJWTEndsWithItsPassword revokes an administrator's JWT. A member learns of that from the log, from a snapshot, or from
-// its own database after a restart. A JWT that is outdated only by changes of other users keeps working, as in etcd.
+// its own database after a restart. As in etcd, the JWT still renews leases, and changes of other users do not revoke one.
 func TestJWTEndsWithItsPassword(t *testing.T) {
 	harness.Parallel(t)
 	for name, revocation := range revocations {
@@ -94,6 +94,11 @@ func TestJWTEndsWithItsPassword(t *testing.T) {
 					if !strings.Contains(harness.Error(err), "revision of auth store is old") {
 						t.Errorf("%s with the revoked token: %v", request, err)
 					}
+				}
+				renewals := expect.ResultOf(pb.NewLeaseClient(caller.Conn).LeaseKeepAlive(fixture.WithToken(caller.Ctx, old)))(t)
+				caller.Must(renewals.Send(&pb.LeaseKeepAliveRequest{ID: lease}))
+				if renewed, err := renewals.Recv(); renewed.GetTTL() == 0 {
+					t.Errorf("a renewal with the revoked token: %v", err)
 				}
 				outdated := caller.Login("admin", "admin!")
 				root.Prepare("user add other")

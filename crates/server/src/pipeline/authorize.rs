@@ -3,8 +3,7 @@
 //! *Invariants.*
 //! 1. A request is never rejected just because this member lags. Before it denies permission, the
 //!    member waits for a read index and checks again.
-//! 2. A token permits nothing unless this member knows that it was issued for its user's current
-//!    password.
+//! 2. A token that may predate its user's current password can only renew leases.
 //! 3. No change is permitted just because this member lags. If applying its entry would not notice
 //!    a revoked token, the member waits for a read index and checks again.
 
@@ -74,8 +73,9 @@ fn judge(
 ) -> Result<(), (ApplyError, String)> {
     let (who, lessor, mut refused) = (auth_info.identity(), api.store.lessor(), String::new());
     let judged = api.store.auth().read(|auth| {
+        let is_revoked = auth.predates_password(who) && !request.accepts_earlier_password();
         plan::rights(request, &mut |need| {
-            let judged = match auth.predates_password(who) {
+            let judged = match is_revoked {
                 true => Err(ApplyError::AuthOldRevision),
                 false => auth.judge(who, need, lessor),
             };

@@ -300,6 +300,11 @@ impl Request for LeaseKeepAliveRequest {
         judge(Need::Leased(Right::Write, LeaseId(self.id)))
     }
 
+    /// A renewal accesses no key, and a password change must not end the user's sessions at once.
+    fn accepts_earlier_password(&self) -> bool {
+        true
+    }
+
     fn subject(&self) -> Subject<'_> {
         Subject::lease(self.id)
     }

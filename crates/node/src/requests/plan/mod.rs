@@ -103,6 +103,11 @@ pub trait Request: Sync {
         false
     }
 
+    /// Whether a JWT from before its user's current password still permits the request.
+    fn accepts_earlier_password(&self) -> bool {
+        false
+    }
+
     /// Calls `visit` with the keys and leases that the request may access, for the audit log.
     fn accesses(&self, visit: &mut Judge<'_>) -> Result<(), ApplyError> {
         self.needs(visit)
