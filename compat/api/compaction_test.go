@@ -61,7 +61,7 @@ func TestMeasureCompactionImpactOnWrites(t *testing.T) {
 	harness.Parallel(t)
 	revisions := harness.EnvInt(t, "COMPAT_COMPACTED", 1000)
 	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
-		m := harness.Launch(t, kind)
+		m := harness.LaunchMeasured(t, kind)
 		client := m.Client()
 		last := fillRevisions(t, client, revisions)
 		quiet := measure.P99(measure.WriteLatencies(t, client, time.After(2*time.Second)))

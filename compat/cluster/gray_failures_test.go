@@ -83,7 +83,11 @@ func TestStalledFollowerDelaysNoWrites(t *testing.T) {
 
 func stalledFollower(t *testing.T, m clusters.Mix) {
 	seconds := harness.EnvInt(t, "COMPAT_STALLED", 5)
-	c := harness.LaunchCluster(t, true, m.Kinds(), "--quota-backend-bytes=8589934592")
+	c := harness.NewCluster(t, true, m.Kinds(), "--quota-backend-bytes=8589934592")
+	for _, member := range c.Members {
+		member.Env = append(member.Env, "ETCD_VERIFY=") // etcd's internal checks would slow it down
+	}
+	c.Start(c.Members...)
 	leader, victim := c.Members[0], c.Members[2]
 	signal := func(signal syscall.Signal) {
 		if err := syscall.Kill(victim.Pid(), signal); err != nil {
