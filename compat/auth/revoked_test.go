@@ -160,3 +160,37 @@ func TestLaggingMemberProposesNothingForARevokedToken(t *testing.T) {
 		}
 	}
 }
+
+// TestLaggingMemberListsNoForbiddenKey asks a lagging member for a lease's keys, which that member gets from the leader.
+func TestLaggingMemberListsNoForbiddenKey(t *testing.T) {
+	harness.Parallel(t)
+	for name, test := range map[string]struct {
+		user, key string
+		changes   []string
+	}{
+		"key outside the role": {user: "ann", key: "secret"},
+		"revoked role":         {user: "ann", key: "later", changes: []string{"user revoke ann r"}},
+		"revoked token":        {user: "admin", key: "later", changes: revocations["new password"]},
+	} {
+		t.Run(name, func(t *testing.T) {
+			harness.Parallel(t)
+			c, root, member, lease := withAdmin(t, "simple")
+			root.Prepare("role grant r r l m")
+			caller := apicase.NewCaller(t, member)
+			ctx := fixture.WithToken(caller.Ctx, caller.Login(test.user, test.user+"!"))
+			leases, request := pb.NewLeaseClient(caller.Conn), &pb.LeaseTimeToLiveRequest{ID: lease, Keys: true}
+			if listed, err := leases.LeaseTimeToLive(ctx, request); len(listed.GetKeys()) != 1 {
+				t.Fatalf("the permitted key: %v, %v", listed, err)
+			}
+			for _, other := range c.Others(member) {
+				c.Net.Set(other, member, harness.Link{Hold: true})
+			}
+			root.Prepare(test.changes...)
+			expect.ResultOf(root.KV.Put(root.Ctx, &pb.PutRequest{Key: []byte(test.key), Lease: lease}))(t)
+			defer time.AfterFunc(300*time.Millisecond, c.Net.Heal).Stop()
+			if listed, err := leases.LeaseTimeToLive(ctx, request); err == nil {
+				t.Errorf("the member has listed %q", listed.Keys)
+			}
+		})
+	}
+}

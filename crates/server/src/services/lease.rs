@@ -40,6 +40,14 @@ pub(super) async fn time_to_live(
     (permit, request): Admitted<'_, LeaseTimeToLiveRequest>,
 ) -> Result<EncodedResponse, Status> {
     let remaining = leases::time_to_live(permit, &request).await?;
+    if !remaining.keys.is_empty() {
+        // The leader may know keys, and changes of users, that the admission did not see.
+        permit.bounded_read_index().await?;
+        let readable = permit.for_long_call().readable(&request).await?;
+        if !remaining.keys.iter().all(|key| readable.holds(key)) {
+            return Err(Rejected::PermissionDenied.into());
+        }
+    }
     permit.recheck(&request).await?;
     Ok(EncodedResponse::of(&LeaseTimeToLiveResponse { header: Some(permit.header()), ..remaining }))
 }
