@@ -4,8 +4,8 @@
 //! 1. A request is never rejected just because this member lags. Before it denies permission, the
 //!    member waits for a read index and checks again.
 //! 2. A token that may predate its user's current password can only renew leases.
-//! 3. No change is permitted just because this member lags. If applying its entry would not notice
-//!    a revoked token, the member waits for a read index and checks again.
+//! 3. Once this member knows that authentication is on, it permits no change just because it lags.
+//!    If applying the entry would not notice a revoked token, it waits for a read index first.
 
 use std::sync::Arc;
 

@@ -93,7 +93,9 @@ async fn shrink(api: &Api) -> Result<(), Rejected> {
     Ok(())
 }
 
-pub(super) async fn hash((api, _): Admitted<'_, HashRequest>) -> Result<EncodedResponse, Status> {
+pub(super) async fn hash(
+    (api, request): Admitted<'_, HashRequest>,
+) -> Result<EncodedResponse, Status> {
     api.member.commit_now().await?;
     let reading = Arc::clone(api);
     let (hash, revision) = api
@@ -106,6 +108,7 @@ pub(super) async fn hash((api, _): Admitted<'_, HashRequest>) -> Result<EncodedR
             hashed
         })
         .await??;
+    api.recheck(&request).await?;
     let header = Some(api.member.header(revision));
     Ok(EncodedResponse::of(&HashResponse { header, hash }))
 }
@@ -114,6 +117,7 @@ pub(super) async fn hash_kv(
     (api, request): Admitted<'_, HashKvRequest>,
 ) -> Result<EncodedResponse, Status> {
     let (hash, revision) = corruption::hash(&api.core, Revision(request.revision)).await?;
+    api.recheck(&request).await?;
     Ok(EncodedResponse::of(&HashKvResponse {
         header: Some(api.member.header(revision)),
         hash: hash.hash,
