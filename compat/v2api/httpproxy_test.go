@@ -260,6 +260,10 @@ func TestHTTPProxyReadOnly(t *testing.T) {
 			t.Errorf("%s\n%s", method, expect.SideBySide(out[0], out[1]))
 		}
 	}
+	// Only a Quorate member serves this path, which creates a discovery token.
+	if out := exchange(t, proxies[1].Endpoint(), "GET /new?size=3 HTTP/1.1", ""); !strings.Contains(out, "501") {
+		t.Errorf("GET /new: %s", out)
+	}
 }
 
 // TestHTTPProxyStreams checks that chunked responses are forwarded immediately, that a huge body is not buffered, and

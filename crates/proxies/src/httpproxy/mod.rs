@@ -237,7 +237,8 @@ impl Proxy {
                 None => forward::forward(&self.endpoints, &self.metrics, request, peer).await,
             };
         }
-        if self.is_read_only && request.method() != Method::GET {
+        // Even a GET of `/new` writes: it creates a discovery token.
+        if self.is_read_only && (request.method() != Method::GET || path.route == "/new") {
             let mut refusal = Response::new(grpc::Body::Empty);
             *refusal.status_mut() = StatusCode::NOT_IMPLEMENTED;
             return own(refusal);
