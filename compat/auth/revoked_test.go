@@ -194,3 +194,47 @@ func TestLaggingMemberListsNoForbiddenKey(t *testing.T) {
 		})
 	}
 }
+
+// TestLaggingMemberProposesNothingAnonymous holds back `auth enable` from a member that can still send proposals.
+func TestLaggingMemberProposesNothingAnonymous(t *testing.T) {
+	harness.Parallel(t)
+	c := harness.LaunchCluster(t, true, clusters.Mix("QQQ").Kinds(), fixture.CheapBcrypt...)
+	leader := c.WaitLeader()
+	member := c.Others(leader)[0]
+	root, caller := apicase.NewCaller(t, leader), apicase.NewCaller(t, member)
+	put := func() int64 {
+		return expect.ResultOf(caller.KV.Put(caller.Ctx, &pb.PutRequest{Key: []byte("key")}))(t).Header.Revision
+	}
+	first, second := put(), put()
+	moved := &pb.MemberUpdateRequest{
+		ID: c.MustID(member), PeerURLs: []string{member.PeerURL(), fixture.LocalURL("http", harness.FreePort())},
+	}
+	for _, other := range c.Others(member) {
+		c.Net.Set(other, member, harness.Link{Hold: true})
+	}
+	root.Guarded()
+	root.Ctx = fixture.WithToken(root.Ctx, root.Login("root", "root!"))
+	defer time.AfterFunc(300*time.Millisecond, c.Net.Heal).Stop()
+	maintenance := pb.NewMaintenanceClient(caller.Conn)
+	var sent sync.WaitGroup
+	for name, request := range map[string]func() (any, error){
+		"compaction":    func() (any, error) { return caller.KV.Compact(caller.Ctx, &pb.CompactionRequest{Revision: second}) },
+		"member update": func() (any, error) { return caller.Cluster.MemberUpdate(caller.Ctx, moved) },
+		"alarm": func() (any, error) {
+			return maintenance.Alarm(caller.Ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: moved.ID, Alarm: pb.AlarmType_NOSPACE})
+		},
+		"downgrade": func() (any, error) {
+			return maintenance.Downgrade(caller.Ctx, &pb.DowngradeRequest{Action: pb.DowngradeRequest_ENABLE, Version: "3.6"})
+		},
+	} {
+		sent.Go(func() {
+			if _, err := request(); !strings.Contains(harness.Error(err), "user name is empty") {
+				t.Errorf("an anonymous %s: %v", name, err)
+			}
+		})
+	}
+	sent.Wait()
+	if _, err := root.KV.Range(root.Ctx, &pb.RangeRequest{Key: []byte("key"), Revision: first}); err != nil {
+		t.Errorf("the old revision: %v", err)
+	}
+}

@@ -1,4 +1,4 @@
-//! Validates, enables and cancels cluster downgrades.
+//! Validates, enables and cancels cluster downgrades. The caller has waited for a read index.
 //!
 //! *Absent.* The node moves the cluster to the target version and finishes the downgrade, based on
 //! the member versions that `crate::tasks` collects.
@@ -22,21 +22,16 @@ pub(crate) fn response_version(core: &Core) -> Result<String, Rejected> {
 }
 
 /// Checks that the cluster can be downgraded to `target`, and returns the parsed version.
-pub(crate) async fn validate(core: &Core, target: &str) -> Result<Version, Rejected> {
+pub(crate) fn validate(core: &Core, target: &str) -> Result<Version, Rejected> {
     let target = versions::parse_target(target)?;
     cluster_version(core).ok_or(Rejected::ClusterVersionUnavailable)?;
-    core.read_index().await?;
     versions::check_downgrade(cluster_version(core).as_ref(), &core.store.downgrade(), &target)?;
     Ok(target)
 }
 
 /// Starts a downgrade to the `target` version.
 pub(crate) async fn enable(core: &Core, target: &str) -> Result<(), Rejected> {
-    let begun = async {
-        let target = validate(core, target).await?;
-        set(core, Some(&target)).await
-    };
-    let begun = begun.await;
+    let begun = async { set(core, Some(&validate(core, target)?)).await }.await;
     if let Err(error) = &begun {
         logging::warn("reject downgrade request").text("error", error).emit();
     }
@@ -44,16 +39,13 @@ pub(crate) async fn enable(core: &Core, target: &str) -> Result<(), Rejected> {
 }
 
 /// Cancels the downgrade in progress. As in etcd, the client gets no error if no downgrade is in
-/// progress or if cancelling fails.
+/// progress or if the proposal fails.
 pub(crate) async fn cancel(core: &Core) {
-    let ended = async {
-        core.read_index().await?;
-        if !core.store.downgrade().enabled {
-            return Err(Rejected::NoInflightDowngrade);
-        }
-        set(core, None).await
+    let ended = match core.store.downgrade().enabled {
+        true => set(core, None).await,
+        false => Err(Rejected::NoInflightDowngrade),
     };
-    if let Err(error) = ended.await {
+    if let Err(error) = ended {
         logging::warn("failed to cancel downgrade").text("error", &error).emit();
     }
 }

@@ -52,12 +52,21 @@ fn log_refused(
     refused
 }
 
-async fn propose(core: &Core, change: ConfChange) -> Changed {
+/// Proposes a change that passes the `strict` check. That check also runs before the member catches
+/// up, because it must answer without a quorum.
+async fn propose(
+    permit: &Permit,
+    change: ConfChange,
+    strict: impl Fn() -> Result<(), Rejected>,
+) -> Changed {
+    strict()?;
+    permit.confirm_member_change().await?;
+    strict()?;
     let (kind, id) = (change.r#type().as_str_name(), MemberId(change.node_id()));
-    let changed = core.member.propose_conf_change(change).await;
+    let changed = permit.member.propose_conf_change(change).await;
     if changed.is_ok() {
         logging::info("applied a configuration change through raft")
-            .text("local-member-id", &core.member.id())
+            .text("local-member-id", &permit.member.id())
             .field("raft-conf-change", kind)
             .text("raft-conf-change-node-id", &id)
             .emit();
@@ -76,19 +85,21 @@ pub(crate) async fn add(
     let seconds = (core.clock.unix_ms() / 1_000).to_string();
     let id = worker::bootstrap::member_id(&peer_urls, &seconds);
     let member = Member { id, peer_urls, is_learner, ..Member::default() };
-    let checked = check(core, |sight| membership::may_add(sight, is_learner));
-    log_refused(core, "add", id, checked)?;
-    let members = propose(core, membership::add(&member)).await?;
+    let strict = || {
+        log_refused(core, "add", id, check(core, |sight| membership::may_add(sight, is_learner)))
+    };
+    let members = propose(permit, membership::add(&member), strict).await?;
     Ok((member, members))
 }
 
 /// Removes a member.
 pub(crate) async fn remove(permit: &Permit, id: MemberId) -> Changed {
     let core = &permit.core;
-    log_refused(core, "remove", id, check(core, |sight| membership::may_remove(sight, id)))?;
+    let strict =
+        || log_refused(core, "remove", id, check(core, |sight| membership::may_remove(sight, id)));
     tokio::select! {
         biased;
-        changed = propose(core, membership::remove(id)) => changed,
+        changed = propose(permit, membership::remove(id), strict) => changed,
         // The others may turn this member away before it has received its own removal.
         () = core.member.removed(), if id == core.member.id() => {
             Ok(core.store.members().into_iter().filter(|member| member.id != id).collect())
@@ -98,7 +109,7 @@ pub(crate) async fn remove(permit: &Permit, id: MemberId) -> Changed {
 
 /// Changes the peer URLs of a member. As in etcd, the URLs are stored exactly as given.
 pub(crate) async fn update(permit: &Permit, id: MemberId, urls: Vec<String>) -> Changed {
-    propose(&permit.core, membership::update(id, urls)).await
+    propose(permit, membership::update(id, urls), || Ok(())).await
 }
 
 /// Promotes a learner. Only the leader knows the learner's progress, so a follower asks the leader.
@@ -106,7 +117,7 @@ pub(crate) async fn promote(permit: &Permit, id: MemberId) -> Changed {
     let core = &permit.core;
     let promote_here = async {
         check_promotion(core, id).await?;
-        propose(core, membership::promote(id)).await
+        propose(permit, membership::promote(id), || Ok(())).await
     };
     match promote_here.await {
         Err(Rejected::NotLeader) => promote_there(permit, id).await,
@@ -159,7 +170,7 @@ async fn promote_there(permit: &Permit, id: MemberId) -> Changed {
             // this member makes the proposal.
             if token.is_none() && core.store.auth().is_enabled() {
                 match client.check_promotion(&url, id, until - Instant::now()).await {
-                    Ok(()) => return propose(core, membership::promote(id)).await,
+                    Ok(()) => return propose(permit, membership::promote(id), || Ok(())).await,
                     Err(NotReady) => return Err(Rejected::LearnerNotReady),
                     Err(_) => {}
                 }

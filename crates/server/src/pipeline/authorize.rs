@@ -4,13 +4,11 @@
 //! 1. A request is never rejected just because this member lags. Before it denies permission, the
 //!    member waits for a read index and checks again.
 //! 2. A token that may predate its user's current password can only renew leases.
-//! 3. Once this member knows that authentication is on, it permits no change just because it lags.
-//!    If applying the entry would not notice a revoked token, it waits for a read index first.
 
 use std::sync::Arc;
 
 use node::requests::Rejected;
-use node::requests::plan::{self, Request, Way};
+use node::requests::plan::{self, Request};
 use peer::BoxFuture;
 use store::ApplyError;
 use store::auth::Need;
@@ -37,7 +35,7 @@ pub(super) async fn authorize(
     caller: &Caller,
     request: &dyn Request,
 ) -> Verdict<Option<AuthInfo>> {
-    let mut read_index: Option<Result<(), Rejected>> = None;
+    let mut has_waited = false;
     loop {
         if !api.store.auth().is_enabled() {
             return Verdict { user: Arc::default(), result: Ok(None) };
@@ -47,16 +45,16 @@ pub(super) async fn authorize(
             Err(reason) => return Verdict { user: Arc::default(), result: Err(reason) },
         };
         let user = Arc::clone(&auth_info.user);
-        let result = match (judge(api, &auth_info, request), read_index) {
-            (Ok(()), _) if !is_decided_here(request) => Ok(Some(auth_info)),
-            // Permissions may have changed in an entry that is not applied here yet.
-            (_, None) => {
-                read_index = Some(api.bounded_read_index().await);
+        let result = match judge(api, &auth_info, request) {
+            Ok(()) => Ok(Some(auth_info)),
+            // The permission may have been granted in an entry that is not applied here yet. If the
+            // read index fails, the refusal stands.
+            Err(_) if !has_waited => {
+                drop(api.bounded_read_index().await);
+                has_waited = true;
                 continue;
             }
-            (Ok(()), Some(confirmed)) => confirmed.map(|()| Some(auth_info)),
-            // A refusal stands even if the read index has failed.
-            (Err((error, need)), Some(_)) => {
+            Err((error, need)) => {
                 let reason = Rejected::from(error);
                 api.auth.log_refusal(&auth_info, &need, &reason);
                 Err(reason)
@@ -83,18 +81,6 @@ fn judge(
         })
     });
     judged.map_err(|error| (error, refused))
-}
-
-/// Whether a request is a change whose token only this member can judge. As in etcd, applying an
-/// entry checks the auth revision only together with a permission for keys.
-fn is_decided_here(request: &dyn Request) -> bool {
-    let (mut needs_keys, mut needs_role) = (false, false);
-    let mut note = |need: Need<'_>| {
-        needs_keys |= matches!(need, Need::Keys(..));
-        needs_role |= matches!(need, Need::Root | Need::Leased(..));
-        Ok(())
-    };
-    request.way() == Way::Propose && request.needs(&mut note).is_ok() && needs_role && !needs_keys
 }
 
 /// Describes a required permission for the log.

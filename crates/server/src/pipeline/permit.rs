@@ -5,6 +5,9 @@
 //!    permissions.
 //! 2. A streaming or waiting call belongs to the user who started it. The token is checked once,
 //!    and the user's permissions are checked again whenever users or roles change.
+//! 3. A change that needs root or access to keys is never permitted just because this member lags.
+//!    If applying its entry could overlook a missing permission, the member waits for a read index
+//!    and checks again before it proposes.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -15,7 +18,8 @@ use node::requests::reclaim::alarm_request;
 use node::requests::{Code, Rejected};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
-use store::auth::Readable;
+use store::auth::need::Judge;
+use store::auth::{Need, Readable};
 use store::{ApplyError, Response};
 
 use super::Pipeline;
@@ -42,6 +46,36 @@ impl<E: Entry> Proposal for E {
     fn into_entry(self: Box<Self>) -> InternalRaftRequest {
         Entry::into_entry(*self)
     }
+}
+
+/// Any change of members, whichever API it came through.
+struct MemberChange;
+
+impl Request for MemberChange {
+    fn way(&self) -> Way {
+        Way::Propose
+    }
+
+    fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
+        judge(Need::Root)
+    }
+}
+
+/// Whether applying the entry of a request could overlook a missing permission. As in etcd,
+/// applying notices a revoked token only when it checks a permission for keys, and it does not
+/// check compactions and alarms at all.
+fn is_decided_here(request: &dyn Request, has_user: bool) -> bool {
+    let mut is_decided = false;
+    let needs_no_keys = request.needs(&mut |need| {
+        match need {
+            Need::Keys(..) => return Err(ApplyError::PermissionDenied),
+            Need::Root => is_decided = true,
+            Need::Leased(..) => is_decided |= has_user,
+            _ => {}
+        }
+        Ok(())
+    });
+    needs_no_keys.is_ok() && is_decided
 }
 
 /// How often a request is checked or proposed again because users or roles changed meanwhile.
@@ -218,7 +252,8 @@ impl Permit {
     /// Proposes a request of any type. [`Self::answer`] converts the result to the matching
     /// response type.
     pub(crate) async fn execute(&self, request: Box<dyn Proposal>) -> Result<Response, Rejected> {
-        if self.limits.is_some() || self.store.auth().is_enabled() || self.top.is_active() {
+        let is_guarded = self.limits.is_some() || self.store.auth().is_enabled();
+        if is_guarded || self.top.is_active() || is_decided_here(&*request, false) {
             return Box::pin(self.propose_and_count(&*request)).await;
         }
         self.propose(request.into_entry()).await
@@ -244,11 +279,17 @@ impl Permit {
     /// applied.
     async fn propose_as_user(&self, request: &dyn Proposal) -> Result<Response, Rejected> {
         let mut admitted = self.auth_info.clone().filter(|_| self.is_current());
+        let mut has_caught_up = false;
         for _ in 0..STALE_TRIES_MAX {
             let auth_info = match admitted.take() {
                 None => authorize(self, &self.caller, request).await.result?,
                 admitted => admitted,
             };
+            if !has_caught_up && is_decided_here(request, auth_info.is_some()) {
+                self.catch_up_for_proposal().await?;
+                has_caught_up = true;
+                continue;
+            }
             let Some(auth_info) = auth_info else { return self.propose(request.entry()).await };
             let header = RequestHeader {
                 username: auth_info.user.to_string(),
@@ -264,6 +305,22 @@ impl Permit {
             }
         }
         Err(Rejected::AuthOldRevision)
+    }
+
+    /// Catches up with the cluster, and checks that the caller may still change members. The entry
+    /// of such a change names no user.
+    pub(crate) async fn confirm_member_change(&self) -> Result<(), Rejected> {
+        self.catch_up_for_proposal().await?;
+        self.recheck(&MemberChange).await
+    }
+
+    /// Waits for a read index. A timeout gives the error of a proposal that has found no leader,
+    /// which tells the client that it is safe to retry.
+    async fn catch_up_for_proposal(&self) -> Result<(), Rejected> {
+        match self.bounded_read_index().await {
+            Err(Rejected::Timeout) => Err(Rejected::DeadlineExceeded),
+            result => result,
+        }
     }
 
     /// Extracts the response for a request of type `E`, and fills in its header.

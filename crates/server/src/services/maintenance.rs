@@ -152,10 +152,8 @@ pub(super) async fn move_leader(
 pub(super) async fn downgrade(
     (api, request): Admitted<'_, DowngradeRequest>,
 ) -> Result<EncodedResponse, Status> {
-    // etcd's VALIDATE reports the version from before its wait, but the version cannot change
-    // meanwhile.
     match DowngradeAction::try_from(request.action) {
-        Ok(DowngradeAction::Validate) => drop(downgrade::validate(api, &request.version).await?),
+        Ok(DowngradeAction::Validate) => drop(downgrade::validate(api, &request.version)?),
         Ok(DowngradeAction::Enable) => downgrade::enable(api, &request.version).await?,
         Ok(DowngradeAction::Cancel) => downgrade::cancel(api).await,
         Err(_) => return Err(Rejected::UnknownMethod.into()),

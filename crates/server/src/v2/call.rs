@@ -63,7 +63,7 @@ impl Demand<'_> {
 
 impl plan::Request for Demand<'_> {
     fn way(&self) -> Way {
-        if self.changes_members() { Way::Propose } else { Way::Here }
+        Way::Here
     }
 
     fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {

@@ -105,7 +105,7 @@ simple_plans! {
     HashRequest: Here, |_| Need::Root;
     HashKvRequest: Here, |_| Need::Root;
     MoveLeaderRequest: Here, |_| Need::Root, |it| Subject::member(it.target_id);
-    DowngradeRequest: Propose, |_| Need::Root;
+    DowngradeRequest: ConfirmedView, |_| Need::Root;
 }
 
 macro_rules! health {
