@@ -36,16 +36,16 @@ jobs:
           git config --global --add safe.directory "$PWD"
           apt-get update
           apt-get install -y cmake gcc-aarch64-linux-gnu qemu-user-static rpm \
-            groff-base iproute2 mmdebstrap skopeo umoci
+            debootstrap dnf groff-base iproute2 lintian skopeo systemd umoci
           rustup target add aarch64-unknown-linux-gnu
-          micromamba create -y -p "$RUNNER_TEMP/kubernetes" -c conda-forge kubernetes-node=1.34
+          micromamba create -y -p "$RUNNER_TEMP/kubernetes" -c conda-forge kubernetes-node=1.34 syft
           echo "$RUNNER_TEMP/kubernetes/bin" >>"$GITHUB_PATH"
       - run: cargo --locked xtask release
       - name: Install and run the artifacts
         working-directory: compat
         env:
           QUORATE_ARTIFACTS: ../../target/release-artifacts
-        run: go test -v -tags=packaging ./packaging
+        run: go test -v -timeout=40m -tags=packaging,full ./packaging
       - name: Compare the binary of the archive with etcd
         working-directory: compat
         run: |

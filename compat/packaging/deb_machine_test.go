@@ -72,6 +72,8 @@ func debianMirror(t *testing.T) []string {
 type machine struct {
 	root, base string
 	network    *network
+	// emulator runs the installed programs if they are for another architecture.
+	emulator []string
 }
 
 func newMachine(t *testing.T, base *machine, n *network) *machine {
@@ -161,7 +163,7 @@ func (m *machine) unitCommand(t *testing.T) *exec.Cmd {
 			}
 		}
 	}
-	script += fmt.Sprintf("cd %s\nexec %s", unit["WorkingDirectory"], unit["ExecStart"])
+	script += fmt.Sprintf("cd %s\nexec %s %s", unit["WorkingDirectory"], strings.Join(m.emulator, " "), unit["ExecStart"])
 	id := strings.Fields(m.shell(t, fmt.Sprintf("id -u %[1]s; id -g %[1]s", unit["User"])))
 	return m.network.command("unshare", "--mount-proc", "--root", m.root,
 		"--setuid", id[0], "--setgid", id[1], "/usr/bin/env", "-i", "/bin/sh", "-ec", script)
@@ -169,8 +171,8 @@ func (m *machine) unitCommand(t *testing.T) *exec.Cmd {
 
 // etcdctl returns the words that run the installed etcdctl against a port on localhost.
 func (m *machine) etcdctl(port int) []string {
-	return []string{"chroot", m.root, "/usr/bin/etcdctl",
-		fmt.Sprintf("--endpoints=127.0.0.1:%d", port)}
+	return slices.Concat([]string{"chroot", m.root}, m.emulator,
+		[]string{"/usr/bin/etcdctl", fmt.Sprintf("--endpoints=127.0.0.1:%d", port)})
 }
 
 // serve starts the unit, requires the keys `kept`, stores the key `added`, and stops the unit.

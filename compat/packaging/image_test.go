@@ -58,14 +58,16 @@ type container struct {
 		Env  []string
 		Cwd  string
 	}
+	// program is the file that runs as process 1.
+	program string
 	// pid is the host's ID of the container's process 1.
 	pid string
 }
 
-func newContainer(t testing.TB, image string) *container {
+func newContainer(t testing.TB, image, arch string) *container {
 	t.Helper()
-	bundle := unpackImage(t, image, runtime.GOARCH)
-	c := &container{network: newNetwork(t), root: filepath.Join(bundle, "rootfs")}
+	bundle := unpackImage(t, image, arch)
+	c := &container{network: newNetwork(t), root: filepath.Join(bundle, "rootfs"), program: "/usr/local/bin/quorate"}
 	spec := struct{ Process any }{&c.settings}
 	must(0, json.Unmarshal([]byte(readFile(filepath.Join(bundle, "config.json"))), &spec))
 	// Every engine provides this file.
@@ -94,14 +96,14 @@ func (c *container) start(t testing.TB, command []string, volumes map[string]str
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
 	p := start(t, cmd)
 	c.pid = strconv.Itoa(cmd.Process.Pid)
-	binary := must(os.Stat(filepath.Join(c.root, "usr/local/bin/quorate")))
+	binary := must(os.Stat(filepath.Join(c.root, c.program)))
 	eventually(t, "the container's start", func() error {
 		running, err := os.Stat("/proc/" + c.pid + "/exe")
 		if err != nil {
 			t.Fatalf("the container has exited: %v", err)
 		}
 		if !os.SameFile(running, binary) {
-			return errors.New("process 1 is not the image's binary")
+			return errors.New("process 1 is not " + c.program)
 		}
 		return nil
 	})
@@ -124,7 +126,7 @@ func requireCleanStop(t testing.TB, p *process) {
 func TestEtcdImage(t *testing.T) {
 	t.Parallel()
 	tagged := image(t, "etcd", "v"+version.Version)
-	settings, c := inspect(t, tagged), newContainer(t, tagged)
+	settings, c := inspect(t, tagged), newContainer(t, tagged, runtime.GOARCH)
 	if len(settings.Entrypoint) > 0 || settings.User != "0" || settings.WorkingDir != "/var/lib/etcd/" {
 		t.Errorf("the settings differ from etcd's: %+v", settings)
 	}
@@ -193,7 +195,7 @@ func TestEtcdImageRunsThePodOfKubeadm(t *testing.T) {
 	// The tag comes from the example in deploy/, which must therefore name an existing one.
 	example := readPod(filepath.Join(repository(t), "deploy/kubernetes/etcd.yaml"))
 	_, tag, _ := strings.Cut(example.Spec.Containers[0].Image, "/etcd:")
-	c, node := newContainer(t, image(t, "etcd", tag)), t.TempDir()
+	c, node := newContainer(t, image(t, "etcd", tag), runtime.GOARCH), t.TempDir()
 	c.run(t, "ip", "address", "add", "192.0.2.1/32", "dev", "lo")
 	kubernetes := strings.TrimSpace(run(t, "kubeadm", "version", "-o", "short"))
 	configuration := strings.NewReplacer("KUBERNETES", kubernetes, "TAG", tag).Replace(kubeadmConfiguration)
@@ -224,7 +226,7 @@ func TestEtcdImageRunsThePodOfKubeadm(t *testing.T) {
 func TestQuorateImage(t *testing.T) {
 	t.Parallel()
 	tagged := image(t, "quorate", quorateVersion(t))
-	settings, c := inspect(t, tagged), newContainer(t, tagged)
+	settings, c := inspect(t, tagged), newContainer(t, tagged, runtime.GOARCH)
 	requireContains(t, "the Containerfile", readFile(filepath.Join(repository(t), "deploy/Containerfile")),
 		"USER "+settings.User+"\n", "ENTRYPOINT "+string(must(json.Marshal(settings.Entrypoint)))+"\n")
 	// An engine fills a new volume from the image, so the image's /data stands for the volume.

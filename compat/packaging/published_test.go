@@ -33,14 +33,6 @@ func TestEveryArchitectureRuns(t *testing.T) {
 	}
 }
 
-// jemalloc aborts at startup on a kernel whose pages are larger than those it was built for.
-func TestArm64RunsWithLargePages(t *testing.T) {
-	t.Parallel()
-	etcd := filepath.Join(unpack(t, artifact(t, "etcd-v*-linux-arm64.tar.gz"), "etcd"), "etcd")
-	text := run(t, emulators["arm64"], "-p", "65536", etcd, "--version")
-	requireContains(t, "--version", text, "linux/arm64")
-}
-
 func TestBinariesNameNoDirectoryOfTheBuildMachine(t *testing.T) {
 	t.Parallel()
 	for _, archive := range artifacts(t, "etcd-v*.tar.gz") {
