@@ -3,6 +3,8 @@
 //
 // The tests are compiled in a temporary copy of k8s.io/apiserver, in which testdata/server.go replaces the code that
 // starts etcd. The test programs and their logs stay in compat/bin/kubestorage.
+//
+// Run it on an idle machine: some of Kubernetes' tests wait only 150 ms for a watch event.
 package main
 
 import (
