@@ -15,7 +15,7 @@
 //! *Absent.* Leases: a mirrored key has no lease, as with etcdctl.
 //!
 //! *Contract.* `command/make_mirror_command.go` and `client/v3/mirror/syncer.go` of etcd v3.7;
-//! docs/decisions/019 lists the failures after which this command continues and etcdctl exits.
+//! docs/tasks/mirror.md lists the failures after which this command continues and etcdctl exits.
 
 mod apply;
 mod copy;
