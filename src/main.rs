@@ -50,6 +50,10 @@ const CTL_FLAGS: [&str; 7] =
     ["--endpoints", "--user", "--cacert", "--cert", "--key", "--write-out", "-w"];
 
 fn main() -> ExitCode {
+    if let Err(error) = cli::signals::install_defaults() {
+        cli::output::report(format!("Error: cannot handle signals: {error}"));
+        return ExitCode::FAILURE;
+    }
     let mut words = std::env::args_os();
     let path = words.next().unwrap_or_default();
     let name = Path::new(&path).file_name().unwrap_or_default().to_string_lossy();

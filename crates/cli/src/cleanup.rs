@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use tokio::signal::unix::{SignalKind, signal};
+use process::signals::{SignalKind, exit_by, signal};
 
 use crate::failure::{Outcome, fail};
 
@@ -77,10 +77,5 @@ fn end(signal: SignalKind) -> ! {
         // Nothing more can be done about a path that cannot be removed.
         let _remaining = fs::remove_dir_all(path).or_else(|_| fs::remove_file(path));
     }
-    let number = signal.as_raw_value();
-    // A signal without a handler cannot end process 1 of a container.
-    if std::process::id() != 1 {
-        drop(signal_hook::low_level::emulate_default_handler(number));
-    }
-    signal_hook::low_level::exit(128 + number)
+    exit_by(signal.as_raw_value())
 }

@@ -23,3 +23,5 @@ pub mod output;
 pub mod password;
 pub mod table;
 pub mod tool;
+
+pub use process::signals;

@@ -22,11 +22,11 @@ use bytes::Bytes;
 use cli::command::Arg;
 use cli::failure::Outcome;
 pub(super) use cli::failure::fail;
+use cli::signals::{Signal, SignalKind, signal};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::mvccpb;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 

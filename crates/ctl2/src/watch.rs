@@ -2,6 +2,7 @@
 
 use cli::failure::Outcome;
 use cli::output::print;
+use cli::signals::{SignalKind, signal};
 
 use super::client::Client;
 use super::command::{Call, Command, Flag};
@@ -43,8 +44,9 @@ async fn run(call: &Call) -> Outcome {
 
 /// Runs `work` until it finishes or the user presses Ctrl-C, which counts as success.
 pub(super) async fn until_interrupted(work: impl Future<Output = Outcome>) -> Outcome {
+    let mut interrupts = signal(SignalKind::interrupt()).map_err(cli::failure::fail)?;
     tokio::select! {
         outcome = work => outcome,
-        _ = tokio::signal::ctrl_c() => Ok(()),
+        _ = interrupts.recv() => Ok(()),
     }
 }

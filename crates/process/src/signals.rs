@@ -1,6 +1,64 @@
 //! Handles the signals that stop the process or make it reload its configuration.
+//!
+//! *Invariants.* SIGINT and SIGTERM end the process until a command has asked for them with
+//! [`signal`]. That also holds for process 1 of a container, for which the kernel discards every
+//! signal that has no handler.
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use signal_hook::consts::{SIGINT, SIGTERM};
+pub use tokio::signal::unix::{Signal, SignalKind};
+
+/// The signals that end process 1, and whether each still does.
+static FATAL: [(i32, AtomicBool); 2] =
+    [(SIGINT, AtomicBool::new(true)), (SIGTERM, AtomicBool::new(true))];
+
+/// Makes SIGINT and SIGTERM end process 1 at once, as they end any other process. This starts no
+/// thread, so a password prompt can still block the signals.
+pub fn install_defaults() -> std::io::Result<()> {
+    if is_process_1() {
+        for (number, is_fatal) in &FATAL {
+            signal_hook::flag::register_conditional_shutdown(
+                *number,
+                exit_code(*number),
+                is_fatal,
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// Receives a signal, which from now on does not end the process. Commands must call this instead
+/// of tokio's function, or process 1 would exit before their cleanup.
+pub fn signal(kind: SignalKind) -> std::io::Result<Signal> {
+    let receiver = tokio::signal::unix::signal(kind)?;
+    if let Some((_, is_fatal)) = FATAL.iter().find(|(number, _)| *number == kind.as_raw_value()) {
+        is_fatal.store(false, Ordering::SeqCst);
+    }
+    Ok(receiver)
+}
+
+/// Lets the signal kill the process as if it had no handler. Returns in process 1, which cannot be
+/// killed that way.
+pub fn raise_unhandled(number: i32) {
+    if !is_process_1() {
+        drop(signal_hook::low_level::emulate_default_handler(number));
+    }
+}
+
+/// Ends the process at once, with the status that a shell shows for the signal.
+pub fn exit_by(number: i32) -> ! {
+    raise_unhandled(number);
+    signal_hook::low_level::exit(exit_code(number))
+}
+
+fn exit_code(number: i32) -> i32 {
+    128 + number
+}
+
+fn is_process_1() -> bool {
+    std::process::id() == 1
+}
 
 /// Why the member or proxy has stopped running.
 pub enum End {

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use config::{Config, Notice, Outcome, Refusal, shown_command_line};
 use net::tls::{Algorithms, Version};
-use process::signals::{End, Hangups, Signals, signalled};
+use process::signals::{End, Hangups, Signals, raise_unhandled, signalled};
 use process::{descriptors, notify, print};
 use proxies::httpproxy;
 use telemetry::{profiles, trace};
@@ -242,10 +242,7 @@ fn remedy(error: &StartError, config: &Config) -> &'static str {
 /// way, so it exits with code 0.
 fn end_by_signal(number: i32) -> ExitCode {
     logging::flush();
-    if std::process::id() != 1 {
-        // Returns only when the signal cannot terminate the process.
-        drop(signal_hook::low_level::emulate_default_handler(number));
-    }
+    raise_unhandled(number);
     ExitCode::SUCCESS
 }
 

@@ -96,7 +96,7 @@ const ARROWS: [(&str, &[&str]); 43] = [
             "proxies",
         ],
     ),
-    ("cli", &["base", "platform", "net"]),
+    ("cli", &["base", "platform", "net", "process"]),
     ("cert", &["base", "platform", "net", "config", "cli"]),
     (
         "utl",
