@@ -241,6 +241,9 @@ async fn dial_error(url: &Url, error: &io::Error) -> Error {
     if error.get_ref().is_some_and(|cause| cause.is::<LookupError>()) {
         return Error::Connection(format!("dial tcp: {error}"));
     }
+    if net::ProxyError::of(error).is_some() {
+        return Error::Connection(format!("proxyconnect tcp: {error}"));
+    }
     let mut address = url.authority().to_owned();
     if url.host().parse::<IpAddr>().is_err()
         && let Ok(found) = net::dns::addresses(url.authority()).await

@@ -30,7 +30,7 @@ mod wakes;
 
 pub use base::url::{self, Scheme, Url, UrlError};
 pub use descriptors::{Gates, TooFewDescriptors};
-pub use dial::{Dialer, Dialled, Forwarder, Proxies, connect};
+pub use dial::{Dialer, Dialled, Forwarder, Proxies, ProxyError, connect, proxy_for_grpc};
 pub use executors::{Executor, Executors, cores};
 pub use gate::{Gate, GatePermit, Lender};
 pub use listener::{Accepted, BindError, BindOptions, Listener};

@@ -112,8 +112,19 @@ impl Client {
             };
             match result {
                 Ok(response) => return Ok(response),
-                Err(failure) => retry.pause(failure).await?,
+                Err(failure) => retry.pause(self.naming_proxy(&url, failure)).await?,
             }
+        }
+    }
+
+    /// Adds the proxy to a failure, because silence or an error page may come from the proxy.
+    fn naming_proxy(&self, url: &Url, failure: Failure) -> Failure {
+        match self.proxied.proxy_for(url) {
+            Some(proxy) if !self.is_metadata(url) && !failure.reason.contains(proxy) => Failure {
+                reason: format!("{}, through the proxy {proxy}", failure.reason),
+                ..failure
+            },
+            _ => failure,
         }
     }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use backup::Cause;
 use base::go::error_text;
 use http::response::Parts;
-use net::Url;
 use net::tls::HandshakeError;
+use net::{ProxyError, Url};
 
 use super::xml::element;
 use crate::failure::{Failure, root_text, shorten};
@@ -102,6 +102,9 @@ pub(super) fn of_connect(url: &Url, error: &io::Error) -> Failure {
     } else if let Some(HandshakeError::NotTls(_)) = HandshakeError::of(error) {
         Failure::refused(format!("{server} does not speak TLS"))
             .advise("write the endpoint with http://")
+    } else if ProxyError::of(error).is_some() {
+        Failure::unavailable(format!("cannot connect to {server} ({text})"))
+            .advise("check the proxy, or add the host to NO_PROXY")
     } else {
         Failure::unavailable(format!("cannot connect to {server} ({text})"))
             .advise("check the endpoint, and that the server is up")

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use tokio::net::UnixStream;
 
-pub use proxy::{Forwarder, Proxies};
+pub use proxy::{Forwarder, Proxies, ProxyError};
 use proxy::{Kind, Proxy};
 
 use crate::gate::Lender;
@@ -76,6 +76,11 @@ impl Dialer {
         Self { proxies: Arc::new(proxies), ..self }
     }
 
+    /// The address of the proxy through which [`Self::dial`] reaches the host of `url`.
+    pub fn proxy_for(&self, url: &Url) -> Option<&str> {
+        Some(&self.proxies.of(url.scheme().is_tls(), url.dialled().authority())?.address)
+    }
+
     /// Opens a connection to `url` for HTTP requests. `reach` is the connect timeout; the name
     /// lookup and the TLS handshake have separate timeouts.
     pub async fn dial(&self, url: &Url, reach: Duration) -> io::Result<Dialled> {
@@ -84,7 +89,7 @@ impl Dialer {
         let stream = if url.scheme().is_unix() {
             connect_unix(&url).await?
         } else if let Some(proxy) = self.proxies.of(is_tls, url.authority()) {
-            let stream = self.reach_proxy(proxy, reach).await?;
+            let stream = self.reach_proxy(proxy, reach).await.map_err(|it| proxy.failed(&it))?;
             if !is_tls && proxy.kind != Kind::Socks {
                 return Ok(Dialled { stream, forwarder: Some(proxy.forwarder()) });
             }
@@ -127,6 +132,13 @@ pub async fn connect(dialer: Option<&Dialer>, url: &Url, host: Option<&str>) -> 
     }
 }
 
+/// The address of the proxy through which [`connect`] reaches `url`.
+pub fn proxy_for_grpc(dialer: Option<&Dialer>, url: &Url) -> Option<String> {
+    let proxies = dialer.map_or_else(|| Proxies::of_environment().into(), |it| it.proxies.clone());
+    let proxy = proxies.of(true, url.dialled().authority()).filter(|_| !url.scheme().is_unix());
+    Some(proxy?.address.clone())
+}
+
 /// Connects for gRPC, which uses the `https` proxy even without TLS. As in grpc-go, the connection
 /// to the proxy itself never uses TLS.
 async fn connect_through(url: &Url, proxies: &Proxies) -> io::Result<Stream> {
@@ -137,7 +149,8 @@ async fn connect_through(url: &Url, proxies: &Proxies) -> io::Result<Stream> {
     match proxies.of(true, url.authority()) {
         None => race::connect(url.authority(), None, REACH_TIMEOUT).await,
         Some(proxy) => {
-            let stream = race::connect(&proxy.address, None, REACH_TIMEOUT).await?;
+            let stream = race::connect(&proxy.address, None, REACH_TIMEOUT).await;
+            let stream = stream.map_err(|error| proxy.failed(&error))?;
             tunnel::open(stream, proxy, url.authority()).await
         }
     }
@@ -145,4 +158,33 @@ async fn connect_through(url: &Url, proxies: &Proxies) -> io::Result<Stream> {
 
 async fn connect_unix(url: &Url) -> io::Result<Stream> {
     Ok(Stream::Unix(UnixStream::connect(url.socket_path()).await?))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpSocket;
+
+    use super::*;
+    use crate::tls::{Algorithms, Report, Settings};
+
+    #[tokio::test]
+    async fn a_dead_proxy_is_not_mistaken_for_a_dead_server() {
+        let closed = TcpSocket::new_v4().unwrap();
+        closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let proxy = closed.local_addr().unwrap().to_string();
+        let (algorithms, report): (_, Report) =
+            (Algorithms::new(&[], None, None).unwrap(), Arc::new(drop));
+        let client = Client::new(&Settings::default(), &algorithms, &[], &report).unwrap();
+        let dialer =
+            Dialer::new(Arc::new(client), None).with_proxies(Proxies::of_url(&proxy).unwrap());
+        for url in ["http://127.0.0.1:1", "https://127.0.0.1:1"].map(|it| Url::parse(it).unwrap()) {
+            assert_eq!(dialer.proxy_for(&url), Some(&*proxy));
+            assert_eq!(proxy_for_grpc(Some(&dialer), &url).as_ref(), Some(&proxy));
+            let http = dialer.dial(&url, REACH_TIMEOUT).await.unwrap_err();
+            for error in [http, connect(Some(&dialer), &url, None).await.unwrap_err()] {
+                assert_eq!(error.to_string(), format!("proxy {proxy}: connection refused"));
+                assert!(ProxyError::of(&error).is_some() && error.kind() == io::ErrorKind::Other);
+            }
+        }
+    }
 }

@@ -2,8 +2,10 @@
 //!
 //! *Contract.* `golang.org/x/net/http/httpproxy`, which Go's `http.ProxyFromEnvironment` uses.
 
+use std::io;
 use std::net::IpAddr;
 
+use base::go::error_text;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
@@ -37,7 +39,35 @@ pub struct Forwarder {
     pub authorization: Option<String>,
 }
 
+/// A proxy could not be reached, or opened no tunnel. It is the payload of an [`io::Error`].
+#[derive(Debug, thiserror::Error)]
+#[error("proxy {address}: {reason}")]
+pub struct ProxyError {
+    address: String,
+    reason: String,
+}
+
+impl ProxyError {
+    /// The cause of a failed dial, if the dial got no further than the proxy.
+    pub fn of(error: &io::Error) -> Option<&Self> {
+        error.get_ref()?.downcast_ref()
+    }
+}
+
 impl Proxy {
+    /// Attributes an error to this proxy. Only a timeout keeps its kind: callers would take a
+    /// refused connection or a TLS error as a fact about the server, such as that it has exited.
+    pub(super) fn failed(&self, error: &io::Error) -> io::Error {
+        let kind = match error.kind() {
+            io::ErrorKind::TimedOut => io::ErrorKind::TimedOut,
+            _ => io::ErrorKind::Other,
+        };
+        io::Error::new(
+            kind,
+            ProxyError { address: self.address.clone(), reason: error_text(error) },
+        )
+    }
+
     /// Parses `host:port` or a URL. Returns `None` for invalid text.
     fn parse(text: &str) -> Option<Self> {
         let read = |text: &str| {

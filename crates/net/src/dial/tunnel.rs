@@ -12,8 +12,9 @@ use super::proxy::{Kind, Proxy};
 use crate::stream::{Stream, timed_out};
 use crate::url::split_host_port;
 
-/// How long a proxy may take to connect.
-const TUNNEL_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a proxy may take to connect. A member gives up its dial a little later, with an error
+/// that would not name the proxy.
+const TUNNEL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The maximum size of the status line and headers of a proxy's response.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -27,9 +28,7 @@ pub(super) async fn open(mut stream: Stream, proxy: &Proxy, authority: &str) -> 
         }
     };
     let opened = timeout(TUNNEL_TIMEOUT, opened).await.map_err(|_| timed_out()).flatten();
-    opened.map_err(|error| {
-        io::Error::new(error.kind(), format!("proxy {}: {error}", proxy.address))
-    })?;
+    opened.map_err(|error| proxy.failed(&error))?;
     Ok(stream)
 }
 
@@ -94,7 +93,7 @@ async fn by_socks(stream: &mut Stream, proxy: &Proxy, authority: &str) -> io::Re
     let mut response = [0; 4];
     stream.read_exact(&mut response).await?;
     if response[1] != 0 {
-        return Err(refused(&format!("SOCKS error {}", response[1])));
+        return Err(refused(&format!("failed with SOCKS error {}", response[1])));
     }
     let address_len = match response[3] {
         1 => 4,
@@ -165,6 +164,9 @@ mod tests {
         assert_eq!(sent, [&[5, 1, 2, 1, 1, b'a', 1, b'b'][..], &host].concat());
         assert_eq!(outcome, "open, then 7");
         let refused: [&[u8]; 2] = [&[5, 0], &[5, 5, 0, 1]];
-        assert_eq!(open_through(Kind::Socks, None, &refused).await.1, "proxy P: SOCKS error 5");
+        assert_eq!(
+            open_through(Kind::Socks, None, &refused).await.1,
+            "proxy P: failed with SOCKS error 5"
+        );
     }
 }

@@ -71,6 +71,9 @@ pub enum ConnectError {
     /// The connection was not ready before the timeout.
     #[error("i/o timeout")]
     Timeout,
+    /// The same through the proxy with this address, which may be the cause.
+    #[error("i/o timeout, through the proxy {0}")]
+    ProxiedTimeout(String),
 }
 
 impl ConnectError {
@@ -80,7 +83,7 @@ impl ConnectError {
             Self::Dial(error) => {
                 HandshakeError::of(error).is_some() || error.kind() == io::ErrorKind::UnexpectedEof
             }
-            other => !matches!(other, Self::Timeout),
+            other => !matches!(other, Self::Timeout | Self::ProxiedTimeout(_)),
         }
     }
 
@@ -100,7 +103,7 @@ impl ConnectError {
                 }
                 _ => return None,
             },
-            Self::Handshake(_) | Self::Timeout => return None,
+            Self::Handshake(_) | Self::Timeout | Self::ProxiedTimeout(_) => return None,
         };
         Some(format!("Hint: {remedy}.\n"))
     }
@@ -143,7 +146,9 @@ impl<B: Body<Data = Bytes, Error: Into<StdError>> + Send + Unpin + 'static> Conn
         time_max: Duration,
     ) -> Result<(Arc<Self>, JoinHandle<()>), ConnectError> {
         let opened = timeout(time_max, Self::handshake(target, options)).await;
-        opened.unwrap_or(Err(ConnectError::Timeout))
+        opened.map_err(|_| {
+            target.proxy().map_or(ConnectError::Timeout, ConnectError::ProxiedTimeout)
+        })?
     }
 
     async fn handshake(

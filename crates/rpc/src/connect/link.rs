@@ -42,7 +42,9 @@ impl<B: Body<Data = Bytes, Error: Into<StdError>> + Send + Unpin + 'static> Link
         }
         let opened = Connection::open(&target()?, options, time_max).await.map(|(it, _task)| it);
         *link = opened.as_ref().cloned().map_err(|error| match error {
-            ConnectError::Timeout => Instant::now() + PAUSE_AFTER_TIMEOUT,
+            ConnectError::Timeout | ConnectError::ProxiedTimeout(_) => {
+                Instant::now() + PAUSE_AFTER_TIMEOUT
+            }
             _ => Instant::now(),
         });
         opened

@@ -179,6 +179,11 @@ impl Target {
         net::connect(self.dialer.as_ref(), self.valid_url()?, self.host.as_deref()).await
     }
 
+    /// The address of the HTTP or SOCKS proxy that [`Self::connect`] uses.
+    pub(crate) fn proxy(&self) -> Option<String> {
+        net::proxy_for_grpc(self.dialer.as_ref(), self.url.as_ref()?)
+    }
+
     /// Opens an HTTP/1.1 connection. With TLS, the dialer must be [`TlsOptions::http1_dialer`].
     pub async fn connect_http1(&self) -> io::Result<http1::Connection> {
         let dialled = Dialled { stream: self.connect().await?, forwarder: None };
