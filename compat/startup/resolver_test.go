@@ -178,17 +178,26 @@ func compareResolvers(t *testing.T, binary string) {
 		}
 		return reached
 	}
-	for _, c := range resolverCases() {
+	compare := func(c resolverCase, order string) {
 		write("resolv.conf", c.conf)
 		write("hosts", c.hosts)
-		write("nsswitch.conf", "hosts: files dns\n")
+		write("nsswitch.conf", "hosts: "+order+"\n")
 		out := expect.ResultOf(resolverProcess(t.Context(), "RESOLVER_DIAL="+c.host+":2379").Output())(t)
 		theirs, _, _ := strings.Cut(string(out), "\n")
 		// Disable the system's resolver, so that it cannot hide a failure of Quorate's.
-		write("nsswitch.conf", "hosts: absent\n")
+		write("nsswitch.conf", "hosts: absent [UNAVAIL=return] "+order+"\n")
 		if ours := throughGateway(c.host, c.hosts); ours != c.want || theirs != c.want {
 			t.Errorf("%s: Quorate reached %q and Go %q, want %q", c.name, ours, theirs, c.want)
 		}
+	}
+	for _, c := range resolverCases() {
+		compare(c, "files dns")
+	}
+	const listed = "127.0.2.1 m1.kv.test none.kv.test\n"
+	for _, order := range []string{"dns files", "other files"} {
+		compare(resolverCase{order + ": stale hosts", "", listed, "m1.kv.test", "127.0.1.1"}, order)
+		compare(resolverCase{order + ": only in hosts", "", listed, "none.kv.test", "127.0.2.1"}, order)
+		compare(resolverCase{order + ": server refuses", "nameserver " + nsRefusing, listed, "m1.kv.test", "127.0.2.1"}, order)
 	}
 	// Only the system's resolver knows this short form of an address.
 	for _, server := range []string{nsGood, nsSilent} {

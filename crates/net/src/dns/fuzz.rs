@@ -6,6 +6,7 @@ use hickory_resolver::proto::op::Message;
 use hickory_resolver::proto::rr::{RData, RecordType};
 
 use super::host_name;
+use super::response::{Failure, Response};
 use super::settings::Settings;
 use super::tests::{query, reply, srv};
 
@@ -20,9 +21,11 @@ fn answers_are_read_or_refused() {
         if u.ratio(3_u8, 4)? {
             mutate(u, &mut bytes)?;
         }
-        let response = Message::from_vec(&bytes);
-        for record in response.iter().flat_map(|response| &response.answers) {
-            if let RData::SRV(srv) = &record.data
+        let request = Message::from_vec(&asked).expect("a question");
+        let response = Response::read(&bytes, &request).ok_or(Failure::Timeout);
+        let response = response.and_then(|response| response.records);
+        for record in response.iter().flatten() {
+            if let RData::SRV(srv) = record
                 && let Some(host) = host_name(&srv.target)
             {
                 assert!(crate::Url::parse(&format!("http://{host}:1")).is_ok(), "{host}");

@@ -1,5 +1,5 @@
 //! Resolves host names and addresses from all sources: `/etc/hosts`, the DNS, and then the system's
-//! resolver, which may know other names through NSS modules.
+//! resolver, which may know other names through NSS modules. `nsswitch.conf` can put DNS first.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,6 +16,7 @@ use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::nsswitch::{self, NSSWITCH_CONF};
 use super::{LookupError, RESOLV_CONF, Resolver, Settings};
 use crate::url::split_host_port;
 
@@ -53,10 +54,13 @@ pub async fn addresses(authority: &str) -> io::Result<Vec<SocketAddr>> {
     let look_up = async {
         let wanted = host.trim_end_matches('.').to_owned();
         let pick = move |address, name: &str| name.eq_ignore_ascii_case(&wanted).then_some(address);
-        let (found, resolver) = read_files(pick).await?;
+        let Sources { found, resolver, is_dns_first } = read_files(pick).await?;
         io::Result::Ok(match found.is_empty() {
             // Boxing keeps the large state of a lookup out of the future of every caller.
             true => from_dns_or_system(&resolver, host, port).boxed().await,
+            false if is_dns_first => {
+                Ok(sorted(&resolver.addresses(host).boxed().await.unwrap_or(found), port))
+            }
             false => Ok(sorted(&found, port)),
         })
     };
@@ -78,23 +82,35 @@ pub(crate) fn addresses_blocking(authority: &str) -> io::Result<Vec<SocketAddr>>
 
 /// Returns the host names of `address`, without trailing dots.
 pub(crate) async fn names_of(address: IpAddr) -> io::Result<Vec<String>> {
-    let (found, resolver) =
+    let Sources { found, resolver, is_dns_first } =
         read_files(move |listed, name| (listed == address).then(|| name.to_owned())).await?;
-    if !found.is_empty() {
-        return Ok(found);
+    match found.is_empty() {
+        true => resolver.names_of(address).await.map_err(io::Error::other),
+        false if is_dns_first => Ok(resolver.names_of(address).await.unwrap_or(found)),
+        false => Ok(found),
     }
-    resolver.names_of(address).await.map_err(io::Error::other)
+}
+
+/// What the system's files say about a lookup.
+struct Sources<T> {
+    /// The matches in `/etc/hosts`.
+    found: Vec<T>,
+    resolver: Resolver,
+    /// Whether `found` counts only if the DNS gives no result.
+    is_dns_first: bool,
 }
 
 /// Returns what `pick` selects from `/etc/hosts`, and a resolver with the current settings.
 async fn read_files<T: Send + 'static>(
     pick: impl Fn(IpAddr, &str) -> Option<T> + Send + 'static,
-) -> io::Result<(Vec<T>, Resolver)> {
+) -> io::Result<Sources<T>> {
     let read = move || {
         let bytes = std::fs::read(HOSTS).unwrap_or_default();
         let text = String::from_utf8_lossy(&bytes);
         let found = entries(&text).filter_map(|(address, name)| pick(address, name)).collect();
-        (found, Resolver::new(Settings::read(RESOLV_CONF)))
+        let order = std::fs::read(NSSWITCH_CONF).unwrap_or_default();
+        let is_dns_first = nsswitch::is_dns_first(&String::from_utf8_lossy(&order));
+        Sources { found, resolver: Resolver::new(Settings::read(RESOLV_CONF)), is_dns_first }
     };
     Ok(spawn_blocking(read).await?)
 }

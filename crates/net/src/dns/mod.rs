@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  host: /etc/hosts ─► Resolver: each candidate name, each server in turn ─► the system's resolver
-//!                       (settings)                     (server, silence)
+//!  (or last: nsswitch)  (settings)                     (server, response, silence)
 //! ```
 //!
 //! *Invariants.*
@@ -18,6 +18,8 @@
 #[cfg(test)]
 mod fuzz;
 mod host;
+mod nsswitch;
+mod response;
 mod server;
 mod settings;
 mod silence;
@@ -35,7 +37,7 @@ use tokio::time::timeout;
 
 pub use host::addresses;
 pub(crate) use host::{addresses_blocking, names_of};
-use server::Failure;
+use response::Failure;
 pub use settings::{RESOLV_CONF, Settings};
 
 /// The maximum number of SRV or PTR records in a response. No cluster has this many members.
@@ -232,7 +234,7 @@ impl Resolver {
     fn checked<T>(&self, name: &str, hosts: Vec<T>) -> Result<Vec<T>, LookupError> {
         match hosts.len() {
             1..=RECORDS_MAX => Ok(hosts),
-            _ => Err(self.error(name, None, "cannot unmarshal DNS message")),
+            _ => Err(self.error(name, None, &Failure::Malformed.to_string())),
         }
     }
 

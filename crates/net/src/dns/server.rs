@@ -1,39 +1,28 @@
-//! Sends one query to one name server through hickory-resolver, which encodes and validates the
-//! messages, retransmits datagrams and repeats a truncated response over TCP.
+//! Sends one query to one name server, over UDP and, if the response is truncated, over TCP.
 
 use std::io;
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use base::go::error_text;
-use futures_util::future::BoxFuture;
-use hickory_resolver::config::{NameServerConfig, ResolverOpts, ServerOrderingStrategy};
-use hickory_resolver::net::runtime::{
-    DnsUdpSocket, RuntimeProvider, TokioHandle, TokioRuntimeProvider, TokioTime,
-};
-use hickory_resolver::net::xfer::{DnsHandle as _, FirstAnswer as _};
-use hickory_resolver::net::{DnsError, NetError};
-use hickory_resolver::proto::op::{DnsRequestOptions, Query, ResponseCode};
+use hickory_resolver::proto::op::{Edns, Message, Query};
 use hickory_resolver::proto::rr::RData;
-use hickory_resolver::{NameServerPool, PoolContext, TlsConfig};
-use tokio::net::UdpSocket;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpStream, UdpSocket};
+use tokio::time::timeout;
 
 use super::Settings;
+use super::response::{Failure, Response};
 
-/// Why a server gave no usable response. The texts are Go's.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Failure {
-    #[error("i/o timeout")]
-    Timeout,
-    #[error("server misbehaving")]
-    Misbehaving,
-    #[error("lame referral")]
-    Referral,
-    #[error("{0}")]
-    Transport(String),
-}
+/// The size of response that a query asks for. It needs no fragments on common links.
+const PAYLOAD_BYTES: u16 = 1232;
+
+/// The part of a datagram that is read. Some servers send more than they were asked for.
+const DATAGRAM_BYTES_MAX: usize = 4096;
+
+/// How often an unanswered datagram is sent again, and after how long.
+const RESENDS: usize = 2;
+const RESEND_INTERVAL: Duration = Duration::from_millis(333);
 
 /// Returns the records of the requested type, including those under an alias. The list is empty if
 /// the name does not exist or has no such records.
@@ -42,113 +31,58 @@ pub(super) async fn ask(
     query: &Query,
     settings: &Settings,
 ) -> Result<Vec<RData>, Failure> {
-    let answers = tokio::time::timeout(settings.timeout, exchange(server, query, settings)).await;
-    match answers.unwrap_or(Err(NetError::Timeout)) {
-        Ok(answers) => Ok(answers),
-        Err(NetError::Dns(DnsError::NoRecordsFound(empty))) => {
-            let is_referral = empty.response_code == ResponseCode::NoError
-                && empty.ns.is_some()
-                && empty.soa.is_none();
-            if is_referral { Err(Failure::Referral) } else { Ok(Vec::new()) }
+    // The library chooses a random ID.
+    let mut request = Message::query();
+    let mut edns = Edns::new();
+    edns.set_max_payload(PAYLOAD_BYTES);
+    request.add_query(query.clone()).set_edns(edns).metadata.recursion_desired = true;
+    let exchange = async {
+        if !settings.is_tcp_only {
+            let response = over_udp(server, &request).await?;
+            if !response.is_truncated {
+                return Ok(response);
+            }
         }
-        Err(NetError::Dns(_)) => Err(Failure::Misbehaving),
-        Err(NetError::Timeout) => Err(Failure::Timeout),
-        Err(NetError::Io(error)) => Err(Failure::Transport(error_text(&error))),
-        Err(error) => Err(Failure::Transport(error.to_string())),
-    }
-}
-
-async fn exchange(
-    server: SocketAddr,
-    query: &Query,
-    settings: &Settings,
-) -> Result<Vec<RData>, NetError> {
-    let mut config = match settings.is_tcp_only {
-        true => NameServerConfig::tcp(server.ip()),
-        false => NameServerConfig::udp_and_tcp(server.ip()),
+        over_tcp(server, &request).await
     };
-    config.connections.iter_mut().for_each(|connection| connection.port = server.port());
-    let mut options = ResolverOpts::default();
-    options.timeout = settings.timeout;
-    // Firewalls may admit responses only to the system's ephemeral ports.
-    options.os_port_selection = true;
-    options.server_ordering_strategy = ServerOrderingStrategy::UserProvidedOrder;
-    let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
-    let sockets = Sockets { server, runtime: TokioRuntimeProvider::new() };
-    let pool = NameServerPool::from_config([config], context, sockets);
-    let response = pool.lookup(query.clone(), DnsRequestOptions::default()).first_answer().await?;
-    let answers = response.into_message().answers.into_iter().map(|record| record.data);
-    Ok(answers.filter(|data| data.record_type() == query.query_type()).collect())
+    let response = timeout(settings.timeout, exchange).await.or(Err(Failure::Timeout))?;
+    response.map_err(|error| Failure::Transport(error_text(&error)))?.records
 }
 
-/// Opens connected sockets to one server. The library's own sockets lose the zone of a link-local
-/// address, and wait for the full timeout when nothing listens on the server's UDP port.
-#[derive(Clone)]
-struct Sockets {
-    server: SocketAddr,
-    runtime: TokioRuntimeProvider,
+async fn over_udp(server: SocketAddr, request: &Message) -> io::Result<Response> {
+    let socket = match server {
+        SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?,
+        SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).await?,
+    };
+    // A connected socket receives only from the server, and notices a closed port.
+    socket.connect(server).await?;
+    let bytes = request.to_vec().map_err(io::Error::other)?;
+    for _ in 0..RESENDS {
+        if let Ok(result) = timeout(RESEND_INTERVAL, round_trip(&socket, request, &bytes)).await {
+            return result;
+        }
+    }
+    round_trip(&socket, request, &bytes).await
 }
 
-impl RuntimeProvider for Sockets {
-    type Handle = TokioHandle;
-    type Timer = TokioTime;
-    type Udp = Connected;
-    type Tcp = <TokioRuntimeProvider as RuntimeProvider>::Tcp;
-
-    fn create_handle(&self) -> TokioHandle {
-        self.runtime.create_handle()
-    }
-
-    fn connect_tcp(
-        &self,
-        _: SocketAddr,
-        local: Option<SocketAddr>,
-        timeout: Option<Duration>,
-    ) -> BoxFuture<'static, io::Result<Self::Tcp>> {
-        self.runtime.connect_tcp(self.server, local, timeout)
-    }
-
-    fn bind_udp(
-        &self,
-        local: SocketAddr,
-        _: SocketAddr,
-    ) -> BoxFuture<'static, io::Result<Connected>> {
-        let server = self.server;
-        Box::pin(async move {
-            let socket = UdpSocket::bind(local).await?;
-            socket.connect(server).await?;
-            Ok(Connected(socket))
-        })
+/// Sends the encoded request, and skips datagrams that do not answer it, which may be forged.
+async fn round_trip(socket: &UdpSocket, request: &Message, bytes: &[u8]) -> io::Result<Response> {
+    socket.send(bytes).await?;
+    let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
+    loop {
+        let (len, _) = socket.recv_from(&mut buffer).await?;
+        if let Some(response) = Response::read(&buffer[..len], request) {
+            return Ok(response);
+        }
     }
 }
 
-struct Connected(UdpSocket);
-
-impl DnsUdpSocket for Connected {
-    type Time = TokioTime;
-
-    fn poll_recv_from(
-        &self,
-        context: &mut Context<'_>,
-        buffer: &mut [u8],
-    ) -> Poll<io::Result<(usize, SocketAddr)>> {
-        DnsUdpSocket::poll_recv_from(&self.0, context, buffer)
-    }
-
-    // Unlike the polling form, tokio's `recv_from` also wakes up for an ICMP error.
-    fn recv_from<'socket: 'call, 'buffer: 'call, 'call>(
-        &'socket self,
-        buffer: &'buffer mut [u8],
-    ) -> BoxFuture<'call, io::Result<(usize, SocketAddr)>> {
-        Box::pin(self.0.recv_from(buffer))
-    }
-
-    fn poll_send_to(
-        &self,
-        context: &mut Context<'_>,
-        buffer: &[u8],
-        _: SocketAddr,
-    ) -> Poll<io::Result<usize>> {
-        self.0.poll_send(context, buffer)
-    }
+async fn over_tcp(server: SocketAddr, request: &Message) -> io::Result<Response> {
+    let bytes = request.to_vec().map_err(io::Error::other)?;
+    let len = u16::try_from(bytes.len()).map_err(io::Error::other)?;
+    let mut stream = TcpStream::connect(server).await?;
+    stream.write_all(&[&len.to_be_bytes()[..], &bytes].concat()).await?;
+    let mut buffer = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut buffer).await?;
+    Response::read(&buffer, request).ok_or_else(|| io::Error::other("invalid DNS response"))
 }

@@ -11,8 +11,7 @@ use hickory_resolver::proto::op::Query;
 use hickory_resolver::proto::rr::RecordType;
 use parking_lot::Mutex;
 
-use super::server::{self, Failure};
-use super::{Reply, Settings};
+use super::{Failure, Reply, Settings, server};
 
 /// How long a lookup still waits for a server that has timed out, in case the server is back.
 const WAIT_MIN: Duration = Duration::from_millis(300);
@@ -39,7 +38,7 @@ pub(super) async fn ask(server: SocketAddr, query: Query, settings: Settings) ->
     let is_detached = permit.is_some();
     let exchange = Box::pin(async move {
         let result = server::ask(server, &query, &settings).await;
-        if matches!(result, Ok(_) | Err(Failure::Misbehaving | Failure::Referral)) {
+        if !matches!(result, Err(Failure::Timeout | Failure::Transport(_))) {
             SILENT.lock().remove(&key);
         }
         drop(permit);

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hickory_resolver::proto::op::{Message, MessageType, OpCode, ResponseCode};
+use hickory_resolver::proto::op::{Edns, Message, MessageType, OpCode, ResponseCode};
 use hickory_resolver::proto::rr::Record;
 use hickory_resolver::proto::rr::rdata::{A, CNAME, PTR, SRV};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -30,6 +30,7 @@ pub(super) fn query(id: u16, name: &str, kind: RecordType) -> Vec<u8> {
 pub(super) fn reply(asked: &[u8], records: Vec<RData>, set: impl FnOnce(&mut Message)) -> Vec<u8> {
     let mut reply = Message::from_vec(asked).expect("a question");
     reply.metadata.message_type = MessageType::Response;
+    reply.metadata.recursion_available = true;
     let name = reply.queries[0].name().clone();
     reply.add_answers(records.into_iter().map(|data| Record::from_rdata(name.clone(), 60, data)));
     set(&mut reply);
@@ -103,8 +104,9 @@ async fn a_truncated_response_is_requested_by_tcp() {
         let mut buffer = [0; 512];
         let (received, from) = udp.recv_from(&mut buffer).await.expect("a question");
         let cut = |reply: &mut Message| reply.metadata.truncation = true;
-        let cut = reply(&buffer[..received], Vec::new(), cut);
-        udp.send_to(&cut, from).await.expect("sent");
+        let cut = reply(&buffer[..received], vec![srv(1, 1, "cut")], cut);
+        // The datagram ends inside the answer.
+        udp.send_to(&cut[..received], from).await.expect("sent");
         let (mut stream, _) = tcp.accept().await.expect("a connection");
         let length = stream.read_u16().await.expect("a length");
         let mut asked = vec![0; usize::from(length)];
@@ -127,21 +129,51 @@ async fn a_server_that_fails_or_is_silent_is_followed_by_the_next() {
     let silent = server(|_| Vec::new()).await;
     let nonsense = server(|asked| {
         let mut nonsense = reply(asked, vec![srv(1, 1, "a")], |_| {});
-        nonsense.truncate(nonsense.len() - 3);
+        nonsense.truncate(asked.len());
         vec![nonsense]
     });
-    let nonsense = nonsense.await;
+    let lame = server(|asked| {
+        vec![reply(asked, Vec::new(), |reply| {
+            (reply.metadata.recursion_available, reply.edns) = (false, None);
+        })]
+    });
+    let (nonsense, lame) = (nonsense.await, lame.await);
     let right = server(|asked| vec![reply(asked, vec![srv(1, 1, "right")], |_| {})]).await;
-    let found = resolver(&[failing, silent, nonsense, right]).srv(NAME).await;
+    let found = resolver(&[failing, silent, nonsense, lame, right]).srv(NAME).await;
     assert_eq!(hosts(found), ["right:1"]);
     for (server, reason) in [
         (failing, "server misbehaving"),
         (silent, "i/o timeout"),
-        // As in Go, a malformed datagram is ignored, because it may be forged.
-        (nonsense, "i/o timeout"),
+        (nonsense, "cannot unmarshal DNS message"),
+        (lame, "lame referral"),
     ] {
         let refused = resolver(&[server]).srv(NAME).await.expect_err(reason);
         assert_eq!(refused.to_string(), format!("lookup {NAME} on {server}: {reason}"));
+    }
+}
+
+#[tokio::test]
+async fn a_lost_datagram_is_sent_again() {
+    let is_first = std::cell::Cell::new(true);
+    let lossy = server(move |asked| match is_first.replace(false) {
+        true => Vec::new(),
+        false => vec![reply(asked, vec![srv(1, 1, "right")], |_| {})],
+    });
+    let settings = Settings { timeout: Duration::from_secs(30), ..resolver(&[lossy.await]).0 };
+    assert_eq!(hosts(Resolver::new(settings).srv(NAME).await), ["right:1"]);
+}
+
+#[test]
+fn invalid_records_after_the_answers_do_not_matter() {
+    let (asked, records) = (query(1, NAME, RecordType::SRV), vec![srv(1, 1, "right")]);
+    let request = Message::from_vec(&asked).expect("a question");
+    let two_options = reply(&asked, records.clone(), |reply| {
+        reply.add_additionals([&Edns::new(); 2].map(Record::from));
+    });
+    for bytes in [&two_options[..], &two_options[..two_options.len() - 15]] {
+        assert!(Message::from_vec(bytes).is_err());
+        let response = response::Response::read(bytes, &request).expect("a response");
+        assert_eq!(response.records.as_ref(), Ok(&records));
     }
 }
 
