@@ -41,14 +41,16 @@ fn sections(file: &[u8]) -> impl Iterator<Item = Pem> {
     Pem::iter_from_buffer(file).map_while(Result::ok)
 }
 
-/// Extracts the raw public key from a public key file or a certificate.
+/// Extracts the raw public key from a public key file or a certificate, whatever its label says.
 fn read_public(file: &[u8]) -> Option<Vec<u8>> {
     let bits = |info: &SubjectPublicKeyInfo<'_>| info.subject_public_key.data.to_vec();
-    sections(file).find_map(|pem| match pem.label.as_str() {
-        "PUBLIC KEY" => Some(bits(&SubjectPublicKeyInfo::from_der(&pem.contents).ok()?.1)),
-        "RSA PUBLIC KEY" => Some(pem.contents.clone()),
-        "CERTIFICATE" => Some(bits(pem.parse_x509().ok()?.public_key())),
-        _ => None,
+    sections(file).find_map(|pem| {
+        let der = &pem.contents;
+        let wrapped = SubjectPublicKeyInfo::from_der(der).ok().map(|(_, info)| bits(&info));
+        wrapped
+            .or_else(|| Some(bits(pem.parse_x509().ok()?.public_key())))
+            // A private key also begins with two integers, the first of which is its version.
+            .or_else(|| rsa::public_bits(der).filter(|bits| *bits > 1).map(|_| der.clone()))
     })
 }
 

@@ -137,3 +137,15 @@ fn the_verifier_for_any_salt_accepts_only_the_right_pss_signature() {
         }
     }
 }
+
+#[test]
+fn a_public_key_is_read_by_its_content_under_any_label() {
+    let [(public, private), _] = two_pairs(Method::Rs256);
+    let der = |file: &[u8]| x509_parser::pem::parse_x509_pem(file).unwrap().1.contents;
+    let pkcs1 = RsaKeyPair::from_pkcs8(&der(&private)).unwrap().public_key().as_ref().to_vec();
+    for label in ["PUBLIC KEY", "RSA PUBLIC KEY", "CERTIFICATE", "KEY"] {
+        let read = |der: &[u8]| Keys::read(Method::Rs256, &pem(label, der), &private).map(drop);
+        assert_eq!([read(&der(&public)), read(&pkcs1)], [Ok(()), Ok(())], "{label}");
+        assert_eq!(read(&der(&private)), Err(Error::Key("public")), "{label}");
+    }
+}

@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::file::Reloaded;
+use super::pem::labels;
 use super::{Loaded, Note, Report, TlsError, certificate, pem};
 
 /// The side that presents a certificate. It selects the wording of etcd's log lines.
@@ -111,26 +112,17 @@ fn pair(
                 .to_owned(),
         ));
     }
-    let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| no_key(key))?;
+    let key = pem::private_key(key).ok_or_else(|| no_key(key))?;
     let parsed = certificate::parse(first).ok_or_else(TlsError::malformed_certificate)?;
-    let key = provider
-        .key_provider
-        .load_private_key(key)
-        .map_err(|_| TlsError("tls: failed to parse private key".to_owned()))?;
+    let key = PrivateKeyDer::try_from(key)
+        .ok()
+        .and_then(|key| provider.key_provider.load_private_key(key).ok())
+        .ok_or_else(|| TlsError("tls: failed to parse private key".to_owned()))?;
     match key.public_key() {
         Some(public) if public.as_ref() == parsed.public_key().raw => {}
         _ => return Err(TlsError("tls: private key does not match public key".to_owned())),
     }
     Ok(CertifiedKey::new(chain, key))
-}
-
-/// The labels of the blocks in a PEM file.
-fn labels(pem: &[u8]) -> Vec<String> {
-    let text = String::from_utf8_lossy(pem);
-    let label = |line: &str| {
-        line.trim().strip_prefix("-----BEGIN ")?.strip_suffix("-----").map(str::to_owned)
-    };
-    text.lines().filter_map(label).collect()
 }
 
 fn no_certificate(pem: &[u8]) -> TlsError {

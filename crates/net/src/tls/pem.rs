@@ -1,11 +1,10 @@
-//! Reads certificates from PEM. Like etcd, it also accepts the alternative labels of a certificate
-//! block.
+//! Reads certificates and private keys from PEM, under all the labels that etcd accepts.
 //!
 //! *Contract.* `NewCertPool` of `client/pkg/tlsutil` of etcd v3.7; `AppendCertsFromPEM` of Go's
 //! `crypto/x509` for the machine's own authorities.
 
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
 use super::certificate::{self, sequence};
 
@@ -14,14 +13,14 @@ const OTHER_LABELS: [&str; 2] = ["TRUSTED CERTIFICATE", "X509 CERTIFICATE"];
 
 /// Parses all certificates in `pem`. Fails if a certificate block is invalid.
 pub(super) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, ()> {
-    let pem = relabelled(pem);
+    let pem = relabelled(pem, &OTHER_LABELS, "CERTIFICATE");
     let blocks = CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>();
     blocks.map_err(drop)?.iter().map(|der| readable(der).ok_or(())).collect()
 }
 
 /// Parses the certificates in `pem`, skipping invalid blocks.
 pub(super) fn readable_certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> {
-    let pem = relabelled(pem);
+    let pem = relabelled(pem, &OTHER_LABELS, "CERTIFICATE");
     CertificateDer::pem_slice_iter(&pem)
         .filter_map(Result::ok)
         .filter_map(|der| readable(&der))
@@ -35,13 +34,30 @@ fn readable(der: &[u8]) -> Option<CertificateDer<'static>> {
     certificate::parse(der).map(|_| CertificateDer::from(der.to_vec()))
 }
 
-/// Replaces the alternative labels with `CERTIFICATE`.
-fn relabelled(pem: &[u8]) -> Vec<u8> {
+/// The contents of the first block whose label ends in `PRIVATE KEY`. As in Go, the rest of the
+/// label says nothing about the key's format.
+pub(super) fn private_key(pem: &[u8]) -> Option<Vec<u8>> {
+    const LABEL: &str = "PRIVATE KEY";
+    let label = labels(pem).into_iter().find(|label| label.ends_with(LABEL))?;
+    let block = PrivatePkcs8KeyDer::from_pem_slice(&relabelled(pem, &[&label], LABEL)).ok()?;
+    Some(block.secret_pkcs8_der().to_vec())
+}
+
+/// The labels of the blocks in a PEM file.
+pub(super) fn labels(pem: &[u8]) -> Vec<String> {
+    let text = String::from_utf8_lossy(pem);
+    let label = |line: &str| {
+        line.trim().strip_prefix("-----BEGIN ")?.strip_suffix("-----").map(str::to_owned)
+    };
+    text.split(['\n', '\r']).filter_map(label).collect()
+}
+
+/// Replaces each of the labels `old` with `new`.
+fn relabelled(pem: &[u8], old: &[&str], new: &str) -> Vec<u8> {
     let mut text = String::from_utf8_lossy(pem).into_owned();
-    for label in OTHER_LABELS {
+    for label in old {
         for mark in ["-----BEGIN", "-----END"] {
-            text =
-                text.replace(&format!("{mark} {label}-----"), &format!("{mark} CERTIFICATE-----"));
+            text = text.replace(&format!("{mark} {label}-----"), &format!("{mark} {new}-----"));
         }
     }
     text.into_bytes()

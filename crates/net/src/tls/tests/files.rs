@@ -252,3 +252,13 @@ async fn authorities_are_demanded_under_any_name_and_a_key_without_a_password() 
     let refused = pki.server(&settings).expect_err("encrypted").to_string();
     assert!(refused.contains("it is encrypted"), "{refused}");
 }
+
+#[tokio::test]
+async fn a_key_is_read_by_its_content_under_any_label_of_a_private_key() {
+    let pki = Pki::new();
+    let key = std::fs::read_to_string(pki.path("good-key.pem")).expect("a key");
+    for label in ["RSA PRIVATE", "EC PRIVATE", "ECDSA PRIVATE"] {
+        pki.write("good-key.pem", pki.root.pem() + &key.replace("PRIVATE", label));
+        assert!(pki.connect("good").await.is_served(), "{label}");
+    }
+}
