@@ -40,6 +40,7 @@ var forms = []trait{
 	{"version 1", func(d *draft) { d.isVersion1 = true }},
 	{"unique ID", func(d *draft) { d.hasUniqueID = true }},
 	{"valid since year 1", func(d *draft) { d.NotBefore = time.Time{} }},
+	{"critical inhibitAnyPolicy", extension(true, 0, 2, 5, 29, 54)},
 	{"critical policy", extension(true, [][]asn1.ObjectIdentifier{{{1, 2, 3}}}, 2, 5, 29, 32)},
 }
 

@@ -1,6 +1,7 @@
 package startup
 
 import (
+	"crypto/x509"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"quorate/compat/harness"
 	"quorate/compat/internal/clusters"
 	"quorate/compat/internal/datadir"
+	"quorate/compat/internal/expect"
 	"quorate/compat/internal/fixture"
 	"quorate/compat/internal/httpcall"
 	"quorate/compat/internal/testcert"
@@ -199,4 +201,18 @@ func TestPreflightFiles(t *testing.T) {
 	}
 	file := preflightInput(t, "client-transport-security: {ca-file: a, cert-file: b, key-file: c}\n")
 	preflight(t, "--config-file", file).has("blocked", "would not be checked")
+}
+
+// TestPreflightNamesUnsupportedCAs checks the warning about a name constraint that only etcd can evaluate.
+func TestPreflightNamesUnsupportedCAs(t *testing.T) {
+	harness.Parallel(t)
+	certs := testcert.NewDir(t)
+	spiffe := certs.Authority("spiffe", nil, func(c *x509.Certificate) { c.PermittedURIDomains = []string{"kv.test"} })
+	certs.Write("trusted.pem", spiffe.Pem)
+	settings := expect.JoinLines([]string{
+		"ETCD_LISTEN_CLIENT_URLS=https://127.0.0.1:1", "ETCD_ADVERTISE_CLIENT_URLS=https://127.0.0.1:1",
+		"ETCD_CERT_FILE=" + certs.Path("good.pem"), "ETCD_KEY_FILE=" + certs.Path("good-key.pem"),
+		"ETCD_TRUSTED_CA_FILE=" + certs.Path("trusted.pem"),
+	})
+	preflight(t, "--env-file", preflightInput(t, settings)).has("warning", "name constraint on URIs")
 }

@@ -176,6 +176,11 @@ fn new_server(
             report.refused(Topic::Tls, format!("{flag}={file}: {error}"), CORRECT_FILE);
         }
     }
+    for cause in tls::unsupported_authorities(settings) {
+        let remedy =
+            "Quorate may refuse certificates of this CA; check each with --cert and --key.";
+        report.warning(Topic::Tls, format!("the port of {flag}: {cause}"), remedy);
+    }
     loaded.ok()
 }
 

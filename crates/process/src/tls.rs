@@ -8,13 +8,12 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use config::Config;
 use logging::Level;
 use net::tls::{
-    Algorithms, Client, HANDSHAKES_MAX, Loaded, Note, Refused, Report, SelfMade, Server, Settings,
-    TlsError, Version, check_ciphers,
+    Algorithms, Client, Loaded, Note, Refused, Report, SelfMade, Server, Settings, TlsError,
+    Version, check_ciphers, handshake_slots,
 };
 use net::{Dialer, Gate, Gates, Lender, Listener, Proxies, RemoteAddress, Url};
 use parking_lot::Mutex;
@@ -24,11 +23,6 @@ use crate::ports::{Port, PortError};
 
 /// The ALPN protocols offered to clients.
 const CLIENT_PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
-
-/// How long a handshake on the peer port may continue after a new handshake has taken its slot.
-/// Followers retry immediately, so on a slow link their handshakes would otherwise keep cancelling
-/// each other.
-const PEER_HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 /// The TLS state of a member's ports and outgoing connections. A port's server is `None` if the
 /// port has no certificate or does not use TLS.
@@ -70,8 +64,7 @@ impl Tls {
         let client = settings(config, Endpoint::Client, &report)?;
         let is_asked =
             |urls: &[&Vec<Url>]| urls.iter().copied().flatten().any(|url| url.scheme().is_tls());
-        // Reserve half of the connection slots for connections that have finished their handshake.
-        let handshakes = |gate: &Gate| HANDSHAKES_MAX.min(gate.places() / 2);
+        let handshakes = |gate: &Gate| handshake_slots(gate.places());
         let server = |settings: &Settings, protocols: &[&str], handshakes, is_asked: bool| {
             (is_asked && !settings.is_empty())
                 .then(|| Server::new(settings, &algorithms, protocols, handshakes, &report))
@@ -80,8 +73,7 @@ impl Tls {
         };
         // Members always speak HTTP/1.1, so the peer port offers no ALPN protocols.
         let asked = is_asked(&[&config.listen_peer_urls]);
-        let peers = server(&peer, &[], handshakes(&gates.peers), asked)?
-            .map(|server| Arc::new(server.with_grace_period(PEER_HANDSHAKE_GRACE_PERIOD)));
+        let peers = server(&peer, &[], handshakes(&gates.peers), asked)?.map(Arc::new);
         let urls = [&config.listen_client_urls, &config.listen_client_http_urls];
         let serving = Settings { checks_client_address: false, ..client.clone() };
         let clients =

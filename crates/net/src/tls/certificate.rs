@@ -97,11 +97,22 @@ pub(super) fn is_readable(certificate: &X509Certificate<'_>) -> bool {
         })
 }
 
-/// Whether the certificate has a critical extension that this module does not handle.
-pub(super) fn has_unknown_critical_extension(certificate: &X509Certificate<'_>) -> bool {
+/// Whether the certificate has a critical extension that this module does not handle. Unless
+/// `is_leaf` is set, the certificate must be in the CA file.
+pub(super) fn has_unknown_critical_extension(
+    certificate: &X509Certificate<'_>,
+    is_leaf: bool,
+) -> bool {
     let critical = certificate.extensions().iter().filter(|it| it.critical);
     let mut others = critical.filter(|it| !RESTRICTING_EXTENSIONS.contains(&it.oid));
-    others.any(|it| !matches!(it.parsed_extension(), ParsedExtension::CertificatePolicies(_)))
+    // Policies restrict nothing in a trusted CA, and in a leaf only if the leaf requires one.
+    others.any(|it| match it.parsed_extension() {
+        ParsedExtension::CertificatePolicies(_)
+        | ParsedExtension::InhibitAnyPolicy(_)
+        | ParsedExtension::PolicyMappings(_) => false,
+        ParsedExtension::PolicyConstraints(it) => is_leaf && it.require_explicit_policy == Some(0),
+        _ => true,
+    })
 }
 
 /// Splits off the leading DER sequence. Returns its contents and the remaining bytes.

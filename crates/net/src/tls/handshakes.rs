@@ -1,4 +1,4 @@
-//! Limits the number of concurrent TLS handshakes. At the limit, a new one cancels the oldest.
+//! Limits the number of concurrent TLS handshakes. At the limit, a new one displaces the oldest.
 //!
 //! A handshake takes milliseconds when both ends cooperate, so the oldest is the least likely to
 //! succeed. Waiting for a free slot instead would let clients that only open connections delay all
@@ -19,7 +19,7 @@ pub(super) struct Handshakes {
 #[derive(Debug, Default)]
 struct Open {
     next: u64,
-    /// Dropping a sender cancels its handshake.
+    /// Dropping a sender displaces its handshake.
     handshakes: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
@@ -40,7 +40,7 @@ impl Handshakes {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes a slot for a handshake, cancelling the oldest handshake if no slot is free.
+    /// Takes a slot for a handshake, displacing the oldest handshake if no slot is free.
     pub(super) fn enter(&self) -> Slot {
         let (sender, ended) = oneshot::channel();
         let mut open = self.lock();

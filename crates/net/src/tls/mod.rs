@@ -14,9 +14,8 @@
 //! 2. A changed file is reloaded before the next handshake, and an invalid file never stops the
 //!    process. While the certificate or the revocation list is invalid, connections are rejected.
 //!    While the CA file is invalid, the previous CAs remain trusted.
-//! 3. A handshake times out after [`HANDSHAKE_TIMEOUT`], and at most [`HANDSHAKES_MAX`] run at once
-//!    on one kind of port. One more cancels the oldest, so that clients which only open connections
-//!    cannot delay others. [`Server::with_grace_period`] delays that cancellation.
+//! 3. A handshake times out after [`HANDSHAKE_TIMEOUT`]. It is cancelled sooner only if newer ones
+//!    have taken all [`handshake_slots`] of its kind of port, and a grace period has passed since.
 //!
 //! *Absent.* Logging: callers log [`Note`] and [`Refused`]. Session resumption. Cipher suites
 //! without forward secrecy or authenticated encryption, which rustls does not have.
@@ -42,6 +41,7 @@ mod server;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod unsupported;
 mod verifier;
 
 use std::sync::Arc;
@@ -57,12 +57,20 @@ pub use names::{Algorithms, Version, check_ciphers};
 pub use refused::{HandshakeError, Refused, RemoteIdentity};
 pub use self_made::SelfMade;
 pub use server::Server;
+pub use unsupported::unsupported_authorities;
 
 /// How long a handshake may take.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum number of concurrent handshakes on one kind of port.
-pub const HANDSHAKES_MAX: usize = 1024;
+/// The maximum number of handshake slots on one kind of port. All clients of a restarted member
+/// connect at once, so this is about as many as a small machine can serve within the timeout.
+pub const HANDSHAKES_MAX: usize = 16_384;
+
+/// The number of handshake slots for a port that admits this many connections. Half of the
+/// connections are left to clients that have finished their handshake.
+pub fn handshake_slots(connections: usize) -> usize {
+    HANDSHAKES_MAX.min(connections / 2)
+}
 
 /// TLS cannot be set up. The text gives the reason, in etcd's wording where etcd has one.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use base::go::error_text;
 use base::time::from_unix;
 use rustls::pki_types::{ServerName, UnixTime};
-use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
+use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible, PeerMisbehaved};
 
 use super::certificate::{Purpose, Subject};
 
@@ -188,6 +188,12 @@ pub(super) fn go_text(error: &Error) -> String {
             | PeerIncompatible::SignatureAlgorithmsExtensionRequired
             | PeerIncompatible::ServerDoesNotSupportTls12Or13,
         ) => "tls: client offered only unsupported versions".to_owned(),
+        // Go accepts any server name, but rustls has no setting for that.
+        Error::PeerMisbehaved(PeerMisbehaved::ServerNameMustContainOneHostName) => {
+            "tls: the client's server name (SNI) is not a valid host name; configure the client to \
+             send a name without a port or brackets"
+                .to_owned()
+        }
         Error::NoApplicationProtocol => {
             "tls: client requested unsupported application protocols".to_owned()
         }

@@ -21,6 +21,10 @@ use super::{HANDSHAKE_TIMEOUT, Loaded, Report, Settings, TlsError, san};
 use crate::read_ahead::ReadAhead;
 use crate::stream::{RemoteAddress, Stream};
 
+/// How long a handshake may continue after a newer one has taken its slot. Without this time, the
+/// handshakes of healthy clients that connect at once, and retry, would keep cancelling each other.
+const GRACE_PERIOD: Duration = Duration::from_secs(3);
+
 /// Performs TLS handshakes with clients, and rejects clients that fail the configured checks.
 pub struct Server {
     keys: Keys,
@@ -34,7 +38,7 @@ pub struct Server {
     algorithms: Algorithms,
     protocols: Vec<Vec<u8>>,
     handshakes: Handshakes,
-    grace_period: Option<Duration>,
+    pub(super) grace_period: Duration,
     pub(super) handshake_timeout: Duration,
 }
 
@@ -46,8 +50,8 @@ impl std::fmt::Debug for Server {
 
 impl Server {
     /// Reads all files, and fails if one is invalid. Clients may choose from `protocols` through
-    /// ALPN; if the list is empty, their offer is ignored. At most `handshakes_max` handshakes run
-    /// at once.
+    /// ALPN; if the list is empty, their offer is ignored. `handshakes_max` is the number of
+    /// [slots](super::handshake_slots).
     pub fn new(
         settings: &Settings,
         algorithms: &Algorithms,
@@ -76,7 +80,7 @@ impl Server {
             algorithms: algorithms.clone(),
             protocols: protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect(),
             handshakes: Handshakes::new(handshakes_max),
-            grace_period: None,
+            grace_period: GRACE_PERIOD,
             handshake_timeout: HANDSHAKE_TIMEOUT,
         };
         server.config(None)?;
@@ -109,11 +113,6 @@ impl Server {
         Ok(Arc::new(config))
     }
 
-    /// Lets the oldest handshake continue for this long after a new handshake has taken its slot.
-    pub fn with_grace_period(self, grace_period: Duration) -> Self {
-        Self { grace_period: Some(grace_period), ..self }
-    }
-
     /// Performs the handshake, with a timeout, and checks the client's identity.
     pub async fn accept(
         &self,
@@ -123,9 +122,7 @@ impl Server {
         let mut slot = self.handshakes.enter();
         let cancelled = async {
             slot.lost().await;
-            if let Some(grace_period) = self.grace_period {
-                tokio::time::sleep(grace_period).await;
-            }
+            tokio::time::sleep(self.grace_period).await;
         };
         let handshake = timeout(self.handshake_timeout, self.handshake(stream));
         let (stream, server_name) = tokio::select! {
@@ -174,10 +171,7 @@ impl Server {
         let subject = subject.ok_or_else(|| Refused::new("x509: malformed certificate"))?;
         let refused = |text: String| Refused::new(text).with_subject(subject.clone());
         if let (true, RemoteAddress::Tcp(address)) = (self.checks_client_address, peer) {
-            // An unresponsive DNS server must not keep the connection open forever.
-            let checked = timeout(HANDSHAKE_TIMEOUT, san::check(&subject, address.ip()));
-            let checked = checked.await.unwrap_or_else(|_| Err("i/o timeout".to_owned()));
-            checked.map_err(refused)?;
+            san::check(&subject, address.ip()).await.map_err(refused)?;
         }
         if let Some(revoked) = &self.revoked {
             let (revoked, chain) = (Arc::clone(revoked), chain.to_vec());

@@ -5,6 +5,7 @@ mod files;
 mod fixture;
 mod fuzz;
 mod handshakes;
+mod unsupported;
 
 use std::net::Ipv4Addr;
 

@@ -87,6 +87,9 @@ impl Trust {
         leaf: &X509Certificate<'_>,
         rules: Rules,
     ) -> Result<(), Error> {
+        if certificate::has_unknown_critical_extension(leaf, true) {
+            return Err(Error::UnsupportedCriticalExtension);
+        }
         rules.check(leaf)?;
         let named = |at: &usize| self.subjects[*at].as_ref() == leaf.issuer().as_raw();
         (0..self.bundle.len())
@@ -108,7 +111,9 @@ fn is_unsupported_leaf(error: &Error, leaf: &X509Certificate<'_>) -> bool {
             it.is_some_and(|it| it.value.path_len_constraint > Some(u8::MAX.into()))
         }),
         Error::UnsupportedCertVersion => leaf.version().0 < 2 && leaf.extensions().is_empty(),
-        Error::UnsupportedCriticalExtension => !certificate::has_unknown_critical_extension(leaf),
+        Error::UnsupportedCriticalExtension => {
+            !certificate::has_unknown_critical_extension(leaf, true)
+        }
         // Go programs that set no start of validity get the year 1.
         Error::BadDerTime => leaf.validity().not_before.timestamp() < 0,
         Error::TrailingData(_) => leaf.issuer_uid.is_some() || leaf.subject_uid.is_some(),
@@ -131,7 +136,7 @@ impl Rules {
         let [not_before, not_after] = [validity.not_before, validity.not_after]
             .map(|edge| Duration::from_secs(edge.timestamp().try_into().unwrap_or_default()))
             .map(UnixTime::since_unix_epoch);
-        if certificate::has_unknown_critical_extension(certificate) {
+        if certificate::has_unknown_critical_extension(certificate, false) {
             Err(Error::UnsupportedCriticalExtension)
         } else if time < not_before {
             Err(Error::CertNotValidYet { time, not_before })

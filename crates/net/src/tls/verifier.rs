@@ -8,11 +8,11 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use super::Settings;
 use super::certificate::{self, Purpose, Subject};
 use super::names::Algorithms;
-use super::refused::{of_chain, refusal};
+use super::refused::{go_text, of_chain, refusal};
 use super::trust::{Rules, Trust};
+use super::{Settings, unsupported};
 
 /// Verifies the other end's certificate.
 #[derive(Debug, Clone)]
@@ -47,7 +47,13 @@ impl Verifier {
         let trust = self.trust.as_ref().ok_or(CertificateError::UnknownIssuer)?;
         let purpose = if host.is_some() { Purpose::Server } else { Purpose::Client };
         let rules = Rules { purpose, signatures: self.signatures.all, now };
-        trust.verify(leaf, intermediates, rules).map_err(|error| of_chain(&error, purpose))?;
+        trust.verify(leaf, intermediates, rules).map_err(|error| {
+            let rejection = of_chain(&error, purpose);
+            match unsupported::cause(&error, leaf, intermediates, &trust.bundle) {
+                Some(cause) => refusal(format!("{}: {cause}", go_text(&rejection)), None),
+                None => rejection,
+            }
+        })?;
         let subject = Subject::of(&certificate::parse(leaf).ok_or(CertificateError::BadEncoding)?);
         if let Some(host) = host.filter(|host| !subject.covers(host)) {
             let why = subject.mismatch(host);

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use base::time::Timestamp;
-use net::tls::{HANDSHAKES_MAX, SelfMade, Server, Settings as Files, TlsError, common_name};
+use net::tls::{SelfMade, Server, Settings as Files, TlsError, common_name, handshake_slots};
 use process::tls;
 use rpc::TlsOptions;
 
@@ -53,7 +53,8 @@ pub(super) fn prepare(settings: &Settings) -> Result<Option<Secured>, String> {
         return Err(fatal(&text));
     }
     let files = Files { crl_file: flags.crl_file.clone(), ..files };
-    let server = Server::new(&files, &algorithms, &PROTOCOLS, HANDSHAKES_MAX, &report);
+    let slots = handshake_slots(net::descriptors::available());
+    let server = Server::new(&files, &algorithms, &PROTOCOLS, slots, &report);
     let server = Arc::new(server.map_err(|error| fatal(&error.to_string()))?);
     Ok(Some(Secured { server, files }))
 }

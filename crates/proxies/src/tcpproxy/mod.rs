@@ -28,7 +28,7 @@ use std::time::Duration;
 use base::go::error_text;
 use base::url::split_host_port;
 use config::shown_command_line;
-use net::tls::{Algorithms, HANDSHAKES_MAX, Server, Settings as Files};
+use net::tls::{Algorithms, Server, Settings as Files, handshake_slots};
 use net::{Listener, Stream};
 use process::{descriptors, notify, tls};
 use tokio::net::TcpStream;
@@ -216,9 +216,9 @@ fn listen(settings: &Settings) -> Result<Listener, String> {
         return Ok(listener);
     }
     let files = Files { cert_file, key_file, trusted_ca_file, ..Files::default() };
-    let server = Algorithms::new(&[], None, None).and_then(|algorithms| {
-        Server::new(&files, &algorithms, &PROTOCOLS, HANDSHAKES_MAX, &tls::report())
-    });
+    let slots = handshake_slots(net::descriptors::available() / DESCRIPTORS_EACH);
+    let server = Algorithms::new(&[], None, None)
+        .and_then(|algorithms| Server::new(&files, &algorithms, &PROTOCOLS, slots, &tls::report()));
     Ok(listener.with_tls(Arc::new(server.map_err(|error| error.to_string())?)))
 }
 

@@ -186,7 +186,8 @@ async fn stalled_handshakes_do_not_keep_clients_out() {
     const HELD: usize = 300;
     let pki = Pki::new();
     let settings = pki.settings("good");
-    let server = Server::new(&settings, &any(), &[], 32, &pki.report()).expect("settings");
+    let mut server = Server::new(&settings, &any(), &[], 32, &pki.report()).expect("settings");
+    server.grace_period = Duration::from_millis(20);
     let server = Arc::new(server);
     let mut held = Vec::new();
     let mut tasks = tokio::task::JoinSet::new();
@@ -220,38 +221,39 @@ async fn a_handshake_that_does_not_go_on_ends() {
 }
 
 #[tokio::test]
-async fn a_displaced_handshake_does_not_continue() {
-    let pki = Pki::new();
-    let settings = pki.settings("good");
-    let server = Server::new(&settings, &any(), &[], 1, &pki.report()).expect("settings");
-    for _ in 0..16 {
-        let (near, far) = UnixStream::pair().expect("a pair");
-        let mut first = Box::pin(server.accept(Stream::Unix(near), RemoteAddress::Unix));
-        let (near, _far) = UnixStream::pair().expect("a pair");
-        let mut second = Box::pin(server.accept(Stream::Unix(near), RemoteAddress::Unix));
-        for handshake in [&mut first, &mut second] {
-            tokio::select! {
-                biased;
-                ended = handshake => panic!("{ended:?}"),
-                () = std::future::ready(()) => {}
-            }
-        }
-        drop(far);
-        // Give the runtime time to wake the first handshake.
-        tokio::time::sleep(Duration::from_millis(1)).await;
-        let refused = first.await.expect_err("refused");
-        assert_eq!(refused.text, "too many TLS handshakes are in progress");
-    }
-}
-
-#[tokio::test]
 async fn a_displaced_handshake_may_finish_within_the_grace_period() {
     let pki = Pki::new();
     let settings = pki.settings("good");
-    let server = Server::new(&settings, &any(), &[], 1, &pki.report()).expect("settings");
-    let server = server.with_grace_period(Duration::from_secs(60));
+    let mut server = Server::new(&settings, &any(), &[], 1, &pki.report()).expect("settings");
+    assert_eq!(server.grace_period, Duration::from_secs(3));
+    server.grace_period = Duration::from_secs(60);
     let client = pki.client(&settings);
     let connect = || handshake(&server, &client, "127.0.0.1");
     let (first, second, third) = tokio::join!(connect(), connect(), connect());
     assert!(first.is_served() && second.is_served() && third.is_served());
+}
+
+#[test]
+fn thousands_of_clients_get_a_slot_if_the_connection_limit_allows() {
+    assert_eq!([874, 12_000, 1 << 20].map(handshake_slots), [437, 6_000, HANDSHAKES_MAX]);
+}
+
+#[tokio::test]
+async fn a_server_name_with_a_port_is_refused_with_the_cause() {
+    let pki = Pki::new();
+    let settings = pki.settings("good");
+    let (server, client) = (pki.server(&settings).expect("settings"), pki.client(&settings));
+    // rustls cannot send such a name, so one character of its first message is replaced.
+    let (near, mut far) = UnixStream::pair().expect("a pair");
+    let mut hello = Vec::with_capacity(16 << 10);
+    tokio::select! {
+        ended = client.connect(Stream::Unix(near), "member-2379") => panic!("{ended:?}"),
+        read = tokio::io::AsyncReadExt::read_buf(&mut far, &mut hello) => read.expect("a hello"),
+    };
+    let at = hello.windows(5).position(|bytes| bytes == b"-2379").expect("the name");
+    hello[at] = b':';
+    let (near, mut far) = UnixStream::pair().expect("a pair");
+    far.write_all(&hello).await.expect("written");
+    let refused = server.accept(Stream::Unix(near), RemoteAddress::Unix).await;
+    assert!(refused.expect_err("refused").text.contains("server name (SNI)"));
 }
