@@ -12,59 +12,8 @@ import (
 
 	"quorate/compat/harness"
 	"quorate/compat/internal/clusters"
-	"quorate/compat/internal/expect"
-	"quorate/compat/internal/fixture"
 	"quorate/compat/internal/measure"
-	"quorate/compat/internal/observe"
 )
-
-// TestSlowLeaderTransfersLeadership delays a leader's outgoing or incoming traffic by less than the election timeout.
-// The leader must transfer leadership to a well-connected Quorate member, and never to an etcd member.
-func TestSlowLeaderTransfersLeadership(t *testing.T) {
-	harness.Parallel(t)
-	clusters.EachMix(t, slowLeader, "QQQ", "QQE")
-}
-
-func slowLeader(t *testing.T, m clusters.Mix) {
-	c := harness.LaunchCluster(t, true, m.Kinds())
-	leader := c.WaitLeader()
-	for leader.Kind != harness.Ours { // no transfer here: after a transfer, leadership stays put for a while
-		leader.Kill()
-		next := c.WaitLeader(c.Others(leader)...)
-		c.Start(leader)
-		leader = next
-	}
-	c.Settle()
-	link := harness.Link{Delay: 200 * time.Millisecond}
-	direction := harness.Draw(t, 1, "from", "to")[0]
-	for _, other := range c.Others(leader) {
-		if direction == "from" {
-			c.Net.Set(leader, other, link)
-		} else {
-			c.Net.Set(other, leader, link)
-		}
-	}
-	begun := time.Now()
-	var next *harness.Member
-	expect.Eventually(t, "another member leads", func() bool {
-		next = harness.FindLeader(c.Running())
-		return next != nil && next != leader
-	})
-	if next.Kind != harness.Ours {
-		harness.Timing(t).Errorf("%s leads, which is %s", next.Name, next.Kind)
-	}
-	if !strings.Contains(leader.Log(), "this leader's network links are slow; transferring leadership") {
-		harness.Timing(t).Errorf("the former leader did not log the reason for the transfer\n%s", leader.LogTail(12))
-	}
-	if moved := observe.Scrape(leader)["quorate_leader_relocations_total"]; moved != 1 {
-		harness.Timing(t).Errorf("quorate_leader_relocations_total is %v, expected 1", moved)
-	}
-	t.Logf("evidence: %s: links %s the leader are slow by %s; another one leads after %s", m, direction, link.Delay,
-		measure.RoundMillis(time.Since(begun)))
-	fixture.WriteThrough(t, next)
-	c.Net.Heal()
-	c.Agree(3)
-}
 
 // A follower that reads nothing may cost the leader this many MiB more than a dead follower. The memory holds the
 // stream's queue, the pending POST requests, and the part of both that the allocator retains.

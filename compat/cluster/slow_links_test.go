@@ -108,6 +108,17 @@ func TestNewSnapshotOvertakesStuckTransfer(t *testing.T) {
 	}, "QEQ", "EQQ")
 }
 
+// TestDeposedLeaderEndsSnapshotTransfer moves leadership during a slow transfer. The former leader must close it.
+func TestDeposedLeaderEndsSnapshotTransfer(t *testing.T) {
+	harness.Parallel(t)
+	c, lagging, leader, before := startPartialSnapshot(t, "QQQ")
+	c.Net.Set(leader, lagging, harness.Link{Rate: 64 << 10})
+	c.MoveLeader(c.Others(leader, lagging)[0])
+	fixture.WaitLogged(t, leader, "cancelled sending a database snapshot")
+	c.Net.Heal()
+	requireCaughtUp(t, c, lagging, before)
+}
+
 // largest is a value that brings a put close to the request size limit.
 var largest = strings.Repeat("m", 3<<19-100)
 

@@ -293,6 +293,12 @@ func (c *Cluster) Settle() int64 {
 // Join adds a member to the running cluster, starts it and waits until it has caught up.
 func (c *Cluster) Join(kind Kind, learner bool) *Member {
 	c.t.Helper()
+	return c.JoinThrough(c.Running(), kind, learner)
+}
+
+// JoinThrough is like Join, but sends the request to one of the given members.
+func (c *Cluster) JoinThrough(asked []*Member, kind Kind, learner bool) *Member {
+	c.t.Helper()
 	m := c.prepare(kind)
 	m.Existing, m.Env = true, c.Env
 	add := func(ctx context.Context, client *clientv3.Client) error {
@@ -307,7 +313,7 @@ func (c *Cluster) Join(kind Kind, learner bool) *Member {
 		}
 		return err
 	}
-	c.Change(add)
+	c.change(asked, add)
 	c.Members = append(c.Members, m)
 	m.Initial = c.initial()
 	if err := m.startMember(learner, max(c.Learns, StartTimeout)); err != nil {

@@ -152,6 +152,14 @@ mutants! {
     /// The membership in a snapshot omits the learners.
     SnapshotWithoutLearners => "snapshot-without-learners",
     // Backlogs.
+    /// A member checks a new learner against its own limit instead of the proposer's.
+    OwnLearnerLimit => "own-learner-limit",
+    /// A member raises the TTL of every new lease to its own minimum.
+    OwnMinimumTtl => "own-minimum-ttl",
+    /// A leader gives way to a voter with shorter round trips, although it causes the delay itself.
+    YieldToLatency => "yield-to-latency",
+    /// A former leader keeps sending its snapshots.
+    DeposedKeepsSending => "deposed-keeps-sending",
     /// A leader drops the entries that are written while a member receives its snapshot.
     SnapshotLoop => "snapshot-loop",
     /// A compaction yields to writes, however far behind it is.

@@ -311,7 +311,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Clustering "auto-join-password" "" set!(text auto_join.password), "The password of --auto-join-user. Set it as ETCD_AUTO_JOIN_PASSWORD, because other users can see a command line. Not in etcd.";
     Clustering "strict-reconfig-check" "true" set!(bool strict_reconfig_check), "Refuse to add or remove a member if the cluster would then lack a quorum.";
     Clustering "pre-vote" "true" set!(bool pre_vote), "Poll the other members before starting an election, so that a member that reconnects cannot depose a healthy leader.";
-    Clustering "auto-move-leader" "true" set!(bool auto_move_leader), "Transfer leadership when the leader's disk stalls or its network links are slow or broken. Not in etcd.";
+    Clustering "auto-move-leader" "true" set!(bool auto_move_leader), "Transfer leadership when the leader's disk stalls or its network links are broken. Not in etcd.";
     Clustering "leader-priority" "0" Effect::Value(Form::Priority, set_leader_priority), "Leadership moves to the healthy member with the highest number. With never, this member leads only while no other member can. Not in etcd.";
     Clustering "auto-compaction-retention" "0" Effect::Value(Form::Text, set_retention), "How much history to keep: hours or a duration in periodic mode, a number of revisions in revision mode (0: all).";
     Clustering "auto-compaction-mode" "periodic" set!(text auto_compaction_mode), "Whether --auto-compaction-retention is a time (periodic) or a number of revisions (revision).";
@@ -404,7 +404,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
         set!(Size bootstrap_defrag_threshold_megabytes =
             |text| value::parse_bytes(text, 1 << 20)),
         "Has no effect: free pages are reused without defragmentation.";
-    Features "max-learners" "1" set!(count max_learners), "How many learners (non-voting members) the cluster may have.";
+    Features "max-learners" "1" set!(count max_learners), "How many learners (non-voting members) the cluster may have. The value of the member that gets the request counts.";
 
     Unsafe "force-new-cluster" "false" set!(bool force_new_cluster), "Remove all other members and continue alone with this data directory. Use this only after the quorum is lost for good.";
     Unsafe "unsafe-no-fsync" "false" set!(bool unsafe_no_fsync), "Acknowledge writes without syncing them to disk. LOSES DATA if the machine crashes.";

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Clock, LogIndex, MemberId, Revision, Term};
+use node::requests::lease;
 use node::{CommitPace, NodeConfig, Priority};
 use proto::membershippb::Attributes;
 use proto::raftpb::Entry;
@@ -91,13 +92,6 @@ pub struct MemberConfig {
 }
 
 impl MemberConfig {
-    /// The minimum lease TTL in seconds: one and a half election timeouts, rounded up.
-    pub(super) fn min_lease_ttl(&self) -> i64 {
-        let ticks = 3 * self.election_ticks / 2;
-        let millis = (self.heartbeat * ticks).as_millis();
-        i64::try_from(millis.div_ceil(1000)).unwrap_or(i64::MAX)
-    }
-
     pub(super) fn election(&self) -> Duration {
         self.heartbeat * self.election_ticks
     }
@@ -120,7 +114,7 @@ impl MemberConfig {
         let options = |identity: Identity| StoreOptions {
             member: identity.member,
             quota_bytes: self.quota_bytes,
-            min_lease_ttl: self.min_lease_ttl(),
+            min_lease_ttl: lease::minimum_ttl(self.heartbeat, self.election_ticks),
             compaction_batch: self.compaction_batch,
             learners_max: self.learners_max,
             server_version: SERVER_VERSION,

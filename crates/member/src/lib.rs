@@ -410,6 +410,7 @@ impl Member {
         // Keep the rest of the header, in which the caller has set the user name.
         let author = request.header.take().unwrap_or_default();
         request.header = Some(RequestHeader { id: id.get(), ..author });
+        self.store().prepare_request(&mut request);
         let data = Bytes::from(request.encode_to_vec());
         self.propose_encoded(id, data)
     }
@@ -500,6 +501,7 @@ impl Member {
         &self,
         mut change: ConfChange,
     ) -> Result<Vec<store::Member>, Rejected> {
+        self.store().prepare_change(&mut change)?;
         let id = self.0.ids.next();
         change.id = Some(id.get());
         let begun = Instant::now();

@@ -148,6 +148,8 @@ pub struct Effects {
     pub send: Vec<Message>,
     /// Snapshots for other members, each sent with a database.
     pub snapshots: Vec<SendSnapshot>,
+    /// The members whose snapshot transfers must end now, those in `snapshots` included.
+    pub cancelled_snapshots: Vec<MemberId>,
     /// Results for the callers of requests.
     pub completions: Vec<Completion>,
 }
@@ -160,6 +162,7 @@ impl Effects {
             && self.commit.is_empty()
             && self.send.is_empty()
             && self.snapshots.is_empty()
+            && self.cancelled_snapshots.is_empty()
             && self.completions.is_empty()
     }
 }

@@ -473,6 +473,7 @@ impl Node {
         }
         self.advance_commits();
         self.reads.release(self.raft.log().applied(), &mut self.completions);
+        self.cancel_stale_snapshots();
         self.finish_stopping();
         for effect in &self.effects.log {
             if let LogEffect::Append { entries, .. } = effect {

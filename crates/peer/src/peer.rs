@@ -90,6 +90,13 @@ impl Peer {
         *self.snapshot_task.lock() = Some(task.abort_handle());
     }
 
+    /// Ends the transfer of a snapshot, if one is running.
+    pub(crate) fn cancel_snapshot(&self) {
+        if let Some(task) = self.snapshot_task.lock().take() {
+            task.abort();
+        }
+    }
+
     /// Attaches a stream that the member has dialed, and returns the body of the response.
     pub(crate) fn attach(&self, kind: StreamKind) -> StreamBody {
         match kind {
@@ -110,9 +117,7 @@ impl Drop for Peer {
         self.app.stop();
         self.message.stop();
         self.pipeline.stop();
-        if let Some(task) = self.snapshot_task.lock().take() {
-            task.abort();
-        }
+        self.cancel_snapshot();
         self.link.event(Event::info("stopped remote peer").text("remote-peer-id", self.link.id));
     }
 }

@@ -1,5 +1,5 @@
 //! Probes each member every few seconds. Failures and clock differences are logged, and the
-//! round-trip times help a leader decide whether another member should lead.
+//! round-trip times help a leader choose its successor.
 //!
 //! Each probe opens a connection, because forwarded lease requests need new connections too.
 //!

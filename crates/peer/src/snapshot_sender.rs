@@ -41,6 +41,8 @@ pub(crate) struct SnapshotSender {
 impl Drop for SnapshotSender {
     fn drop(&mut self) {
         if !self.is_reported {
+            let event = Event::info("cancelled sending a database snapshot");
+            self.link.event(event.text("remote-peer-id", self.link.id));
             self.report(false);
         }
     }

@@ -224,6 +224,13 @@ impl Transport {
         }
     }
 
+    /// Ends the snapshot transfer to a member, which is then reported as failed.
+    pub fn cancel_snapshot(&self, to: MemberId) {
+        if let Some(peer) = self.peer(to) {
+            peer.cancel_snapshot();
+        }
+    }
+
     /// When the peer last became reachable; `None` while it is unreachable.
     pub fn active_since(&self, id: MemberId) -> Option<Instant> {
         self.peer(id)?.link.since()

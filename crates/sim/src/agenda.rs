@@ -1,6 +1,4 @@
 //! The queue of future events, ordered by time and then by the order of scheduling.
-//!
-//! *Absent.* Cancellation. The receiver of an event ignores it if it is obsolete.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +22,11 @@ impl<E> Agenda<E> {
     pub(crate) fn plan(&mut self, at: Moment, event: E) {
         self.planned += 1;
         self.events.insert((at, self.planned), event);
+    }
+
+    /// Removes the events that match, and returns whether there were any.
+    pub(crate) fn remove(&mut self, matches: impl Fn(&E) -> bool) -> bool {
+        self.events.extract_if(.., |_, event| matches(event)).count() > 0
     }
 
     /// Removes and returns the next event and its time.

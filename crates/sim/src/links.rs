@@ -95,6 +95,17 @@ impl Links {
         link.busy_until
     }
 
+    /// Frees a link's bandwidth.
+    pub(crate) fn vacate(&mut self, from: MemberId, to: MemberId) {
+        self.link(from, to).busy_until = Moment::default();
+    }
+
+    /// Until when a member is sending entries or snapshots.
+    pub(crate) fn busy_until(&self, from: MemberId) -> Moment {
+        let own = self.links.range((from, MemberId(0))..=(from, MemberId(u64::MAX)));
+        own.map(|(_, link)| link.busy_until).max().unwrap_or_default()
+    }
+
     /// Encodes a message. It arrives at `earliest`, but not before earlier messages of its stream.
     pub(crate) fn send(
         &mut self,

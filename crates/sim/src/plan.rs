@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use base::{MemberId, Rng};
-use node::{Bounds, Priority};
+use node::{Bounds, CommitPace, Priority};
 use storage::{bolt, wal};
 use store::StoreOptions;
 use worker::SweepBounds;
@@ -48,6 +48,10 @@ pub struct Settings {
     pub cache_bytes: usize,
     /// Whether the remaining time of leases is checkpointed in the log.
     pub checkpoints: bool,
+    /// The limit on learners.
+    pub learners_max: usize,
+    /// When the database is committed.
+    pub commit_pace: CommitPace,
     /// The space quota. Only scenarios set one.
     pub quota_bytes: Option<u64>,
     /// The bounds on the log.
@@ -67,6 +71,8 @@ impl Settings {
             compaction_batch: 3 + small(rng, 60),
             cache_bytes: *rng.pick(&[1 << 14, 1 << 17, 1 << 20]),
             checkpoints: rng.one_in(4),
+            learners_max: 1,
+            commit_pace: CommitPace::default(),
             quota_bytes: None,
             bounds: Bounds::default(),
             sweep: SweepBounds::default(),
@@ -91,7 +97,7 @@ impl Settings {
             member,
             quota_bytes: self.quota_bytes,
             compaction_batch: self.compaction_batch,
-            learners_max: 1,
+            learners_max: self.learners_max,
             // Every member computes every response, so that they can be compared.
             omits_foreign_ranges: false,
             defers_long_rows: false,
@@ -333,6 +339,9 @@ pub struct Plan {
     pub pre_vote: bool,
     /// The settings that are assigned to members in turn.
     pub settings: Vec<Settings>,
+    /// Whether each start of a member draws its settings again. `pre_vote` then says whether all
+    /// members keep the settings that guarantee 11 assumes.
+    pub changes_settings: bool,
     /// The worker speeds that are assigned to members in turn.
     pub paces: Vec<Pace>,
     /// The largest drift of clocks, in parts per million.
@@ -343,6 +352,8 @@ pub struct Plan {
     pub network: Network,
     /// The bytes per second that each link carries in each direction; `None` for no limit.
     pub bandwidth: Option<u64>,
+    /// The longest wait in the queue of a member's uplink, which entries and snapshots fill.
+    pub queue: Duration,
     /// The client load.
     pub load: Load,
     /// The leader priorities that are assigned to members in turn.
@@ -353,7 +364,7 @@ pub struct Plan {
     pub backups: Option<Backups>,
 }
 
-/// The length of a tick.
+/// The default length of a tick.
 pub const HEARTBEAT: Duration = Duration::from_millis(100);
 
 impl Plan {
@@ -376,8 +387,13 @@ impl Plan {
             faults: Self::draw_faults(rng),
             network: if rng.one_in(4) { Network::QUIET } else { Network::draw(rng) },
             load: Load::draw(rng),
-            priorities: vec![Priority::default()],
-            bandwidth: None,
+            changes_settings: !rng.one_in(4),
+            priorities: match rng.one_in(8) {
+                true => vec![Priority::default(), Priority::Level(5), Priority::Never],
+                false => vec![Priority::default()],
+            },
+            bandwidth: rng.one_in(4).then_some(1 << 20),
+            queue: Duration::from_millis(*rng.pick(&[0, 20, 100])),
             joining: None,
             backups: None,
         }
@@ -405,6 +421,7 @@ impl Plan {
             faults: Faults { change: None, corruption: None, ..plan.faults },
             load: Load { clients: 3, watchers: 1, keepers: 0, think, ..plan.load },
             joining: Some(joining),
+            changes_settings: false,
             ..plan
         }
     }
@@ -486,6 +503,7 @@ impl Plan {
             paces: drawn.paces,
             faults: Faults { crash, cut, pause, transfer, stall, slow_apply, ..Faults::default() },
             network: drawn.network,
+            queue: drawn.queue,
             bandwidth: Some(writes.bytes_per_second() * *rng.pick(&[5, 8, 16]) / 4),
             ..Self::quiet(seed, *rng.pick(&[3, 3, 3, 5]))
         };
@@ -544,7 +562,9 @@ impl Plan {
                 ..Load::draw(rng)
             },
             priorities: vec![Priority::default()],
+            changes_settings: false,
             bandwidth: None,
+            queue: Duration::ZERO,
             joining: None,
             backups: None,
         }

@@ -48,7 +48,7 @@ use crate::mvcc::write::Writer;
 use crate::operation::{Counts, Operation};
 use crate::quota::{self, LEASE_COST};
 use crate::schema;
-use crate::store::{FIRST_STORED_VERSION, Store};
+use crate::store::Store;
 use crate::v2;
 use crate::version::Version;
 
@@ -67,8 +67,8 @@ pub struct Applied {
     pub request: Option<RequestId>,
     /// The response to the request, or the reason why it was rejected.
     pub result: Result<Response, ApplyError>,
-    /// The result of a conf change. `None` for other entries, and for a replayed conf change, which
-    /// raft's configuration already includes.
+    /// The result of a conf change, or of an entry that reveals a refused learner. `None` for a
+    /// replayed entry, which raft's configuration already includes.
     pub conf_change: Option<ConfChanged>,
     /// Whether the response must wait until the compaction's removals are committed to disk.
     pub physical_compaction: bool,
@@ -200,6 +200,9 @@ impl Store {
         let legacy = legacy.transpose().map_err(|what| fatal(index, what))?;
         // etcd 3.7 panics on a v2 entry after the last snapshot, so cover it with a new snapshot.
         applied.force_snapshot = legacy.is_some();
+        if entry.r#type() == EntryType::EntryConfChange {
+            self.proposed_learners.note(entry);
+        }
         if applied.replayed {
             return Ok(applied);
         }
@@ -301,6 +304,9 @@ impl Store {
             return Some(self.set_cluster_version(set, applied));
         }
         if let Some(set) = &request.cluster_member_attr_set {
+            applied.conf_change = self.add_refused_learner(MemberId(set.member_id));
+            // etcd would panic if it had to replay this entry.
+            applied.force_snapshot |= applied.conf_change.is_some();
             return Some(self.set_attributes(set).map_err(|InvalidEntry(what)| fatal(index, what)));
         }
         if let Some(set) = &request.downgrade_info_set {
@@ -424,7 +430,7 @@ impl Store {
             return Ok(self.compact(compaction, applied));
         }
         if let Some(grant) = &request.lease_grant {
-            return Ok(self.grant(grant, now));
+            return Ok(self.grant(&self.with_final_ttl(request, *grant), now));
         }
         if let Some(revoke) = &request.lease_revoke {
             return outcome(index, self.revoke(revoke), Response::LeaseRevoke);
@@ -555,13 +561,13 @@ impl Store {
     }
 
     fn checkpoint(&mut self, request: &LeaseCheckpointRequest) {
-        let version = self.shared.membership.read().version().map(Version::pair);
-        let persist = version.is_some_and(|version| version >= FIRST_STORED_VERSION)
-            || self.shared.lessor.keeps_checkpoints();
+        let persist =
+            !self.shared.membership.read().has_old_etcd() || self.shared.lessor.keeps_checkpoints();
         for checkpoint in &request.checkpoints {
             let id = LeaseId(checkpoint.id);
             let row = self.shared.lessor.apply_checkpoint(id, checkpoint.remaining_ttl);
-            if let Some(row) = row.filter(|_| persist) {
+            // A stored checkpoint must be cleared whatever the setting is by now.
+            if let Some(row) = row.filter(|row| persist || row.remaining_ttl == 0) {
                 let row = Bytes::from(row.encode_to_vec());
                 self.table().put(schema::LEASE, schema::lease(id), row);
             }

@@ -14,6 +14,7 @@ use std::ops::RangeInclusive;
 
 use base::MemberId;
 use base::go::json_string;
+use base::mutant::{Mutant, is_on};
 use bytes::Bytes;
 pub use proto::Member;
 use proto::or_default;
@@ -26,9 +27,9 @@ use crate::legacy;
 use crate::schema::{self, ConfStateRow};
 use crate::version::Version;
 
-/// The releases of etcd that allow exactly one learner. Each member enforces the limit when it
-/// applies a change, so a cluster of such a version must use the same limit everywhere.
-const ONE_LEARNER: RangeInclusive<(u64, u64)> = (3, 4)..=(3, 5);
+/// The releases of etcd that allow exactly one learner, and store lease checkpoints only if a flag
+/// says so. All members of a cluster of such a version must do the same.
+const OLD_ETCD: RangeInclusive<(u64, u64)> = (3, 4)..=(3, 5);
 
 /// The JSON context of a conf change: a member, and whether the change promotes it.
 #[derive(Debug, Default, Deserialize)]
@@ -37,6 +38,9 @@ struct Context {
     member: Member,
     #[serde(rename = "isPromote", default, deserialize_with = "or_default")]
     is_promote: bool,
+    /// The proposer's limit on learners. etcd and Quorate 1.0 write none.
+    #[serde(rename = "maxLearners")]
+    learners_max: Option<usize>,
 }
 
 /// The state of a cluster downgrade.
@@ -176,6 +180,11 @@ impl Membership {
         self.version.as_ref()
     }
 
+    /// Whether the cluster version is one of [`OLD_ETCD`].
+    pub(crate) fn has_old_etcd(&self) -> bool {
+        self.version().is_some_and(|version| OLD_ETCD.contains(&version.pair()))
+    }
+
     /// The downgrade state. Disabled if the cluster was never downgraded.
     pub fn downgrade(&self) -> Downgrade {
         self.downgrade.clone().unwrap_or_default()
@@ -234,7 +243,7 @@ impl Membership {
         Self { version: None, ..self }
     }
 
-    /// Validates a conf change and applies it.
+    /// Validates a conf change and applies it. `learners_max` counts if the change has no limit.
     pub(crate) fn change(
         &mut self,
         change: &ConfChange,
@@ -319,8 +328,8 @@ impl Membership {
         if self.has_url_of(&context.member.peer_urls, None) {
             return Err(ConfChangeError::PeerUrlExists);
         }
-        let is_fixed = self.version().is_some_and(|version| ONE_LEARNER.contains(&version.pair()));
-        let learners_max = if is_fixed { 1 } else { learners_max };
+        let carried = context.learners_max.filter(|_| !is_on(Mutant::OwnLearnerLimit));
+        let learners_max = if self.has_old_etcd() { 1 } else { carried.unwrap_or(learners_max) };
         let learners = self.members.values().filter(|member| member.is_learner).count();
         if learner && context.member.is_learner && learners + 1 > learners_max {
             return Err(ConfChangeError::TooManyLearners);

@@ -36,6 +36,10 @@ pub struct Shared {
     pub(crate) tokens: Tokens,
     pub(crate) storage_version: RwLock<Option<Version>>,
     pub(crate) v2: Arc<V2>,
+    /// The minimum TTL of the leases that this member proposes, in seconds.
+    pub(crate) min_lease_ttl: i64,
+    /// The limit on learners for the changes that this member proposes.
+    pub(crate) learners_max: usize,
     /// The space quota, or [`NO_QUOTA`] if it is disabled.
     pub(crate) quota_bytes: AtomicU64,
     /// Whether a request has exceeded the quota since this member's `NOSPACE` alarm last changed.

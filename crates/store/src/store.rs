@@ -33,6 +33,7 @@ use crate::membership::Membership;
 use crate::mvcc::compact::{Compaction, Swept};
 use crate::mvcc::{Change, Core, View};
 use crate::operation::Counts;
+use crate::refused_learners::ProposedLearners;
 use crate::restore::{Join, in_turn};
 use crate::schema;
 use crate::shared::{NO_QUOTA, Shared};
@@ -47,11 +48,11 @@ pub struct StoreOptions {
     pub member: MemberId,
     /// The initial space quota (see [`Shared::set_quota`]). `None` disables the quota.
     pub quota_bytes: Option<u64>,
-    /// The minimum lease TTL in seconds.
+    /// The minimum lease TTL in seconds; see [`Shared::prepare_request`].
     pub min_lease_ttl: i64,
     /// The number of rows that one slice of a compaction examines.
     pub compaction_batch: usize,
-    /// The most learners that this member allows in the cluster.
+    /// The limit on learners; see [`Shared::prepare_change`].
     pub learners_max: usize,
     /// The major and minor etcd version that this server announces.
     pub server_version: (u64, u64),
@@ -173,6 +174,7 @@ pub struct Store {
     waiting: Option<Revision>,
     /// See [`Self::postpone_events`].
     postpones_events: bool,
+    pub(crate) proposed_learners: ProposedLearners,
 }
 
 impl std::fmt::Debug for Store {
@@ -186,7 +188,7 @@ impl Store {
     pub fn open(view: bolt::View, options: StoreOptions, now: Moment) -> Result<Self, OpenError> {
         let loaded = Loaded::read(view, options.server_version, options.join)?;
         let first = Arc::new(loaded.first_view());
-        let lessor = Lessor::new(options.min_lease_ttl);
+        let lessor = Lessor::default();
         loaded.fill(&lessor, now);
         let shared = Arc::new(Shared {
             view: RwLock::new(Arc::clone(&first)),
@@ -198,6 +200,8 @@ impl Store {
             tokens: Tokens::new(options.token_ttl),
             storage_version: RwLock::new(loaded.storage_version),
             v2: Arc::new(loaded.v2),
+            min_lease_ttl: options.min_lease_ttl,
+            learners_max: options.learners_max,
             quota_bytes: AtomicU64::new(options.quota_bytes.unwrap_or(NO_QUOTA)),
             quota_exceeded: AtomicBool::new(false),
             quota_alarm: RwLock::new(None),
@@ -217,6 +221,7 @@ impl Store {
             removing: None,
             waiting: None,
             postpones_events: false,
+            proposed_learners: ProposedLearners::default(),
             counts: Counts::default(),
             last_slice: Swept::Nothing,
         };
@@ -480,4 +485,4 @@ impl Store {
 }
 
 /// The first etcd version that records a storage version in the database.
-pub(crate) const FIRST_STORED_VERSION: (u64, u64) = (3, 6);
+const FIRST_STORED_VERSION: (u64, u64) = (3, 6);

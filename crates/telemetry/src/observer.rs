@@ -11,7 +11,7 @@ use peer::{Event, Value};
 use proto::raftpb::Entry;
 use store::auth::AuthAnswer;
 use store::v2::Census;
-use store::{Applied, Operation, Response, Swept};
+use store::{Applied, ConfChanged, Operation, Response, Swept};
 use tokio::sync::watch;
 use worker::Saved;
 use worker::bootstrap::{Forced, Identity};
@@ -63,6 +63,11 @@ impl Observer for Reporter {
         if matches!(applied.result, Ok(Response::Auth(AuthAnswer::Done))) {
             changes::log(entry);
             self.rights.send_replace(());
+        }
+        if let Some(changed) = &applied.conf_change
+            && applied.operation == Some(Operation::ClusterMemberAttrSet)
+        {
+            report_refused_learner(changed);
         }
         let expected = self.thresholds.apply();
         if took > expected {
@@ -279,6 +284,19 @@ fn level(of: peer::Level) -> logging::Level {
     }
 }
 
+/// Logs that a learner was added although this member had refused it.
+fn report_refused_learner(changed: &ConfChanged) {
+    let id = MemberId(changed.change.node_id());
+    let Some(learner) = changed.members.iter().find(|member| member.id == id) else { return };
+    logging::warn(
+        "added a learner that this member's --max-learners had refused, because other members \
+         accepted it; if its peer URLs here are wrong, set them with `member update`",
+    )
+    .text("added-peer-id", &id)
+    .texts("added-peer-peer-urls", &learner.peer_urls)
+    .emit();
+}
+
 /// Logs and counts a leadership transfer that this member has started.
 fn report_transfer(metrics: &Metrics, to: MemberId, cause: Cause) {
     let line = match cause {
@@ -295,12 +313,6 @@ fn report_transfer(metrics: &Metrics, to: MemberId, cause: Cause) {
             logging::warn("another member reaches more voters; transferring leadership")
                 .field("voters-reached", &here)
                 .field("voters-reached-there", &there)
-        }
-        Cause::Latency(here, there) => {
-            metrics.relocations.increment();
-            logging::warn("this leader's network links are slow; transferring leadership")
-                .duration("quorum-round-trip", here)
-                .duration("quorum-round-trip-there", there)
         }
         Cause::Priority(here, there) => {
             metrics.priority_transfers.increment();

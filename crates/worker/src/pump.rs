@@ -46,6 +46,8 @@ pub trait Outputs {
     /// Sends a `MsgSnap` with the pages of `view`, and later reports the result as
     /// [`Input::SnapshotSent`]. Without a view the transfer fails.
     fn send_snapshot(&mut self, message: Message, view: Option<bolt::View>);
+    /// Ends the snapshot transfer to a member, if it still runs. Its result is reported as usual.
+    fn cancel_snapshot(&mut self, to: MemberId);
     /// Queues effects for the log worker.
     fn log(&mut self, effects: Vec<LogEffect>);
     /// Queues effects for the apply worker.
@@ -147,13 +149,17 @@ impl Pump {
     }
 
     fn hand_out(&mut self, effects: Effects, outputs: &mut impl Outputs) {
-        let Effects { log, apply, commit, send, snapshots, completions } = effects;
+        let Effects { log, apply, commit, send, snapshots, cancelled_snapshots, completions } =
+            effects;
         if !send.is_empty() {
             outputs.send(send);
         }
         for node::SendSnapshot { message } in snapshots {
             let view = self.exchange.take_snapshot_view(snapshot_index(&message));
             outputs.send_snapshot(message, view);
+        }
+        for to in cancelled_snapshots {
+            outputs.cancel_snapshot(to);
         }
         if !log.is_empty() {
             outputs.log(log);

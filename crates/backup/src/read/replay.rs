@@ -6,7 +6,7 @@
 //! 3. Memory is bounded by the key index, one segment and one batch of changes.
 
 use base::{LogIndex, Moment, Revision};
-use proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
+use proto::raftpb::Entry;
 use storage::bolt::Database;
 use store::Store;
 
@@ -97,9 +97,10 @@ impl Replay {
         name: &str,
     ) -> Result<(), RestoreError> {
         let mismatch = |what| RestoreError::Mismatch { name: name.to_owned(), what };
-        let is_rejected = batch.learners_max.is_some_and(|max| self.exceeds_learners(&entry, max));
-        let empty = is_rejected.then(|| Entry { r#type: None, data: None, ..entry });
-        let applied = self.store.apply(empty.as_ref().unwrap_or(&entry), Moment::default());
+        if let Some(max) = batch.learners_max {
+            self.store.assume_learners_max(usize::try_from(max).unwrap_or(usize::MAX));
+        }
+        let applied = self.store.apply(&entry, Moment::default());
         applied.map_err(|error| mismatch(error.to_string()))?;
         self.tracker.advance(entry);
         self.revision = self.store.handle().revision();
@@ -111,15 +112,6 @@ impl Replay {
             )));
         }
         self.settle()
-    }
-
-    /// Whether `entry` adds one learner more than `max`, so that the cluster has rejected it.
-    fn exceeds_learners(&self, entry: &Entry, max: u64) -> bool {
-        let adds_learner =
-            |change: ConfChange| change.r#type() == ConfChangeType::ConfChangeAddLearnerNode;
-        entry.r#type() == EntryType::EntryConfChange
-            && proto::decode(entry.data()).is_ok_and(adds_learner)
-            && self.store.handle().conf_state().learners.len() as u64 >= max
     }
 
     /// Finishes a compaction, commits a full batch, and compares the hash of this state if any.

@@ -47,6 +47,12 @@ impl Outputs for Ports {
         }
     }
 
+    fn cancel_snapshot(&mut self, to: MemberId) {
+        if let Some(transport) = &self.peers.transport {
+            transport.cancel_snapshot(to);
+        }
+    }
+
     fn log(&mut self, effects: Vec<LogEffect>) {
         self.context.queues.log.push_all(effects);
     }

@@ -190,7 +190,6 @@ impl Leadership {
         let is_appointed = self.appointment.is_some_and(|(term, _)| term == raft.status().term);
         match cause {
             Cause::Stall | Cause::Reach(..) => self.moves_automatically,
-            Cause::Latency(..) => self.moves_automatically && !is_appointed,
             Cause::Priority(..) => !is_appointed,
             _ => true,
         }

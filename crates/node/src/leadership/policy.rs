@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use base::mutant::{Mutant, is_on};
+
 use super::Priority;
 use super::health::Candidate;
 
@@ -33,8 +35,6 @@ pub enum Cause {
     Reach(usize, usize),
     /// The successor has a higher priority.
     Priority(Priority, Priority),
-    /// The successor reaches a quorum much sooner.
-    Latency(Duration, Duration),
 }
 
 impl Cause {
@@ -47,7 +47,7 @@ impl Cause {
         let doublings = recent.min(DOUBLINGS_MAX);
         match self {
             Self::Priority(Priority::Never, _) if recent == 0 => Duration::ZERO,
-            Self::Priority(..) | Self::Latency(..) => election * (10 << doublings),
+            Self::Priority(..) => election * (10 << doublings),
             Self::Reach(..) => EVIDENCE_MIN.max(election * (3 << doublings)),
             _ => election * doublings.min(1),
         }
@@ -65,16 +65,16 @@ pub(super) fn successor(candidates: impl IntoIterator<Item = Candidate>) -> Opti
 
 /// The ways in which `other` is clearly better than the leader. Each requires that `other` is no
 /// worse in the earlier ways, so transfers cannot form a cycle.
+///
+/// Latency is not among them: the traffic of leading fills the queues of whichever member leads.
 pub(super) fn advantages(own: &Candidate, other: &Candidate) -> impl Iterator<Item = Cause> {
     let is_comparable = own.has_reported && other.has_reported && other.reach.1 >= own.reach.0;
-    let latencies = own.latency.zip(other.latency.map(|latency| latency + other.disk_time));
-    let latencies = latencies.filter(|(here, there)| {
-        other.priority >= own.priority && *here >= *there + LATENCY_STEP.max(*there)
-    });
+    let is_yielding = is_on(Mutant::YieldToLatency)
+        && own.latency > other.latency.map(|latency| latency + LATENCY_STEP.max(latency));
+    let reaches_more = other.reach.0 > own.reach.1 || is_yielding;
     let causes = [
-        (other.reach.0 > own.reach.1).then_some(Cause::Reach(own.reach.1, other.reach.0)),
+        reaches_more.then_some(Cause::Reach(own.reach.1, other.reach.0)),
         (other.priority > own.priority).then_some(Cause::Priority(own.priority, other.priority)),
-        latencies.map(|(here, there)| Cause::Latency(here, there)),
     ];
     causes.into_iter().flatten().filter(move |_| is_comparable)
 }

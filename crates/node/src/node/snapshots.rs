@@ -10,13 +10,13 @@
 //! `server/etcdserver` of etcd v3.7.
 
 use base::mutant::{Mutant, is_on};
-use base::{LogIndex, MemberId};
+use base::{LogIndex, MemberId, Term};
 use proto::raftpb::{Entry, Message};
 use raft::snapshot_position;
 
 use super::Node;
 use super::work::Install;
-use crate::effect::{ApplyEffect, LogEffect, LogRead};
+use crate::effect::{ApplyEffect, LogEffect, LogRead, SendSnapshot};
 use crate::in_flight::InFlight;
 use crate::input::is_lent;
 use crate::recipients::Recipients;
@@ -47,6 +47,8 @@ pub(super) struct Snapshots {
     /// The applied index at the last compaction of the in-memory log.
     pub(super) compacted_at: LogIndex,
     pub(super) recipients: Recipients,
+    /// The recipients of raft's snapshots that are on their way, with the term of each.
+    pub(super) sending: Vec<(MemberId, Term)>,
 }
 
 impl Node {
@@ -66,6 +68,19 @@ impl Node {
         for message in self.commits.abandon_snapshots() {
             self.snapshot_sent(MemberId(message.to()), false);
         }
+    }
+
+    /// Ends the transfers of a term that this member no longer leads. Their recipients would ignore
+    /// them, and they would take bandwidth from those of the next leader.
+    pub(super) fn cancel_stale_snapshots(&mut self) {
+        let (raft, sending) = (&self.raft, &mut self.snapshots.sending);
+        for SendSnapshot { message } in &self.effects.snapshots {
+            if !is_lent(message) && !is_on(Mutant::DeposedKeepsSending) {
+                sending.push((MemberId(message.to()), Term(message.term())));
+            }
+        }
+        let stale = sending.extract_if(.., |it| !raft.is_leader() || it.1 != raft.status().term);
+        self.effects.cancelled_snapshots.extend(stale.map(|(to, _)| to));
     }
 
     /// Passes a received snapshot to raft. If raft ignores it, its database may be deleted.
@@ -89,6 +104,7 @@ impl Node {
     }
 
     pub(super) fn snapshot_sent(&mut self, member: MemberId, ok: bool) {
+        self.snapshots.sending.retain(|(to, _)| *to != member);
         self.raft.report_snapshot(member, ok);
         self.snapshots.recipients.end(member, ok, self.now);
     }

@@ -5,12 +5,20 @@
 //! *Contract.* `server/etcdserver/v3_server.go` of etcd v3.7, `LeaseRenew` and
 //! `LeaseTimeToLive`.
 
+use std::time::Duration;
+
 use base::{LeaseId, RequestIds};
 use proto::etcdserverpb::{
     LeaseCheckpoint, LeaseCheckpointRequest, LeaseGrantRequest, LeaseKeepAliveResponse,
     LeaseLeasesResponse, LeaseStatus, LeaseTimeToLiveResponse,
 };
 use store::lease::Lessor;
+
+/// The minimum TTL in seconds: one and a half election timeouts, rounded up.
+pub fn minimum_ttl(heartbeat: Duration, election_ticks: u32) -> i64 {
+    let millis = (heartbeat * (3 * election_ticks / 2)).as_millis();
+    i64::try_from(millis.div_ceil(1000)).unwrap_or(i64::MAX)
+}
 
 /// Assigns a new lease ID to a grant request that specifies none.
 pub fn choose_id(request: &mut LeaseGrantRequest, ids: &RequestIds) {

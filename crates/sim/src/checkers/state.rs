@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use base::{LeaseId, LogIndex, MemberId, Revision};
+use base::{LeaseId, LogIndex, MemberId, Moment, Revision};
 use prost::Message as _;
 use proto::etcdserverpb::RangeRequest;
 use store::{HashKv, Shared};
@@ -27,7 +27,8 @@ const HASH_EVERY: u64 = 16;
 struct Fingerprint {
     revision: Revision,
     compacted: Revision,
-    leases: Vec<(i64, Vec<bytes::Bytes>)>,
+    /// The ID, the granted TTL and the keys of each lease.
+    leases: Vec<(i64, Option<i64>, Vec<bytes::Bytes>)>,
     members: String,
     alarms: usize,
     /// The index of the v2 store, and the time at which its next key expires.
@@ -41,7 +42,8 @@ impl Fingerprint {
         let lessor = shared.lessor();
         let mut leases = lessor.leases();
         leases.sort_unstable();
-        let keys = |id: &LeaseId| (id.get(), lessor.keys(*id).unwrap_or_default());
+        let ttl = |id| lessor.time_to_live(id, Moment::default()).map(|ttl| ttl.granted);
+        let keys = |id: &LeaseId| (id.get(), ttl(*id), lessor.keys(*id).unwrap_or_default());
         let hash = with_hash.then(|| view.hash_kv(Revision(0)).ok()).flatten();
         let members = shared.members();
         let members = members.iter().map(|one| (one.id, one.is_learner, one.name.clone()));

@@ -171,6 +171,7 @@ pub(crate) fn propose(
     let id = member.ids.next();
     let Who { user: username, revision: auth_revision } = who;
     request.header = Some(RequestHeader { id: id.get(), username, auth_revision });
+    member.shared().prepare_request(&mut request);
     let data = request.encode_to_vec().into();
     member.inbox.push_back(Input::Propose { id, data });
     id

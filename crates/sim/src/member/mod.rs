@@ -15,20 +15,18 @@
 pub(crate) mod backups;
 mod outside;
 mod receive;
+mod setup;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::{Clock, LogIndex, MemberId, Moment, RequestId, RequestIds, Rng};
 use node::requests::Rejected;
-use node::{
-    ApplyEffect, Cause, Input, LogEffect, Node, NodeConfig, Priority, Started, Status, Ticket,
-};
+use node::{ApplyEffect, Cause, Input, LogEffect, Node, NodeConfig, Started, Status, Ticket};
 use proto::membershippb::Attributes;
 use proto::raftpb::{Entry, Message};
 use storage::datadir::DataDir;
 use storage::disk::{Disk, SimDisk};
-use store::lease::Checkpoints;
 use store::{Applied, ApplyError, ConfChangeError, Response, Shared};
 use worker::bootstrap::{self, Opened, Role, StartError};
 use worker::pump::Pump;
@@ -38,8 +36,8 @@ use worker::{
 };
 
 use crate::clock::Skewed;
-use crate::plan::{HEARTBEAT, Pace, Settings};
 use outside::Outside;
+pub(crate) use setup::Setup;
 
 /// One in this many commits is followed by a slice of the page scrub.
 const SCRUB_EVERY: u64 = 8;
@@ -118,23 +116,6 @@ pub enum Shown {
     FoundDamage,
 }
 
-/// The parameters of a member.
-#[derive(Debug, Clone)]
-pub struct Setup {
-    /// The member's storage and snapshot settings.
-    pub settings: Settings,
-    /// The speed of the member's workers.
-    pub pace: Pace,
-    /// The member's clock.
-    pub clock: Arc<Skewed>,
-    /// Ticks without a leader before an election.
-    pub election_ticks: u32,
-    /// Whether the member holds a pre-vote before an election.
-    pub pre_vote: bool,
-    /// How much the member is preferred as the leader.
-    pub priority: Priority,
-}
-
 /// A running member.
 pub struct Member {
     /// The member's ID.
@@ -202,7 +183,7 @@ impl Found {
         let shared = Arc::new(disk.clone()) as Arc<dyn Disk>;
         let database = settings.files().database;
         let files = DataFiles { disk: shared, dir: DataDir::new(ROOT), database };
-        let options = |identity: bootstrap::Identity| settings.store(identity.member);
+        let options = |identity: bootstrap::Identity| setup.store(identity.member);
         let (options_of_files, now) = (settings.files(), setup.clock.now());
         let (disk, dir) = (&files.disk, &files.dir);
         let opened = bootstrap::open(disk, dir, &options_of_files, options, now, Role::Member)?;
@@ -234,14 +215,14 @@ impl Member {
         let config = NodeConfig {
             member: id,
             attributes: Attributes { name: format!("m{id}"), client_urls: vec![client_url(id)] },
-            heartbeat: HEARTBEAT,
+            heartbeat: setup.heartbeat,
             election_ticks: setup.election_ticks,
             pre_vote: setup.pre_vote,
-            hands_over: true,
+            hands_over: setup.hands_over,
             snapshot_count: setup.settings.snapshot_count,
             catchup_entries: setup.settings.catchup_entries,
             bounds: setup.settings.bounds,
-            commit_pace: node::CommitPace::default(),
+            commit_pace: setup.settings.commit_pace,
             server_version: base::etcd::LINE,
             seed,
         };
@@ -249,7 +230,7 @@ impl Member {
         let exchange = Arc::new(Exchange::default());
         let shared = opened.store.handle();
         if setup.settings.checkpoints {
-            shared.lessor().set_checkpoints(Checkpoints::Persisted);
+            shared.lessor().set_checkpoints(setup.checkpoints);
         }
         let database = opened.store.applied().0;
         let now = clock.now();

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use base::MemberId;
 use node::{ApplyEffect, CommitEffect, Completion, LogEffect, Status};
 use proto::raftpb::Message;
 use storage::bolt;
@@ -19,6 +20,8 @@ pub struct Outside {
     pub is_published: bool,
     /// Messages for other members.
     pub sent: Vec<Sent>,
+    /// The members whose snapshot transfers must end.
+    pub cancelled: Vec<MemberId>,
     /// Notifications for callers.
     pub notifications: Vec<Notification>,
     /// Events for the checkers.
@@ -34,6 +37,7 @@ impl Outside {
             status,
             is_published: false,
             sent: Vec::new(),
+            cancelled: Vec::new(),
             notifications: Vec::new(),
             shown: Vec::new(),
         }
@@ -53,6 +57,10 @@ impl Outputs for Outside {
         let index = snapshot_index(&message);
         let view = view.unwrap_or_else(|| panic!("no view of entry {index} for a snapshot"));
         self.sent.push(Sent::Snapshot(message, bytes_of(&view)));
+    }
+
+    fn cancel_snapshot(&mut self, to: MemberId) {
+        self.cancelled.push(to);
     }
 
     fn log(&mut self, effects: Vec<LogEffect>) {

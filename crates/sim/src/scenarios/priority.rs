@@ -70,12 +70,6 @@ pub(super) const ALL: &[Scenario] = &[
         run: backs_off,
     },
     Scenario {
-        name: "priority: slow links move leadership only to an equal priority",
-        about: "A transfer to a lower priority would be undone at once.",
-        issue: None,
-        run: slow_links,
-    },
-    Scenario {
         name: "priority: the preferred member leads only while it reaches all voters",
         about: "A transfer for priority cut off a follower that had been serving.",
         issue: None,
@@ -294,15 +288,6 @@ fn backs_off(seed: u64) -> Report {
         }
         let grows = waits[0] >= 9_000 && waits.windows(2).all(|two| two[1] > two[0] * 3 / 2);
         ensure(grows, || format!("leadership returned after {waits:?} ms"))
-    })
-}
-
-fn slow_links(seed: u64) -> Report {
-    with_mixed(seed, |world, [preferred, ordinary, small]| {
-        for other in [ordinary, small] {
-            world.slow_link(preferred, other, Duration::from_millis(200));
-        }
-        world.keeps_leader(OBSERVATION, write_and_wait)
     })
 }
 

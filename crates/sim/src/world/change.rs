@@ -40,7 +40,7 @@ impl World {
         let change = match (lost.map(|lost| lost.id), learner) {
             (Some(lost), _) => membership::remove(lost),
             (_, Some(learner)) if self.rng.one_in(2) => membership::promote(learner),
-            (_, None) if members.len() < self.plan.members_max => {
+            _ if members.len() < self.plan.members_max => {
                 let id = MemberId(self.next_member);
                 self.next_member += 1;
                 let is_learner = !self.rng.one_in(4);
@@ -94,9 +94,13 @@ impl World {
         membership::is_learner_ready(last, progress.map(|progress| progress.matched))
     }
 
-    /// Proposes a change without any check.
+    /// Proposes a change without the strict checks.
     pub fn propose_change(&mut self, by: MemberId, mut change: ConfChange) -> Result<(), Failure> {
         let Some(member) = self.member(by) else { return Ok(()) };
+        if member.shared().prepare_change(&mut change).is_err() {
+            self.coverage.add(Mark::ChangeRefused);
+            return Ok(());
+        }
         let request = member.ids.next();
         change.id = Some(request.get());
         self.clients.changes.insert((by, request), change.clone());

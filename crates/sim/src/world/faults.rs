@@ -182,13 +182,6 @@ impl World {
         self.coverage.add(mark);
     }
 
-    /// Makes each write to a member's log take up to `most`.
-    pub fn slow_disk(&mut self, id: MemberId, most: Duration) {
-        if let Some(slot) = self.slots.get_mut(&id) {
-            slot.setup.pace.log = most;
-        }
-    }
-
     /// Suspends a member's process.
     pub fn pause(&mut self, id: MemberId, duration: Duration) {
         let until = self.now() + duration;

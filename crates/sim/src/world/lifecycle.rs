@@ -7,6 +7,7 @@ use base::{MemberId, Moment, Rng};
 use node::Input;
 use storage::datadir::DataDir;
 use storage::disk::{Disk, SimDisk};
+use store::lease::Checkpoints;
 use worker::bootstrap::{self, Identity, InitialMember, StartError};
 
 use super::{Absence, Event, Failure, Slot, World, within};
@@ -14,6 +15,7 @@ use crate::checkers::promises::Promises;
 use crate::clock::Skewed;
 use crate::coverage::Mark;
 use crate::member::{Found, Member, ROOT, Setup};
+use crate::plan::HEARTBEAT;
 
 pub(super) const TOKEN: &str = "cluster";
 
@@ -57,8 +59,11 @@ impl World {
             settings: self.plan.settings[pick(self.plan.settings.len())].clone(),
             pace: self.plan.paces[pick(self.plan.paces.len())],
             clock: Arc::new(Skewed::new(&self.time, ahead, drift_ppm)),
+            heartbeat: HEARTBEAT,
             election_ticks: self.plan.election_ticks,
             pre_vote: self.plan.pre_vote,
+            hands_over: true,
+            checkpoints: Checkpoints::Persisted,
             priority: self.plan.priorities[pick(self.plan.priorities.len())],
         };
         let disk = SimDisk::new(self.rng.next_u64());
@@ -78,6 +83,9 @@ impl World {
             return Ok(());
         }
         slot.begin_life();
+        if self.plan.changes_settings {
+            slot.setup.change(&self.plan, &mut self.rng);
+        }
         let made = self.prepare_joined(id).unwrap_or_else(|| self.prepare(id));
         let Some(slot) = self.slots.get_mut(&id) else { return Ok(()) };
         let found = made.and_then(|()| Found::open(&slot.disk, &slot.setup));

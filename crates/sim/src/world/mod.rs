@@ -377,6 +377,7 @@ impl World {
         bounds::check(member)?;
         let shown = std::mem::take(&mut member.outside.shown);
         let sent = std::mem::take(&mut member.outside.sent);
+        let cancelled = std::mem::take(&mut member.outside.cancelled);
         let notifications = std::mem::take(&mut member.outside.notifications);
         slot.plan_tasks(id, self.time.now(), &mut self.agenda, &mut self.rng);
         for shown in shown {
@@ -390,6 +391,9 @@ impl World {
                 slot.promises.sent(message);
             }
             self.send(id, one);
+        }
+        for to in cancelled {
+            self.cancel_snapshot(id, to);
         }
         for notification in notifications {
             self.notified(id, notification)?;
@@ -428,10 +432,7 @@ impl World {
             Shown::FoundDamage => slot.note_corruption_found(),
             Shown::Transferring(to, cause) => {
                 self.coverage.add_if(cause == Cause::Stall, Mark::HandedOver);
-                self.coverage.add_if(
-                    matches!(cause, Cause::Reach(..) | Cause::Latency(..)),
-                    Mark::Relocated,
-                );
+                self.coverage.add_if(matches!(cause, Cause::Reach(..)), Mark::Relocated);
                 self.trace(|| format!("{id} transfers leadership to {to}: {cause:?}"));
             }
             Shown::Installed(index) => {

@@ -59,13 +59,30 @@ impl World {
         }
     }
 
+    /// Ends the snapshot transfer from one member to another, unless it has arrived.
+    pub(super) fn cancel_snapshot(&mut self, at: MemberId, member: MemberId) {
+        let is_transfer = |event: &Event| match event {
+            Event::Snapshot { from, to, .. } => (*from, *to) == (at, member),
+            _ => false,
+        };
+        if self.agenda.remove(is_transfer) {
+            self.links.vacate(at, member);
+            self.agenda.plan(self.now(), Event::SnapshotSent { at, member, ok: false });
+        }
+    }
+
+    /// How long a small message or a probe now waits in the queue of its sender's uplink.
+    pub fn queue_time(&self, from: MemberId) -> Duration {
+        (self.links.busy_until(from) - self.now()).min(self.plan.queue)
+    }
+
     /// The time until a link with limited bandwidth has carried `sent`. Appends and snapshots wait
-    /// for each other. The other messages are small and have their own connection, so they pass.
+    /// for each other. The other messages have their own connection, and share only the queue.
     fn transfer_time(&mut self, from: MemberId, to: MemberId, sent: &Sent) -> Duration {
         let Some(bandwidth) = self.plan.bandwidth else { return Duration::ZERO };
         let bytes = match sent {
             Sent::Message(it) if it.r#type() == MessageType::MsgApp => it.encoded_len(),
-            Sent::Message(_) => return Duration::ZERO,
+            Sent::Message(_) => return self.queue_time(from),
             Sent::Snapshot(_, file) => file.len(),
         };
         let (now, time) = (self.now(), Duration::from_micros(bytes as u64 * 1_000_000 / bandwidth));
@@ -237,7 +254,9 @@ impl World {
 
     /// The reports that a member would collect, including its own.
     pub(super) fn health_reports(&self, id: MemberId) -> Vec<HealthReport> {
-        let slow = |from, to| self.slow.get(&(from, to)).copied().unwrap_or_default();
+        let slow = |from, to| {
+            self.slow.get(&(from, to)).copied().unwrap_or_default() + self.queue_time(from)
+        };
         let dialed =
             |from| self.reachable(from).into_iter().filter(move |to| self.can_dial(from, *to));
         let report = |from| {

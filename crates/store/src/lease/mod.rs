@@ -89,24 +89,19 @@ pub enum Checkpoints {
     /// No checkpoints: a new leader restarts every lease with its full TTL.
     #[default]
     Off,
-    /// Checkpoints are logged, and stored in the database if the cluster version is at least 3.6.
+    /// Checkpoints are logged, and stored in the database unless the cluster has etcd 3.5.
     On,
     /// Checkpoints are logged, and stored in the database at any cluster version.
     Persisted,
 }
 
 /// All leases of a member.
+#[derive(Default)]
 pub struct Lessor {
-    min_ttl_seconds: i64,
     state: Mutex<State>,
 }
 
 impl Lessor {
-    /// Creates an empty lessor. A requested TTL below `min_ttl_seconds` is raised to that minimum.
-    pub fn new(min_ttl_seconds: i64) -> Self {
-        Self { min_ttl_seconds, state: Mutex::default() }
-    }
-
     /// Sets whether remaining TTLs are checkpointed. Call this before adding leases.
     pub fn set_checkpoints(&self, checkpoints: Checkpoints) {
         self.state.lock().checkpoints = checkpoints;
@@ -121,9 +116,8 @@ impl Lessor {
     pub fn restore(&self, rows: Vec<leasepb::Lease>, now: Moment) {
         let mut state = self.state.lock();
         for row in rows {
-            let granted = row.ttl.max(self.min_ttl_seconds);
             // etcd may have stored a negative time that an earlier build of Quorate proposed.
-            let lease = Lease::new(granted, row.remaining_ttl.max(0));
+            let lease = Lease::new(row.ttl.max(1), row.remaining_ttl.max(0));
             state.insert(LeaseId(row.id), lease, now);
         }
     }
@@ -145,9 +139,8 @@ impl Lessor {
         if state.is_taken(id) {
             return Err(ApplyError::LeaseExists);
         }
-        let granted = ttl_seconds.max(self.min_ttl_seconds);
-        state.insert(id, Lease::new(granted, 0), now);
-        Ok(leasepb::Lease { id: id.0, ttl: granted, remaining_ttl: 0 })
+        state.insert(id, Lease::new(ttl_seconds, 0), now);
+        Ok(leasepb::Lease { id: id.0, ttl: ttl_seconds, remaining_ttl: 0 })
     }
 
     /// The keys attached to a lease, ascending; `None` when there is no such lease.

@@ -64,7 +64,7 @@ impl goldenscript::Runner for Runner {
 
 #[test]
 fn a_renewal_does_not_shorten_the_grace_period_of_a_new_leader() {
-    let lessor = Lessor::new(2);
+    let lessor = Lessor::default();
     let at = |millis| Moment::default() + Duration::from_millis(millis);
     lessor.grant(LeaseId(1), 10, at(0)).unwrap();
     lessor.promote(at(0), Duration::from_secs(2));
@@ -76,7 +76,7 @@ fn a_renewal_does_not_shorten_the_grace_period_of_a_new_leader() {
 
 #[test]
 fn leases_that_would_expire_together_are_spread() {
-    let lessor = Lessor::new(2);
+    let lessor = Lessor::default();
     let now = Moment::default();
     let row = |id| leasepb::Lease { id, ttl: 10, remaining_ttl: 0 };
     lessor.restore((1..=30_000).map(row).collect(), now);
@@ -92,7 +92,7 @@ fn leases_that_would_expire_together_are_spread() {
 
 #[test]
 fn renewals_move_a_lease_in_the_queue_once_for_many() {
-    let lessor = Lessor::new(2);
+    let lessor = Lessor::default();
     let begun = Moment::default();
     lessor.promote(begun, Duration::ZERO);
     lessor.grant(LeaseId(1), 10, begun).unwrap();
@@ -110,6 +110,6 @@ fn renewals_move_a_lease_in_the_queue_once_for_many() {
 test_each_file::test_each_path! { in "./crates/store/testscripts/lease" as scripts => run_script }
 
 fn run_script(path: &Path) {
-    let mut runner = Runner { lessor: Lessor::new(2), now: Moment::default() };
+    let mut runner = Runner { lessor: Lessor::default(), now: Moment::default() };
     goldenscript::run(&mut runner, path).unwrap();
 }

@@ -143,6 +143,7 @@ impl Store {
     fn lease_until(&mut self, end: i64, time: i64, now: Moment) -> Result<LeaseId, String> {
         let left = end - time;
         let ttl = left / NANOS_PER_SECOND + i64::from(left % NANOS_PER_SECOND > 0);
+        let ttl = ttl.max(self.options.min_lease_ttl);
         let is_free = |id: &i64| !self.shared.lessor.exists(LeaseId(*id));
         let id = (end..).find(is_free).unwrap_or(end);
         let granted = self.grant(&LeaseGrantRequest { id, ttl }, now);

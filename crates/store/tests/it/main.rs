@@ -12,5 +12,6 @@ mod open;
 mod pages;
 mod replace;
 mod scripts;
+mod settings;
 mod threads;
 mod v2;

@@ -156,7 +156,7 @@ declare_metrics! {
         "quorate_purge_backlog_files" => pub obsolete_files: Gauge,
         /// Leadership transfers that this member started because its disk stalled.
         "quorate_disk_stalls_total" => pub disk_stalls: Counter,
-        /// Leadership transfers that this member started because its links were slow or broken.
+        /// Leadership transfers that this member started because its links were broken.
         "quorate_leader_relocations_total" => pub relocations: Counter,
         /// Leadership transfers that this member started because another has a higher priority.
         "quorate_leader_priority_transfers_total" => pub priority_transfers: Counter,

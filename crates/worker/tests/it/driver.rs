@@ -263,6 +263,8 @@ impl Outputs for Outside<'_> {
 
     fn send_snapshot(&mut self, _message: raftpb::Message, _view: Option<bolt::View>) {}
 
+    fn cancel_snapshot(&mut self, _to: base::MemberId) {}
+
     fn log(&mut self, effects: Vec<LogEffect>) {
         for effect in &effects {
             if let LogEffect::Append { entries, .. } = effect {

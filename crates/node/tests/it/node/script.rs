@@ -51,7 +51,7 @@ struct ScriptedState(Arc<Mutex<Facts>>, Arc<Lessor>);
 
 impl Default for ScriptedState {
     fn default() -> Self {
-        Self(Arc::default(), Arc::new(Lessor::new(1)))
+        Self(Arc::default(), Arc::default())
     }
 }
 
@@ -399,6 +399,9 @@ impl Runner {
         for SendSnapshot { message } in &effects.snapshots {
             let snapshot = message.snapshot.as_ref().map(at).unwrap_or_default();
             let _ = writeln!(out, "send: snapshot {snapshot} to {}", message.to());
+        }
+        for to in &effects.cancelled_snapshots {
+            let _ = writeln!(out, "cancel: snapshot to {to}");
         }
         for completion in &effects.completions {
             let _ = writeln!(out, "answer: {}", show_answer(completion));

@@ -202,6 +202,10 @@ impl World {
         }
         self.coverage.add(Mark::ChangeAsked);
         let Some(member) = self.member(by) else { return Ok(()) };
+        if let Err(reason) = member.shared().prepare_change(&mut change) {
+            self.respond(caller, failed(reason));
+            return Ok(());
+        }
         let id = member.ids.next();
         change.id = Some(id.get());
         self.fleet.proposals.insert((by, id), (caller, operation, MemberId(change.node_id())));

@@ -1,0 +1,117 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"quorate/compat/harness"
+	"quorate/compat/internal/clusters"
+	"quorate/compat/internal/expect"
+	"quorate/compat/internal/fixture"
+)
+
+// changedSettings has another value for each consensus, lease and size setting that both products have.
+var changedSettings = []string{
+	"--heartbeat-interval=50", "--election-timeout=2000", "--pre-vote=false", "--initial-election-tick-advance=false",
+	"--strict-reconfig-check=false", "--max-learners=3", "--snapshot-count=50", "--snapshot-catchup-entries=20",
+	"--feature-gates=LeaseCheckpoint=true,LeaseCheckpointPersist=true", "--auth-token-ttl=7",
+	"--quota-backend-bytes=500000000", "--max-request-bytes=4000000", "--max-txn-ops=512", "--max-wals=1",
+	"--max-snapshots=1", "--backend-batch-limit=7", "--backend-batch-interval=20ms", "--compaction-batch-limit=3",
+}
+
+// changedOwnSettings is the same for the settings that only Quorate has.
+var changedOwnSettings = []string{"--auto-move-leader=false", "--leader-priority=5", "--memory-limit=256MiB"}
+
+// restartWith restarts a member with additional flags.
+func restartWith(t *testing.T, c *harness.Cluster, m *harness.Member, flags ...string) {
+	t.Helper()
+	harness.MustStop(t, m)
+	m.Flags = slices.Concat(m.Flags, flags)
+	c.Start(m)
+}
+
+// TestSettingsChangeMemberByMember changes settings on one member at a time under load: all of them at once, or in a
+// full-size run one after the other.
+func TestSettingsChangeMemberByMember(t *testing.T) {
+	harness.Parallel(t)
+	clusters.EachMix(t, func(t *testing.T, mix clusters.Mix) {
+		c := harness.LaunchCluster(t, false, mix.Kinds())
+		l := startLoad(t, c, 3, harness.Seed(t))
+		all := slices.Concat(changedSettings, changedOwnSettings)
+		together := len(all)
+		if harness.Full() {
+			together = 1
+		}
+		for flags := range slices.Chunk(all, together) {
+			for _, m := range c.Members {
+				restartWith(t, c, m, slices.DeleteFunc(slices.Clone(flags), func(flag string) bool {
+					return m.Kind != harness.Ours && slices.Contains(changedOwnSettings, flag)
+				})...)
+				clusters.Progress(t, l, 100)
+				if slices.Contains(flags, "--max-request-bytes=4000000") {
+					putAboveDefaultLimit(t, c, m)
+				}
+			}
+		}
+		clusters.Finish(t, c, l, 10)
+	}, "QQQ", "QEQ", "EQQ")
+}
+
+// putAboveDefaultLimit writes a value that members with the default limit would not propose, but must apply.
+func putAboveDefaultLimit(t *testing.T, c *harness.Cluster, m *harness.Member) {
+	t.Helper()
+	fixture.WriteThrough(t, m)
+	fixture.PutKey(t, c.ClientOf(m), "large", largest+largest[:100_000])
+}
+
+// TestProposerDecidesLeaseTTL grants leases through members with different minimum TTLs. Each member then leads, and
+// must know the TTLs that the clients were told.
+func TestProposerDecidesLeaseTTL(t *testing.T) {
+	harness.Parallel(t)
+	// An election timeout of 40 s gives a minimum of 60 s.
+	const asked, raised = 50, 60
+	c := harness.LaunchCluster(t, false, clusters.Mix("QQQ").Kinds())
+	restartWith(t, c, c.Members[0], "--election-timeout=40000")
+	for i, expected := range []int64{raised, asked} {
+		lease := expect.ResultOf(c.ClientOf(c.Members[i]).Grant(t.Context(), asked))(t)
+		for _, leader := range c.Members {
+			c.MoveLeader(leader)
+			renewed := expect.ResultOf(c.ClientOf(leader).KeepAliveOnce(t.Context(), lease.ID))(t)
+			if lease.TTL != expected || renewed.TTL != expected {
+				t.Errorf("granted for %d s, and renewed by %s for %d s; expected %d s", lease.TTL, leader.Name, renewed.TTL, expected)
+			}
+		}
+	}
+}
+
+// TestLearnerBeyondOwnLimit adds a learner through the only member whose limit allows it. If that member runs etcd,
+// its entry has no limit, so the others refuse the learner until it starts.
+func TestLearnerBeyondOwnLimit(t *testing.T) {
+	harness.Parallel(t)
+	for _, mix := range []clusters.Mix{"QQQ", "EQQ"} {
+		t.Run(string(mix), func(t *testing.T) {
+			harness.Parallel(t)
+			c := harness.LaunchCluster(t, false, mix.Kinds(), "--strict-reconfig-check=false")
+			generous, strict := c.Members[0], c.Members[1]
+			for _, m := range c.Others(generous) {
+				restartWith(t, c, m, "--max-learners=0")
+			}
+			c.MoveLeader(generous)
+			url := fmt.Sprint("unix://", strict.Name, ":1")
+			if _, err := c.ClientOf(strict).MemberAddAsLearner(t.Context(), []string{url}); !errors.Is(err, rpctypes.ErrTooManyLearners) {
+				t.Errorf("a member that allows no learner answered %v", err)
+			}
+			c.Agree(1)
+			learner := c.JoinThrough([]*harness.Member{generous}, harness.Ours, true)
+			c.Settle()
+			c.MoveLeader(strict)
+			c.Promote(learner)
+			c.Agree(1)
+			clusters.RestartAll(t, c)
+		})
+	}
+}
