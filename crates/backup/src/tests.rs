@@ -2,6 +2,7 @@
 //! covers clusters and faults; these tests cover copies of a member, retention and damage.
 
 mod clocks;
+mod continuity;
 mod times;
 mod verifier;
 mod writers;

@@ -142,6 +142,12 @@ impl Timeline {
         self.ends().max_by_key(|end| (end.at.index, end.time_ms))
     }
 
+    /// The newest hash, unless it is older than the newest base.
+    pub(crate) fn hash_of_newest_base(&self) -> Option<Hash> {
+        let base = self.bases.last().map(|base| base.parts.revision);
+        self.hashes.last().map(|hash| hash.parts).filter(|hash| Some(hash.revision) >= base)
+    }
+
     /// The highest revision that any object mentions, even one that cannot be restored.
     pub fn highest_revision(&self) -> Revision {
         let hashed = self.hashes.last().map(|hash| hash.parts.revision);

@@ -134,6 +134,8 @@ impl Reported {
 pub struct Backup {
     /// The members that have `--backup-to`, by their IDs.
     members: Vec<(u64, Reported)>,
+    /// Whether the members have different data, so that the backup may have the wrong data.
+    is_diverged: bool,
     /// The time since the Unix epoch.
     now: Duration,
 }
@@ -145,7 +147,8 @@ impl Backup {
             .iter()
             .filter_map(|it| Some((it.member.id, Reported::from_metrics(&it.metrics)?)))
             .collect();
-        (!members.is_empty()).then_some(Self { members, now })
+        let is_diverged = observed.iter().any(|it| !it.diverged.is_empty());
+        (!members.is_empty()).then_some(Self { members, is_diverged, now })
     }
 
     /// The members that upload. There are several if they use different stores. If there is none,
@@ -171,7 +174,7 @@ impl Backup {
     }
 
     fn revision(&self, source: &Reported) -> Option<u64> {
-        source.revision.filter(|_| !self.is_damaged(source))
+        source.revision.filter(|_| !self.is_diverged && !self.is_damaged(source))
     }
 
     fn verification_age(&self, source: &Reported) -> Option<Duration> {
@@ -221,6 +224,9 @@ impl Backup {
             let who = if it.is_uploading { format!("member {id:x}") } else { "no member".into() };
             let timeline = it.timeline.as_deref().map(|id| format!(" to timeline {}", safe(id)));
             let restorable = match self.revision(it) {
+                None if self.is_diverged => {
+                    "Nothing is known to be restorable while the members' data differs.".to_owned()
+                }
                 None => "Nothing is known to be restorable.".to_owned(),
                 Some(revision) if it.lag.is_zero() => {
                     format!("Restorable up to now (revision {revision}).")
@@ -290,6 +296,14 @@ mod tests {
         let problems =
             backup.problems().into_iter().map(|(_, it)| format!("Backup problem: {it}.\n"));
         backup.lines().join("\n") + "\n" + &problems.collect::<String>()
+    }
+
+    #[test]
+    fn nothing_is_called_restorable_while_members_differ() {
+        let mut members = [member(1, &["is_uploading 1", "restorable_revision 7"]), member(2, &[])];
+        assert!(text(&members).contains("Restorable up to now"));
+        members[1].diverged = vec!["1".to_owned()];
+        assert!(text(&members).contains("Nothing is known to be restorable while"));
     }
 
     #[test]

@@ -12,6 +12,7 @@
 
 mod base;
 mod clocks;
+mod continuity;
 mod destination;
 mod duty;
 mod keys;
@@ -63,7 +64,7 @@ pub struct Settings {
     pub retention: Option<Duration>,
     /// The time between two verifications. `None` if this member does not verify.
     pub verify_interval: Option<Duration>,
-    /// `--max-learners`. It decides whether an entry that adds a learner has any effect.
+    /// `--max-learners`. It counts for an entry that adds a learner and carries no limit.
     pub learners_max: u64,
 }
 

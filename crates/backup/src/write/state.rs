@@ -108,7 +108,7 @@ pub(super) struct Streaming {
     pub(super) uploaded: Restorable,
     /// Whether a base and an unbroken log lead to `uploaded`.
     pub(super) has_base: bool,
-    /// Whether another cluster writes to the timeline, so that this cluster must leave it.
+    /// Whether the timeline has another log or other data, so that this cluster must leave it.
     pub(super) has_diverged: bool,
     /// A hash that waits until its revision can be restored.
     pub(super) hash: Option<Hash>,

@@ -11,6 +11,7 @@ use base::{LogIndex, Moment};
 
 use super::base::{advance, hash_of, upload_base};
 use super::clocks::is_due;
+use super::continuity::{self, Continuity};
 use super::destination::Destination;
 use super::retention::{Ages, Review};
 use super::state::{Activity, Backup, Origin, Restorable, Streaming};
@@ -51,6 +52,8 @@ pub struct Upkeep {
     wanted_base: Option<(u64, LogIndex)>,
     /// The newest base in the previous review's listing.
     newest_base: Option<Base>,
+    /// The newest base that is known to have this member's data.
+    own_base: Option<Base>,
     /// The time of the last verification, if it found damage. It only identifies that verification.
     damage_ms: Option<u64>,
     /// The value of `damage_ms` when this process last uploaded a base.
@@ -88,6 +91,7 @@ impl Upkeep {
             reviewed: None,
             wanted_base: None,
             newest_base: None,
+            own_base: None,
             damage_ms: None,
             repaired_ms: None,
             seen: BTreeSet::new(),
@@ -171,6 +175,7 @@ impl Upkeep {
         )?;
         let Some((base, size, hash)) = uploaded else { return Ok(()) };
         (self.wanted_base, self.repaired_ms) = (None, self.damage_ms);
+        self.own_base = Some(base);
         self.backup.count_upload(size);
         // A stream that has begun meanwhile has not seen this base, and gets its own review.
         let current = self.update(stream, |it| (it.has_base, it.hash) = (true, hash));
@@ -197,7 +202,8 @@ impl Upkeep {
         let timeline = if prunes { Timeline::list(bucket, id)? } else { self.list_recent(stream)? };
         let listed = bucket.list(&id.notes())?;
         let notes: Vec<Note> = listed.iter().filter_map(|it| Note::parse(id, &it.name)).collect();
-        if self.has_diverged(&timeline)? {
+        let continuity = self.continuity(&timeline)?;
+        if continuity == Continuity::Different {
             self.update(stream, |it| it.has_diverged = true);
             return Ok(());
         }
@@ -219,7 +225,8 @@ impl Upkeep {
             self.destination.put_descriptor(id, self.source.identity().1, parent)?;
         }
         let has_new_keys = keys::have_changed(&timeline, &listed, &self.destination);
-        if !has_base || has_new_keys || self.is_base_due(&timeline, uploaded) {
+        let has_own_base = has_base && continuity == Continuity::Equal;
+        if !has_own_base || has_new_keys || self.is_base_due(&timeline, uploaded) {
             self.wanted_base = Some((stream.number, uploaded));
         } else if stream.hash.is_none()
             && let Some(keys) = self.source.view().filter(|it| self.is_hash_due(&timeline, it))
@@ -272,6 +279,20 @@ impl Upkeep {
         Ok(true)
     }
 
+    /// Compares the timeline's log with this member's, and each new base once with its data.
+    fn continuity(&mut self, timeline: &Timeline) -> Result<Continuity, Failure> {
+        if self.has_diverged(timeline)? {
+            return Ok(Continuity::Different);
+        }
+        let newest = timeline.bases.last().map(|base| base.parts);
+        if newest == self.own_base {
+            return Ok(Continuity::Equal);
+        }
+        let continuity = continuity::check(&self.backup, &*self.source, timeline)?;
+        self.own_base = newest.filter(|_| continuity == Continuity::Equal);
+        Ok(continuity)
+    }
+
     /// Whether another cluster writes to the timeline, as a clone of this member's disk would.
     fn has_diverged(&mut self, timeline: &Timeline) -> Result<bool, Failure> {
         // Segments before the newest base no longer matter to a restore of the latest state.
@@ -320,9 +341,7 @@ impl Upkeep {
     fn is_hash_due(&self, timeline: &Timeline, keys: &store::View) -> bool {
         let settings = &self.backup.settings;
         let interval = settings.verify_interval.unwrap_or(Duration::MAX).min(HASH_INTERVAL_MAX);
-        let base_revision = timeline.bases.last().map(|base| base.parts.revision);
-        let newest = timeline.hashes.last().map(|hash| hash.parts);
-        newest.filter(|hash| Some(hash.revision) >= base_revision).is_none_or(|hash| {
+        timeline.hash_of_newest_base().is_none_or(|hash| {
             hash.revision != keys.revision()
                 && is_due(hash.time_ms, interval, self.backup.time().latest_ms)
         })

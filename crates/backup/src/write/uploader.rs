@@ -417,7 +417,7 @@ impl Uploader {
         self.check_encryption(keys::are_used(self.destination.bucket.list("")?))
     }
 
-    /// Chooses a new timeline, because another cluster has written to the current one.
+    /// Chooses a new timeline, because the current one has another log or other data.
     fn leave_timeline(&mut self) -> Result<(), Failure> {
         let (id, record) = (TimelineId(self.rng.next_u64()), self.record()?);
         self.set_timeline(id, record.branch("diverged"))

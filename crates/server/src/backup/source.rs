@@ -71,7 +71,7 @@ impl Source for MemberSource {
             Event::Connected => logging::info("backup: connected to the store"),
             Event::Began { timeline, parent } => {
                 let message = "backup: started a timeline";
-                // Another cluster writes to the old timeline, which an operator must know.
+                // The old timeline has another log or other data, which an operator must know.
                 let has_diverged = parent.as_ref().is_some_and(|it| it.reason == "diverged");
                 let line =
                     if has_diverged { logging::warn(message) } else { logging::info(message) };
