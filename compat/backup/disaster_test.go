@@ -159,6 +159,9 @@ func checkChildTimeline(s *backupSite, child, parent string, objects []harness.O
 	if list := s.run("list"); !strings.Contains(list, child) || !strings.Contains(list, parent) {
 		s.t.Errorf("the list lacks %s or %s:\n%s", child, parent, list)
 	}
+	if verified := s.run("verify"); !strings.Contains(verified, child+" is verified") {
+		s.t.Errorf("verify did not choose %s:\n%s", child, verified)
+	}
 	s.holds("after", keyValues{"after": "v"}, "--timeline", child)
 	s.holds("after", keyValues{}, "--timeline", parent)
 }

@@ -118,7 +118,8 @@ fn wait_for_hash(archive: &Archive, mut timeline: Timeline) -> Result<Timeline, 
 /// Fills in `report`, and returns the timeline. Fails if the verification cannot be carried out.
 fn verify(values: &Values, report: &mut Report) -> Outcome<TimelineId> {
     let directory = ScratchDir::create(values)?;
-    let source = Source::open(values)?;
+    let mut source = Source::open(values)?;
+    source.default_to_current()?;
     let (archive, listed) = (&source.archive, source.named_or_only()?);
     report.timeline = Some(listed.id);
     let listed = &wait_for_hash(archive, listed.clone()).map_err(fail)?;

@@ -126,6 +126,7 @@ async fn run(call: &mut Call) -> Outcome {
     let cluster = Requester::connect(call, plan::RESPONSE_BYTES_MAX).await?;
     let values = &call.values;
     let mut source = Source::open(values)?;
+    source.default_to_current()?;
     let first_revision = plan::header(&cluster, &prefix).await?.revision;
     end::await_upload(&mut source, moment.target, first_revision).await?;
     let timeline = source.choose()?;

@@ -2,7 +2,7 @@
 
 use backup::Timeline;
 
-use super::format_time;
+use super::{Lineage, format_time};
 
 /// An error lists at most this many timelines.
 const LISTED_MAX: usize = 8;
@@ -34,6 +34,20 @@ pub(super) fn only(all: &[Timeline]) -> Result<&Timeline, String> {
             describe(&all.iter().collect::<Vec<_>>())
         )),
     }
+}
+
+/// The timeline that has replaced all others: it descends from each or begins above its revisions,
+/// and none has changed since.
+pub(super) fn current<'a>(all: &'a [Timeline], lineage: &Lineage) -> Option<&'a Timeline> {
+    all.iter().find(|timeline| {
+        let Some(first) = timeline.bases.first().map(|base| base.parts) else { return false };
+        all.iter().filter(|other| other.id != timeline.id).all(|other| {
+            other.last_change_ms() < first.time_ms
+                && !lineage.descends(other.id, timeline.id)
+                && (lineage.descends(timeline.id, other.id)
+                    || other.highest_revision() < first.revision)
+        })
+    })
 }
 
 /// Lists timelines, the most recently changed first.

@@ -101,6 +101,21 @@ impl Source {
         }
     }
 
+    /// If `--timeline` is omitted and one of several has replaced the others, names that one.
+    pub fn default_to_current(&mut self) -> Outcome {
+        if self.wanted.is_empty()
+            && self.timelines.len() > 1
+            && let Some(current) = choice::current(&self.timelines, &Lineage::read(self)?)
+        {
+            self.wanted = current.id.to_string();
+            report(format!(
+                "Timeline {} is the current one; for an earlier one, pass --timeline.",
+                self.wanted
+            ));
+        }
+        Ok(())
+    }
+
     /// The timeline that `--timeline` names, or else the only one.
     pub fn named_or_only(&self) -> Outcome<&Timeline> {
         self.named()?.map_or_else(|| choice::only(&self.timelines).map_err(fail), Ok)

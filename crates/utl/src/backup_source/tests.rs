@@ -1,9 +1,9 @@
 //! Tests the choice of a timeline.
 
-use backup::{Base, Listed, Object, Position, Segment, TimelineId};
+use backup::{Base, Descriptor, Listed, Object, Parent, Position, Segment, TimelineId};
 use base::{LogIndex, Revision};
 
-use super::choice::{by_prefix, only};
+use super::choice::{by_prefix, current, only};
 use super::*;
 
 /// A timeline with a base and a segment, in which log indexes, revisions and times are equal.
@@ -36,6 +36,21 @@ fn a_timeline_is_chosen_only_if_it_is_alone() {
                     a200000000000000 (last change 1970-01-01T00:00:00.090Z, revision 90), \
                     a100000000000000 (last change 1970-01-01T00:00:00.050Z, revision 50)";
     assert_eq!(short(only(&all)), Err(expected.to_owned()));
+}
+
+#[test]
+fn a_timeline_is_current_if_it_has_replaced_all_others() {
+    let chosen = |began, revision, is_child: bool| {
+        let mut all = [timeline(0xa1, 10, 50), timeline(0xa2, began, 90)];
+        all[1].bases[0].parts.revision = Revision(revision);
+        let parent = Parent { timeline: all[0].id, revision: None, reason: "rescued".to_owned() };
+        let parent = is_child.then_some(parent);
+        let descriptor = Descriptor { format: 1, cluster: String::new(), parent };
+        current(&all, &Lineage([(all[1].id, descriptor)].into())).map(|it| it.id.0 >> 56)
+    };
+    assert_eq!([chosen(60, 40, true), chosen(60, 51, false)], [Some(0xa2); 2]);
+    assert_eq!(chosen(40, 51, true), None, "the original has gone on beside a trial");
+    assert_eq!(chosen(60, 1, false), None, "an unrelated cluster");
 }
 
 #[test]
