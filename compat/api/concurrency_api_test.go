@@ -320,7 +320,10 @@ func init() {
 			c.Revoke(2)
 			c.Silent("second", second)
 			c.Revoke(1)
-			c.Said("second", second)
+			// etcd reports that the candidate has won, although it has no key.
+			if err := (<-second).Err; c.M.Kind == harness.Ours && !strings.Contains(fmt.Sprint(err), "election: not leader") {
+				c.Fail("a candidate without a key got %v", err)
+			}
 			c.All()
 		}},
 		apicase.Case{Name: "candidates that give up", Run: func(c *apicase.C) {

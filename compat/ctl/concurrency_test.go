@@ -143,6 +143,36 @@ func TestCtlSharesLockQueueWithEtcdctl(t *testing.T) {
 	}
 }
 
+// TestCtlWaiterNeedsItsOriginalKey deletes the key of a waiter, and creates it again behind another client's key.
+func TestCtlWaiterNeedsItsOriginalKey(t *testing.T) {
+	harness.Parallel(t)
+	tools, names := ctlTools(t)
+	m := fixture.LaunchPair(t)[harness.Ours]
+	client := m.Client()
+	defer client.Close()
+	for _, args := range [][]string{{"lock", "l"}, {"elect", "e", "me"}} {
+		prefix := args[1] + "/"
+		fixture.MustPut(t, client, prefix+"holder", "")
+		waiter := startTool(t, tools[names[1]], m, args...)
+		expect.Eventually(t, "the waiter is queued", func() bool { return fixture.CountKeys(client, prefix) == 2 })
+		newest, err := client.Get(t.Context(), prefix, clientv3.WithLastCreate()...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		key := string(newest.Kvs[0].Key)
+		for _, op := range []clientv3.Op{
+			clientv3.OpDelete(key), clientv3.OpPut(prefix+"next", ""), clientv3.OpPut(key, ""), clientv3.OpDelete(prefix + "holder"),
+		} {
+			if _, err := client.Do(t.Context(), op); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if code, said := waiter.wait(); code != 1 || !strings.HasSuffix(said, "expired") {
+			t.Errorf("%s: exit %d, %s", args[0], code, said)
+		}
+	}
+}
+
 func lockLine(t *testing.T, m *harness.Member, client *clientv3.Client, first, second []string, l string) {
 	holder := startTool(t, first, m, "lock", l, "--ttl", "10")
 	key := holder.line()

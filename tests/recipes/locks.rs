@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use base::Rng;
 use recipes::{Client, Error, Lock, Session, Txn};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::member::{Member, within};
 
@@ -107,6 +109,47 @@ async fn an_adopted_lease_keeps_its_lock() {
         after.close().await;
         before.lost().await;
         assert_eq!(Session::adopt(&member.client(), before.lease()).await.err(), Some(Error::Lost));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_late_unlock_does_not_release_the_next_hold_of_its_lease() {
+    let member = Member::start();
+    within(async {
+        let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = Client::new([relay.local_addr().unwrap().to_string()]).unwrap();
+        let locking = tokio::spawn(async move {
+            let session = Session::open(&client, Duration::from_secs(600)).await.unwrap();
+            (session.lease(), Lock::new(&session, "lock").lock().await.unwrap())
+        });
+        let mut near = relay.accept().await.unwrap().0;
+        let mut far = TcpStream::connect(&member.address).await.unwrap();
+        let (lease, locked) = tokio::select! {
+            locked = locking => locked.unwrap(),
+            ended = copy_bidirectional(&mut near, &mut far) => panic!("the relay ended: {ended:?}"),
+        };
+        // The relay holds the release back, and its sender never gets a response again.
+        drop(locked);
+        let mut release = Vec::with_capacity(1 << 16);
+        while !String::from_utf8_lossy(&release).contains("lock/") {
+            assert!(near.read_buf(&mut release).await.unwrap() > 0);
+        }
+        let successor = Session::adopt(&member.client(), lease).await.unwrap();
+        let held = Lock::new(&successor, "lock").try_lock().await.unwrap().unwrap();
+        let applied = || {
+            let status = member.ctl(&["endpoint", "status", "-w", "fields"]);
+            status.lines().find(|line| line.contains("RaftAppliedIndex")).unwrap().to_owned()
+        };
+        let before = applied();
+        far.write_all(&release).await.unwrap();
+        while applied() == before {
+            tokio::task::yield_now().await;
+        }
+        let other = Lock::new(&member.session().await, "lock");
+        assert!(other.try_lock().await.unwrap().is_none());
+        held.unlock().await.unwrap();
+        assert!(other.try_lock().await.unwrap().is_some());
     })
     .await;
 }

@@ -111,7 +111,7 @@ async fn win(
     {
         return Err(fail("election: not leader"));
     }
-    session.wait_for_turn(revision).await
+    session.wait_for_turn(revision, EXPIRED).await
 }
 
 /// Prints every new leader, and every change of the leader's proposal.

@@ -101,10 +101,7 @@ async fn acquire(session: &Session) -> Outcome<i64> {
     if create_revision(&response, 1).is_none_or(|owner| owner == own) {
         return Ok(now);
     }
-    let response = session.wait_for_turn(own).await?;
-    if response.kvs.is_empty() {
-        return Err(fail(EXPIRED_IN_QUEUE));
-    }
+    let response = session.wait_for_turn(own, EXPIRED_IN_QUEUE).await?;
     Ok(response.header.map_or(0, |header| header.revision))
 }
 

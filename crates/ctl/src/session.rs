@@ -9,7 +9,8 @@
 //!
 //! *Invariants.* The keys have the layout of the Go client's `concurrency` package, so Go programs,
 //! etcdctl and these commands share one queue. Each key is attached to the lease, so a crashed
-//! holder blocks the queue for at most the lease's TTL.
+//! holder blocks the queue for at most the lease's TTL. A lease serves one hold, so a release that
+//! is applied late cannot end another.
 //!
 //! *Contract.* `client/v3/concurrency/{session,key}.go` of etcd v3.7.
 
@@ -171,14 +172,19 @@ impl Session {
         Ok(self.client.send_repeatable(&rpc::kv::RANGE, &self.own_key()).await?)
     }
 
-    /// Waits until no key in the queue is older than `revision`, and reads the session's key.
-    pub(super) async fn wait_for_turn(&self, revision: i64) -> Outcome<pb::RangeResponse> {
+    /// Waits until no key in the queue is older than `revision`, and reads the session's key. Fails
+    /// with the message `expired` unless that is still the key that was created at `revision`.
+    pub(super) async fn wait_for_turn(
+        &self,
+        revision: i64,
+        expired: &str,
+    ) -> Outcome<pb::RangeResponse> {
         let mut newest = first_created(&self.prefix);
         newest.sort_order = SortOrder::Descend as i32;
         newest.max_create_revision = revision - 1;
         loop {
             let response = self.client.send_repeatable(&rpc::kv::RANGE, &newest).await?;
-            let Some(before) = response.kvs.into_iter().next() else { return self.read().await };
+            let Some(before) = response.kvs.into_iter().next() else { break };
             let start = response.header.map_or(0, |header| header.revision);
             let mut follower =
                 Follower::new(Rc::clone(&self.settings), (before.key, Bytes::new()), start);
@@ -191,6 +197,9 @@ impl Session {
                 }
             }
         }
+        let response = self.read().await?;
+        let is_held = response.kvs.first().is_some_and(|own| own.create_revision == revision);
+        if is_held { Ok(response) } else { Err(fail(expired)) }
     }
 }
 

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! *Invariants.* Dropping an entry, for example by cancelling a wait, deletes its key at once
-//! instead of when the lease expires. That deletion never removes a later key with the same name.
+//! instead of when the lease expires. Each entry writes its key, and each request to delete the
+//! key names one version of it. So a request that is applied late never ends a later hold.
 //!
 //! *Contract.* `client/v3/concurrency/key.go` of etcd v3.7.
 
@@ -33,8 +34,6 @@ pub(crate) struct Entry {
     revision: i64,
     /// The session-local reservation of the key, which is released after the key is deleted.
     name: Option<Name>,
-    /// Whether the key already existed under this lease, and so still has its earlier value.
-    existed: bool,
     is_deleted: bool,
 }
 
@@ -71,11 +70,7 @@ impl Entry {
         let key = [prefix, format!("{:x}", session.lease()).as_bytes()].concat();
         let name = session.name(&key).await?;
         let entry = Entry::create(name, value, Txn::new()).await?;
-        let entry = entry.ok_or_else(|| foreign_key_error(&key))?;
-        if entry.existed {
-            entry.set(value).await?;
-        }
-        Ok(entry)
+        entry.ok_or_else(|| foreign_key_error(&key))
     }
 
     /// Like `of_session` with an empty value, but returns `None` if another task uses the key.
@@ -106,22 +101,27 @@ impl Entry {
             .when(Condition::absent(&key))
             .put_leased(&key, value, session.lease())
             .otherwise(one(&key));
+        let rewrite = Txn::new().put_leased(&key, value, session.lease());
         // Finish even if the caller is cancelled, so that a created key always has an `Entry`.
         run_to_completion(async move {
-            let mut done = retry_while_alive(&session, || session.write(txn.clone())).await?;
-            let revision = if done.succeeded {
-                done.revision
-            } else {
-                // The key is reserved for this task, so a key with our lease is left over from an
-                // attempt whose response was lost, or from an earlier process.
-                let there = done.found.drain(..).flatten().next();
-                match there.filter(|kv| kv.lease == session.lease()) {
-                    Some(own) => own.create_revision,
-                    None => return Ok(None),
+            let revision = loop {
+                let done = retry_while_alive(&session, || session.write(txn.clone())).await?;
+                if done.succeeded {
+                    break done.revision;
+                }
+                // The key is reserved for this task, so a key with our lease is left over from a
+                // failed request, or from an earlier process. Its deletion may still be under way.
+                let mut found = done.found.into_iter().flatten();
+                let Some(own) = found.find(|kv| kv.lease == session.lease()) else {
+                    return Ok(None);
+                };
+                let rewrite =
+                    rewrite.clone().when(Condition::created_at(&key, own.create_revision));
+                if retry_while_alive(&session, || session.write(rewrite.clone())).await?.succeeded {
+                    break own.create_revision;
                 }
             };
-            let (name, existed) = (Some(name), !done.succeeded);
-            Ok(Some(Entry { session, key, revision, name, existed, is_deleted: false }))
+            Ok(Some(Entry { session, key, revision, name: Some(name), is_deleted: false }))
         })
         .await
     }
@@ -137,7 +137,7 @@ impl Entry {
                 retry_while_alive(&session, || session.client().first(one(&key))).await?;
             let there = there.filter(|kv| kv.lease == session.lease()).ok_or(Error::Lost)?;
             let (revision, name) = (there.create_revision, Some(name));
-            Ok(Entry { session, key, revision, name, existed: false, is_deleted: false })
+            Ok(Entry { session, key, revision, name, is_deleted: false })
         })
         .await
     }
@@ -202,11 +202,18 @@ fn foreign_key_error(key: &[u8]) -> Error {
 
 /// Deletes a key, retrying until the session ends, and then releases the reservation `name`.
 async fn delete(session: Session, token: Token, name: Option<Name>) -> Result<()> {
-    let txn = Txn::new().when(token.holds()).delete(&token.key);
-    let delete = || session.client().txn_idempotent(txn.clone());
-    let done = retry_while_alive(&session, delete).await.map(drop);
+    let (key, mut version) = (&token.key, Some(token.number));
+    while let Some(written) = version {
+        let txn = Txn::new().when(Condition::changed_at(key, written)).delete(key);
+        let delete = || session.client().txn_idempotent(txn.clone());
+        if retry_while_alive(&session, delete).await?.succeeded {
+            break;
+        }
+        let (there, _) = retry_while_alive(&session, || session.client().first(one(key))).await?;
+        version = there.filter(|kv| kv.create_revision == token.number).map(|kv| kv.mod_revision);
+    }
     drop(name);
-    done
+    Ok(())
 }
 
 /// Retries `work` while the cluster is unavailable, until the session ends.

@@ -73,6 +73,7 @@ impl Session {
     }
 
     /// Takes over an existing lease, for example after a restart of the process within the TTL.
+    /// The former owner must have stopped, or it could still release the locks of this session.
     pub async fn adopt(client: &Client, lease: i64) -> Result<Session> {
         let begun = Instant::now();
         let ttl = renew(client, lease).await?;

@@ -204,11 +204,16 @@ pub(crate) fn start(limits: &Arc<Limits>, core: &Arc<Core>) {
 
 #[cfg(test)]
 mod tests {
+    use proto::etcdserverpb::compare::CompareTarget;
+    use proto::etcdserverpb::request_op::Request as Op;
+    use proto::etcdserverpb::{
+        Compare, DeleteRangeRequest, LeaseGrantRequest, RequestOp, TxnRequest,
+    };
     use proto::v3electionpb::ResignRequest;
     use proto::v3lockpb::{LockRequest, UnlockRequest};
 
     use super::*;
-    use crate::tests::with_member;
+    use crate::tests::{apply, with_member};
 
     #[tokio::test]
     async fn a_release_does_not_wait_behind_requests_for_the_lock() {
@@ -217,6 +222,14 @@ mod tests {
             assert_eq!(class(&LockRequest::default()), RateClass::Lock);
             assert_eq!(class(&UnlockRequest::default()), RateClass::Release);
             assert_eq!(class(&ResignRequest::default()), RateClass::Release);
+            apply(api, LeaseGrantRequest { id: 1, ttl: 600 }).await;
+            for target in [CompareTarget::Create, CompareTarget::Mod].map(i32::from) {
+                let compare = vec![Compare { key: "l/1".into(), target, ..<_>::default() }];
+                let delete = DeleteRangeRequest { key: "l/1".into(), ..<_>::default() };
+                let success = vec![RequestOp { request: Some(Op::RequestDeleteRange(delete)) }];
+                let release = TxnRequest { compare, success, failure: Vec::new() };
+                assert_eq!(class(&release), RateClass::Release);
+            }
         })
         .await;
     }

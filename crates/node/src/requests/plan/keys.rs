@@ -168,8 +168,9 @@ impl Request for TxnRequest {
 
     fn rate_class(&self, store: &Shared) -> RateClass {
         // Lock recipes create, read and delete their key under a comparison of its create revision.
+        // A release may compare the mod revision instead.
         match &self.compare[..] {
-            [only] if only.target == CompareTarget::Create as i32 && only.range_end.is_empty() => {
+            [only] if only.range_end.is_empty() => {
                 let key = &only.key;
                 let uses_key = |op: &RequestOp| match &op.request {
                     Some(Op::RequestPut(put)) => put.key == *key,
@@ -182,14 +183,17 @@ impl Request for TxnRequest {
                     _ => false,
                 };
                 let mut ops = self.success.iter().chain(&self.failure);
-                let is_lock = ops.all(uses_key) && is_lock_key(key, &[], store);
                 let deletes =
                     |op: &RequestOp| matches!(op.request, Some(Op::RequestDeleteRange(_)));
-                match (is_lock, &self.success[..], &self.failure[..]) {
-                    (false, ..) => RateClass::Ordinary,
-                    (true, [only], []) if deletes(only) => RateClass::Release,
-                    (true, ..) => RateClass::Lock,
-                }
+                let is_release =
+                    matches!((&self.success[..], &self.failure[..]), ([op], []) if deletes(op));
+                let class = match only.target() {
+                    CompareTarget::Create | CompareTarget::Mod if is_release => RateClass::Release,
+                    CompareTarget::Create => RateClass::Lock,
+                    _ => return RateClass::Ordinary,
+                };
+                let is_lock = ops.all(uses_key) && is_lock_key(key, &[], store);
+                if is_lock { class } else { RateClass::Ordinary }
             }
             _ => RateClass::Ordinary,
         }

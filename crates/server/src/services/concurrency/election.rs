@@ -7,7 +7,7 @@ use proto::v3electionpb::{
     ProclaimResponse, ResignRequest, ResignResponse,
 };
 
-use super::queue::{Enqueued, KeyGuard, OwnKey, Queue};
+use super::queue::{Enqueued, OwnKey, Queue};
 use super::{lease, refused};
 use crate::services::Admitted;
 
@@ -25,10 +25,8 @@ pub(in crate::services) async fn campaign(
     let name = Bytes::copy_from_slice(&name);
     let lease = lease(permit, brought).await?;
     let enqueued = OwnKey::enqueue(permit, Queue::of(&name), lease, Some(value)).await?;
-    let mut guard = KeyGuard::new(permit, &enqueued);
+    enqueued.acquire(permit).await?.ok_or_else(|| refused(NOT_LEADER))?;
     let Enqueued { own_key, header, .. } = enqueued;
-    own_key.wait_deletes(permit, &mut guard).await?;
-    guard.disarm();
     let leader = LeaderKey { name, key: own_key.key, rev: own_key.created, lease };
     Ok(CampaignResponse { header, leader: Some(leader) })
 }

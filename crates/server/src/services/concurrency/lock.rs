@@ -4,7 +4,7 @@ use grpc::Status;
 use proto::etcdserverpb::DeleteRangeRequest;
 use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
-use super::queue::{self, Enqueued, KeyGuard, OwnKey, Queue};
+use super::queue::{OwnKey, Queue};
 use super::{lease, refused};
 use crate::services::Admitted;
 
@@ -21,21 +21,8 @@ pub(in crate::services) async fn lock(
     // A waiting call must not keep the request's buffer alive.
     drop(request);
     let enqueued = OwnKey::enqueue(permit, queue, lease, None).await?;
-    let mut guard = KeyGuard::new(permit, &enqueued);
-    let Enqueued { own_key, header, .. } = enqueued;
-    if !own_key.wait_deletes(permit, &mut guard).await? {
-        guard.disarm();
-        return Ok(LockResponse { header, key: own_key.key });
-    }
-    // The lease may have expired during the wait, and this member may not have applied that yet.
-    permit.read_index().await?;
-    let view = permit.store.view();
-    let own = queue::get(permit, &view, &own_key.key)?;
-    guard.disarm();
-    if own.is_none() {
-        return Err(refused(EXPIRED));
-    }
-    Ok(LockResponse { header: Some(permit.member.header(view.revision())), key: own_key.key })
+    let header = enqueued.acquire(permit).await?.ok_or_else(|| refused(EXPIRED))?;
+    Ok(LockResponse { header: Some(header), key: enqueued.own_key.key })
 }
 
 /// Releases the lock by deleting its key, which any permitted caller may do.

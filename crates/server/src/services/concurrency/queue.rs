@@ -92,7 +92,7 @@ fn read_one(api: &Api, view: &View, request: &RangeRequest) -> Result<Option<Key
 
 /// The key that a caller waits for, with its creation revision but without its value.
 #[derive(Debug)]
-pub(super) struct Predecessor {
+struct Predecessor {
     key: Bytes,
     created: i64,
 }
@@ -104,11 +104,11 @@ impl Predecessor {
     }
 }
 
-/// Looks up one key in a view.
-pub(super) fn get(api: &Api, view: &View, key: &Bytes) -> Result<Option<Predecessor>, Status> {
+/// Looks up one key in a view, without its value.
+fn get(api: &Api, view: &View, key: &Bytes) -> Result<Option<KeyValue>, Status> {
     let (key, serializable, keys_only) = (key.clone(), true, true);
     let request = RangeRequest { key, serializable, keys_only, ..RangeRequest::default() };
-    Ok(read_one(api, view, &request)?.map(Predecessor::of))
+    read_one(api, view, &request)
 }
 
 /// The caller's key in a queue, with its creation revision.
@@ -125,6 +125,35 @@ pub(super) struct Enqueued {
     pub(super) header: Option<ResponseHeader>,
     /// The revision at which this call wrote the key.
     written: i64,
+}
+
+impl Enqueued {
+    /// Waits until the caller holds the lock or leads. Returns the header of the response, or
+    /// `None` if the key has been deleted. A key that was created again has a later place in the
+    /// queue, so it does not count.
+    pub(super) async fn acquire(&self, permit: &Permit) -> Result<Option<ResponseHeader>, Status> {
+        let mut guard = KeyGuard::new(permit, self);
+        let mut header = self.header.unwrap_or_default();
+        if self.own_key.wait_deletes(permit, &mut guard).await? {
+            // The lease may have expired, and this member may not have applied that yet.
+            permit.read_index().await?;
+            header = permit.member.header(permit.store.view().revision());
+        }
+        let key = self.own_key.key.clone();
+        let row = get(permit, &permit.store.view(), &key)?;
+        let is_held = match row.filter(|row| row.create_revision == self.own_key.created) {
+            None => false,
+            Some(row) if row.mod_revision == self.written => true,
+            // Another call has written the key, and may be about to delete that version.
+            Some(_) => {
+                let (ignore_value, ignore_lease) = (true, true);
+                let put = PutRequest { key, ignore_value, ignore_lease, ..PutRequest::default() };
+                self.own_key.change(permit, Request::RequestPut(put)).await?.succeeded
+            }
+        };
+        guard.disarm();
+        Ok(is_held.then_some(header))
+    }
 }
 
 impl OwnKey {
@@ -209,11 +238,7 @@ impl OwnKey {
     ///
     /// A stale read is safe as long as it includes the caller's own key, because older keys can
     /// only disappear.
-    pub(super) async fn wait_deletes(
-        &self,
-        permit: &Permit,
-        guard: &mut KeyGuard,
-    ) -> Result<bool, Status> {
+    async fn wait_deletes(&self, permit: &Permit, guard: &mut KeyGuard) -> Result<bool, Status> {
         let Some(first) = self.ahead(permit).await? else { return Ok(false) };
         guard.is_armed = true;
         let waiter = permit.lock_waiters.try_acquire();
@@ -248,7 +273,7 @@ impl OwnKey {
 }
 
 /// Deletes the caller's key on drop, unless the caller has received a response about the key.
-pub(super) struct KeyGuard {
+struct KeyGuard {
     permit: Permit,
     key: Bytes,
     written: i64,
@@ -260,7 +285,7 @@ pub(super) struct KeyGuard {
 impl KeyGuard {
     /// Guards a key that was just created. A key that existed before is not deleted, because its
     /// owner may already hold the lock that it is requesting again.
-    pub(super) fn new(permit: &Permit, enqueued: &Enqueued) -> Self {
+    fn new(permit: &Permit, enqueued: &Enqueued) -> Self {
         let (key, written) = (enqueued.own_key.key.clone(), enqueued.written);
         let is_armed = enqueued.own_key.created == written;
         let delays_stop = permit.guarded_keys.subscribe();
@@ -268,7 +293,7 @@ impl KeyGuard {
     }
 
     /// Keeps the key, because its owner is about to receive a response.
-    pub(super) fn disarm(mut self) {
+    fn disarm(mut self) {
         self.is_armed = false;
     }
 }
@@ -346,8 +371,8 @@ async fn deletion(api: &Api, ahead: &Predecessor) -> Result<(), Status> {
     api.metrics.watchers.increment();
     let _subscription = Subscription { api, id };
     // The key may have been deleted before the subscription began.
-    let now = get(api, &api.store.view(), &ahead.key)?;
-    if now.is_none_or(|now| now.created != ahead.created) {
+    let created = get(api, &api.store.view(), &ahead.key)?.map(|row| row.create_revision);
+    if created != Some(ahead.created) {
         return Ok(());
     }
     poll_fn(|context| {
@@ -365,7 +390,7 @@ mod tests {
     use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 
     use super::*;
-    use crate::tests::{apply, enable_auth, with_member};
+    use crate::tests::{apply, enable_auth, put, with_member};
 
     #[test]
     fn keys_are_those_of_the_client_library() {
@@ -407,6 +432,37 @@ mod tests {
                 give_up(permit, &retry).await;
                 assert_eq!(holder(permit).await, None);
             }
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_key_that_was_deleted_or_created_again_grants_nothing() {
+        with_member(<_>::default(), async |api| {
+            let permit = &Permit::of(api, "");
+            apply(api, LeaseGrantRequest { id: 1, ttl: 600 }).await;
+            let first = enqueue(permit, None).await;
+            give_up(permit, &enqueue(permit, None).await).await;
+            assert_eq!(first.acquire(permit).await, Ok(None));
+            apply(api, put("l/2")).await;
+            enqueue(permit, None).await;
+            assert_eq!(first.acquire(permit).await, Ok(None));
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_call_does_not_release_the_lock_of_an_earlier_call() {
+        with_member(<_>::default(), async |api| {
+            let permit = &Permit::of(api, "");
+            apply(api, LeaseGrantRequest { id: 1, ttl: 600 }).await;
+            let first = enqueue(permit, Some("v".into())).await;
+            let second = enqueue(permit, None).await;
+            assert!(first.acquire(permit).await.unwrap().is_some());
+            give_up(permit, &second).await;
+            assert_eq!(holder(permit).await, Some((first.own_key.created, "v".into())));
+            apply(api, LeaseRevokeRequest { id: 1 }).await;
+            assert_eq!(holder(permit).await, None);
         })
         .await;
     }
