@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::dial::Dial;
 use crate::limits;
+use crate::local::CLUSTER_ID;
 use crate::pool::ConnectionPool;
 
 /// The reasons why a request got no usable response.
@@ -36,6 +37,14 @@ pub enum CallError {
     /// The connection broke, or the response is invalid or too long.
     #[error(transparent)]
     Http(#[from] http1::Error),
+    /// The response, which has this status, is not that of a running member.
+    #[error("HTTP status {0} from a router, or from a member that is not ready")]
+    NoMember(u16),
+}
+
+/// Checks for the header that members set in every response about raft messages and promotions.
+pub(crate) fn require_member(status: u16, headers: &HeaderMap) -> Result<(), CallError> {
+    if headers.contains_key(CLUSTER_ID) { Ok(()) } else { Err(CallError::NoMember(status)) }
 }
 
 impl From<hyper::Error> for CallError {

@@ -28,9 +28,10 @@ use proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use proto::or_default;
 use serde::Deserialize;
 use thiserror::Error;
+use tokio::time::Instant;
 
 pub use crate::call::CallError;
-use crate::call::{Call, Caller};
+use crate::call::{Call, Caller, require_member};
 use crate::codec;
 use crate::dial::Dial;
 use crate::limits;
@@ -64,7 +65,7 @@ pub enum ClientError {
     /// The request got no usable response.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The member responded with an error status.
+    /// The response has an error status. It may be from a router, so it proves nothing.
     #[error("unknown error: {text}")]
     Refused {
         /// The HTTP status.
@@ -89,12 +90,15 @@ pub enum PromoteError {
     /// The learner has not caught up with the leader (etcd: `ErrLearnerNotReady`).
     #[error("etcdserver: can only promote a learner member which is in sync with leader")]
     NotReady,
-    /// The request timed out on the leader.
-    #[error("etcdserver: request timed out")]
-    Timeout,
     /// The request failed for another reason.
     #[error("member promote: {0}")]
     Other(ClientError),
+}
+
+impl From<CallError> for PromoteError {
+    fn from(error: CallError) -> Self {
+        Self::Other(error.into())
+    }
 }
 
 /// The reasons why a member returned no hash for a revision.
@@ -120,9 +124,6 @@ pub enum LeaseError {
     /// There is no such lease.
     #[error("lease not found")]
     NotFound,
-    /// The leader has not applied its own log in time.
-    #[error("waiting for node to catch up its applied index has timed out")]
-    Behind,
     /// The request failed for another reason, for example because the member is not the leader.
     #[error("lease: {0}")]
     Other(ClientError),
@@ -142,7 +143,7 @@ pub struct Cluster {
 #[derive(Debug, Default, Clone, PartialEq, Eq, Deserialize)]
 pub struct Versions {
     /// The version of the server binary.
-    #[serde(rename = "etcdserver", default, deserialize_with = "or_default")]
+    #[serde(rename = "etcdserver")]
     pub server: String,
     /// The cluster version.
     #[serde(rename = "etcdcluster", default, deserialize_with = "or_default")]
@@ -267,7 +268,9 @@ impl Client {
         if let Some(token) = token {
             call = call.header(header::AUTHORIZATION, token);
         }
-        json(&self.ask_promotion(url, call, within).await?).map_err(PromoteError::Other)
+        let response = self.ask_promotion(url, call, within).await?;
+        require_member(response.status, &response.headers)?;
+        json(&response.body).map_err(PromoteError::Other)
     }
 
     /// `GET /members/promotable/ID`: whether the leader would promote a learner. etcd does not have
@@ -279,23 +282,29 @@ impl Client {
         within: Duration,
     ) -> Result<(), PromoteError> {
         let path = format!("/members/promotable/{}", id.get());
-        let call = Call::get(path);
-        self.ask_promotion(url, call, within).await.map(drop)
+        let until = Instant::now() + within;
+        let response = self.ask_promotion(url, Call::get(path), within).await?;
+        // Consent is an empty response, which does not show who has sent it.
+        let versions = self.version(url, until - Instant::now()).await;
+        if response.body.is_empty() && versions.is_ok_and(|it| it.quorate != 0) {
+            return Ok(());
+        }
+        Err(CallError::NoMember(response.status).into())
     }
 
-    /// Sends a request about a promotion, and returns the body of its response.
+    /// Sends a request about a promotion, and returns the response if its status is 200.
     async fn ask_promotion(
         &self,
         url: &Url,
         call: Call,
         within: Duration,
-    ) -> Result<Bytes, PromoteError> {
-        let response = self.0.request_once(url, call, limits::RESPONSE_BYTES_MAX, within).await;
-        let response = response.map_err(|error| PromoteError::Other(error.into()))?;
+    ) -> Result<FullResponse, PromoteError> {
+        let response = self.0.request_once(url, call, limits::RESPONSE_BYTES_MAX, within).await?;
         let text = response.text();
         match StatusCode::from_u16(response.status) {
-            Ok(StatusCode::REQUEST_TIMEOUT) => return Err(PromoteError::Timeout),
-            Ok(StatusCode::NOT_FOUND) => return Err(PromoteError::NotFound),
+            Ok(StatusCode::NOT_FOUND) if text == PromoteError::NotFound.to_string() => {
+                return Err(PromoteError::NotFound);
+            }
             Ok(StatusCode::PRECONDITION_FAILED) if text.contains("in sync with leader") => {
                 return Err(PromoteError::NotReady);
             }
@@ -304,7 +313,7 @@ impl Client {
             }
             _ => {}
         }
-        Ok(require_success(response).map_err(PromoteError::Other)?.body)
+        require_success(response).map_err(PromoteError::Other)
     }
 
     /// `GET /members/hashkv`: the member's hash at `revision`, or at its newest revision for 0.
@@ -376,8 +385,7 @@ impl Client {
         let response = self.0.request(url, call, limits::LEASE_RESPONSE_BYTES_MAX, within).await;
         let response = response.map_err(|error| LeaseError::Other(error.into()))?;
         match response.status {
-            404 => Err(LeaseError::NotFound),
-            408 => Err(LeaseError::Behind),
+            404 if response.text() == LeaseError::NotFound.to_string() => Err(LeaseError::NotFound),
             _ => Ok(require_success(response).map_err(LeaseError::Other)?.body),
         }
     }
@@ -398,17 +406,19 @@ impl Client {
     }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
+/// Go omits the fields that are zero, which the revision in the header never is.
+#[derive(Deserialize)]
 struct HashResponse {
     header: HashHeader,
+    #[serde(default)]
     hash: u32,
+    #[serde(default)]
     compact_revision: i64,
+    #[serde(default)]
     hash_revision: i64,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
+#[derive(Deserialize)]
 struct HashHeader {
     revision: i64,
 }

@@ -15,6 +15,8 @@
 //!    is dropped and raft is notified.
 //! 2. Every queue, buffer and wait has a bound in [`limits`].
 //! 3. Input from other members can neither crash this process nor exhaust its memory.
+//! 4. A status code alone means nothing, because a router may answer in a member's place. A
+//!    response counts only with a header or a body that identifies it as a member's.
 //!
 //! *Absent.* TLS policy (see [`net::Dialer`]), writing the log (see [`Event`]), files (see
 //! [`SnapshotBody`]), and the server side of the peer API outside raft, which is in `server`.

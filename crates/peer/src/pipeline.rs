@@ -19,9 +19,9 @@ use prost::Message as _;
 use proto::raftpb::{Message, MessageType};
 use thiserror::Error;
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use crate::call::{Call, CallError, IdleConnection};
+use crate::call::{Call, CallError, IdleConnection, require_member};
 use crate::core::{is_proposal, kind_name};
 use crate::event::{Event, Level};
 use crate::limits;
@@ -172,7 +172,7 @@ impl Pipeline {
                 }
             };
             let bytes = Bytes::from(message.encode_to_vec());
-            let length = bytes.len() as u64;
+            let (length, begun) = (bytes.len() as u64, Instant::now());
             let post = |url| self.post(url, bytes, !is_proposal(&message), &mut idle);
             let posted = self.link.with_url(PostError::NoAddress, post).await;
             if is_large_append(&message) {
@@ -184,7 +184,7 @@ impl Pipeline {
                     count(&self.link.counters.sent_bytes, length);
                 }
                 Err(error) => {
-                    post_failed(&self.link, "write", "pipeline", &error);
+                    post_failed(&self.link, begun, "write", "pipeline", &error);
                     let excess = self.state.lock().take_excess();
                     for message in &excess {
                         self.link.dropped(kind_name(message), "pipeline");
@@ -231,8 +231,14 @@ impl Pipeline {
 }
 
 /// Records a failed post, and tells the handler that the member is unreachable.
-pub(crate) fn post_failed(link: &Link, action: &str, source: &str, error: &PostError) {
-    link.deactivate(action, source, &error.to_string());
+pub(crate) fn post_failed(
+    link: &Link,
+    begun: Instant,
+    action: &str,
+    source: &str,
+    error: &PostError,
+) {
+    link.attempt_failed(begun.into_std(), action, source, &error.to_string());
     count(&link.counters.sent_failures, 1);
     if matches!(error, PostError::Removed) {
         link.core.handler.removed();
@@ -242,6 +248,7 @@ pub(crate) fn post_failed(link: &Link, action: &str, source: &str, error: &PostE
 
 /// Converts the response to a post into a result, and logs configuration mismatches.
 pub(crate) fn post_result(link: &Link, response: &FullResponse) -> Result<(), PostError> {
+    require_member(response.status, &response.headers)?;
     let (core, id, text) = (&link.core, link.id, response.text());
     match (response.status, text.as_str()) {
         (204, _) => Ok(()),

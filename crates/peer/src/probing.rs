@@ -163,7 +163,7 @@ struct ProbeResponse {
 }
 
 /// Parses a probe response, and returns the other member's clock time.
-fn read(response: &FullResponse) -> Result<SystemTime, String> {
+pub(crate) fn read(response: &FullResponse) -> Result<SystemTime, String> {
     if response.status != 200 {
         return Err(format!("got unexpected HTTP status code {}", response.status));
     }

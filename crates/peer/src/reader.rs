@@ -13,7 +13,7 @@ use proto::raftpb::Message;
 use thiserror::Error;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::call::{Call, CallError, body_error};
+use crate::call::{Call, CallError, body_error, require_member};
 use crate::codec::{AppDecoder, DecodeError, MessageDecoder, is_link_heartbeat};
 use crate::event::{Event, Level};
 use crate::limits;
@@ -95,9 +95,9 @@ impl Reader {
                     was_dead = matches!(self.read(connection, body).await, ReadError::Timeout);
                     quick_dials = limits::QUICK_DIALS_MAX;
                 }
-                Err(DialError::Unsupported) => {}
                 Err(error) => {
-                    self.link.deactivate("dial", self.kind.name(), &error.to_string());
+                    let reason = error.to_string();
+                    self.link.attempt_failed(begun.into_std(), "dial", self.kind.name(), &reason);
                     self.report(&error);
                     if self.kind == StreamKind::Message && self.is_gone(&error).await {
                         self.link.core.handler.refused(self.link.id);
@@ -178,6 +178,7 @@ impl Reader {
         let within = self.link.core.timeouts.read();
         let response = timeout(within, connection.send(call.into())).await;
         let response = response.or(Err(CallError::Timeout(within)))?.map_err(CallError::from)?;
+        require_member(response.status().as_u16(), response.headers())?;
         let version = response.headers().get(SERVER_VERSION).and_then(|text| text.to_str().ok());
         // A malformed version, which would crash etcd, counts as a version without streams.
         let serves = Version::of_header(version)
@@ -239,6 +240,7 @@ impl Reader {
                 Some(Some(Ok(frame))) => frame,
             };
             let Ok(data) = frame.into_data() else { continue };
+            self.link.activate();
             count(&self.link.counters.received_bytes, data.len() as u64);
             let mut input = &data[..];
             loop {

@@ -17,12 +17,13 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::call::Call;
 use crate::limits;
+use crate::probing;
 use crate::read_timer::ReadTimer;
 use crate::status::Link;
 use crate::writer::StreamKind;
 
 /// Waits for `read`, the next read from a stream. Returns `None` if the stream is dead. After the
-/// read timeout, the member is marked as unreachable until the read completes.
+/// read timeout, the member is marked as unreachable.
 pub(crate) async fn unless_dead<T>(
     link: &Link,
     kind: StreamKind,
@@ -49,7 +50,6 @@ pub(crate) async fn unless_dead<T>(
         result = read => {
             *timer = ReadTimer::start(link.core.timeouts.read(), Instant::now());
             set_silent(false);
-            link.activate();
             Some(result)
         }
         // Box this rare path, so that it does not enlarge the future of every read.
@@ -78,8 +78,10 @@ async fn wait_until_overdue(link: &Link, kind: StreamKind) {
 async fn responds(link: &Link) -> bool {
     let probe = |url| async move {
         let mut connection = link.core.caller.connect(&url).await.map_err(drop)?;
-        let response = connection.send(Call::get(crate::probing::PATH).into());
-        timeout(link.core.timeouts.read(), response).await.map_err(drop)?.map_err(drop)
+        let request = Call::get(probing::PATH).into();
+        let response = connection.request(request, limits::ERROR_BODY_BYTES_MAX);
+        let response = timeout(link.core.timeouts.read(), response).await.map_err(drop)?;
+        probing::read(&response.map_err(drop)?).map_err(drop)
     };
     link.with_url((), probe).await.is_ok()
 }

@@ -91,7 +91,7 @@ impl SnapshotSender {
             Err(error) => {
                 let event = describe(Event::warn("failed to send database snapshot"));
                 link.event(event.text("error", &error));
-                post_failed(&link, "post", "sendMsgSnap", &error);
+                post_failed(&link, started, "post", "sendMsgSnap", &error);
                 count(&counters.snapshot_send_failures, 1);
                 self.report(false);
             }

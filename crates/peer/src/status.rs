@@ -1,4 +1,7 @@
 //! Tracks whether each member is reachable, its metrics, and which of its URLs to use.
+//!
+//! *Invariants.* The newest evidence decides whether a member is reachable. All data on a stream
+//! is evidence, and a failed request is as old as its beginning.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,8 +19,8 @@ pub(crate) struct Link {
     pub(crate) id: MemberId,
     pub(crate) core: Arc<Core>,
     pub(crate) picker: Picker,
-    /// Since when the member responds over any of its connections.
-    since: Mutex<Option<Instant>>,
+    /// `None` while the member is unreachable.
+    contact: Mutex<Option<Contact>>,
     /// Whether the message stream from the member has timed out, and has neither recovered nor been
     /// replaced.
     pub(crate) is_silent: AtomicBool,
@@ -25,6 +28,13 @@ pub(crate) struct Link {
     /// reset.
     pub(crate) is_replacing: AtomicBool,
     pub(crate) counters: Counters,
+}
+
+/// A period in which a member has responded over any of its connections.
+#[derive(Clone, Copy)]
+struct Contact {
+    first: Instant,
+    last: Instant,
 }
 
 /// The metrics of one member since it became a peer.
@@ -198,12 +208,12 @@ pub struct PeerFigures {
 
 impl Link {
     pub(crate) fn new(core: &Arc<Core>, id: MemberId, urls: Vec<Url>) -> Arc<Self> {
-        let (since, is_silent, is_replacing, counters) = Default::default();
+        let (contact, is_silent, is_replacing, counters) = Default::default();
         Arc::new(Self {
             id,
             core: Arc::clone(core),
             picker: Picker::new(urls),
-            since,
+            contact,
             is_silent,
             is_replacing,
             counters,
@@ -246,26 +256,35 @@ impl Link {
     }
 
     pub(crate) fn since(&self) -> Option<Instant> {
-        *self.since.lock()
+        self.contact.lock().map(|contact| contact.first)
     }
 
     pub(crate) fn is_active(&self) -> bool {
-        self.since.lock().is_some()
+        self.contact.lock().is_some()
     }
 
     /// Marks the member as reachable.
     pub(crate) fn activate(&self) {
-        let mut since = self.since.lock();
-        if since.is_none() {
-            *since = Some(Instant::now());
-            drop(since);
+        let mut contact = self.contact.lock();
+        let last = Instant::now();
+        let first = contact.map_or(last, |contact| contact.first);
+        if contact.replace(Contact { first, last }).is_none() {
+            drop(contact);
             self.event(Event::info("peer became active").text("peer-id", self.id));
+        }
+    }
+
+    /// Like [`Self::deactivate`], unless the member has responded since the attempt was `begun`.
+    pub(crate) fn attempt_failed(&self, begun: Instant, action: &str, source: &str, reason: &str) {
+        let is_outdated = self.contact.lock().is_some_and(|contact| contact.last > begun);
+        if !is_outdated {
+            self.deactivate(action, source, reason);
         }
     }
 
     /// Marks the member as unreachable, because `action` failed on the connection `source`.
     pub(crate) fn deactivate(&self, action: &str, source: &str, reason: &str) {
-        let was_active = self.since.lock().take().is_some();
+        let was_active = self.contact.lock().take().is_some();
         let (level, message) = if was_active {
             count(&self.counters.disconnects, 1);
             (Level::Warn, "peer became inactive (message send to peer failed)")

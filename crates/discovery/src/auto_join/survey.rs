@@ -5,7 +5,7 @@ use std::time::Duration;
 use net::Url;
 use node::join::{Answer, Failure, Membership, Settings, Status, Survey};
 use peer::Client;
-use peer::client::ClientError;
+use peer::client::{CallError, ClientError};
 use tokio::task::JoinSet;
 
 use crate::{bootstrap, peers};
@@ -37,21 +37,30 @@ pub async fn ask_all(
 
 async fn ask(client: &Client, url: &str, within: Duration) -> Result<Answer, String> {
     let url = Url::parse(url).map_err(|error| error.to_string())?;
+    let members = || async {
+        let cluster = client.members(&url, within).await.ok()?;
+        Some(Membership { cluster: cluster.id, members: cluster.members })
+    };
     let status = match client.join_status(&url, within).await {
         Ok(body) => {
             serde_json::from_slice(&body).map_err(|error| format!("invalid response: {error}"))?
         }
         // etcd, and Quorate without the flag, serve their peer ports only when they have data.
-        Err(ClientError::Refused { status: 404, .. }) => Status::UNREPORTED,
+        Err(ClientError::Refused { status: 404, .. }) => {
+            // A router answers 404 too, but has no member list.
+            let membership = members().await.ok_or_else(|| CallError::NoMember(404).to_string())?;
+            return Ok(Answer::Reached {
+                status: Status::UNREPORTED,
+                membership: Some(membership),
+            });
+        }
         Err(ClientError::Refused { status, .. }) => return Err(format!("HTTP status {status}")),
         Err(error) => return Err(error.to_string()),
     };
-    let cluster = match status {
+    let membership = match status {
         Status::Empty { .. } => None,
-        Status::HasData { .. } => client.members(&url, within).await.ok(),
+        Status::HasData { .. } => members().await,
     };
-    let membership =
-        cluster.map(|cluster| Membership { cluster: cluster.id, members: cluster.members });
     Ok(Answer::Reached { status, membership })
 }
 

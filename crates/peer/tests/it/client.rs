@@ -13,12 +13,12 @@ use peer::client::{
 use peer::limits;
 
 use crate::dial::PlainDial;
-use crate::raw::{Canned, response};
+use crate::raw::{CLUSTER_HEADER, Canned, response};
 
-const WITHIN: Duration = Duration::from_secs(5);
+pub(crate) const WITHIN: Duration = Duration::from_secs(5);
 
 /// Starts a server that always sends `text`, and creates a client for it.
-async fn client_of(text: impl Into<Vec<u8>>) -> (Client, Url, Canned) {
+pub(crate) async fn client_of(text: impl Into<Vec<u8>>) -> (Client, Url, Canned) {
     let canned = Canned::start(text).await;
     let client = Client::new(Arc::new(PlainDial), Duration::from_secs(1));
     let url = Url::parse(&canned.url()).expect("valid");
@@ -73,7 +73,8 @@ async fn versions() {
     // The round-trip times that a Quorate member reports are parsed unchanged.
     let measured = [(0xfe, 1_500), (2, u64::MAX)];
     let measured = measured.map(|(id, took)| (MemberId(id), Duration::from_micros(took))).into();
-    let body = format!("{{\"quorate\":2,\"roundTrips\":{}}}", show_round_trips(&measured));
+    let shown = show_round_trips(&measured);
+    let body = format!(r#"{{"etcdserver":"3.7.1","quorate":2,"roundTrips":{shown}}}"#);
     let (client, url, _canned) = client_of(response("200 OK", "", &body)).await;
     let versions = client.version(&url, WITHIN).await.expect("an answer");
     assert_eq!(versions.round_trips(), measured);
@@ -93,7 +94,6 @@ async fn promotions() {
             "etcdserver: can only promote a learner member which is in sync with leader\n",
             "etcdserver: can only promote a learner member which is in sync with leader",
         ),
-        ("408 Request Timeout", "", "etcdserver: request timed out"),
         (
             "500 Internal Server Error",
             "{\"message\":\"Internal Server Error\"}",
@@ -105,7 +105,8 @@ async fn promotions() {
             client.promote(&url, MemberId(1), Some("token"), WITHIN).await.expect_err(status);
         assert_eq!(error.to_string(), expected);
     }
-    let (client, url, _canned) = client_of(response("200 OK", "", "[{\"id\":1}]\n")).await;
+    let (client, url, _canned) =
+        client_of(response("200 OK", CLUSTER_HEADER, "[{\"id\":1}]\n")).await;
     let members = client.promote(&url, MemberId(1), None, WITHIN).await.expect("promoted");
     assert_eq!(members[0].id, MemberId(1));
 }
@@ -159,11 +160,6 @@ async fn leases() {
 
     for (status, body, expected) in [
         ("404 Not Found", "lease not found\n", "lease not found"),
-        (
-            "408 Request Timeout",
-            "x",
-            "waiting for node to catch up its applied index has timed out",
-        ),
         ("400 Bad Request", "not a primary lessor\n", "lease: unknown error: not a primary lessor"),
     ] {
         let (client, url, _canned) = client_of(response(status, "", body)).await;

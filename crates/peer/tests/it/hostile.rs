@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use crate::member::{Database, Member, poll};
-use crate::raw::{self, Canned, IDENTITY_HEADERS, request, send};
+use crate::raw::{self, CLUSTER_HEADER, Canned, IDENTITY_HEADERS, request, send};
 
 const TWO: MemberId = MemberId(2);
 
@@ -192,7 +192,7 @@ async fn one_post_too_many_waits_for_the_connection_of_another() {
         sockets.push(two.accept().await.unwrap().0);
         read_post(&mut sockets[index]).await;
     }
-    sockets[0].write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+    sockets[0].write_all(raw::ACCEPTED).await.unwrap();
     read_post(&mut sockets[0]).await;
 }
 
@@ -334,7 +334,7 @@ async fn a_stream_to_a_silent_member_is_closed() {
     let bytes = request("GET /raft/stream/message/2", &headers, &[]);
     stream.write_all(&bytes).await.expect("written");
     one.recorder.until("a stream", |seen| seen.has_event("set message encoder")).await;
-    let silent = Canned::start(raw::stream("3.7.1", &[0])).await;
+    let silent = Canned::choosing(raw::silent_member).await;
     one.transport.set_members(&[(TWO, vec![silent.url()])]);
     lost(&one, "i/o timeout").await;
     let closed = "closed TCP streaming connection with remote peer";
@@ -367,7 +367,7 @@ async fn proposals_are_posted_while_a_silent_stream_is_replaced() {
             if is_dial && dials == 2 {
                 one.transport.send(vec![proposal.clone()]);
             } else {
-                connection.write_all(&raw::stream("3.7.1", &[0])).await.expect("written");
+                connection.write_all(&raw::silent_member(&head)).await.expect("written");
             }
             open.push(connection);
         }
@@ -421,18 +421,19 @@ async fn good_frames_before_a_bad_one_count() {
 async fn invalid_responses_are_survived() {
     // No stream is opened to a member whose version is missing, malformed or too old.
     for version in ["", "X-Server-Version: quorate-0.1\r\n", "X-Server-Version: 0.1.0\r\n"] {
-        let (one, canned) = dialing(raw::response("200 OK", version, "")).await;
+        let headers = format!("{CLUSTER_HEADER}{version}");
+        let (one, canned) = dialing(raw::response("200 OK", &headers, "")).await;
         poll("dials", || canned.connections() > 3).await;
         one.recorder.look(|seen| assert!(!seen.has_event("peer became active"), "{version:?}"));
     }
     // Every failed post is reported, but only one kind of response means a removal.
     for (response, is_removal) in [
-        (raw::response("200 OK", "", ""), false),
-        (raw::response("500 Internal Server Error", "", "x"), false),
+        (raw::response("200 OK", CLUSTER_HEADER, ""), false),
+        (raw::response("500 Internal Server Error", CLUSTER_HEADER, "x"), false),
         (
             raw::response(
                 "403 Forbidden",
-                "",
+                CLUSTER_HEADER,
                 "{\"message\":\"cannot process message to mismatch \
                  member\"}",
             ),
@@ -441,7 +442,7 @@ async fn invalid_responses_are_survived() {
         (
             raw::response(
                 "403 Forbidden",
-                "",
+                CLUSTER_HEADER,
                 "{\"message\":\"cannot process message from removed \
                  member\"}",
             ),

@@ -12,6 +12,12 @@ use tokio::task::JoinSet;
 pub(crate) const IDENTITY_HEADERS: &str = "X-Server-From: 2\r\nX-Server-Version: 3.7.1\r\n\
      X-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: c1\r\n";
 
+/// The header that marks a response as a member's.
+pub(crate) const CLUSTER_HEADER: &str = "X-Etcd-Cluster-Id: c1\r\n";
+
+/// A member's response to a post that it has accepted.
+pub(crate) const ACCEPTED: &[u8] = b"HTTP/1.1 204 No Content\r\nX-Etcd-Cluster-Id: c1\r\n\r\n";
+
 /// Builds an HTTP request with a `Content-Length` header.
 pub(crate) fn request(line: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     let length = body.len();
@@ -30,7 +36,7 @@ pub(crate) async fn send(address: SocketAddr, request: &[u8]) -> String {
     String::from_utf8_lossy(&response).into_owned()
 }
 
-/// A server that answers any request with the same bytes, and then waits for the client to close.
+/// A server that answers a request with prepared bytes, and then waits for the client to close.
 pub(crate) struct Canned {
     pub(crate) address: SocketAddr,
     count: Arc<AtomicUsize>,
@@ -39,19 +45,28 @@ pub(crate) struct Canned {
 
 impl Canned {
     pub(crate) async fn start(response: impl Into<Vec<u8>>) -> Self {
+        let response = response.into();
+        Self::choosing(move |_| response.clone()).await
+    }
+
+    /// Starts a server whose response depends on the beginning of the request.
+    pub(crate) async fn choosing(
+        respond: impl Fn(&[u8]) -> Vec<u8> + Clone + Send + 'static,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound");
         let count = Arc::new(AtomicUsize::new(0));
-        let (counter, response) = (Arc::clone(&count), response.into());
+        let counter = Arc::clone(&count);
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((mut stream, _)) = listener.accept().await {
                 counter.fetch_add(1, Ordering::Relaxed);
-                let response = response.clone();
+                let respond = respond.clone();
                 connections.spawn(async move {
                     let mut buffer = [0; 4_096];
                     let _ = stream.read(&mut buffer).await;
+                    let response = respond(&buffer);
                     let _ = stream.write_all(&response).await;
                     while stream.read(&mut buffer).await.is_ok_and(|count| count > 0) {}
                 });
@@ -86,4 +101,12 @@ pub(crate) fn stream(version: &str, piece: &[u8]) -> Vec<u8> {
         piece.len()
     );
     [head.as_bytes(), piece, b"\r\n"].concat()
+}
+
+/// The response of a member that answers probes, but whose streams stay silent.
+pub(crate) fn silent_member(request: &[u8]) -> Vec<u8> {
+    if request.starts_with(b"GET /raft/probing") {
+        return response("200 OK", "", r#"{"OK":true,"Now":"2026-01-01T00:00:00Z"}"#).into();
+    }
+    stream("3.7.1", &[0])
 }

@@ -365,7 +365,7 @@ async fn a_proposal_without_a_response_is_not_posted_again() {
     let (mut stream, _) = listener.accept().await.unwrap();
     let mut buffer = [0; 4_096];
     assert!(stream.read(&mut buffer).await.unwrap() > 0);
-    stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+    stream.write_all(crate::raw::ACCEPTED).await.unwrap();
     one.recorder.until("the response", |seen| seen.has_event("peer became active")).await;
     one.transport.send(proposal(2));
     assert!(stream.read(&mut buffer).await.unwrap() > 0);

@@ -213,7 +213,10 @@ impl Member {
                 let mut connection = self.target.connect_http1().await.map_err(|e| reason(&e))?;
                 connection.request(http1::get(path), bytes_max).await
             };
-            response.map(|response| response.body).map_err(|error| reason(&error))
+            match response.map_err(|error| reason(&error))? {
+                FullResponse { status: 200, body, .. } => Ok(body),
+                other => Err(format!("HTTP status {} from {}", other.status, self.target.endpoint)),
+            }
         };
         let timed_out = |_| format!("the request to {} timed out", self.target.endpoint);
         timeout(within, fetched).await.map_err(timed_out)?

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::{Backup, Mark, Report, Settings, Setup};
-use base::{Clock, LogIndex, Revision, Term};
+use base::{Clock, LogIndex, MemberId, Revision, Term};
 use config::Config;
 use member::Member;
 use net::Url;
@@ -167,8 +167,8 @@ async fn poll_members(member: Member, backup: Arc<Backup>) {
     let mut ticker = Ticker::every(POLL_INTERVAL);
     loop {
         let mut asked = JoinSet::new();
-        for (_, urls) in other_members(&member) {
-            asked.spawn(tokio::time::timeout(POLL_TIMEOUT, ask(client.clone(), urls)));
+        for (id, urls) in other_members(&member) {
+            asked.spawn(tokio::time::timeout(POLL_TIMEOUT, ask(client.clone(), id, urls)));
         }
         let mut reports = Vec::new();
         while let Some(response) = asked.join_next().await {
@@ -180,11 +180,15 @@ async fn poll_members(member: Member, backup: Arc<Backup>) {
 }
 
 /// Asks one member at each of its URLs in turn. A member without a backup has no report.
-async fn ask(client: peer::Client, urls: Vec<String>) -> Option<Report> {
+async fn ask(client: peer::Client, id: MemberId, urls: Vec<String>) -> Option<Report> {
     let within = POLL_TIMEOUT / u32::try_from(urls.len()).ok()?.max(1);
     for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        if let Ok(json) = client.backup_status(&url, within).await {
-            return serde_json::from_slice(&json).ok();
+        if let Ok(json) = client.backup_status(&url, within).await
+            && let Ok(report) = serde_json::from_slice::<Report>(&json)
+            // All fields are optional, so a router's JSON would parse too.
+            && report.member == id.get()
+        {
+            return Some(report);
         }
     }
     None

@@ -165,7 +165,7 @@ async fn promote_there(permit: &Permit, id: MemberId) -> Changed {
     let until = Instant::now() + core.options.request_timeout;
     loop {
         for url in leader_urls(core, until).await? {
-            use peer::client::PromoteError::{NotFound, NotLearner, NotReady, Other, Timeout};
+            use peer::client::PromoteError::{NotFound, NotLearner, NotReady, Other};
             // A certificate cannot be forwarded. So a Quorate leader only checks the learner, and
             // this member makes the proposal.
             if token.is_none() && core.store.auth().is_enabled() {
@@ -180,7 +180,7 @@ async fn promote_there(permit: &Permit, id: MemberId) -> Changed {
                 Err(NotFound) => return Err(Rejected::MemberNotFound),
                 Err(NotLearner) => return Err(Rejected::MemberNotLearner),
                 Err(NotReady) => return Err(Rejected::LearnerNotReady),
-                Err(Timeout | Other(_)) => {}
+                Err(Other(_)) => {}
             }
         }
         if Instant::now() >= until {

@@ -124,13 +124,16 @@ async fn ask(api: Arc<Api>, member: store::Member) -> MemberState {
                 Some(state) => return with_clock(state, &response, sent),
                 None => unknown(false, format!("{url}: another server answers at this address")),
             },
-            Err(ClientError::Refused { status: 404, .. }) => {
+            // A router answers 404 too, but reports no version.
+            Err(ClientError::Refused { status: 404, .. })
+                if client.version(&url, within).await.is_ok() =>
+            {
                 return ask_metrics(&api, &member).await.unwrap_or_else(|error| {
                     unknown(true, format!("cannot read the metrics of this etcd member: {error}"))
                 });
             }
-            Err(error @ ClientError::Refused { .. }) => {
-                return unknown(true, describe(&url, &error));
+            Err(ClientError::Refused { status: 503, text }) if text.is_empty() => {
+                return unknown(true, format!("{url}: the member is starting or busy"));
             }
             Err(error) => unknown(false, describe(&url, &error)),
         };
@@ -190,9 +193,6 @@ fn attempts(urls: &[String]) -> Vec<(Url, Duration)> {
 /// Describes a failed request without the body of its response, which any server may have written.
 fn describe(url: &Url, error: &ClientError) -> String {
     match error {
-        ClientError::Refused { status: 503, .. } => {
-            format!("{url}: the member is starting or busy")
-        }
         ClientError::Refused { status, .. } => format!("{url}: HTTP status {status}"),
         ClientError::Call(peer::client::CallError::Dial { source, .. }) => {
             format!("{url}: {source}")
