@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -34,6 +33,7 @@ type securityGuide struct {
 	local   *strings.Replacer // inserts this test's addresses and paths
 	prelude string            // the functions and variables of the operator's shell
 	members []*harness.Member
+	newKeys sync.RWMutex // holds back new connections while a certificate and its key may not match
 }
 
 func newSecurityGuide(t *testing.T) *securityGuide {
@@ -145,7 +145,10 @@ func (g *securityGuide) load() (handOut, stop func()) {
 		writers.Go(func() {
 			for ctx.Err() == nil {
 				current := config.Load()
-				if err := putOnce(g.members[i], current, "/app/k"); err != nil {
+				g.newKeys.RLock()
+				err := putOnce(g.members[i], current, "/app/k")
+				g.newKeys.RUnlock()
+				if err != nil {
 					g.t.Errorf("a request to %s failed: %v", g.members[i].Name, err)
 					cancel()
 				}
@@ -241,18 +244,30 @@ func TestSecurityGuideCommandsWork(t *testing.T) {
 	g.expectGuarded(g.members[0])
 	g.expectAcceptedByOtherTools()
 
-	old := g.files("users/ann/user")
+	old, oldMember := g.files("users/ann/user"), g.files("members/m1/member")
 	handOut, stop := g.load()
 	defer stop()
 	for _, commands := range [][]string{g.blocks("Renew certificates")[0], g.blocks("Replace the CA")[0]} {
 		g.expectRenewal(func() {
 			for _, command := range commands {
-				g.run(command)
+				func() {
+					if strings.Contains(command, "--new-keys") {
+						g.newKeys.Lock()
+						defer g.newKeys.Unlock()
+					}
+					g.run(command)
+				}()
 				handOut()
 			}
 		})
 	}
 	stop()
+	publicKey := func(config *tls.Config) []byte {
+		return expect.ResultOf(config.GetClientCertificate(nil))(t).Leaf.RawSubjectPublicKeyInfo
+	}
+	if slices.Equal(publicKey(oldMember), publicKey(g.files("members/m1/member"))) {
+		t.Error("the new CA has signed an old key")
+	}
 	old.RootCAs = g.files("users/ann/user").RootCAs
 	for _, m := range g.members[:3] {
 		if putOnce(m, old, "/app/k") == nil {
@@ -261,22 +276,49 @@ func TestSecurityGuideCommandsWork(t *testing.T) {
 	}
 
 	// The new member also makes the others open and accept peer connections with their new files.
-	advice := g.run(g.blocks("Add a member")[0]...)
-	expect.Eventually(t, "the members have been connected for long enough to add one", func() bool {
-		output, err := g.try(regexp.MustCompile("quorate ctl member add .*").FindString(advice))
-		if err != nil {
-			t.Log(output)
-			time.Sleep(500 * time.Millisecond)
-		}
-		return err == nil
-	})
+	g.run(slices.Concat(g.blocks("Add a member")...)...)
 	added := g.members[3]
 	g.run("rsync certs/members/m4/* m4:etc/quorate/", "export ETCDCTL_ENDPOINTS=https://"+added.Endpoint())
 	g.start(added, harness.Ours)
 	g.awaitServing(added)
+	g.run("quorate ctl user delete quorate-member")
 	added.Kill()
 	g.start(added, harness.Real)
 	g.awaitServing(added)
 	g.expectGuarded(added)
 	g.expectAcceptedByOtherTools()
+}
+
+// TestGeneratedFilesFoundNoSecondCluster starts two members on empty disks while the third is down, and then rescues the
+// third. The two must wait, and then serve the rescued data.
+func TestGeneratedFilesFoundNoSecondCluster(t *testing.T) {
+	harness.Parallel(t)
+	g := newSecurityGuide(t)
+	create, members := g.blocks("Create a secure cluster"), g.members[:3]
+	g.run(create[0]...)
+	for _, m := range members {
+		g.run(`printf 'heartbeat-interval: 50\nelection-timeout: 500\n' >> ` + m.Name + "/etc/quorate/config.yaml")
+		g.start(m, harness.Ours)
+	}
+	g.awaitServing(members...)
+	g.run(slices.Concat(create[2], g.blocks("Add a member")[0], []string{"quorate ctl put kept yes"})...)
+	for _, m := range members {
+		m.Kill()
+	}
+	g.run("mv m1/var/lib/etcd old; rm -r m2/var m3/var")
+	for _, m := range members[1:] {
+		g.start(m, harness.Ours)
+	}
+	for _, m := range members[1:] {
+		expect.Eventually(t, m.Name+" waits", func() bool { return strings.Contains(m.LastLog(), "cannot reach m1") })
+	}
+	g.run("quorate utl rescue old --output-dir m1/var/lib/etcd --name m1 --initial-advertise-peer-urls " +
+		strings.Replace(members[0].PeerURL(), "http", "https", 1))
+	g.start(members[0], harness.Ours)
+	g.awaitServing(members...)
+	for _, m := range members {
+		if got := g.run("ETCDCTL_ENDPOINTS=https://" + m.Endpoint() + " quorate ctl get kept"); got != "kept\nyes\n" {
+			t.Errorf("%s has %q", m.Name, got)
+		}
+	}
 }

@@ -130,6 +130,42 @@ fn keys_are_private_and_only_the_requested_files_change() {
 }
 
 #[test]
+fn a_new_member_gets_the_settings_that_the_others_share() {
+    let operator = Operator::new();
+    let file = |name: &str| operator.path(&format!("certs/members/{name}/config.yaml"));
+    let read = |name: &str| fs::read_to_string(file(name)).unwrap();
+    operator.changes("init a=10.0.0.1");
+    let shared = ["quota-backend-bytes: 8000000000\n", "socket-options:\n  reuse-port: true\n"];
+    let own = "wal-dir: /wal/a\nlisten-metrics-urls: http://10.0.0.1:1\nforce-new-cluster: true\n\
+               auto-join-password: secret\n";
+    let text = read("a").replacen("client-cert-auth: true", "client-cert-auth: false", 1);
+    fs::write(file("a"), text + &shared.concat() + own).unwrap();
+    let skipped = ["auto-join-password", "force-new-cluster", "listen-metrics-urls", "wal-dir"];
+    for name in ["b", "c"] {
+        let output = operator.output(&format!("add-member {name}={name}.example"));
+        let warning = String::from_utf8(output.stderr).unwrap();
+        assert!(warning.contains(&format!("copied: {};", skipped.join(", "))), "{warning}");
+        let added = read(name);
+        let mut copied = shared.iter().chain(&["auto-join: true", "client-cert-auth: false"]);
+        assert!(copied.all(|it| added.contains(it)), "{added}");
+        assert!(!skipped.iter().any(|it| added.contains(it)), "{added}");
+    }
+    fs::write(file("a"), read("a").replace("auto-join: true", "")).unwrap();
+    let advice = String::from_utf8(operator.output("add-member d=z").stdout).unwrap();
+    assert!(advice.contains("ctl member add d") && read("d").contains("existing"), "{advice}");
+}
+
+#[test]
+fn a_renewal_that_carries_keys_over_to_a_new_ca_warns() {
+    let operator = Operator::new();
+    operator.changes("init a=x");
+    assert!(operator.output("add-ca").stdout.ends_with(b"renew --new-keys\".\n"));
+    assert!(operator.output("renew a --new-keys").stderr.is_empty());
+    assert!(operator.output("renew a").stderr.is_empty());
+    assert!(operator.output("renew").stderr.starts_with(b"Warning: the new CA has signed old"));
+}
+
+#[test]
 fn a_renewal_adds_no_common_name() {
     let operator = Operator::new();
     for line in ["init a=x", "add-user proxy --no-common-name", "renew"] {

@@ -1,4 +1,4 @@
-//! Makes the configuration files of members, with keys that etcd knows too.
+//! Makes the configuration files of members. etcd accepts them too, and ignores `auto-join`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -9,9 +9,10 @@ use cli::flag::Flag;
 use config::Config;
 use serde_json::Value;
 
-use crate::authority::{MEMBER_NAME, unique_word};
+use crate::authority::unique_word;
 use crate::directory::{CA_CERTIFICATE, Holder, MEMBER, failed};
 use crate::member::Member;
+use crate::settings::Settings;
 
 pub(crate) const FILE: &str = "config.yaml";
 
@@ -31,6 +32,7 @@ pub(crate) struct Cluster {
     is_new: bool,
     install_dir: Option<PathBuf>,
     data_dir: Option<String>,
+    pub(crate) settings: Settings,
 }
 
 impl Cluster {
@@ -38,6 +40,7 @@ impl Cluster {
     pub(crate) fn read(call: &Call, existing: &[Holder]) -> Outcome<Self> {
         let mut this =
             Self { token: unique_word()?, is_new: existing.is_empty(), ..Self::default() };
+        let mut configs = Vec::new();
         for holder in existing {
             let path = holder.path.join(FILE);
             let config = Config::from_file(&path.to_string_lossy(), &mut Vec::new());
@@ -55,7 +58,9 @@ impl Cluster {
             this.install_dir = installed.filter(|it| !it.ends_with(own)).map(Path::to_owned);
             this.data_dir = Some(config.data_dir.clone())
                 .filter(|it| !it.is_empty() && *it != format!("{}.etcd", config.name));
+            configs.push(config);
         }
+        this.settings = Settings::of(&configs);
         let given = |flag: &Flag| Some(call.values.text(flag.name)).filter(|it| !it.is_empty());
         this.install_dir = given(&INSTALL_DIR).map(PathBuf::from).or(this.install_dir);
         this.data_dir = given(&DATA_DIR).map(str::to_owned).or(this.data_dir);
@@ -82,12 +87,24 @@ impl Cluster {
         self.install_dir.clone().map_or_else(|| absolute(&holder.path), Ok)
     }
 
-    /// The configuration file of a member that has been added.
-    pub(crate) fn render(&self, member: &Member, holder: &Holder) -> Outcome<String> {
-        let Member { name, client_port, peer_port, .. } = member;
+    /// The value of `initial-cluster`.
+    pub(crate) fn list(&self) -> String {
         let peers = self.peers.iter();
         let peers =
             peers.flat_map(|(name, urls)| urls.iter().map(move |it| format!("{name}={it}")));
+        Vec::from_iter(peers).join(",")
+    }
+
+    /// The configuration file of a member that has been added, and the keys of the other members
+    /// that were not copied into it.
+    pub(crate) fn render(
+        &self,
+        member: &Member,
+        holder: &Holder,
+    ) -> Outcome<(String, Vec<String>)> {
+        let Member { name, client_port, peer_port, .. } = member;
+        let (mut values, mut skipped) =
+            (self.settings.values.clone(), self.settings.skipped.clone());
         let mut text = "# For --config-file of Quorate or etcd. You may add settings.\n".to_owned();
         for (key, value) in [
             ("name", name.clone()),
@@ -96,28 +113,59 @@ impl Cluster {
             ("advertise-client-urls", member.url(*client_port)),
             ("listen-peer-urls", member.listen_url(*peer_port)),
             ("initial-advertise-peer-urls", member.url(*peer_port)),
-            ("initial-cluster", Vec::from_iter(peers).join(",")),
+            ("initial-cluster", self.list()),
             ("initial-cluster-state", if self.is_new { "new" } else { "existing" }.to_owned()),
             ("initial-cluster-token", self.token.clone()),
         ] {
             // A JSON string is valid YAML, and keeps a name such as `no` or `1` a string.
             text += &format!("{key}: {}\n", Value::from(value));
+            values.remove(key);
+            skipped.remove(key);
         }
         let installed = self.installed(holder)?;
         for port in ["client", "peer"] {
-            text += &format!("{port}-transport-security:\n  client-cert-auth: true\n");
             for (key, file) in [
                 ("cert-file", MEMBER.certificate),
                 ("key-file", MEMBER.key),
                 ("trusted-ca-file", CA_CERTIFICATE),
             ] {
-                let path = installed.join(file).display().to_string();
-                text += &format!("  {key}: {}\n", Value::from(path));
+                let key = format!("{port}-transport-security.{key}");
+                // Keep a bundle of CAs that the operator has given to all members.
+                let shared = values.get(&key).and_then(Value::as_str).map(Path::new);
+                if file != CA_CERTIFICATE || shared.is_none_or(|path| path.ends_with(file)) {
+                    skipped.remove(&key);
+                    values.insert(key, installed.join(file).display().to_string().into());
+                }
             }
         }
-        text += "  # Users have certificates of the same CA, and must not reach the peer port.\n";
-        Ok(format!("{text}  allowed-cn: [{MEMBER_NAME}]\n"))
+        Ok((text + &to_yaml(&values), Vec::from_iter(skipped)))
     }
+}
+
+fn to_yaml(values: &BTreeMap<String, Value>) -> String {
+    let (mut text, mut open) = (String::new(), "");
+    for (key, value) in values {
+        let line = match key.split_once('.') {
+            None => format!("{key}: {value}\n"),
+            Some((section, name)) => {
+                if std::mem::replace(&mut open, section) != section {
+                    text += &format!("{section}:\n");
+                }
+                format!("  {name}: {value}\n")
+            }
+        };
+        text += match key.as_str() {
+            "auto-join" => {
+                "# Without this, members that lose their data can found a second cluster.\n"
+            }
+            "peer-transport-security.allowed-cn" => {
+                "  # Users have certificates of the same CA, and must not reach the peer port.\n"
+            }
+            _ => "",
+        };
+        text += &line;
+    }
+    text
 }
 
 pub(crate) fn absolute(path: &Path) -> Outcome<PathBuf> {

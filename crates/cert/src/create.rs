@@ -5,7 +5,7 @@ use std::time::Duration;
 use cli::command::{Args, Call, Command};
 use cli::failure::{Outcome, bad_args};
 use cli::flag::Flag;
-use cli::output::print_line;
+use cli::output::{print_line, report};
 
 use crate::authority::{Authority, Identity, MEMBER_NAME, new_key};
 use crate::configuration::{self, Cluster, DATA_DIR, INSTALL_DIR, absolute};
@@ -22,14 +22,16 @@ pub(crate) static INIT: Command = Command {
     name: "init",
     usage: "NAME=HOST...",
     short: "Create a CA, the files of each member, and a certificate for root",
-    long: "\
+    long:
+        "\
 Create a CA, a certificate and a configuration file for each member, and a certificate for root.
 
 A member is NAME=HOST[:PORT[:PEER_PORT]][,HOST...]. PORT is the client port, by default 2379, and
 the peer port is by default the next one. Further hosts, such as a load balancer, go only into the
 certificate. A member that is given by a host name listens on all addresses of its machine.
 
-Without --install-dir, the members use their files where this command creates them.",
+Without --install-dir, the members use their files where this command creates them. The files
+set auto-join, so the cluster forms once all members run, and a member without data joins it again.",
     example: "\
 # Three machines
 {tool} init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 \\
@@ -49,7 +51,8 @@ pub(crate) static ADD_MEMBER: Command = Command {
 Create the certificate and the configuration file of a member that joins the cluster.
 
 Write the member as for init. Its file lists every member that has a directory, so first delete
-those of removed members. --install-dir and --data-dir default to those of the other members.",
+those of removed members. --install-dir and --data-dir default to those of the other members.
+Settings that all the other files share are copied, and a warning names the rest.",
     example: "{tool} add-member m4=10.0.0.4,etcd.example.com",
     args: Args::Exactly(1),
     flags: &[DAYS, INSTALL_DIR, DATA_DIR],
@@ -95,12 +98,22 @@ fn init(call: &Call) -> Outcome {
     let (_, variables) = issuer.user("root", &Identity::of_user("root"))?;
     let endpoints = Vec::from_iter(members.iter().map(|it| it.url(it.client_port))).join(",");
     print_line(format!(
-        "{text}\n\nThen connect as root, and turn authentication on:\n  \
+        "{text}\n\nWhen all members run, connect as root, and turn authentication on:\n  \
          export ETCDCTL_ENDPOINTS={} \\\n    {variables}\n  \
          quorate ctl user add root --no-password\n  \
-         quorate ctl auth enable",
-        shell_word(endpoints)
+         quorate ctl auth enable\n{}",
+        shell_word(endpoints),
+        permission_to_join()
     ))
+}
+
+/// The step without which `auto-join` waits once authentication is on.
+fn permission_to_join() -> String {
+    format!(
+        "With authentication, allow members to join (once, and only if none of them runs etcd):\n  \
+         quorate ctl user add {MEMBER_NAME} --no-password\n  \
+         quorate ctl user grant-role {MEMBER_NAME} root"
+    )
 }
 
 fn add_member(call: &Call) -> Outcome {
@@ -110,13 +123,20 @@ fn add_member(call: &Call) -> Outcome {
     let mut cluster = Cluster::read(call, &issuer.directory.holders(&[MEMBER])?)?;
     cluster.add(&member)?;
     let start = issuer.member(&cluster, &member, &holder)?;
+    let admission = if cluster.settings.joins_by_itself() {
+        permission_to_join()
+    } else {
+        let (name, url) = (&member.name, shell_word(member.url(member.peer_port)));
+        format!(
+            "Announce the member to the cluster:\n  quorate ctl member add {name} --peer-urls {url}"
+        )
+    };
     print_line(format!(
-        "Created {}. Copy any settings that you have added on the other members.\n\
-         Unless it has auto-join, announce the member to the cluster:\n  \
-         quorate ctl member add {} --peer-urls {}\n{start}",
+        "Created {}.\n{admission}\n{start}\n\
+         Then set this in the other members' files. They need no restart.\n  \
+         initial-cluster: \"{}\"",
         holder.path.display(),
-        member.name,
-        shell_word(member.url(member.peer_port))
+        cluster.list()
     ))
 }
 
@@ -162,8 +182,17 @@ impl Issuer {
     /// Creates a member's files, and returns the instructions for its start.
     fn member(&self, cluster: &Cluster, member: &Member, holder: &Holder) -> Outcome<String> {
         let mut files = self.files(holder, &member.identity())?;
-        files.push((configuration::FILE, cluster.render(member, holder)?));
+        let (text, skipped) = cluster.render(member, holder)?;
+        files.push((configuration::FILE, text));
         self.directory.add(holder, &files)?;
+        if !skipped.is_empty() {
+            report(format!(
+                "Warning: these settings are secret or specific to a member, and were not copied: \
+                 {}; add those that {} needs",
+                skipped.join(", "),
+                holder.path.join(configuration::FILE).display()
+            ));
+        }
         let (installed, name) = (cluster.installed(holder)?, &member.name);
         let step = if installed == absolute(&holder.path)? {
             format!("Start {name}")

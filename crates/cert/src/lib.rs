@@ -22,6 +22,7 @@ mod list;
 mod member;
 mod renew;
 mod replace_ca;
+mod settings;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

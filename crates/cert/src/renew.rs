@@ -22,7 +22,8 @@ pub(crate) static RENEW: Command = Command {
 Renew the certificates of all members and users, or of the named ones, even after they expired.
 
 Names, hosts and keys stay the same. Members use a copied certificate without a restart. The old
-certificates remain valid until they expire or their CA is removed.
+certificates remain valid until they expire or their CA is removed. When you replace the CA, use
+--new-keys: certificates are public, so a copy of an old key would work with the new certificate.
 
 With --new-keys, a member rejects new connections while it has only one of its two new files.",
     example: "{tool} renew\n{tool} renew m1 ann --new-keys",
@@ -42,7 +43,7 @@ fn renew(call: &Call) -> Outcome {
     holders.retain(|holder| names.is_empty() || names.contains(&holder.name));
     let authority = directory.authority_for(validity)?;
     // Sign everything first, so that one damaged file changes no other.
-    let (mut files, mut is_shortened) = (Vec::new(), false);
+    let (mut files, mut is_shortened, mut keeps_old_key) = (Vec::new(), false, false);
     for holder in &holders {
         let old = holder.certificate()?;
         is_shortened |= old.not_after > SystemTime::now() + validity;
@@ -51,6 +52,7 @@ fn renew(call: &Call) -> Outcome {
             files.push((holder.path.join(holder.kind.key), key.serialize_pem()));
             authority.sign(&old.identity, &key, validity)?
         } else {
+            keeps_old_key |= old.issuer != authority.certificate.subject;
             // The private key is not needed, so the operator may delete it after handing it out.
             let key = SubjectPublicKeyInfo::from_der(&old.public_key).map_err(not_created)?;
             authority.sign(&old.identity, &key, validity)?
@@ -67,6 +69,13 @@ fn renew(call: &Call) -> Outcome {
             "Warning: a certificate now expires earlier than before; to get more than {} days, \
              renew with --days",
             DAYS.default
+        ));
+    }
+    if keeps_old_key {
+        report(format!(
+            "Warning: the new CA has signed old keys, so copies of those keys keep their access; \
+             to withdraw it, run \"{}\" before you hand out any of these certificates",
+            directory.command("renew --new-keys")
         ));
     }
     text += "Copy these files to their members and users. Members need no restart.";

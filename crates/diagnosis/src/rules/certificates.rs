@@ -119,9 +119,9 @@ fn describe(draft: &mut Draft, due: &[(i64, Certificate)]) {
     }
     if due.iter().any(|(_, it)| it.is_ca) {
         draft.step(
-            "Replace the CA with \"quorate cert add-ca\", \"quorate cert renew\" and \"quorate \
-             cert remove-old-ca\". After each, copy the .crt files to members and clients, and \
-             restart any etcd members.",
+            "Replace the CA with \"quorate cert add-ca\", \"quorate cert renew --new-keys\" and \
+             \"quorate cert remove-old-ca\". After each, copy the changed files to members and \
+             clients, and restart any etcd members.",
         );
     }
 }

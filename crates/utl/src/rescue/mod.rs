@@ -71,8 +71,9 @@ directories. It is restored into a file in --scratch-dir first, also in a dry ru
 timeline is that of the directories; the report names its descendants that have later writes.
 
 Keys with their history, leases, alarms, users and roles are preserved. The new cluster has a
-new ID, so the old members cannot join it: start the new member, then add others with `etcdctl
-member add`.
+new ID, so the old members cannot join it: start the new member, then the others on empty
+data directories. With --auto-join, they join by themselves. Without it, each needs `etcdctl
+member add` and --initial-cluster-state existing, or they would found a second cluster.
 
 If writes may be lost and clients remember revisions, as Kubernetes does, add --bump-revision
 1000000000 --mark-compacted (see `{tool} snapshot restore --help`).
