@@ -11,6 +11,7 @@ import (
 	"quorate/compat/internal/clusters"
 	"quorate/compat/internal/expect"
 	"quorate/compat/internal/fixture"
+	"quorate/compat/internal/httpcall"
 	"quorate/compat/internal/observe"
 )
 
@@ -65,4 +66,15 @@ func TestAutoJoinTellsRouterFromEtcd(t *testing.T) {
 	routeNowhere(t, c.Members[1], http.StatusNotFound)
 	spawnAll(t, c.Members[0])
 	fixture.WaitLogged(t, c.Members[0], "HTTP status 404 from a router")
+}
+
+// TestGrpcProxyServesNoErrorPageAsMetrics checks that a scrape fails while a router answers in the member's place.
+func TestGrpcProxyServesNoErrorPageAsMetrics(t *testing.T) {
+	harness.Parallel(t)
+	m := harness.Prepare(t, harness.Ours)
+	routeNowhere(t, m, http.StatusNotFound)
+	proxy := fixture.StartProxy(t, fixture.BinaryOf(t, harness.Ours), []string{m.PeerURL()})
+	if answer := httpcall.Answer("http://" + proxy.Address + "/metrics"); !strings.HasPrefix(answer, "500 ") {
+		t.Errorf("the scrape got %q", answer)
+	}
 }

@@ -184,12 +184,27 @@ async fn ask(client: peer::Client, id: MemberId, urls: Vec<String>) -> Option<Re
     let within = POLL_TIMEOUT / u32::try_from(urls.len()).ok()?.max(1);
     for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
         if let Ok(json) = client.backup_status(&url, within).await
-            && let Ok(report) = serde_json::from_slice::<Report>(&json)
-            // All fields are optional, so a router's JSON would parse too.
-            && report.member == id.get()
+            && let Some(report) = read_report(&json, id)
         {
             return Some(report);
         }
     }
     None
+}
+
+/// Parses the report of member `id`. All fields are optional, so a router's JSON would parse too.
+fn read_report(json: &[u8], id: MemberId) -> Option<Report> {
+    serde_json::from_slice(json).ok().filter(|report: &Report| report.member == id.get())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_report_of_the_asked_member_counts() {
+        let answers = [r#"{"member":7}"#, r#"{"member":8}"#, r#"{"message":"no backend"}"#];
+        let counted = answers.map(|json| read_report(json.as_bytes(), MemberId(7)).is_some());
+        assert_eq!(counted, [true, false, false]);
+    }
 }
