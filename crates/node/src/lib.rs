@@ -29,6 +29,7 @@ mod leader;
 mod leadership;
 mod leases;
 pub mod node;
+pub mod origin;
 mod pause;
 mod publication;
 mod reads;

@@ -45,7 +45,7 @@ pub use legacy::{is_legacy_entry, is_native, is_of_users};
 pub use load::history;
 pub use membership::{Downgrade, Member};
 pub use mvcc::{
-    Allowance, Change, Cursor, DeferredRows, HashKv, IndexSize, KeyScan, KeySpace, LiveKey,
+    Allowance, Change, Cursor, DeferredRows, Digest, HashKv, IndexSize, KeyScan, KeySpace, LiveKey,
     RangeSummary, RevKey, RowSource, Selection, Swept, TxnError, TxnPart, View, is_read_only,
     read_txn, read_txn_message, select_txn,
 };

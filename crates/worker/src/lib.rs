@@ -32,6 +32,7 @@ pub mod join_record;
 mod log;
 mod old_entries;
 mod old_members;
+pub mod origin;
 pub mod pump;
 mod seal;
 mod snapshot_file;

@@ -23,6 +23,7 @@ mod count;
 pub(crate) mod deferred;
 mod deleted;
 mod deleted_key;
+mod digest;
 mod groups;
 mod hash;
 pub(crate) mod index;
@@ -46,6 +47,7 @@ pub(crate) mod write;
 
 pub use compact::Swept;
 pub use deferred::DeferredRows;
+pub use digest::Digest;
 pub use hash::{HashCache, HashKv};
 pub use index::IndexSize;
 pub use inventory::{KeyScan, KeySpace, LiveKey};
