@@ -30,6 +30,19 @@ func snapshotOf(t *testing.T, values ...string) string {
 	return file
 }
 
+// foundWithEtcd runs restored members once as etcd. Quorate would refuse to found a cluster from different data.
+func foundWithEtcd(c *harness.Cluster) {
+	kinds := make([]harness.Kind, len(c.Members))
+	for i, m := range c.Members {
+		kinds[i], m.Kind = m.Kind, harness.Real
+	}
+	c.Start(c.Members...)
+	for i, m := range c.Members {
+		m.Kill()
+		m.Kind = kinds[i]
+	}
+}
+
 // alertDivergence restores the third member from another snapshot than the first two. The second member leads.
 func alertDivergence(t *testing.T) {
 	common := snapshotOf(t, "a", "b")
@@ -50,6 +63,7 @@ func checkDivergence(t *testing.T, mix clusters.Mix, files []string) {
 			t.Fatal(out, err)
 		}
 	}
+	foundWithEtcd(c)
 	began := time.Now()
 	c.Start(c.Members...)
 	c.MoveLeader(c.Members[1])

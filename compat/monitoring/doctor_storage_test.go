@@ -144,6 +144,9 @@ func (d *doctorCase) restore(files ...string) {
 		d.quorate("utl", "snapshot", "restore", files[i], "--data-dir", m.Dir, "--name", m.Name,
 			"--initial-cluster", m.Initial, "--initial-advertise-peer-urls", m.PeerURL())
 	}
+	if d.kind == harness.Ours && files[0] != files[len(files)-1] {
+		foundWithEtcd(d.Cluster)
+	}
 	d.Start(d.Members...)
 }
 

@@ -17,16 +17,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::MemberId;
+use base::{ClusterId, MemberId};
 use config::{ClusterState, Config, InitialCluster};
 use member::Beginning;
 use net::Url;
 use peer::client::{self, Cluster, Versions};
 use peer::{Client, Version};
-use worker::bootstrap::{Identity, InitialMember, member_id};
+use worker::bootstrap::{Identity, InitialMember, cluster_id, member_id};
 
 use crate::peers::{self, Address};
-use crate::{Joined, NotJoined, old_peers};
+use crate::{Joined, NotJoined, old_peers, origin};
 
 /// The timeout for asking other members whether this founding member has started before.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -112,8 +112,9 @@ fn other_founders(config: &Config, cluster: &InitialCluster) -> Vec<Address> {
 }
 
 /// Fails if another member has seen this member start before. It has then lost its data, and a
-/// fresh start would break its earlier votes and acknowledgements. Returns whether any member
-/// confirms that this member has not started.
+/// fresh start would break its earlier votes and acknowledgements. Also fails if another member
+/// has a cluster that this member cannot found. Returns whether any member confirms that
+/// this member has not started.
 async fn refuse_second_start(
     config: &Config,
     client: &Client,
@@ -121,18 +122,43 @@ async fn refuse_second_start(
 ) -> Result<bool, String> {
     let others = cluster.urls_of_others(&config.name);
     let own = cluster.members().find(|(name, _)| *name == config.name);
-    let own: Vec<String> =
+    let urls: Vec<String> =
         own.map(|(_, urls)| urls.iter().map(Url::to_string).collect()).unwrap_or_default();
-    let own = member_id(&own, &config.initial_cluster_token);
+    let own = member_id(&urls, &config.initial_cluster_token);
     let mut is_confirmed = false;
-    for cluster in peers::clusters(client, &others, FOUNDING_TIMEOUT, false).await {
+    let running = peers::clusters(client, &others, FOUNDING_TIMEOUT, false).await;
+    for cluster in &running {
         let known = cluster.members.iter().find(|member| member.id == own);
         if known.is_some_and(|member| !member.client_urls.is_empty()) {
             return Err(format!("member {own} has already been bootstrapped"));
         }
         is_confirmed |= known.is_some();
     }
+    let ids: Vec<MemberId> = founders(config, cluster).into_iter().map(|(id, _)| id).collect();
+    running.iter().try_for_each(|other| refuse_second_cluster(other, cluster_id(&ids), &urls))?;
     Ok(is_confirmed)
+}
+
+/// Fails if founding the cluster `own` at `urls` would put an empty cluster beside `other`.
+fn refuse_second_cluster(other: &Cluster, own: ClusterId, urls: &[String]) -> Result<(), String> {
+    let mut listed = other.members.iter().flat_map(|member| &member.peer_urls);
+    let (cause, remedy) = match (origin::reported(other), listed.find(|url| urls.contains(url))) {
+        (Some(record), _) => (
+            format!("began with a restore of {}", record.origin),
+            "restore the same data for this member",
+        ),
+        (None, Some(url)) if other.id != own => (
+            format!("lists {url} and differs from cluster {own} of this member's flags"),
+            "give all founders the same --initial-cluster and --initial-cluster-token",
+        ),
+        (None, _) => return Ok(()),
+    };
+    Err(format!(
+        "refusing to found an empty cluster: a member of --initial-cluster belongs to cluster {}, \
+         which {cause}; {remedy}, or join that cluster with `member add` and \
+         --initial-cluster-state=existing",
+        other.id
+    ))
 }
 
 /// Fails unless another member confirms that this already registered member never started. Only the
@@ -314,8 +340,6 @@ fn show_cluster(cluster: &Cluster) -> String {
 
 #[cfg(test)]
 mod tests {
-    use base::ClusterId;
-
     use super::*;
 
     fn member(id: u64, url: &str) -> client::Member {
@@ -339,6 +363,7 @@ mod tests {
         let local = InitialCluster::parse(local).expect("valid");
         let mut cluster = Cluster {
             id: ClusterId(9),
+            origin: None,
             members: vec![
                 member(7, "http://127.0.0.1:2"),
                 member(3, "http://127.0.0.1:1"),
@@ -363,6 +388,16 @@ mod tests {
         let shown = "{ClusterID:9 Members:[&{ID:7 RaftAttributes:{PeerURLs:[http://127.0.0.9:2] \
                      IsLearner:false} Attributes:{Name:m7 ClientURLs:[]}}] RemovedMemberIDs:[]}";
         assert_eq!(show_cluster(&cluster), shown);
+    }
+
+    #[test]
+    fn no_cluster_is_founded_at_an_address_of_another() {
+        let members = vec![member(1, "http://a:1")];
+        let other = Cluster { id: ClusterId(9), members, origin: None };
+        let founds =
+            |id, url: &str| refuse_second_cluster(&other, ClusterId(id), &[url.into()]).is_ok();
+        assert!(founds(9, "http://a:1") && founds(8, "http://b:1"));
+        assert!(!founds(8, "http://a:1"));
     }
 
     #[test]

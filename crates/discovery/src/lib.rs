@@ -21,6 +21,7 @@ pub mod auto_join;
 pub mod bootstrap;
 mod keys;
 pub mod old_peers;
+pub mod origin;
 pub mod peers;
 mod registry;
 mod service;

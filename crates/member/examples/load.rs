@@ -73,6 +73,7 @@ fn config(dir: PathBuf, name: &str, members: &[InitialMember], network: Network)
         client_urls: vec!["http://127.0.0.1:1".to_owned()],
         beginning: Beginning::Found { members: members.to_vec(), token: "load".to_owned() },
         force_new_cluster: false,
+        listed_urls: None,
         are_peers_confirmed: false,
         network: Some(network),
         files: FileOptions {

@@ -48,6 +48,9 @@ pub struct MemberConfig {
     pub beginning: Beginning,
     /// Whether the member removes all other members and continues alone (`--force-new-cluster`).
     pub force_new_cluster: bool,
+    /// Set if the member is configured as one of several: all spellings of its peer URLs. A restore
+    /// that lists only some other URL is then rejected.
+    pub listed_urls: Option<Vec<String>>,
     /// Whether all other members are known to be newer than etcd 3.4. If not, the data directory of
     /// an older cluster is rejected with [`StartError::PeersUnconfirmed`].
     pub are_peers_confirmed: bool,
@@ -143,6 +146,8 @@ impl MemberConfig {
         if self.force_new_cluster {
             let forced = opened.leave_others()?;
             observer.forced(opened.identity, forced);
+        } else if let Some(urls) = &self.listed_urls {
+            opened.check_restored_for(dir, urls)?;
         }
         if let Some(census) = opened.dropped_v2() {
             observer.dropping_v2(census);

@@ -36,6 +36,7 @@ use std::time::{Duration, Instant};
 
 use base::{Clock, ClusterId, LeaseId, MemberId, Moment, RequestId, RequestIds, Revision};
 use bytes::Bytes;
+use node::origin;
 use node::requests::Rejected;
 use node::{Finder, HealthReport, Input, LeaseRequest, Priority, Progress, Status, Ticket};
 use parking_lot::Mutex;
@@ -108,6 +109,7 @@ pub struct Member(Arc<Inner>);
 struct Inner {
     id: MemberId,
     cluster: ClusterId,
+    origin: Option<origin::Record>,
     store: Arc<Shared>,
     transport: Option<Transport>,
     ids: Arc<RequestIds>,
@@ -231,7 +233,7 @@ impl Member {
         let opened = config.open(&disk, &*clock, &*observer)?;
         let Identity { member: id, cluster } = opened.identity;
         let ids = Arc::new(RequestIds::new(id, clock.unix_ms()));
-        let store = opened.store.handle();
+        let (store, origin) = (opened.store.handle(), opened.origin.clone());
         let node = config.node(id, &*clock);
         let links = Arc::new(Links::new(&opened));
         let files = DataFiles {
@@ -243,6 +245,7 @@ impl Member {
             let mailbox = Mailbox {
                 links: Arc::clone(&links),
                 store: Arc::clone(&store),
+                origin: origin.clone(),
                 files: files.clone(),
                 observer: Arc::clone(&observer),
                 receiving: Arc::default(),
@@ -272,6 +275,7 @@ impl Member {
         Ok(Self(Arc::new(Inner {
             id,
             cluster,
+            origin,
             store,
             transport,
             ids,
@@ -293,6 +297,11 @@ impl Member {
     /// The ID of this member's cluster.
     pub fn cluster_id(&self) -> ClusterId {
         self.0.cluster
+    }
+
+    /// The record of the restore that this member's cluster began with.
+    pub fn origin(&self) -> Option<&origin::Record> {
+        self.0.origin.as_ref()
     }
 
     /// The replicated state, for readers.

@@ -26,6 +26,7 @@ use base::{LogIndex, MemberId};
 use bytes::Bytes;
 use net::Url;
 use node::Input;
+use node::origin::{self, Claim};
 use parking_lot::Mutex;
 use peer::{BoxFuture, Dial, Event, Handler, Level, ReceiveError, SnapshotBody, Transport};
 use proto::raftpb::{Message, MessageType};
@@ -91,6 +92,7 @@ impl std::fmt::Debug for Network {
 pub(super) struct Mailbox {
     pub(super) links: Arc<Links>,
     pub(super) store: Arc<Shared>,
+    pub(super) origin: Option<origin::Record>,
     pub(super) files: DataFiles,
     pub(super) observer: Arc<dyn Observer>,
     /// A counter that gives each incoming snapshot a unique temporary file name.
@@ -196,6 +198,17 @@ impl Handler for Mailbox {
 
     fn is_removed(&self, member: MemberId) -> bool {
         self.store.is_removed(member)
+    }
+
+    fn origin_claim(&self, to: MemberId) -> Option<String> {
+        serde_json::to_string(&Claim::new(self.origin.as_ref(), &self.store, to)).ok()
+    }
+
+    fn check_origin(&self, from: MemberId, claim: &[u8]) -> Result<(), String> {
+        let claim =
+            serde_json::from_slice(claim).map_err(|error| format!("bad header: {error}"))?;
+        let own = Claim::new(self.origin.as_ref(), &self.store, from);
+        own.check(claim).map_err(|mismatch| mismatch.to_string())
     }
 
     fn receive_snapshot(

@@ -36,6 +36,7 @@ use crate::codec;
 use crate::dial::Dial;
 use crate::limits;
 use crate::local::CLUSTER_ID;
+pub use crate::local::ORIGIN;
 
 /// How long a joining member waits for the list of members (etcd: `GetClusterFromRemotePeers`).
 pub const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -136,6 +137,8 @@ pub struct Cluster {
     pub id: ClusterId,
     /// The members of the cluster.
     pub members: Vec<Member>,
+    /// The JSON record of the restore that the cluster began with, if the member has one.
+    pub origin: Option<String>,
 }
 
 /// The response of `/version`. The versions are strings, because they can also be `not_decided` or
@@ -226,7 +229,8 @@ impl Client {
         let members = json(&response.body)?;
         let id = response.header(CLUSTER_ID.as_str()).and_then(|id| parse_uint(id, 16).ok());
         let id = id.ok_or_else(|| ClientError::Malformed("no cluster ID".to_owned()))?;
-        Ok(Cluster { id: ClusterId(id), members })
+        let origin = response.header(ORIGIN.as_str()).map(str::to_owned);
+        Ok(Cluster { id: ClusterId(id), members, origin })
     }
 
     /// `GET /members/auto-join`: the state of the member's data directory, as JSON.

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::MemberId;
+use http::HeaderMap;
 use parking_lot::Mutex;
 use proto::raftpb::{Message, MessageType};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use crate::call::Caller;
-use crate::event::Event;
+use crate::call::{Call, Caller};
+use crate::event::{Event, Level};
 use crate::handler::Handler;
 use crate::limits;
-use crate::local::Local;
+use crate::local::{Local, ORIGIN, ORIGIN_MISMATCH, PEER_URLS, sender, text};
 use crate::timeouts::ConnectionTimeouts;
 
 /// This member's identity, its client for other members, and its handler.
@@ -59,6 +60,30 @@ impl Core {
         runtime: Handle,
     ) -> Self {
         Self { local, handler, caller, timeouts, runtime, throttle: Mutex::default() }
+    }
+
+    /// Adds the headers of a raft request to the member `to`.
+    pub(crate) fn add_headers(&self, call: Call, to: MemberId) -> Call {
+        let call = self.local.add_identity(call);
+        match self.handler.origin_claim(to) {
+            Some(claim) => call.header(ORIGIN, &claim),
+            None => call,
+        }
+    }
+
+    /// Checks the headers of a raft request. On failure, returns the error text and an event.
+    pub(crate) fn check(&self, headers: &HeaderMap) -> Result<(), Box<(&'static str, Event)>> {
+        self.local.check(headers)?;
+        let Some(claim) = headers.get(ORIGIN) else { return Ok(()) };
+        let from = sender(headers).unwrap_or(MemberId::NONE);
+        self.handler.check_origin(from, claim.as_bytes()).map_err(|reason| {
+            let event = Event::new(Level::Error, "refused a peer that began with different data")
+                .text("local-member-id", self.local.id)
+                .text("remote-peer-id", from)
+                .text("remote-peer-urls", text(headers, &PEER_URLS).unwrap_or_default())
+                .text("error", reason);
+            Box::new((ORIGIN_MISMATCH, event))
+        })
     }
 
     pub(crate) fn event(&self, event: Event) {

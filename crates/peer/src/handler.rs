@@ -33,6 +33,16 @@ pub trait Handler: Send + Sync + 'static {
     /// Whether a member was removed from the cluster.
     fn is_removed(&self, member: MemberId) -> bool;
 
+    /// Describes the data that this member began with, for each raft request to a member.
+    fn origin_claim(&self, _to: MemberId) -> Option<String> {
+        None
+    }
+
+    /// Checks the [`Self::origin_claim`] of a request's sender. An error refuses the request.
+    fn check_origin(&self, _from: MemberId, _claim: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Writes, syncs and renames the database of a snapshot, and then passes the message to raft.
     /// The sender gets its response when the future completes.
     fn receive_snapshot(

@@ -18,9 +18,12 @@ pub(crate) const SERVER_VERSION: HeaderName = HeaderName::from_static("x-server-
 pub(crate) const MIN_CLUSTER_VERSION: HeaderName = HeaderName::from_static("x-min-cluster-version");
 pub(crate) const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 pub(crate) const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
+/// The Quorate-only header that describes the data which a member began with.
+pub const ORIGIN: HeaderName = HeaderName::from_static("x-quorate-origin");
 
 pub(crate) const INCOMPATIBLE_VERSION: &str = "incompatible version";
 pub(crate) const CLUSTER_MISMATCH: &str = "cluster ID mismatch";
+pub(crate) const ORIGIN_MISMATCH: &str = "the members began with different data";
 
 /// The identity and versions that this member announces.
 #[derive(Debug, Clone)]

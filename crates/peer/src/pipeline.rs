@@ -204,7 +204,7 @@ impl Pipeline {
         let sending = Duration::from_secs(message.len() as u64 / limits::POST_BYTES_PER_SECOND_MIN);
         let within = limits::POST_TIMEOUT + sending;
         let call = Call::post("/raft", "application/protobuf", message);
-        let call = &self.link.core.local.add_identity(call);
+        let call = &self.link.core.add_headers(call, self.link.id);
         let send = |mut connection: Connection| async move {
             let exchange = connection.request(call.clone().into(), limits::ERROR_BODY_BYTES_MAX);
             let response =

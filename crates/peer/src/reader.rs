@@ -173,7 +173,8 @@ impl Reader {
             self.link.event(event);
         }
         let call = Call::get(format!("{}/{}", self.kind.path(), local.id));
-        let call = local.add_identity(call).header(RAFT_TO, &self.link.id.to_string());
+        let call = self.link.core.add_headers(call, self.link.id);
+        let call = call.header(RAFT_TO, &self.link.id.to_string());
         let mut connection = self.link.core.caller.connect(&url).await?;
         let within = self.link.core.timeouts.read();
         let response = timeout(within, connection.send(call.into())).await;

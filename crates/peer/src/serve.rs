@@ -98,7 +98,7 @@ impl Transport {
             return method_not_allowed(if allowed == Method::GET { "GET" } else { "POST" });
         }
         let local = &self.0.core.local;
-        let mut response = match local.check(request.headers()) {
+        let mut response = match self.0.core.check(request.headers()) {
             Ok(()) => self.serve_member(request).await,
             Err(refusal) => {
                 let (what, event) = *refusal;
@@ -118,7 +118,7 @@ impl Transport {
         response
     }
 
-    /// Serves a request that has passed the version and cluster ID checks.
+    /// Serves a request that has passed the checks of its version, cluster ID and origin.
     async fn serve_member(&self, request: Request<Incoming>) -> Response<Body> {
         let (head, body) = request.into_parts();
         match head.uri.path() {

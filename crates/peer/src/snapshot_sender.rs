@@ -107,7 +107,7 @@ async fn post(
 ) -> Result<(), PostError> {
     let mut connection = link.core.caller.connect(&url).await?;
     let call = Call::post("/raft/snapshot", "application/octet-stream", Bytes::new());
-    let (request, progress) = open(link.core.local.add_identity(call), &message, database);
+    let (request, progress) = open(link.core.add_headers(call, link.id), &message, database);
     post_result(link, &await_response(&mut connection, request, &progress).await?)
 }
 

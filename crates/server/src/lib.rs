@@ -43,6 +43,7 @@ mod limits;
 mod memory;
 mod native;
 mod newest_view;
+mod origin;
 mod overview;
 mod peer_port;
 mod pipeline;

@@ -44,7 +44,7 @@ use crate::damage::DamageReporter;
 use crate::library::StartError;
 use crate::peer_port::{self, PeerPort};
 use crate::reload::{self, Live};
-use crate::{Capacities, backup, cluster, corruption, memory, startup, stop, tasks};
+use crate::{Capacities, backup, cluster, corruption, memory, origin, startup, stop, tasks};
 
 /// How long a member may take to close its files after a failed start.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
@@ -169,6 +169,7 @@ impl Prepared {
         if !is_initialized {
             // Reject an unusable directory before other members learn of this one.
             worker::bootstrap::check_new(&Real, &directory, &startup::files(config))
+                .and_then(|()| worker::origin::forget(&Real, &directory))
                 .map_err(|error| open_error(&error, config.force_new_cluster))?;
         }
         let guards = Guards::new(config).map_err(classify(StartError::Config))?;
@@ -214,7 +215,7 @@ impl Prepared {
     ) -> Result<Option<Bootstrapped>, StartError> {
         let Some(auto_join) = &mut self.auto_join else {
             return match bootstrap::bootstrap(config, client, self.is_initialized).await {
-                Ok(bootstrapped) => Ok(Some(bootstrapped)),
+                Ok(bootstrapped) => origin::inherit(config, client, bootstrapped).await.map(Some),
                 Err(NotJoined::Full(_)) if config.discovery_fallback == "proxy" => Ok(None),
                 Err(NotJoined::Full(reason) | NotJoined::Failed(reason)) => {
                     Err(StartError::Discovery(reason))

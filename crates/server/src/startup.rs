@@ -7,7 +7,7 @@ use std::{fs, io};
 use base::Retention;
 use base::etcd::VERSION;
 use base::limits;
-use config::{Config, DEFAULT_NAME, Derived, ProxyMode};
+use config::{Config, DEFAULT_NAME, Derived, InitialCluster, ProxyMode};
 use discovery::bootstrap::Bootstrapped;
 use member::{Member, MemberConfig, Network};
 use net::{Listener, Url};
@@ -131,6 +131,7 @@ pub(crate) fn member(
         client_urls: texts(&config.advertise_client_urls),
         beginning: bootstrapped.beginning,
         force_new_cluster: config.force_new_cluster,
+        listed_urls: listed_urls(config),
         are_peers_confirmed: false,
         network: Some(Network { known: bootstrapped.known, ..network }),
         files: files(config),
@@ -155,6 +156,14 @@ pub(crate) fn member(
             seconds => Duration::from_secs(seconds),
         },
     }
+}
+
+/// The peer URLs that this member advertises or is listed with, if other members are listed too.
+fn listed_urls(config: &Config) -> Option<Vec<String>> {
+    let cluster = InitialCluster::parse(&config.initial_cluster).ok()?;
+    let own = cluster.members().filter(|(name, _)| *name == config.name).flat_map(|(_, urls)| urls);
+    let urls = own.chain(&config.initial_advertise_peer_urls).map(Url::to_string).collect();
+    (cluster.count() > 1).then_some(urls)
 }
 
 /// The time and size limits that trigger a database commit.

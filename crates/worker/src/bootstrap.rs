@@ -45,6 +45,7 @@ use crate::damaged::{self, Damaged};
 pub use crate::inspect::check_new;
 use crate::inspect::{Found, check_database, check_log, last_entry};
 use crate::old_members::OldMembers;
+use crate::origin;
 use crate::v2_migration::{Inspection, LastSnapshot, V2Data};
 
 /// The reasons why a member cannot start. Each message is a single line.
@@ -72,6 +73,23 @@ pub enum StartError {
     /// The state in the database cannot be loaded.
     #[error(transparent)]
     State(#[from] store::OpenError),
+    /// The rows of a restored database cannot be read.
+    #[error("database: {0}")]
+    Origin(store::ReadError),
+    /// A restore without the cluster's flags would make each member a cluster of its own.
+    #[error(
+        "{} was restored as a cluster of one member at {urls}, which this member does not \
+         advertise, while --initial-cluster lists several members: restore into a new directory \
+         with this member's --name, --initial-advertise-peer-urls and --initial-cluster, or list \
+         only this member if it should run alone",
+        dir.display()
+    )]
+    RestoredAlone {
+        /// The data directory.
+        dir: PathBuf,
+        /// The peer URLs of the restored member.
+        urls: String,
+    },
     /// A membership change in the log cannot be decoded.
     #[error("write-ahead log: cannot decode a membership change: {0}")]
     ConfChange(proto::DecodeError),
@@ -283,6 +301,10 @@ pub struct Opened {
     /// Set if the database on disk is damaged: the description of the damage. `database` is then an
     /// empty placeholder, and nothing may be applied until another member has sent a copy.
     pub damage: Option<String>,
+    /// Set if the member's cluster began with a restore. Tools do not read it.
+    pub origin: Option<origin::Record>,
+    /// Whether the directory was restored, and has never been part of a working cluster.
+    is_fresh_restore: bool,
     /// The commit index of the last hard state in the log. The database may be further ahead.
     commit_in_log: u64,
     /// The v2 data of an older etcd that has yet to be migrated.
@@ -512,7 +534,11 @@ pub fn open(
     {
         return Err(StartError::PeersUnconfirmed(old.unconfirmed.clone()));
     }
+    let fresh_restore = state.filter(|store| origin::is_fresh_restore(store, &at, log.entries()));
+    let is_fresh_restore = fresh_restore.is_some();
     // Everything is checked; changes begin here.
+    let origin =
+        if role == Role::Tool { None } else { origin::establish(&**disk, dir, fresh_restore)? };
     let recovered = found.replaces();
     // A received database is loaded again after it has been renamed.
     let inspected = inspected.filter(|_| recovered.is_none());
@@ -563,6 +589,8 @@ pub fn open(
         repaired,
         recovered,
         damage,
+        origin,
+        is_fresh_restore,
         commit_in_log,
         v2_data,
     })
@@ -604,6 +632,18 @@ pub struct Forced {
 }
 
 impl Opened {
+    /// Fails if the directory is a fresh restore of a single member that has none of `own_urls`.
+    pub fn check_restored_for(&self, dir: &DataDir, own_urls: &[String]) -> Result<(), StartError> {
+        if let [only] = self.store.handle().members().as_slice()
+            && self.is_fresh_restore
+            && !only.peer_urls.iter().any(|url| own_urls.contains(url))
+        {
+            let (dir, urls) = (dir.root().into(), only.peer_urls.join(","));
+            return Err(StartError::RestoredAlone { dir, urls });
+        }
+        Ok(())
+    }
+
     /// Makes this member a cluster of its own with all its data (`--force-new-cluster`): drops the
     /// entries that are not committed, and commits the removal of every other member.
     pub fn leave_others(&mut self) -> Result<Forced, StartError> {

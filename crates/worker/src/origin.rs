@@ -1,10 +1,77 @@
-//! Computes the [`Origin`] of a restored database.
+//! Recognizes a restored data directory, and keeps its [`Origin`] in the file `member/origin`.
+//!
+//! *Invariants.* The file is durable before the member first takes part in raft.
 
-pub use node::origin::Origin;
+use std::io;
+
+use base::Revision;
+pub use node::origin::{Origin, Record};
+use proto::raftpb::Entry;
+use proto::walpb;
+use storage::datadir::DataDir;
+use storage::disk::Disk;
+use store::identity::FIRST_TERM;
 use store::{ReadError, Store};
+
+use crate::bootstrap::{StartError, directory};
+
+const NAME: &str = "origin";
 
 /// The origin of a store that has applied no entry since its restore. Reads every row.
 pub fn of(store: &Store) -> Result<Origin, ReadError> {
     let view = store.handle().view();
     Ok(Origin { revision: view.revision().get(), digest: view.digest()?.0 })
+}
+
+/// Whether a restore has written this state and this log, and no leader has added to them. The log
+/// has `entries` after its snapshot `at`.
+pub(crate) fn is_fresh_restore(store: &Store, at: &walpb::Snapshot, entries: &[Entry]) -> bool {
+    let shared = store.handle();
+    // With a tiny `--snapshot-count`, an empty founder has such a snapshot too.
+    let has_past = shared.cluster_version().is_some() || shared.revision() > Revision(1);
+    at.term() == FIRST_TERM.0 && entries.is_empty() && has_past
+}
+
+/// Returns the directory's record. For a fresh restore, computes and stores the record first: an
+/// existing file may be left over from data that the restored files have replaced.
+pub(crate) fn establish(
+    disk: &dyn Disk,
+    dir: &DataDir,
+    fresh_restore: Option<&Store>,
+) -> Result<Option<Record>, StartError> {
+    let stored = read(disk, dir)?;
+    let Some(store) = fresh_restore else { return Ok(stored) };
+    let origin = of(store).map_err(StartError::Origin)?;
+    let founders = store.handle().members().iter().map(|member| member.id.get()).collect();
+    let admitted = stored.filter(|it| it.origin == origin).map_or_else(Vec::new, |it| it.admitted);
+    let record = Record { origin, founders, admitted };
+    write(disk, dir, &record)?;
+    Ok(Some(record))
+}
+
+fn read(disk: &dyn Disk, dir: &DataDir) -> Result<Option<Record>, StartError> {
+    let path = dir.member().join(NAME);
+    let read = || {
+        storage::record::read(disk, &path)?.map_err(|error| {
+            io::Error::other(format!("the file is damaged ({error}); remove only this file"))
+        })
+    };
+    read().map_err(directory(&path, "read"))
+}
+
+/// Stores the record durably. Creates the data directory if necessary.
+pub fn write(disk: &dyn Disk, dir: &DataDir, record: &Record) -> Result<(), StartError> {
+    dir.create(disk).map_err(directory(dir.root(), "create the data directory"))?;
+    storage::record::write(disk, &dir.member(), NAME, record)
+        .map_err(directory(dir.member().join(NAME), "write"))
+}
+
+/// Removes a record that has outlived its log and its database.
+pub fn forget(disk: &dyn Disk, dir: &DataDir) -> Result<(), StartError> {
+    let path = dir.member().join(NAME);
+    let remove = || match disk.exists(&path)? {
+        true => disk.remove(&path).and_then(|()| disk.sync_dir(&dir.member())),
+        false => Ok(()),
+    };
+    remove().map_err(directory(&path, "remove"))
 }

@@ -42,6 +42,7 @@ fn config() -> MemberConfig {
             token: "etcd-cluster".into(),
         },
         force_new_cluster: false,
+        listed_urls: None,
         are_peers_confirmed: false,
         network: None,
         files: FileOptions {

@@ -190,7 +190,8 @@ impl AutoJoin {
                     let identity = Identity { member, cluster: membership.cluster };
                     let known = membership.members.into_iter().map(|it| (it.id, it.peer_urls));
                     let beginning = Beginning::Join(identity);
-                    return Ok(Bootstrapped { beginning, known: known.collect() });
+                    let joined = Bootstrapped { beginning, known: known.collect() };
+                    return crate::origin::inherit(config, client, joined).await;
                 }
             };
             step = joiner.next(outcome);

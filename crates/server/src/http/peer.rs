@@ -10,7 +10,7 @@ use grpc::plain::response::{self, JSON};
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
 use node::requests::Rejected;
 use node::{HealthReport, Priority};
-use peer::client::{BACKUP_STATUS_PATH, KNOWS_V2, MARKED, STATE_PATH, show_round_trips};
+use peer::client::{BACKUP_STATUS_PATH, KNOWS_V2, MARKED, ORIGIN, STATE_PATH, show_round_trips};
 use prost::Message as _;
 
 use crate::api::Api;
@@ -31,7 +31,7 @@ pub(super) async fn probe(api: &Api, method: &Method, path: &str) -> Option<Resp
         "/members" | "/version" | "/downgrade/enabled" if method != Method::GET => {
             response::method_not_allowed("GET")
         }
-        "/members" => with_cluster_id(cluster, member_list(&api.store.members())),
+        "/members" => with_cluster_id(cluster, members_with_origin(api)),
         "/version" => version(api),
         "/downgrade/enabled" => with_cluster_id(cluster, downgrade_enabled(api).await),
         BACKUP_STATUS_PATH if method == Method::GET => {
@@ -73,6 +73,15 @@ pub(super) fn version_text(api: &Api) -> String {
 pub(super) fn member_list(members: &[store::Member]) -> Response<Body> {
     let members: Vec<_> = members.iter().map(store::Member::to_json).collect();
     response::with_type(JSON, format!("[{}]\n", members.join(",")))
+}
+
+fn members_with_origin(api: &Api) -> Response<Body> {
+    let mut response = member_list(&api.store.members());
+    let json = api.member.origin().and_then(|record| serde_json::to_string(record).ok());
+    if let Some(Ok(value)) = json.map(HeaderValue::try_from) {
+        response.headers_mut().insert(ORIGIN, value);
+    }
+    response
 }
 
 /// Serves `/version` to peers, with extra keys that etcd ignores. Quorate members recognize each

@@ -177,7 +177,7 @@ mod tests {
             name: String::new(),
             client_urls: Vec::new(),
         };
-        Cluster { id: ClusterId(id), members: (1..=3).map(member).collect() }
+        Cluster { id: ClusterId(id), members: (1..=3).map(member).collect(), origin: None }
     }
 
     #[test]

@@ -165,6 +165,7 @@ fn auxiliary_file(file: &Path) -> Option<&'static str> {
     let is_temporary = name.starts_with("tmp") || name.starts_with("db.tmp");
     Some(match name {
         "db.sums" => "the checksum file of a database",
+        "origin" if parent(file).ends_with("member") => "the record of a restore",
         "quota-alarm" => "the record of a NOSPACE alarm",
         "0.tmp" | "1.tmp" => "the space reserved for the next log segment",
         _ if name.ends_with(".wal.broken") || name.ends_with(".snap.broken") => {
