@@ -190,7 +190,7 @@ fn a_member_joins_and_is_removed() {
     let line = second.line("server error");
     let reason = "the member has been permanently removed from the cluster";
     assert_eq!(line["error"].as_str(), Some(reason));
-    second.line("data-dir used by this member must be removed");
+    second.line("data-dir used by this member must be moved aside");
     assert_eq!(second.ended().code(), Some(0));
     ctl(&one, &["put", "a", "2"]);
     drop(first);

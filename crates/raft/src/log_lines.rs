@@ -57,7 +57,7 @@ impl fmt::Display for Lost {
             "tocommit({acknowledged}) is out of range [lastIndex({last})]. Was the raft log \
              corrupted, truncated, or lost? Member {member} has acknowledged entries that are not \
              in its data directory: remove it from the cluster (member remove {member}), and add \
-             it again with an empty data directory"
+             it again with a new data directory; keep the old one until the cluster is healthy"
         )
     }
 }

@@ -436,7 +436,9 @@ impl Running {
         }
         if let Ended::Removed = end {
             logging::warn("server error").field("error", REMOVED).emit();
-            logging::warn("data-dir used by this member must be removed").emit();
+            logging::warn("data-dir used by this member must be moved aside")
+                .field("remedy", "keep it until you have checked that the cluster has your data")
+                .emit();
         }
         startup::log_closing(config, "closing etcd server");
         if control.is_abrupt.load(Ordering::Acquire) {

@@ -152,7 +152,7 @@ pub enum StartError {
     #[error(
         "{0} has keys of the v2 API ({census}) and belongs to a cluster of several members, \
          which could each import a different state: stop all members, start this member with \
-         --force-new-cluster, and add the others again with empty data directories",
+         --force-new-cluster, and add the others again with new data directories; keep the old ones",
         dir.display()
     )]
     KeysOfSeveral {
@@ -215,7 +215,7 @@ pub enum StartError {
     /// configuration.
     #[error(
         "the log has no entries and the database has no members, because creating the data \
-         directory was interrupted; remove the directory and start again"
+         directory was interrupted; move the directory aside and start again"
     )]
     Interrupted,
     /// `--force-new-cluster` was given for a member that was removed from its cluster.

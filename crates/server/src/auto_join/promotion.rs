@@ -16,8 +16,8 @@ use crate::tasks::Ticker;
 const QUIET_PROBES_MAX: u32 = 10;
 
 const NOT_CAUGHT_UP: &str = "this member has not caught up with a leader; if the cluster has a \
-                             leader but `etcdctl member list` no longer shows this member, delete \
-                             its data directory so that it joins again";
+                             leader but `etcdctl member list` no longer shows this member, move \
+                             its data directory aside so that it joins again";
 
 /// Runs until the member is a voter.
 pub(super) async fn run(member: Member, mut admin: Admin, election_timeout: Duration) {

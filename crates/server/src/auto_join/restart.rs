@@ -38,8 +38,9 @@ pub(super) async fn check(
     match timeout(settings.election_timeout * WAIT_TIMEOUTS_MAX, asking).await {
         Ok(Majority::Other(other)) => Err(format!(
             "data directory {} belongs to cluster {own}, but most members of --initial-cluster \
-             form cluster {other}: start the member with its correct --data-dir, or move this \
-             directory away so that the member joins again",
+             form cluster {other}: start the member with its correct --data-dir, or stop the \
+             others if they have lost their data. Keep this directory, which may hold the only \
+             copy; if their data is right, move it aside so that the member joins again",
             config.data_dir
         )),
         majority => Ok(majority.unwrap_or(Majority::Unknown)),

@@ -136,7 +136,9 @@ pub(crate) async fn detect_foreign_cluster(
         let line = format!(
             "data directory {} belongs to member {} of cluster {}, but the members at its peers' \
              addresses form cluster {cluster}, which knows {} as member {claimed}: start the \
-             member with its correct --data-dir, or delete this directory and add the member again",
+             member with its correct --data-dir, or stop the others if they have lost their data. \
+             Keep this directory, which may hold the only copy; if their data is right, move it \
+             aside and add the member again",
             config.data_dir,
             member.id(),
             member.cluster_id(),

@@ -26,7 +26,7 @@ Back up the directory first. If the command is interrupted, run it again. If it 
 directory, nothing has changed.
 
 For a cluster of several members: stop all of them, run this with --force-new-cluster on one,
-start that member, and add the others again with empty directories. Quorate only.";
+start that member, and add the others again with new directories. Quorate only.";
 
 pub(crate) static V2_TO_V3: Command = Command {
     name: "v2-to-v3",
