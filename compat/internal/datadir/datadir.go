@@ -144,7 +144,7 @@ func Digests(t *testing.T, dir string) string {
 	t.Helper()
 	var lines []string
 	err := filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
-		if err != nil || entry.IsDir() {
+		if err != nil || entry.IsDir() || entry.Type() == os.ModeSocket {
 			return err
 		}
 		content, err := os.ReadFile(path)

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use base::go::error_text;
 use rustix::io::Errno;
 use rustix::net::sockopt::{set_ipv6_v6only, set_tcp_keepidle, set_tcp_keepintvl};
 use thiserror::Error;
-use tokio::net::{TcpListener, TcpSocket, UnixListener};
+use tokio::net::{TcpListener, TcpSocket, UnixListener, UnixSocket};
 
 use crate::stream::{RemoteAddress, Stream, timed_out};
 use crate::tls::{self, Refused, RemoteIdentity};
@@ -121,6 +122,17 @@ impl Listener {
         let listener = UnixListener::bind(&path)
             .map_err(|error| fail(format!("bind: {}", error_text(&error))))?;
         Ok(Self { socket: Socket::Unix(listener), address: path, tls: None, accepts_plain: false })
+    }
+
+    /// Binds a Unix socket to which only its owner can connect. Must be called inside a runtime.
+    pub fn bind_private(path: &str) -> io::Result<Self> {
+        remove_if_present(path.as_ref())?;
+        let socket = UnixSocket::new_stream()?;
+        socket.bind(path)?;
+        // Nobody can connect before `listen`, so the umask does not matter.
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600))?;
+        let socket = Socket::Unix(socket.listen(BACKLOG)?);
+        Ok(Self { socket, address: path.to_owned(), tls: None, accepts_plain: false })
     }
 
     /// Makes the listener require TLS.

@@ -101,6 +101,14 @@ impl Service {
         sockets.end().await;
     }
 
+    /// Serves a connection of the local socket, which speaks only gRPC.
+    pub(crate) async fn serve_local(&self, stream: Stream, stopping: impl Future) {
+        let Ok(Opened::Http2(stream, first)) = connection::open(stream).await else { return };
+        let service =
+            |request| crate::services::serve(self.pipeline.clone(), Origin::local(), request);
+        http2::serve(stream, &first, &self.limits, service, stopping).await;
+    }
+
     /// Responds to an HTTP/2 request on a port that serves both gRPC and plain HTTP.
     async fn respond(
         &self,

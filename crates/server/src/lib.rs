@@ -40,6 +40,7 @@ mod gateway;
 mod http;
 mod library;
 mod limits;
+mod local_socket;
 mod memory;
 mod native;
 mod newest_view;

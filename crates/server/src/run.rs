@@ -42,6 +42,7 @@ use crate::connection::Service;
 use crate::core::{Core, Notifications, Options, Phase};
 use crate::damage::DamageReporter;
 use crate::library::StartError;
+use crate::local_socket::LocalSocket;
 use crate::peer_port::{self, PeerPort};
 use crate::reload::{self, Live};
 use crate::{Capacities, backup, cluster, corruption, memory, origin, startup, stop, tasks};
@@ -409,14 +410,22 @@ impl Running {
             self.acceptor.accept(listener, port);
         }
         self.clients = clients;
-        let mut is_ready = false;
+        let is_ready = Arc::new(AtomicBool::new(false));
+        let local_socket = LocalSocket {
+            member: member.clone(),
+            service: Arc::clone(&self.acceptor.service),
+            connections: self.acceptor.connections.clone(),
+            is_ready: Arc::clone(&is_ready),
+        };
+        local_socket.spawn(config);
         let end = loop {
+            let is_waiting = !is_ready.load(Ordering::Relaxed);
             tokio::select! {
-                prepared = prepare_for_clients(&self.api, config), if !is_ready => {
+                prepared = prepare_for_clients(&self.api, config), if is_waiting => {
                     if let Err(line) = prepared {
                         break Ended::Fatal(line);
                     }
-                    is_ready = true;
+                    is_ready.store(true, Ordering::Relaxed);
                     self.open(config);
                     (control.report)(Stage::Ready);
                 }

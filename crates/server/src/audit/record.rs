@@ -22,10 +22,12 @@ pub(crate) enum Source {
     Peer,
     /// The leader revokes an expired lease.
     Expiry,
+    /// The socket of a member without a quorum.
+    Local,
 }
 
 impl Source {
-    pub(super) const ALL: [Self; 4] = [Self::V3, Self::V2, Self::Peer, Self::Expiry];
+    pub(super) const ALL: [Self; 5] = [Self::V3, Self::V2, Self::Peer, Self::Expiry, Self::Local];
 
     /// The text that replaces the gRPC service in the name of an operation from this source.
     pub(super) fn service(self) -> Option<&'static str> {
@@ -34,6 +36,7 @@ impl Source {
             Self::V2 => Some("v2"),
             Self::Peer => Some("peer"),
             Self::Expiry => Some("expiry"),
+            Self::Local => Some("local"),
         }
     }
 }
@@ -48,7 +51,7 @@ pub(crate) struct Name {
 
 impl Name {
     pub(crate) fn is_v3(self) -> bool {
-        self.source == Source::V3
+        matches!(self.source, Source::V3 | Source::Local)
     }
 
     pub(super) fn text(self) -> String {

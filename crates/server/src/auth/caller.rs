@@ -24,6 +24,7 @@ struct Connection {
     /// The call comes from this member's own gateway, so the certificate is the real client's.
     is_own_gateway: bool,
     is_chunked: bool,
+    is_local: bool,
 }
 
 impl Origin {
@@ -34,7 +35,18 @@ impl Origin {
             certificate,
             is_own_gateway: false,
             is_chunked: false,
+            is_local: false,
         }))
+    }
+
+    /// A connection of the local socket, whose client can read the data directory.
+    pub(crate) fn local() -> Self {
+        let unix = Self::new(RemoteAddress::Unix, None);
+        Self(Arc::new(Connection { is_local: true, ..Connection::clone(&unix.0) }))
+    }
+
+    pub(crate) fn is_local(&self) -> bool {
+        self.0.is_local
     }
 
     /// Returns this origin without its certificate, for a certificate that belongs to a proxy.

@@ -1,7 +1,7 @@
 //! The request pipeline: the only path from any entry point to the store and the member.
 //!
 //! ```text
-//!  gRPC, JSON, websockets, v2, peer port
+//!  gRPC, JSON, websockets, v2, peer port, local socket
 //!    └─► Operation::admit: identify ─► authorize ─► rate limit ─► quota ─► Permit
 //!                                                                            │
 //!        Operation::end: audit ◄── execute (prefix limits at each write) ◄───┘
@@ -17,6 +17,7 @@
 //! *Absent.* Health, metrics and version probes need no user, and are served by `http::Probes`.
 
 mod authorize;
+mod local;
 mod observe;
 mod operation;
 mod permit;

@@ -8,7 +8,7 @@ use grpc::wire::decode;
 use grpc::{EncodedResponse, Status};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use net::RemoteAddress;
-use node::requests::plan::{self, Entry, Metadata, Request};
+use node::requests::plan::{self, Entry, Metadata, Request, Way};
 use node::requests::{Code, Rejected};
 use proto::Shaped;
 use telemetry::metrics::Broken;
@@ -43,7 +43,8 @@ impl Call {
         headers: &HeaderMap,
         timeout: Option<Duration>,
     ) -> Self {
-        let name = Name { source: Source::V3, method };
+        let source = if origin.is_local() { Source::Local } else { Source::V3 };
+        let name = Name { source, method };
         Self {
             operation: Operation::new(pipeline, Caller::new(origin, headers), name),
             client_version: headers.get(grpc::CLIENT_API_VERSION).cloned(),
@@ -78,7 +79,7 @@ impl Call {
     /// Decodes a unary request, and checks the metadata of its call.
     pub(super) fn decode<M: Shaped + Request>(&mut self, message: &Bytes) -> Result<M, Status> {
         let request: M = decode(message)?;
-        self.check(request.is_for_learners())
+        self.check(request.is_for_learners(), &|| request.way())
             .inspect_err(|_| self.operation.begin(&request, message))?;
         Ok(request)
     }
@@ -107,13 +108,21 @@ impl Call {
     }
 
     /// Counts the call as started, and runs the checks that depend only on its metadata.
-    pub(super) fn check(&mut self, is_for_learners: bool) -> Result<(), Status> {
+    /// `way` tells how the request is answered, which matters only on the local socket.
+    pub(super) fn check(
+        &mut self,
+        is_for_learners: bool,
+        way: &dyn Fn() -> Way,
+    ) -> Result<(), Status> {
         let pipeline = self.operation.pipeline();
         let metrics = pipeline.metrics();
         metrics.method(self.method()).started.increment();
         self.is_counted = true;
         if self.request_bytes > 0 {
             metrics.method(self.method()).received.increment();
+        }
+        if self.operation.caller().origin().is_local() {
+            return Ok(pipeline.check_local(self.method(), way())?);
         }
         let metadata = Metadata {
             client_version: self.client_version.as_ref().map(HeaderValue::as_bytes),

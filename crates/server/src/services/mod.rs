@@ -44,6 +44,7 @@ use grpc::{
     Body, CONTENT_TYPE, EncodedResponse, GRPC_ENCODING, Request, Status, early, failure, success,
 };
 use http::{Response, header};
+use node::requests::plan::Way;
 use node::requests::{Code, Rejected};
 use peer::BoxFuture;
 use proto::etcdserverpb::{
@@ -263,7 +264,7 @@ async fn streaming(
 ) -> Response<Body> {
     let method = call.method();
     let is_for_learners = matches!(method, Method::Snapshot | Method::Top | Method::HealthWatch);
-    if let Err(status) = call.check(is_for_learners) {
+    if let Err(status) = call.check(is_for_learners, &|| Way::Here) {
         call.operation.begin_without_request();
         call.operation.end(&Outcome::failed(&status));
         call.finish(status.number());
