@@ -52,6 +52,14 @@ func doctorNoQuorum(d *doctorCase) {
 	}
 	m := d.Members[0]
 	m.Kill()
+	if err := m.Spawn(); err != nil {
+		d.t.Fatal(err)
+	}
+	expect.Eventually(d.t, "doctor explains the silent port", func() bool {
+		found := fmt.Sprint(d.report("doctor").Findings)
+		return strings.Contains(found, "no-quorum") && strings.Contains(found, "local.sock")
+	})
+	m.Kill()
 	d.quorate("utl", "rescue", m.Dir, "--output-dir", m.Dir+".new", "--name", m.Name, "--initial-advertise-peer-urls", m.PeerURL())
 	m.Dir, m.Initial = m.Dir+".new", ""
 	d.Start(m)

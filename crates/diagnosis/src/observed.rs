@@ -22,6 +22,8 @@ pub struct Observed {
     pub metrics_endpoint: Option<String>,
     /// Whether the member answered, if only with a refusal.
     pub is_reachable: bool,
+    /// Whether the member's client port accepts connections, but answers nothing on them.
+    pub is_silent: bool,
     /// False if the member runs etcd, or if its product is unknown.
     pub is_quorate: bool,
     /// Whether the member was asked to apply a new log entry, and the caller was allowed to ask.

@@ -92,11 +92,15 @@ pub(crate) async fn without_login(settings: Settings, endpoint: String) -> Obser
         return Observed { error: Some(reason), ..probed };
     }
     let fetch = || MemberMetrics::fetch(&settings.tls, &endpoint, settings.command_timeout / 2);
+    let deadline = Instant::now() + settings.command_timeout / 2;
     if let Some(first) = fetch().await {
         sleep(SAMPLE_INTERVAL).await;
         probed.member.id = first.id;
         add_metrics(&mut probed, first, fetch().await);
         probed.member.is_learner = probed.status.as_ref().is_some_and(|it| it.is_learner);
+    } else if Instant::now() >= deadline {
+        probed.is_silent = true;
+        probed.error = Some("The request for its metrics has timed out.".to_owned());
     } else {
         let hint = "It accepts connections, but its metrics cannot be read. With TLS, check \
                     https://, --cert and --key. If it has a separate HTTP port, set \
@@ -114,7 +118,8 @@ async fn connect(settings: &Settings, endpoint: &str, probed: &mut Observed) -> 
         Err(_) => certificates::presented(settings, endpoint).await,
     };
     probed.add_certificate("the client port", expires_at);
-    connected.map(drop)
+    probed.is_silent = connected.as_ref().is_err_and(|it| it.is_silent);
+    connected.map(drop).map_err(|it| it.reason)
 }
 
 /// Fills `probed` with the answers from one endpoint.
@@ -125,12 +130,14 @@ async fn ask(settings: &Settings, endpoint: &str, probed: &mut Observed) -> Resu
     let client = Client::begin(settings, &[endpoint.to_owned()], None)
         .map_err(|failure| failure.reason().to_owned())?;
     let mut first = MemberMetrics::find(settings, endpoint, id, time_max / 2).await;
+    let has_timed_out = Instant::now() + time_max / 2 >= deadline;
     let metrics_url = first.as_ref().map(|it| it.readings.endpoint.clone());
     let mut sampled = Instant::now() + SAMPLE_INTERVAL;
     probed.is_tested = !probed.member.is_learner;
     let tested = test(&client, deadline, probed).await;
     if first.is_none() {
         if probed.status.is_none() {
+            probed.is_silent = has_timed_out && Instant::now() >= deadline;
             return tested;
         }
         let left = deadline.saturating_duration_since(Instant::now());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base::go;
 use rpc::Target;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::metrics::MemberMetrics;
 use crate::global::Settings;
@@ -12,13 +12,24 @@ use crate::global::Settings;
 /// The number of endpoints that are examined.
 const ENDPOINTS_MAX: usize = 4;
 
+const NO_ANSWER: &str = "the member does not answer; check the TLS flags, and that a majority of \
+                         the voters is running";
+
+/// Why no connection to an endpoint was established.
+pub(super) struct Unconnected {
+    pub(super) reason: String,
+    /// Whether the port is open, but has not answered the TLS handshake.
+    pub(super) is_silent: bool,
+}
+
 /// Explains a timeout by the state of the first of `endpoints` that accepts a connection.
 pub(crate) async fn explain(settings: &Settings, endpoints: &[String]) -> String {
     let mut refusals = Vec::new();
     for endpoint in endpoints.iter().take(ENDPOINTS_MAX) {
         match check_connection(settings, endpoint).await.map(drop) {
             Ok(()) => return format!("{endpoint}: {}", examine(settings, endpoint).await),
-            Err(reason) => refusals.push(format!("{endpoint}: {reason}")),
+            Err(Unconnected { is_silent: true, .. }) => return format!("{endpoint}: {NO_ANSWER}"),
+            Err(Unconnected { reason, .. }) => refusals.push(format!("{endpoint}: {reason}")),
         }
     }
     format!("{}; name a running member in --endpoints", refusals.join("; "))
@@ -36,10 +47,7 @@ async fn examine(settings: &Settings, endpoint: &str) -> &'static str {
             "the member has a leader but did not complete the request; check the disks and the \
              network of the voters"
         }
-        None => {
-            "the member does not answer; check the TLS flags, and that a majority of the voters \
-             is running"
-        }
+        None => NO_ANSWER,
     }
 }
 
@@ -48,14 +56,33 @@ async fn examine(settings: &Settings, endpoint: &str) -> &'static str {
 pub(super) async fn check_connection(
     settings: &Settings,
     endpoint: &str,
-) -> Result<net::Stream, String> {
-    let dialer = settings.tls.dialer(&[endpoint.to_owned()]).map_err(|error| error.to_string())?;
+) -> Result<net::Stream, Unconnected> {
+    let failed = |reason| Unconnected { reason, is_silent: false };
+    let dialer =
+        settings.tls.dialer(&[endpoint.to_owned()]).map_err(|error| failed(error.to_string()))?;
     let within = match settings.dial_timeout {
         Duration::ZERO => settings.command_timeout,
         given => given,
     };
-    match timeout(within, Target::new(endpoint, dialer).connect()).await {
-        Ok(connected) => connected.map_err(|error| go::error_text(&error)),
-        Err(_) => Err(format!("no connection within {}", go::format_duration(within))),
+    let (target, mut is_silent) = (Target::new(endpoint, dialer), false);
+    // This waits first, because a healthy member would log the missing handshake.
+    let without_tls = async {
+        sleep(within / 2).await;
+        if let Some(url) = target.url().filter(|_| target.is_secure()) {
+            is_silent = net::connect(None, url, None).await.is_ok();
+        }
+        std::future::pending().await
+    };
+    let connected = tokio::select! {
+        connected = timeout(within, target.connect()) => connected,
+        never = without_tls => never,
+    };
+    match connected {
+        Ok(connected) => connected.map_err(|error| failed(go::error_text(&error))),
+        Err(_) => {
+            let what = if is_silent { "TLS handshake" } else { "connection" };
+            let reason = format!("no {what} within {}", go::format_duration(within));
+            Err(Unconnected { reason, is_silent })
+        }
     }
 }

@@ -15,6 +15,12 @@ use crate::{Condition, Observed, Summary};
 const LEADER_CHANGES: f64 = 4.0;
 const LEADER_CHANGES_SECONDS: f64 = 900.0;
 
+const SILENT_CAUSES: &str = "A member answers clients only after it has reached a quorum. Search \
+    its log for errors of peer addresses and peer certificates, and check that it is not paused.";
+
+const ASK_LOCALLY: &str = "If it runs Quorate, ask it on its own machine: \"quorate ctl --endpoints \
+    unix:DATA-DIR/member/local.sock endpoint status\". \"snapshot save\" works there too.";
+
 pub(super) fn split(cluster: &Summary, report: &mut Report) {
     if !cluster.inspection.other_clusters.is_empty() {
         let summary = "The endpoints belong to different clusters, which do not share data.";
@@ -29,10 +35,13 @@ pub(super) fn split(cluster: &Summary, report: &mut Report) {
 
 pub(super) fn quorum(cluster: &Summary, report: &mut Report) {
     let answering = cluster.select(&|it| it.status.is_some() && !it.member.is_learner).len();
-    if cluster.has_quorum || answering == 0 {
-        return;
-    }
-    let summary = "The cluster has no quorum, so writes and linearizable reads fail.";
+    let summary = match answering {
+        _ if cluster.has_quorum => return,
+        1.. => "The cluster has no quorum, so writes and linearizable reads fail.",
+        0 if cluster.members.iter().any(|it| it.is_silent) => "The cluster probably has no quorum.",
+        // Closed ports may only mean wrong endpoints.
+        0 => return,
+    };
     let draft = report.add(Critical, "no-quorum", summary.into());
     if cluster.inspection.list_error.is_none() {
         let (quorum, voters) = (cluster.quorum(), cluster.voters);
@@ -67,14 +76,26 @@ pub(super) fn absent(cluster: &Summary, report: &mut Report) {
             continue;
         }
         let connected = cluster.select(&|it| is_connected(&it.metrics, member));
-        let problem =
-            if member.is_reachable { "does not report its state" } else { "is unreachable" };
+        let problem = if member.is_reachable {
+            "does not report its state"
+        } else if member.is_silent && !cluster.has_quorum {
+            "is probably waiting for a quorum"
+        } else {
+            "is unreachable"
+        };
         let draft = report.add(Warning, "unreachable", format!("{name} {problem}."));
         draft.evidence(error);
         if !connected.is_empty() {
             draft.evidence(format!("It still has a peer connection to {}.", names(&connected)));
         }
-        draft.step("Start it. If it runs, check the route to its client URL, and the TLS flags.");
+        if member.is_silent {
+            draft.evidence("Its client port accepts connections, but does not answer.".into());
+            draft.step(SILENT_CAUSES).step(ASK_LOCALLY);
+        } else {
+            draft.step(
+                "Start it. If it runs, check the route to its client URL, and the TLS flags.",
+            );
+        }
         // A member may be out of reach only from here, which is no reason to remove it.
         let is_gone = connected.is_empty() && !member.is_reachable;
         if let Some(majority) = majority.filter(|all| is_gone && all[0].has_metrics()) {
