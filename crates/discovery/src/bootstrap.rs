@@ -135,13 +135,23 @@ async fn refuse_second_start(
         is_confirmed |= known.is_some();
     }
     let ids: Vec<MemberId> = founders(config, cluster).into_iter().map(|(id, _)| id).collect();
-    running.iter().try_for_each(|other| refuse_second_cluster(other, cluster_id(&ids), &urls))?;
+    for other in &running {
+        refuse_second_cluster(other, cluster_id(&ids), &urls, &config.initial_cluster_token)?;
+    }
     Ok(is_confirmed)
 }
 
 /// Fails if founding the cluster `own` at `urls` would put an empty cluster beside `other`.
-fn refuse_second_cluster(other: &Cluster, own: ClusterId, urls: &[String]) -> Result<(), String> {
-    let mut listed = other.members.iter().flat_map(|member| &member.peer_urls);
+fn refuse_second_cluster(
+    other: &Cluster,
+    own: ClusterId,
+    urls: &[String],
+    token: &str,
+) -> Result<(), String> {
+    // As in etcd, a new token lets a new cluster take over the addresses of started members.
+    let is_same_token = other.members.iter().any(|it| it.id == member_id(&it.peer_urls, token));
+    let expected = other.members.iter().filter(|it| is_same_token || it.client_urls.is_empty());
+    let mut listed = expected.flat_map(|member| &member.peer_urls);
     let (cause, remedy) = match (origin::reported(other), listed.find(|url| urls.contains(url))) {
         (Some(record), _) => (
             format!("began with a restore of {}", record.origin),
@@ -392,12 +402,21 @@ mod tests {
 
     #[test]
     fn no_cluster_is_founded_at_an_address_of_another() {
-        let members = vec![member(1, "http://a:1")];
+        let mut founder = member(1, "http://a:1");
+        founder.id = member_id(&founder.peer_urls, "old");
+        founder.client_urls = vec!["http://a:2".into()];
+        let members = vec![founder, member(2, "http://added:1")];
         let other = Cluster { id: ClusterId(9), members, origin: None };
-        let founds =
-            |id, url: &str| refuse_second_cluster(&other, ClusterId(id), &[url.into()]).is_ok();
-        assert!(founds(9, "http://a:1") && founds(8, "http://b:1"));
-        assert!(!founds(8, "http://a:1"));
+        for (id, url, token, founds) in [
+            (9, "http://added:1", "old", true),
+            (8, "http://elsewhere:1", "old", true),
+            (8, "http://a:1", "old", false),
+            (8, "http://a:1", "new", true),
+            (8, "http://added:1", "new", false),
+        ] {
+            let result = refuse_second_cluster(&other, ClusterId(id), &[url.into()], token);
+            assert_eq!(result.is_ok(), founds, "{id} {url} {token}");
+        }
     }
 
     #[test]
