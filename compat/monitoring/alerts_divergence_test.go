@@ -32,14 +32,15 @@ func snapshotOf(t *testing.T, values ...string) string {
 
 // foundWithEtcd runs restored members once as etcd. Quorate would refuse to found a cluster from different data.
 func foundWithEtcd(c *harness.Cluster) {
-	kinds := make([]harness.Kind, len(c.Members))
+	kinds, flags := make([]harness.Kind, len(c.Members)), make([][]string, len(c.Members))
 	for i, m := range c.Members {
 		kinds[i], m.Kind = m.Kind, harness.Real
+		flags[i], m.Flags = m.Flags, nil
 	}
 	c.Start(c.Members...)
 	for i, m := range c.Members {
 		m.Kill()
-		m.Kind = kinds[i]
+		m.Kind, m.Flags = kinds[i], flags[i]
 	}
 }
 

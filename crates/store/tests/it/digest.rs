@@ -47,5 +47,5 @@ fn the_digest_changes_with_the_data_and_with_nothing_else() {
         }
     }
     // Members of different releases compare digests, so this value must never change.
-    expect![""].assert_eq(&format!("{:016x}", digest(&member)));
+    expect!["f8726be2b50f477e"].assert_eq(&format!("{:016x}", digest(&member)));
 }
