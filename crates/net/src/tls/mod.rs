@@ -14,8 +14,8 @@
 //! 2. A changed file is reloaded before the next handshake, and an invalid file never stops the
 //!    process. While the certificate or the revocation list is invalid, connections are rejected.
 //!    While the CA file is invalid, the previous CAs remain trusted.
-//! 3. A handshake times out after [`HANDSHAKE_TIMEOUT`]. It is cancelled sooner only if newer ones
-//!    have taken all [`handshake_slots`] of its kind of port, and a grace period has passed since.
+//! 3. Every handshake has a timeout. It is cancelled sooner only if newer ones have taken all
+//!    [`handshake_slots`] of its kind of port, and a grace period has passed since.
 //!
 //! *Absent.* Logging: callers log [`Note`] and [`Refused`]. Session resumption. Cipher suites
 //! without forward secrecy or authenticated encryption, which rustls does not have.
@@ -59,7 +59,7 @@ pub use self_made::SelfMade;
 pub use server::Server;
 pub use unsupported::unsupported_authorities;
 
-/// How long a handshake may take.
+/// How long a client waits for a handshake, and a server for the client's first message.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of handshake slots on one kind of port. All clients of a restarted member

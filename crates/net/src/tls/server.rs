@@ -25,6 +25,10 @@ use crate::stream::{RemoteAddress, Stream};
 /// handshakes of healthy clients that connect at once, and retry, would keep cancelling each other.
 const GRACE_PERIOD: Duration = Duration::from_secs(3);
 
+/// How long the whole handshake may take if the client's first message arrives in time. gRPC
+/// clients wait this long, and ending their attempts sooner would only add to a burst's load.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// Performs TLS handshakes with clients, and rejects clients that fail the configured checks.
 pub struct Server {
     keys: Keys,
@@ -39,7 +43,8 @@ pub struct Server {
     protocols: Vec<Vec<u8>>,
     handshakes: Handshakes,
     pub(super) grace_period: Duration,
-    pub(super) handshake_timeout: Duration,
+    pub(super) hello_timeout: Duration,
+    pub(super) completion_timeout: Duration,
 }
 
 impl std::fmt::Debug for Server {
@@ -81,7 +86,8 @@ impl Server {
             protocols: protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect(),
             handshakes: Handshakes::new(handshakes_max),
             grace_period: GRACE_PERIOD,
-            handshake_timeout: HANDSHAKE_TIMEOUT,
+            hello_timeout: HANDSHAKE_TIMEOUT,
+            completion_timeout: COMPLETION_TIMEOUT,
         };
         server.config(None)?;
         Ok(server)
@@ -124,7 +130,7 @@ impl Server {
             slot.lost().await;
             tokio::time::sleep(self.grace_period).await;
         };
-        let handshake = timeout(self.handshake_timeout, self.handshake(stream));
+        let handshake = timeout(self.completion_timeout, self.handshake(stream));
         let (stream, server_name) = tokio::select! {
             // Poll the slot first, so that a cancelled handshake computes no more signatures.
             biased;
@@ -142,7 +148,9 @@ impl Server {
         &self,
         stream: Stream,
     ) -> Result<(tokio_rustls::server::TlsStream<ReadAhead>, String), Refused> {
-        let start = LazyConfigAcceptor::new(Acceptor::default(), ReadAhead::new(stream)).await?;
+        let hello = LazyConfigAcceptor::new(Acceptor::default(), ReadAhead::new(stream));
+        let start =
+            timeout(self.hello_timeout, hello).await.map_err(|_| Refused::new("i/o timeout"))??;
         let server_name = start.client_hello().server_name().unwrap_or_default().to_owned();
         let named = |refused| Refused { server_name: server_name.clone(), ..refused };
         let keys = self.keys.current();

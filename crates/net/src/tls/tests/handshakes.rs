@@ -212,8 +212,8 @@ async fn stalled_handshakes_do_not_keep_clients_out() {
 async fn a_handshake_that_does_not_go_on_ends() {
     let pki = Pki::new();
     let mut server = pki.server(&pki.settings("good")).expect("settings");
-    assert_eq!(server.handshake_timeout, Duration::from_secs(10));
-    server.handshake_timeout = Duration::from_millis(20);
+    assert_eq!(server.hello_timeout, Duration::from_secs(10));
+    server.hello_timeout = Duration::from_millis(20);
     let (near, _far) = UnixStream::pair().expect("a pair");
     let refused = server.accept(Stream::Unix(near), RemoteAddress::Unix).await;
     assert_eq!(refused.expect_err("refused").text, "i/o timeout");
@@ -244,16 +244,36 @@ async fn a_server_name_with_a_port_is_refused_with_the_cause() {
     let settings = pki.settings("good");
     let (server, client) = (pki.server(&settings).expect("settings"), pki.client(&settings));
     // rustls cannot send such a name, so one character of its first message is replaced.
-    let (near, mut far) = UnixStream::pair().expect("a pair");
-    let mut hello = Vec::with_capacity(16 << 10);
-    tokio::select! {
-        ended = client.connect(Stream::Unix(near), "member-2379") => panic!("{ended:?}"),
-        read = tokio::io::AsyncReadExt::read_buf(&mut far, &mut hello) => read.expect("a hello"),
-    };
+    let mut hello = hello_of(&client, "member-2379").await;
     let at = hello.windows(5).position(|bytes| bytes == b"-2379").expect("the name");
     hello[at] = b':';
     let (near, mut far) = UnixStream::pair().expect("a pair");
     far.write_all(&hello).await.expect("written");
     let refused = server.accept(Stream::Unix(near), RemoteAddress::Unix).await;
     assert!(refused.expect_err("refused").text.contains("server name (SNI)"));
+}
+
+#[tokio::test]
+async fn a_handshake_that_stalls_after_the_hello_ends() {
+    let pki = Pki::new();
+    let settings = pki.settings("good");
+    let mut server = pki.server(&settings).expect("settings");
+    assert_eq!(server.completion_timeout, Duration::from_secs(20));
+    server.completion_timeout = Duration::from_millis(100);
+    let (near, mut far) = UnixStream::pair().expect("a pair");
+    far.write_all(&hello_of(&pki.client(&settings), "m.example").await).await.expect("written");
+    let refused = server.accept(Stream::Unix(near), RemoteAddress::Unix).await;
+    assert_eq!(refused.expect_err("refused").text, "i/o timeout");
+    assert_eq!(server.handshakes(), 0);
+}
+
+/// The first message that `client` sends to `host`.
+async fn hello_of(client: &Client, host: &str) -> Vec<u8> {
+    let (near, mut far) = UnixStream::pair().expect("a pair");
+    let mut hello = Vec::with_capacity(16 << 10);
+    tokio::select! {
+        ended = client.connect(Stream::Unix(near), host) => panic!("{ended:?}"),
+        read = tokio::io::AsyncReadExt::read_buf(&mut far, &mut hello) => read.expect("a hello"),
+    };
+    hello
 }
