@@ -183,7 +183,13 @@ impl Raft {
         ));
         let is_from_leader =
             matches!(kind, MessageType::MsgApp | MessageType::MsgHeartbeat | MessageType::MsgSnap);
+        let elapsed = self.election_elapsed;
         self.become_follower(term, if is_from_leader { from } else { MemberId::NONE });
+        if asks_for_vote {
+            // Only granting the vote restarts the timeout. Otherwise a candidate with an old log
+            // and a shorter timeout would keep this member from ever campaigning, as in etcd.
+            self.election_elapsed = elapsed;
+        }
         true
     }
 

@@ -1,14 +1,14 @@
-//! Tests that members which start at the same moment get different election timeouts.
+//! Tests when election timeouts end.
 
 use base::{LogIndex, MemberId, Rng, Term};
-use proto::raftpb::{ConfState, HardState};
+use proto::raftpb::{ConfState, HardState, Message, MessageType};
 use raft::{Config, Position, Raft, ReadMode, Restored, Role};
 
 const ELECTION_TICKS: u32 = 10;
 const PAIRS: u32 = 2_000;
 
-/// The number of ticks after which the member first campaigns.
-fn first_election(id: u64, seed: u64) -> u32 {
+/// One of two voters, with one entry in its log.
+fn follower(id: u64, seed: u64) -> Raft {
     let config = Config {
         id: MemberId(id),
         election_ticks: ELECTION_TICKS,
@@ -29,7 +29,12 @@ fn first_election(id: u64, seed: u64) -> u32 {
         hard_state: HardState { term: Some(1), vote: None, commit: Some(1) },
         entries: Vec::new(),
     };
-    let mut raft = Raft::new(config, restored).unwrap();
+    Raft::new(config, restored).unwrap()
+}
+
+/// The number of ticks after which the member first campaigns.
+fn first_election(id: u64, seed: u64) -> u32 {
+    let mut raft = follower(id, seed);
     (1..)
         .find(|_| {
             raft.tick();
@@ -51,4 +56,26 @@ fn members_with_the_same_seed_campaign_at_different_times() {
     }
     let expected = PAIRS / ELECTION_TICKS;
     assert!((expected / 2..expected * 2).contains(&together), "{together} of {PAIRS}");
+}
+
+#[test]
+fn only_a_granted_vote_restarts_the_timeout() {
+    for is_granted in [false, true] {
+        let (mut raft, last) = (follower(2, 1), Some(u64::from(is_granted)));
+        let campaigns = (0..2 * ELECTION_TICKS).any(|_| {
+            let request = Message {
+                r#type: Some(MessageType::MsgVote.into()),
+                from: Some(3),
+                to: Some(2),
+                term: Some(raft.status().term.next().0),
+                index: last,
+                log_term: last,
+                ..Message::default()
+            };
+            raft.step(request).unwrap();
+            raft.tick();
+            raft.status().role == Role::Candidate
+        });
+        assert_eq!(campaigns, !is_granted);
+    }
 }

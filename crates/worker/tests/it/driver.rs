@@ -263,7 +263,7 @@ impl Outputs for Outside<'_> {
 
     fn send_snapshot(&mut self, _message: raftpb::Message, _view: Option<bolt::View>) {}
 
-    fn cancel_snapshot(&mut self, _to: base::MemberId) {}
+    fn cancel_snapshot(&mut self, _to: MemberId) {}
 
     fn log(&mut self, effects: Vec<LogEffect>) {
         for effect in &effects {
