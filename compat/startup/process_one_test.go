@@ -80,4 +80,9 @@ func TestCommandsEndOnSignalsAsProcess1(t *testing.T) {
 	expect.Eventually(t, "the command has queued", func() bool { return fixture.CountKeys(client, "lock/") == 2 })
 	stop(syscall.SIGTERM, 1)
 	expect.Eventually(t, "its key is deleted", func() bool { return fixture.CountKeys(client, "lock/") == 1 })
+
+	// Nobody else signals the program that runs under a lock. This one waits for the lock above.
+	stop = start("ctl lock outer -- "+binary+" ctl lock lock", "ETCDCTL_ENDPOINTS="+m.ClientURL())
+	expect.Eventually(t, "the program has queued", func() bool { return fixture.CountKeys(client, "lock/") == 2 })
+	stop(syscall.SIGTERM, 1)
 }

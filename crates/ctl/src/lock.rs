@@ -8,7 +8,7 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
-use std::process::{ExitStatus, Stdio};
+use std::process::Stdio;
 
 use cli::child::{self, exit_reason, start_reason};
 use cli::command::{Arg, Call, Command, Group};
@@ -16,6 +16,7 @@ use cli::failure::{Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
+use rustix::process::Pid;
 
 use super::global;
 use super::print::Output;
@@ -76,8 +77,7 @@ fn time_to_live(given: i64) -> i64 {
 async fn hold(call: &Call, session: &Session, interrupts: &mut Interrupts) -> Outcome {
     let revision = session.unless_stopped(interrupts, EXPIRED_IN_QUEUE, acquire(session)).await?;
     if call.args.len() > 1 {
-        let command = execute(call.args[1..].to_vec(), session.key.to_vec(), revision);
-        return interrupts.ignored_during(command).await;
+        return execute(&call.args[1..], &session.key, revision, interrupts).await;
     }
     let mut response = session.unless_stopped(interrupts, EXPIRED, session.read()).await?;
     response.kvs.truncate(1);
@@ -105,31 +105,35 @@ async fn acquire(session: &Session) -> Outcome<i64> {
     Ok(response.header.map_or(0, |header| header.revision))
 }
 
-/// Runs the program under the lock. Signals are not forwarded, because a terminal sends them to
-/// both processes.
-async fn execute(command: Vec<Arg>, key: Arg, revision: i64) -> Outcome {
-    let name = command[0].clone();
-    let run = move || -> std::io::Result<ExitStatus> {
-        let mut process = child::command(&command);
-        process.stdin(Stdio::null());
-        // As in etcdctl, the variables of an enclosing `lock` command take precedence.
-        for (name, value) in [
-            ("ETCD_LOCK_KEY", OsStr::from_bytes(&key)),
-            ("ETCD_LOCK_REV", OsStr::new(&revision.to_string())),
-        ] {
-            if std::env::var_os(name).is_none() {
-                process.env(name, value);
-            }
+/// Runs the program under the lock. Only process 1 forwards a signal, because a terminal sends its
+/// signals to both processes.
+async fn execute(
+    command: &[Arg],
+    key: &[u8],
+    revision: i64,
+    interrupts: &mut Interrupts,
+) -> Outcome {
+    let mut process = child::command(command);
+    process.stdin(Stdio::null());
+    // As in etcdctl, the variables of an enclosing `lock` command take precedence.
+    for (name, value) in [
+        ("ETCD_LOCK_KEY", OsStr::from_bytes(key)),
+        ("ETCD_LOCK_REV", OsStr::new(&revision.to_string())),
+    ] {
+        if std::env::var_os(name).is_none() {
+            process.env(name, value);
         }
-        process.status()
-    };
+    }
+    let mut child = process.spawn().map_err(|error| fail(start_reason(&command[0], &error)))?;
+    let id = Pid::from_child(&child);
     // Wait on a blocking thread, so that this thread can keep renewing the lease.
-    match tokio::task::spawn_blocking(run).await.map_err(fail)? {
+    let wait = tokio::task::spawn_blocking(move || child.wait());
+    match interrupts.leave_to(id, wait).await.map_err(fail)? {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => {
             let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(KILLED);
             Err(Failure::new(code, exit_reason(status)))
         }
-        Err(error) => Err(fail(start_reason(&name, &error))),
+        Err(error) => Err(fail(error)),
     }
 }

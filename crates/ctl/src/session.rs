@@ -28,6 +28,7 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::mvccpb;
+use rustix::process::Pid;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -286,14 +287,14 @@ impl Interrupts {
         }
     }
 
-    /// Runs `work` and discards the signals that arrive meanwhile, which are meant for a child
-    /// process.
-    pub(super) async fn ignored_during<T>(&mut self, work: impl Future<Output = T>) -> T {
+    /// Runs `work`, and leaves the signals that arrive meanwhile to a child process.
+    pub(super) async fn leave_to<T>(&mut self, child: Pid, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
             tokio::select! {
                 done = &mut work => return done,
-                () = self.next() => {}
+                _ = self.interrupt.recv() => {}
+                _ = self.terminate.recv() => process::signals::forward_termination(child),
             }
         }
     }

@@ -6,6 +6,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use rustix::process::{Pid, kill_process};
 use signal_hook::consts::{SIGINT, SIGTERM};
 pub use tokio::signal::unix::{Signal, SignalKind};
 
@@ -50,6 +51,15 @@ pub fn raise_unhandled(number: i32) {
 pub fn exit_by(number: i32) -> ! {
     raise_unhandled(number);
     signal_hook::low_level::exit(exit_code(number))
+}
+
+/// Passes SIGTERM on to a child if this is process 1, because a container's runtime signals no
+/// other process.
+pub fn forward_termination(child: Pid) {
+    if is_process_1() {
+        // The child may have exited already.
+        let _gone = kill_process(child, rustix::process::Signal::TERM);
+    }
 }
 
 fn exit_code(number: i32) -> i32 {
