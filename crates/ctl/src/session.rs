@@ -23,7 +23,7 @@ use bytes::Bytes;
 use cli::command::Arg;
 use cli::failure::Outcome;
 pub(super) use cli::failure::fail;
-use cli::signals::{Signal, SignalKind, signal};
+use cli::signals::{Signal, SignalKind, forward_termination, signal};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
@@ -294,7 +294,7 @@ impl Interrupts {
             tokio::select! {
                 done = &mut work => return done,
                 _ = self.interrupt.recv() => {}
-                _ = self.terminate.recv() => process::signals::forward_termination(child),
+                _ = self.terminate.recv() => forward_termination(child),
             }
         }
     }
