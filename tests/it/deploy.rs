@@ -185,9 +185,9 @@ fn the_members_of_the_procfile_are_one_cluster() {
 fn the_manual_for_operators_names_only_existing_flags() {
     let commands = read("docs/reference/commands.md");
     let words = commands.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
-    // The flags of the tools, the placeholder `--flag`, and one of rsync.
-    let others =
-        Vec::from_iter(words.filter_map(|word| word.strip_prefix("--")).chain(["flag", "chmod"]));
+    // The flags of the tools, the placeholder `--flag`, and those of rsync.
+    let foreign = ["flag", "chmod", "chown", "delay-updates"];
+    let others = Vec::from_iter(words.filter_map(|word| word.strip_prefix("--")).chain(foreign));
     let pages = ["operations", "security", "limits", "monitoring", "backup", "troubleshooting"];
     let text = pages.map(|page| read(&format!("docs/tasks/{page}.md"))).concat();
     let mut known = 0;

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use base::{LeaseId, MemberId};
+use node::requests::lease::minimum_ttl;
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest};
 
 use super::failover::others;
 use super::{Scenario, each, ensure, few_or, quick_or};
 use crate::history::Call;
-use crate::plan::Plan;
+use crate::plan::{HEARTBEAT, Plan};
 use crate::run::Report;
 use crate::world::{Failure, World};
 
@@ -79,7 +80,7 @@ fn deposed_leader(seed: u64) -> Report {
     let variants = [(3, 10, 0), (3, 50, 0), (3, 10, 1_500), (5, 10, 400), (3, 5, 200)];
     let plan =
         |&(founders, election_ticks, _): &_| Plan { election_ticks, ..Plan::quiet(seed, founders) };
-    each(seed, variants, plan, |world, (_, _, apart)| {
+    each(seed, variants, plan, |world, (_, ticks, apart)| {
         grant(world, 7, TTL)?;
         let old = world.wait_for_leader()?;
         for id in others(world, old) {
@@ -91,7 +92,8 @@ fn deposed_leader(seed: u64) -> Report {
         let new = world.leader().unwrap_or(old);
         let call = world.send_call(new, Call::LeaseGrant(LeaseGrantRequest { ttl: TTL, id: 8 }));
         World::revision_of(&world.outcome_of(call)?)?;
-        ensure(world.keep_alive(new, 7)? == Some(TTL), || "the renewal failed".to_owned())?;
+        let granted = TTL.max(minimum_ttl(HEARTBEAT, *ticks));
+        ensure(world.keep_alive(new, 7)? == Some(granted), || "the renewal failed".to_owned())?;
         for lease in [7, 8].repeat(20) {
             world.send_keep_alive(old, lease);
             world.run_for(Duration::from_millis(100))?;
