@@ -195,6 +195,16 @@ impl Node {
         self.effects.apply.push(ApplyEffect::Install(install.snapshot));
     }
 
+    /// Drops the first entry if a new member could not replay the entries after `before` with the
+    /// result that they had here. That member then gets a snapshot, as in any older cluster.
+    pub(super) fn prevent_replay(&mut self, before: LogIndex) {
+        let log = self.raft.log();
+        let mut applied = (before.0 + 1..=log.applied().0).filter_map(|at| log.entry(LogIndex(at)));
+        if log.base().index == LogIndex(0) && applied.any(store::membership::lacks_limit) {
+            self.raft.compact(LogIndex(1), None);
+        }
+    }
+
     /// Drops applied entries from the in-memory log. Lagging followers get them from the WAL.
     pub(super) fn compact_log(&mut self, applied: LogIndex) {
         let held = self.raft.log().bytes().saturating_sub(self.unapplied.0 + self.proposed_bytes);
