@@ -128,7 +128,10 @@ async fn execute(
     let id = Pid::from_child(&child);
     // Wait on a blocking thread, so that this thread can keep renewing the lease.
     let wait = tokio::task::spawn_blocking(move || child.wait());
-    match interrupts.leave_to(id, wait).await.map_err(fail)? {
+    let ended = interrupts.leave_to(id, wait).await;
+    // A shell that ends on SIGTERM leaves its children running. They must not outlast the lock.
+    cli::signals::kill_orphans();
+    match ended.map_err(fail)? {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => {
             let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(KILLED);

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rustix::process::{Pid, kill_process};
+use rustix::process::{Pid, kill_process, kill_process_group};
 use signal_hook::consts::{SIGINT, SIGTERM};
 pub use tokio::signal::unix::{Signal, SignalKind};
 
@@ -59,6 +59,14 @@ pub fn forward_termination(child: Pid) {
     if is_process_1() {
         // The child may have exited already.
         let _gone = kill_process(child, rustix::process::Signal::TERM);
+    }
+}
+
+/// Kills the container's other processes if this is process 1, as its exit would a moment later.
+pub fn kill_orphans() {
+    if is_process_1() {
+        // Group 1 stands for all other processes. There may be none.
+        let _gone = kill_process_group(Pid::INIT, rustix::process::Signal::KILL);
     }
 }
 
