@@ -242,14 +242,15 @@ func (m *Member) Spawn() error {
 	if err != nil {
 		return err
 	}
+	// The process may dial at once, and the network resets a connection whose process it does not know yet.
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if err := cmd.Start(); err != nil {
 		collectPanics()
 		return err
 	}
 	exited := make(chan struct{})
-	m.mu.Lock()
 	m.cmd, m.exited = cmd, exited
-	m.mu.Unlock()
 	go func() {
 		_ = cmd.Wait()
 		collectPanics()
