@@ -115,3 +115,17 @@ func TestLearnerBeyondOwnLimit(t *testing.T) {
 		})
 	}
 }
+
+// TestRefusedLearnerStaysRefused lets a member with a higher limit join after etcd has proposed a learner too many.
+func TestRefusedLearnerStaysRefused(t *testing.T) {
+	harness.Parallel(t)
+	c := harness.LaunchCluster(t, false, clusters.Mix("E").Kinds())
+	first := c.Members[0]
+	restartWith(t, c, first, "--max-learners=0")
+	if _, err := c.ClientOf(first).MemberAddAsLearner(t.Context(), []string{"unix://refused:1"}); !errors.Is(err, rpctypes.ErrTooManyLearners) {
+		t.Fatalf("a member that allows no learner answered %v", err)
+	}
+	changeInPlace(t, c, first, harness.Ours)
+	c.Join(harness.Ours, false)
+	c.Agree(1)
+}
