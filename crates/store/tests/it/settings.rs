@@ -26,7 +26,7 @@ fn add(id: u64) -> ConfChange {
 }
 
 fn refusal(member: &mut Member, change: &ConfChange) -> Option<ConfChangeError> {
-    member.change(change).unwrap().conf_change.unwrap().refused
+    member.change(change).expect("not fatal").conf_change.expect("a conf change").refused
 }
 
 fn voter(learners_max: usize) -> Member {

@@ -46,14 +46,8 @@ fn address(args: &Args) -> Vec<String> {
 }
 
 /// A fake store whose answers the script controls. Renewals go to a real lessor.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct ScriptedState(Arc<Mutex<Facts>>, Arc<Lessor>);
-
-impl Default for ScriptedState {
-    fn default() -> Self {
-        Self(Arc::default(), Arc::default())
-    }
-}
 
 #[derive(Default)]
 struct Facts {
