@@ -753,7 +753,10 @@ impl Runner {
             "conf-change" => {
                 let (id, peer_urls) = (MemberId(args.first(0)?), address(&args));
                 let learner = Member { id, peer_urls, is_learner: true, ..Member::default() };
-                let change = ConfChange { id: Some(9), ..membership::add(&learner) };
+                // A member adds its limit before it proposes a learner.
+                let context =
+                    Some(learner.to_json().replacen('{', r#"{"maxLearners":9,"#, 1).into());
+                let change = ConfChange { id: Some(9), context, ..membership::add(&learner) };
                 self.node()?.handle(Input::ProposeConfChange { id: RequestId(9), change });
             }
             "dropped" => {
