@@ -2,8 +2,8 @@
 //! how to reproduce a failure.
 
 use fuzz::{Verdict, fuzz, mutate, mutate_text};
-use hickory_resolver::proto::op::Message;
-use hickory_resolver::proto::rr::{RData, RecordType};
+use hickory_proto::op::Message;
+use hickory_proto::rr::{RData, RecordType};
 
 use super::host_name;
 use super::response::{Failure, Response};

@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::{Either, FutureExt as _, select};
-use hickory_resolver::proto::rr::RecordType;
+use hickory_proto::rr::RecordType;
 use tokio::net::lookup_host;
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;

@@ -30,8 +30,8 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, Either, select};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use hickory_resolver::proto::op::Query;
-use hickory_resolver::proto::rr::{Name, RData, RecordType};
+use hickory_proto::op::Query;
+use hickory_proto::rr::{Name, RData, RecordType};
 use thiserror::Error;
 use tokio::time::timeout;
 

@@ -3,9 +3,9 @@
 //! *Invariants.* As in Go, only the parts that a lookup needs must be valid: the header, the
 //! question and, unless the query is repeated over TCP, the answers.
 
-use hickory_resolver::proto::op::{Header, Message, MessageType, ResponseCode};
-use hickory_resolver::proto::rr::{RData, Record, RecordType};
-use hickory_resolver::proto::serialize::binary::{BinDecodable as _, BinDecoder};
+use hickory_proto::op::{Header, Message, MessageType, ResponseCode};
+use hickory_proto::rr::{RData, Record, RecordType};
+use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
 
 /// Why a server gave no usable response. The texts are Go's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use base::go::error_text;
-use hickory_resolver::proto::op::{Edns, Message, Query};
-use hickory_resolver::proto::rr::RData;
+use hickory_proto::op::{Edns, Message, Query};
+use hickory_proto::rr::RData;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;

@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use hickory_resolver::proto::op::Query;
-use hickory_resolver::proto::rr::RecordType;
+use hickory_proto::op::Query;
+use hickory_proto::rr::RecordType;
 use parking_lot::Mutex;
 
 use super::{Failure, Reply, Settings, server};
