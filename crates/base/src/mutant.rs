@@ -151,11 +151,12 @@ mutants! {
     InstallForgetsWatchers => "install-forgets-watchers",
     /// The membership in a snapshot omits the learners.
     SnapshotWithoutLearners => "snapshot-without-learners",
-    // Backlogs.
+    // Members with different settings.
     /// A member checks a new learner against its own limit instead of the proposer's.
     OwnLearnerLimit => "own-learner-limit",
     /// A member raises the TTL of every new lease to its own minimum.
     OwnMinimumTtl => "own-minimum-ttl",
+    // Backlogs.
     /// A leader gives way to a voter with shorter round trips, although it causes the delay itself.
     YieldToLatency => "yield-to-latency",
     /// A former leader keeps sending its snapshots.

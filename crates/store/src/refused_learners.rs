@@ -13,7 +13,7 @@ use crate::apply::ConfChanged;
 use crate::membership::Member;
 use crate::store::Store;
 
-/// How many proposed learners are remembered. Then the oldest is forgotten.
+/// How many proposed learners are remembered. Above this number, the oldest is dropped.
 const PROPOSED_LEARNERS_MAX: usize = 256;
 
 /// The learners that the entries since this member's start have proposed, replayed ones included.
@@ -33,7 +33,7 @@ impl ProposedLearners {
 
 impl Store {
     /// Adds `id` as a learner, unless it is or was a member. If its peer URLs are no longer known
-    /// or are taken, it gets one that cannot be resolved, because etcd requires a URL.
+    /// or are taken, it gets a placeholder URL that cannot be resolved, because etcd requires one.
     pub(crate) fn add_refused_learner(&mut self, id: MemberId) -> Option<ConfChanged> {
         let (mut membership, table) = (self.shared.membership.write(), &self.tables.active);
         if id == MemberId::NONE || membership.members().all(|member| member.is_learner) {

@@ -42,7 +42,8 @@ pub(super) fn check(
     if keys.revision() < recorded.revision || !is_comparable(keys.compact_revision()) {
         return Ok(Continuity::Unknown);
     }
-    // The revision of a compaction would give the hash from before that compaction.
+    // Revision 0 hashes the current keys. If the store was compacted at the current revision,
+    // asking for it by number would return the hash from before the compaction.
     let at = if keys.revision() == recorded.revision { Revision(0) } else { recorded.revision };
     match keys.hash_kv(at) {
         Ok(own) if own.hash == recorded.hash => Ok(Continuity::Equal),

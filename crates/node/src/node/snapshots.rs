@@ -195,8 +195,8 @@ impl Node {
         self.effects.apply.push(ApplyEffect::Install(install.snapshot));
     }
 
-    /// Drops the first entry if a new member could not replay the entries after `before` with the
-    /// result that they had here. That member then gets a snapshot, as in any older cluster.
+    /// Drops the log's first entry if an entry after `before` adds a learner and carries no limit.
+    /// A new member then gets a snapshot, and does not check that entry against its own limit.
     pub(super) fn prevent_replay(&mut self, before: LogIndex) {
         let log = self.raft.log();
         let mut applied = (before.0 + 1..=log.applied().0).filter_map(|at| log.entry(LogIndex(at)));

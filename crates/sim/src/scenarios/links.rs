@@ -25,7 +25,7 @@ pub(super) const ALL: &[Scenario] = &[
     },
 ];
 
-/// The time that a snapshot takes, in seconds. It is longer than any wait of the leadership policy.
+/// The time that a snapshot takes, in seconds. It exceeds the leadership policy's initial waits.
 const TRANSFER_SECONDS: u64 = 40;
 
 /// The wait in a full queue. It is short enough that heartbeats prevent elections.

@@ -101,7 +101,7 @@ impl Source {
         }
     }
 
-    /// If `--timeline` is omitted and one of several has replaced the others, names that one.
+    /// If `--timeline` is omitted, selects the timeline that has replaced all others, if any.
     pub fn default_to_current(&mut self) -> Outcome {
         if self.wanted.is_empty()
             && self.timelines.len() > 1
