@@ -173,6 +173,30 @@ func TestCtlWaiterNeedsItsOriginalKey(t *testing.T) {
 	}
 }
 
+// interruptThird queues a third client for the name in args[1], and interrupts it.
+func interruptThird(t *testing.T, m *harness.Member, client *clientv3.Client, tool []string, signal syscall.Signal, args ...string) {
+	t.Helper()
+	prefix := args[1] + "/"
+	expect.Eventually(t, "two clients are queued", func() bool { return fixture.CountKeys(client, prefix) == 2 })
+	third := startTool(t, tool, m, args...)
+	expect.Eventually(t, "three clients are queued", func() bool { return fixture.CountKeys(client, prefix) == 3 })
+	newest, err := client.Get(t.Context(), prefix, clientv3.WithLastCreate()...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if code, said := third.stop(signal); code != 1 || said != "Error: context canceled" {
+		t.Errorf("an interrupted %s: exit %d, %s", args[0], code, said)
+	}
+	left, err := client.Delete(t.Context(), string(newest.Kvs[0].Key))
+	if err != nil {
+		t.Fatal(err)
+	}
+	// etcdctl leaves its key if the signal arrives before the response to its put.
+	if left.Deleted != 0 && tool[0] != fixture.OwnTools(t).Etcdctl {
+		t.Errorf("an interrupted %s has left its key", args[0])
+	}
+}
+
 func lockLine(t *testing.T, m *harness.Member, client *clientv3.Client, first, second []string, l string) {
 	holder := startTool(t, first, m, "lock", l, "--ttl", "10")
 	key := holder.line()
@@ -180,12 +204,7 @@ func lockLine(t *testing.T, m *harness.Member, client *clientv3.Client, first, s
 		t.Fatalf("the holder prints %q", key)
 	}
 	waiter := startTool(t, second, m, "lock", l, "--ttl", "10")
-	gone := startTool(t, second, m, "lock", l, "--ttl", "10")
-	expect.Eventually(t, "three clients are queued", func() bool { return fixture.CountKeys(client, l+"/") == 3 })
-	if code, said := gone.stop(syscall.SIGINT); code != 1 || said != "Error: context canceled" {
-		t.Errorf("an interrupted waiter: exit %d, %s", code, said)
-	}
-	expect.Eventually(t, "two clients are queued", func() bool { return fixture.CountKeys(client, l+"/") == 2 })
+	interruptThird(t, m, client, second, syscall.SIGINT, "lock", l, "--ttl", "10")
 	waiter.quiet()
 	if code, said := holder.stop(syscall.SIGTERM); code != 0 || said != "" {
 		t.Errorf("the holder: exit %d, %s", code, said)
@@ -212,11 +231,7 @@ func electionLine(t *testing.T, m *harness.Member, client *clientv3.Client, firs
 		t.Fatalf("the leader prints %q", proposal)
 	}
 	next := startTool(t, second, m, "elect", e, "two")
-	gone := startTool(t, second, m, "elect", e, "three")
-	expect.Eventually(t, "three clients are queued", func() bool { return fixture.CountKeys(client, e+"/") == 3 })
-	if code, said := gone.stop(syscall.SIGTERM); code != 1 || said != "Error: context canceled" {
-		t.Errorf("an interrupted candidate: exit %d, %s", code, said)
-	}
+	interruptThird(t, m, client, second, syscall.SIGTERM, "elect", e, "three")
 	next.quiet()
 	for _, o := range observers {
 		if o.line(); o.line() != "one" {

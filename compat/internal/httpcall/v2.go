@@ -46,7 +46,8 @@ var v2Headers = []string{"Content-Type", "Location", "Allow", "X-Etcd-Index", "C
 
 var (
 	v2Time = regexp.MustCompile(`"\d{4}-\d\d-\d\dT[0-9:.]+Z"`)
-	v2ID   = regexp.MustCompile(`\b[0-9a-f]{15,16}\b`)
+	// IDs are random, and are printed without leading zeros.
+	v2ID   = regexp.MustCompile(`\b[0-9a-f]{10,16}\b`)
 	v2Port = regexp.MustCompile(`127\.0\.0\.1:\d+`)
 )
 
