@@ -68,6 +68,41 @@ func putAboveDefaultLimit(t *testing.T, c *harness.Cluster, m *harness.Member) {
 	fixture.PutKey(t, c.ClientOf(m), "large", largest+largest[:100_000])
 }
 
+// TestWriteBeyondOwnQuota sends a write that exceeds the quota of another member, which must still apply it.
+func TestWriteBeyondOwnQuota(t *testing.T) {
+	harness.Parallel(t)
+	c := harness.LaunchCluster(t, false, clusters.Mix("QQE").Kinds())
+	strict := c.Members[0]
+	restartWith(t, c, strict, "--quota-backend-bytes=1000000")
+	c.MoveLeader(c.Members[1])
+	client := c.ClientOf(c.Members[1])
+	fixture.PutKey(t, client, "large", largest)
+	expect.Eventually(t, "the alarm is raised", func() bool {
+		listed, err := client.AlarmList(t.Context())
+		return err == nil && len(listed.Alarms) == 1
+	})
+	for _, m := range c.Members {
+		if read := expect.ResultOf(c.ClientOf(m).Get(t.Context(), "large"))(t); read.Count != 1 {
+			t.Errorf("%s lacks the write", m.Name)
+		}
+	}
+}
+
+// TestNewMemberKeepsTTLOfOldGrant lets a member with a minimum TTL of 60 s join after etcd has granted a shorter lease.
+func TestNewMemberKeepsTTLOfOldGrant(t *testing.T) {
+	harness.Parallel(t)
+	c := harness.LaunchCluster(t, false, clusters.Mix("E").Kinds())
+	first := c.Members[0]
+	lease := expect.ResultOf(c.ClientOf(first).Grant(t.Context(), 50))(t)
+	changeInPlace(t, c, first, harness.Ours)
+	c.Flags = append(c.Flags, "--election-timeout=40000")
+	added := c.Join(harness.Ours, false)
+	c.MoveLeader(added)
+	if renewed := expect.ResultOf(c.ClientOf(added).KeepAliveOnce(t.Context(), lease.ID))(t); renewed.TTL != lease.TTL {
+		t.Errorf("granted for %d s, and renewed for %d s", lease.TTL, renewed.TTL)
+	}
+}
+
 // TestProposerDecidesLeaseTTL grants leases through members with different minimum TTLs. Each member then leads, and
 // must know the TTLs that the clients were told.
 func TestProposerDecidesLeaseTTL(t *testing.T) {

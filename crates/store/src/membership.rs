@@ -343,16 +343,6 @@ impl Membership {
     }
 }
 
-/// Whether an entry adds a learner without the proposer's limit, so that its result depends on the
-/// member that applies it.
-pub fn lacks_limit(entry: &Entry) -> bool {
-    entry.r#type() == EntryType::EntryConfChange
-        && proto::decode::<ConfChange>(entry.data()).is_ok_and(|change| {
-            change.r#type() == ConfChangeType::ConfChangeAddLearnerNode
-                && read_context::<Context>(&change).is_ok_and(|it| it.learners_max.is_none())
-        })
-}
-
 fn save(member: &Member, table: &Memtable) {
     table.put(schema::MEMBERS, schema::member(member.id), Bytes::from(member.to_json()));
 }

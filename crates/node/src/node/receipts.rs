@@ -81,9 +81,7 @@ impl Node {
                 if !self.is_before_snapshot(index) {
                     self.change_configuration(&conf_changes);
                 }
-                let before = self.raft.log().applied();
                 self.raft.applied(index);
-                self.prevent_replay(before);
                 for id in finished {
                     if !self.proposals.in_flight.remove(id)
                         && self.own_proposals.finished(id, self.now)

@@ -195,18 +195,13 @@ impl Node {
         self.effects.apply.push(ApplyEffect::Install(install.snapshot));
     }
 
-    /// Drops the log's first entry if an entry after `before` adds a learner and carries no limit.
-    /// A new member then gets a snapshot, and does not check that entry against its own limit.
-    pub(super) fn prevent_replay(&mut self, before: LogIndex) {
-        let log = self.raft.log();
-        let mut applied = (before.0 + 1..=log.applied().0).filter_map(|at| log.entry(LogIndex(at)));
-        if log.base().index == LogIndex(0) && applied.any(store::membership::lacks_limit) {
-            self.raft.compact(LogIndex(1), None);
-        }
-    }
-
     /// Drops applied entries from the in-memory log. Lagging followers get them from the WAL.
     pub(super) fn compact_log(&mut self, applied: LogIndex) {
+        // Without the first entry, a new member always gets a snapshot. It must not replay entries
+        // of etcd or Quorate 1.0, because their results would depend on its own settings.
+        if self.raft.log().base().index == LogIndex(0) {
+            self.raft.compact(LogIndex(1), None);
+        }
         let held = self.raft.log().bytes().saturating_sub(self.unapplied.0 + self.proposed_bytes);
         let is_early = applied.0.saturating_sub(self.snapshots.compacted_at.0) <= COMPACT_EVERY;
         let is_alone = self.raft.tracker().members().map(|(id, _)| id).eq([self.config.member]);
