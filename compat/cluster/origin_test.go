@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"testing"
@@ -80,6 +81,33 @@ func TestMembersOfDifferentOriginsRefuseEachOther(t *testing.T) {
 	third.Flags = append(third.Flags, "--initial-cluster-state=existing")
 	c.Start(third)
 	requireRestored(t, c.Members...)
+}
+
+// TestFounderCannotReturnToItsOldDirectory restarts the others too, so that they must remember the founder.
+func TestFounderCannotReturnToItsOldDirectory(t *testing.T) {
+	harness.Parallel(t)
+	c := harness.LaunchCluster(t, false, clusters.Mix("QQQ").Kinds(), "--initial-cluster-token=origin")
+	third := c.Members[2]
+	saved, old := putAndSave(t, third, "saved"), third.Dir
+	putAndSave(t, third, "later")
+	restoreInto(t, saved, third.Initial, c.Members...)
+	c.Start(c.Members...)
+	for _, m := range c.Members[:2] {
+		expect.Eventually(t, m.Name+" has met both founders", func() bool {
+			var record struct{ Shown []uint64 }
+			data, _ := os.ReadFile(m.Dir + "/member/origin")
+			return json.Unmarshal(data, &record) == nil && len(record.Shown) == 2
+		})
+	}
+	requireRestored(t, c.Members...)
+	for _, m := range c.Members {
+		m.Kill()
+	}
+	c.Start(c.Members[:2]...)
+	third.Dir = old
+	spawnAll(t, third)
+	fixture.WaitLogged(t, third, originRefusal)
+	requireRestored(t, c.Members[:2]...)
 }
 
 // TestRestoredClusterAdmitsMigratedAndAddedMembers lets a member without an origin lead those that have one.

@@ -23,6 +23,7 @@ mod config;
 mod heartbeats;
 mod inbox;
 mod network;
+mod origin;
 mod pre_vote_log;
 mod threads;
 mod timeline;
@@ -36,7 +37,6 @@ use std::time::{Duration, Instant};
 
 use base::{Clock, ClusterId, LeaseId, MemberId, Moment, RequestId, RequestIds, Revision};
 use bytes::Bytes;
-use node::origin;
 use node::requests::Rejected;
 use node::{Finder, HealthReport, Input, LeaseRequest, Priority, Progress, Status, Ticket};
 use parking_lot::Mutex;
@@ -57,6 +57,7 @@ pub use config::{Beginning, MemberConfig, Observer};
 use inbox::Inbox;
 pub use network::Network;
 use network::{Mailbox, PeerSender, Received};
+use origin::OwnOrigin;
 pub use threads::pause::pause;
 use timeline::Timeline;
 pub use timeline::{Spent, Steps};
@@ -109,7 +110,7 @@ pub struct Member(Arc<Inner>);
 struct Inner {
     id: MemberId,
     cluster: ClusterId,
-    origin: Option<origin::Record>,
+    origin: Arc<OwnOrigin>,
     store: Arc<Shared>,
     transport: Option<Transport>,
     ids: Arc<RequestIds>,
@@ -233,7 +234,7 @@ impl Member {
         let opened = config.open(&disk, &*clock, &*observer)?;
         let Identity { member: id, cluster } = opened.identity;
         let ids = Arc::new(RequestIds::new(id, clock.unix_ms()));
-        let (store, origin) = (opened.store.handle(), opened.origin.clone());
+        let store = opened.store.handle();
         let node = config.node(id, &*clock);
         let links = Arc::new(Links::new(&opened));
         let files = DataFiles {
@@ -241,11 +242,14 @@ impl Member {
             dir: config.dir.clone(),
             database: config.files.database,
         };
+        let record = Mutex::new(opened.origin.clone());
+        let origin =
+            Arc::new(OwnOrigin { record, store: Arc::clone(&store), files: files.clone() });
         let transport = config.network.clone().map(|network| {
             let mailbox = Mailbox {
                 links: Arc::clone(&links),
                 store: Arc::clone(&store),
-                origin: origin.clone(),
+                origin: Arc::clone(&origin),
                 files: files.clone(),
                 observer: Arc::clone(&observer),
                 receiving: Arc::default(),
@@ -300,8 +304,8 @@ impl Member {
     }
 
     /// The record of the restore that this member's cluster began with.
-    pub fn origin(&self) -> Option<&origin::Record> {
-        self.0.origin.as_ref()
+    pub fn origin(&self) -> Option<node::origin::Record> {
+        self.0.origin.record.lock().clone()
     }
 
     /// The replicated state, for readers.

@@ -26,7 +26,6 @@ use base::{LogIndex, MemberId};
 use bytes::Bytes;
 use net::Url;
 use node::Input;
-use node::origin::{self, Claim};
 use parking_lot::Mutex;
 use peer::{BoxFuture, Dial, Event, Handler, Level, ReceiveError, SnapshotBody, Transport};
 use proto::raftpb::{Message, MessageType};
@@ -38,6 +37,7 @@ use tokio::sync::mpsc;
 use worker::DataFiles;
 
 use super::inbox::Offered;
+use super::origin::OwnOrigin;
 use super::{INBOX_MAX, Links, Observer, SERVER_VERSION};
 
 /// The inbox capacity for messages from other members, in addition to the capacity for client
@@ -92,7 +92,7 @@ impl std::fmt::Debug for Network {
 pub(super) struct Mailbox {
     pub(super) links: Arc<Links>,
     pub(super) store: Arc<Shared>,
-    pub(super) origin: Option<origin::Record>,
+    pub(super) origin: Arc<OwnOrigin>,
     pub(super) files: DataFiles,
     pub(super) observer: Arc<dyn Observer>,
     /// A counter that gives each incoming snapshot a unique temporary file name.
@@ -201,14 +201,18 @@ impl Handler for Mailbox {
     }
 
     fn origin_claim(&self, to: MemberId) -> Option<String> {
-        serde_json::to_string(&Claim::new(self.origin.as_ref(), &self.store, to)).ok()
+        serde_json::to_string(&self.origin.claim(to)).ok()
     }
 
     fn check_origin(&self, from: MemberId, claim: &[u8]) -> Result<(), String> {
         let claim =
             serde_json::from_slice(claim).map_err(|error| format!("bad header: {error}"))?;
-        let own = Claim::new(self.origin.as_ref(), &self.store, from);
-        own.check(claim).map_err(|mismatch| mismatch.to_string())
+        self.origin.claim(from).check(claim).map_err(|mismatch| mismatch.to_string())?;
+        if let Err(error) = self.origin.note(from, claim) {
+            let event = Event::warn("failed to record a peer's origin");
+            self.event(event.text("remote-peer-id", from).text("error", error));
+        }
+        Ok(())
     }
 
     fn receive_snapshot(

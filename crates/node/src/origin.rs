@@ -5,7 +5,7 @@
 //!
 //! *Invariants.*
 //! 1. A member with an origin talks only to members with the same origin, and to members without
-//!    one that its own history has admitted.
+//!    one that its own history has admitted, and that have never shown one.
 //! 2. [`Claim::check`] gives the same verdict on both sides.
 //!
 //! *Absent.* etcd and Quorate 1.0 make no claim, so nothing is checked with them.
@@ -41,6 +41,8 @@ pub struct Record {
     pub founders: Vec<u64>,
     /// The members that were admitted when this member joined. Its store lists them only later.
     pub admitted: Vec<u64>,
+    /// The founders that have shown the origin. One that stops doing so is on its old directory.
+    pub shown: Vec<u64>,
 }
 
 impl Record {
@@ -50,6 +52,15 @@ impl Record {
         Self { admitted, ..self }
     }
 
+    /// Remembers a founder that shows the origin. Returns whether the record has changed.
+    pub fn note(&mut self, peer: MemberId, claim: Claim) -> bool {
+        let is_new = claim.origin == Some(self.origin)
+            && self.founders.contains(&peer.get())
+            && !self.shown.contains(&peer.get());
+        self.shown.extend(is_new.then_some(peer.get()));
+        is_new
+    }
+
     /// Whether a listed member was added after the restore, or has published itself since.
     fn admits(&self, member: &Member) -> bool {
         !self.founders.contains(&member.id.get()) || !member.client_urls.is_empty()
@@ -57,7 +68,9 @@ impl Record {
 
     /// Whether `peer` must show the origin. `listed` is its entry in the member list.
     fn is_required_of(&self, peer: MemberId, listed: Option<&Member>) -> bool {
-        !self.admitted.contains(&peer.get()) && !listed.is_some_and(|it| self.admits(it))
+        let is_admitted =
+            self.admitted.contains(&peer.get()) || listed.is_some_and(|it| self.admits(it));
+        !is_admitted || self.shown.contains(&peer.get())
     }
 }
 
@@ -141,7 +154,8 @@ mod tests {
         let published = Member { client_urls: vec!["http://a:1".into()], ..member(2) };
         // An unstarted founder, a started founder and an added member. Member 4 is unknown.
         let members = [member(1), published, member(3)];
-        let record = Record { origin: ORIGIN, founders: vec![1, 2], admitted: Vec::new() };
+        let record =
+            Record { origin: ORIGIN, founders: vec![1, 2], admitted: vec![], shown: vec![] };
         let joiner = record.clone().for_joiner(&members);
         for (id, expected) in (1..).map(MemberId).zip([true, false, false, true]) {
             assert_eq!(record.is_required_of(id, members.iter().find(|it| it.id == id)), expected);

@@ -53,7 +53,8 @@ impl Event {
         Self::new(Level::Info, message)
     }
 
-    pub(crate) fn warn(message: &'static str) -> Self {
+    /// A warning without fields.
+    pub fn warn(message: &'static str) -> Self {
         Self::new(Level::Warn, message)
     }
 
@@ -62,7 +63,8 @@ impl Event {
         self
     }
 
-    pub(crate) fn text(self, name: &'static str, value: impl Display) -> Self {
+    /// Adds a text field.
+    pub fn text(self, name: &'static str, value: impl Display) -> Self {
         self.field(name, Value::Text(value.to_string()))
     }
 

@@ -43,8 +43,9 @@ pub(crate) fn establish(
     let Some(store) = fresh_restore else { return Ok(stored) };
     let origin = of(store).map_err(StartError::Origin)?;
     let founders = store.handle().members().iter().map(|member| member.id.get()).collect();
-    let admitted = stored.filter(|it| it.origin == origin).map_or_else(Vec::new, |it| it.admitted);
-    let record = Record { origin, founders, admitted };
+    let kept = stored.filter(|it| it.origin == origin).map(|it| (it.admitted, it.shown));
+    let (admitted, shown) = kept.unwrap_or_default();
+    let record = Record { origin, founders, admitted, shown };
     write(disk, dir, &record)?;
     Ok(Some(record))
 }
@@ -53,7 +54,10 @@ fn read(disk: &dyn Disk, dir: &DataDir) -> Result<Option<Record>, StartError> {
     let path = dir.member().join(NAME);
     let read = || {
         storage::record::read(disk, &path)?.map_err(|error| {
-            io::Error::other(format!("the file is damaged ({error}); remove only this file"))
+            io::Error::other(format!(
+                "the file is damaged ({error}); copy it from another member, or remove only this \
+                 file if no other member has one"
+            ))
         })
     };
     read().map_err(directory(&path, "read"))

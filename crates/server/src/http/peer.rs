@@ -77,7 +77,7 @@ pub(super) fn member_list(members: &[store::Member]) -> Response<Body> {
 
 fn members_with_origin(api: &Api) -> Response<Body> {
     let mut response = member_list(&api.store.members());
-    let json = api.member.origin().and_then(|record| serde_json::to_string(record).ok());
+    let json = api.member.origin().and_then(|record| serde_json::to_string(&record).ok());
     if let Some(Ok(value)) = json.map(HeaderValue::try_from) {
         response.headers_mut().insert(ORIGIN, value);
     }
