@@ -35,3 +35,14 @@ func alertSmallDisk(t *testing.T) {
 		t.Errorf("cluster status -w json: %v\n%s", err, out)
 	}
 }
+
+// alertRestoreFlag leaves --restore-from set for an hour.
+func alertRestoreFlag(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "snapshot.db")
+	if _, err := harness.Launch(t, harness.Ours).Etcdctl("snapshot", "save", file); err != nil {
+		t.Fatal(err)
+	}
+	p := newPrometheus(t, harness.Launch(t, harness.Ours, "--restore-from="+file))
+	p.scrape(3600/scrapeStep+4, 0)
+	p.expect([]string{"quorateRestoreFlagSet"})
+}

@@ -176,7 +176,7 @@ func TestAlertsFireOnTheirFaults(t *testing.T) {
 		"quiet": alertQuiet, "members": alertMembers, "leaders": alertLeaders, "divergence": alertDivergence,
 		"network": alertNetwork, "disk": alertDisk, "space": alertSpace, "snapshot": alertSnapshot,
 		"fragmentation": alertFragmentation, "backup-outage": alertBackupOutage, "backup-damage": alertBackupDamage,
-		"small-disk": alertSmallDisk, "certificate": alertCertificate,
+		"small-disk": alertSmallDisk, "certificate": alertCertificate, "restore-flag": alertRestoreFlag,
 	}
 	var done atomic.Int32
 	t.Run("faults", func(t *testing.T) {

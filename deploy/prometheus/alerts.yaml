@@ -166,6 +166,15 @@ groups:
           summary: "The {{ $labels.directory }} directory of {{ $labels.instance }} of {{ $labels.job }} has only {{ $value | humanize1024 }}B free."
           description: "The member exits when the disk is full. Enlarge the disk, or remove other files from it."
 
+      - alert: quorateRestoreFlagSet
+        expr: quorate_restore_flag_set == 1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} still runs with --restore-from."
+          description: "The member could not rejoin after losing its disk. Remove the setting, and restart one member at a time."
+
       # By default, cert-manager renews exactly 30 days ahead. The delay lets the new file arrive.
       - alert: quorateCertificateExpiring
         expr: (quorate_certificate_expiry_timestamp_seconds - time()) / 86400 < 30

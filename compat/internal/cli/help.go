@@ -37,6 +37,7 @@ var quorateOnly = []string{
 	"etcdctl help ls", "etcdctl help du", "etcdctl help find", "etcdctl help top", "etcdctl help history",
 	"etcdctl help export", "etcdctl help import", "etcdctl compaction --if-needed",
 	"etcdutl inspect", "etcdutl native-exit", "etcdutl rescue", "etcdutl v2-to-v3",
+	"etcdutl snapshot restore --config-file string",
 }
 
 // WithEtcdNames replaces names such as `quorate ctl` by the names of etcd's tools.

@@ -23,6 +23,7 @@
 //! *Contract.* `docs/internals/formats.md`.
 
 mod bucket;
+pub mod choice;
 mod memory;
 mod name;
 mod read;
@@ -36,6 +37,7 @@ pub use memory::MemoryBucket;
 pub use name::{Base, Hash, Position, Segment, Setback, TimelineId, WRITERS};
 pub use read::{
     Archive, Candidates, OnProgress, Progress, RestoreError, Restored, Scratch, Target, Verified,
+    copy_snapshot,
 };
 pub use timeline::{Descriptor, Gap, Listed, Parent, Range, Timeline};
 pub use write::{

@@ -83,6 +83,18 @@ impl Location {
         parse(text.trim_start_matches('\u{feff}').trim()).map_err(LocationError)
     }
 
+    /// The path of a `file://` location.
+    pub fn path(&self) -> Option<String> {
+        self.service.is_none().then(|| format!("/{}", self.prefix))
+    }
+
+    /// Takes the location for a single object. Returns the location above it, and its name there.
+    pub fn split_name(&self) -> (Self, &str) {
+        let (above, name) = self.prefix.rsplit_once('/').unwrap_or(("", &self.prefix));
+        let above = Self { prefix: above.to_owned(), ..self.clone() };
+        (Self { text: above.identity(), ..above }, name)
+    }
+
     /// The scheme, the bucket and the normalized prefix, without options.
     pub fn identity(&self) -> String {
         let Self { bucket, prefix, .. } = self;

@@ -61,6 +61,7 @@ impl Config {
         self.validate_bootstrap()?;
         self.check_times()?;
         self.backup.check()?;
+        self.check_restore()?;
         if self.advertise_client_urls.is_empty() && !self.may_be_proxy() {
             return Err(invalid(&["advertise-client-urls"], Refusal::AdvertiseMissing));
         }

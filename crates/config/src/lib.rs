@@ -31,6 +31,7 @@ mod loopback;
 mod parse;
 mod reload;
 mod removed;
+mod restore;
 pub mod rule_file;
 mod secret;
 mod text;
@@ -52,6 +53,7 @@ pub use groups::{AutoJoin, Discovery, Proxy, ProxyMode, Tls};
 pub use help::{flag_listing, usage};
 pub use parse::{Notice, Outcome, Refusal, from_command_line};
 pub use reload::Reloaded;
+pub use restore::Restore;
 pub use secret::shown_command_line;
 pub use tracing::Tracing;
 pub use value::parse_duration;
@@ -85,6 +87,7 @@ pub struct Config {
     pub initial_cluster_token: String,
     pub auto_join: AutoJoin,
     pub backup: Backup,
+    pub restore: Restore,
     pub discovery: Discovery,
     /// The v2 discovery URL (`--discovery`).
     pub discovery_url: String,
@@ -237,6 +240,7 @@ impl Default for Config {
             initial_cluster_token: "etcd-cluster".to_owned(),
             auto_join: AutoJoin::default(),
             backup: Backup::default(),
+            restore: Restore::default(),
             discovery: Discovery::default(),
             discovery_url: String::new(),
             discovery_proxy: String::new(),

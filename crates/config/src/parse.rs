@@ -151,6 +151,7 @@ fn from_file(
     environment: &[(String, String)],
     notices: &mut Vec<Notice>,
 ) -> Result<Config, Refusal> {
+    given.check_restore_beside_file(environment)?;
     let mut config = Config::from_file(&given.config_file, notices)?;
     // The raft timeouts have no key in the file, so etcd takes them from the command line.
     config.raft_read_timeout = given.raft_read_timeout.max(RAFT_TIMEOUT);

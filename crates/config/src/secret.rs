@@ -30,7 +30,8 @@ pub(crate) fn redact<'a>(name: &str, value: &'a str) -> &'a str {
         || !NOT_SECRET.contains(&name) && SECRET_WORDS.iter().any(|mark| name.contains(mark));
     // The backup flags take no secret, but one may be put there by mistake.
     let has_mark = |mark: &&str| value.to_uppercase().contains(mark);
-    let is_misplaced = name.starts_with("BACKUP_") && MISPLACED_MARKS.iter().any(has_mark);
+    let is_misplaced = (name.starts_with("BACKUP_") || name == "RESTORE_FROM")
+        && MISPLACED_MARKS.iter().any(has_mark);
     if is_secret || is_misplaced { HIDDEN } else { value }
 }
 

@@ -37,6 +37,7 @@ const SELECTED: &[&str] = &[
     "quorate_data_diverged",
     "quorate_disk_",
     "quorate_leader_priority",
+    "quorate_restore_flag_set",
     STARTED,
     WAL_SYNC,
     ROUND_TRIPS,

@@ -19,7 +19,6 @@ mod list;
 mod moment;
 mod past;
 mod restore;
-mod snapshot_file;
 mod subtree;
 mod text;
 mod time;

@@ -12,22 +12,19 @@ use cli::command::{Call, Command};
 use cli::failure::{Outcome, bad_args};
 use cli::flag::{Flag, Kind, Values};
 use cli::output::{print_line, report};
+use utl::SnapshotFile;
 use utl::backup_source::{NewMember, Source};
-use utl::bump;
+use utl::bump::{self, REVISION_MARGIN};
 
 use crate::moment::{AT, INDEX, Moment, REVISION};
-use crate::snapshot_file::SnapshotFile;
-
-/// By default, the new revision is this far above every revision in the backup. The distance covers
-/// the writes that were never uploaded.
-const REVISION_MARGIN: u64 = 1_000_000_000;
 
 const LONG: &str = "\
 Restore the latest state, or an earlier moment, with its keys, leases, users and roles. The result
 is the data directory of a new cluster's member, or a snapshot file that etcd can restore too.
 
-For a cluster of several members, restore the first one; the command then prints the flags that
-give the others the same state. The restored cluster backs up into a new timeline.
+To restore a cluster of Quorate members, it is simpler to start them with --restore-from. With
+this command, restore the first member; the command then prints the flags that give the others
+the same state. The restored cluster backs up into a new timeline.
 
 By default, the new revision is 1000000000 above every revision in the backup, and the history
 before it is marked as compacted. Otherwise revisions would go back, and clients that remember
@@ -46,8 +43,8 @@ const BUMP_REVISION: Flag = Flag::new(
 const MARK_COMPACTED: Flag =
     Flag::bool("mark-compacted", "Accepted for compatibility; a bump always compacts the history");
 
-static FLAGS: [Flag; 12] = {
-    let [data_dir, wal_dir, name, cluster, token, urls] = NewMember::FLAGS;
+static FLAGS: [Flag; 13] = {
+    let [data_dir, wal_dir, name, cluster, token, urls, config_file] = NewMember::FLAGS;
     [
         AT,
         REVISION,
@@ -61,6 +58,7 @@ static FLAGS: [Flag; 12] = {
         cluster,
         token,
         urls,
+        config_file,
     ]
 };
 

@@ -162,6 +162,8 @@ fn show_others(
         let help = "Time for which the oldest expired lease has waited for its revocation.";
         let backlog = core.store.lessor().backlog(core.now());
         page.gauge("quorate_lease_expiry_backlog_seconds", help, backlog.as_secs_f64());
+        let help = "1 if the member runs with --restore-from, otherwise 0.";
+        page.gauge("quorate_restore_flag_set", help, f64::from(core.options.has_restore_flag));
         memory.show(page);
         disk_space.show(page);
         certificates.show(page);

@@ -49,6 +49,8 @@ pub(crate) struct Options {
     pub(crate) enable_v2: bool,
     /// Whether the duration of each call is recorded (`--metrics extensive`).
     pub(crate) are_calls_timed: bool,
+    /// Whether `--restore-from` is set.
+    pub(crate) has_restore_flag: bool,
     /// The feature gates, each with its name, its stage and whether it is enabled.
     pub(crate) gates: Vec<(&'static str, &'static str, bool)>,
     /// Whether the profiling endpoints are served.
@@ -81,6 +83,7 @@ impl Options {
                 is_read_only: config.console_read_only,
             }),
             enable_v2: config.enable_v2,
+            has_restore_flag: !config.restore.from.is_empty(),
             are_calls_timed: config.times_calls(),
             gates: Gate::ALL
                 .iter()

@@ -50,6 +50,7 @@ mod peer_port;
 mod pipeline;
 mod pool;
 mod reload;
+mod restore;
 mod run;
 mod services;
 mod startup;

@@ -45,7 +45,9 @@ use crate::library::StartError;
 use crate::local_socket::LocalSocket;
 use crate::peer_port::{self, PeerPort};
 use crate::reload::{self, Live};
-use crate::{Capacities, backup, cluster, corruption, memory, origin, startup, stop, tasks};
+use crate::{
+    Capacities, backup, cluster, corruption, memory, origin, restore, startup, stop, tasks,
+};
 
 /// How long a member may take to close its files after a failed start.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
@@ -167,7 +169,7 @@ impl Prepared {
         })?;
         crate::advertised::use_bound_ports(config, clients.iter().map(|(port, _)| port.address()));
         let is_initialized = startup::is_initialized(&directory)?;
-        if !is_initialized {
+        if !is_initialized && config.restore.from.is_empty() {
             // Reject an unusable directory before other members learn of this one.
             worker::bootstrap::check_new(&Real, &directory, &startup::files(config))
                 .and_then(|()| worker::origin::forget(&Real, &directory))
@@ -214,21 +216,35 @@ impl Prepared {
         config: &Config,
         client: &peer::Client,
     ) -> Result<Option<Bootstrapped>, StartError> {
-        let Some(auto_join) = &mut self.auto_join else {
-            return match bootstrap::bootstrap(config, client, self.is_initialized).await {
-                Ok(bootstrapped) => origin::inherit(config, client, bootstrapped).await.map(Some),
-                Err(NotJoined::Full(_)) if config.discovery_fallback == "proxy" => Ok(None),
-                Err(NotJoined::Full(reason) | NotJoined::Failed(reason)) => {
-                    Err(StartError::Discovery(reason))
-                }
+        let restores = !config.restore.from.is_empty();
+        let may_wait = restores || self.auto_join.is_some();
+        let finding = async {
+            if restores {
+                restore::run(config, client, &self.peer_port, self.is_initialized).await?;
+                self.is_initialized = true;
+            }
+            let Some(auto_join) = &mut self.auto_join else {
+                return match bootstrap::bootstrap(config, client, self.is_initialized).await {
+                    Ok(bootstrapped) => {
+                        origin::inherit(config, client, bootstrapped).await.map(Some)
+                    }
+                    Err(NotJoined::Full(_)) if config.discovery_fallback == "proxy" => Ok(None),
+                    Err(NotJoined::Full(reason) | NotJoined::Failed(reason)) => {
+                        Err(StartError::Discovery(reason))
+                    }
+                };
             };
+            auto_join.bootstrap(config, client, self.is_initialized).await.map(Some)
         };
+        if !may_wait {
+            return finding.await;
+        }
         let (gate, executors) = (self.gate.clone(), Arc::clone(&self.peer_executors));
         let acceptor = process::Acceptor { gate, executors, endpoint: Endpoint::Client };
         tokio::select! {
             // A member that need not wait leaves all probes to its real handlers.
             biased;
-            result = auto_join.bootstrap(config, client, self.is_initialized) => result.map(Some),
+            result = finding => result,
             error = liveness::serve(config, &self.clients, &acceptor) => {
                 Err(StartError::Listen(format!("accept on a metrics port: {error}")))
             }

@@ -200,8 +200,8 @@ pub enum StartError {
     },
     /// The directory holds the temporary files of an unfinished restore.
     #[error(
-        "{}: left by a restore that was interrupted or is still running; remove this directory \
-         and restore again, or just remove it to start a member without data",
+        "{}: left by a restore that was interrupted or is still running; start again with \
+         --restore-from, or remove this directory to restore offline or to start without data",
         .0.display()
     )]
     Unfinished(PathBuf),
@@ -254,7 +254,7 @@ pub struct Identity {
 
 impl Identity {
     /// The identity, encoded as the log's metadata record.
-    fn metadata(self) -> Bytes {
+    pub(crate) fn metadata(self) -> Bytes {
         let metadata =
             Metadata { node_id: Some(self.member.get()), cluster_id: Some(self.cluster.get()) };
         Bytes::from(metadata.encode_to_vec())
@@ -391,7 +391,7 @@ pub fn create_with_id(
 }
 
 /// The members of a new cluster, sorted by ID, and the identity of the member `name`.
-fn first_members(
+pub(crate) fn first_members(
     name: &str,
     members: &[InitialMember],
     token: &str,

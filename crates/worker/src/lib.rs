@@ -34,8 +34,10 @@ mod old_entries;
 mod old_members;
 pub mod origin;
 pub mod pump;
+pub mod restored;
 mod seal;
 mod snapshot_file;
+pub mod staging;
 mod sweep;
 mod v2_migration;
 

@@ -102,7 +102,7 @@ const ARROWS: [(&str, &[&str]); 43] = [
         "utl",
         &[
             "base", "platform", "proto", "storage", "store", "worker", "age", "backup", "net",
-            "logging", "bucket", "cli",
+            "logging", "bucket", "config", "cli",
         ],
     ),
     (

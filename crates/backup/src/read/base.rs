@@ -1,6 +1,6 @@
 //! Downloads a base into a file, checks it, and opens it as a store.
 
-use std::io::Read as _;
+use std::io::Read;
 
 use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use base::Moment;
@@ -27,11 +27,21 @@ pub(super) fn download(
     advance: &mut dyn FnMut(u64) -> Result<(), RestoreError>,
 ) -> Result<(), RestoreError> {
     let name = &base.object.name;
+    copy_snapshot(name, archive.open(name, base.parts.is_encrypted)?, scratch, advance).map(drop)
+}
+
+/// Writes the database of the snapshot `name` to the scratch file, in one pass and in bounded
+/// memory. Verifies the snapshot's digest, and returns its first eight bytes.
+pub fn copy_snapshot(
+    name: &str,
+    mut reader: impl Read,
+    scratch: Scratch<'_>,
+    advance: &mut dyn FnMut(u64) -> Result<(), RestoreError>,
+) -> Result<u64, RestoreError> {
     let unwritable = |error| {
         let path = scratch.path.display();
         RestoreError::Local(format!("cannot write {path}: {error}"))
     };
-    let mut reader = archive.open(name, base.parts.is_encrypted)?;
     let file = scratch.disk.open(scratch.path, Open::Truncate).map_err(unwritable)?;
     let (mut hash, mut offset) = (Context::new(&SHA256), 0);
     // The buffer always keeps back as many bytes as the digest at the end has.
@@ -54,7 +64,7 @@ pub(super) fn download(
         let what = "its checksum does not match, so it was truncated or altered";
         return Err(RestoreError::damaged(name, what));
     }
-    Ok(())
+    Ok(buffer.first_chunk().copied().map_or(0, u64::from_be_bytes))
 }
 
 /// Opens the downloaded database, and checks that it is the one that the base's name describes.

@@ -26,6 +26,7 @@ use storage::bolt::Database;
 use storage::disk::Disk;
 use store::Store;
 
+pub use self::base::copy_snapshot;
 pub use candidates::Candidates;
 pub use error::RestoreError;
 pub(crate) use note::NOTE_LIFETIME;

@@ -89,7 +89,7 @@ fn repair(cluster: &Summary, draft: &mut Draft, alarmed: &[u64], diverged: &[&Ob
         let text = "No healthy majority agrees, so remove no member that has data. Save snapshots.";
         draft.run(text, save.collect()).step(
             "Find out which data is right, and restore all members from that snapshot or from \
-             a backup, with \"quorate utl snapshot restore\".",
+             a backup, with --restore-from (see docs/tasks/recovery.md).",
         );
     }
 }

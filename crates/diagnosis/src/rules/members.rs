@@ -54,8 +54,9 @@ pub(super) fn quorum(cluster: &Summary, report: &mut Report) {
         draft.step("Check from another member's machine too: only this side may be cut off.");
     }
     draft.step("Start or reconnect a majority of the voters.").step(
-        "If a majority is lost for good, stop all members. \"quorate utl rescue\" then makes a new \
-         cluster from the data directory of a survivor. If none is left, restore a backup.",
+        "If a majority is lost for good, stop all members. \"quorate utl rescue\" then makes a \
+         snapshot from the survivors' data directories. Restore that or a backup with \
+         --restore-from (see docs/tasks/recovery.md).",
     );
 }
 

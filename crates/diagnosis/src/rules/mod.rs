@@ -8,6 +8,7 @@ mod data;
 mod disks;
 mod members;
 mod network;
+mod restore;
 mod space;
 
 use std::time::Duration;
@@ -39,6 +40,7 @@ const RULES: &[fn(&Summary, &mut Report)] = &[
     network::slow,
     members::behind,
     backup::check,
+    restore::flag_set,
     certificates::expiring,
     certificates::old_authorities,
     network::clocks,

@@ -19,6 +19,8 @@
 //!    ID whose removal may still be under way.
 //! 5. The cluster ID depends on the founders' nonces, so no two foundings share it. A member
 //!    founds only after all have reported that ID. None of them can then act on an older survey.
+//! 6. A nonce stands for one [`Content`] of `--restore-from`, or for none. Founders have the same
+//!    content, and a member that has any never joins.
 //!
 //! *Absent.* I/O and clocks. `worker::join_record` stores the [`Record`], and `discovery` talks to
 //! the other members.
@@ -26,6 +28,7 @@
 mod majority;
 mod promotion;
 mod record;
+mod staged;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -43,6 +46,7 @@ use store::identity::{cluster_id, member_id};
 pub use majority::Majority;
 pub use promotion::Promotion;
 pub use record::{Fingerprint, Founders, Nonce, Record, Status, TokenHash};
+pub use staged::{Content, Staged};
 use survey::Verdict;
 pub use survey::{Answer, Membership, Survey};
 pub use waiting::{Failure, Waiting};
@@ -177,7 +181,16 @@ pub struct Joiner {
 impl Joiner {
     /// Continues from the stored `record`. `rng` must have a seed that no other start has. The
     /// first step is always [`Step::Store`], because the record may not have been synced.
-    pub fn new(settings: Settings, record: Record, mut rng: Rng) -> (Self, Step) {
+    pub fn new(settings: Settings, record: Record, rng: Rng) -> (Self, Step) {
+        let record = match record.restore {
+            Some(_) => Record::default(),
+            None => Record { seen: None, ..record },
+        };
+        Self::resume(settings, record, rng)
+    }
+
+    /// Like [`Self::new`], but retains the restore in `record`, whose database must be staged.
+    pub fn resume(settings: Settings, record: Record, mut rng: Rng) -> (Self, Step) {
         let fingerprint = settings.fingerprint();
         let (nonce, founders) = match (record.nonce, record.founders) {
             (Some(nonce), None) => (nonce, None),
@@ -186,7 +199,14 @@ impl Joiner {
         };
         let token = Some(settings.token_hash());
         let joining = record.joining.filter(|_| record.token == token);
-        let record = Record { nonce: Some(nonce), founders, token, joining, ..Record::default() };
+        let record = Record {
+            nonce: Some(nonce),
+            founders,
+            token,
+            joining,
+            had_force_flag: false,
+            ..record
+        };
         let joiner = Self {
             settings,
             rng,
@@ -227,7 +247,7 @@ impl Joiner {
 
     fn surveyed(&mut self, survey: &Survey) -> Step {
         let previous = self.all_empty.take();
-        match survey.evaluate(&self.settings, self.nonce, self.record.joining.map(ClusterId)) {
+        match survey.evaluate(&self.settings, self.nonce, &self.record) {
             Ok(Verdict::AllEmpty(founders))
                 if (previous.as_ref() != Some(&founders) || !survey.is_agreed(&founders))
                     && !mutant::is_on(Mutant::FoundAfterOneRound) =>

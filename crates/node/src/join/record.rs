@@ -11,7 +11,7 @@
 use base::ClusterId;
 use serde::{Deserialize, Serialize};
 
-use super::Settings;
+use super::{Content, Settings, Staged};
 
 /// A random number that identifies one empty data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -59,6 +59,9 @@ pub struct Record {
     /// Whether the previous start had `--force-new-cluster`.
     #[serde(default)]
     pub had_force_flag: bool,
+    /// Set if the data comes from `--restore-from`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Staged>,
 }
 
 impl Record {
@@ -68,14 +71,22 @@ impl Record {
         self.nonce.is_some() && self.founders.is_some()
     }
 
+    pub(super) fn content(&self) -> Option<Content> {
+        self.restore.as_ref().map(|staged| staged.content)
+    }
+
     /// The status that the member reports to its peers once this record is durable.
     /// `cluster` is the ID in its WAL, if it has one.
     pub fn status(&self, settings: &Settings, cluster: Option<ClusterId>) -> Status {
         let token = self.token.or(Some(settings.token_hash()));
         match (self.nonce, self.founders.clone(), cluster.map(ClusterId::get)) {
-            (Some(nonce), None, None) => {
-                Status::Empty { nonce, fingerprint: settings.fingerprint(), token, seen: self.seen }
-            }
+            (Some(nonce), None, None) => Status::Empty {
+                nonce,
+                fingerprint: settings.fingerprint(),
+                token,
+                seen: self.seen,
+                restore: self.content(),
+            },
             (_, founders, cluster) => Status::HasData { founders, token, cluster },
         }
     }
@@ -95,6 +106,9 @@ pub enum Status {
         token: Option<TokenHash>,
         /// See [`Record::seen`].
         seen: Option<u64>,
+        /// The data with which the member would found the cluster.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        restore: Option<Content>,
     },
     /// The member belongs to a cluster.
     HasData {

@@ -7,7 +7,7 @@ use base::mutant::{self, Mutant};
 use store::Member;
 use store::identity::member_id;
 
-use super::{Founders, Nonce, Settings, Status, Waiting};
+use super::{Content, Founders, Nonce, Record, Settings, Status, Waiting};
 
 /// A cluster as one of its members knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,21 +53,30 @@ pub(super) enum Verdict {
 }
 
 impl Survey {
-    /// Decides what the member with this nonce may do. `joining` is from its record.
+    /// Decides what the member with this nonce and record may do.
     pub(super) fn evaluate(
         &self,
         settings: &Settings,
         own: Nonce,
-        joining: Option<ClusterId>,
+        record: &Record,
     ) -> Result<Verdict, Waiting> {
         if let Some(founders) = self.founders_with(settings, own) {
             return Ok(Verdict::Founded(founders.clone()));
         }
         self.check_own_urls(settings, own)?;
-        if let Some(verdict) = self.cluster(settings, joining)? {
+        if record.restore.is_some() {
+            self.check_no_data(settings)?;
+        } else if let Some(verdict) = self.cluster(settings, record.joining.map(ClusterId))? {
             return Ok(verdict);
         }
-        self.all_empty(settings).map(Verdict::AllEmpty)
+        self.all_empty(settings, record.content()).map(Verdict::AllEmpty)
+    }
+
+    /// Fails if a listed member belongs to a cluster, which rules out a restore.
+    pub fn check_no_data(&self, settings: &Settings) -> Result<(), Waiting> {
+        let has_data = |url: &String| matches!(self.status(url), Some(Status::HasData { .. }));
+        let found = settings.members.iter().find(|(_, urls)| urls.iter().any(has_data));
+        found.map_or(Ok(()), |(name, _)| Err(Waiting::RestoreBesideCluster(name.clone())))
     }
 
     /// Whether all members report that they have seen these founders too.
@@ -217,7 +226,11 @@ impl Survey {
     }
 
     /// Returns the nonces of the listed members, if all are empty and have this configuration.
-    fn all_empty(&self, settings: &Settings) -> Result<Founders, Waiting> {
+    fn all_empty(
+        &self,
+        settings: &Settings,
+        content: Option<Content>,
+    ) -> Result<Founders, Waiting> {
         let own = settings.fingerprint();
         let (mut nonces, mut unreachable) = (Vec::new(), Vec::new());
         for (name, urls) in &settings.members {
@@ -227,6 +240,13 @@ impl Survey {
                     Status::HasData { .. } => return Err(Waiting::Starting(name.clone())),
                     Status::Empty { fingerprint, .. } if fingerprint != own => {
                         return Err(Waiting::OtherConfiguration(name.clone()));
+                    }
+                    Status::Empty { restore, .. } if restore != content => {
+                        return Err(Waiting::OtherContent {
+                            name: name.clone(),
+                            theirs: restore,
+                            own: content,
+                        });
                     }
                     Status::Empty { nonce, .. } if nonces.contains(&nonce) => {
                         return Err(Waiting::ListedTwice(name.clone()));
@@ -241,7 +261,10 @@ impl Survey {
             }
         }
         if !unreachable.is_empty() && !mutant::is_on(Mutant::FoundWithoutAll) {
-            return Err(Waiting::Unreachable(unreachable));
+            return Err(match content {
+                Some(_) => Waiting::NotStaged(unreachable),
+                None => Waiting::Unreachable(unreachable),
+            });
         }
         if self.has_raft_traffic {
             return Err(Waiting::UnlistedCluster);

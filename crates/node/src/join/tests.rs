@@ -38,7 +38,7 @@ fn record(nonce: u64) -> Record {
 /// An empty member of the first release.
 fn empty(nonce: u64) -> Answer {
     let (nonce, fingerprint) = (Nonce(nonce), settings().fingerprint());
-    let status = Status::Empty { nonce, fingerprint, token: None, seen: None };
+    let status = Status::Empty { nonce, fingerprint, token: None, seen: None, restore: None };
     Answer::Reached { status, membership: None }
 }
 

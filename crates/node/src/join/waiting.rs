@@ -3,7 +3,7 @@
 use base::{ClusterId, MemberId};
 use thiserror::Error;
 
-use super::Request;
+use super::{Content, Request};
 
 /// Why a member neither founds nor joins a cluster now.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -15,6 +15,34 @@ pub enum Waiting {
         .0.join(", ")
     )]
     Unreachable(Vec<String>),
+    /// These listed members do not report a restored database.
+    #[error(
+        "no restored data yet from {}; a restore needs all members of --initial-cluster, so wait \
+         while they read the source (status 503), start them, or shorten the list on every member",
+        .0.join(", ")
+    )]
+    NotStaged(Vec<String>),
+    /// This member has `--restore-from`, but the named member has data.
+    #[error(
+        "member {0} already belongs to a cluster; to restore, restart it with an empty data \
+         directory and the same --restore-from and --initial-cluster; to join its cluster instead, \
+         remove --restore-from from this member"
+    )]
+    RestoreBesideCluster(String),
+    /// A listed member would found the cluster with other data.
+    #[error(
+        "member {name} has {}, but this member has {}; give all members the same source and \
+         --restore flags, and restart those that differ",
+        describe(*theirs), describe(*own)
+    )]
+    OtherContent {
+        /// The name of that member.
+        name: String,
+        /// What it has restored.
+        theirs: Option<Content>,
+        /// What this member has restored.
+        own: Option<Content>,
+    },
     /// None of the advertised peer URLs answers.
     #[error(
         "this member cannot reach its own peer URL {}; check --initial-advertise-peer-urls, \
@@ -73,8 +101,8 @@ pub enum Waiting {
     /// Too few voters have their data.
     #[error(
         "joining needs a quorum, but at least half of the voters have empty data directories; \
-         give them their volumes back, restore a backup, or use `quorate utl rescue` or \
-         --force-new-cluster on one member that has data"
+         give them their volumes back, or restart all members with --restore-from and a backup or \
+         the result of `quorate utl rescue --snapshot-file` (see docs/tasks/recovery.md)"
     )]
     QuorumLost,
     /// The listed members belong to different clusters.
@@ -112,6 +140,10 @@ pub enum Waiting {
         /// The cause.
         failure: Failure,
     },
+}
+
+fn describe(content: Option<Content>) -> String {
+    content.map_or_else(|| "no --restore-from".to_owned(), |it| format!("restored {it}"))
 }
 
 const NEEDS_QUORUM: &str = "joining needs a quorum of the other voters, so start or reconnect them";

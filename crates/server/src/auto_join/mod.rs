@@ -13,7 +13,7 @@
 pub(crate) mod liveness;
 mod promotion;
 mod restart;
-mod wait_log;
+pub(crate) mod wait_log;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -143,10 +143,7 @@ impl AutoJoin {
         let listed = listed(config)?;
         listed.check_founding(config).map_err(classify(StartError::Discovery))?;
         let settings = settings(config, &listed);
-        let mut seed = [0; 8];
-        platform::fill_random(&mut seed).map_err(classify(StartError::System))?;
-        let rng = Rng::new(u64::from_le_bytes(seed));
-        let (mut joiner, mut step) = Joiner::new(settings.clone(), record, rng);
+        let (mut joiner, mut step) = Joiner::new(settings.clone(), record, fresh_rng()?);
         let mut wait_log = WaitLog::new(
             "auto-join: waiting to found or join the cluster",
             settings.election_timeout,
@@ -223,13 +220,20 @@ impl AutoJoin {
     }
 }
 
-fn listed(config: &Config) -> Result<InitialCluster, StartError> {
+/// A generator whose seed no other start has.
+pub(crate) fn fresh_rng() -> Result<Rng, StartError> {
+    let mut seed = [0; 8];
+    platform::fill_random(&mut seed).map_err(classify(StartError::System))?;
+    Ok(Rng::new(u64::from_le_bytes(seed)))
+}
+
+pub(crate) fn listed(config: &Config) -> Result<InitialCluster, StartError> {
     InitialCluster::parse(&config.initial_cluster).map_err(|error| {
         StartError::Discovery(config.locate("initial-cluster", &error.to_string()))
     })
 }
 
-fn settings(config: &Config, listed: &InitialCluster) -> Settings {
+pub(crate) fn settings(config: &Config, listed: &InitialCluster) -> Settings {
     let texts = |urls: &[Url]| urls.iter().map(Url::to_string).collect();
     Settings {
         name: config.name.clone(),
@@ -243,6 +247,6 @@ const fn election_timeout(config: &Config) -> Duration {
     Duration::from_millis(config.election_timeout_ms)
 }
 
-fn file_error(error: OpenError) -> StartError {
+pub(crate) fn file_error(error: OpenError) -> StartError {
     open_error(&error, false)
 }

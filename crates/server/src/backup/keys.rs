@@ -62,7 +62,7 @@ pub(super) fn recipients(flag: Option<&str>) -> Result<Vec<Recipient>, String> {
 }
 
 /// Reads `--backup-identity-file`, which is needed if the backup is encrypted to `recipients`.
-pub(super) fn identities(path: &str, recipients: &[Recipient]) -> Result<Vec<Identity>, String> {
+pub(crate) fn identities(path: &str, recipients: &[Recipient]) -> Result<Vec<Identity>, String> {
     if path.is_empty() && recipients.is_empty() {
         return Ok(Vec::new());
     }

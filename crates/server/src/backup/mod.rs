@@ -11,7 +11,7 @@
 //!
 //! *Absent.* All decisions, which crate `backup` makes.
 
-mod keys;
+pub(crate) mod keys;
 mod metrics;
 mod source;
 mod threads;
@@ -68,7 +68,8 @@ pub(crate) fn prepare(
     }
     let flags = &config.backup;
     if flags.to.is_empty() {
-        if *flags != config::Backup::default() {
+        // A restore uses the secret key.
+        if *flags != config::Backup::default() && config.restore.from.is_empty() {
             logging::warn(match config.config_file.as_str() {
                 "" => "backup: the --backup flags have no effect without --backup-to",
                 _ => "backup: no backup is made, because the configuration file has no backup-to",

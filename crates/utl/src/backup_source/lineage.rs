@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use backup::{Descriptor, Parent, RestoreError, TimelineId};
+use backup::{Descriptor, Parent, RestoreError, Timeline, TimelineId};
 use cli::failure::{Outcome, fail};
 
 use super::Source;
@@ -35,4 +35,18 @@ impl Lineage {
     pub fn descends(&self, id: TimelineId, ancestor: TimelineId) -> bool {
         self.ancestors(id).any(|parent| parent.timeline == ancestor)
     }
+}
+
+/// The timeline that has replaced all others: it descends from each or begins above its revisions,
+/// and none has changed since.
+pub(super) fn current<'a>(all: &'a [Timeline], lineage: &Lineage) -> Option<&'a Timeline> {
+    all.iter().find(|timeline| {
+        let Some(first) = timeline.bases.first().map(|base| base.parts) else { return false };
+        all.iter().filter(|other| other.id != timeline.id).all(|other| {
+            other.last_change_ms() < first.time_ms
+                && !lineage.descends(other.id, timeline.id)
+                && (lineage.descends(timeline.id, other.id)
+                    || other.highest_revision() < first.revision)
+        })
+    })
 }

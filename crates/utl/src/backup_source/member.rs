@@ -11,45 +11,41 @@ use cli::flag::{Flag, Values};
 use storage::bolt::Database;
 use storage::disk::Real;
 
-use crate::files::{damage, data_dir, io_failure};
+use crate::files::{damage, io_failure};
 use crate::snapshot::restore::{
     DATA_DIR, INITIAL_CLUSTER, INITIAL_CLUSTER_TOKEN, NAME, PEER_URLS, WAL_DIR,
 };
+use crate::snapshot::settings::{CONFIG_FILE, MemberSettings};
 use crate::snapshot::{Cluster, Directory, bump, check_free};
 use crate::spinner;
 
 /// A data directory under construction. Dropping it unfinished removes it.
-pub struct NewMember<'a> {
-    values: &'a Values,
-    root: PathBuf,
+pub struct NewMember {
+    settings: MemberSettings,
     directory: Directory,
     /// The number of members in `--initial-cluster`.
     pub members: usize,
 }
 
-impl<'a> NewMember<'a> {
+impl NewMember {
     /// The flags of `snapshot restore` that describe the member and its cluster.
-    pub const FLAGS: [Flag; 6] =
-        [DATA_DIR, WAL_DIR, NAME, INITIAL_CLUSTER, INITIAL_CLUSTER_TOKEN, PEER_URLS];
+    pub const FLAGS: [Flag; 7] =
+        [DATA_DIR, WAL_DIR, NAME, INITIAL_CLUSTER, INITIAL_CLUSTER_TOKEN, PEER_URLS, CONFIG_FILE];
 
     /// Checks the flags, removes what a killed run has left, and creates the temporary directory.
-    pub fn begin(values: &'a Values) -> Outcome<Self> {
-        let members = cluster(values, "")?.members.len();
-        let root = match values.text(DATA_DIR.name) {
-            "" => PathBuf::from(format!("{}.etcd", values.text(NAME.name))),
-            given => PathBuf::from(given),
-        };
-        let dir = data_dir(&root, values.text(WAL_DIR.name));
-        check_free(DATA_DIR.name, &dir).map_err(|failure| {
+    pub fn begin(values: &Values) -> Outcome<Self> {
+        let settings = MemberSettings::read(values)?;
+        let (members, dir) = (cluster(&settings, "")?.members.len(), &settings.dir);
+        check_free(DATA_DIR.name, dir).map_err(|failure| {
             fail(format!("{}; move it away, or name a new directory", failure.reason()))
         })?;
         let directory = Directory::begin_anew(dir.root(), dir.wal())?;
-        Ok(Self { values, root, directory, members })
+        Ok(Self { settings, directory, members })
     }
 
     /// The data directory.
     pub fn root(&self) -> &Path {
-        &self.root
+        self.settings.dir.root()
     }
 
     /// The temporary directory that has everything until [`NewMember::finish`] is called.
@@ -73,7 +69,7 @@ impl<'a> NewMember<'a> {
         parent: Parent,
     ) -> Outcome {
         let (file, member) = (self.file(), self.unfinished());
-        let cluster = cluster(self.values, state)?;
+        let cluster = cluster(&self.settings, state)?;
         let mut batch = cluster.batch(&database.view(), &file, 0)?;
         if let Some(revision) = bumped {
             bump::write(&mut batch, revision);
@@ -89,10 +85,9 @@ impl<'a> NewMember<'a> {
     }
 }
 
-fn cluster(values: &Values, state: &str) -> Outcome<Cluster> {
-    let token = format!("{}/{state}", values.text(INITIAL_CLUSTER_TOKEN.name));
-    let (name, members) = (values.text(NAME.name), values.text(INITIAL_CLUSTER.name));
-    Cluster::read(name, members, &token, values.text(PEER_URLS.name), false).map_err(|reason| {
+fn cluster(settings: &MemberSettings, state: &str) -> Outcome<Cluster> {
+    let MemberSettings { name, members, token, urls, .. } = settings;
+    Cluster::read(name, members, &format!("{token}/{state}"), urls, false).map_err(|reason| {
         fail(format!(
             "{reason}; --initial-cluster must list --name with its --initial-advertise-peer-urls"
         ))

@@ -2,7 +2,6 @@
 //!
 //! *Invariants.* A timeline is chosen only if the user has named it, or if there is no other.
 
-mod choice;
 mod lineage;
 mod member;
 mod scratch;
@@ -12,9 +11,8 @@ mod tests;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
-use backup::{Archive, OnProgress, Restored, Scratch, Target, Timeline};
+use backup::{Archive, OnProgress, Restored, Scratch, Target, Timeline, choice};
 use bucket::{Access, Location};
 use cli::bar::{Bar, Unit};
 use cli::failure::{Outcome, bad_args, fail};
@@ -23,6 +21,7 @@ use cli::output::report;
 use platform::clock::SystemClock;
 use storage::disk::Real;
 
+pub use backup::choice::format_time;
 pub use lineage::Lineage;
 pub use member::NewMember;
 pub use scratch::{SCRATCH_DIR, ScratchDir};
@@ -105,7 +104,7 @@ impl Source {
     pub fn default_to_current(&mut self) -> Outcome {
         if self.wanted.is_empty()
             && self.timelines.len() > 1
-            && let Some(current) = choice::current(&self.timelines, &Lineage::read(self)?)
+            && let Some(current) = lineage::current(&self.timelines, &Lineage::read(self)?)
         {
             self.wanted = current.id.to_string();
             report(format!(
@@ -118,7 +117,7 @@ impl Source {
 
     /// The timeline that `--timeline` names, or else the only one.
     pub fn named_or_only(&self) -> Outcome<&Timeline> {
-        self.named()?.map_or_else(|| choice::only(&self.timelines).map_err(fail), Ok)
+        self.named()?.map_or_else(|| choice::only(&self.timelines, TIMELINE.name).map_err(fail), Ok)
     }
 
     /// Like [`Self::named_or_only`], but warns if the end of the timeline is missing.
@@ -162,11 +161,6 @@ pub fn with_progress<T>(label: &str, step: impl FnOnce(OnProgress<'_>) -> T) -> 
         bar.set(progress.done);
         ControlFlow::Continue(())
     })
-}
-
-/// Formats milliseconds since the Unix epoch in UTC, in a form that `--at` accepts.
-pub fn format_time(unix_ms: u64) -> String {
-    format!("{:.3}", base::time::from_unix(Duration::from_millis(unix_ms)))
 }
 
 fn location(flag: &str) -> Outcome<Location> {

@@ -3,7 +3,8 @@
 use backup::{Base, Descriptor, Listed, Object, Parent, Position, Segment, TimelineId};
 use base::{LogIndex, Revision};
 
-use super::choice::{by_prefix, current, only};
+use super::choice::{by_prefix, only};
+use super::lineage::current;
 use super::*;
 
 /// A timeline with a base and a segment, in which log indexes, revisions and times are equal.
@@ -31,11 +32,11 @@ fn short(chosen: Result<&Timeline, String>) -> Result<u64, String> {
 #[test]
 fn a_timeline_is_chosen_only_if_it_is_alone() {
     let all = [timeline(0xa1, 10, 50), timeline(0xa2, 40, 90)];
-    assert_eq!(short(only(&all[1..])), Ok(0xa2));
+    assert_eq!(short(only(&all[1..], "timeline")), Ok(0xa2));
     let expected = "2 timelines could be meant; choose one with --timeline: \
                     a200000000000000 (last change 1970-01-01T00:00:00.090Z, revision 90), \
                     a100000000000000 (last change 1970-01-01T00:00:00.050Z, revision 50)";
-    assert_eq!(short(only(&all)), Err(expected.to_owned()));
+    assert_eq!(short(only(&all, "timeline")), Err(expected.to_owned()));
 }
 
 #[test]

@@ -33,7 +33,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, absolute};
 
 use backup::record::{self, Record};
-use base::go;
+use base::{Revision, go};
 use bytes::Bytes;
 use cli::command::{Call, Command};
 use cli::failure::Outcome;
@@ -47,12 +47,12 @@ use store::schema::{self, ConfStateRow};
 use crate::backup_source::{BACKUP_FROM, EXCLUDE, IDENTITY, SCRATCH_DIR, TIMELINE};
 use crate::files::{check_exists, damage, data_dir, io_failure, path};
 use crate::snapshot::restore::{BUMP_REVISION, MARK_COMPACTED, PEER_URLS, WAL_DIR};
-use crate::snapshot::{Cluster, Directory, check_free};
+use crate::snapshot::{Cluster, Directory, SnapshotFile, bump, check_free};
 use crate::{bad_args, fail, print_report, spinner, wants_json};
 use apply::{End, apply};
 use choose::{Choice, choose};
 use from_backup::Candidate;
-use report::{Chosen, Made, Report};
+use report::{Chosen, Made, Report, Saved};
 use source::{Base, Source};
 
 const LONG: &str = "\
@@ -70,30 +70,34 @@ replayed on the data of the directories. The backup must belong to the same hist
 directories. It is restored into a file in --scratch-dir first, also in a dry run. The default
 timeline is that of the directories; the report names its descendants that have later writes.
 
-Keys with their history, leases, alarms, users and roles are preserved. The new cluster has a
-new ID, so the old members cannot join it: start the new member, then the others on empty
-data directories. With --auto-join, they join by themselves. Without it, each needs `etcdctl
-member add` and --initial-cluster-state existing, or they would found a second cluster.
+Keys with their history, leases, alarms, users and roles are preserved. With --snapshot-file, the
+result is a snapshot: start all members with --restore-from and that file. With --output-dir, it
+is a cluster with a new ID, which the old members cannot join: start its member, then the others
+on empty data directories. With --auto-join, they join by themselves. Without it, each needs
+`etcdctl member add` and --initial-cluster-state existing, or they would found a second cluster.
 
 If writes may be lost and clients remember revisions, as Kubernetes does, add --bump-revision
-1000000000 --mark-compacted (see `{tool} snapshot restore --help`).
+1000000000 --mark-compacted (see `{tool} snapshot restore --help`). --restore-from does so itself.
 
 The old directories are never changed. The output formats are simple and json. Quorate only.";
 
 pub(super) static RESCUE: Command = Command {
     name: "rescue",
-    usage: "<data-dir>... --output-dir {new data dir} [options]",
+    usage: "<data-dir>... (--snapshot-file {new file} | --output-dir {new data dir}) [options]",
     short: "Build a one-member cluster from the data of a cluster that has lost its quorum",
     long: LONG,
     example: "\
 # See what can be recovered
 {tool} rescue m1.etcd m2.etcd --dry-run
-# Build the new member
+# Write a snapshot for --restore-from
+{tool} rescue m1.etcd m2.etcd --snapshot-file rescued.db
+# Build a new member instead
 {tool} rescue m1.etcd m2.etcd --output-dir new.etcd --name m1 \\
   --initial-advertise-peer-urls http://10.0.0.1:2380",
     flags: &[
         Flag::text("output-dir", "", "Data directory to create"),
         WAL_DIR,
+        Flag::text("snapshot-file", "", "Snapshot file to create, instead of a data directory"),
         Flag::new(
             "source-wal-dirs",
             Kind::Words,
@@ -140,13 +144,24 @@ pub(super) fn rescue(call: &Call) -> Outcome<(Report, Outcome)> {
         return Err(bad_args("--bump-revision and --mark-compacted must be given together"));
     }
     let output = data_dir(values.text("output-dir"), values.text("wal-dir"));
-    if output.root().as_os_str().is_empty() && !dry {
+    let file = snapshot_path(call)?;
+    if output.root().as_os_str().is_empty() && file.is_none() && !dry {
         return Err(bad_args("required flag(s) \"output-dir\" not set"));
     }
     let dirs = directories(call)?;
-    if !dry {
-        check_output(&output, &dirs)?;
-    }
+    let snapshot = match file {
+        _ if dry => None,
+        Some(file) => {
+            check_outside("snapshot-file", Path::new(file), &dirs)?;
+            Some(SnapshotFile::begin(file)?)
+        }
+        None => {
+            check_free("output-dir", &output)?;
+            check_outside("output-dir", output.root(), &dirs)?;
+            check_outside("wal-dir", output.wal(), &dirs)?;
+            None
+        }
+    };
     // Validate the flags before the databases are read, which can take long.
     new_cluster(call, &[])?;
     let mut sources =
@@ -171,6 +186,12 @@ pub(super) fn rescue(call: &Call) -> Outcome<(Report, Outcome)> {
     let mut chosen = Chosen::of(&choice, &sources);
     if dry {
         report_end(&mut chosen, &work.simulate()?, &choice, &sources);
+    } else if let Some((path, snapshot)) = file.zip(snapshot) {
+        let (database, end) = work.build(&snapshot.database())?;
+        let revision = bump::add(Revision(end.revision), bump)?;
+        snapshot.finish(database, (bump > 0).then_some(revision))?;
+        report_end(&mut chosen, &end, &choice, &sources);
+        report.saved = Some(Saved { path: path.into(), revision: revision.0 });
     } else {
         let (end, revision) = work.make(&output)?;
         report_end(&mut chosen, &end, &choice, &sources);
@@ -267,25 +288,37 @@ fn directories(call: &Call) -> Outcome<Vec<DataDir>> {
     Ok(dirs)
 }
 
-/// Fails unless the output directories are free and lie outside all source directories.
-fn check_output(output: &DataDir, dirs: &[DataDir]) -> Outcome {
-    check_free("output-dir", output)?;
+/// Reads `--snapshot-file`, and rejects the flags of a data directory beside it.
+fn snapshot_path(call: &Call) -> Outcome<Option<&str>> {
+    let values = &call.values;
+    if !values.changed("snapshot-file") {
+        return Ok(None);
+    }
+    let others = ["output-dir", WAL_DIR.name, "name", PEER_URLS.name, "initial-cluster-token"];
+    match others.into_iter().find(|name| values.changed(name)) {
+        Some(name) => Err(bad_args(format!(
+            "--{name} is for a data directory; pass either that flag or --snapshot-file"
+        ))),
+        None => Ok(Some(values.text("snapshot-file"))),
+    }
+}
+
+/// Fails unless `path`, the value of `flag`, lies outside all source directories.
+fn check_outside(flag: &str, path: &Path, dirs: &[DataDir]) -> Outcome {
     let quoted = |path: &Path| go::quote(path.as_os_str().as_encoded_bytes());
-    for (flag, path) in [("output-dir", output.root()), ("wal-dir", output.wal())] {
-        let target = absolute(path).map_err(fail)?;
-        // Resolve symbolic links in the part of the path that already exists.
-        let there = target.ancestors().find_map(|target| target.canonicalize().ok());
-        let inside = |dir: &Path| {
-            let dir = dir.canonicalize().ok();
-            dir.is_some_and(|dir| there.as_ref().is_some_and(|there| there.starts_with(dir)))
-        };
-        if let Some(dir) = dirs.iter().find(|dir| inside(dir.root()) || inside(dir.wal())) {
-            let dir = dir.root().display();
-            return Err(fail(format!(
-                "{flag} {} is inside the old data directory {dir}",
-                quoted(path)
-            )));
-        }
+    let target = absolute(path).map_err(fail)?;
+    // Resolve symbolic links in the part of the path that already exists.
+    let there = target.ancestors().find_map(|target| target.canonicalize().ok());
+    let inside = |dir: &Path| {
+        let dir = dir.canonicalize().ok();
+        dir.is_some_and(|dir| there.as_ref().is_some_and(|there| there.starts_with(dir)))
+    };
+    if let Some(dir) = dirs.iter().find(|dir| inside(dir.root()) || inside(dir.wal())) {
+        let dir = dir.root().display();
+        return Err(fail(format!(
+            "{flag} {} is inside the old data directory {dir}",
+            quoted(path)
+        )));
     }
     Ok(())
 }
@@ -357,16 +390,21 @@ impl Work<'_> {
         })
     }
 
+    /// Builds the chosen state in `file`.
+    fn build(&self, file: &Path) -> Outcome<(Database, End)> {
+        if let Some((_, base)) = self.choice.base {
+            spinner("Copying the database", || base.view.rewrite(&Real, file)).map_err(damage)?;
+        }
+        let mut database = Database::open(&Real, file, bolt::Options::default()).map_err(damage)?;
+        let end = self.replay(database.view(), Some(&mut database))?;
+        Ok((database, end))
+    }
+
     /// Writes the new directory. Returns its state, and its revision after the bump.
     fn make(&self, output: &DataDir) -> Outcome<(End, i64)> {
         let directory = Directory::begin(output.root(), output.wal())?;
         let file = directory.snap().join("db");
-        if let Some((_, base)) = self.choice.base {
-            spinner("Copying the database", || base.view.rewrite(&Real, &file)).map_err(damage)?;
-        }
-        let mut database =
-            Database::open(&Real, &file, bolt::Options::default()).map_err(damage)?;
-        let end = self.replay(database.view(), Some(&mut database))?;
+        let (mut database, end) = self.build(&file)?;
         let mut batch = self.cluster.batch(&database.view(), &file, self.bump)?;
         let voters = vec![self.cluster.own.get()];
         let row = ConfStateRow { voters, ..ConfStateRow::default() };

@@ -21,6 +21,9 @@ pub(crate) struct Report {
     pub(super) chosen: Option<Chosen>,
     /// The new cluster; `None` after a dry run.
     pub(super) made: Option<Made>,
+    /// The snapshot file, if one was written instead.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) saved: Option<Saved>,
 }
 
 /// The contents of one old data directory.
@@ -147,6 +150,13 @@ pub(super) struct Chosen {
     pub(super) alarms: Vec<String>,
 }
 
+/// The new snapshot file.
+#[derive(Debug, Serialize)]
+pub(super) struct Saved {
+    pub(super) path: PathBuf,
+    pub(super) revision: i64,
+}
+
 /// The new cluster.
 #[derive(Debug, Serialize)]
 pub(super) struct Made {
@@ -191,6 +201,10 @@ impl Display for Report {
         if let Some(chosen) = &self.chosen {
             chosen.write(self.backup.as_ref().is_some_and(Backup::is_join_used), out)?;
             self.backup.iter().try_for_each(|backup| backup.write_share(chosen, out))?;
+        }
+        if let Some(Saved { path, revision }) = &self.saved {
+            let path = path.display();
+            writeln!(out, "saved {path}: a snapshot of revision {revision}, for --restore-from")?;
         }
         if let Some(made) = &self.made {
             let Made { path, member, cluster, name, peer_urls, revision } = made;

@@ -5,7 +5,9 @@
 pub mod bump;
 mod cluster;
 mod directory;
+mod file;
 pub(crate) mod restore;
+pub(crate) mod settings;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -15,6 +17,7 @@ use cli::command::Command;
 pub(super) use cluster::Cluster;
 pub use directory::Directory;
 pub(super) use directory::check_free;
+pub use file::SnapshotFile;
 pub(super) use restore::VERSION_MAX;
 pub(crate) use status::describe;
 pub(super) use status::{status, storage_version};

@@ -9,7 +9,6 @@
 //! 1. The snapshot file is read once, under a lock that keeps writers out. Only the copy is
 //!    validated and changed. A failure leaves no files behind.
 //! 2. All members that are restored with the same cluster flags write the same log entries.
-//! 3. `index of the .snap file = snapshot record = consistent index = number of members`.
 //!
 //! *Contract.* `Restore` of `etcdutl/snapshot/v3_snapshot.go` of etcd v3.7. Unlike etcdutl, this
 //! command rejects a storage version that is too new, instead of leaving that to the member's
@@ -21,39 +20,36 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use base::go;
-use base::{LogIndex, Revision};
-use bytes::Bytes;
+use base::{Revision, go};
 use cli::bar::{Bar, Unit};
 use cli::command::{Call, Command};
 use cli::failure::Outcome;
 use cli::flag::{Flag, Kind};
 use logging::Level;
-use prost::Message as _;
-use proto::etcdserverpb::Metadata;
-use proto::raftpb::{self, ConfState, HardState};
-use proto::walpb;
 use sha2::{Digest as _, Sha256};
 use storage::bolt::{self, Batch, Database, View};
 use storage::datadir::DataDir;
 use storage::disk::{Disk, Real};
-use storage::snap::{Document, Snapshots, document};
-use storage::wal::{self, Wal};
-use store::identity::{FIRST_TERM, first_entries};
+use storage::snap::Snapshots;
+use storage::wal;
 use store::{RevKey, Version, schema};
+use worker::bootstrap::Identity;
+use worker::restored;
 
 use super::bump;
 use super::cluster::Cluster;
 use super::directory::{Directory, check_free};
+use super::settings::{CONFIG_FILE, MemberSettings};
 use super::status::{status, storage_version};
-use crate::files::{damage, data_dir, io_failure, lock_to_read, open_copy, path};
+use crate::files::{damage, io_failure, lock_to_read, open_copy, path};
 use crate::{bad_args, fail, spinner};
 
 const LONG: &str = "\
 Create the data directory of a new cluster's member from a snapshot.
 
 Run this once for each member, with the same snapshot and the same flags except for --name,
---initial-advertise-peer-urls and the directories.
+--initial-advertise-peer-urls and the directories. --config-file takes these settings from the
+member's own file. Quorate members need no such command: see --restore-from in `quorate --help`.
 
 Add --bump-revision 1000000000 --mark-compacted if clients remember revisions, as Kubernetes
 does. A restore sets the revision back to that of the snapshot, so watch caches would go on
@@ -119,6 +115,7 @@ pub(super) static RESTORE: Command = Command {
         INITIAL_CLUSTER_TOKEN,
         PEER_URLS,
         NAME,
+        CONFIG_FILE,
         SKIP_HASH_CHECK,
         Flag::new(
             "initial-memory-map-size",
@@ -148,15 +145,8 @@ fn run(call: &Call) -> Outcome {
     if (bump > 0) != values.bool("mark-compacted") {
         return Err(bad_args("--mark-compacted required if --revision-bump > 0"));
     }
-    let name = values.text("name");
-    let (members, urls) = (values.text(INITIAL_CLUSTER.name), values.text(PEER_URLS.name));
-    let token = values.text(INITIAL_CLUSTER_TOKEN.name);
-    let cluster = Cluster::read(name, members, token, urls, true).map_err(fail)?;
-    let root = match values.text("data-dir") {
-        "" => &format!("{name}.etcd"),
-        given => given,
-    };
-    let dir = data_dir(root, values.text("wal-dir"));
+    let MemberSettings { name, members, token, urls, dir } = MemberSettings::read(values)?;
+    let cluster = Cluster::read(&name, &members, &token, &urls, true).map_err(fail)?;
     check_free("data-dir", &dir)?;
     Restore { call, file: path(file), dir, cluster }.run(bump)
 }
@@ -283,15 +273,7 @@ impl Cluster {
     /// The changes that turn the database in `view` into the first state of this cluster. `file` is
     /// the path that errors name.
     pub(crate) fn batch(&self, view: &View, file: &Path, bump: u64) -> Outcome<Batch> {
-        let mut batch = Batch::default();
-        for bucket in [schema::MEMBERS, schema::MEMBERS_REMOVED] {
-            for row in view.scan(bucket, &[]) {
-                batch.delete(bucket, row.map_err(damage)?.0);
-            }
-        }
-        for bucket in [schema::CLUSTER, schema::MEMBERS, schema::MEMBERS_REMOVED, schema::META] {
-            batch.create_bucket(bucket);
-        }
+        let mut batch = restored::replace_members(view, &self.members).map_err(damage)?;
         if bump > 0 {
             let latest = spinner("Finding the newest revision", || latest(view, file))?;
             let bumped = bump::add(latest, bump)?.0;
@@ -305,12 +287,7 @@ impl Cluster {
                 .emit();
             bump::write(&mut batch, Revision(bumped));
         }
-        for member in &self.members {
-            let key = schema::member(member.id);
-            batch.put(schema::MEMBERS, key, Bytes::from(member.to_json()));
-            if !self.is_logged {
-                continue;
-            }
+        for member in self.members.iter().filter(|_| self.is_logged) {
             logging::tool(Level::Info, "added member")
                 .text("cluster-id", &self.id)
                 .field("local-member-id", "0")
@@ -319,64 +296,18 @@ impl Cluster {
                 .field("added-peer-is-learner", &false)
                 .emit();
         }
-        for (name, value) in schema::applied(self.commit(), FIRST_TERM) {
-            batch.put(schema::META, name, value);
-        }
         Ok(batch)
-    }
-
-    /// The index of the last log entry. The new log has one entry for each member.
-    fn commit(&self) -> LogIndex {
-        LogIndex(self.members.len() as u64)
     }
 
     /// Writes the new member's log, and the snapshot file from which the log starts.
     pub(crate) fn write_log(&self, directory: &Directory) -> Outcome {
         let disk: Arc<dyn Disk> = Arc::new(Real);
-        let ids: Vec<u64> = self.members.iter().map(|member| member.id.get()).collect();
-        let metadata = Metadata { node_id: Some(self.own.get()), cluster_id: Some(self.id.get()) };
+        let identity = Identity { member: self.own, cluster: self.id };
         let options = wal::Options { segment_bytes: wal::SEGMENT_BYTES, sync: true };
-        let metadata = Bytes::from(metadata.encode_to_vec());
-        let commit = self.commit().get();
-        let conf_state = Some(ConfState { voters: ids.clone(), ..ConfState::default() });
-        let state = HardState {
-            term: Some(FIRST_TERM.0),
-            vote: ids.first().copied(),
-            commit: Some(commit),
-        };
-        let record = walpb::Snapshot {
-            index: Some(commit),
-            term: Some(FIRST_TERM.0),
-            conf_state: conf_state.clone(),
-        };
-        let write = || {
-            let mut wal = Wal::create(Arc::clone(&disk), &directory.wal(), metadata, options)?;
-            wal.append(&first_entries(&self.members), Some(&state))?;
-            wal.save_snapshot(&record)?;
-            wal.close()
-        };
-        write().map_err(|error: wal::Error| fail(error))?;
-        let metadata =
-            raftpb::SnapshotMetadata { conf_state, index: Some(commit), term: Some(FIRST_TERM.0) };
-        let snapshot = raftpb::Snapshot { data: Some(self.document()), metadata: Some(metadata) };
-        Snapshots::new(disk, directory.snap()).save(&snapshot).map_err(fail)?;
-        Ok(())
-    }
-
-    /// The member list as a v2 store document, which etcd 3.6 reads from the snapshot file at
-    /// startup.
-    fn document(&self) -> Bytes {
-        let members = self.members.iter().map(|member| proto::Member {
-            id: member.id,
-            name: member.name.clone(),
-            peer_urls: member.peer_urls.clone(),
-            ..proto::Member::default()
-        });
-        document(&Document {
-            index: self.commit(),
-            members: members.collect(),
-            ..Document::default()
-        })
+        restored::write_log(&disk, &directory.wal(), identity, &self.members, options)
+            .map_err(fail)?;
+        restored::write_snapshot(&Snapshots::new(disk, directory.snap()), &self.members)
+            .map_err(fail)
     }
 }
 

@@ -17,20 +17,22 @@ use cli::bar::Bar;
 use cli::failure::{Failure, Outcome, bad_args, fail};
 use sha2::{Digest as _, Sha256};
 use storage::bolt::{Batch, Database};
-use utl::backup_source::ScratchDir;
+
+use crate::backup_source::ScratchDir;
 
 /// The number of bytes that are hashed at a time.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// A snapshot file under construction. Dropping it removes the temporary directory.
-pub(crate) struct SnapshotFile {
+pub struct SnapshotFile {
     path: PathBuf,
     scratch: ScratchDir,
     _lock: File,
 }
 
 impl SnapshotFile {
-    pub(crate) fn begin(path: &str) -> Outcome<Self> {
+    /// Checks that `path` is free, and creates the temporary directory.
+    pub fn begin(path: &str) -> Outcome<Self> {
         if matches!(path, "" | "-") || path.ends_with('/') {
             return Err(bad_args("--snapshot-file needs the name of a new file"));
         }
@@ -62,16 +64,16 @@ impl SnapshotFile {
     }
 
     /// The file in which the database must be built.
-    pub(crate) fn database(&self) -> PathBuf {
+    pub fn database(&self) -> PathBuf {
         self.scratch.file()
     }
 
     /// Raises the revision of `database` to `bumped`, and publishes the file.
-    pub(crate) fn finish(self, mut database: Database, bumped: Option<Revision>) -> Outcome {
+    pub fn finish(self, mut database: Database, bumped: Option<Revision>) -> Outcome {
         let _shown = Bar::spinner("Writing the snapshot");
         if let Some(revision) = bumped {
             let mut batch = Batch::default();
-            utl::bump::write(&mut batch, revision);
+            super::bump::write(&mut batch, revision);
             database.commit(batch).map_err(|error| fail(error.finding()))?;
         }
         let size = database.view().size_bytes();

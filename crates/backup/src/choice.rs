@@ -1,14 +1,14 @@
 //! Chooses one of the timelines at a location. Each error is one line that lists the candidates.
 
-use backup::Timeline;
+use std::time::Duration;
 
-use super::{Lineage, format_time};
+use crate::Timeline;
 
 /// An error lists at most this many timelines.
 const LISTED_MAX: usize = 8;
 
 /// The only timeline whose ID starts with `prefix`.
-pub(super) fn by_prefix<'a>(all: &'a [Timeline], prefix: &str) -> Result<&'a Timeline, String> {
+pub fn by_prefix<'a>(all: &'a [Timeline], prefix: &str) -> Result<&'a Timeline, String> {
     let matching: Vec<_> = all.iter().filter(|it| it.id.to_string().starts_with(prefix)).collect();
     match matching[..] {
         [one] => Ok(one),
@@ -24,30 +24,16 @@ pub(super) fn by_prefix<'a>(all: &'a [Timeline], prefix: &str) -> Result<&'a Tim
 }
 
 /// The only timeline. The requested moment cannot decide between several: retention may have
-/// removed it from the right timeline, while an old one still seems to answer.
-pub(super) fn only(all: &[Timeline]) -> Result<&Timeline, String> {
+/// removed it from the right timeline, while an old one still seems to answer. `flag` names one.
+pub fn only<'a>(all: &'a [Timeline], flag: &str) -> Result<&'a Timeline, String> {
     match all {
         [one] => Ok(one),
         _ => Err(format!(
-            "{} timelines could be meant; choose one with --timeline: {}",
+            "{} timelines could be meant; choose one with --{flag}: {}",
             all.len(),
             describe(&all.iter().collect::<Vec<_>>())
         )),
     }
-}
-
-/// The timeline that has replaced all others: it descends from each or begins above its revisions,
-/// and none has changed since.
-pub(super) fn current<'a>(all: &'a [Timeline], lineage: &Lineage) -> Option<&'a Timeline> {
-    all.iter().find(|timeline| {
-        let Some(first) = timeline.bases.first().map(|base| base.parts) else { return false };
-        all.iter().filter(|other| other.id != timeline.id).all(|other| {
-            other.last_change_ms() < first.time_ms
-                && !lineage.descends(other.id, timeline.id)
-                && (lineage.descends(timeline.id, other.id)
-                    || other.highest_revision() < first.revision)
-        })
-    })
 }
 
 /// Lists timelines, the most recently changed first.
@@ -63,4 +49,9 @@ fn describe(timelines: &[&Timeline]) -> String {
         parts.push(format!("and {} older ones", sorted.len() - LISTED_MAX));
     }
     parts.join(", ")
+}
+
+/// Formats milliseconds since the Unix epoch in UTC, in a form that `--at` accepts.
+pub fn format_time(unix_ms: u64) -> String {
+    format!("{:.3}", base::time::from_unix(Duration::from_millis(unix_ms)))
 }

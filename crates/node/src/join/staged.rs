@@ -1,0 +1,36 @@
+//! Describes the database that `--restore-from` has prepared for a founder.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::Fingerprint;
+
+/// The data that founders compare.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Content {
+    /// The revision in the source.
+    pub revision: i64,
+    /// The revision at which the new cluster begins.
+    pub raised: i64,
+    /// The beginning of a snapshot's SHA-256 digest, or the digest of a state from a backup.
+    pub checksum: u64,
+}
+
+impl fmt::Display for Content {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { revision, raised, checksum } = self;
+        write!(f, "revision {revision} (checksum {checksum:016x}, raised to {raised})")
+    }
+}
+
+/// A complete and durable database.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Staged {
+    /// The flags that have named the source.
+    pub source: String,
+    /// The configuration whose members the database lists.
+    pub fingerprint: Fingerprint,
+    /// Its data.
+    pub content: Content,
+}

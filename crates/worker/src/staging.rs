@@ -1,0 +1,176 @@
+//! The files of `--restore-from`, from an empty directory to an ordinary restored one.
+//!
+//! ```text
+//!  begin ─► member.tmp/staged.db ─► seal ─► node::join ─► publish: snap/db, *.snap, then the WAL
+//! ```
+//!
+//! *Invariants.*
+//! 1. A stored nonce stands for one durable database: it is erased before that file is replaced.
+//! 2. The WAL appears last, by a rename. Until then, a member without the flag refuses to start.
+//! 3. Nothing is removed but the staged database and the unfinished WAL.
+//!
+//! *Absent.* Reading the source (crate `server`).
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use base::Revision;
+use node::join::{Content, Founders, Record, Settings, Staged};
+use storage::bolt::{self, Database, View};
+use storage::datadir::{self, DataDir};
+use storage::disk::{Disk, Open, with_suffix};
+use storage::snap::Snapshots;
+use storage::wal;
+use store::{Member, RevKey, schema};
+
+use crate::bootstrap::{
+    FileOptions, Identity, InitialMember, StartError, check_new, directory, first_members,
+};
+use crate::{join_record, origin, restored};
+
+const NAME: &str = "staged.db";
+
+/// The restore of a member that has no WAL.
+#[derive(Clone)]
+pub struct Staging {
+    /// The disk of the data directory.
+    pub disk: Arc<dyn Disk>,
+    /// The data directory.
+    pub dir: DataDir,
+    /// The options for its files.
+    pub files: FileOptions,
+    /// The founders.
+    pub settings: Settings,
+    /// The flags that name the source.
+    pub source: String,
+}
+
+impl Staging {
+    /// The temporary directory.
+    pub fn unfinished(&self) -> PathBuf {
+        self.dir.root().join(datadir::UNFINISHED)
+    }
+
+    /// The file in which the caller builds the database.
+    pub fn file(&self) -> PathBuf {
+        self.unfinished().join(NAME)
+    }
+
+    /// The record of an earlier start, if the others may have founded the cluster with its
+    /// database. Otherwise the source must be read again, because it may have been corrected.
+    pub fn agreed(&self) -> Result<Option<Record>, StartError> {
+        let record = join_record::read(&*self.disk, &self.dir)?;
+        let is_same =
+            |it: &Staged| it.source == self.source && it.fingerprint == self.settings.fingerprint();
+        let has_database = self.exists(&self.file())?
+            || (record.is_founding() && self.exists(&self.dir.database())?);
+        let is_agreed = record.nonce.is_some() && record.seen.is_some();
+        Ok((has_database && is_agreed && record.restore.as_ref().is_some_and(is_same))
+            .then_some(record))
+    }
+
+    /// Removes what an earlier attempt has staged, and fails unless the directory then has no data.
+    pub fn discard(&self) -> Result<(), StartError> {
+        // The record is written whatever it has, because a killed process may not have synced it.
+        if self.exists(&self.file())? && self.exists(&self.dir.member())? {
+            join_record::write(&*self.disk, &self.dir, &Record::default())?;
+        }
+        self.remove_unfinished().map_err(directory(self.unfinished(), "remove"))?;
+        check_new(&*self.disk, &self.dir, &self.files)?;
+        origin::forget(&*self.disk, &self.dir)
+    }
+
+    /// Creates the directory of [`Self::file`]. Call [`Self::discard`] first.
+    pub fn begin(&self) -> Result<(), StartError> {
+        // An operator may have removed the staged database, but not its record.
+        if join_record::read(&*self.disk, &self.dir)?.restore.is_some() {
+            join_record::write(&*self.disk, &self.dir, &Record::default())?;
+        }
+        self.disk.create_dir_all(&self.unfinished()).map_err(directory(self.unfinished(), "create"))
+    }
+
+    /// Gives the database in [`Self::file`] its members and its revision, and makes it durable.
+    /// Returns the record for [`node::join::Joiner::resume`].
+    pub fn seal(&self, mut database: Database, content: Content) -> Result<Record, StartError> {
+        let mut batch = restored::replace_members(&database.view(), &self.members(None)?.0)?;
+        if content.raised > content.revision {
+            restored::raise_revision(&mut batch, Revision(content.raised));
+        }
+        database.commit(batch)?;
+        drop(database);
+        let sync = || {
+            self.disk.open(&self.file(), Open::Write)?.sync_data()?;
+            self.disk.sync_dir(&self.unfinished())?;
+            self.dir.create(&*self.disk)
+        };
+        sync().map_err(directory(self.file(), "sync"))?;
+        let (source, fingerprint) = (self.source.clone(), self.settings.fingerprint());
+        Ok(Record { restore: Some(Staged { source, fingerprint, content }), ..Record::default() })
+    }
+
+    /// Completes the directory, once the founders are stored. Safe to repeat after a crash.
+    pub fn publish(&self) -> Result<(), StartError> {
+        let Self { disk, dir, .. } = self;
+        let (members, identity) =
+            self.members(join_record::read(&**disk, dir)?.founders.as_ref())?;
+        let move_database = || {
+            if disk.exists(&self.file())? {
+                dir.forget_sums(&**disk)?;
+                disk.rename(&self.file(), &dir.database())?;
+            }
+            disk.sync_dir(&dir.snap())?;
+            self.remove_unfinished()?;
+            disk.sync_dir(dir.root())
+        };
+        move_database().map_err(directory(self.file(), "rename"))?;
+        restored::write_snapshot(&Snapshots::new(Arc::clone(disk), dir.snap()), &members)?;
+        let log = with_suffix(dir.wal().components().as_path(), ".staged");
+        for path in [&log, dir.wal()] {
+            wal::check_own(&**disk, path)?;
+        }
+        if self.exists(&log)? {
+            disk.remove_dir_all(&log).map_err(directory(&log, "remove"))?;
+        }
+        restored::write_log(disk, &log, identity, &members, self.files.wal)?;
+        // This replaces only an empty directory. Erasing the nonce syncs the new name.
+        disk.rename(&log, dir.wal()).map_err(directory(dir.wal(), "replace"))
+    }
+
+    fn members(&self, founders: Option<&Founders>) -> Result<(Vec<Member>, Identity), StartError> {
+        let Settings { name, members, token, .. } = &self.settings;
+        let listed =
+            members.clone().into_iter().map(|(name, peer_urls)| InitialMember { name, peer_urls });
+        first_members(name, &Vec::from_iter(listed), token, founders.map(Founders::cluster_id))
+    }
+
+    /// Removes the temporary directory, unless it belongs to an offline restore.
+    fn remove_unfinished(&self) -> io::Result<()> {
+        let (disk, path) = (&self.disk, self.unfinished());
+        if disk.exists(&path)? && disk.list(&path)?.iter().all(|name| name == Path::new(NAME)) {
+            disk.remove_dir_all(&path)?;
+        }
+        Ok(())
+    }
+
+    fn exists(&self, path: &Path) -> Result<bool, StartError> {
+        self.disk.exists(path).map_err(directory(path, "read"))
+    }
+}
+
+/// The revision of a database. A binary search finds it without reading all rows.
+pub fn revision_of(view: &View) -> Result<Revision, bolt::Error> {
+    // A compaction may have removed the newest rows.
+    let compacted = view.get(schema::META, schema::SCHEDULED_COMPACT)?;
+    let compacted = compacted.and_then(|row| schema::read_compaction(&row));
+    let (mut reached, mut beyond) = (compacted.map_or(1, |it| it.0.max(1)), i64::MAX);
+    while beyond - reached > 1 {
+        let middle = reached.midpoint(beyond);
+        let from = RevKey::first_of(Revision(middle)).encode(false);
+        match view.scan(schema::KEY, from.as_ref()).next_row()? {
+            Some(_) => reached = middle,
+            None => beyond = middle,
+        }
+    }
+    Ok(Revision(reached))
+}
