@@ -213,10 +213,11 @@ fn sim(root: &Path, release_builds: &Background) -> Result<Outcome> {
     // These runs are too few to judge the coverage of rare events, which the nightly proofs do.
     let first = 1000 * u64::from(comparison::seed()?.parse::<u32>()?);
     let seeds = |count: u64| format!("{first}..{}", first + count);
-    let commands: [&[&str]; 5] = [
+    let commands: [&[&str]; 6] = [
         &["--for", SIM_TIME, "-j", "2"],
         &["--auto-join", "--seeds", &seeds(180), "-j", "2"],
         &["--backup", "--seeds", &seeds(40), "-j", "2"],
+        &["--restore", "--seeds", &seeds(100), "-j", "2"],
         &["--backlog", "--seeds", &seeds(10), "-j", "2"],
         &["mutants", "--sample", "-j", "2"],
     ];

@@ -21,6 +21,7 @@ const USAGE: &str = "usage: sim SEED [--story]          run one seed; --story pr
        sim --auto-join ...         as above, with members that join by themselves and lose disks
        sim --backup ...            as above, with a continuous backup that is then restored
        sim --backlog ...           as above, with slow links, small bounds and continuing writes
+       sim --restore ...           as above, with members that found the cluster from a snapshot
        sim scenario NAME|ISSUE|all run scripted scenarios
        sim scenarios               list the scenarios
        sim mutants [--sample]      check that deliberate bugs are found (needs --features mutants)";
@@ -77,6 +78,7 @@ fn parse(words: &[String]) -> Result<Command, String> {
             "--auto-join" => mode = Mode::AutoJoin,
             "--backup" => mode = Mode::Backup,
             "--backlog" => mode = Mode::Backlog,
+            "--restore" => mode = Mode::Restore,
             "--story" => with_trace = true,
             number => seed = Some(number_of(number)?),
         }
@@ -137,6 +139,7 @@ fn command_of(mode: Mode) -> &'static str {
         Mode::Ordinary => "cargo run --release -p sim --",
         Mode::AutoJoin => "cargo run --release -p sim -- --auto-join",
         Mode::Backlog => "cargo run --release -p sim -- --backlog",
+        Mode::Restore => "cargo run --release -p sim -- --restore",
         Mode::Backup => "cargo run --release -p sim -- --backup",
     }
 }

@@ -426,6 +426,15 @@ impl Plan {
         }
     }
 
+    /// Generates the plan for `seed` in which machines restore a snapshot, and keep their disks.
+    pub fn draw_restore(seed: u64) -> Self {
+        let plan = Self::draw_joining(seed);
+        let upset = Some(Duration::from_secs(1 + seed % 3));
+        let joining = plan.joining.map(|joining| Joining { loss: None, upset, ..joining });
+        let founders = joining.map_or(plan.founders, |joining| joining.machines as u64);
+        Self { founders, joining, load: Self::quiet(seed, founders).load, ..plan }
+    }
+
     /// Generates the plan for `seed` in which members back up the cluster. Its clients are slower,
     /// so that their calls are spread over several bases and outages.
     pub fn draw_backups(seed: u64) -> Self {

@@ -32,6 +32,8 @@ pub enum Mode {
     Backup,
     /// Clients write without a pause, links are slow and bounds are small.
     Backlog,
+    /// Members found the cluster with `--restore-from`.
+    Restore,
 }
 
 impl Mode {
@@ -41,6 +43,7 @@ impl Mode {
             Self::Ordinary => run(seed, with_trace),
             Self::AutoJoin => run_joining(seed, with_trace),
             Self::Backlog => run_backlogs(seed, with_trace),
+            Self::Restore => run_restore(seed, with_trace),
             Self::Backup => run_backups(seed, with_trace),
         }
     }
@@ -99,6 +102,12 @@ fn run_backlogs(seed: u64, with_trace: bool) -> Report {
     let mut world = World::new(plan);
     world.trace = with_trace.then(Vec::new);
     judge(seed, world, |world| world.run_backlogs(writes))
+}
+
+fn run_restore(seed: u64, with_trace: bool) -> Report {
+    let mut world = World::new(Plan::draw_restore(seed));
+    world.trace = with_trace.then(Vec::new);
+    judge(seed, world, World::run_restore)
 }
 
 fn run_to_end(world: &mut World) -> Result<(), Failure> {

@@ -115,6 +115,18 @@ const BACKLOG_PER_THOUSAND_MIN: &[(Mark, u64)] = &[
     (Mark::LeaseExpired, 40_000),
 ];
 
+/// As [`PER_THOUSAND_MIN`], for runs with `--restore`.
+const RESTORE_PER_THOUSAND_MIN: &[(Mark, u64)] = &[
+    (Mark::Founded, 2_000),
+    (Mark::CrashWhileJoining, 1_000),
+    (Mark::CrashWhileStoring, 700),
+    (Mark::RequestsBlocked, 1_000),
+    (Mark::FullStrength, 900),
+];
+
+/// As [`ACKNOWLEDGED_MEDIAN_MIN`], for runs with `--restore`.
+const RESTORE_ACKNOWLEDGED_MEDIAN_MIN: u64 = 4;
+
 /// The sum of many runs.
 #[derive(Debug, Default)]
 pub struct Tally {
@@ -138,6 +150,9 @@ impl Tally {
             Mode::Backlog => (Mark::ORDINARY, BACKLOG_PER_THOUSAND_MIN, ACKNOWLEDGED_MEDIAN_MIN),
             Mode::AutoJoin => {
                 (Mark::JOINING, JOINING_PER_THOUSAND_MIN, JOINING_ACKNOWLEDGED_MEDIAN_MIN)
+            }
+            Mode::Restore => {
+                (Mark::JOINING, RESTORE_PER_THOUSAND_MIN, RESTORE_ACKNOWLEDGED_MEDIAN_MIN)
             }
             Mode::Backup => (Mark::BACKUP, BACKUP_PER_THOUSAND_MIN, BACKUP_ACKNOWLEDGED_MEDIAN_MIN),
         }

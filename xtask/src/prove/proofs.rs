@@ -735,6 +735,13 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[sim!("--", "--backup", "--seeds", "SEED+2000/40", "-j", "2")],
     },
     Proof {
+        name: "restore-sim",
+        claim: "In 2,000 simulated clusters that start with --restore-from, with crashes and \
+                partitions at every step, no member founds with other data, and all end with the \
+                snapshot's keys and every acknowledged write.",
+        commands: &[sim!("--", "--restore", "--seeds", "SEED+2000/100", "-j", "2")],
+    },
+    Proof {
         name: "backlog-sim",
         claim: "In 2,000 simulated clusters with slow links, small bounds and writes that never \
                 pause, every member catches up, and every backlog stays bounded.",

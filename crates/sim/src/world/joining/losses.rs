@@ -24,7 +24,7 @@ const CRASH_ONE_IN: u64 = 4;
 const CRASH_OPERATIONS_MAX: u64 = 50;
 
 impl World {
-    fn random_machine(&mut self) -> usize {
+    pub(super) fn random_machine(&mut self) -> usize {
         usize::try_from(self.rng.below(self.fleet.machines.len() as u64)).unwrap_or(0)
     }
 

@@ -19,6 +19,7 @@ mod other_clusters;
 mod process;
 mod promotion;
 mod quorum;
+mod restoring;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -124,6 +125,8 @@ pub(super) struct Fleet {
     /// The token of the machines, unless it is the usual one.
     token: Option<&'static str>,
     others: OtherClusters,
+    /// The `--restore-from` of each machine, in a run with `--restore`.
+    sources: Vec<Option<restoring::Snapshot>>,
 }
 
 fn peer_url(machine: usize) -> String {
@@ -227,9 +230,7 @@ impl World {
         self.cluster_members().is_some_and(|all| all.len() == count) && (0..count).all(is_voter)
     }
 
-    /// Ends a run with `--auto-join`. If a quorum of disks has survived, the healed cluster must
-    /// return to full strength by itself. In any case, no client may have seen a wrong answer.
-    pub fn finish_joining(&mut self) -> Result<(), Failure> {
+    fn heal_machines(&mut self) {
         self.fleet.faults = Joining::default();
         self.fleet.cut.clear();
         self.fleet.slow.clear();
@@ -237,6 +238,12 @@ impl World {
             machine.disk.crash_at(u64::MAX);
         }
         self.heal();
+    }
+
+    /// Ends a run with `--auto-join`. If a quorum of disks has survived, the healed cluster must
+    /// return to full strength by itself. In any case, no client may have seen a wrong answer.
+    pub fn finish_joining(&mut self) -> Result<(), Failure> {
+        self.heal_machines();
         let is_at_risk = self.fleet.is_quorum_at_risk;
         let until =
             self.now() + if is_at_risk { WITHOUT_QUORUM_TIME } else { FULL_STRENGTH_TIME_MAX };

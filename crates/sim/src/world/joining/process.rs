@@ -1,12 +1,12 @@
-//! The process of a machine without a member: executes the steps of [`Joiner`] on its disk.
+//! The process of a machine without a member: executes the steps of `node::join` on its disk.
 //!
 //! *Contract.* Mirrors the steps that `server` takes around `node::join`, in the same order.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{ClusterId, MemberId, Rng};
-use node::join::{Founders, Joiner, Outcome, Settings, Step};
+use base::{ClusterId, MemberId};
+use node::join::{Founders, Outcome, Settings, Step};
 use storage::datadir::DataDir;
 use storage::disk::{Disk, SimDisk};
 use worker::bootstrap::{self, FileOptions, Identity, StartError};
@@ -28,7 +28,7 @@ const DOWN_MAX: Duration = Duration::from_secs(1);
 fn complete(disk: &SimDisk, settings: &Settings, files: &FileOptions) -> Result<(), StartError> {
     let (disk, dir) = (Arc::new(disk.clone()) as Arc<dyn Disk>, DataDir::new(ROOT));
     let record = join_record::read(&*disk, &dir)?;
-    if record.is_founding() {
+    if record.is_founding() && record.restore.is_none() {
         let Settings { name, members, token, .. } = settings;
         let (founders, ..) = lifecycle::found(members.len() as u64);
         let cluster = record.founders.as_ref().map(Founders::cluster_id);
@@ -54,7 +54,7 @@ impl World {
         }
     }
 
-    fn files_of(&self, machine: usize) -> FileOptions {
+    pub(super) fn files_of(&self, machine: usize) -> FileOptions {
         self.plan.settings[machine % self.plan.settings.len()].files()
     }
 
@@ -66,12 +66,10 @@ impl World {
         if dir.is_initialized(disk).is_ok_and(|has_wal| has_wal) {
             return self.start_member(machine);
         }
-        let record = match join_record::read(disk, &dir) {
-            Ok(record) => record,
+        let (joiner, step) = match self.new_joiner(machine) {
+            Ok(started) => started,
             Err(error) => return self.disk_failed(machine, &error),
         };
-        let rng = Rng::new(self.rng.next_u64());
-        let (joiner, step) = Joiner::new(self.join_settings(machine), record, rng);
         self.fleet.machines[machine].joiner = Some(joiner);
         self.execute(machine, step)
     }
@@ -111,6 +109,12 @@ impl World {
             Step::Pause(pause, _) => self.plan_joining(pause, Event::Ends(caller, Outcome::Done)),
             Step::Found => {
                 self.coverage.add(Mark::Founded);
+                if let Some(staging) = self.staging(machine, &disk) {
+                    self.arm_crash(machine);
+                    if let Err(error) = staging.publish() {
+                        return self.disk_failed(machine, &error);
+                    }
+                }
                 return self.start_member(machine);
             }
             Step::Join(id, membership) => return self.join(machine, id, membership.cluster),
