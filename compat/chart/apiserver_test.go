@@ -187,6 +187,7 @@ func TestAPIServerAcceptsTheChart(t *testing.T) {
 	s.checkUnfinishedRollout()
 	s.checkSelfSignedPeers()
 	s.checkNewDependency()
+	s.checkRestore()
 
 	// The server rejects an upgrade that changes an immutable field of the StatefulSet.
 	must(t, s.deploy("old", []string{"testdata/bitnami-layout"}))

@@ -112,11 +112,11 @@ func TestTakeover(t *testing.T) {
 	}
 }
 
-// TestRestore follows docs/tasks/helm.md: the first volume gets a cluster of one member, and the other pods join it.
+// TestRestore follows docs/tasks/recovery.md, with a copy of the snapshot on each volume.
 func TestRestore(t *testing.T) {
 	t.Parallel()
 	r := install(t, rand.Perm(3), quick...)
-	directory, name := t.TempDir(), r.podName(0)
+	directory := t.TempDir()
 	// Only the writes before the snapshot must survive.
 	r.writer.mu.Lock()
 	saved := maps.Clone(r.writer.acknowledged)
@@ -126,19 +126,18 @@ func TestRestore(t *testing.T) {
 	for ordinal := range r.pods {
 		r.deletePod(ordinal, syscall.SIGTERM)
 	}
-	url := fmt.Sprintf("http://%s.kv-quorate-headless.%s.svc.cluster.local:2380", name, namespace)
-	run(t, packaged+"/etcdutl", "snapshot", "restore", directory+"/backup.db", "--data-dir", directory+"/data",
-		"--name", name, "--initial-advertise-peer-urls", url, "--initial-cluster", name+"="+url,
-		"--initial-cluster-token", "restored", "--bump-revision", "1000000000", "--mark-compacted")
-	data := r.claim("data-"+name) + "/data"
-	must(t, os.Rename(data, data+".old"))
-	run(t, "cp", "-r", directory+"/data", data)
-	run(t, "chown", "-R", "65532:65532", data)
-	r.deleteClaim(1)
-	r.deleteClaim(2)
+	for ordinal := range 3 {
+		run(t, "install", "-m", "0644", directory+"/backup.db", r.claim("data-"+r.podName(ordinal)))
+	}
 	r.writer.mu.Lock()
 	r.writer.acknowledged = saved
 	r.writer.mu.Unlock()
-	r.reconcile()
-	r.writer.check("a restore")
+	r.values = append(r.values, "restore.id=monday")
+	r.helm("upgrade", ours(append(r.values, "restore.from=/data/backup.db")...))
+	r.ids = r.writer.check("a restore")
+	r.helm("upgrade", ours(r.values...))
+	r.check("clearing restore.from", -1)
+	_, err := os.Stat(r.claim("data-"+r.podName(0)) + "/data/member/snap/db")
+	must(t, err)
+	r.loseVolume(1)
 }

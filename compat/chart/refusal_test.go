@@ -298,3 +298,18 @@ func (s *apiServer) checkNewDependency() {
 		s.t.Error("the shrink job would wait for pods that do not exist")
 	}
 }
+
+// checkRestore skips and repeats the steps of docs/tasks/recovery.md.
+func (s *apiServer) checkRestore() {
+	const restore = "restore.from=s3://bucket/kv,restore.id=monday"
+	must(s.t, s.deploy("lost", ours()))
+	s.fails("lost", reusing("restore.from=s3://bucket/kv"), "needs restore.id")
+	s.refuses("lost", reusing("restore.id=monday"), "would leave their data")
+	s.fails("lost", reusing(restore), "all members must stop")
+	must(s.t, s.send("PATCH", "/apis/apps/v1/namespaces/"+namespace+"/statefulsets/lost-quorate", `{"spec": {"replicas": 0}}`))
+	must(s.t, s.deploy("lost", append(reusing(restore), "--force-conflicts")))
+	must(s.t, s.deploy("lost", reusing(restore)))
+	must(s.t, s.deploy("lost", reusing("restore.from=")))
+	s.refuses("lost", reusing(restore), "choose a new restore.id")
+	s.refuses("lost", append(ours(), "--reset-values"), "would leave their data")
+}

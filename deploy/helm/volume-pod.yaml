@@ -1,5 +1,5 @@
-# A pod through which `kubectl cp` reaches the volume of a stopped member. See "Backup and restore" in
-# docs/tasks/helm.md. The user and the group must equal those in the release's podSecurityContext.
+# A pod through which `kubectl cp` reaches the volume of a stopped member. See "Helm" in
+# docs/tasks/recovery.md. The user and the group must equal those in the release's podSecurityContext.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -96,9 +96,23 @@ backup:
   credentialsSecret: ""
   # For web identity: with annotations, the chart creates a service account for the members.
   serviceAccountAnnotations: {}
-  # The secret with the secret key. Only the verification of an encrypted backup needs it.
+  # The secret with the secret key. Only verifying and restoring an encrypted backup need it.
   identitySecret: ""
   identitySecretKey: identity
+
+# Replaces the cluster's data; see docs/tasks/recovery.md. The credentials and the secret key are
+# those under `backup`.
+restore:
+  # The URL of a continuous backup or of a snapshot, or a path in every pod. Clear it afterwards.
+  from: ""
+  # A new name for each restore, such as 2026-12-18. It selects the data directory, so keep it.
+  id: ""
+  # For a continuous backup: a time such as 2026-12-18T14:03:00Z or a revision, and the timeline.
+  at: ""
+  revision: ""
+  timeline: ""
+  # How far the revision is raised. The default is 1000000000.
+  bumpRevision: ""
 
 service:
   type: ClusterIP
@@ -194,6 +208,7 @@ skipCheck:
   network: 0
   preStop: 0
   quorum: 0
+  restore: 0
   secrets: 0
   security: 0
   shrink: 0

@@ -21,8 +21,10 @@
 {{/* Rejects values with which the backup would silently not work. */}}
 {{- define "quorate.checkBackup" -}}
 {{- $backup := .Values.backup | default dict }}
-{{- $hasFlags := include "quorate.backupFlags" . | fromJsonArray }}
-{{- if and (or $hasFlags $backup.credentialsSecret $backup.serviceAccountAnnotations) (not $backup.to) }}
+{{- $hasFlags := without (include "quorate.backupFlags" . | fromJsonArray) "--backup-identity-file=/etc/quorate/backup/identity" }}
+{{- /* A restore uses the credentials and the secret key too. */}}
+{{- $hasAccess := or $backup.identitySecret $backup.credentialsSecret $backup.serviceAccountAnnotations }}
+{{- if and (or $hasFlags (and $hasAccess (not (.Values.restore | default dict).id))) (not $backup.to) }}
   {{- fail "backup has settings, but no location; set backup.to" }}
 {{- end }}
 {{- if and $backup.serviceAccountAnnotations .Values.serviceAccountName }}

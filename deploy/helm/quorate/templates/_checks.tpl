@@ -28,7 +28,7 @@
 {{- $pod := (include "quorate.memberTemplate" . | fromYaml).spec }}
 {{- $settings := include "quorate.settings" $pod | fromJson }}
 {{- if hasKey $settings "ETCD_FORCE_NEW_CLUSTER" }}
-  {{- fail "with --force-new-cluster, every pod would form its own cluster; remove it, and follow \"Backup and restore\" in docs/tasks/helm.md" }}
+  {{- fail "with --force-new-cluster, every pod would form its own cluster; remove it, and follow docs/tasks/recovery.md" }}
 {{- end }}
 {{- if hasKey $settings "ETCD_CONFIG_FILE" }}
   {{- fail "with --config-file, the members would ignore the chart's flags, including those for TLS; put the settings in extraArgs" }}

@@ -44,7 +44,7 @@ spec:
       {{- include "quorate.container" . | nindent 6 }}
       args:
         - --name=$(POD_NAME)
-        - --data-dir=/data/data
+        - --data-dir={{ include "quorate.dataDirectory" . }}
         - --auto-join
         - --initial-cluster-token={{ $fullname }}.{{ .Release.Namespace }}
         - --listen-client-urls={{ include "quorate.scheme" $client }}://0.0.0.0:2379
@@ -75,6 +75,9 @@ spec:
         - --peer-auto-tls
         {{- end }}
         {{- range include "quorate.backupFlags" . | fromJsonArray }}
+        - {{ quote . }}
+        {{- end }}
+        {{- range include "quorate.restoreFlags" . | fromJsonArray }}
         - {{ quote . }}
         {{- end }}
         {{- range .Values.extraArgs }}

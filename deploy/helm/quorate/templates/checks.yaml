@@ -4,6 +4,7 @@
 {{- include "quorate.checkPreStop" . }}
 {{- include "quorate.checkImmutable" . }}
 {{- include "quorate.checkDataDirectory" . }}
+{{- include "quorate.checkRestore" . }}
 {{- include "quorate.checkSecurity" . }}
 {{- include "quorate.checkNetwork" . }}
 {{- include "quorate.checkSecrets" . }}
