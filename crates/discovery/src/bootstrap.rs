@@ -25,6 +25,7 @@ use peer::client::{self, Cluster, Versions};
 use peer::{Client, Version};
 use worker::bootstrap::{Identity, InitialMember, cluster_id, member_id};
 
+use crate::auto_join::find_restoring;
 use crate::peers::{self, Address};
 use crate::{Joined, NotJoined, old_peers, origin};
 
@@ -113,8 +114,8 @@ fn other_founders(config: &Config, cluster: &InitialCluster) -> Vec<Address> {
 
 /// Fails if another member has seen this member start before. It has then lost its data, and a
 /// fresh start would break its earlier votes and acknowledgements. Also fails if another member
-/// has a cluster that this member cannot found. Returns whether any member confirms that
-/// this member has not started.
+/// has or is restoring a cluster that this member cannot found. Returns whether any member confirms
+/// that this member has not started.
 async fn refuse_second_start(
     config: &Config,
     client: &Client,
@@ -126,7 +127,16 @@ async fn refuse_second_start(
         own.map(|(_, urls)| urls.iter().map(Url::to_string).collect()).unwrap_or_default();
     let own = member_id(&urls, &config.initial_cluster_token);
     let mut is_confirmed = false;
-    let running = peers::clusters(client, &others, FOUNDING_TIMEOUT, false).await;
+    let (running, restoring) = tokio::join!(
+        peers::clusters(client, &others, FOUNDING_TIMEOUT, false),
+        find_restoring(client, &others, FOUNDING_TIMEOUT)
+    );
+    if let Some((url, content)) = restoring {
+        return Err(format!(
+            "refusing to found an empty cluster: the member at {url} is restoring {content}; give \
+             this member the same --restore-from"
+        ));
+    }
     for cluster in &running {
         let known = cluster.members.iter().find(|member| member.id == own);
         if known.is_some_and(|member| !member.client_urls.is_empty()) {

@@ -12,4 +12,5 @@ mod password;
 mod survey;
 
 pub use admin::Admin;
+pub(crate) use survey::find_restoring;
 pub use survey::{ask_all, check_versions};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use net::Url;
-use node::join::{Answer, Failure, Membership, Settings, Status, Survey};
+use node::join::{Answer, Content, Failure, Membership, Settings, Status, Survey};
 use peer::Client;
 use peer::client::{CallError, ClientError};
 use tokio::task::JoinSet;
@@ -62,6 +62,25 @@ async fn ask(client: &Client, url: &str, within: Duration) -> Result<Answer, Str
         Status::HasData { .. } => members().await,
     };
     Ok(Answer::Reached { status, membership })
+}
+
+/// Finds a member at `urls` that has read its `--restore-from`, and waits for the other founders.
+pub(crate) async fn find_restoring(
+    client: &Client,
+    urls: &[Url],
+    within: Duration,
+) -> Option<(Url, Content)> {
+    let mut asked = JoinSet::new();
+    for url in urls {
+        let (client, url) = (client.clone(), url.clone());
+        asked.spawn(async move {
+            match serde_json::from_slice(&client.join_status(&url, within).await.ok()?).ok()? {
+                Status::Empty { restore, .. } => Some((url, restore?)),
+                Status::HasData { .. } => None,
+            }
+        });
+    }
+    asked.join_all().await.into_iter().flatten().next()
 }
 
 /// Fails if this member cannot work with the versions of the other members. The check precedes the
