@@ -45,7 +45,8 @@ impl Cluster {
             let path = holder.path.join(FILE);
             let config = Config::from_file(&path.to_string_lossy(), &mut Vec::new());
             let config = config.map_err(|error| {
-                fail(format!("{error}; correct the file, or delete a removed member's directory"))
+                let remedy = "correct the file, or move a removed member's directory elsewhere";
+                fail(format!("{error}; {remedy}"))
             })?;
             let peers = &config.initial_advertise_peer_urls;
             let urls = peers.iter().chain(&config.advertise_client_urls);

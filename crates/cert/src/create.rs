@@ -50,8 +50,8 @@ pub(crate) static ADD_MEMBER: Command = Command {
     long: "\
 Create the certificate and the configuration file of a member that joins the cluster.
 
-Write the member as for init. Its file lists every member that has a directory, so first delete
-those of removed members. --install-dir and --data-dir default to those of the other members.
+Write the member as for init. Its file lists every member that has a directory, so first move
+away those of removed members. --install-dir and --data-dir default to those of the other members.
 Settings that all the other files share are copied, and a warning names the rest.",
     example: "{tool} add-member m4=10.0.0.4,etcd.example.com",
     args: Args::Exactly(1),

@@ -154,7 +154,7 @@ impl Directory {
     /// The place for a new member or user. Fails if the name is taken.
     pub(crate) fn new_holder(&self, kind: Kind, name: &str) -> Outcome<Holder> {
         let path = self.path.join(kind.directory).join(name);
-        require_absent(&path, "use renew, or delete that directory to start again")?;
+        require_absent(&path, "use renew, or move that directory elsewhere to start again")?;
         Ok(Holder { kind, name: name.to_owned(), path })
     }
 

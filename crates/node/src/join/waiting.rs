@@ -24,8 +24,8 @@ pub enum Waiting {
     NotStaged(Vec<String>),
     /// This member has `--restore-from`, but the named member has data.
     #[error(
-        "member {0} already belongs to a cluster; to restore, restart it with an empty data \
-         directory and the same --restore-from and --initial-cluster; to join its cluster instead, \
+        "member {0} already belongs to a cluster; to restore, stop it, move its data aside, and \
+         start it with the same --restore-from and --initial-cluster; to join its cluster instead, \
          remove --restore-from from this member"
     )]
     RestoreBesideCluster(String),
