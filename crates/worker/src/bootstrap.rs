@@ -45,8 +45,8 @@ use crate::damaged::{self, Damaged};
 pub use crate::inspect::check_new;
 use crate::inspect::{Found, check_database, check_log, last_entry};
 use crate::old_members::OldMembers;
-use crate::origin;
 use crate::v2_migration::{Inspection, LastSnapshot, V2Data};
+use crate::{origin, staging};
 
 /// The reasons why a member cannot start. Each message is a single line.
 #[derive(Debug, Error)]
@@ -201,7 +201,7 @@ pub enum StartError {
     /// The directory holds the temporary files of an unfinished restore.
     #[error(
         "{}: left by a restore that was interrupted or is still running; start again with \
-         --restore-from, or remove this directory to restore offline or to start without data",
+         --restore-from, or move it elsewhere to restore offline or to start without data",
         .0.display()
     )]
     Unfinished(PathBuf),
@@ -536,9 +536,9 @@ pub fn open(
     }
     let fresh_restore = state.filter(|store| origin::is_fresh_restore(store, &at, log.entries()));
     let is_fresh_restore = fresh_restore.is_some();
+    let unhashed = fresh_restore.filter(|_| !staging::has_published(&**disk, dir, identity));
     // Everything is checked; changes begin here.
-    let origin =
-        if role == Role::Tool { None } else { origin::establish(&**disk, dir, fresh_restore)? };
+    let origin = if role == Role::Tool { None } else { origin::establish(&**disk, dir, unhashed)? };
     let recovered = found.replaces();
     // A received database is loaded again after it has been renamed.
     let inspected = inspected.filter(|_| recovered.is_none());

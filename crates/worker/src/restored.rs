@@ -89,11 +89,11 @@ pub fn write_log(
 
 /// Writes the snapshot file from which the log starts. etcd 3.6 reads the members from it.
 pub fn write_snapshot(snapshots: &Snapshots, members: &[Member]) -> Result<(), snap::Error> {
-    let listed = members.iter().map(|member| proto::Member {
+    let listed = members.iter().map(|member| Member {
         id: member.id,
         name: member.name.clone(),
         peer_urls: member.peer_urls.clone(),
-        ..proto::Member::default()
+        ..Member::default()
     });
     let index = LogIndex(members.len() as u64);
     let data = document(&Document { index, members: listed.collect(), ..Document::default() });

@@ -112,8 +112,8 @@ impl Staging {
     /// Completes the directory, once the founders are stored. Safe to repeat after a crash.
     pub fn publish(&self) -> Result<(), StartError> {
         let Self { disk, dir, .. } = self;
-        let (members, identity) =
-            self.members(join_record::read(&**disk, dir)?.founders.as_ref())?;
+        let record = join_record::read(&**disk, dir)?;
+        let (members, identity) = self.members(record.founders.as_ref())?;
         let move_database = || {
             if disk.exists(&self.file())? {
                 dir.forget_sums(&**disk)?;
@@ -125,6 +125,13 @@ impl Staging {
         };
         move_database().map_err(directory(self.file(), "rename"))?;
         restored::write_snapshot(&Snapshots::new(Arc::clone(disk), dir.snap()), &members)?;
+        if let Some(Staged { content, .. }) = record.restore {
+            // The founders have compared this checksum, so the start need not hash every row.
+            let origin = origin::Origin { revision: content.raised, digest: content.checksum };
+            let founders = members.iter().map(|member| member.id.get()).collect();
+            let record = origin::Record { origin, founders, admitted: vec![], shown: vec![] };
+            origin::write(&**disk, dir, &record)?;
+        }
         let log = with_suffix(dir.wal().components().as_path(), ".staged");
         for path in [&log, dir.wal()] {
             wal::check_own(&**disk, path)?;
@@ -156,6 +163,13 @@ impl Staging {
     fn exists(&self, path: &Path) -> Result<bool, StartError> {
         self.disk.exists(path).map_err(directory(path, "read"))
     }
+}
+
+/// Whether [`Staging::publish`] has written the log with this identity, and so the origin too. No
+/// other restore yields the same cluster ID.
+pub(crate) fn has_published(disk: &dyn Disk, dir: &DataDir, identity: Identity) -> bool {
+    let Record { restore, founders, .. } = join_record::read(disk, dir).unwrap_or_default();
+    restore.is_some() && founders.is_some_and(|it| it.cluster_id() == identity.cluster)
 }
 
 /// The revision of a database. A binary search finds it without reading all rows.

@@ -12,6 +12,7 @@
 mod progress;
 mod source;
 mod stage;
+mod write_behind;
 
 use std::sync::Arc;
 

@@ -17,6 +17,7 @@ use worker::staging::{Staging, revision_of};
 
 use super::progress::Monitor;
 use super::source::Source;
+use super::write_behind::syncing;
 use crate::backup::keys;
 
 /// The page cache for a snapshot, of which only a few rows are read.
@@ -96,7 +97,9 @@ fn from_snapshot(
         done += bytes;
         monitor.report(Progress { done, total }).continue_value().ok_or(RestoreError::Cancelled)
     };
-    let copied = backup::copy_snapshot(name, reader, scratch, &mut advance);
+    let copied =
+        syncing(scratch.path, || backup::copy_snapshot(name, reader, scratch, &mut advance))
+            .map_err(|error| format!("cannot sync {}: {error}", scratch.path.display()))?;
     let checksum = copied.map_err(|error| match error.is_damage() {
         true => format!(
             "{name} is damaged or is no snapshot, because its checksum does not match; use a \
