@@ -19,6 +19,11 @@ An upgrade that is known not to shrink runs no pod, so that it can repair a clus
 {{- $installed = $max }}
 {{- end }}
 {{- end }}
+{{- /* A restore founds a cluster of the new size, and its stopped members could not answer the job. */}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) | dig "spec" "replicas" 0 }}
+{{- if and (.Values.restore | default dict).from (not $running) }}
+{{- $installed = $replicas }}
+{{- end }}
 {{- $hooks = gt $installed $replicas | ternary "pre-upgrade,pre-rollback" "pre-rollback" }}
 {{- include "quorate.job" (dict "root" . "name" "shrink" "hooks" $hooks "args" $args) }}
 {{- end }}
