@@ -33,6 +33,16 @@ pub fn write(disk: &dyn Disk, dir: &DataDir, record: &Record) -> Result<(), Star
         .map_err(directory(&dir.member().join(NAME), "write"))
 }
 
+/// Replaces an existing record with the default one. It writes whatever the file has, because a
+/// killed process may not have synced it.
+pub(crate) fn reset(disk: &dyn Disk, dir: &DataDir) -> Result<(), StartError> {
+    let path = dir.member().join(NAME);
+    if disk.exists(&path).map_err(directory(&path, "read"))? {
+        write(disk, dir, &Record::default())?;
+    }
+    Ok(())
+}
+
 /// Erases the nonce, and returns the remaining record. Call this at every start, once the WAL is
 /// complete and before the member takes part in raft.
 pub fn erase_nonce(disk: &dyn Disk, dir: &DataDir) -> Result<Record, StartError> {

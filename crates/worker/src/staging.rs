@@ -1,13 +1,13 @@
 //! The files of `--restore-from`, from an empty directory to an ordinary restored one.
 //!
 //! ```text
-//!  begin ─► member.tmp/staged.db ─► seal ─► node::join ─► publish: snap/db, *.snap, then the WAL
+//!  begin ─► snap/db.tmp.staged ─► seal ─► node::join ─► publish: snap/db, *.snap, then the WAL
 //! ```
 //!
 //! *Invariants.*
 //! 1. A stored nonce stands for one durable database: it is erased before that file is replaced.
 //! 2. The WAL appears last, by a rename. Until then, a member without the flag refuses to start.
-//! 3. Nothing is removed but the staged database and the unfinished WAL.
+//! 3. Nothing is removed but the staged database, the empty marker and the unfinished WAL.
 //!
 //! *Absent.* Reading the source (crate `server`).
 
@@ -29,7 +29,8 @@ use crate::bootstrap::{
 };
 use crate::{join_record, origin, restored};
 
-const NAME: &str = "staged.db";
+/// If the restore is abandoned, a member of either product removes a file with this prefix.
+const NAME: &str = "db.tmp.staged";
 
 /// The restore of a member that has no WAL.
 #[derive(Clone)]
@@ -47,14 +48,15 @@ pub struct Staging {
 }
 
 impl Staging {
-    /// The temporary directory.
-    pub fn unfinished(&self) -> PathBuf {
+    /// An empty directory that marks the restore as unfinished.
+    fn marker(&self) -> PathBuf {
         self.dir.root().join(datadir::UNFINISHED)
     }
 
-    /// The file in which the caller builds the database.
+    /// The file in which the caller builds the database. It lies beside its final name, so that
+    /// the rename changes only one directory.
     pub fn file(&self) -> PathBuf {
-        self.unfinished().join(NAME)
+        self.dir.snap().join(NAME)
     }
 
     /// The record of an earlier start, if the others may have founded the cluster with its
@@ -72,22 +74,25 @@ impl Staging {
 
     /// Removes what an earlier attempt has staged, and fails unless the directory then has no data.
     pub fn discard(&self) -> Result<(), StartError> {
-        // The record is written whatever it has, because a killed process may not have synced it.
-        if self.exists(&self.file())? && self.exists(&self.dir.member())? {
-            join_record::write(&*self.disk, &self.dir, &Record::default())?;
+        if self.exists(&self.file())? {
+            join_record::reset(&*self.disk, &self.dir)?;
+            self.disk.remove(&self.file()).map_err(directory(self.file(), "remove"))?;
         }
-        self.remove_unfinished().map_err(directory(self.unfinished(), "remove"))?;
+        self.remove_marker().map_err(directory(self.marker(), "remove"))?;
         check_new(&*self.disk, &self.dir, &self.files)?;
         origin::forget(&*self.disk, &self.dir)
     }
 
-    /// Creates the directory of [`Self::file`]. Call [`Self::discard`] first.
+    /// Creates the marker and the directory of [`Self::file`]. Call [`Self::discard`] first.
     pub fn begin(&self) -> Result<(), StartError> {
         // An operator may have removed the staged database, but not its record.
         if join_record::read(&*self.disk, &self.dir)?.restore.is_some() {
-            join_record::write(&*self.disk, &self.dir, &Record::default())?;
+            join_record::reset(&*self.disk, &self.dir)?;
         }
-        self.disk.create_dir_all(&self.unfinished()).map_err(directory(self.unfinished(), "create"))
+        for path in [self.marker(), self.dir.snap()] {
+            self.disk.create_dir_all(&path).map_err(directory(&path, "create"))?;
+        }
+        Ok(())
     }
 
     /// Gives the database in [`Self::file`] its members and its revision, and makes it durable.
@@ -101,7 +106,8 @@ impl Staging {
         drop(database);
         let sync = || {
             self.disk.open(&self.file(), Open::Write)?.sync_data()?;
-            self.disk.sync_dir(&self.unfinished())?;
+            self.disk.sync_dir(&self.dir.snap())?;
+            self.disk.sync_dir(self.dir.root())?;
             self.dir.create(&*self.disk)
         };
         sync().map_err(directory(self.file(), "sync"))?;
@@ -120,7 +126,7 @@ impl Staging {
                 disk.rename(&self.file(), &dir.database())?;
             }
             disk.sync_dir(&dir.snap())?;
-            self.remove_unfinished()?;
+            self.remove_marker()?;
             disk.sync_dir(dir.root())
         };
         move_database().map_err(directory(self.file(), "rename"))?;
@@ -151,10 +157,10 @@ impl Staging {
         first_members(name, &Vec::from_iter(listed), token, founders.map(Founders::cluster_id))
     }
 
-    /// Removes the temporary directory, unless it belongs to an offline restore.
-    fn remove_unfinished(&self) -> io::Result<()> {
-        let (disk, path) = (&self.disk, self.unfinished());
-        if disk.exists(&path)? && disk.list(&path)?.iter().all(|name| name == Path::new(NAME)) {
+    /// Removes the marker, unless it holds the files of an offline restore.
+    fn remove_marker(&self) -> io::Result<()> {
+        let (disk, path) = (&self.disk, self.marker());
+        if disk.exists(&path)? && disk.list(&path)?.is_empty() {
             disk.remove_dir_all(&path)?;
         }
         Ok(())

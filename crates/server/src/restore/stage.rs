@@ -2,6 +2,7 @@
 //!
 //! *Invariants.* The source is streamed. A failure removes what was written, and is one line.
 
+use std::fs;
 use std::io::Read;
 
 use backup::choice::{self, format_time};
@@ -36,6 +37,9 @@ pub(super) fn run(
         if !is_cancelled() {
             // If this fails too, the next start removes the file.
             drop(staging.discard());
+            // This removes only empty directories.
+            let dir = &staging.dir;
+            drop(fs::remove_dir(dir.snap()).and_then(|()| fs::remove_dir(dir.member())));
         }
         monitor.shortage.unwrap_or_else(|| error.to_string())
     })
