@@ -309,6 +309,7 @@ func (s *apiServer) checkRestore() {
 	must(s.t, s.send("PATCH", "/apis/apps/v1/namespaces/"+namespace+"/statefulsets/lost-quorate", `{"spec": {"replicas": 0}}`))
 	must(s.t, s.deploy("lost", append(reusing(restore), "--force-conflicts")))
 	must(s.t, s.deploy("lost", reusing(restore)))
+	s.fails("lost", reusing("restore.from=,restore.timeline=ab"), "would apply to the next restore")
 	must(s.t, s.deploy("lost", reusing("restore.from=")))
 	s.refuses("lost", reusing(restore), "choose a new restore.id")
 	s.refuses("lost", append(ours(), "--reset-values"), "would leave their data")

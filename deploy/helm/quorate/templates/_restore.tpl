@@ -3,7 +3,7 @@
 /data/{{ with (.Values.restore | default dict).id }}restored-{{ . }}{{ else }}data{{ end }}
 {{- end }}
 
-{{/* The flags of a restore, as a JSON list. Clearing restore.from removes them all. */}}
+{{/* The flags of a restore, as a JSON list. */}}
 {{- define "quorate.restoreFlags" -}}
 {{- $restore := .Values.restore | default dict }}
 {{- $flags := list }}
@@ -22,7 +22,10 @@
 {{- if and $restore.from (not $restore.id) }}
   {{- fail "restore.from needs restore.id, which names the new data directory; choose a name that no earlier restore had, such as today's date" }}
 {{- end }}
-{{- if and $restore.from $restore.at $restore.revision }}
+{{- if and (not $restore.from) (or $restore.at $restore.revision $restore.timeline) }}
+  {{- fail "restore.at, restore.revision and restore.timeline would apply to the next restore; clear them together with restore.from: --set restore.from=,restore.at=,restore.revision=,restore.timeline=" }}
+{{- end }}
+{{- if and $restore.at $restore.revision }}
   {{- fail "restore.at and restore.revision both name a moment; clear one" }}
 {{- end }}
 {{- $installed := include "quorate.installedSettings" . | fromJson }}
