@@ -391,6 +391,18 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
+        name: "restore",
+        claim: "With --restore-from, three members serve a 2 GB snapshot in at most half the time \
+                that etcdutl and etcd need, each within 512 MiB of memory.",
+        commands: &[
+            DIST,
+            compat!(
+                "^TestRestoreTimeAndMemory$",
+                &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_SNAPSHOT_MB", "2000/8")]
+            ),
+        ],
+    },
+    Proof {
         name: "kubernetes",
         claim: "Measures how many node lease renewals one member handles, alone and within the \
                 request mix of API servers. Compares with etcd, and extrapolates to a million \
