@@ -105,6 +105,8 @@ func slipsAfterFounding(d drill, a, b, c *harness.Member) {
 	d.restart(c)
 	d.restart(b)
 	d.serves("newer", newer)
+	d.t.Log("step 3: a later restore has the same source, and b keeps its directory")
+	d.exits(b, "needs an empty data directory", from)
 	c.Kind = harness.Ours
 	d.returnTo(".old", "last", last)
 }

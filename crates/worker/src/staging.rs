@@ -178,6 +178,17 @@ pub(crate) fn has_published(disk: &dyn Disk, dir: &DataDir, identity: Identity) 
     restore.is_some() && founders.is_some_and(|it| it.cluster_id() == identity.cluster)
 }
 
+/// Forgets the source of a finished restore, at a start without the flag. The same flag then asks
+/// for a new restore, which is refused, instead of being taken for a restart.
+pub fn forget_source(disk: &dyn Disk, dir: &DataDir) -> Result<(), StartError> {
+    let mut record = join_record::read(disk, dir).unwrap_or_default();
+    let Some(staged) = record.restore.as_mut().filter(|it| !it.source.is_empty()) else {
+        return Ok(());
+    };
+    staged.source.clear();
+    join_record::write(disk, dir, &record)
+}
+
 /// The revision of a database. A binary search finds it without reading all rows.
 pub fn revision_of(view: &View) -> Result<Revision, bolt::Error> {
     // A compaction may have removed the newest rows.

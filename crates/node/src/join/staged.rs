@@ -27,7 +27,7 @@ impl fmt::Display for Content {
 /// A complete and durable database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Staged {
-    /// The flags that have named the source.
+    /// The flags that have named the source. Empty once the member has started without them.
     pub source: String,
     /// The configuration whose members the database lists.
     pub fingerprint: Fingerprint,

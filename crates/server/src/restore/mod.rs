@@ -100,8 +100,10 @@ fn check_restored(Staging { dir, source, .. }: &Staging) -> Result<(), StartErro
             .emit();
             return Ok(());
         }
-        Some(staged) => format!(" that was restored from {}", staged.source),
-        None => String::new(),
+        Some(staged) if !staged.source.is_empty() => {
+            format!(" that was restored from {}", staged.source)
+        }
+        _ => String::new(),
     };
     let member = dir.member();
     let mut paths = member.display().to_string();
