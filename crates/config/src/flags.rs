@@ -367,7 +367,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Backup "backup-verify-interval" "0s" set!(days backup.verify_interval), "How often a member restores the backup as a test and checks its hash (0: never). Not in etcd.";
     Backup "backup-identity-file" "" set!(text backup.identity_file), "The file with an age secret key. Only verifying and restoring an encrypted backup need it. Not in etcd.";
     Backup "restore-from" "" set!(text restore.from), "Found a new cluster from this snapshot or continuous backup, given as a path or URL. Set it on all members, with empty data directories, and remove it afterwards. Not in etcd.";
-    Backup "restore-at" "" set!(Text restore.at_ms = |text| crate::restore::parse_time(text)), "Restore the continuous backup to this time, such as 2026-12-18T14:03:00Z, instead of its latest state. Not in etcd.";
+    Backup "restore-at" "" set!(Time restore.at_ms = |text| crate::restore::parse_time(text)), "Restore the continuous backup to this time, such as 2026-12-18T14:03:00Z, instead of its latest state. Not in etcd.";
     Backup "restore-revision" "" set!(Unsigned restore.revision = |text| value::parse_u64(text).map(Some)), "Restore the continuous backup to this revision instead of its latest state. Not in etcd.";
     Backup "restore-timeline" "" set!(text restore.timeline), "The ID of the timeline to restore, or its first digits; needed if the continuous backup has several. Not in etcd.";
     Backup "restore-bump-revision" "" set!(Unsigned restore.bump = |text| value::parse_u64(text).map(Some)), "How far the restored cluster begins above the highest revision in the source; 1000000000 if omitted. Not in etcd.";

@@ -284,6 +284,7 @@ mod tests {
                 (_, Form::Bool) => json!(true),
                 (_, Form::Text) => json!("x"),
                 (_, Form::Choice(_)) => json!(flag.default),
+                (_, Form::Time) => json!("2026-12-18T14:03:00Z"),
                 _ => json!(1),
             };
             let values = [(key.to_owned(), value)].into();

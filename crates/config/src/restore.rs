@@ -26,9 +26,7 @@ pub struct Restore {
 /// Parses a time that means the same on every member and at every start.
 pub(crate) fn parse_time(text: &str) -> Result<Option<u64>, String> {
     match base::time::parse(text).and_then(|at| u64::try_from(at.as_millisecond()).ok()) {
-        None if !text.is_empty() => {
-            Err("expected a date, a time and a zone, such as 2026-12-18T14:03:00Z".to_owned())
-        }
+        None if !text.is_empty() => Err("parse error".to_owned()),
         at_ms => Ok(at_ms),
     }
 }

@@ -24,6 +24,8 @@ pub(crate) enum Form {
     Duration,
     Milliseconds,
     Seconds,
+    /// A date and a time with a zone, as in RFC 3339.
+    Time,
     /// An integer, or the word `never`.
     Priority,
     /// A YAML list of strings; only files have this form.
@@ -44,6 +46,7 @@ impl Form {
             Self::Duration => "a duration with a unit, such as 500ms, 30s or 10m",
             Self::Milliseconds => "whole milliseconds, such as 500, 500ms or 2s",
             Self::Seconds => "whole seconds, such as 300, 300s or 5m",
+            Self::Time => "a date, a time and a zone, such as 2026-12-18T14:03:00Z",
             Self::Priority => "a 32-bit integer, or never",
             Self::List => "a list of strings, such as [a, b]",
         }
