@@ -209,13 +209,13 @@ fn a_cluster_without_a_matching_token_is_joined_only_if_it_reports_none_and_expe
 }
 
 #[test]
-fn forcing_is_advised_only_if_the_voters_have_lost_their_data() {
+fn a_rescue_is_advised_only_if_the_voters_have_lost_their_data() {
     for (third, is_advised) in [(down(), false), (empty(3), false), (empty(4), true)] {
         let other = running(Some(founders([7, 2, 3])), membership(&["a", "b", "c"]));
         let mut joiner = joiner();
         surveyed(&mut joiner, [empty(1), other, third]);
         let text = reason(joiner.next(Outcome::Failed(Failure::Unavailable(String::new()))));
-        assert_eq!(text.contains("--force-new-cluster"), is_advised, "{text}");
+        assert_eq!(text.contains("utl rescue"), is_advised, "{text}");
     }
 }
 
