@@ -43,8 +43,8 @@ pub(crate) fn establish(
     let Some(store) = fresh_restore else { return Ok(stored) };
     let origin = of(store).map_err(StartError::Origin)?;
     let founders = store.handle().members().iter().map(|member| member.id.get()).collect();
-    let kept = stored.filter(|it| it.origin == origin).map(|it| (it.admitted, it.shown));
-    let (admitted, shown) = kept.unwrap_or_default();
+    let lists = stored.filter(|it| it.origin == origin).map(|it| (it.admitted, it.shown));
+    let (admitted, shown) = lists.unwrap_or_default();
     let record = Record { origin, founders, admitted, shown };
     write(disk, dir, &record)?;
     Ok(Some(record))
