@@ -377,3 +377,16 @@ func TestExploreHistory(t *testing.T) {
 		}
 	})
 }
+
+func TestFindHidesSecrets(t *testing.T) {
+	onBothProducts(t, func(t *testing.T, m *harness.Member) {
+		e := newExplorer(t, m.Endpoint())
+		e.expect(0, []string{"put", "/registry/secrets/shop/db", "password=hunter2"})
+		e.expect(0, []string{"put", "/no-secrets/secrets", "password=public"})
+		find := []string{"find", "--values", "password"}
+		if out := e.expect(0, find, "/registry/secrets/shop/db", "--show-secrets", "public"); strings.Contains(out, "hunter2") {
+			t.Errorf("find prints a secret:\n%s", out)
+		}
+		e.expect(0, append(find, "--show-secrets"), "hunter2")
+	})
+}

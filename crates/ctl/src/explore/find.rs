@@ -29,6 +29,7 @@ pub(crate) static FIND: Command = Command {
         QUOTED,
         Flag::bool("regex", "Treat the pattern as a regular expression").short('E'),
         REV,
+        Flag::bool("show-secrets", "Also print excerpts of values in a directory named secrets"),
         Flag::bool("values", "Search the values instead of the keys"),
     ],
     run: Some(|call| Box::pin(run(call))),
@@ -37,6 +38,15 @@ pub(crate) static FIND: Command = Command {
 
 /// The number of matches in a page.
 const PAGE_MATCHES: i64 = 2000;
+
+/// Replaces the excerpt of a secret. JSON keeps the excerpt, which is base64 and meant for scripts.
+const HIDDEN: &str = "(a secret; --show-secrets prints the match)";
+
+/// Kubernetes stores Secrets in the directory `secrets`, below a prefix that differs between
+/// distributions. The console's `isSecret` has the same rule.
+fn is_secret(key: &[u8]) -> bool {
+    key.rsplit(|byte| *byte == b'/').skip(1).any(|directory| directory == b"secrets")
+}
 
 fn request(call: &Call) -> Outcome<FindRequest> {
     let [pattern] = &call.args[..] else {
@@ -61,6 +71,7 @@ fn request(call: &Call) -> Outcome<FindRequest> {
 
 async fn run(call: &mut Call) -> Outcome {
     let (mut request, limit) = (request(call)?, super::limit(call)?);
+    let shows_secrets = call.values.bool("show-secrets");
     let context = Context::open(call, "Searching").await?;
     let (mut list, mut found, mut searched) = (JsonList::default(), 0, 0);
     loop {
@@ -75,7 +86,12 @@ async fn run(call: &mut Call) -> Outcome {
             out = JsonList::start(&context.marked(head), "matches");
         }
         for hit in &page.matches {
-            out += &if context.is_json { list.item(&json(hit)) } else { line(&context, hit) };
+            let is_hidden = !shows_secrets && !hit.excerpt.is_empty() && is_secret(&hit.key);
+            out += &match context.is_json {
+                true => list.item(&json(hit)),
+                false if is_hidden => format!("{}  {HIDDEN}\n", context.show(&hit.key)),
+                false => line(&context, hit),
+            };
         }
         context.print(&out)?;
         (found, searched) = (found + page.matches.len() as i64, searched + page.searched);
