@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -30,10 +31,17 @@ type commandParts struct{ Arguments, Endpoint, Timeout string }
 
 // doctorReport is the JSON output of `ctl doctor` or `ctl cluster status`, with the exit code.
 type doctorReport struct {
-	OK        bool
-	Findings  []finding[string]
-	Unchecked []string
-	code      int
+	OK, Complete bool
+	Checks       []struct{ Name, Result, Reason string }
+	Records      []struct{ Silence string }
+	Findings     []finding[string]
+	Unchecked    []string
+	code         int
+}
+
+// hasPassed reports whether the check with this name was made, and found nothing.
+func (r doctorReport) hasPassed(name string) bool {
+	return slices.ContainsFunc(r.Checks, func(c struct{ Name, Result, Reason string }) bool { return c.Name == name && c.Result == "passed" })
 }
 
 // A doctorCase is a cluster of one product, and the way in which a user reaches its first member.
@@ -42,6 +50,8 @@ type doctorCase struct {
 	t          *testing.T
 	kind       harness.Kind
 	flags, env []string
+	// pasted has the commands that any case has run.
+	pasted *sync.Map
 }
 
 // prepare creates the members. They do not sync, so that other tests cannot make their disks slow.
@@ -96,6 +106,11 @@ func (d *doctorCase) report(args ...string) (report doctorReport) {
 	needsAction := len(report.Findings) > 0 && report.Findings[0].Severity != "advice"
 	if args[0] == "doctor" && (report.OK != (report.code == 0) || report.code != 2 && needsAction == report.OK) {
 		d.t.Fatal("the exit code contradicts the findings")
+	}
+	for _, check := range report.Checks {
+		if check.Result == "not-checked" && (check.Reason == "" || report.Complete) {
+			d.t.Fatalf("the report hides that %s was not checked", check.Name)
+		}
 	}
 	return report
 }
@@ -167,6 +182,9 @@ func (d *doctorCase) follow(f finding[string], env ...string) string {
 	out, err := cmd.Output()
 	if err != nil || len(lines) == 0 {
 		d.t.Fatalf("the commands %q failed: %v\n%s", lines, err, out)
+	}
+	for _, line := range lines {
+		d.pasted.Store(line, true)
 	}
 	return string(out)
 }

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -85,6 +86,9 @@ func doctorEndpoints(d *doctorCase) {
 	d.flags = []string{own + "," + other.start().Endpoint()}
 	d.finds("several-clusters")
 	d.flags = []string{own}
+	expect.Eventually(d.t, "doctor names the advertised URLs", func() bool {
+		return strings.Contains(fmt.Sprint(d.report("doctor").Unchecked), "--advertise-client-urls")
+	})
 }
 
 // doctorForcedSplit makes a cluster of its own from a member that the others cannot reach.
@@ -244,7 +248,9 @@ func doctorLeaderChanges(d *doctorCase) {
 func doctorVersions(d *doctorCase) {
 	d.prepare(3)
 	old := d.Members[2]
-	old.Kind, old.Flags = harness.Real36, []string{"--unsafe-no-fsync"}
+	old.Kind, old.Flags = harness.Real36, slices.DeleteFunc(slices.Clone(old.Flags), func(flag string) bool {
+		return flag == "--enable-console" || strings.HasPrefix(flag, "--auto-disarm")
+	})
 	d.start()
 	d.allFind("versions", "m3 runs etcd 3.6")
 	harness.MustStop(d.t, old)

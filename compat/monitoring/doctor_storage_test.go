@@ -91,12 +91,12 @@ func doctorFullLearner(d *doctorCase) {
 		d.t.Error("--if-needed hides that a revision does not exist")
 	}
 	steps := d.allFind("no-space", "learner m2", "utl defrag --data-dir").Remedy
-	d.follow(finding[string]{Remedy: steps[:3]})
+	d.follow(finding[string]{Remedy: steps[:4]})
 	fixture.WaitForMessage(d.t, learner, "finished scheduled compaction")
 	harness.MustStop(d.t, learner)
 	d.quorate("utl", "defrag", "--data-dir", learner.Dir)
 	d.must(learner.StartMember(true))
-	d.follow(finding[string]{Remedy: steps[4:]})
+	d.follow(finding[string]{Remedy: steps[5:]})
 	fixture.MustPut(d.t, d.ClientOf(voter), "after", "1")
 }
 
@@ -163,16 +163,20 @@ func doctorDiverged(d *doctorCase, values ...string) {
 	d.prepare(3)
 	common := snapshotOf(d.t, "a", "b")
 	d.restore(common, common, snapshotOf(d.t, values...))
-	d.MoveLeader(d.Members[2])
-	d.replace(d.findsDivergence("data of m3 differs", "has the hash"), d.Members[2])
+	var found finding[string]
+	expect.Eventually(d.t, "doctor sees m3 as the leader", func() bool {
+		d.MoveLeader(d.Members[2])
+		found = d.findsDivergence("data of m3 differs", "has the hash", "member remove")
+		return strings.Contains(fmt.Sprint(found), "move-leader")
+	})
+	d.replace(found, d.Members[2])
 }
 
 func doctorNoMajority(d *doctorCase) {
 	d.prepare(2)
 	d.restore(snapshotOf(d.t, "a"), snapshotOf(d.t, "b"))
-	d.follow(d.findsDivergence("data of m1, m2 differs", "remove no member"))
-	chosen := fmt.Sprintf("member-%x.db", d.MustID(d.Members[0]))
-	d.restore(chosen, chosen)
+	d.follow(d.findsDivergence("data of m1, m2 differs", "--restore-from"))
+	d.restoreFirstSaved()
 }
 
 func doctorCorruptAlarm(d *doctorCase) {

@@ -3,10 +3,13 @@ package monitoring
 import (
 	"crypto/x509"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -22,6 +25,14 @@ func TestDoctor(t *testing.T) {
 	both := []harness.Kind{harness.Real, harness.Ours}
 	// etcd has no continuous backup, and does not report free disk space.
 	ours := both[1:]
+	var planned, started int
+	pasted := new(sync.Map)
+	t.Cleanup(func() {
+		// A pattern in -run may have left out some cases.
+		if started == planned && !t.Failed() {
+			expectAllVerbs(t, pasted)
+		}
+	})
 	for _, c := range []struct {
 		name    string
 		kinds   []harness.Kind
@@ -31,6 +42,16 @@ func TestDoctor(t *testing.T) {
 		{"backup-behind", ours, false, doctorLateBackup}, // first, because it waits for a minute
 		{"secured", both, true, doctorSecured},
 		{"unreachable", both, true, doctorLostMember},
+		{"peer-url", both, true, doctorMovedMember},
+		{"peer-certificate", both, true, doctorUnusablePeerCertificate},
+		{"settings", both, true, doctorSettings},
+		{"keys", ours, true, doctorKeys},
+		{"silence", ours, true, doctorSilence},
+		{"separate-restores", both[:1], true, doctorSeparateRestores},
+		{"only-copy", both[:1], true, doctorOnlyCopy},
+		{"users", both, false, doctorDivergedUsers},
+		{"force-flag", both, false, doctorForceFlag},
+		{"unconfirmed-alarm", ours, true, doctorUnconfirmedAlarm},
 		{"no-quorum", both, false, doctorNoQuorum},
 		{"unstarted", both, false, doctorUnstarted},
 		{"endpoints", both, false, doctorEndpoints},
@@ -51,8 +72,9 @@ func TestDoctor(t *testing.T) {
 		{"full-learner", both[:1], false, doctorFullLearner},
 		{"quota", both, false, doctorQuota},
 		{"slow-watchers", both, false, doctorSlowWatcher},
-		{"diverged", both, false, func(d *doctorCase) { doctorDiverged(d, "a", "x") }},
-		{"diverged-revision", both, false, func(d *doctorCase) { doctorDiverged(d, "a", "b", "c") }},
+		{"diverged", both[:1], true, func(d *doctorCase) { doctorDiverged(d, "a", "x") }},
+		{"diverged", ours, false, func(d *doctorCase) { doctorDiverged(d, "a", "x") }},
+		{"diverged-revision", both, false, func(d *doctorCase) { doctorDiverged(d, "a") }},
 		{"no-majority", both, false, doctorNoMajority},
 		{"corrupt", both, false, doctorCorruptAlarm},
 		{"backup-failing", ours, false, doctorBackupOutage},
@@ -63,12 +85,32 @@ func TestDoctor(t *testing.T) {
 			continue
 		}
 		for _, kind := range c.kinds {
+			planned++
 			t.Run(c.name+"/"+kind.String(), func(t *testing.T) {
+				started++
 				harness.Parallel(t)
-				d := &doctorCase{t: t, kind: kind}
+				d := &doctorCase{t: t, kind: kind, pasted: pasted}
 				c.run(d)
 				d.awaitHealth()
 			})
+		}
+	}
+}
+
+// expectAllVerbs fails unless each verb of the diagnosis's type Action is in a pasted command.
+func expectAllVerbs(t *testing.T, pasted *sync.Map) {
+	source := string(expect.ResultOf(os.ReadFile(filepath.Join(harness.Root(), "../crates/diagnosis/src/action.rs")))(t))
+	verbs := regexp.MustCompile(`Self::\S+ => "([a-z -]+)",`).FindAllStringSubmatch(source, -1)
+	if len(verbs) == 0 {
+		t.Fatal("action.rs has no verbs")
+	}
+	var lines string
+	for line := range pasted.Range {
+		lines += fmt.Sprint(line, " \n")
+	}
+	for _, verb := range verbs {
+		if !strings.Contains(lines, " "+verb[1]+" ") {
+			t.Errorf("no case has run the command %q", verb[1])
 		}
 	}
 }

@@ -182,7 +182,7 @@ impl Probe {
         }
         let (status, metrics) = tokio::join!(
             member.ask(&rpc::maintenance::STATUS, &pb::StatusRequest {}),
-            MemberMetrics::fetch(&settings.tls, &endpoint, time_max),
+            MemberMetrics::with_settings(&settings.tls, &endpoint, time_max),
         );
         let is_reachable = metrics.is_some() || !status.as_ref().is_err_and(cluster::is_temporary);
         let status = status.map_err(|status| status.message().to_owned());

@@ -8,11 +8,9 @@ use std::time::Duration;
 use proto::quorate::v1::BackupState;
 use serde_json::{Value, json};
 
+use crate::Observed;
 use crate::metrics::Page;
-use crate::remedy::{IN_THE_FILE, long, on};
-use crate::report::{Report, Severity};
 use crate::text::{age, safe};
-use crate::{Observed, Summary};
 
 /// A larger lag is a problem. The alert `quorateBackupBehind` has the same limit.
 const LAG_MAX: Duration = Duration::from_secs(60);
@@ -21,54 +19,11 @@ const LAG_MAX: Duration = Duration::from_secs(60);
 const VERIFICATION_TIME_MAX: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Clone, Copy, PartialEq)]
-enum Problem {
+pub(crate) enum Problem {
     Failing,
     Behind,
     Damaged,
     Unverified,
-}
-
-/// Reports the problems of the backup as findings.
-pub(crate) fn check(cluster: &Summary, report: &mut Report) {
-    let Some(backup) = Backup::of(&cluster.members, report.now) else {
-        let text = "Backups: no member reports a continuous backup, and snapshots are not tracked";
-        return report.unchecked.push(text.to_owned());
-    };
-    // Verification is optional, and a failed attempt is a problem of its own.
-    let is_untried =
-        |it: &Reported| !backup.is_damaged(it) && backup.verification_age(it).is_none();
-    if backup.sources().into_iter().any(|(_, it)| is_untried(it)) {
-        let text = "Restoring the backup: it has not been verified yet; run \"quorate backup \
-                    verify\", or set --backup-verify-interval";
-        report.unchecked.push(text.to_owned());
-    }
-    let problems = backup.problems();
-    let is_behind = problems.iter().any(|(problem, _)| *problem == Problem::Behind);
-    let repair = "Make the store in --backup-to reachable and writable. The members' logs have the \
-                  cause, and the backup then catches up by itself.";
-    let catch_up = format!(
-        "Set --backup-interval to less than a minute. If it already is, the store in --backup-to \
-         is slow or fails, and the members' logs have the cause. {IN_THE_FILE}"
-    );
-    let verify = "Run \"quorate backup verify --backup-from URL\" with the URL in --backup-to. \
-                  After damage, repeat that until it succeeds: the cluster starts a new base, and \
-                  notices a verification, each within five minutes.";
-    for (problem, text) in problems {
-        let (severity, kind, step) = match problem {
-            Problem::Failing if is_behind => (Severity::Critical, "backup-failing", repair),
-            Problem::Failing => (Severity::Warning, "backup-failing", repair),
-            Problem::Behind => (Severity::Critical, "backup-behind", catch_up.as_str()),
-            Problem::Damaged => (Severity::Critical, "backup-damaged", verify),
-            Problem::Unverified => (Severity::Warning, "backup-unverified", verify),
-        };
-        let draft = report.add(severity, kind, format!("Backup problem: {text}."));
-        if problem == Problem::Damaged {
-            let save = |it: &&Observed| long(on(cluster, it, "snapshot save snapshot.db"));
-            draft.run("Save a snapshot now.", cluster.healthy().iter().take(1).map(save).collect());
-        }
-        draft.step(step);
-        draft.finding.evidence = backup.lines();
-    }
 }
 
 /// What the metrics of one member say about the backup.
@@ -182,7 +137,12 @@ impl Backup {
         (!self.is_damaged(source)).then(|| self.now.saturating_sub(verified))
     }
 
-    fn problems(&self) -> Vec<(Problem, String)> {
+    /// Whether every timeline has been verified.
+    pub(crate) fn is_verified(&self) -> bool {
+        self.sources().into_iter().all(|(_, it)| self.verification_age(it).is_some())
+    }
+
+    pub(crate) fn problems(&self) -> Vec<(Problem, String)> {
         let mut problems = Vec::new();
         for (id, member) in &self.members {
             problems.extend(member.failing.iter().map(|activity| {

@@ -2,31 +2,39 @@
 //!
 //! ```text
 //!  ctl doctor, cluster status ─────────┐
-//!                                      ├─► Observed ─► Summary ─► rules/ ─► Diagnosis
-//!  the console's Overview ─► Observer ─┘
+//!                                      ├─► Observed ─► Summary ─► rules/ ─► Outcome ─► Diagnosis
+//!  the console's Overview ─► Observer ─┘       └─► record, compared between members
 //! ```
 //!
 //! *Invariants.*
 //! 1. Every threshold, finding and remedy is here. The callers only measure and print.
-//! 2. A check that lacks its measurement is reported as unchecked, never as passed.
-//! 3. Text from a member reaches a finding only escaped, and a command only quoted.
+//! 2. A check ends as passed, failed, or not checked with a reason (`check`).
+//! 3. A step that discards data follows a step that saves the data (`remedy`).
+//! 4. Text from a member reaches a finding only escaped, and a command only quoted.
 //!
 //! *Absent.* Sockets and clocks.
 
+mod action;
 pub mod backup;
+mod check;
 pub mod metrics;
 mod observed;
 mod observer;
+pub mod record;
 mod remedy;
-mod report;
 mod rules;
+pub mod settings;
+mod silence;
 mod summary;
 #[cfg(test)]
 mod tests;
 pub mod text;
 
-pub use observed::{Certificate, Inspection, Observed, clock_offset};
+pub use check::{NotChecked, needs_action};
+pub use observed::{
+    Certificate, Contents, Inspection, Observed, PeerCertificate, PeerPort, Recheck, clock_offset,
+};
 pub use observer::Observer;
-pub use report::needs_action;
 pub use rules::diagnose;
+pub use silence::Silence;
 pub use summary::{Condition, Summary};

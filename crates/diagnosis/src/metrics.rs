@@ -10,6 +10,7 @@ pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
 
 /// The beginnings of the names that [`select`] keeps. None has a key or a user in a label.
 const SELECTED: &[&str] = &[
+    "etcd_debugging_auth_revision",
     "etcd_debugging_mvcc_compact_revision",
     "etcd_debugging_mvcc_current_revision",
     "etcd_debugging_mvcc_db_compaction_last",
@@ -20,11 +21,13 @@ const SELECTED: &[&str] = &[
     "etcd_debugging_mvcc_watcher_total",
     "etcd_debugging_server_alarms",
     "etcd_disk_backend_commit_duration_seconds",
+    "etcd_disk_defrag_inflight",
     "etcd_mvcc_db_total_size_",
     "etcd_mvcc_range_total",
     "etcd_network_active_peers",
     "etcd_network_peer_received_bytes_total",
     "etcd_network_peer_sent_bytes_total",
+    "etcd_server_feature_enabled{name=\"LeaseCheckpoint\"",
     "etcd_server_has_leader",
     "etcd_server_id",
     "etcd_server_is_",
@@ -32,6 +35,8 @@ const SELECTED: &[&str] = &[
     "etcd_server_proposals_",
     "etcd_server_quota_backend_bytes",
     "etcd_server_version",
+    "process_max_fds",
+    "process_open_fds",
     "quorate_backup_",
     "quorate_certificate_expiry_",
     "quorate_data_diverged",

@@ -4,10 +4,17 @@ use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use proto::etcdserverpb as pb;
-use proto::quorate::v1::{ClockOffset, Readings};
+use proto::quorate::v1::{ClockOffset, NewConnection, Readings, Setting};
 
 use crate::metrics::{self, NO_LEADER, Page, STARTED};
 use crate::text::safe;
+use crate::{NotChecked, Silence, record, settings};
+
+/// Why a check lacks its measurement, with the remedy.
+pub(crate) const NO_METRICS: &str = "/metrics cannot be read; give \"quorate ctl doctor \
+    --metrics-endpoints\" each member's --listen-client-http-urls or --listen-metrics-urls";
+
+const ONLY_DOCTOR: &str = "only \"quorate ctl doctor\" measures this";
 
 /// Everything that is known about one member.
 #[derive(Debug, Default)]
@@ -42,6 +49,64 @@ pub struct Observed {
     pub certificates: Vec<Certificate>,
     /// The hexadecimal IDs of the members whose data this member has found to differ.
     pub diverged: Vec<String>,
+    /// The settings that the member shows.
+    pub settings: Vec<Setting>,
+    /// `None` unless the member has applied a further entry after all members were read.
+    pub recheck: Option<Recheck>,
+    /// `None` if the caller does not compare contents.
+    pub contents: Option<Result<Contents, NotChecked>>,
+    /// The attempts of other members to connect to this one, by their IDs.
+    pub new_connections: BTreeMap<u64, NewConnection>,
+    /// `None` if the caller does not connect to peer ports.
+    pub peer_port: Option<PeerPort>,
+}
+
+/// A reading at a later log position than the other readings of all members.
+#[derive(Debug, Default)]
+pub struct Recheck {
+    /// Empty if the metrics are unknown.
+    pub metrics: Page,
+    /// The member list.
+    pub members: Vec<pb::Member>,
+}
+
+/// A member's keys at the revision for which all members were asked.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Contents {
+    /// That revision, or the latest one if the member lacks it although it has applied the log.
+    pub revision: i64,
+    /// The revision at which the hashed history begins.
+    pub compacted: i64,
+    /// The hash of the history.
+    pub hash: u32,
+    /// The number of keys. `None` if the member rejects reads.
+    pub keys: Option<i64>,
+}
+
+/// What the caller's own connections to a member's peer URLs have shown.
+#[derive(Debug, Default)]
+pub struct PeerPort {
+    /// Why the connection to the registered URL has failed.
+    pub error: Option<String>,
+    /// Whether the configured URL accepts a connection, although the registered one does not.
+    pub has_moved: bool,
+    /// `None` without TLS, and if the certificate is self-signed, as with `--peer-auto-tls`.
+    pub certificate: Option<PeerCertificate>,
+}
+
+/// The unverified certificate of a peer port.
+#[derive(Debug)]
+pub struct PeerCertificate {
+    /// The name and the key ID of its CA.
+    pub authority: String,
+    /// Whether it may authenticate a client.
+    pub is_for_clients: bool,
+    /// Whether it may authenticate a server.
+    pub is_for_servers: bool,
+    /// Whether it is valid for the host of the peer URL, if that is known.
+    pub names_host: Option<bool>,
+    /// The start of its validity, in seconds since the Unix epoch.
+    pub not_before: i64,
 }
 
 /// The end of a certificate's validity.
@@ -60,17 +125,14 @@ pub struct Certificate {
 pub struct Inspection {
     /// Why the member list is unknown. The members are then only those of the given endpoints.
     pub list_error: Option<String>,
-    /// A sentence for each given endpoint that belongs to another cluster than the examined one.
-    pub other_clusters: Vec<String>,
-    /// For each member that was compared, a description of its data at one revision. Equal data
-    /// has equal descriptions. `None` if no comparison was tried.
-    pub hashes: Option<BTreeMap<u64, String>>,
-    /// A sentence that names the prefix that takes the most space.
+    /// The given endpoints that answer, but are not members of the examined cluster.
+    pub strangers: Vec<Observed>,
+    /// A sentence for each given endpoint that has not answered and is not in the member list.
+    pub unidentified: Vec<String>,
+    /// A sentence that names the prefix that takes the most space, or says why that is unknown.
     pub largest_prefix: Option<String>,
     /// The caller's own certificates.
     pub certificates: Vec<Certificate>,
-    /// The measurements that failed, each with the reason.
-    pub unchecked: Vec<String>,
 }
 
 impl Observed {
@@ -85,6 +147,9 @@ impl Observed {
         self.is_quorate |= metrics::is_quorate(&self.metrics);
         self.diverged = metrics::diverged(&self.metrics);
         self.clock = readings.clock;
+        if !readings.settings.is_empty() {
+            self.settings = readings.settings;
+        }
         self.metrics_endpoint = Some(readings.endpoint).filter(|it| !it.is_empty());
         self.add_certificate("the client port", readings.certificate_expires_at);
     }
@@ -94,6 +159,70 @@ impl Observed {
         let is_same = |it: &Certificate| it.place == place && it.expires_at == expires_at;
         if expires_at != 0 && !self.certificates.iter().any(is_same) {
             self.certificates.push(Certificate { place: place.into(), expires_at, is_ca: false });
+        }
+    }
+
+    /// The member's status.
+    pub(crate) fn answer(&self) -> Result<&pb::StatusResponse, NotChecked> {
+        self.status.as_ref().ok_or_else(|| "no answer".into())
+    }
+
+    /// The latest metrics.
+    pub(crate) fn page(&self) -> Result<&Page, NotChecked> {
+        self.answer()?;
+        if self.has_metrics() { Ok(&self.metrics) } else { Err(NO_METRICS.into()) }
+    }
+
+    /// The earlier and the latest metrics.
+    pub(crate) fn readings(&self) -> Result<(&Page, &Page), NotChecked> {
+        let latest = self.page()?;
+        match self.earlier.0.is_empty() {
+            true => Err("the metrics have been read only once".into()),
+            false => Ok((&self.earlier, latest)),
+        }
+    }
+
+    /// The latest value of a metric without labels.
+    pub(crate) fn number(&self, name: &str) -> Result<f64, NotChecked> {
+        self.page()?.number(name).ok_or_else(|| NotChecked(format!("it does not report {name}")))
+    }
+
+    pub(crate) fn setting(&self, name: &str) -> Result<&str, NotChecked> {
+        self.answer()?;
+        let found = self.settings.iter().find(|it| it.name == name);
+        found.map(|it| it.value.as_str()).ok_or_else(|| match self.is_quorate {
+            true => "it has not reported its settings".into(),
+            false => "its flags are unknown; etcd shows only its command line, to clients".into(),
+        })
+    }
+
+    pub(crate) fn contents(&self) -> Result<Contents, NotChecked> {
+        self.answer()?;
+        self.contents.clone().ok_or(ONLY_DOCTOR)?
+    }
+
+    pub(crate) fn peer_port(&self) -> Result<&PeerPort, NotChecked> {
+        Ok(self.peer_port.as_ref().ok_or(ONLY_DOCTOR)?)
+    }
+
+    /// The peer URLs in the member's settings, if the member list has others.
+    pub fn unregistered_peer_urls(&self) -> Option<String> {
+        let configured = record::sorted(self.setting(settings::PEER_URLS).ok()?.split(','));
+        let registered = record::sorted(self.member.peer_ur_ls.iter().map(String::as_str));
+        (!configured.is_empty() && configured != registered).then_some(configured)
+    }
+
+    /// `None` if the status is unknown, or comes from the metrics.
+    pub fn cluster_id(&self) -> Option<u64> {
+        Some(self.status.as_ref()?.header?.cluster_id).filter(|id| *id != 0)
+    }
+
+    /// `None` if the member has answered, or the cause is unknown.
+    pub fn silence(&self) -> Option<Silence> {
+        match self.status {
+            Some(_) => None,
+            None if self.is_silent => Some(Silence::Waiting),
+            None => Silence::of_error(self.error.as_ref()?),
         }
     }
 
@@ -158,19 +287,24 @@ impl Observed {
         Some((self.metrics.number("etcd_debugging_mvcc_compact_revision")? as i64).max(0))
     }
 
+    pub(crate) fn uses_tls(&self) -> bool {
+        let mut urls = self.member.client_ur_ls.iter().chain(&self.member.peer_ur_ls);
+        urls.any(|url| url.starts_with("https:"))
+    }
+
     pub(crate) fn has_metrics(&self) -> bool {
         !self.metrics.0.is_empty()
     }
 
     /// By how much the sum of a metric's series has grown between the two readings.
-    pub(crate) fn increase(&self, name: &str) -> Option<f64> {
+    pub(crate) fn increase(&self, name: &str) -> Result<f64, NotChecked> {
         let sum = |page| metrics::samples(page, name).iter().map(|it| it.value).sum::<f64>();
-        (!self.earlier.0.is_empty()).then(|| sum(&self.metrics) - sum(&self.earlier))
+        self.readings().map(|(earlier, latest)| sum(latest) - sum(earlier))
     }
 
     /// The lower of a gauge's two readings, which ignores a brief peak.
-    pub(crate) fn sustained(&self, name: &str) -> f64 {
-        self.metrics.number(name).zip(self.earlier.number(name)).map_or(0.0, |(a, b)| a.min(b))
+    pub(crate) fn sustained(&self, name: &str) -> Result<f64, NotChecked> {
+        Ok(self.number(name)?.min(self.readings()?.0.number(name).unwrap_or(0.0)))
     }
 }
 

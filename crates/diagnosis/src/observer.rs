@@ -30,8 +30,9 @@ impl Observer {
         self.rounds.retain(|(time, _)| time.abs_diff(now) <= AGE_MAX);
         let earlier = self.rounds.iter().rfind(|(time, _)| *time + AGE_MIN <= now);
         let earlier = earlier.map(|(_, pages)| pages);
-        let members = overview.members.iter().map(|state| observed(state, earlier)).collect();
-        let summary = Summary::of(members, Inspection::default());
+        let asked = overview.header.unwrap_or_default().member_id;
+        let members = overview.members.iter().map(|it| observed(it, asked, earlier)).collect();
+        let summary = Summary::of(members, Inspection::default(), now);
         if self.rounds.back().is_none_or(|(time, _)| *time + INTERVAL <= now) {
             let pages = summary.members.iter().map(|it| (it.member.id, it.metrics.clone()));
             self.rounds.push_back((now, pages.collect()));
@@ -52,11 +53,12 @@ impl Observer {
                 Some(AlarmMember { member_id: *id, alarm: AlarmType::from_str_name(name)? as i32 })
             }));
         }
-        overview.diagnosis = Some(diagnose(&summary, now));
+        overview.diagnosis = Some(diagnose(&summary));
     }
 }
 
-fn observed(state: &MemberState, earlier: Option<&BTreeMap<u64, Page>>) -> Observed {
+/// `asked` is the ID of the member that has made the overview.
+fn observed(state: &MemberState, asked: u64, earlier: Option<&BTreeMap<u64, Page>>) -> Observed {
     let mut observed = Observed {
         member: state.member.clone().unwrap_or_default(),
         status: state.status.clone(),
@@ -64,6 +66,7 @@ fn observed(state: &MemberState, earlier: Option<&BTreeMap<u64, Page>>) -> Obser
         is_quorate: !state.quorate_version.is_empty(),
         error: Some(state.error.clone()).filter(|it| !it.is_empty()),
         diverged: state.diverged.clone(),
+        new_connections: state.new_connection.iter().map(|it| (asked, it.clone())).collect(),
         ..Observed::default()
     };
     if let Some(readings) = &state.readings {

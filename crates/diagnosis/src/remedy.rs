@@ -1,18 +1,22 @@
-//! The commands that several findings share.
+//! Builds remedies from steps whose preconditions are types.
+//!
+//! ```text
+//!  Remedy ── save ──► Saved ── compact, replace (needs a Majority), restore ──► Remedy
+//! ```
 //!
 //! *Invariants.*
-//! 1. A removal is suggested only while the other healthy voters form a quorum.
-//! 2. A command goes to the endpoint at which a member was examined, if there is one. The caller's
-//!    other endpoints may belong to another cluster.
+//! 1. Only [`Saved`] has steps that discard data. [`Remedy::save`] chooses what to save, so a rule
+//!    cannot leave out a copy that differs.
+//! 2. A member is removed only while the other healthy voters form a quorum, and never if it is
+//!    known to hold more than they do.
+//! 3. A step for all members names those that were not examined.
 
-use proto::quorate::v1::RemedyCommand;
+use proto::quorate::v1::RemedyStep;
 
-use crate::report::Draft;
-use crate::text::shell_word;
+use crate::action::{Action, Command};
+use crate::record::{holdings, key_count};
+use crate::text::names;
 use crate::{Observed, Summary};
-
-/// The timeout of a command whose duration grows with the database.
-const LONG_TIMEOUT: &str = "30m";
 
 /// Ends each step that changes a flag of the members.
 pub(crate) const IN_THE_FILE: &str =
@@ -23,80 +27,203 @@ pub(crate) const JOIN_SETTINGS: &str = "Set \"initial-cluster-state: existing\",
     \"initial-cluster\" as \"member add\" has printed it, in its configuration file. If it has \
     none, use the flags or variables of these names.";
 
-/// A command for one member.
-pub(crate) fn on(cluster: &Summary, member: &Observed, arguments: &str) -> RemedyCommand {
-    // The caller's own endpoint certainly reaches a single member.
-    let advertised = member.member.client_ur_ls.first().filter(|_| cluster.members.len() > 1);
-    let endpoint = member.endpoint.as_ref().or(advertised).cloned().unwrap_or_default();
-    RemedyCommand { arguments: arguments.to_owned(), endpoint, timeout: String::new() }
+/// Steps in the order in which to take them.
+#[derive(Default)]
+#[must_use]
+pub(crate) struct Remedy {
+    steps: Vec<RemedyStep>,
+    is_last_resort: bool,
 }
 
-/// A command for any member that works.
-pub(crate) fn anywhere(cluster: &Summary, arguments: &str) -> RemedyCommand {
-    let is_degraded = cluster.healthy_voters < cluster.members.len();
-    let answering = cluster.select(&|it| it.status.is_some());
-    let mut members = cluster.healthy().into_iter().chain(answering);
-    match members.find(|it| it.endpoint.is_some() || is_degraded) {
-        Some(member) => on(cluster, member, arguments),
-        None => as_called(arguments),
+/// A remedy whose steps so far have saved every copy of the data.
+#[must_use]
+pub(crate) struct Saved<'a> {
+    remedy: Remedy,
+    cluster: &'a Summary,
+}
+
+/// Shows that this module has checked the preconditions of an action that discards data.
+pub(crate) struct Permit(());
+
+/// A member, and a quorum of healthy voters that can do without it.
+pub(crate) struct Majority<'a> {
+    spare: &'a Observed,
+    voters: Vec<&'a Observed>,
+}
+
+impl<'a> Majority<'a> {
+    /// Counts only the voters for which `is_trusted` holds.
+    pub(crate) fn without(
+        cluster: &'a Summary,
+        spare: &'a Observed,
+        is_trusted: impl Fn(&Observed) -> bool,
+    ) -> Option<Self> {
+        let mut voters = cluster.healthy();
+        voters.retain(|it| it.member.id != spare.member.id && is_trusted(it));
+        let has_as_much =
+            |it: &&Observed| it.revision() >= spare.revision() && key_count(it) >= key_count(spare);
+        (voters.len() >= cluster.quorum() && voters.iter().any(has_as_much))
+            .then_some(Self { spare, voters })
     }
 }
 
-/// A command for the caller's own endpoints.
-pub(crate) fn as_called(arguments: &str) -> RemedyCommand {
-    RemedyCommand { arguments: arguments.to_owned(), ..RemedyCommand::default() }
+impl Remedy {
+    /// A remedy that begins with a step outside of the cluster's API.
+    pub(crate) fn new(text: &str) -> Self {
+        Self::default().step(text)
+    }
+
+    /// Adds a step outside of the cluster's API.
+    pub(crate) fn step(self, text: &str) -> Self {
+        self.run(text, [])
+    }
+
+    /// Adds a step with its commands.
+    pub(crate) fn run(mut self, text: &str, commands: impl IntoIterator<Item = Command>) -> Self {
+        let (text, commands) = (text.to_owned(), commands.into_iter().map(Into::into).collect());
+        self.steps.push(RemedyStep { text, commands, is_last_resort: self.is_last_resort });
+        self
+    }
+
+    /// Adds a step that helps only if it reaches all members.
+    pub(crate) fn everywhere(
+        self,
+        cluster: &Summary,
+        text: &str,
+        commands: impl IntoIterator<Item = Command>,
+    ) -> Self {
+        let missing = cluster.select(&|it| it.status.is_none());
+        let mut missing = Vec::from_iter(missing.iter().map(|it| it.name()));
+        if cluster.require_list().is_err() {
+            missing.push("any member that --endpoints does not name".to_owned());
+        }
+        if missing.is_empty() {
+            return self.run(text, commands);
+        }
+        let missing = missing.join(", ");
+        self.run(&format!("{text} This concerns all members. Not examined: {missing}."), commands)
+    }
+
+    /// Makes all further steps depend on a condition that only the operator can check.
+    pub(crate) fn last_resort(self, condition: &str) -> Self {
+        Self { is_last_resort: true, ..self }.step(condition)
+    }
+
+    /// Saves the data of one voter or, if the copies may differ, that of every endpoint.
+    pub(crate) fn save(self, cluster: &Summary) -> Saved<'_> {
+        let all = || cluster.members.iter().chain(&cluster.inspection.strangers);
+        // A learner serves no snapshot.
+        let can_save = |it: &&Observed| it.status.is_some() && !it.member.is_learner;
+        let mut sources = Vec::from_iter(all().filter(can_save));
+        if !cluster.is_in_doubt() {
+            sources = Vec::from_iter(cluster.healthy().into_iter().chain(sources).take(1));
+        }
+        // The name keeps a later run from overwriting the file with other data.
+        let commands = (1..).zip(&sources).map(|(number, it)| {
+            let file = format!("saved-{number}-{:x}-r{}.db", it.member.id, it.revision());
+            Action::Save(file).on(cluster, it)
+        });
+        let mut text = "Save the data, and continue only if that succeeds.".to_owned();
+        text.extend(sources.iter().map(|it| format!(" {}", holdings(it))));
+        let others = Vec::from_iter(all().filter(|it| !can_save(it)));
+        if !others.is_empty() {
+            let others = names(&others);
+            text += &format!(" No snapshot can be taken of {others}: keep each data directory.");
+        }
+        Saved { remedy: self.run(&text, commands), cluster }
+    }
+
+    /// Saves the data from the directories, which also have writes that a snapshot would lack.
+    pub(crate) fn rescue(self, cluster: &Summary) -> Saved<'_> {
+        let mut text = "Stop all members, and copy all remaining data directories to one machine. \
+                        \"quorate utl rescue DIR... --snapshot-file FILE\" saves their data, and \
+                        reports what may be lost. If no directory is left, take a backup."
+            .to_owned();
+        text.extend(cluster.answering().iter().map(|it| format!(" {}", holdings(it))));
+        Saved { remedy: self.step(&text), cluster }
+    }
+
+    /// Removes a member if it was added and has never run, so that it has no data to save. A
+    /// founding member has a name from the start, and may have been restored.
+    pub(crate) fn cancel_addition(self, cluster: &Summary, majority: &Majority<'_>) -> Self {
+        let member = &majority.spare.member;
+        if !member.name.is_empty() || !member.client_ur_ls.is_empty() {
+            return self;
+        }
+        let remove = Action::Remove(member, Permit(())).on(cluster, majority.voters[0]);
+        Self { is_last_resort: true, ..self }
+            .run("If it was added by mistake, remove it instead.", [remove])
+    }
+
+    /// Replaces the steps with `text`, from the first command on.
+    pub(crate) fn withhold_commands(&mut self, text: &str) {
+        if let Some(first) = self.steps.iter().position(|step| !step.commands.is_empty()) {
+            self.steps.truncate(first);
+            self.steps.retain(|step| !step.is_last_resort);
+            self.steps.push(RemedyStep { text: text.to_owned(), ..RemedyStep::default() });
+        }
+    }
+
+    pub(crate) fn into_steps(self) -> Vec<RemedyStep> {
+        self.steps
+    }
 }
 
-pub(crate) fn long(command: RemedyCommand) -> RemedyCommand {
-    RemedyCommand { timeout: LONG_TIMEOUT.to_owned(), ..command }
+impl Saved<'_> {
+    /// Ends the steps that discard data.
+    pub(crate) fn done(self) -> Remedy {
+        self.remedy
+    }
+
+    /// Removes the history, and waits for that on each of `members`.
+    pub(crate) fn compact(self, members: &[&Observed]) -> Remedy {
+        let Self { remedy, cluster } = self;
+        let revision = cluster.members.iter().map(Observed::revision).max().unwrap_or(0);
+        let compact = || Action::Compact(revision, Permit(()));
+        let mut commands = Vec::from_iter(members.iter().map(|it| compact().on(cluster, it)));
+        if commands.is_empty() {
+            commands.push(compact().anywhere(cluster));
+        }
+        let text = "Remove the history. Earlier revisions can then no longer be read or watched.";
+        remedy.run(text, commands)
+    }
+
+    /// Replaces the spare member of `majority` with an empty one.
+    pub(crate) fn replace(self, majority: &Majority<'_>, disarms: bool) -> Remedy {
+        let (Self { remedy, cluster }, Majority { spare, voters }) = (self, majority);
+        let mut actions =
+            vec![Action::Remove(&spare.member, Permit(())), Action::Add(&spare.member)];
+        actions.extend(disarms.then_some(Action::Disarm));
+        let commands = actions.into_iter().map(|it| it.on(cluster, voters[0]));
+        let (name, others) = (spare.name(), names(voters));
+        let text =
+            format!("Replace {name} only if the data of {others} is right. That needs no restore.");
+        Remedy { is_last_resort: true, ..remedy }
+            .run(&text, move_leader(cluster, spare, voters).into_iter().chain(commands))
+            .step(&format!(
+                "After these commands, stop {name}, move its data directory aside, and start it \
+                 with an empty one. {JOIN_SETTINGS} Keep the old directory, and check again."
+            ))
+    }
+
+    /// The one procedure that gives all members the same data. `choice` says which snapshot to use.
+    pub(crate) fn restore(self, choice: &str) -> Self {
+        let Self { remedy, cluster } = self;
+        let mut text = format!(
+            "{choice} Stop all members, give each the same --initial-cluster and --restore-from \
+             FILE, move each data directory aside, and start them (see docs/tasks/recovery.md)."
+        );
+        if cluster.members.iter().any(|it| !it.is_quorate) {
+            text += " etcd lacks that flag: run \"quorate utl snapshot restore\" for each member \
+                     instead, with a new --data-dir, --bump-revision and --mark-compacted.";
+        }
+        Self { remedy: remedy.everywhere(cluster, &text, []), cluster }
+    }
 }
 
 /// The transfer of leadership, if `from` has it.
-pub(crate) fn move_leader(
-    cluster: &Summary,
-    from: &Observed,
-    to: &[&Observed],
-) -> Option<RemedyCommand> {
+pub(crate) fn move_leader(cluster: &Summary, from: &Observed, to: &[&Observed]) -> Option<Command> {
     let to = to.iter().find(|it| it.priority() != Some("never"))?;
-    let command = on(cluster, from, &format!("move-leader {:x}", to.member.id));
+    let command = Action::MoveLeader(&to.member).on(cluster, from);
     (cluster.leader == Some(from.member.id) && from.status.is_some()).then_some(command)
-}
-
-/// The healthy voters except `faulty`, if they form a quorum.
-pub(crate) fn majority_without<'a>(
-    cluster: &'a Summary,
-    faulty: &[&Observed],
-) -> Option<Vec<&'a Observed>> {
-    let mut others = cluster.healthy();
-    others.retain(|it| faulty.iter().all(|faulty| faulty.member.id != it.member.id));
-    (others.len() >= cluster.quorum()).then_some(others)
-}
-
-/// Adds the steps that replace a member. `majority` is the result of [`majority_without`].
-pub(crate) fn replace(
-    cluster: &Summary,
-    draft: &mut Draft,
-    text: &str,
-    old: &Observed,
-    majority: &[&Observed],
-    disarms: bool,
-) {
-    let member = &old.member;
-    let learner = if member.is_learner { " --learner" } else { "" };
-    let (urls, name) = (shell_word(&member.peer_ur_ls.join(",")), shell_word(&member.name));
-    let mut commands = Vec::from_iter(move_leader(cluster, old, majority));
-    commands.push(on(cluster, majority[0], &format!("member remove {:x}", member.id)));
-    commands.push(on(
-        cluster,
-        majority[0],
-        &format!("member add{learner} --peer-urls {urls} -- {name}"),
-    ));
-    if disarms {
-        commands.push(on(cluster, majority[0], "alarm disarm"));
-    }
-    draft.run(text, commands).step(&format!(
-        "After these commands, start {} with an empty data directory. {JOIN_SETTINGS} Keep the \
-         old directory until the cluster is healthy.",
-        old.name()
-    ));
 }

@@ -1,9 +1,13 @@
 //! Derives the state of the cluster from the answers of its members.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use crate::NotChecked;
 use crate::metrics::{self, Latency};
 use crate::observed::{Inspection, Observed};
+use crate::record::{self, data_differs};
+use crate::text::safe;
 
 /// A disk operation that takes longer has stalled. The alert `quorateDiskStalled` agrees.
 const STALL_SECONDS: f64 = 2.0;
@@ -58,6 +62,10 @@ pub struct Summary {
     pub healthy_voters: usize,
     /// The active alarms, each with the ID of the member that raised it.
     pub alarms: BTreeSet<(u64, String)>,
+    /// The time since the Unix epoch.
+    pub(crate) now: Duration,
+    /// The members whose data differs.
+    diverged: Vec<u64>,
     /// The members that apply new entries.
     serving: Vec<u64>,
     /// The highest commit index that any member reports.
@@ -65,8 +73,8 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Judges the members.
-    pub fn of(mut members: Vec<Observed>, inspection: Inspection) -> Self {
+    /// Judges the members. `now` is the time since the Unix epoch.
+    pub fn of(mut members: Vec<Observed>, inspection: Inspection, now: Duration) -> Self {
         members.sort_by_key(|it| (it.member.name.clone(), it.member.id));
         let statuses = || members.iter().filter_map(|it| it.status.as_ref());
         // A member that is cut off may still name a former leader, or alarms that were cleared.
@@ -85,9 +93,13 @@ impl Summary {
             alarms: alarms(&members),
             serving: serving.iter().map(|it| it.member.id).collect(),
             committed,
+            now,
+            diverged: Vec::new(),
             members,
             inspection,
         };
+        let diverged = summary.select(&|it| summary.stands_apart(it));
+        summary.diverged = diverged.iter().map(|it| it.member.id).collect();
         summary.healthy_voters = summary.healthy().len();
         summary
     }
@@ -119,15 +131,70 @@ impl Summary {
         }
     }
 
-    /// Whether a member reports that this one differs, or the hashes differ and no quorum shares
-    /// this member's.
-    pub(crate) fn is_diverged(&self, member: &Observed) -> bool {
-        let id = member.member.id;
-        let is_outvoted = self.inspection.hashes.as_ref().is_some_and(|hashes| {
-            let equal = hashes.values().filter(|it| Some(*it) == hashes.get(&id)).count();
-            (1..hashes.len().min(self.quorum())).contains(&equal)
+    /// Whether a member reports that this one differs, or this one differs from another and no
+    /// quorum agrees with it. That does not show whose data is right.
+    fn stands_apart(&self, member: &Observed) -> bool {
+        let id = format!("{:x}", member.member.id);
+        let differing = self.select(&|it| data_differs(it, member));
+        // A member that was not compared differs from neither side.
+        let agreeing = self.select(&|it| {
+            !data_differs(it, member) && differing.iter().any(|other| data_differs(it, other))
         });
-        is_outvoted || self.members.iter().any(|it| it.diverged.contains(&format!("{id:x}")))
+        let voters = agreeing.iter().filter(|it| !it.member.is_learner).count();
+        (!differing.is_empty() && voters < self.quorum())
+            || self.members.iter().any(|it| it.diverged.contains(&id))
+    }
+
+    pub(crate) fn is_diverged(&self, member: &Observed) -> bool {
+        self.diverged.contains(&member.member.id)
+    }
+
+    /// A sentence for each sign that the endpoints are not one cluster.
+    pub fn splits(&self) -> Vec<String> {
+        let ids = record::compare(self, |it| it.cluster_id().map(|id| format!("{id:x}")));
+        let mut signs = Vec::from_iter(ids.map(|ids| format!("The cluster ID is {ids}.")));
+        let own = self.members.iter().find_map(|it| Some((it.name(), it.cluster_id()?)));
+        let (one, own_id) = own.unwrap_or(("the examined cluster".to_owned(), 0));
+        for stranger in &self.inspection.strangers {
+            let (name, at) = (stranger.name(), safe(stranger.endpoint.as_deref().unwrap_or("")));
+            let twin = self.members.iter().find(|it| it.member.id == stranger.member.id);
+            signs.push(match (stranger.cluster_id().filter(|id| *id != own_id), twin) {
+                (Some(id), _) => format!("{at} is in cluster {id:x}, but {one} is in {own_id:x}."),
+                (None, Some(twin)) => format!(
+                    "{at} has the IDs of {}, but another log, as after separate restores or a \
+                     copy of a data directory.",
+                    twin.name()
+                ),
+                (None, None) => format!("{name} runs, but {one} does not list it."),
+            });
+        }
+        // A member that was started with --force-new-cluster keeps the cluster ID.
+        for one in &self.members {
+            let Ok(list) = record::stable_list(one) else { continue };
+            let mut unlisted = self.answering();
+            unlisted.retain(|it| list.iter().all(|listed| listed.id != it.member.id));
+            let describe =
+                |it: &Observed| format!("{} runs, but {} does not list it.", it.name(), one.name());
+            signs.extend(unlisted.into_iter().map(describe));
+        }
+        signs
+    }
+
+    /// Whether there may be several copies of the data, of which the right one is unknown.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        !self.diverged.is_empty()
+            || !self.alarmed("CORRUPT").is_empty()
+            || !self.splits().is_empty()
+    }
+
+    /// Fails if the members are only those of the given endpoints.
+    pub(crate) fn require_list(&self) -> Result<(), NotChecked> {
+        self.inspection.list_error.as_ref().map_or(Ok(()), |error| Err(NotChecked(safe(error))))
+    }
+
+    /// The members whose status is known.
+    pub(crate) fn answering(&self) -> Vec<&Observed> {
+        self.select(&|it| it.status.is_some())
     }
 
     /// The IDs for which this alarm is active.

@@ -5,8 +5,10 @@ use std::time::Duration;
 use proto::etcdserverpb as pb;
 use proto::quorate::v1::{Diagnosis, MemberState, OverviewResponse, Readings};
 
-use crate::metrics::{self, Page};
-use crate::{Inspection, Observed, Observer, Summary, clock_offset, diagnose};
+use crate::metrics;
+use crate::{
+    Contents, Inspection, Observed, Observer, Recheck, Silence, Summary, clock_offset, diagnose,
+};
 
 const NOW: Duration = Duration::from_secs(1_000_000);
 
@@ -31,7 +33,7 @@ fn member(id: u64, samples: &str) -> Observed {
 }
 
 fn with_third(third: Observed, inspection: Inspection) -> Diagnosis {
-    diagnose(&Summary::of(vec![member(1, ""), member(2, ""), third], inspection), NOW)
+    diagnose(&Summary::of(vec![member(1, ""), member(2, ""), third], inspection, NOW))
 }
 
 fn kinds(third: Observed) -> String {
@@ -53,7 +55,12 @@ fn findings_begin_at_their_limits() {
     let backup = "quorate_backup_is_uploading 1\nquorate_backup_verify_interval_seconds 3600\n\
                   quorate_backup_lag_seconds 0\nquorate_backup_verified_timestamp_seconds";
     for (samples, expected) in [
-        ("etcd_mvcc_db_total_size_in_bytes 80", ""),
+        ("etcd_mvcc_db_total_size_in_bytes 80", "advice fragmented"),
+        ("etcd_mvcc_db_total_size_in_bytes 50", ""),
+        ("process_open_fds 800\nprocess_max_fds 1150", ""),
+        ("process_open_fds 801\nprocess_max_fds 1150", "warning descriptors"),
+        ("etcd_server_quota_backend_bytes 200", "warning settings"),
+        ("quorate_restore_flag_set 1", "warning restore-flag"),
         ("etcd_mvcc_db_total_size_in_bytes 81", "warning quota"),
         ("etcd_mvcc_db_total_size_in_bytes 96", "critical quota"),
         ("etcd_mvcc_db_total_size_in_bytes 96\nquorate_disk_stalled_seconds 0", ""),
@@ -63,7 +70,10 @@ fn findings_begin_at_their_limits() {
         (&format!("{revisions}\nprocess_start_time_seconds 999000"), ""),
         (&compacted, "advice compaction"),
         (&format!("{compacted}\netcd_debugging_mvcc_db_compaction_last 999000"), ""),
-        ("etcd_debugging_mvcc_slow_watcher_total 1", ""),
+        (
+            "etcd_debugging_mvcc_slow_watcher_total 1\netcd_debugging_mvcc_pending_events_total 0",
+            "",
+        ),
         ("etcd_server_version{server_version=\"3.7.9\"} 1", ""),
         (&format!("{expiry} 4e+06"), ""),
         (&format!("{expiry} 3e+06"), "warning certificate-expiry"),
@@ -91,42 +101,148 @@ fn a_backup_is_unchecked_until_it_is_verified() {
     }
 }
 
+/// The first two words of each command.
+fn verbs(diagnosis: &Diagnosis) -> Vec<String> {
+    commands(diagnosis).iter().map(|it| Vec::from_iter(it.split(' ').take(2)).join(" ")).collect()
+}
+
+/// Members with these hashes, of which 0 is unknown. The third has `samples`.
+fn hashed(hashes: [u32; 3], samples: &str) -> Diagnosis {
+    let members = (1..).zip(hashes).map(|(id, hash)| Observed {
+        contents: (hash != 0).then_some(Ok(Contents { hash, ..Contents::default() })),
+        ..member(id, if id == 3 { samples } else { "" })
+    });
+    diagnose(&Summary::of(members.collect(), Inspection::default(), NOW))
+}
+
+fn silent(error: &str) -> Observed {
+    Observed { member: member(3, "").member, error: Some(error.into()), ..Observed::default() }
+}
+
 #[test]
-fn a_removal_needs_a_majority_that_agrees() {
-    let removes = |hashes: &[&str]| {
-        let hashes = Some((1..).zip(hashes.iter().map(|it| (*it).to_owned())).collect());
-        let found = with_third(member(3, ""), Inspection { hashes, ..Inspection::default() });
-        found.findings.first().map(|it| format!("{it:?}").contains("member remove"))
-    };
-    assert_eq!(removes(&["a", "a", "b"]), Some(true));
-    assert_eq!(removes(&["a", "b", "c"]), Some(false));
-    assert_eq!(removes(&["a", "b"]), Some(false));
-    assert_eq!(removes(&["a"]), None);
+fn a_removal_needs_all_copies_saved_and_a_majority_that_has_as_much() {
+    let saves = ["snapshot save"; 3];
+    assert_eq!(
+        verbs(&hashed([1, 1, 2], "")),
+        [&saves[..], &["member remove", "member add"]].concat()
+    );
+    assert_eq!(verbs(&hashed([1, 1, 2], "etcd_debugging_mvcc_keys_total 1")), saves);
+    assert_eq!(verbs(&hashed([1, 1, 2], "etcd_debugging_mvcc_current_revision 2")), saves);
+    assert_eq!(verbs(&hashed([1, 2, 3], "")), saves);
+    assert_eq!(verbs(&hashed([1, 2, 0], ""))[1..], saves);
+    assert!(hashed([1, 0, 0], "").findings.is_empty());
 }
 
 #[test]
 fn an_alarm_alone_removes_no_member() {
     let alarm =
         |name| format!("etcd_debugging_server_alarms{{alarm_type=\"{name}\",server_id=\"3\"}} 1\n");
-    let remedy = |hashes: &[&str]| {
-        let hashes = (1..).zip(hashes.iter().map(|it| (*it).to_owned()));
-        let hashes = Some(hashes.filter(|(_, hash)| hash != "?").collect());
-        let third = member(3, &["CORRUPT", "NOSPACE"].map(alarm).concat());
-        commands(&with_third(third, Inspection { hashes, ..Inspection::default() }))
-    };
-    assert_eq!(remedy(&[]), ["doctor"]);
-    assert_eq!(remedy(&["?", "a", "a"]), ["doctor"]);
-    assert_eq!(remedy(&["a", "a", "a"]), ["alarm disarm"]);
-    assert_eq!(remedy(&["a", "a", "?"])[0], "member remove 3");
-    assert!(!remedy(&["a", "b", "?"]).concat().contains("remove"));
-    let overruled = remedy(&["b", "a", "a"]);
-    assert_eq!([&overruled[0], &overruled[2]], ["member remove 1", "alarm disarm"]);
+    let remedy = |hashes| commands(&hashed(hashes, &["CORRUPT", "NOSPACE"].map(alarm).concat()));
+    assert_eq!(remedy([0, 0, 0]), ["doctor"]);
+    assert_eq!(remedy([0, 1, 1]), ["doctor"]);
+    assert_eq!(remedy([1, 1, 1]), ["alarm disarm"]);
+    assert_eq!(remedy([1, 1, 0])[3], "member remove 3");
+    assert!(!remedy([1, 2, 0]).concat().contains("remove"));
+    let overruled = remedy([2, 1, 1]);
+    assert_eq!([&overruled[3], &overruled[5]], ["member remove 1", "alarm disarm"]);
+}
+
+#[test]
+fn nothing_passes_without_measurements() {
+    let inspection = Inspection { list_error: Some("refused".into()), ..Inspection::default() };
+    let found = diagnose(&Summary::of(vec![silent("")], inspection, NOW));
+    assert_eq!(found.checks.iter().find(|it| it.result == "passed" || it.reason.is_empty()), None);
+    assert_eq!(hashed([1, 1, 0], "").title, "Partly checked");
+}
+
+#[test]
+fn a_lower_revision_is_lag_unless_the_member_has_applied_the_log() {
+    for metric in ["mvcc_current_revision", "mvcc_compact_revision", "auth_revision"] {
+        let at = |id, index, value| {
+            let log = ["applied", "committed"]
+                .map(|it| format!("etcd_server_proposals_{it}_total {index}\n"));
+            member(id, &format!("{}etcd_debugging_{metric} {value}", log.concat()))
+        };
+        let differs = |third| {
+            let members = vec![at(1, 9, 5), at(2, 9, 5), third];
+            diagnose(&Summary::of(members, Inspection::default(), NOW)).title == "Data differs"
+        };
+        let rechecked = |value| {
+            let recheck = Recheck { metrics: at(3, 10, value).metrics, members: Vec::new() };
+            Observed { recheck: Some(recheck), ..at(3, 8, 4) }
+        };
+        assert!(!differs(at(3, 8, 4)) && !differs(at(3, 10, 6)) && !differs(rechecked(6)));
+        assert!(differs(at(3, 9, 4)) && differs(at(3, 8, 6)) && differs(rechecked(4)));
+    }
+}
+
+#[test]
+fn member_lists_differ_only_if_they_stay_different() {
+    for (later, expected) in [(4, Some("member-lists")), (3, None)] {
+        let list = |count| Vec::from_iter((1..=count).map(|id| member(id, "").member));
+        let listing = |(id, first, second)| Observed {
+            confirmed: Some(list(first)),
+            recheck: Some(Recheck { members: list(second), ..Recheck::default() }),
+            ..member(id, "")
+        };
+        let members = [(1, 3, 3), (2, 3, 3), (3, 4, later)].map(listing).into();
+        let found = diagnose(&Summary::of(members, Inspection::default(), NOW));
+        assert_eq!(found.findings.first().map(|it| &*it.kind), expected);
+    }
+}
+
+#[test]
+fn only_a_member_that_may_be_gone_is_replaced() {
+    for (error, silence, is_replaced) in [
+        ("https://lookup.example:1: connection refused", Silence::Refused, true),
+        ("no route to host", Silence::NoRoute, true),
+        ("no connection within 2s", Silence::NoRoute, true),
+        ("lookup m3: no such host", Silence::NoAddress, true),
+        ("x509: certificate signed by unknown authority", Silence::Tls, false),
+        ("member 1 answers at this address", Silence::OtherServer, false),
+    ] {
+        assert_eq!(Silence::of_error(error), Some(silence));
+        let mut members = vec![member(1, ""), member(2, ""), silent(error)];
+        for member in &mut members {
+            member.metrics.0 = member.metrics.0.replace("Remote=\"3\"} 1", "Remote=\"3\"} 0");
+        }
+        let found = diagnose(&Summary::of(members, Inspection::default(), NOW));
+        assert_eq!(commands(&found).concat().contains("remove"), is_replaced, "{error}");
+    }
+}
+
+#[test]
+fn a_founder_that_has_never_joined_is_not_removed() {
+    for (name, expected) in [("m3", ""), ("", "member remove 3")] {
+        let member = pb::Member { id: 3, name: name.into(), ..pb::Member::default() };
+        let found = with_third(Observed { member, ..Observed::default() }, Inspection::default());
+        assert_eq!(commands(&found).concat(), expected);
+    }
+}
+
+#[test]
+fn a_shared_client_url_needs_action_only_if_it_is_local() {
+    for (url, severity) in [("http://localhost:2379", "warning"), ("http://balancer:1", "advice")] {
+        let mut members = [1, 2, 3].map(|id| member(id, ""));
+        members.iter_mut().for_each(|it| it.member.client_ur_ls = vec![url.into()]);
+        let found = diagnose(&Summary::of(members.into(), Inspection::default(), NOW)).findings;
+        assert_eq!((&*found[0].kind, &*found[0].severity), ("client-url", severity));
+    }
+}
+
+#[test]
+fn a_step_for_all_members_names_those_that_were_not_examined() {
+    let members = vec![member(1, "etcd_mvcc_db_total_size_in_bytes 99"), member(2, ""), silent("")];
+    let found = diagnose(&Summary::of(members, Inspection::default(), NOW));
+    assert!(found.findings[0].remedy[0].text.ends_with("Not examined: m3."));
 }
 
 #[test]
 fn the_history_is_given_up_only_after_other_remedies() {
     let compaction = "compaction --physical --if-needed 7";
-    for (in_use, first) in [(10, &["defrag"][..]), (80, &["du", compaction])] {
+    for (in_use, first) in
+        [(10, &["defrag"][..]), (80, &["du", "snapshot save saved-1-1-r0.db", compaction])]
+    {
         let samples = format!(
             "etcd_mvcc_db_total_size_in_bytes 90\netcd_debugging_mvcc_current_revision 7\n\
              etcd_mvcc_db_total_size_in_use_in_bytes {in_use}"
@@ -137,11 +253,11 @@ fn the_history_is_given_up_only_after_other_remedies() {
 }
 
 #[test]
-fn endpoints_of_several_clusters_get_no_commands() {
+fn endpoints_of_several_clusters_are_only_saved() {
     let full = || member(3, "etcd_mvcc_db_total_size_in_bytes 90");
     assert!(!commands(&with_third(full(), Inspection::default())).is_empty());
-    let inspection = Inspection { other_clusters: vec!["b".into()], ..Inspection::default() };
-    assert!(commands(&with_third(full(), inspection)).is_empty());
+    let inspection = Inspection { strangers: vec![member(4, "")], ..Inspection::default() };
+    assert_eq!(verbs(&with_third(full(), inspection)), ["snapshot save"; 4]);
 }
 
 #[test]
@@ -157,14 +273,14 @@ fn commands_go_only_to_an_examined_endpoint() {
     let samples = "etcd_mvcc_db_total_size_in_bytes 90\netcd_mvcc_db_total_size_in_use_in_bytes 80";
     let full = member(1, samples);
     let members = vec![Observed { endpoint: Some("tunnel".into()), ..full }];
-    let found = diagnose(&Summary::of(members, Inspection::default()), NOW);
+    let found = diagnose(&Summary::of(members, Inspection::default(), NOW));
     let commands = found.findings[0].remedy.iter().flat_map(|it| &it.commands);
-    assert_eq!(Vec::from_iter(commands.map(|it| &*it.endpoint)), ["tunnel"; 3]);
+    assert_eq!(Vec::from_iter(commands.map(|it| &*it.endpoint)), ["tunnel"; 4]);
 }
 
 #[test]
 fn a_member_that_its_peers_reach_is_not_replaced() {
-    let hidden = Observed { status: None, metrics: Page::default(), ..member(3, "") };
+    let hidden = silent("connection refused");
     let found = with_third(hidden, Inspection::default());
     assert_eq!((&*found.title, &*found.findings[0].kind), ("Degraded", "unreachable"));
     assert!(found.findings[0].remedy.iter().all(|step| step.commands.is_empty()));
@@ -204,7 +320,7 @@ fn most_members_must_have_seen_frequent_leader_changes() {
     for (starts, findings) in [([999_200, 999_200, 1000], 1), ([999_200, 1000, 1000], 0)] {
         let seen = "etcd_server_leader_changes_seen_total 5\nprocess_start_time_seconds";
         let members = (1..).zip(starts).map(|(id, start)| member(id, &format!("{seen} {start}")));
-        let summary = Summary::of(members.collect(), Inspection::default());
-        assert_eq!(diagnose(&summary, NOW).findings.len(), findings);
+        let summary = Summary::of(members.collect(), Inspection::default(), NOW);
+        assert_eq!(diagnose(&summary).findings.len(), findings);
     }
 }

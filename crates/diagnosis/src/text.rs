@@ -4,6 +4,13 @@ use std::time::Duration;
 
 use base::go;
 
+use crate::Observed;
+
+/// The printable names of members, separated by commas.
+pub(crate) fn names(members: &[&Observed]) -> String {
+    members.iter().map(|it| it.name()).collect::<Vec<_>>().join(", ")
+}
+
 /// Quotes text from a member if it has characters that could break a line or control a terminal.
 pub fn safe(text: &str) -> String {
     let quoted = go::quote(text.as_bytes());

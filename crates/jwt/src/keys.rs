@@ -116,6 +116,11 @@ impl Keys {
         Ok(Self { method, signer, public: own })
     }
 
+    /// The raw public key. `None` for a shared secret, which has no public part.
+    pub fn public(&self) -> Option<&[u8]> {
+        (!self.public.is_empty()).then_some(&self.public)
+    }
+
     pub(crate) fn method(&self) -> Method {
         self.method
     }

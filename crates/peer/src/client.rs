@@ -208,6 +208,11 @@ impl Client {
         Self(Caller::new(dial, dial_timeout))
     }
 
+    /// A client that dials in the same way, but shares no open connection with this one.
+    pub fn unconnected(&self) -> Self {
+        Self::new(Arc::clone(&self.0.dial), self.0.dial_timeout)
+    }
+
     pub(crate) fn of(caller: Caller) -> Self {
         Self(caller)
     }

@@ -99,6 +99,7 @@ impl Api {
         memory_limit: Option<u64>,
         executors: &[Executor],
         tls: Tls,
+        config: &Config,
     ) -> Self {
         let Guards { auth, auditor, limits } = guards;
         let (limits, backup) = (limits.map(Arc::new), backup.map(Arc::new));
@@ -141,7 +142,7 @@ impl Api {
             native: Arc::default(),
             executors: executors.to_vec(),
             top: Top::default(),
-            overview: Overview::new(tls),
+            overview: Overview::new(tls, config),
             future_watches: FutureWatches::default(),
         }
     }

@@ -50,9 +50,19 @@ impl Certificates {
         }
     }
 
+    /// The trusted CAs that were loaded from `file`, in DER format.
+    pub(crate) fn authorities(&self, file: &str) -> Vec<Vec<u8>> {
+        let latest = self.latest.lock();
+        latest
+            .iter()
+            .filter(|it| it.kind == "ca" && it.file == file)
+            .map(|it| it.der.clone())
+            .collect()
+    }
+
     pub(crate) fn show(&self, page: &mut Page) {
         let (latest, mut shown) = (self.latest.lock(), BTreeSet::new());
-        for Loaded { file, kind, expiry } in latest.iter() {
+        for Loaded { file, kind, expiry, .. } in latest.iter() {
             let labels = [
                 ("file", file.as_str()),
                 ("kind", kind),
@@ -101,7 +111,8 @@ mod tests {
     fn a_warning_begins_30_days_ahead_and_is_repeated_daily_and_at_the_expiry() {
         let not_after = base::time::from_unix(Duration::from_hours(1_000));
         let expiry = Expiry { not_after, subject: "CN=a".into(), serial: "1".into(), is_ca: true };
-        let all = BTreeSet::from([Loaded { file: "ca.crt".into(), kind: "ca", expiry }]);
+        let all =
+            BTreeSet::from([Loaded { file: "ca.crt".into(), kind: "ca", expiry, der: Vec::new() }]);
         let (mut warned, start) = (Warned::default(), Instant::now());
         let mut hours = vec![279, 281, 282, 304, 305, 999, 1_001, 1_002];
         hours.retain(|hour| {

@@ -309,6 +309,7 @@ impl Prepared {
             memory::limit(config),
             executors.all(),
             self.tls,
+            config,
         ));
         let service = Arc::new(Service::new(Arc::clone(&api), config));
         cluster::start(&core, config);

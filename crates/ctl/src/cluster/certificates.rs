@@ -2,28 +2,53 @@
 //!
 //! *Invariants.* No request is sent on a connection whose certificate was not verified.
 
+use std::io;
+
 use diagnosis::Certificate;
 use net::tls::Expiry;
 use rpc::TlsOptions;
+use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
 
 use super::metrics::target;
 use crate::global::Settings;
 
 /// The earliest expiry in the chain that a server has presented, or 0 without TLS.
-pub(super) fn expiry(stream: &net::Stream) -> i64 {
+pub(crate) fn expiry(stream: &net::Stream) -> i64 {
     Expiry::of_remote(stream).iter().map(|it| it.not_after.as_second()).min().unwrap_or(0)
 }
 
-/// Like [`expiry`], from a handshake that also accepts an expired certificate. 0 if it fails.
-pub(crate) async fn presented(settings: &Settings, endpoint: &str) -> i64 {
-    let is_secure = target(&settings.tls, endpoint).is_some_and(|it| it.is_secure());
+/// Connects with a handshake that accepts any certificate. Also returns the dialed host.
+pub(crate) async fn handshake(
+    settings: &Settings,
+    endpoint: &str,
+) -> io::Result<(net::Stream, String)> {
     let lenient = TlsOptions { insecure_skip_tls_verify: true, ..settings.tls.clone() };
-    let Some(target) = target(&lenient, endpoint).filter(|_| is_secure) else { return 0 };
-    match timeout(settings.command_timeout / 4, target.connect()).await {
-        Ok(Ok(stream)) => expiry(&stream),
-        _ => 0,
+    let target = target(&lenient, endpoint).ok_or(io::ErrorKind::InvalidInput)?;
+    let stream = timeout(settings.command_timeout / 4, target.connect()).await??;
+    Ok((stream, target.url().map(|url| url.host().to_owned()).unwrap_or_default()))
+}
+
+/// Like [`expiry`], from a handshake that also accepts an expired certificate. 0 if it fails.
+pub(super) async fn presented(settings: &Settings, endpoint: &str) -> i64 {
+    if !target(&settings.tls, endpoint).is_some_and(|it| it.is_secure()) {
+        return 0;
     }
+    handshake(settings, endpoint).await.map_or(0, |(stream, _)| expiry(&stream))
+}
+
+/// Explains why an endpoint that accepts connections serves nothing, if TLS is the cause.
+pub(super) async fn rejection(settings: &Settings, endpoint: &str) -> Option<String> {
+    let target = target(&settings.tls, endpoint)?;
+    if !target.is_secure() {
+        let address = endpoint.trim_start_matches("http://");
+        handshake(settings, &format!("https://{address}")).await.ok()?;
+        return Some("tls: the port expects https://".to_owned());
+    }
+    // In TLS 1.3, a server rejects a client's certificate only after the client's handshake.
+    let read = async { target.connect().await?.read(&mut [0]).await };
+    let error = timeout(settings.command_timeout / 10, read).await.ok()?.err()?;
+    (error.kind() == io::ErrorKind::InvalidData).then(|| format!("tls: {error}"))
 }
 
 /// The certificates in `--cert` and `--cacert`.

@@ -6,7 +6,7 @@ use cli::command::Call;
 use cli::failure::{self, Failure, Outcome};
 use cli::output::Format;
 use diagnosis::text::shell_word;
-use proto::quorate::v1::{Diagnosis, Finding, RemedyCommand, RemedyStep};
+use proto::quorate::v1::{Check, Diagnosis, Finding, RemedyCommand, RemedyStep};
 use serde_json::{Value, json};
 
 use crate::global::{Credentials, Settings, variable};
@@ -78,7 +78,7 @@ pub(crate) fn is_json(call: &Call, command: &str) -> Outcome<bool> {
     }
 }
 
-/// Renders each finding as a paragraph.
+/// Renders each finding as a paragraph, then the other differences and what was not checked.
 pub(crate) fn text(diagnosis: &Diagnosis, invocation: &Invocation) -> String {
     let mut text = String::new();
     for finding in &diagnosis.findings {
@@ -91,14 +91,27 @@ pub(crate) fn text(diagnosis: &Diagnosis, invocation: &Invocation) -> String {
         }
         text.push('\n');
     }
+    let Diagnosis { differences, unchecked, .. } = diagnosis;
+    for (heading, lines) in [("Not equal on all members", differences), ("Not checked", unchecked)]
+    {
+        if !lines.is_empty() {
+            text += &format!("{heading}:\n  {}\n\n", lines.join("\n  "));
+        }
+    }
     text
+}
+
+/// Renders the result of every check as a list.
+pub(crate) fn checks(diagnosis: &Diagnosis) -> Value {
+    let check = |it: &Check| json!({ "name": it.name, "result": it.result, "reason": it.reason });
+    diagnosis.checks.iter().map(check).collect()
 }
 
 /// Renders the findings as a list.
 pub(crate) fn json(diagnosis: &Diagnosis, invocation: &Invocation) -> Value {
     let step = |step: &RemedyStep| {
         let commands: Value = step.commands.iter().map(|it| invocation.line(it)).collect();
-        json!({ "text": step.text, "commands": commands })
+        json!({ "text": step.text, "commands": commands, "lastResort": step.is_last_resort })
     };
     let finding = |finding: &Finding| {
         json!({

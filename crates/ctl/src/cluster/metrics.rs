@@ -2,13 +2,14 @@
 //!
 //! *Invariants.* Metrics count for the member whose ID they have, whichever URL has served them.
 
+use std::io;
 use std::time::Duration;
 
 use cli::flag::{Flag, Kind};
 use diagnosis::metrics::{self, Page};
-use net::http1::{self, Connection};
+use net::http1::{self, Connection, FullResponse};
 use platform::clock::since_epoch;
-use proto::quorate::v1::{OverviewRequest, Readings};
+use proto::quorate::v1::{OverviewRequest, Readings, Setting};
 use rpc::{Target, TlsOptions};
 use tokio::task::JoinSet;
 
@@ -38,9 +39,24 @@ pub struct MemberMetrics {
 impl MemberMetrics {
     /// `None` if the endpoint does not serve a member's metrics within `time_max`.
     pub async fn fetch(tls: &TlsOptions, endpoint: &str, time_max: Duration) -> Option<Self> {
-        let all = tokio::time::timeout(time_max, fetch_all(tls, endpoint)).await.ok()??;
+        let all = tokio::time::timeout(time_max, fetch_all(tls, endpoint)).await.ok()?.ok()?;
         let page = metrics::select(&all.metrics);
         Some(Self { id: metrics::member_id(&page)?, readings: Readings { metrics: page.0, ..all } })
+    }
+
+    /// Like [`Self::fetch`], with the settings of an etcd member.
+    pub async fn with_settings(
+        tls: &TlsOptions,
+        endpoint: &str,
+        time_max: Duration,
+    ) -> Option<Self> {
+        let deadline = tokio::time::Instant::now() + time_max;
+        let mut found = Self::fetch(tls, endpoint, time_max).await?;
+        if !metrics::is_quorate(&found.page()) {
+            let read = tokio::time::timeout_at(deadline, etcd_settings(tls, endpoint, found.id));
+            found.readings.settings = read.await.ok().flatten().unwrap_or_default();
+        }
+        Some(found)
     }
 
     /// The metrics of member `id`, from its `endpoint` or from one of `--metrics-endpoints`.
@@ -96,19 +112,44 @@ pub(super) fn target(tls: &TlsOptions, endpoint: &str) -> Option<Target> {
     Some(Target::new(endpoint, dialer))
 }
 
+/// Returns the response, and when the server's certificate expires.
+async fn get(
+    tls: &TlsOptions,
+    endpoint: &str,
+    path: &'static str,
+) -> io::Result<(FullResponse, i64)> {
+    let invalid = || io::Error::from(io::ErrorKind::InvalidInput);
+    let target = target(tls, endpoint).ok_or_else(invalid)?;
+    let stream = target.connect().await?;
+    let expires_at = certificates::expiry(&stream);
+    let (dialled, url) =
+        (net::Dialled { stream, forwarder: None }, target.url().ok_or_else(invalid)?);
+    let mut connection = Connection::open(dialled, url).await.map_err(io::Error::other)?;
+    let response = connection.request(http1::get(path), PAGE_BYTES_MAX).await;
+    Ok((response.map_err(io::Error::other)?, expires_at))
+}
+
 /// Fetches all metrics. The caller sets the timeout.
-pub(crate) async fn fetch_all(tls: &TlsOptions, endpoint: &str) -> Option<Readings> {
-    let target = target(tls, endpoint)?;
-    let stream = target.connect().await.ok()?;
-    let certificate_expires_at = certificates::expiry(&stream);
-    let dialled = net::Dialled { stream, forwarder: None };
-    let mut connection = Connection::open(dialled, target.url()?).await.ok()?;
+pub(crate) async fn fetch_all(tls: &TlsOptions, endpoint: &str) -> io::Result<Readings> {
     let sent = since_epoch();
-    let response = connection.request(http1::get("/metrics"), PAGE_BYTES_MAX).await.ok()?;
-    Some(Readings {
+    let (response, certificate_expires_at) = get(tls, endpoint, "/metrics").await?;
+    Ok(Readings {
         clock: diagnosis::clock_offset(response.header("date"), sent, since_epoch()),
         metrics: response.text(),
         certificate_expires_at,
         endpoint: endpoint.to_owned(),
+        settings: Vec::new(),
     })
+}
+
+/// The settings on the command line of the etcd member `id`. The caller sets the timeout.
+pub(super) async fn etcd_settings(
+    tls: &TlsOptions,
+    endpoint: &str,
+    id: u64,
+) -> Option<Vec<Setting>> {
+    let (response, _) = get(tls, endpoint, "/debug/vars").await.ok()?;
+    let vars: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
+    (vars["raft.status"]["id"] == format!("{id:x}"))
+        .then(|| diagnosis::settings::of_debug_vars(&vars))
 }

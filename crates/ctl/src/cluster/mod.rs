@@ -4,9 +4,11 @@ pub(crate) mod certificates;
 pub(crate) mod findings;
 pub(crate) mod metrics;
 pub(crate) mod probe;
+mod records;
 pub(crate) mod render;
 mod shrink;
 pub(crate) mod status;
+mod strangers;
 pub(crate) mod timeouts;
 
 use cli::command::{Command, Group};

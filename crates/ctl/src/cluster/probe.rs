@@ -33,29 +33,24 @@ pub(super) fn has_same_members(list: &[pb::Member], probed: &[Observed]) -> bool
     list.len() == probed.len() && probed.iter().all(|it| list.contains(&it.member))
 }
 
-/// Probes all members concurrently. `given` has the endpoints at which members have answered, which
-/// may be tunnels or load balancers rather than advertised URLs.
-pub(super) async fn all(
-    settings: &Settings,
-    members: Vec<pb::Member>,
-    given: &[(u64, String)],
-) -> Vec<Observed> {
+/// Probes all members concurrently.
+pub(super) async fn all(settings: &Settings, members: Vec<pb::Member>) -> Vec<Observed> {
     let mut tasks = JoinSet::new();
     for member in members {
-        let mut endpoints = member.client_ur_ls.clone();
-        if let Some((_, endpoint)) = given.iter().find(|(id, _)| *id == member.id)
-            && !endpoints.contains(endpoint)
-        {
-            endpoints.insert(0, endpoint.clone());
-        }
-        tasks.spawn_local(probe(settings.clone(), member, endpoints));
+        tasks.spawn_local(probe(settings.clone(), member, None));
     }
     tasks.join_all().await
 }
 
-/// Probes a member at all its `endpoints` at once, and prefers an advertised URL, because a
-/// load balancer would pass later requests and the remedies to any member.
-async fn probe(settings: Settings, member: pb::Member, endpoints: Vec<String>) -> Observed {
+/// Probes a member at its advertised URLs and at a `given` endpoint, which may be a tunnel. An
+/// advertised URL is preferred, because a load balancer would pass the remedies to any member.
+pub(super) async fn probe(
+    settings: Settings,
+    member: pb::Member,
+    given: Option<String>,
+) -> Observed {
+    let mut endpoints = Vec::from_iter(given.filter(|it| !member.client_ur_ls.contains(it)));
+    endpoints.extend(member.client_ur_ls.iter().cloned());
     let mut tasks = JoinSet::new();
     for endpoint in endpoints.into_iter().take(ENDPOINTS_MAX) {
         let (settings, member) = (settings.clone(), member.clone());
@@ -105,7 +100,8 @@ pub(crate) async fn without_login(settings: Settings, endpoint: String) -> Obser
         let hint = "It accepts connections, but its metrics cannot be read. With TLS, check \
                     https://, --cert and --key. If it has a separate HTTP port, set \
                     --metrics-endpoints.";
-        probed.error = Some(hint.to_owned());
+        let rejection = certificates::rejection(&settings, &endpoint).await;
+        probed.error = Some(rejection.unwrap_or_else(|| hint.to_owned()));
     }
     probed
 }
@@ -131,6 +127,12 @@ async fn ask(settings: &Settings, endpoint: &str, probed: &mut Observed) -> Resu
         .map_err(|failure| failure.reason().to_owned())?;
     let mut first = MemberMetrics::find(settings, endpoint, id, time_max / 2).await;
     let has_timed_out = Instant::now() + time_max / 2 >= deadline;
+    if first.is_none()
+        && !has_timed_out
+        && let Some(reason) = certificates::rejection(settings, endpoint).await
+    {
+        return Err(reason);
+    }
     let metrics_url = first.as_ref().map(|it| it.readings.endpoint.clone());
     let mut sampled = Instant::now() + SAMPLE_INTERVAL;
     probed.is_tested = !probed.member.is_learner;

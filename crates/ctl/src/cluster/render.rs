@@ -38,6 +38,9 @@ pub(crate) fn table(summary: &Summary, diagnosis: &Diagnosis, invocation: &Invoc
     if !summary.alarms.is_empty() {
         verdict += " An alarm is active, so writes are rejected.";
     }
+    if !diagnosis.unchecked.is_empty() {
+        verdict += " Some checks were not made; see above.";
+    }
     lines.push(findings::text(diagnosis, invocation) + &verdict);
     format!("{}{}\n", cli::table::table(&HEADINGS, &rows), lines.join("\n"))
 }
@@ -71,7 +74,7 @@ fn row(summary: &Summary, probed: &Observed) -> Vec<String> {
 
 fn verdict(summary: &Summary) -> String {
     let (healthy, voters, quorum) = (summary.healthy_voters, summary.voters, summary.quorum());
-    if !summary.inspection.other_clusters.is_empty() {
+    if !summary.splits().is_empty() {
         return "Several clusters answer, so it is unknown how many members may fail.".into();
     }
     if !summary.has_quorum {
@@ -128,6 +131,7 @@ pub(crate) fn json(summary: &Summary, diagnosis: &Diagnosis, invocation: &Invoca
         "alarms": summary.alarms.iter().map(alarm).collect::<Value>(),
         "backup": backup(summary).map(|backup| backup.json()),
         "findings": findings::json(diagnosis, invocation),
+        "checks": findings::checks(diagnosis),
         "unchecked": diagnosis.unchecked,
         "members": summary.members.iter().map(member).collect::<Value>(),
     });
@@ -143,7 +147,7 @@ mod tests {
     use super::*;
 
     fn summary(members: Vec<Observed>) -> Summary {
-        Summary::of(members, Inspection::default())
+        Summary::of(members, Inspection::default(), std::time::Duration::ZERO)
     }
 
     /// A healthy voter that follows `leader`, which is given with its term.
@@ -201,7 +205,7 @@ mod tests {
     #[test]
     fn a_split_cluster_is_not_called_healthy() {
         let mut split = summary(vec![voter(1, (1, 7), 60)]);
-        split.inspection.other_clusters.push("m2".into());
+        split.inspection.strangers.push(voter(2, (2, 7), 60));
         assert!(verdict(&split).starts_with("Several clusters"));
     }
 
@@ -220,7 +224,7 @@ mod tests {
         let alone = Observed { confirmed: None, metrics, ..voter(1, (1, 7), 60) };
         let down = Observed { status: None, confirmed: None, ..voter(2, (1, 7), 0) };
         expect![[r#"
-            {"alarms":[],"backup":null,"findings":[],"hasQuorum":false,"healthyVoters":0,"leader":null,"mayFail":0,"members":[{"disk":null,"error":null,"id":"1","lag":0,"lowSpace":[{"directory":"wal","freeBytes":4096}],"name":"m1","network":null,"priority":"0","role":"voter","state":"not serving","version":"3.7.1"},{"disk":null,"error":null,"id":"2","lag":null,"lowSpace":[],"name":"m2","network":null,"priority":null,"role":"voter","state":"unreachable","version":null}],"unchecked":[],"voters":2}
+            {"alarms":[],"backup":null,"checks":[],"findings":[],"hasQuorum":false,"healthyVoters":0,"leader":null,"mayFail":0,"members":[{"disk":null,"error":null,"id":"1","lag":0,"lowSpace":[{"directory":"wal","freeBytes":4096}],"name":"m1","network":null,"priority":"0","role":"voter","state":"not serving","version":"3.7.1"},{"disk":null,"error":null,"id":"2","lag":null,"lowSpace":[],"name":"m2","network":null,"priority":null,"role":"voter","state":"unreachable","version":null}],"unchecked":[],"voters":2}
         "#]].assert_eq(&json(&summary(vec![alone, down]), &Diagnosis::default(), &Invocation::default()));
     }
 }

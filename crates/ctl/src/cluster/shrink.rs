@@ -114,7 +114,7 @@ async fn advance(
     }
     matched.extend(leaving.iter().filter(is_listed).cloned());
 
-    let mut probed = probe::all(settings, listed, &[]).await;
+    let mut probed = probe::all(settings, listed).await;
     probed.sort_by_key(|it| it.member.id);
     let mut current = probed.iter().filter_map(|it| it.confirmed.as_ref());
     if current.any(|list| !has_same_members(list, &probed)) {

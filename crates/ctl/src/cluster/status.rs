@@ -1,12 +1,14 @@
 //! `cluster status`: shows every member, and how many more members may fail.
 //!
 //! ```text
-//!  member list ─► probe each member, in parallel ─► summary ─► render, exit code
+//!  member list ─► a record of each member and each other endpoint ─► summary ─► render, exit code
 //! ```
 //!
 //! *Invariants.* Every request has a deadline. A member that does not answer changes only its own
 //! row, and counts as failed.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use cli::command::{Call, Command};
@@ -20,8 +22,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::findings::{self, Invocation};
 use super::metrics::METRICS_ENDPOINTS;
-use super::probe::{self, has_same_members};
-use super::{certificates, render, timeouts};
+use super::probe::has_same_members;
+use super::{certificates, records, render, strangers, timeouts};
 use crate::client::Client;
 use crate::global::{self, Settings};
 
@@ -47,7 +49,7 @@ async fn run(call: &mut Call) -> Outcome {
     let render =
         if findings::is_json(call, "cluster status")? { render::json } else { render::table };
     let summary = survey(&settings).await?;
-    let diagnosis = diagnosis::diagnose(&summary, platform::clock::since_epoch());
+    let diagnosis = diagnosis::diagnose(&summary);
     print(render(&summary, &diagnosis, &Invocation::of(call, &settings)).as_bytes())?;
     if summary.has_committed() { Ok(()) } else { Err(Failure::silent(failure::ERROR)) }
 }
@@ -72,43 +74,29 @@ fn remove_user_info(endpoint: &mut String) {
 /// Finds and probes all members. Fails if no endpoint gives the member list.
 pub(crate) async fn survey(settings: &Rc<Settings>) -> Outcome<Summary> {
     let mut lists = member_lists(settings).await?;
-    lists.sort_by_key(|(_, list)| std::cmp::Reverse(list.members.len()));
-    let (first_endpoint, first) = &lists[0];
+    lists.sort_by_key(|(endpoint, list)| (Reverse(list.members.len()), endpoint.clone()));
+    let (began, first) = (Instant::now(), &lists[0].1);
     let cluster = first.header.unwrap_or_default().cluster_id;
-    let (mut given, mut inspection) = (Vec::new(), Inspection::default());
-    for (endpoint, list) in &lists {
-        let pb::ResponseHeader { cluster_id, member_id, .. } = list.header.unwrap_or_default();
-        if cluster_id == cluster {
-            given.push((member_id, endpoint.clone()));
-        } else {
-            inspection.other_clusters.push(format!(
-                "{endpoint} is in cluster {cluster_id:x}, but {first_endpoint} is in {cluster:x}."
-            ));
-        }
-    }
-    inspection.certificates = certificates::own(&settings.tls);
-    let mut probed = probe::all(settings, first.members.clone(), &given).await;
-    // A member that was started with --force-new-cluster keeps the cluster ID.
-    for (one, list) in probed.iter().filter_map(|it| Some((it, it.confirmed.as_ref()?))) {
-        let running = probed.iter().filter(|it| it.status.is_some());
-        for other in running.filter(|it| list.iter().all(|listed| listed.id != it.member.id)) {
-            let (one, other) = (one.name(), other.name());
-            inspection.other_clusters.push(format!("{other} runs, but {one} does not list it."));
-        }
-    }
+    let given = Vec::from_iter(lists.iter().filter_map(|(endpoint, list)| {
+        Some((list.header.filter(|it| it.cluster_id == cluster)?.member_id, endpoint.clone()))
+    }));
+    let mut probed = records::collect(settings, first.members.clone(), &given).await;
+    let mut endpoints = BTreeSet::from_iter(settings.endpoints.iter().cloned());
     // The first list is outdated if it came from a member that is cut off from the others.
-    if let Some(current) = probed.iter().find_map(|it| it.confirmed.clone())
+    if let Some(current) = probed.iter().filter_map(|it| it.confirmed.clone()).max_by_key(Vec::len)
         && !has_same_members(&current, &probed)
     {
-        probed = probe::all(settings, current, &given).await;
+        endpoints.extend(probed.iter().filter_map(|it| it.endpoint.clone()));
+        probed = records::collect(settings, current, &given).await;
     }
-    for endpoint in &settings.endpoints {
-        let mut urls = probed.iter().flat_map(|it| &it.member.client_ur_ls);
-        if lists.iter().all(|(it, _)| it != endpoint) && !urls.any(|url| url.ends_with(endpoint)) {
-            inspection.unchecked.push(format!("The cluster of {endpoint}: it sent no member list"));
-        }
-    }
-    Ok(Summary::of(probed, inspection))
+    let deadline = records::deadline(settings, began);
+    let (rechecks, found) = tokio::join!(
+        records::recheck(settings, &probed, deadline),
+        strangers::find(settings, &probed, endpoints, deadline),
+    );
+    probed.iter_mut().zip(rechecks).for_each(|(member, recheck)| member.recheck = recheck);
+    let inspection = Inspection { certificates: certificates::own(&settings.tls), ..found };
+    Ok(Summary::of(probed, inspection, platform::clock::since_epoch()))
 }
 
 /// Asks all endpoints for their local member list, and returns at least one answer. After the

@@ -50,7 +50,8 @@ pub(super) async fn metrics(
         let (settings, id) = (Rc::clone(settings), member.member.id);
         let (url, selected) = (member.metrics_endpoint.clone(), member.metrics.0.clone());
         tasks.spawn_local(async move {
-            let all = timeout_at(deadline, async { fetch_all(&settings.tls, &url?).await }).await;
+            let all =
+                timeout_at(deadline, async { fetch_all(&settings.tls, &url?).await.ok() }).await;
             (id, harmless(&all.ok().flatten().map_or(selected, |all| all.metrics)))
         });
     }
@@ -70,7 +71,7 @@ pub(super) fn write(
     summary: &Summary,
     metrics: &[(u64, String)],
 ) -> Outcome {
-    let (diagnosis, anonymous) = (diagnose(summary, since_epoch()), Invocation::default());
+    let (diagnosis, anonymous) = (diagnose(summary), Invocation::default());
     let mut files = vec![
         ("version.txt".to_owned(), format!("quorate {}\n", env!("CARGO_PKG_VERSION"))),
         ("report.txt".to_owned(), render::table(summary, &diagnosis, &anonymous)),

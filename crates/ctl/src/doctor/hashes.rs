@@ -1,17 +1,14 @@
-//! Compares the data of the voters.
+//! Reads the hash and the number of keys of each voter, at one revision.
 //!
-//! *Invariants.* Hashes are compared only if they begin at the same compaction. A member that lacks
-//! a revision after applying a later log entry is not slow: its data differs.
-
-use std::collections::BTreeMap;
-use std::rc::Rc;
+//! *Invariants.* A member that lacks a revision after applying a later log entry is not slow: its
+//! data differs. It is then read at its latest revision.
 
 use cli::failure::{self, Outcome};
-use diagnosis::Observed;
 use diagnosis::text::safe;
+use diagnosis::{Contents, NotChecked, Observed};
+use futures_util::future::join_all;
 use proto::etcdserverpb as pb;
 use rpc::status::COMPACTED;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::TOO_SLOW;
@@ -21,76 +18,51 @@ use crate::global::Settings;
 /// The number of rounds. Only a compaction during a round causes another.
 const ROUNDS_MAX: usize = 3;
 
-enum Answer {
-    /// The hash of the history from a compaction to the requested revision, or to the
-    /// latest one if the member lacks that.
-    Hash { hash: u32, compacted: i64, revision: i64 },
-    /// The revision has been compacted. The member has this revision now.
-    Compacted(i64),
-}
+/// A member's latest revision, and its contents unless the requested revision has been compacted.
+type Answer = (i64, Option<Contents>);
 
-/// Returns a description of each compared member's data, and a line for each other member.
-pub(super) async fn compare(
-    settings: &Rc<Settings>,
+/// The results are in the order of `members`.
+pub(super) async fn read(
+    settings: &Settings,
     members: &[Observed],
     is_skipped: bool,
     deadline: Instant,
-) -> (BTreeMap<u64, String>, Vec<String>) {
-    let skip = |reason| (BTreeMap::new(), vec![format!("Equal hashes: {reason}")]);
+) -> Vec<Result<Contents, NotChecked>> {
+    let skip = |reason: &str| vec![Err(reason.into()); members.len()];
     let voters: Vec<_> = members.iter().filter(|it| it.is_healthy_voter()).collect();
     match voters.len() {
-        1 if members.len() == 1 => return Default::default(),
         0 | 1 => return skip("fewer than two voters are confirmed to be up to date"),
         _ if is_skipped => return skip("--skip-hashes is set"),
         _ => {}
     }
     let headers = voters.iter().filter_map(|it| it.status.as_ref()?.header);
     let mut revision = headers.map(|header| header.revision).max().unwrap_or(0);
+    let mut answers = Vec::new();
     for _ in 0..ROUNDS_MAX {
-        let mut answers = ask_all(settings, &voters, revision, deadline).await;
-        let (mut hashes, mut unchecked, mut compactions) =
-            (BTreeMap::new(), Vec::new(), Vec::new());
-        let mut newer = None;
-        for member in members {
-            let id = member.member.id;
-            let absent = || Err(failure::fail("it is not a healthy voter"));
-            match answers.remove(&id).unwrap_or_else(absent) {
-                Ok(Answer::Hash { hash, compacted, revision }) => {
-                    compactions.push(compacted.max(0));
-                    hashes.insert(id, format!("the hash {hash} at revision {revision}"));
-                }
-                Ok(Answer::Compacted(latest)) => newer = newer.max(Some(latest)),
-                Err(failure) => {
-                    let (name, reason) = (member.name(), safe(failure.reason()));
-                    unchecked.push(format!("The hash of {name}: {reason}"));
-                }
-            }
+        answers =
+            join_all(members.iter().map(|it| ask_voter(settings, it, revision, deadline))).await;
+        let answered = || answers.iter().flatten();
+        let mut starts = Vec::from_iter(answered().map(|(_, it)| it.map(|it| it.compacted)));
+        starts.dedup();
+        if matches!(starts[..], [] | [Some(_)]) {
+            break;
         }
-        compactions.dedup();
-        if newer.is_none() && compactions.len() <= 1 {
-            return (hashes, unchecked);
-        }
-        revision = newer.unwrap_or(revision);
+        revision = answered().map(|(latest, _)| *latest).fold(revision, i64::max);
     }
-    skip("a compaction is in the way; try again after the next write")
+    let contents = |(_, it): Answer| it.ok_or("compactions were in the way; try again".into());
+    answers.into_iter().map(|answer| answer.and_then(contents)).collect()
 }
 
-async fn ask_all(
-    settings: &Rc<Settings>,
-    voters: &[&Observed],
+async fn ask_voter(
+    settings: &Settings,
+    member: &Observed,
     revision: i64,
     deadline: Instant,
-) -> BTreeMap<u64, Outcome<Answer>> {
-    let mut tasks = JoinSet::new();
-    for voter in voters {
-        let (settings, id, endpoint) =
-            (Rc::clone(settings), voter.member.id, voter.endpoint.clone());
-        tasks.spawn_local(async move {
-            let answer = timeout_at(deadline, ask(&settings, endpoint.as_slice(), id, revision));
-            (id, answer.await.unwrap_or_else(|_| Err(failure::fail(TOO_SLOW))))
-        });
-    }
-    tasks.join_all().await.into_iter().collect()
+) -> Result<Answer, NotChecked> {
+    member.confirmed.as_ref().ok_or("it is not a healthy voter")?;
+    let asked = ask(settings, member.endpoint.as_slice(), member.member.id, revision);
+    let answer = timeout_at(deadline, asked).await.map_err(|_| TOO_SLOW)?;
+    answer.map_err(|failure| NotChecked(safe(failure.reason())))
 }
 
 async fn ask(settings: &Settings, endpoint: &[String], id: u64, revision: i64) -> Outcome<Answer> {
@@ -105,12 +77,36 @@ async fn ask(settings: &Settings, endpoint: &[String], id: u64, revision: i64) -
     let status = client.send(&rpc::maintenance::STATUS, &pb::StatusRequest {}).await?;
     let latest = own(status.header)?.revision;
     let revision = revision.min(latest);
-    match client.send(&rpc::maintenance::HASH_KV, &pb::HashKvRequest { revision }).await {
-        Ok(response) => {
-            own(response.header)?;
-            Ok(Answer::Hash { hash: response.hash, compacted: response.compact_revision, revision })
+    let all = bytes::Bytes::from_static(b"\0");
+    let count = pb::RangeRequest {
+        key: all.clone(),
+        range_end: all,
+        revision,
+        count_only: true,
+        serializable: true,
+        ..pb::RangeRequest::default()
+    };
+    let (hashed, counted) =
+        tokio::join!(hash(&client, revision, latest), client.send(&rpc::kv::RANGE, &count));
+    let Some(hashed) = hashed? else { return Ok((latest, None)) };
+    own(hashed.header)?;
+    let keys = counted.ok().filter(|it| own(it.header).is_ok()).map(|it| it.count);
+    let compacted = hashed.compact_revision.max(0);
+    Ok((latest, Some(Contents { revision, compacted, hash: hashed.hash, keys })))
+}
+
+/// `None` if the revision has been compacted.
+async fn hash(client: &Client, revision: i64, latest: i64) -> Outcome<Option<pb::HashKvResponse>> {
+    let at = async |revision| {
+        client.send(&rpc::maintenance::HASH_KV, &pb::HashKvRequest { revision }).await
+    };
+    match at(revision).await {
+        Ok(response) => Ok(Some(response)),
+        Err(error) if error.message() != COMPACTED => Err(error.into()),
+        // Older releases of etcd hash the revision of the last compaction only as "the latest".
+        Err(_) if revision == latest => {
+            Ok(Some(at(0).await?).filter(|it| it.header.is_some_and(|it| it.revision == revision)))
         }
-        Err(error) if error.message() == COMPACTED => Ok(Answer::Compacted(latest)),
-        Err(error) => Err(error.into()),
+        Err(_) => Ok(None),
     }
 }

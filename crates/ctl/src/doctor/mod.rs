@@ -1,7 +1,7 @@
 //! `doctor`: says what is wrong with a cluster, and how to fix it. etcdctl does not have it.
 //!
 //! ```text
-//!  probes of `cluster status` ─► hashes, largest prefix, peer certificates ─► diagnosis ─► print
+//!  probes of `cluster status` ─► hashes, largest prefix, peer ports ────────► diagnosis ─► print
 //!       └─ no member list ─► the metrics of the given endpoints ─────────────────┘     └─► bundle
 //! ```
 //!
@@ -10,6 +10,7 @@
 
 mod bundle;
 mod hashes;
+mod peer_ports;
 mod prefix;
 
 use std::collections::BTreeSet;
@@ -19,7 +20,8 @@ use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use cli::output::print;
-use diagnosis::{Inspection, Observed, Summary, diagnose, needs_action};
+use diagnosis::{Inspection, PeerPort, Summary, diagnose, needs_action, record};
+use futures_util::future::join_all;
 use platform::clock::since_epoch;
 use proto::quorate::v1::Diagnosis;
 use serde_json::json;
@@ -75,8 +77,8 @@ async fn run(call: &mut Call) -> Outcome {
     let summary = survey(&settings).await;
     let wants_prefix = has_key_names || summary.is_short_of_space();
     let Summary { mut members, mut inspection, .. } = summary;
-    let ((hashes, unhashed), largest, peer_certificates, metrics) = tokio::join!(
-        hashes::compare(&settings, &members, call.values.bool("skip-hashes"), deadline),
+    let (contents, largest, ports, metrics) = tokio::join!(
+        hashes::read(&settings, &members, call.values.bool("skip-hashes"), deadline),
         async {
             if wants_prefix {
                 Some(prefix::largest(&settings, &members, deadline).await)
@@ -84,25 +86,28 @@ async fn run(call: &mut Call) -> Outcome {
                 None
             }
         },
-        peer_certificates(&settings, &members, deadline),
+        join_all(members.iter().map(|it| timeout_at(deadline, peer_ports::examine(&settings, it)))),
         bundle::metrics(&settings, if file.is_some() { &members } else { &[] }, deadline),
     );
-    inspection.hashes = Some(hashes);
-    inspection.unchecked.extend(unhashed);
-    match largest {
-        Some(Ok(sentence)) => inspection.largest_prefix = sentence,
-        Some(Err(reason)) => inspection.unchecked.push(format!("The largest prefix: {reason}")),
-        None => {}
-    }
-    for (index, expires_at) in peer_certificates {
-        members[index].add_certificate("the peer port", expires_at);
+    let unknown = |reason| Some(format!("The largest prefix is unknown: {reason}."));
+    inspection.largest_prefix = largest.and_then(|it| it.unwrap_or_else(unknown));
+    for ((member, contents), port) in members.iter_mut().zip(contents).zip(ports) {
+        member.contents = Some(contents);
+        let late = || PeerPort { error: Some(TOO_SLOW.to_owned()), ..PeerPort::default() };
+        if let Some((port, expires_at)) = port.unwrap_or_else(|_| Some((late(), 0))) {
+            member.peer_port = Some(port);
+            member.add_certificate("the peer port", expires_at);
+        }
     }
 
-    let mut summary = Summary::of(members, inspection);
-    let diagnosis = diagnose(&summary, since_epoch());
+    let mut summary = Summary::of(members, inspection, since_epoch());
+    let (diagnosis, invocation) = (diagnose(&summary), Invocation::of(call, &settings));
     let code = exit_code(&summary, &diagnosis);
-    let render = if is_json { json } else { text };
-    print(render(&diagnosis, &Invocation::of(call, &settings), code).as_bytes())?;
+    let output = match is_json {
+        true => json(&summary, &diagnosis, &invocation, code),
+        false => text(&diagnosis, &invocation, code),
+    };
+    print(output.as_bytes())?;
     if let Some(file) = file {
         summary.inspection.largest_prefix.take_if(|_| !has_key_names);
         bundle::write(file, path, &summary, &metrics)?;
@@ -126,25 +131,11 @@ async fn survey(settings: &Rc<Settings>) -> Summary {
     let mut seen = BTreeSet::new();
     members.retain(|it| it.status.is_none() || seen.insert(it.member.id));
     let certificates = certificates::own(&settings.tls);
-    Summary::of(members, Inspection { list_error, certificates, ..Inspection::default() })
-}
-
-/// The positions of the etcd members, each with the expiry of its peer port's certificate.
-async fn peer_certificates(
-    settings: &Rc<Settings>,
-    members: &[Observed],
-    deadline: Instant,
-) -> Vec<(usize, i64)> {
-    let mut tasks = JoinSet::new();
-    for (index, member) in members.iter().enumerate().filter(|(_, it)| !it.is_quorate) {
-        let (settings, url) = (Rc::clone(settings), member.member.peer_ur_ls.first().cloned());
-        let Some(url) = url else { continue };
-        tasks.spawn_local(async move {
-            let presented = certificates::presented(&settings, &url);
-            (index, timeout_at(deadline, presented).await.unwrap_or(0))
-        });
-    }
-    tasks.join_all().await
+    Summary::of(
+        members,
+        Inspection { list_error, certificates, ..Inspection::default() },
+        since_epoch(),
+    )
 }
 
 fn exit_code(summary: &Summary, diagnosis: &Diagnosis) -> u8 {
@@ -157,13 +148,15 @@ fn exit_code(summary: &Summary, diagnosis: &Diagnosis) -> u8 {
 }
 
 fn text(diagnosis: &Diagnosis, invocation: &Invocation, code: u8) -> String {
-    let mut text = findings::text(diagnosis, invocation);
-    if !diagnosis.unchecked.is_empty() {
-        text += &format!("Not checked:\n  {}\n\n", diagnosis.unchecked.join("\n  "));
-    }
+    let text = findings::text(diagnosis, invocation);
+    let gaps = diagnosis.checks.iter().filter(|it| !it.reason.is_empty()).count();
     let Diagnosis { healthy_voters, voters, .. } = diagnosis;
     let verdict = match diagnosis.findings.iter().filter(|it| needs_action(it)).count() {
         _ if code == failure::BAD_CONNECTION => "The cluster could not be examined.".to_owned(),
+        0 if gaps > 0 => format!(
+            "Partly checked: {gaps} of {} checks could not be made. The others found no fault.",
+            diagnosis.checks.len()
+        ),
         0 => format!("Nothing needs action. Healthy voters: {healthy_voters} of {voters}."),
         1 => "1 finding needs action.".to_owned(),
         count => format!("{count} findings need action. The first may be the cause of others."),
@@ -171,8 +164,15 @@ fn text(diagnosis: &Diagnosis, invocation: &Invocation, code: u8) -> String {
     format!("{text}{verdict}\n")
 }
 
-fn json(diagnosis: &Diagnosis, invocation: &Invocation, code: u8) -> String {
+fn json(summary: &Summary, diagnosis: &Diagnosis, invocation: &Invocation, code: u8) -> String {
     let findings = findings::json(diagnosis, invocation);
-    let object = json!({ "ok": code == 0, "findings": findings, "unchecked": diagnosis.unchecked });
+    let object = json!({
+        "ok": code == 0,
+        "complete": diagnosis.unchecked.is_empty(),
+        "findings": findings,
+        "unchecked": diagnosis.unchecked,
+        "checks": findings::checks(diagnosis),
+        "records": record::json(summary),
+    });
     format!("{object}\n")
 }

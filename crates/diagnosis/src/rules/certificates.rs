@@ -3,9 +3,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use crate::check::Severity::{Critical, Warning};
+use crate::check::{NotChecked, Outcome, Severity, fail, pass_if_all};
 use crate::metrics::{Sample, samples};
-use crate::report::Severity::{Critical, Warning};
-use crate::report::{Draft, Report};
+use crate::remedy::Remedy;
 use crate::text::{age, safe};
 use crate::{Certificate, Observed, Summary};
 
@@ -15,54 +16,48 @@ const EXPIRY: &str = "quorate_certificate_expiry_timestamp_seconds";
 const WARNING_SECONDS: i64 = 30 * 86_400;
 const CRITICAL_SECONDS: i64 = 7 * 86_400;
 
-pub(super) fn expired(cluster: &Summary, report: &mut Report) {
-    let due = due(cluster, report.now, &(i64::MIN..0));
-    if !due.is_empty() {
-        let summary = "A certificate has expired, so new connections that need it fail.";
-        describe(report.add(Critical, "certificate-expired", summary.into()), &due);
-    }
+pub(super) fn expired(cluster: &Summary) -> Outcome {
+    let summary = "A certificate has expired, so new connections that need it fail.";
+    let due = due(cluster, cluster.now, &(i64::MIN..0));
+    conclude(cluster, (Critical, "certificate-expired"), summary, &due)
 }
 
-pub(super) fn expiring(cluster: &Summary, report: &mut Report) {
-    let due = due(cluster, report.now, &(0..WARNING_SECONDS));
-    if let Some(&(left, _)) = due.first() {
-        let severity = if left < CRITICAL_SECONDS { Critical } else { Warning };
-        let summary = "A certificate expires soon.";
-        describe(report.add(severity, "certificate-expiry", summary.into()), &due);
+pub(super) fn expiring(cluster: &Summary) -> Outcome {
+    let due = due(cluster, cluster.now, &(0..WARNING_SECONDS));
+    let is_urgent = due.iter().any(|(left, _)| *left < CRITICAL_SECONDS);
+    let severity = if is_urgent { Critical } else { Warning };
+    conclude(cluster, (severity, "certificate-expiry"), "A certificate expires soon.", &due)
+}
+
+/// Fails unless all certificate files of the member are known.
+fn files(member: &Observed) -> Result<(), NotChecked> {
+    if !member.uses_tls() || !samples(member.page()?, EXPIRY).is_empty() {
+        return Ok(());
     }
-    for member in
-        cluster.select(&|it| it.status.is_some() && samples(&it.metrics, EXPIRY).is_empty())
-    {
-        let mut urls = member.member.client_ur_ls.iter().chain(&member.member.peer_ur_ls);
-        if urls.any(|url| url.starts_with("https:")) {
-            let seen: Vec<_> = member.certificates.iter().map(|it| it.place.as_str()).collect();
-            let seen = if seen.is_empty() { "none".to_owned() } else { seen.join(", ") };
-            let reason = format!(
-                "not in the metrics (seen in handshakes: {seen}); run \"quorate cert list\" there"
-            );
-            report.skip("The certificate files", &[member], &reason);
-        }
-    }
+    let seen: Vec<_> = member.certificates.iter().map(|it| it.place.as_str()).collect();
+    let seen = if seen.is_empty() { "none".to_owned() } else { seen.join(", ") };
+    Err(NotChecked(format!(
+        "its files are not in the metrics, so run \"quorate cert list\" there; seen in \
+         handshakes: {seen}"
+    )))
 }
 
 /// The metrics do not say whether an old CA is still in use, so this is only a warning.
-pub(super) fn old_authorities(cluster: &Summary, report: &mut Report) {
+pub(super) fn old_authorities(cluster: &Summary) -> Outcome {
     let mut evidence = Vec::new();
     for member in &cluster.members {
-        for old in loaded(member, report.now).0 {
-            let left = old.expires_at.saturating_sub(report.now.as_secs().cast_signed());
+        for old in loaded(member, cluster.now).0 {
+            let left = old.expires_at.saturating_sub(cluster.now.as_secs().cast_signed());
             evidence.push(format!("{}: {} of {}.", when(left), safe(&old.place), member.name()));
         }
     }
-    if !evidence.is_empty() {
-        let summary = "An expired or expiring CA is still listed beside a newer one.";
-        let draft = report.add(Warning, "old-ca", summary.into());
-        draft.finding.evidence = evidence;
-        draft.step(
-            "Renew any certificates that still depend on it. Then remove it from the file, with \
-             \"quorate cert remove-old-ca\" or an editor.",
-        );
+    if evidence.is_empty() {
+        return pass_if_all(cluster, files);
     }
+    let summary = "An expired or expiring CA is still listed beside a newer one.";
+    let step = "Renew any certificates that still depend on it. Then remove it from the file, with \
+                \"quorate cert remove-old-ca\" or an editor.";
+    fail(Warning, "old-ca", summary, evidence, Remedy::default().everywhere(cluster, step, []))
 }
 
 /// The certificates that a Quorate member reports: the expired or expiring CAs whose file also has
@@ -107,21 +102,28 @@ fn due(cluster: &Summary, now: Duration, range: &Range<i64>) -> Vec<(i64, Certif
     all.into_iter().map(left).filter(|(left, _)| range.contains(left)).collect()
 }
 
-fn describe(draft: &mut Draft, due: &[(i64, Certificate)]) {
-    for (left, certificate) in due {
-        draft.evidence(format!("{}: {}.", when(*left), safe(&certificate.place)));
+fn conclude(
+    cluster: &Summary,
+    (severity, kind): (Severity, &'static str),
+    summary: &str,
+    due: &[(i64, Certificate)],
+) -> Outcome {
+    if due.is_empty() {
+        return pass_if_all(cluster, files);
     }
+    let mut remedy = Remedy::default();
     if due.iter().any(|(_, it)| !it.is_ca) {
-        draft.step(
+        remedy = remedy.step(
             "Renew it where the CA's key is, with \"quorate cert renew\" or the tool that issued \
              it, and replace the file. Members load it within seconds, without a restart.",
         );
     }
     if due.iter().any(|(_, it)| it.is_ca) {
-        draft.step(
-            "Replace the CA with \"quorate cert add-ca\", \"quorate cert renew --new-keys\" and \
-             \"quorate cert remove-old-ca\". After each, copy the changed files to members and \
-             clients, and restart any etcd members.",
-        );
+        let step = "Replace the CA with \"quorate cert add-ca\", \"quorate cert renew --new-keys\" \
+                    and \"quorate cert remove-old-ca\". After each, copy the changed files to \
+                    members and clients, and restart any etcd members.";
+        remedy = remedy.everywhere(cluster, step, []);
     }
+    let evidence = due.iter().map(|(left, it)| format!("{}: {}.", when(*left), safe(&it.place)));
+    fail(severity, kind, summary, evidence, remedy)
 }

@@ -1,113 +1,106 @@
-//! Checks that the members have the same data, and that watchers receive it.
+//! Checks that the members have the same data.
 //!
-//! *Invariants.* Only a comparison shows which data is right, because a corrupt leader raises the
-//! alarm for an intact follower. A replacement needs a compared quorum, and disarming needs all
-//! remaining voters compared.
+//! *Invariants.* Only the operator can say which data is right: a majority may have started empty,
+//! and a corrupt leader raises the alarm for an intact follower. Disarming needs all remaining
+//! voters compared.
 
-use crate::remedy::{anywhere, as_called, long, majority_without, on, replace};
-use crate::report::Severity::{Critical, Warning};
-use crate::report::{Draft, Report, names};
-use crate::text::safe;
-use crate::{Observed, Summary};
+use crate::action::Action;
+use crate::check::Severity::Critical;
+use crate::check::{NotChecked, Outcome, fail, pass_if_all};
+use crate::record::{missed_changes, ordered_readings};
+use crate::remedy::{Majority, Remedy};
+use crate::text::{names, safe};
+use crate::{Contents, Observed, Summary};
 
-pub(super) fn equal(cluster: &Summary, report: &mut Report) {
-    let hashes = cluster.inspection.hashes.as_ref();
-    if hashes.is_none() && cluster.members.len() > 1 {
-        let text = "Equal hashes: \"quorate ctl doctor\" compares them, which reads all data";
-        report.unchecked.push(text.into());
-    }
+/// The first step while copies of the data differ.
+pub(super) const STOP_CLIENTS: &str =
+    "Stop the clients, because the snapshots of the next step will lack later writes.";
+
+/// The decision that precedes a restore.
+pub(super) const CHOOSE: &str = "Decide which data is right; a majority does not prove that. To \
+    keep the data of one snapshot, restore it.";
+
+pub(super) fn equal(cluster: &Summary) -> Outcome {
     let alarmed = cluster.alarmed("CORRUPT");
     let diverged = cluster.select(&|it| cluster.is_diverged(it));
-    let draft = if !alarmed.is_empty() {
-        let summary = "The cluster has found corrupt data, and rejects reads and writes.";
-        report.add(Critical, "corrupt", summary.into())
+    let (kind, summary) = if !alarmed.is_empty() {
+        ("corrupt", "The cluster has found corrupt data, and rejects reads and writes.".to_owned())
     } else if !diverged.is_empty() {
-        let summary =
-            format!("The data of {} differs from that of other members.", names(&diverged));
-        report.add(Critical, "diverged", summary)
+        (
+            "diverged",
+            format!("The data of {} differs from that of other members.", names(&diverged)),
+        )
+    } else if cluster.members.len() == 1 {
+        return pass_if_all(cluster, Observed::answer);
     } else {
-        return;
+        return pass_if_all(cluster, |member| {
+            require_hash(cluster, member)?;
+            cluster.answering().iter().try_for_each(|it| ordered_readings(member, it).map(drop))
+        });
     };
-    for id in &alarmed {
-        draft.evidence(format!("Alarm CORRUPT was raised by member {id:x}."));
-    }
+    let alarms = alarmed.iter().map(|id| format!("Alarm CORRUPT was raised by member {id:x}."));
+    let mut evidence = Vec::from_iter(alarms);
     for member in &cluster.members {
-        if let Some(hash) = hashes.and_then(|all| all.get(&member.member.id)) {
-            draft.evidence(format!("{} has {hash}.", member.name()));
+        let name = member.name();
+        let missed = cluster.members.iter().map(|other| missed_changes(member, other));
+        evidence.extend(missed.max_by_key(Vec::len).unwrap_or_default());
+        if let Ok(Contents { hash, revision, .. }) = member.contents() {
+            evidence.push(format!("{name} has the hash {hash} at revision {revision}."));
         }
         if !member.diverged.is_empty() {
             let ids = safe(&member.diverged.join(", "));
-            draft.evidence(format!("{} reports different data on {ids}.", member.name()));
+            evidence.push(format!("{name} reports different data on {ids}."));
         }
     }
-    repair(cluster, draft, &alarmed, &diverged);
+    fail(Critical, kind, summary, evidence, repair(cluster, &alarmed))
+}
+
+/// Fails unless the member's hash is comparable with those of the members that have not diverged.
+fn require_hash(cluster: &Summary, member: &Observed) -> Result<(), NotChecked> {
+    let own = member.contents()?;
+    let others = cluster.select(&|it| !cluster.is_diverged(it));
+    match others.iter().flat_map(|it| it.contents()).all(|it| it.compacted == own.compacted) {
+        true => Ok(()),
+        false => Err("the hashes begin at different compactions; try again".into()),
+    }
 }
 
 /// Whether doctor or the members themselves have compared this member's data.
 fn is_compared(cluster: &Summary, member: &Observed) -> bool {
     let is_reported = cluster.members.iter().any(|it| !it.diverged.is_empty());
-    let hashes = cluster.inspection.hashes.as_ref();
-    hashes.is_some_and(|all| all.contains_key(&member.member.id))
+    cluster.is_diverged(member)
+        || require_hash(cluster, member).is_ok()
         || (is_reported && member.status.is_some())
 }
 
-fn repair(cluster: &Summary, draft: &mut Draft, alarmed: &[u64], diverged: &[&Observed]) {
+fn repair(cluster: &Summary, alarmed: &[u64]) -> Remedy {
     // A single voter cannot be compared.
-    let is_alone = cluster.voters == 1;
-    let unknown =
-        cluster.select(&|it| !is_alone && !it.member.is_learner && !is_compared(cluster, it));
+    let is_known = |it: &Observed| cluster.voters == 1 || is_compared(cluster, it);
+    let unknown = cluster.select(&|it| !it.member.is_learner && !is_known(it));
     let mut faulty = cluster.select(&|it| {
         cluster.is_diverged(it) || (alarmed.contains(&it.member.id) && !is_compared(cluster, it))
     });
     faulty.sort_by_key(|it| !cluster.is_diverged(it));
-    let doubtful = [faulty.as_slice(), &unknown].concat();
-    if doubtful.is_empty() {
+    let mut remedy = Remedy::default();
+    if faulty.is_empty() && unknown.is_empty() {
         let text = "No voter's data differs now, so clear the alarm.";
-        draft.run(text, vec![anywhere(cluster, "alarm disarm")]);
-        return;
+        return remedy.everywhere(cluster, text, [Action::Disarm.anywhere(cluster)]);
     }
-    if let Some((member, majority)) = faulty.first().zip(majority_without(cluster, &doubtful)) {
-        let text = format!("Replace {}, and then check again.", member.name());
-        // "alarm disarm" clears all alarms, so it waits for the last doubtful member.
-        let is_last = doubtful.iter().all(|it| it.member.id == member.member.id);
-        return replace(cluster, draft, &text, member, &majority, is_last && !alarmed.is_empty());
-    }
-    if !unknown.is_empty() {
+    let majority = faulty.first().and_then(|it| Majority::without(cluster, it, is_known));
+    if majority.is_none() && !unknown.is_empty() {
         let text = format!(
             "First compare the hashes of {}. That needs the role root, and a higher \
-             --command-timeout for a large database. Start any stopped voter, or remove it if it \
-             is lost for good.",
+             --command-timeout for a large database. Start any stopped voter.",
             names(&unknown)
         );
-        draft.run(&text, vec![as_called("doctor")]);
-    }
-    if unknown.is_empty() || !diverged.is_empty() {
-        let voters = cluster.select(&|it| it.status.is_some() && !it.member.is_learner);
-        let save = voters.iter().map(|it| {
-            long(on(cluster, it, &format!("snapshot save member-{:x}.db", it.member.id)))
-        });
-        let text = "No healthy majority agrees, so remove no member that has data. Save snapshots.";
-        draft.run(text, save.collect()).step(
-            "Find out which data is right, and restore all members from that snapshot or from \
-             a backup, with --restore-from (see docs/tasks/recovery.md).",
-        );
-    }
-}
-
-pub(super) fn watchers(cluster: &Summary, report: &mut Report) {
-    for member in &cluster.members {
-        let slow = member.sustained("etcd_debugging_mvcc_slow_watcher_total");
-        // etcd also counts each new watcher of an earlier revision, for up to 100 ms.
-        let is_backlog =
-            member.is_quorate || member.sustained("etcd_debugging_mvcc_pending_events_total") > 0.0;
-        if slow > 0.0 && is_backlog {
-            let summary = format!("Watchers of {} do not keep up.", member.name());
-            let all = member.metrics.counters().watchers;
-            let draft = report.add(Warning, "slow-watchers", summary);
-            draft.evidence(format!("Behind in both readings: {slow} of {all} watchers.")).step(
-                "Restart the client that has stopped reading, or let it watch fewer keys. \
-                 \"quorate ctl top\" shows the prefixes that change most.",
-            );
+        remedy = remedy.run(&text, [Action::Doctor.for_caller()]);
+        if !faulty.iter().any(|it| cluster.is_diverged(it)) {
+            return remedy;
         }
     }
+    let saved = remedy.step(STOP_CLIENTS).save(cluster).restore(CHOOSE);
+    let Some(majority) = majority else { return saved.done() };
+    // "alarm disarm" clears all alarms, so it waits for the last doubtful member.
+    let is_last = faulty.iter().chain(&unknown).all(|it| it.member.id == faulty[0].member.id);
+    saved.replace(&majority, is_last && !alarmed.is_empty())
 }

@@ -1,84 +1,110 @@
-//! The checks, and their order.
+//! The checks, their order, and the sum of their outcomes.
 //!
-//! *Invariants.* Commands assume one known cluster with equal data. While that is in doubt, only
-//! the finding about the doubt has any: others could compact, remove or unblock the wrong copy.
+//! *Invariants.*
+//! 1. The cluster is called healthy only if every check could be made.
+//! 2. Commands assume one known cluster with equal data. While that is in doubt, only the finding
+//!    about the doubt has any: others could compact, remove or unblock the wrong copy.
 
+mod backup;
 mod certificates;
 mod data;
+mod differences;
 mod disks;
+mod load;
 mod members;
 mod network;
-mod restore;
+mod restart;
 mod space;
 
-use std::time::Duration;
+use proto::quorate::v1::{Check, Diagnosis, Finding};
 
-use proto::quorate::v1::{Diagnosis, Finding, RemedyStep};
-
-use crate::report::Report;
-use crate::text::safe;
-use crate::{Summary, backup, needs_action};
+use self::Rule::{Cluster, Each};
+use crate::backup::Backup;
+use crate::check::{NotChecked, Outcome, Problem, Verdict, explain, group};
+use crate::{Observed, Summary, needs_action, record};
 
 pub(crate) use space::QUOTA_WARNING;
 
-/// Why a check lacks its measurement, with the remedy.
-const NO_METRICS: &str = "/metrics cannot be read; give \"quorate ctl doctor --metrics-endpoints\" \
-                          each member's --listen-client-http-urls or --listen-metrics-urls";
+enum Rule {
+    /// It has one outcome.
+    Cluster(fn(&Summary) -> Outcome),
+    /// It has an outcome for each member.
+    Each(fn(&Summary, &Observed) -> Outcome),
+}
+
+/// Whether the cluster has, or may have, the subject of a check.
+type Applies = fn(&Summary) -> bool;
+
+const ALWAYS: Applies = |_| true;
+const SEVERAL: Applies = |it| it.members.len() > 1 || it.require_list().is_err();
+const BACKUP: Applies =
+    |it| Backup::of(&it.members, it.now).is_some() || !it.members.iter().any(Observed::has_metrics);
 
 /// Findings of equal severity keep this order, in which a cause precedes its effects.
-const RULES: &[fn(&Summary, &mut Report)] = &[
-    certificates::expired,
-    members::split,
-    data::equal,
-    disks::stalled,
-    network::cut,
-    members::quorum,
-    disks::space,
-    space::quota,
-    members::absent,
-    disks::slow,
-    network::slow,
-    members::behind,
-    backup::check,
-    restore::flag_set,
-    certificates::expiring,
-    certificates::old_authorities,
-    network::clocks,
-    space::compaction,
-    members::leader_changes,
-    data::watchers,
-    members::versions,
-    members::count,
-    members::coverage,
+const CHECKS: &[(&str, Applies, Rule)] = &[
+    ("certificate-validity", ALWAYS, Cluster(certificates::expired)),
+    ("identity", ALWAYS, Cluster(differences::identity)),
+    ("data", ALWAYS, Cluster(data::equal)),
+    ("member-lists", SEVERAL, Cluster(differences::member_lists)),
+    ("disk-progress", ALWAYS, Each(disks::stalled)),
+    ("peer-urls", ALWAYS, Each(differences::peer_urls)),
+    ("links", SEVERAL, Cluster(network::cut)),
+    ("quorum", ALWAYS, Cluster(members::quorum)),
+    ("disk-space", ALWAYS, Each(disks::space)),
+    ("quota", ALWAYS, Cluster(space::quota)),
+    ("new-peer-connections", SEVERAL, Cluster(restart::connections)),
+    ("client-urls", ALWAYS, Cluster(differences::client_urls)),
+    ("answers", ALWAYS, Each(members::absent)),
+    ("file-descriptors", ALWAYS, Each(load::descriptors)),
+    ("disk-latency", ALWAYS, Each(disks::slow)),
+    ("round-trips", SEVERAL, Cluster(network::slow)),
+    ("progress", ALWAYS, Each(members::behind)),
+    ("backup-uploads", BACKUP, Cluster(backup::uploads)),
+    ("backup-lag", BACKUP, Cluster(backup::lag)),
+    ("backup-verification", BACKUP, Cluster(backup::verified)),
+    ("restore-flag", ALWAYS, Cluster(restart::restore_flag)),
+    ("force-flag", SEVERAL, Each(restart::force_flag)),
+    ("certificate-expiry", ALWAYS, Cluster(certificates::expiring)),
+    ("old-cas", ALWAYS, Cluster(certificates::old_authorities)),
+    ("clocks", SEVERAL, Cluster(network::clocks)),
+    ("compaction", ALWAYS, Cluster(space::compaction)),
+    ("versions", ALWAYS, Cluster(differences::versions)),
+    ("settings", SEVERAL, Cluster(differences::settings)),
+    ("leader-changes", ALWAYS, Cluster(members::leader_changes)),
+    ("watchers", ALWAYS, Each(load::watchers)),
+    ("voters", ALWAYS, Cluster(members::count)),
+    ("fragmentation", ALWAYS, Cluster(space::fragmentation)),
 ];
 
 /// The kinds of findings after which it is unknown which copy of the data is right.
 const DOUBTS: [&str; 3] = ["several-clusters", "corrupt", "diverged"];
 
-/// Runs all checks. `now` is the time since the Unix epoch.
-pub fn diagnose(cluster: &Summary, now: Duration) -> Diagnosis {
-    let unchecked = cluster.inspection.unchecked.clone();
-    let mut report = Report { now, unchecked, ..Report::default() };
-    for rule in RULES {
-        rule(cluster, &mut report);
+/// Runs all checks.
+pub fn diagnose(cluster: &Summary) -> Diagnosis {
+    let (mut problems, mut checks) = (Vec::new(), Vec::new());
+    for (name, _, rule) in CHECKS.iter().filter(|(_, applies, _)| applies(cluster)) {
+        let (found, gap) = run(cluster, rule);
+        let result = match (&found[..], &gap) {
+            ([], None) => "passed",
+            ([], Some(_)) => "not-checked",
+            _ => "failed",
+        };
+        let reason = gap.map(|it| it.0).unwrap_or_default();
+        checks.push(Check { name: (*name).to_owned(), result: result.to_owned(), reason });
+        problems.extend(found);
     }
-    let mut findings: Vec<_> = report.drafts.into_iter().map(|draft| draft.finding).collect();
-    if let Some(error) = &cluster.inspection.list_error {
-        let text = format!("First correct this, and check again: {}.", safe(error));
-        findings.iter_mut().for_each(|it| withhold_commands(it, &text));
-    } else if let Some(doubt) =
-        DOUBTS.into_iter().find(|kind| findings.iter().any(|it| it.kind == *kind))
-    {
-        let text = "Resolve the findings above first, and then check again.";
-        findings
-            .iter_mut()
-            .filter(|it| it.kind != doubt)
-            .for_each(|it| withhold_commands(it, text));
-    }
+    problems.sort_by_key(|it| it.severity);
+    withhold_commands(cluster, &mut problems);
+    let findings = Vec::from_iter(problems.into_iter().map(finding));
+    let gaps = checks.iter().filter(|it| !it.reason.is_empty()).map(|it| (&it.reason, &*it.name));
+    let line = |(reason, names): (_, Vec<_>)| format!("{} ({reason})", names.join(", "));
+    let unchecked = Vec::from_iter(group(gaps).into_iter().map(line));
     Diagnosis {
-        title: title(cluster, &findings).to_owned(),
+        title: title(cluster, &findings, &unchecked).to_owned(),
         findings,
-        unchecked: report.unchecked,
+        unchecked,
+        checks,
+        differences: record::harmless_differences(cluster),
         voters: cluster.voters as i64,
         healthy_voters: cluster.healthy_voters as i64,
         quorum: cluster.quorum() as i64,
@@ -86,23 +112,55 @@ pub fn diagnose(cluster: &Summary, now: Duration) -> Diagnosis {
     }
 }
 
-/// Replaces a remedy with `text`, from its first command on.
-fn withhold_commands(finding: &mut Finding, text: &str) {
-    if let Some(first) = finding.remedy.iter().position(|step| !step.commands.is_empty()) {
-        finding.remedy.truncate(first);
-        finding.remedy.push(RemedyStep { text: text.to_owned(), commands: Vec::new() });
+/// A rule for each member can fail for some members, and lack the measurements of others.
+fn run(cluster: &Summary, rule: &Rule) -> (Vec<Problem>, Option<NotChecked>) {
+    let mut problems = Vec::new();
+    let mut note = |outcome| match outcome {
+        Ok(Verdict::Passed) => None,
+        Ok(Verdict::Failed(problem)) => {
+            problems.push(problem);
+            None
+        }
+        Err(reason) => Some(reason),
+    };
+    let gap = match rule {
+        Cluster(check) => note(check(cluster)),
+        Each(check) => {
+            let gaps =
+                cluster.members.iter().filter_map(|it| Some((note(check(cluster, it))?, it)));
+            let gap = explain(gaps);
+            cluster.require_list().err().or(gap)
+        }
+    };
+    (problems, gap)
+}
+
+fn withhold_commands(cluster: &Summary, problems: &mut [Problem]) {
+    let doubt = DOUBTS.into_iter().find(|kind| problems.iter().any(|it| it.kind == *kind));
+    for Problem { kind, remedy, .. } in problems {
+        if let Err(NotChecked(error)) = cluster.require_list() {
+            remedy.withhold_commands(&format!("First correct this, and check again: {error}."));
+        } else if doubt.is_some_and(|doubt| doubt != *kind) {
+            remedy.withhold_commands("Resolve the findings above first, and then check again.");
+        }
     }
 }
 
-fn title(cluster: &Summary, findings: &[Finding]) -> &'static str {
+fn finding(Problem { severity, kind, summary, evidence, remedy }: Problem) -> Finding {
+    let (kind, severity) = (kind.to_owned(), severity.name().to_owned());
+    Finding { kind, severity, summary, evidence, remedy: remedy.into_steps() }
+}
+
+fn title(cluster: &Summary, findings: &[Finding], unchecked: &[String]) -> &'static str {
     let titles = [
-        (cluster.members.iter().all(|it| it.status.is_none()), "Unknown"),
+        (cluster.answering().is_empty(), "Unknown"),
         (cluster.members.iter().any(|it| cluster.is_diverged(it)), "Data differs"),
         (!cluster.has_quorum, "No quorum"),
         (!cluster.alarms.is_empty(), "Alarm"),
         (cluster.healthy_voters < cluster.quorum(), "Quorum unconfirmed"),
         (cluster.healthy_voters < cluster.voters, "Degraded"),
         (findings.iter().any(needs_action), "Needs action"),
+        (!unchecked.is_empty(), "Partly checked"),
     ];
     titles.into_iter().find(|(applies, _)| *applies).map_or("Healthy", |(_, title)| title)
 }

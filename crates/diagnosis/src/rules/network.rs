@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use crate::check::Severity::{Critical, Warning};
+use crate::check::{Outcome, fail, pass_if_all};
 use crate::metrics::{Page, ROUND_TRIPS, round_trips, samples};
-use crate::report::Severity::{Critical, Warning};
-use crate::report::{Draft, Report, Severity, names};
-use crate::text::{age, safe};
+use crate::observed::NO_METRICS;
+use crate::remedy::Remedy;
+use crate::text::{age, names, safe};
 use crate::{Observed, Summary};
 
 /// The limit of the alert `etcdMemberCommunicationSlow`.
@@ -25,14 +27,8 @@ pub(super) fn is_connected(page: &Page, peer: &Observed) -> bool {
 /// Describes the fault that two members have with each other, if there is one.
 type PairCheck = fn(&Observed, &Observed) -> Option<String>;
 
-/// Adds one finding for all faulty pairs. It names the members that are in most of them.
-fn check_pairs<'a>(
-    cluster: &Summary,
-    report: &'a mut Report,
-    (severity, kind): (Severity, &str),
-    summary: fn(String) -> String,
-    check: PairCheck,
-) -> Option<&'a mut Draft> {
+/// The names of the members that are in most faulty pairs, and the faults. `None` without any.
+fn check_pairs(cluster: &Summary, check: PairCheck) -> Option<(String, Vec<String>)> {
     let members = cluster.select(&Observed::has_metrics);
     let (mut evidence, mut ids) = (Vec::new(), Vec::new());
     for (index, a) in members.iter().enumerate() {
@@ -45,32 +41,36 @@ fn check_pairs<'a>(
     }
     let faults = |it: &Observed| ids.iter().filter(|id| **id == it.member.id).count();
     let most = cluster.members.iter().map(faults).max().filter(|most| *most > 0)?;
-    let draft =
-        report.add(severity, kind, summary(names(&cluster.select(&|it| faults(it) == most))));
-    draft.finding.evidence = evidence;
-    Some(draft)
+    Some((names(&cluster.select(&|it| faults(it) == most)), evidence))
 }
 
-pub(super) fn cut(cluster: &Summary, report: &mut Report) {
+/// Whether `a` had no connection to another running member in both readings.
+pub(super) fn is_cut(a: &Observed, b: &Observed) -> bool {
+    a.member.id != b.member.id
+        && b.readings().is_ok()
+        && a.readings().is_ok_and(|(first, last)| !is_connected(first, b) && !is_connected(last, b))
+}
+
+pub(super) fn cut(cluster: &Summary) -> Outcome {
     let check: PairCheck = |a, b| {
-        let is_cut = |page: &Page| !page.0.is_empty() && !is_connected(page, b);
         let urls = b.member.peer_ur_ls.iter().map(|url| format!(" at {}", safe(url)));
-        (is_cut(&a.metrics) && is_cut(&a.earlier) && !b.earlier.0.is_empty()).then(|| {
+        is_cut(a, b).then(|| {
             let (a, b, urls) = (a.name(), b.name(), urls.collect::<String>());
             format!("{a} has no connection to {b}{urls}, although both are running.")
         })
     };
+    let Some((names, evidence)) = check_pairs(cluster, check) else {
+        return pass_if_all(cluster, Observed::readings);
+    };
+    let remedy = Remedy::new(
+        "Check that each member listens at its registered peer URL, and open the peer ports in \
+         both directions. Check DNS and the peer certificates; the members' logs have the error.",
+    );
     let severity = if cluster.has_quorum { Warning } else { Critical };
-    let summary = |names| format!("Peer links of {names} are down.");
-    if let Some(draft) = check_pairs(cluster, report, (severity, "link-down"), summary, check) {
-        draft.step(
-            "Open the peer ports in both directions. Check firewalls, DNS and the peer \
-             certificates; the members' logs have the error.",
-        );
-    }
+    fail(severity, "link-down", format!("Peer links of {names} are down."), evidence, remedy)
 }
 
-pub(super) fn slow(cluster: &Summary, report: &mut Report) {
+pub(super) fn slow(cluster: &Summary) -> Outcome {
     // Both ends must agree in both readings, because a busy process delays single probes.
     let check: PairCheck = |a, b| {
         let readings = [(&a.metrics, b), (&a.earlier, b), (&b.metrics, a), (&b.earlier, a)];
@@ -89,19 +89,19 @@ pub(super) fn slow(cluster: &Summary, report: &mut Report) {
         let (a, b, millis) = (a.name(), b.name(), least.time.as_millis());
         Some(format!("A round trip between {a} and {b} takes {millis} ms{note}."))
     };
-    let summary = |names| format!("Peer links of {names} are slow.");
-    if let Some(draft) = check_pairs(cluster, report, (Warning, "link-slow"), summary, check) {
-        draft.step("Remove the congestion, or move the members closer together.");
-        if cluster.members.iter().any(|it| it.has_metrics() && !it.is_quorate) {
-            draft.step("etcd's average falls slowly. Restart the named member to reset it.");
-        }
+    let Some((names, evidence)) = check_pairs(cluster, check) else {
+        return pass_if_all(cluster, |it| {
+            Ok(round_trips(it.readings()?.0).pop().ok_or("none has been measured yet")?)
+        });
+    };
+    let mut remedy = Remedy::new("Remove the congestion, or move the members closer together.");
+    if cluster.members.iter().any(|it| it.has_metrics() && !it.is_quorate) {
+        remedy = remedy.step("etcd's average falls slowly. Restart the named member to reset it.");
     }
-    let is_unmeasured = |it: &Observed| it.has_metrics() && round_trips(&it.metrics).is_empty();
-    let unmeasured = cluster.select(&|it| cluster.members.len() > 1 && is_unmeasured(it));
-    report.skip("Round-trip times", &unmeasured, "none has been measured");
+    fail(Warning, "link-slow", format!("Peer links of {names} are slow."), evidence, remedy)
 }
 
-pub(super) fn clocks(cluster: &Summary, report: &mut Report) {
+pub(super) fn clocks(cluster: &Summary) -> Outcome {
     let check: PairCheck = |a, b| {
         let ahead = a.clock?.min_ms.saturating_sub(b.clock?.max_ms);
         (ahead > CLOCK_DIFFERENCE_MS_MAX).then(|| {
@@ -109,10 +109,10 @@ pub(super) fn clocks(cluster: &Summary, report: &mut Report) {
             format!("{} is at least {time} ahead of {}.", a.name(), b.name())
         })
     };
-    let summary = |names| format!("The time on {names} differs from that of other members.");
-    if let Some(draft) = check_pairs(cluster, report, (Warning, "clock"), summary, check) {
-        draft.step("Synchronize the clocks with NTP. Tokens and certificates depend on the time.");
-    }
-    let unknown = cluster.select(&|it| it.has_metrics() && it.clock.is_none());
-    report.skip("The clock", &unknown, super::NO_METRICS);
+    let Some((names, evidence)) = check_pairs(cluster, check) else {
+        return pass_if_all(cluster, |it| it.page().and(it.clock.ok_or(NO_METRICS.into())));
+    };
+    let summary = format!("The time on {names} differs from that of other members.");
+    let step = "Synchronize the clocks with NTP. Tokens and certificates depend on the time.";
+    fail(Warning, "clock", summary, evidence, Remedy::new(step))
 }

@@ -1,9 +1,12 @@
 //! Checks the quota, and that the history is compacted.
 
+use crate::action::Action;
+use crate::check::Severity::{Advice, Critical, Warning};
+use crate::check::Verdict::Passed;
+use crate::check::{NotChecked, Outcome, fail, pass_if_all};
 use crate::metrics::STARTED;
-use crate::remedy::{IN_THE_FILE, anywhere, long, on};
-use crate::report::Severity::{Advice, Critical, Warning};
-use crate::report::{Draft, Report};
+use crate::record::compare;
+use crate::remedy::{IN_THE_FILE, Remedy};
 use crate::text::size;
 use crate::{Observed, Summary};
 
@@ -17,33 +20,34 @@ const HISTORY_QUOTA_WARNING: f64 = 0.5;
 const HISTORY_REVISIONS_ADVICE: i64 = 10_000;
 /// Compaction is missing if there was none for this long.
 const COMPACTION_SECONDS_MAX: f64 = 86_400.0;
+/// A smaller file is worth a defragmentation only if it takes much of the quota.
+const FRAGMENTED_BYTES_MIN: i64 = 100 << 20;
 
-fn fullest(cluster: &Summary) -> Option<&Observed> {
-    let answering = cluster.members.iter().filter(|it| it.status.is_some());
-    answering.max_by(|a, b| a.quota_fraction().total_cmp(&b.quota_fraction()))
+fn fullest(cluster: &Summary) -> Result<&Observed, NotChecked> {
+    let all = cluster.answering().into_iter();
+    let fullest = all.max_by(|a, b| a.quota_fraction().total_cmp(&b.quota_fraction()));
+    Ok(fullest.ok_or("no member answers")?)
 }
 
-pub(super) fn quota(cluster: &Summary, report: &mut Report) {
-    let Some(member) = fullest(cluster).filter(|_| cluster.is_short_of_space()) else { return };
-    let (alarmed, fraction) = (cluster.alarmed("NOSPACE"), member.quota_fraction());
-    let draft = if alarmed.is_empty() {
-        let severity = if fraction > QUOTA_CRITICAL { Critical } else { Warning };
-        let percent = fraction * 100.0;
-        let summary =
-            format!("The database takes {percent:.0}% of its quota, at which writes stop.");
-        report.add(severity, "quota", summary)
-    } else {
-        let summary = "The database has reached its quota, so the cluster rejects writes.";
-        report.add(Critical, "no-space", summary.into())
-    };
-    for id in &alarmed {
-        draft.evidence(format!("Alarm NOSPACE was raised by member {id:x}."));
+pub(super) fn quota(cluster: &Summary) -> Outcome {
+    if !cluster.is_short_of_space() {
+        // Before etcd 3.6, only the metrics have the quota.
+        return pass_if_all(cluster, |it| it.quota().map_or(it.page().map(drop), |_| Ok(())));
     }
-    draft.finding.evidence.extend(sizes(member).into_iter().chain(history(member)));
-    draft.finding.evidence.extend(cluster.inspection.largest_prefix.clone());
+    let member = fullest(cluster)?;
+    let (alarmed, fraction) = (cluster.alarmed("NOSPACE"), member.quota_fraction());
+    let alarms = alarmed.iter().map(|id| format!("Alarm NOSPACE was raised by member {id:x}."));
+    let largest = cluster.inspection.largest_prefix.clone();
+    let evidence = alarms.chain([sizes(member), history(member), largest].into_iter().flatten());
+    let mut remedy = Remedy::default();
     // After the space has been freed, the history need not be given up.
-    let is_full = fraction > QUOTA_WARNING || member.quota().is_none();
-    if is_full {
+    if fraction > QUOTA_WARNING || member.quota().is_none() {
+        if let Some(quotas) = compare(cluster, |it| it.quota().map(size)) {
+            remedy = remedy.step(&format!(
+                "The lowest --quota-backend-bytes counts, and it is {quotas}. If that is a \
+                 mistake, stop here: raise it, and check again."
+            ));
+        }
         if !cluster.members.iter().all(fits_after_shrinking) {
             // A compaction cannot be undone, and frees nothing that live keys take.
             let text = format!(
@@ -51,41 +55,70 @@ pub(super) fn quota(cluster: &Summary, report: &mut Report) {
                  delete some keys or raise --quota-backend-bytes on all members, and check again. \
                  {IN_THE_FILE}"
             );
-            draft.run(&text, vec![anywhere(cluster, "du")]);
-            remove_history(cluster, draft);
+            remedy =
+                remove_history(cluster, remedy.run(&text, [Action::ShowUsage.anywhere(cluster)]));
         }
-        shrink_files(cluster, draft);
+        remedy = shrink_files(cluster, remedy);
     }
     if !alarmed.is_empty() {
-        draft.run("Clear the alarm.", vec![anywhere(cluster, "alarm disarm")]);
+        let text = "Clear the alarm. It returns while any member exceeds its quota.";
+        remedy = remedy.everywhere(cluster, text, [Action::Disarm.anywhere(cluster)]);
     }
     if member.compact_revision() == Some(0) {
-        compact_regularly(draft);
+        remedy = compact_regularly(cluster, remedy);
     }
+    if !alarmed.is_empty() {
+        let summary = "The database has reached its quota, so the cluster rejects writes.";
+        return fail(Critical, "no-space", summary, evidence, remedy);
+    }
+    let severity = if fraction > QUOTA_CRITICAL { Critical } else { Warning };
+    let percent = fraction * 100.0;
+    let summary = format!("The database takes {percent:.0}% of its quota, at which writes stop.");
+    fail(severity, "quota", summary, evidence, remedy)
 }
 
-pub(super) fn compaction(cluster: &Summary, report: &mut Report) {
-    let Some(member) = fullest(cluster).filter(|_| !cluster.is_short_of_space()) else { return };
-    let Some(compacted) = member.compact_revision() else { return };
+/// Near the quota, the remedy of [`quota`] includes those of the other checks.
+fn require_space(cluster: &Summary) -> Result<(), NotChecked> {
+    if cluster.is_short_of_space() { Err("the quota needs action first".into()) } else { Ok(()) }
+}
+
+pub(super) fn compaction(cluster: &Summary) -> Outcome {
+    require_space(cluster)?;
+    let member = fullest(cluster)?;
+    let compacted = (member.number("etcd_debugging_mvcc_compact_revision")? as i64).max(0);
     // The time of the last compaction is lost in a restart.
     let times = ["etcd_debugging_mvcc_db_compaction_last", STARTED];
     let last = times.iter().filter_map(|name| member.metrics.number(name)).fold(0.0, f64::max);
-    let is_recent = report.now.as_secs_f64() - last < COMPACTION_SECONDS_MAX;
+    let is_recent = cluster.now.as_secs_f64() - last < COMPACTION_SECONDS_MAX;
     let keys = member.metrics.counters().keys;
     let obsolete = member.revision().saturating_sub(compacted).saturating_sub(keys);
     let severity = match member.quota_fraction() > HISTORY_QUOTA_WARNING {
-        _ if (is_recent && compacted > 0) || obsolete <= keys => return,
+        _ if (is_recent && compacted > 0) || obsolete <= keys => return Ok(Passed),
         true => Warning,
         // The first automatic compaction of a new cluster may still come.
         false if !is_recent && obsolete >= HISTORY_REVISIONS_ADVICE => Advice,
-        false => return,
+        false => return Ok(Passed),
     };
     let summary = "The history is not being compacted, so the database keeps growing.";
-    let draft = report.add(severity, "compaction", summary.into());
-    draft.finding.evidence.extend(history(member).into_iter().chain(sizes(member)));
-    remove_history(cluster, draft);
-    shrink_files(cluster, draft);
-    compact_regularly(draft);
+    let evidence = history(member).into_iter().chain(sizes(member));
+    let remedy = shrink_files(cluster, remove_history(cluster, Remedy::default()));
+    fail(severity, "compaction", summary, evidence, compact_regularly(cluster, remedy))
+}
+
+pub(super) fn fragmentation(cluster: &Summary) -> Outcome {
+    require_space(cluster)?;
+    let mut members = etcd_voters(cluster);
+    members.retain(|member| {
+        let is_large = member.quota_used() > FRAGMENTED_BYTES_MIN
+            || member.quota_fraction() > HISTORY_QUOTA_WARNING;
+        is_large && member.status.iter().any(|it| it.db_size_in_use < it.db_size / 2)
+    });
+    if members.is_empty() {
+        return pass_if_all(cluster, Observed::answer);
+    }
+    let summary = "Most of a database file is free space, which etcd counts against its quota.";
+    let evidence = members.into_iter().filter_map(sizes);
+    fail(Advice, "fragmented", summary, evidence, shrink_files(cluster, Remedy::default()))
 }
 
 /// Whether a defragmentation alone leaves half of the quota free.
@@ -101,43 +134,38 @@ fn etcd_voters(cluster: &Summary) -> Vec<&Observed> {
     all
 }
 
-fn remove_history(cluster: &Summary, draft: &mut Draft) {
-    let revision = cluster.members.iter().map(Observed::revision).max().unwrap_or(0);
-    let compact = format!("compaction --physical --if-needed {revision}");
+fn remove_history(cluster: &Summary, remedy: Remedy) -> Remedy {
     // --physical waits only for the member that is asked, and a defragmentation before the end of
     // a compaction frees too little.
-    let mut commands =
-        Vec::from_iter(etcd_voters(cluster).iter().map(|it| on(cluster, it, &compact)));
-    if commands.is_empty() {
-        commands.push(anywhere(cluster, &compact));
-    }
-    let text = "Remove the history. Earlier revisions can then no longer be read or watched.";
-    draft.run(text, commands.into_iter().map(long).collect());
+    remedy.save(cluster).compact(&etcd_voters(cluster))
 }
 
-fn compact_regularly(draft: &mut Draft) {
-    draft.step(&format!(
+fn compact_regularly(cluster: &Summary, remedy: Remedy) -> Remedy {
+    let step = format!(
         "Unless a client such as Kubernetes compacts the history, give all members \
          --auto-compaction-retention 1h. {IN_THE_FILE}"
-    ));
+    );
+    remedy.everywhere(cluster, &step, [])
 }
 
 /// Only etcd counts the free pages of its file against the quota.
-fn shrink_files(cluster: &Summary, draft: &mut Draft) {
+fn shrink_files(cluster: &Summary, mut remedy: Remedy) -> Remedy {
     let voters = etcd_voters(cluster);
     if !voters.is_empty() {
         let text = "Shrink the files. An etcd member serves no requests while it does that.";
-        draft.run(text, voters.iter().map(|it| long(on(cluster, it, "defrag"))).collect());
+        let commands = voters.iter().map(|it| Action::Defragment.on(cluster, it));
+        remedy = remedy.everywhere(cluster, text, commands);
     }
     for learner in
         cluster.select(&|it| it.status.is_some() && !it.is_quorate && it.member.is_learner)
     {
-        draft.step(&format!(
+        remedy = remedy.step(&format!(
             "The etcd learner {} rejects \"defrag\". Once its log shows that any compaction has \
              finished, stop it, run \"quorate utl defrag --data-dir DIR\" there, and start it.",
             learner.name()
         ));
     }
+    remedy
 }
 
 fn sizes(member: &Observed) -> Option<String> {

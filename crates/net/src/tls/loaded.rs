@@ -13,11 +13,13 @@ pub struct Loaded {
     pub kind: &'static str,
     /// The certificate's identity and expiry.
     pub expiry: Expiry,
+    /// The whole certificate.
+    pub der: Vec<u8>,
 }
 
 impl Loaded {
     pub(super) fn all(file: &str, kind: &'static str, all: &[CertificateDer<'_>]) -> Vec<Self> {
-        let all = all.iter().filter_map(|der| Expiry::of_der(der));
-        all.map(|expiry| Self { file: file.to_owned(), kind, expiry }).collect()
+        let all = all.iter().filter_map(|der| Some((Expiry::of_der(der)?, der.to_vec())));
+        all.map(|(expiry, der)| Self { file: file.to_owned(), kind, expiry, der }).collect()
     }
 }

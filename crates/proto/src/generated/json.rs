@@ -847,6 +847,14 @@ pub static QUORATE_V1_BACKUPSTATE: Message = Message {
     Field { number: 5, name: "verified_at", json_name: "verifiedAt", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 6, name: "verification_failed_at", json_name: "verificationFailedAt", kind: Kind::Int64, is_repeated: false, oneof: None },
 ] };
+/// `quorate.v1.Check`.
+pub static QUORATE_V1_CHECK: Message = Message {
+    name: "quorate.v1.Check",
+    fields: &[
+    Field { number: 1, name: "name", json_name: "name", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 2, name: "result", json_name: "result", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 3, name: "reason", json_name: "reason", kind: Kind::String, is_repeated: false, oneof: None },
+] };
 /// `quorate.v1.ClockOffset`.
 pub static QUORATE_V1_CLOCKOFFSET: Message = Message {
     name: "quorate.v1.ClockOffset",
@@ -880,6 +888,8 @@ pub static QUORATE_V1_DIAGNOSIS: Message = Message {
     Field { number: 5, name: "healthy_voters", json_name: "healthyVoters", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 6, name: "quorum", json_name: "quorum", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 7, name: "may_fail", json_name: "mayFail", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 8, name: "checks", json_name: "checks", kind: Kind::Message(&QUORATE_V1_CHECK), is_repeated: true, oneof: None },
+    Field { number: 9, name: "differences", json_name: "differences", kind: Kind::String, is_repeated: true, oneof: None },
 ] };
 /// `quorate.v1.FindMatch`.
 pub static QUORATE_V1_FINDMATCH: Message = Message {
@@ -990,6 +1000,14 @@ pub static QUORATE_V1_MEMBERSTATE: Message = Message {
     Field { number: 11, name: "role", json_name: "role", kind: Kind::String, is_repeated: false, oneof: None },
     Field { number: 12, name: "lag", json_name: "lag", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 13, name: "quota_used", json_name: "quotaUsed", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 14, name: "new_connection", json_name: "newConnection", kind: Kind::Message(&QUORATE_V1_NEWCONNECTION), is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.NewConnection`.
+pub static QUORATE_V1_NEWCONNECTION: Message = Message {
+    name: "quorate.v1.NewConnection",
+    fields: &[
+    Field { number: 1, name: "error", json_name: "error", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 2, name: "has_timed_out", json_name: "hasTimedOut", kind: Kind::Bool, is_repeated: false, oneof: None },
 ] };
 /// `quorate.v1.OverviewRequest`.
 pub static QUORATE_V1_OVERVIEWREQUEST: Message = Message {
@@ -1015,6 +1033,7 @@ pub static QUORATE_V1_READINGS: Message = Message {
     Field { number: 2, name: "clock", json_name: "clock", kind: Kind::Message(&QUORATE_V1_CLOCKOFFSET), is_repeated: false, oneof: None },
     Field { number: 3, name: "certificate_expires_at", json_name: "certificateExpiresAt", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 4, name: "endpoint", json_name: "endpoint", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 5, name: "settings", json_name: "settings", kind: Kind::Message(&QUORATE_V1_SETTING), is_repeated: true, oneof: None },
 ] };
 /// `quorate.v1.RemedyCommand`.
 pub static QUORATE_V1_REMEDYCOMMAND: Message = Message {
@@ -1030,6 +1049,14 @@ pub static QUORATE_V1_REMEDYSTEP: Message = Message {
     fields: &[
     Field { number: 1, name: "text", json_name: "text", kind: Kind::String, is_repeated: false, oneof: None },
     Field { number: 2, name: "commands", json_name: "commands", kind: Kind::Message(&QUORATE_V1_REMEDYCOMMAND), is_repeated: true, oneof: None },
+    Field { number: 3, name: "is_last_resort", json_name: "isLastResort", kind: Kind::Bool, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.Setting`.
+pub static QUORATE_V1_SETTING: Message = Message {
+    name: "quorate.v1.Setting",
+    fields: &[
+    Field { number: 1, name: "name", json_name: "name", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 2, name: "value", json_name: "value", kind: Kind::String, is_repeated: false, oneof: None },
 ] };
 /// `quorate.v1.SlowRequest`.
 pub static QUORATE_V1_SLOWREQUEST: Message = Message {

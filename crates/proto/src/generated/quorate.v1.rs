@@ -320,7 +320,7 @@ pub struct OverviewResponse {
     #[prost(message, optional, tag = "6")]
     pub diagnosis: ::core::option::Option<Diagnosis>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberState {
     #[prost(message, optional, tag = "1")]
     pub member: ::core::option::Option<super::super::etcdserverpb::Member>,
@@ -348,6 +348,15 @@ pub struct MemberState {
     pub lag: i64,
     #[prost(int64, tag = "13")]
     pub quota_used: i64,
+    #[prost(message, optional, tag = "14")]
+    pub new_connection: ::core::option::Option<NewConnection>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NewConnection {
+    #[prost(string, tag = "1")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub has_timed_out: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Counters {
@@ -387,7 +396,7 @@ pub struct BackupState {
     #[prost(int64, tag = "6")]
     pub verification_failed_at: i64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Readings {
     #[prost(string, tag = "1")]
     pub metrics: ::prost::alloc::string::String,
@@ -397,6 +406,15 @@ pub struct Readings {
     pub certificate_expires_at: i64,
     #[prost(string, tag = "4")]
     pub endpoint: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "5")]
+    pub settings: ::prost::alloc::vec::Vec<Setting>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Setting {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClockOffset {
@@ -421,6 +439,19 @@ pub struct Diagnosis {
     pub quorum: i64,
     #[prost(int64, tag = "7")]
     pub may_fail: i64,
+    #[prost(message, repeated, tag = "8")]
+    pub checks: ::prost::alloc::vec::Vec<Check>,
+    #[prost(string, repeated, tag = "9")]
+    pub differences: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Check {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub result: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Finding {
@@ -441,6 +472,8 @@ pub struct RemedyStep {
     pub text: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub commands: ::prost::alloc::vec::Vec<RemedyCommand>,
+    #[prost(bool, tag = "3")]
+    pub is_last_resort: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemedyCommand {

@@ -83,6 +83,14 @@ impl Authenticator {
         matches!(self.tokens, Tokens::Signed(_))
     }
 
+    /// The public key that verifies tokens, if there is one.
+    pub(crate) fn public_key(&self) -> Option<Vec<u8>> {
+        match &self.tokens {
+            Tokens::Signed(signed) => signed.public_key(),
+            Tokens::Simple | Tokens::None => None,
+        }
+    }
+
     /// Builds the authenticator from the flags, and reads the keys for signed tokens.
     pub(crate) fn new(config: &Config) -> Result<Self, String> {
         let (kind, options) = config.auth_token.split_once(',').unwrap_or((&config.auth_token, ""));

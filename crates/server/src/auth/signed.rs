@@ -118,6 +118,10 @@ impl Signed {
         Ok(signed)
     }
 
+    pub(super) fn public_key(&self) -> Option<Vec<u8>> {
+        self.keys.read().public().map(<[u8]>::to_vec)
+    }
+
     pub(super) fn sign(&self, user: &str, revision: u64, now: u64) -> Result<String, Error> {
         let expires = Some(now + self.options.ttl.as_secs());
         let keys = Arc::clone(&self.keys.read());

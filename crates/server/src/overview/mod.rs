@@ -3,6 +3,7 @@
 //! ```text
 //!  this member ─► own::state
 //!  another ─────► GET /members/state on its peer port ─ fails ─► GET /metrics on its client port
+//!          └────► GET /version on a new peer connection, as after a restart
 //! ```
 //!
 //! *Invariants.*
@@ -12,21 +13,24 @@
 
 mod metrics;
 pub(crate) mod own;
+mod settings;
 
+use std::io::ErrorKind;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use base::MemberId;
 use bytes::Bytes;
+use config::Config;
 use discovery::peers::readable;
 use net::Url;
 use net::http1::FullResponse;
 use node::requests::Rejected;
-use peer::client::ClientError;
+use peer::client::{CallError, ClientError};
 use platform::clock::since_epoch;
 use process::tls::Tls;
 use prost::Message as _;
-use proto::quorate::v1::{MemberState, OverviewResponse};
+use proto::quorate::v1::{MemberState, NewConnection, OverviewResponse};
 use tokio::sync::Mutex;
 
 use crate::api::Api;
@@ -48,16 +52,18 @@ type Round = (Instant, OverviewResponse);
 pub(crate) struct Overview {
     latest: Arc<Mutex<Option<Round>>>,
     observer: parking_lot::Mutex<diagnosis::Observer>,
+    settings: settings::Settings,
     tls: Arc<Tls>,
     /// The client for the members' client ports. It is created when an etcd member needs it.
     metrics_client: OnceLock<peer::Client>,
 }
 
 impl Overview {
-    pub(crate) fn new(tls: Arc<Tls>) -> Self {
+    pub(crate) fn new(tls: Arc<Tls>, config: &Config) -> Self {
         Self {
             latest: Arc::default(),
             observer: parking_lot::Mutex::default(),
+            settings: settings::Settings::of(config),
             tls,
             metrics_client: OnceLock::new(),
         }
@@ -85,7 +91,8 @@ pub(crate) async fn members(api: &Arc<Api>) -> Result<OverviewResponse, Rejected
     let api = Arc::clone(api);
     let round = tokio::spawn(async move {
         let (now, members) = (since_epoch(), ask_all(&api).await);
-        let mut overview = OverviewResponse { members, ..OverviewResponse::default() };
+        let header = Some(api.header());
+        let mut overview = OverviewResponse { header, members, ..OverviewResponse::default() };
         api.overview.observer.lock().complete(&mut overview, now);
         *latest = Some((Instant::now(), overview.clone()));
         overview
@@ -115,12 +122,37 @@ async fn ask(api: Arc<Api>, member: store::Member) -> MemberState {
     if member.id == api.member.id() {
         return own::state(&api).await;
     }
+    let (state, new_connection) = tokio::join!(ask_peer(&api, &member), connect(&api, &member));
+    MemberState { new_connection, ..state }
+}
+
+/// Tries a new connection, because open ones outlast a bad certificate or address.
+async fn connect(api: &Api, member: &store::Member) -> Option<NewConnection> {
+    let (client, mut failure) = (api.member.peers()?.unconnected(), None);
+    let mut has_timed_out = false;
+    for (url, within) in attempts(&member.peer_urls) {
+        let Err(error) = client.version(&url, within).await else {
+            return Some(NewConnection::default());
+        };
+        has_timed_out |= match &error {
+            ClientError::Call(CallError::Dial { source, .. }) => {
+                source.kind() == ErrorKind::TimedOut
+            }
+            ClientError::Call(CallError::Timeout(_) | CallError::DialTimeout(_)) => true,
+            _ => false,
+        };
+        failure = Some(NewConnection { error: describe(&url, &error), has_timed_out });
+    }
+    failure
+}
+
+async fn ask_peer(api: &Api, member: &store::Member) -> MemberState {
     let mut state = unknown(false, "the member has no valid peer URL".to_owned());
     let Some(client) = api.member.peers() else { return state };
     for (url, within) in attempts(&member.peer_urls) {
         let sent = since_epoch();
         state = match client.state(&url, within).await {
-            Ok(response) => match read_state(response.body.clone(), &api, member.id) {
+            Ok(response) => match read_state(response.body.clone(), api, member.id) {
                 Some(state) => return with_clock(state, &response, sent),
                 None => unknown(false, format!("{url}: another server answers at this address")),
             },
@@ -128,7 +160,7 @@ async fn ask(api: Arc<Api>, member: store::Member) -> MemberState {
             Err(ClientError::Refused { status: 404, .. })
                 if client.version(&url, within).await.is_ok() =>
             {
-                return ask_metrics(&api, &member).await.unwrap_or_else(|error| {
+                return ask_metrics(api, member).await.unwrap_or_else(|error| {
                     unknown(true, format!("cannot read the metrics of this etcd member: {error}"))
                 });
             }
@@ -139,7 +171,7 @@ async fn ask(api: Arc<Api>, member: store::Member) -> MemberState {
         };
     }
     // The client port tells a member that is cut off from one that is down.
-    ask_metrics(&api, &member).await.unwrap_or(state)
+    ask_metrics(api, member).await.unwrap_or(state)
 }
 
 /// Adds the member's time, from its response to a request of the time `sent`.
@@ -194,7 +226,7 @@ fn attempts(urls: &[String]) -> Vec<(Url, Duration)> {
 fn describe(url: &Url, error: &ClientError) -> String {
     match error {
         ClientError::Refused { status, .. } => format!("{url}: HTTP status {status}"),
-        ClientError::Call(peer::client::CallError::Dial { source, .. }) => {
+        ClientError::Call(CallError::Dial { source, .. }) => {
             format!("{url}: {source}")
         }
         error => format!("{url}: {error}"),

@@ -1,4 +1,4 @@
-//! This member's state. It has nothing that `Status` and `/metrics` do not have.
+//! This member's state. It has parts of `Status` and `/metrics`, and some settings.
 
 use proto::quorate::v1::{ClockOffset, Counters, MemberState, Readings};
 use telemetry::metrics::Histogram;
@@ -26,7 +26,8 @@ async fn readings(api: &Api) -> Option<Readings> {
     let mut text = tokio::time::timeout(super::ANSWER_TIMEOUT / 2, scrape).await.ok()??;
     let bytes = std::iter::from_fn(|| text.next_piece()).collect::<Vec<_>>().concat();
     let metrics = diagnosis::metrics::select(&String::from_utf8_lossy(&bytes)).0;
-    Some(Readings { metrics, clock: Some(ClockOffset::default()), ..Readings::default() })
+    let settings = api.overview.settings.current(api);
+    Some(Readings { metrics, settings, clock: Some(ClockOffset::default()), ..Readings::default() })
 }
 
 fn counters(api: &Api) -> Counters {

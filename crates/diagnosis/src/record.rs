@@ -1,0 +1,177 @@
+//! The record of each endpoint, and the comparison of records.
+//!
+//! *Invariants.* Lag is never a difference. Revisions only grow along the log, so a member differs
+//! only if it has a lower revision at a later log position. Contents are compared at one revision.
+
+use std::collections::BTreeMap;
+
+use proto::etcdserverpb::Member;
+use serde_json::{Value, json};
+
+use crate::check::{NotChecked, group};
+use crate::metrics::{Page, samples};
+use crate::settings::{self, CLIENT_URLS, PEER_URLS};
+use crate::text::{names, safe};
+use crate::{Observed, Silence, Summary};
+
+const APPLIED: &str = "etcd_server_proposals_applied_total";
+const COMMITTED: &str = "etcd_server_proposals_committed_total";
+const AUTH_REVISION: &str = "etcd_debugging_auth_revision";
+
+/// The metrics that depend only on the log position, with their meanings.
+const REVISIONS: [(&str, &str); 3] = [
+    ("etcd_debugging_mvcc_current_revision", "revision"),
+    ("etcd_debugging_mvcc_compact_revision", "compaction revision"),
+    (AUTH_REVISION, "revision of users and roles"),
+];
+
+/// Lists the members' values if they are not all equal. Unknown values are left out.
+pub(crate) fn compare(
+    cluster: &Summary,
+    value: impl Fn(&Observed) -> Option<String>,
+) -> Option<String> {
+    let groups = group(cluster.members.iter().filter_map(|it| Some((value(it)?, it))));
+    let describe = |(value, all): &(String, Vec<_>)| format!("{} on {}", safe(value), names(all));
+    (groups.len() > 1).then(|| Vec::from_iter(groups.iter().map(describe)).join("; "))
+}
+
+/// A reading of `a` and one of `b`, such that `a` had applied at least the entries of `b`.
+pub(crate) fn ordered_readings<'a>(
+    a: &'a Observed,
+    b: &'a Observed,
+) -> Result<(&'a Page, &'a Page), NotChecked> {
+    if let Some(recheck) = a.recheck.as_ref().filter(|it| !it.metrics.0.is_empty()) {
+        return Ok((&recheck.metrics, &b.metrics));
+    }
+    // A page is not read atomically, so the positions come from the readings around these two.
+    match a.readings()?.0.number(APPLIED).zip(b.metrics.number(COMMITTED)) {
+        Some((applied, committed)) if applied >= committed && committed > 0.0 => {
+            Ok((&a.metrics, &b.earlier))
+        }
+        _ => Err("it was not read at the same log position as the other members".into()),
+    }
+}
+
+/// A sentence for each revision in which `a` is behind `b` for another reason than lag.
+pub(crate) fn missed_changes(a: &Observed, b: &Observed) -> Vec<String> {
+    let Ok((later, earlier)) = ordered_readings(a, b) else { return Vec::new() };
+    let describe = |(metric, what)| {
+        let (own, other) = (later.number(metric)?.max(0.0), earlier.number(metric)?);
+        (own < other).then(|| {
+            let (a, b) = (a.name(), b.name());
+            format!("{a} has applied the log of {b}, but its {what} is {own} instead of {other}.")
+        })
+    };
+    REVISIONS.into_iter().filter_map(describe).collect()
+}
+
+/// Whether the data of two members is known to differ.
+pub(crate) fn data_differs(a: &Observed, b: &Observed) -> bool {
+    let contents_differ = a.contents().ok().zip(b.contents().ok()).is_some_and(|(a, b)| {
+        a.revision != b.revision
+            || (a.compacted == b.compacted && a.hash != b.hash)
+            || a.keys.zip(b.keys).is_some_and(|(a, b)| a != b)
+    });
+    contents_differ || !missed_changes(a, b).is_empty() || !missed_changes(b, a).is_empty()
+}
+
+/// The member's list, if it was the same before and after all members were asked for theirs.
+pub(crate) fn stable_list(member: &Observed) -> Result<&[Member], NotChecked> {
+    member.answer()?;
+    match member.confirmed.as_ref().zip(member.recheck.as_ref()) {
+        Some((first, second)) if *first == second.members => Ok(first),
+        Some(_) => Err("its member list has changed during the check".into()),
+        None if member.is_tested => Err("it has not confirmed a quorum".into()),
+        None => Err("run \"quorate ctl doctor\" with the role root".into()),
+    }
+}
+
+/// A member list in a form in which equal lists are equal.
+pub(crate) fn describe_list(list: &[Member]) -> String {
+    let mut entries = Vec::from_iter(list.iter().map(|it| {
+        let role = if it.is_learner { " learner" } else { "" };
+        format!("{:x}={}{role}", it.id, sorted(it.peer_ur_ls.iter().map(String::as_str)))
+    }));
+    entries.sort();
+    format!("[{}]", entries.join(" "))
+}
+
+/// URLs in order, separated by commas.
+pub(crate) fn sorted<'a>(urls: impl Iterator<Item = &'a str>) -> String {
+    let mut urls = Vec::from_iter(urls.map(str::trim));
+    urls.sort_unstable();
+    urls.join(",")
+}
+
+/// The known settings that should be equal, by name, each with the effect of a difference.
+pub(crate) fn shared_settings(member: &Observed) -> BTreeMap<&'static str, (String, &'static str)> {
+    let reported = settings::EQUAL.iter().filter_map(|(name, _, effect)| {
+        Some((*name, (member.setting(name).ok()?.to_owned(), *effect)))
+    });
+    let mut all = BTreeMap::from_iter(reported);
+    if let Some(quota) = member.quota() {
+        let effect = "The lowest quota stops the writes of the whole cluster.";
+        all.insert("quota-backend-bytes", (quota.to_string(), effect));
+    }
+    let gates = samples(&member.metrics, "etcd_server_feature_enabled");
+    if let Some(gate) = gates.iter().find(|it| it.label("name") == "LeaseCheckpoint") {
+        let effect = "The remaining time of a lease depends on who leads.";
+        all.insert("feature-gates LeaseCheckpoint", ((gate.value > 0.0).to_string(), effect));
+    }
+    all
+}
+
+/// The product, and the version of etcd that the member reports.
+pub(crate) fn release(member: &Observed) -> Option<String> {
+    let product = if member.is_quorate { "Quorate, as etcd" } else { "etcd" };
+    Some(format!("{product} {}", member.status.as_ref()?.version))
+}
+
+pub(crate) fn key_count(member: &Observed) -> Option<i64> {
+    let gauge = || Some(member.metrics.number("etcd_debugging_mvcc_keys_total")? as i64);
+    member.contents().ok().and_then(|it| it.keys).or_else(gauge)
+}
+
+/// A sentence about the data of a member that has answered.
+pub(crate) fn holdings(member: &Observed) -> String {
+    let keys = key_count(member).map_or("unknown".to_owned(), |count| count.to_string());
+    format!("{} holds revision {} (keys: {keys}).", member.name(), member.revision())
+}
+
+/// The differences that need no action by themselves.
+pub(crate) fn harmless_differences(cluster: &Summary) -> Vec<String> {
+    let priority = compare(cluster, |it| it.priority().map(str::to_owned));
+    let role = |it: &Observed| Some(if it.member.is_learner { "learner" } else { "voter" }.into());
+    let all = [
+        ("Release", compare(cluster, release)),
+        ("Role", compare(cluster, role)),
+        ("--leader-priority", priority),
+    ];
+    all.into_iter().filter_map(|(name, values)| Some(format!("{name}: {}", values?))).collect()
+}
+
+/// The records of all endpoints. Unknown values are `null`.
+pub fn json(cluster: &Summary) -> Value {
+    let hex = |id: u64| (id != 0).then(|| format!("{id:x}"));
+    let record = |it: &Observed| {
+        let settings = shared_settings(it).into_iter().map(|(name, (value, _))| (name, value));
+        let urls = |name| it.setting(name).ok().map(|urls| Vec::from_iter(urls.split(',')));
+        json!({
+            "endpoint": it.endpoint,
+            "name": it.member.name,
+            "id": hex(it.member.id),
+            "clusterId": it.cluster_id().and_then(hex),
+            "memberList": it.confirmed.as_deref().map(describe_list),
+            "peerUrls": { "registered": it.member.peer_ur_ls, "configured": urls(PEER_URLS) },
+            "clientUrls": { "registered": it.member.client_ur_ls, "configured": urls(CLIENT_URLS) },
+            "release": release(it),
+            "revision": it.status.as_ref().map(|_| it.revision()),
+            "compactRevision": it.compact_revision(),
+            "authRevision": it.metrics.number(AUTH_REVISION).map(|it| it as u64),
+            "keys": key_count(it),
+            "settings": Value::from_iter(settings),
+            "silence": it.silence().map(Silence::name),
+        })
+    };
+    cluster.members.iter().chain(&cluster.inspection.strangers).map(record).collect()
+}

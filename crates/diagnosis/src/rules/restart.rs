@@ -1,0 +1,116 @@
+//! Checks what works now, but would fail at the next restart of a member.
+
+use crate::check::Severity::Warning;
+use crate::check::Verdict::Passed;
+use crate::check::{NotChecked, Outcome, fail, pass_if_all};
+use crate::record::compare;
+use crate::remedy::{IN_THE_FILE, Remedy};
+use crate::settings::{FORCE_NEW_CLUSTER, HAS_PEER_CLIENT_CERT, VERIFIES_PEERS};
+use crate::text::{names, safe};
+use crate::{Observed, Summary};
+
+/// Open connections outlast a change of certificates, names or firewalls. A Quorate member tries a
+/// new connection when it is asked. etcd cannot be asked, so its certificate is examined instead.
+pub(super) fn connections(cluster: &Summary) -> Outcome {
+    let mut evidence = Vec::new();
+    for to in cluster.answering() {
+        for from in &cluster.members {
+            let attempt = to.new_connections.get(&from.member.id);
+            if let Some(failed) = attempt.filter(|it| !it.error.is_empty() && !it.has_timed_out) {
+                let (from, to, error) = (from.name(), to.name(), safe(&failed.error));
+                evidence.push(format!("{from} cannot connect to {to}: {error}"));
+            }
+        }
+        let describe = |flaw| format!("The peer certificate of {} {flaw}.", to.name());
+        evidence.extend(flaw(cluster, to).map(describe));
+    }
+    let authority =
+        |it: &Observed| Some(it.peer_port.as_ref()?.certificate.as_ref()?.authority.clone());
+    let authorities = compare(cluster, authority);
+    let summary = match (evidence.is_empty(), &authorities) {
+        (true, None) => return pass_if_all(cluster, |it| require_attempts(cluster, it)),
+        (true, Some(_)) => {
+            "The peer certificates have different CAs, which every member must trust."
+        }
+        (false, _) => "New peer connections fail, so a member that restarts may not rejoin.",
+    };
+    evidence.extend(authorities.map(|all| format!("The CA is {all}.")));
+    let mut remedy = Remedy::new(
+        "Restart no working member until this is corrected. Check that each peer URL leads to its \
+         member.",
+    );
+    if cluster.members.iter().any(Observed::uses_tls) {
+        let step = "A peer certificate needs the purposes serverAuth and clientAuth, the host of \
+                    its peer URL, its own key, and a CA that all members trust. Members load a \
+                    replaced certificate without a restart, but etcd loads CAs only when it starts.";
+        remedy = remedy.everywhere(cluster, step, []);
+    }
+    fail(Warning, "peer-connection", summary, evidence, remedy)
+}
+
+/// Why the certificate that a peer port presents cannot work.
+fn flaw(cluster: &Summary, member: &Observed) -> Option<&'static str> {
+    let port = member.peer_port.as_ref()?;
+    // etcd reads its files in each handshake, and sends this alert if that fails.
+    let error = port.error.as_deref().unwrap_or("").to_lowercase().replace(' ', "");
+    if error.contains("internalerror") {
+        return Some("cannot be loaded: a file is missing, or the key does not match");
+    }
+    let certificate = port.certificate.as_ref()?;
+    let dials_with_it = member.setting(HAS_PEER_CLIENT_CERT) == Ok("false")
+        && member.setting(VERIFIES_PEERS) == Ok("true");
+    let flaws = [
+        (!certificate.is_for_servers, "lacks the purpose serverAuth"),
+        (!certificate.is_for_clients && dials_with_it, "lacks the purpose clientAuth"),
+        (certificate.names_host == Some(false), "does not name the host of its peer URL"),
+        (certificate.not_before > cluster.now.as_secs().cast_signed(), "is not valid yet"),
+    ];
+    flaws.into_iter().find(|(applies, _)| *applies).map(|(_, flaw)| flaw)
+}
+
+/// Fails unless `from` has opened a new connection to every running member.
+fn require_attempts(cluster: &Summary, from: &Observed) -> Result<(), NotChecked> {
+    from.answer()?;
+    if !from.is_quorate {
+        let port = from.peer_port()?;
+        let seen = match (&port.error, &port.certificate) {
+            (Some(error), _) => format!(", and its peer URL fails from here: {}", safe(error)),
+            (_, Some(it)) if !it.is_for_clients => format!(
+                ", and needs --{HAS_PEER_CLIENT_CERT} because its certificate lacks clientAuth"
+            ),
+            _ => String::new(),
+        };
+        return Err(NotChecked(format!("etcd cannot be asked to open one{seen}")));
+    }
+    for to in cluster.answering().iter().filter(|it| it.member.id != from.member.id) {
+        let attempt = to.new_connections.get(&from.member.id);
+        if attempt.ok_or("it has reported no attempt")?.has_timed_out {
+            return Err(NotChecked(format!("its attempt to reach {} has timed out", to.name())));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn force_flag(_: &Summary, member: &Observed) -> Outcome {
+    if member.setting(FORCE_NEW_CLUSTER)? != "true" {
+        return Ok(Passed);
+    }
+    let summary = format!("{} still runs with --{FORCE_NEW_CLUSTER}.", member.name());
+    let risk = "At its next start with this flag, it drops all other members from its list.";
+    let remedy = Remedy::new(&format!("Remove the flag, and then restart it. {IN_THE_FILE}"));
+    fail(Warning, "force-flag", summary, [risk.to_owned()], remedy)
+}
+
+pub(super) fn restore_flag(cluster: &Summary) -> Outcome {
+    let members = cluster.select(&|it| it.metrics.number("quorate_restore_flag_set") > Some(0.0));
+    if members.is_empty() {
+        return pass_if_all(cluster, Observed::page);
+    }
+    let summary = format!("--restore-from is still set on {}.", names(&members));
+    let risk = "With it, a member that loses its disk cannot rejoin, and the old data returns if \
+                all disks are lost.";
+    let step = "Once all members are healthy, remove the restore settings and restart one member \
+                at a time. In the Helm chart, clear restore.from and keep restore.id.";
+    let remedy = Remedy::default().everywhere(cluster, step, []);
+    fail(Warning, "restore-flag", summary, [risk.to_owned()], remedy)
+}
