@@ -19,7 +19,10 @@ async function createAccess(page: Page, api: Api) {
   await api.call("auth/role/grant", { name: "shop", perm: { key: base64("/shop/") } });
   await ask(page, "Grant permission…");
   await dialog.getByLabel("Right").selectOption("READWRITE");
+  await dialog.getByRole("textbox", { name: "Prefix" }).fill("/shop/*");
+  await dialog.getByText("is not a wildcard").waitFor();
   await dialog.getByRole("textbox", { name: "Prefix" }).fill("/shop/");
+  await dialog.getByText("is not a wildcard").waitFor({ state: "detached" });
   await confirm(page, "Grant permission");
 
   await ask(page, "New user…");

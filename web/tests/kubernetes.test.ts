@@ -150,3 +150,18 @@ browserTest("OpenShift's Secrets are hidden in every view", async ({ open, start
   await button(page, "Show value").click();
   await waitForText(page, [`token: ${btoa("not-a-real-token")} # not-a-real-token`]);
 });
+
+browserTest("editing warns of a Kubernetes object, but not of other JSON", async ({ open }) => {
+  const { cluster, site } = await shared.quorate();
+  const values = { custom: stored("Gadget"), builtin: stored("Deployment"), other: '{"kind":"a"}' };
+  const page = await open(site, "#/keys");
+  for (const [name, value] of Object.entries(values)) {
+    await cluster.api.put(`/t/edited/${name}`, value);
+    await go(page, `#/keys?key=/t/edited/${name}`);
+    await waitForText(page, [`get /t/edited/${name}`]);
+    await button(page, "Edit").click();
+    await button(page, "Review").waitFor();
+    assert.equal(await page.getByText("This is a Kubernetes object").isVisible(), name !== "other");
+    await button(page, "Cancel").click();
+  }
+});

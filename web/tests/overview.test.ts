@@ -8,7 +8,7 @@ import { browserTest, checkAccessibility, waitForText } from "./harness/index.ts
 browserTest("the overview follows a cluster from healthy to gone", async ({ open, start }) => {
   const cluster = await start({ size: 3, flags: ["--enable-console"] });
   const page = await open(cluster.memberConsole(), "#/overview");
-  await waitForText(page, ["Healthy 3 of 3", "Members that may fail 1"]);
+  await waitForText(page, ["Partly checked 3 of 3", "Members that may fail 1"]);
 
   const chart = page.locator(".chart", { hasText: "Database size" });
   await chart.locator(".chart-plot").hover();
@@ -18,9 +18,15 @@ browserTest("the overview follows a cluster from healthy to gone", async ({ open
   await cluster.member(2).program.kill();
   await waitForText(page, ["Degraded 2 of 3", "may fail 0", "member-3 is unreachable"]);
   await page.getByRole("row", { name: /member-3 unreachable/ }).waitFor();
+  const removal = page.locator(".finding code", { hasText: "member remove" });
+  await removal.waitFor({ state: "attached" });
+  assert.ok(!(await removal.isVisible()));
+  await page.getByText("Last resort").click();
+  await waitForText(page, ["snapshot save", "member remove"]);
 
   await cluster.member(1).program.kill();
-  await waitForText(page, ["No quorum", "Leader None", "Answering: 1", "utl rescue"]);
+  await waitForText(page, ["No quorum", "Leader None", "Answering: 1"]);
+  await page.getByText("utl rescue").waitFor({ state: "attached" });
   await checkAccessibility(page);
 
   await cluster.member(0).program.kill();
@@ -50,15 +56,25 @@ for (const product of ["quorate", "etcd"] as const) {
         "alarm disarm",
       ]);
       await checkAccessibility(page);
+      const box = (part: string) => page.locator(`.finding ${part}`).first().boundingBox();
+      const [line, connection] = [await box("code"), await box(".connection")];
+      assert.ok(line && connection && connection.width < line.width / 2, "the verb is hidden");
       const commands = await page.locator(".finding code").allInnerTexts();
       await page.getByRole("link", { name: "See what takes the space" }).click();
       await waitForText(page, ["large/"]);
 
-      const script = ['quorate() { "$0" "$@"; }', ...commands].join("\n");
+      const script = [
+        'quorate() { "$0" "$@"; }',
+        // The remedy saves a snapshot into the current directory.
+        `saved=$(mktemp -d); trap 'rm -r "$saved"' EXIT; cd "$saved"`,
+        "export ETCDCTL_ENDPOINTS=unix:none ETCDCTL_COMMAND_TIMEOUT=1m",
+        isEtcd ? "export ETCDCTL_CACERT=none ETCDCTL_CERT=none ETCDCTL_KEY=none" : "",
+        ...commands,
+      ].join("\n");
       await promisify(execFile)("bash", ["-ec", script, binaries.quorate()]);
       await cluster.api.put("/after", "1");
       await page.getByRole("link", { name: "Overview", exact: true }).first().click();
-      await waitForText(page, ["Status Healthy"]);
+      await waitForText(page, ["Status Partly checked"]);
     },
   );
 }

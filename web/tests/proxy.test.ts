@@ -29,7 +29,7 @@ browserTest("a member's console works behind nginx, or names the setting", async
   // nginx ends the idle watch, and the page opens another.
   await page.waitForRequest("**/v3/watch");
   await cluster.api.put("/t/nginx/key", "");
-  await waitForText(page, ["/t/nginx/key", `--endpoints ${url} watch`]);
+  await waitForText(page, ["/t/nginx/key", `ETCDCTL_ENDPOINTS=${url} etcdctl watch`]);
   // The history of a prefix stays on the screen when its watch is cut.
   await go(page, "#/keys?prefix=/t/nginx/&tab=history");
   await waitForText(page, ["may be out of date", "1 created"]);
@@ -108,7 +108,10 @@ browserTest("a remedy fits the user, and the member behind nginx", async ({ open
 
   await button(page, "Log out").click();
   await logIn(page, "root");
-  await waitForText(page, [`--endpoints ${cluster.member(0).url} --user root`, "alarm disarm"]);
+  await waitForText(page, [
+    `ETCDCTL_ENDPOINTS=${cluster.member(0).url} ETCDCTL_USER=root`,
+    "alarm disarm",
+  ]);
   assert.doesNotMatch(await contentText(page), /ETCDCTL_CACERT/);
   await go(page, "#/maintenance");
   await ask(page, "Compact…");

@@ -12,7 +12,7 @@ browserTest("a link admits one browser, with all its tabs", async ({ open }) => 
   const page = await open(site, "#/overview");
   const secondTab = await page.context().newPage();
   await go(secondTab, link);
-  await waitForText(secondTab, ["Healthy"]);
+  await waitForText(secondTab, ["Partly checked"]);
   assert.doesNotMatch(secondTab.url(), /secret/);
 
   const stranger = await open({ base: site.base }, link);
@@ -35,7 +35,7 @@ browserTest("a user logs in, renews an invalid token, and logs out", async ({ op
 
   await logIn(page, "bob");
   await page.reload();
-  await waitForText(page, ["Healthy", "--user bob cluster status"]);
+  await waitForText(page, ["Partly checked", "ETCDCTL_USER=bob quorate ctl cluster status"]);
   assert.ok(!(await page.content()).includes(passwordOf("bob")));
 
   // A change of the password revokes the user's tokens.
@@ -44,7 +44,7 @@ browserTest("a user logs in, renews an invalid token, and logs out", async ({ op
   await dialog.getByLabel("Password").fill("new");
   await page.keyboard.press("Enter");
   await dialog.waitFor({ state: "detached" });
-  await waitForText(page, ["Healthy"]);
+  await waitForText(page, ["Partly checked"]);
 
   await page.getByRole("button", { name: "Log out" }).click();
   await page.getByRole("heading", { name: "Log in" }).waitFor();

@@ -4,12 +4,14 @@ import { api, type Permission } from "../api/index.ts";
 import { compareBytes, equalBytes, parseBytes, showBytes, utf8 } from "../lib/bytes.ts";
 import { setParams } from "../lib/router.ts";
 import { Confirm, type Outcome } from "../ui/confirm.tsx";
-import { Command, Field } from "../ui/index.ts";
+import { Command, Field, Notice } from "../ui/index.ts";
 import { noFacts, shown, typedName, type Change } from "./change.ts";
 import { grantsOf, holdersOf, loadDirectory } from "./load.ts";
 import { Grants, MAX_IN_DIALOG, Names, RIGHTS } from "./parts.tsx";
 import { grantCommand, keysOf, revokeCommand, shapeOf } from "./rules.ts";
 import type { Grant, Keys, Shape } from "./rules.ts";
+
+const STAR = "*".charCodeAt(0);
 
 const SHAPES: Record<Shape, { label: string; field?: string }> = {
   prefix: { label: "Keys with a prefix", field: "Prefix" },
@@ -187,6 +189,12 @@ export function GrantPermission({ name, initial, ...outcome }: Change & { initia
       {(role) => (
         <>
           {fields}
+          {permission.key.includes(STAR) && (
+            <Notice tone="warning">
+              “*” is not a wildcard: it matches only keys that contain a star. For all keys below a
+              directory, grant the prefix without the star.
+            </Notice>
+          )}
           {isFilled && grantsFor(role, permission).length > 0 && (
             <>
               <p>This replaces:</p>

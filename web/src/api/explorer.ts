@@ -164,7 +164,7 @@ const finding = message({
   severity: text,
   summary: text,
   evidence: list(text),
-  remedy: list(message({ text, commands: list(remedyCommand) })),
+  remedy: list(message({ text, commands: list(remedyCommand), is_last_resort: bool })),
 });
 export type Finding = Decoded<typeof finding>;
 const diagnosis = message({

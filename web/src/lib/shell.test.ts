@@ -28,19 +28,34 @@ test("bash reads a quoted word as the original bytes", () => {
 
 test("input is passed unexpanded, and is not mistaken for the password", () => {
   const spec = { run: "txn", input: ["$HOME `a` \\n", ""] };
-  const tool = 'PASSWORD="a b"; etcdctl() { printf "[%s]" "$@"; cat; }';
+  const tool =
+    'PASSWORD="a b"; etcdctl() { printf "[%s]" $ETCDCTL_USER ${ETCDCTL_PASSWORD+"$ETCDCTL_PASSWORD"} "$@"; cat; }';
   const output = (prefix: string) => asText(bash([tool, commandLine(prefix, spec)]));
   assert.equal(output("etcdctl"), "[txn]$HOME `a` \\n\n\n");
-  assert.match(output("etcdctl --user u") ?? "", /^\[--user]\[u]\[--password]\[a b]\[txn]/);
+  assert.match(output("etcdctl --user u") ?? "", /^\[u]\[a b]\[txn]/);
 });
 
 test("a command line is as plain as its arguments allow", () => {
   const line = (spec: Parameters<typeof commandLine>[1]) => commandLine("etcdctl --user a", spec);
-  assert.equal(line({ run: "get", args: [utf8("/a/b.json")] }), "etcdctl --user a get /a/b.json");
-  assert.equal(line({ run: "put", args: ["-k", ""] }), "etcdctl --user a put -- -k ''");
+  assert.equal(
+    line({ run: "get", args: [utf8("/a/b.json")] }),
+    "ETCDCTL_USER=a etcdctl get /a/b.json",
+  );
+  assert.equal(line({ run: "put", args: ["-k", ""] }), "ETCDCTL_USER=a etcdctl put -- -k ''");
   assert.equal(
     line({ tool: "quorate", run: "find", flags: { "--prefix": "a b", "--none": undefined } }),
-    "quorate ctl --user a find --prefix='a b'",
+    "ETCDCTL_USER=a quorate ctl find --prefix='a b'",
   );
   assert.equal(line({ run: "get", args: ["a\0"] }), undefined);
+});
+
+test("connection flags become variables with the same bytes", () => {
+  const words = [...oddByteStrings(300), utf8("a' --key b"), utf8("--key")];
+  const names = words.filter((word) => !word.includes(0));
+  const tool = `etcdctl() { printf '%s\\0' "$ETCDCTL_USER$ETCDCTL_INSECURE_SKIP_TLS_VERIFY"; }`;
+  const lines = names.map((name) =>
+    commandLine(`etcdctl --insecure-skip-tls-verify --user ${quote(name)}`, { run: "get" }),
+  );
+  const expected = names.flatMap((name) => [name, utf8("true\0")]);
+  assert.deepEqual(bash([tool, ...lines]), concatBytes(...expected));
 });

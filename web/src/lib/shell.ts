@@ -10,6 +10,8 @@ export interface CommandSpec {
   run: string;
   /** The one member that must get the command, instead of the usual endpoints. */
   endpoint?: string;
+  /** The value for --command-timeout. */
+  timeout?: string;
   /** Flags with values, such as `{ "--prefix": key }`. Undefined values are left out. */
   flags?: Record<string, Word | undefined>;
   args?: Word[];
@@ -44,18 +46,45 @@ function escapeByte(byte: number): string {
   return /[^ -~]|['\\!]/.test(character) ? `\\x${hexByte(byte)}` : character;
 }
 
+/** A command in two parts, so that a page can show the second one more prominently. */
+export interface CommandParts {
+  /** What precedes the tool: mostly the variables that connect it. Empty, or ends in a space. */
+  connection: string;
+  action: string;
+}
+
+/** A flag and its quoted value. Only --insecure-skip-tls-verify has none. */
+const FLAG =
+  / --([a-z-]+)(?:(?:=|(?<!skip-tls-verify) )((?:\$'(?:\\.|[^'\\])*'|'[^']*'|\\.|\S)+))?/g;
+
+/**
+ * Turns connection flags into assignments. The tools reject a flag whose variable is set in the
+ * shell, but an assignment overrides that variable for one command.
+ */
+function assignments(prefix: string, spec: CommandSpec): string {
+  const values = new Map<string, string>();
+  for (const [, name = "", value = "true"] of prefix.matchAll(FLAG)) values.set(name, value);
+  if (spec.endpoint) values.set("endpoints", quote(spec.endpoint));
+  if (spec.timeout) values.set("command-timeout", quote(spec.timeout));
+  // Without a password, the tool would take the first line of the input for it, or its prompt
+  // would be captured.
+  if ((spec.input ?? spec.capture) !== undefined && values.has("user")) {
+    values.set("password", '"${ETCDCTL_PASSWORD:-${PASSWORD:?}}"');
+  }
+  const variable = (flag: string) => `ETCDCTL_${flag.toUpperCase().replaceAll("-", "_")}`;
+  return Array.from(values, ([flag, value]) => `${variable(flag)}=${value} `).join("");
+}
+
+export function commandLine(prefix: string, spec: CommandSpec): string | undefined {
+  const parts = commandParts(prefix, spec);
+  return parts && parts.connection + parts.action;
+}
+
 /**
  * `prefix` is "etcdctl" with the flags that connect it to the cluster. Returns undefined if an
  * argument contains a NUL byte.
  */
-export function commandLine(prefix: string, spec: CommandSpec): string | undefined {
-  const { endpoint } = spec;
-  if (endpoint) {
-    prefix = prefix.replace(
-      / --endpoints ('[^']*'|\\.|\S)+/,
-      () => ` --endpoints ${quote(endpoint)}`,
-    );
-  }
+export function commandParts(prefix: string, spec: CommandSpec): CommandParts | undefined {
   const flags = Object.entries(spec.flags ?? {}).flatMap(([name, value]) =>
     value === undefined ? [] : [{ name, value: toBytes(value) }],
   );
@@ -64,18 +93,16 @@ export function commandLine(prefix: string, spec: CommandSpec): string | undefin
     return undefined;
   }
   const looksLikeFlag = args.some((arg) => arg[0] === "-".charCodeAt(0));
-  // Without --password, the tool would take the first line of the input for the password, or
-  // its prompt would be captured.
-  const needsPassword = (spec.input ?? spec.capture) !== undefined && / --user[ =]/.test(prefix);
   const line = [
-    spec.tool === "quorate" ? prefix.replace(/^etcdctl/, "quorate ctl") : prefix,
-    ...(needsPassword ? ['--password "${PASSWORD:?}"'] : []),
+    spec.tool === "quorate" ? "quorate ctl" : "etcdctl",
     spec.run,
     ...flags.map(({ name, value }) => `${name}=${quote(value)}`),
     ...(looksLikeFlag ? ["--"] : []),
     ...args.map(quote),
   ].join(" ");
-  if (spec.capture) return `${spec.capture}=$(${line})`;
+  const connection = assignments(prefix, spec);
+  if (spec.capture) return { connection: `${spec.capture}=$(${connection}`, action: `${line})` };
   const delimiter = spec.expands ? "END" : "'END'";
-  return spec.input ? [`${line} <<${delimiter}`, ...spec.input, "END"].join("\n") : line;
+  const action = spec.input ? [`${line} <<${delimiter}`, ...spec.input, "END"].join("\n") : line;
+  return { connection, action };
 }

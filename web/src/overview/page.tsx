@@ -60,7 +60,11 @@ function Cluster(props: { overview: OverviewResponse; samples: Sample[]; isStale
   const detail = `${summary.healthy_voters} of ${format.plural(summary.voters, "voter")} healthy`;
   const health: Verdict = isStale
     ? { tone: "neutral", title: "Unknown", detail: lastSeen }
-    : { tone: toneOf(summary.findings) ?? "good", title: summary.title, detail };
+    : {
+        tone: toneOf(summary.findings) ?? (summary.unchecked.length ? "neutral" : "good"),
+        title: summary.title,
+        detail,
+      };
   return (
     <>
       <Figures summary={summary} health={health} />

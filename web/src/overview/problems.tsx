@@ -47,6 +47,14 @@ function Problem({ finding }: { finding: Finding }) {
   const hasCommands = remedy.some(({ commands }) => commands.length > 0);
   // A member does not know where the user keeps the certificates.
   const lacksTlsFlags = mode !== "local" && endpoints[0]?.startsWith("https:");
+  const first = remedy.filter(({ is_last_resort }) => !is_last_resort);
+  const last = remedy.slice(first.length);
+  const step = ({ text, commands }: Finding["remedy"][number]) => (
+    <li>
+      {text}
+      {!isRestricted && commands.length > 0 && <Command of={commands.map(specOf)} />}
+    </li>
+  );
   return (
     <Notice tone={toneOf([finding])}>
       <div class="finding">
@@ -57,14 +65,13 @@ function Problem({ finding }: { finding: Finding }) {
         {isAboutSpace(finding) && (
           <a href={href("keys", { view: "space" })}>See what takes the space</a>
         )}
-        <ol>
-          {remedy.map(({ text, commands }) => (
-            <li>
-              {text}
-              {!isRestricted && commands.length > 0 && <Command of={commands.map(specOf)} />}
-            </li>
-          ))}
-        </ol>
+        <ol>{first.map(step)}</ol>
+        {last.length > 0 && (
+          <details>
+            <summary>Last resort</summary>
+            <ol start={first.length + 1}>{last.map(step)}</ol>
+          </details>
+        )}
         {hasCommands && isRestricted && <p>Ask a user with the role root to do this.</p>}
         {hasCommands && !isRestricted && lacksTlsFlags && (
           <p>
@@ -78,9 +85,5 @@ function Problem({ finding }: { finding: Finding }) {
 
 /** The server has quoted the arguments. */
 function specOf({ arguments: rest, endpoint, timeout }: RemedyCommand): CommandSpec {
-  return {
-    tool: "quorate",
-    endpoint,
-    run: timeout ? `--command-timeout ${timeout} ${rest}` : rest,
-  };
+  return { tool: "quorate", endpoint, timeout, run: rest };
 }

@@ -1,22 +1,37 @@
 // Shows the command line that is equivalent to a view or an action.
 import { useEffect, useState } from "preact/hooks";
 import { commandPrefix, useSession } from "../lib/session.ts";
-import { commandLine, type CommandSpec } from "../lib/shell.ts";
+import { commandLine, commandParts, type CommandSpec } from "../lib/shell.ts";
 
 const MAX_SHOWN_CHARACTERS = 2000;
+const MAX_SHOWN_LINES = 50;
 const FEEDBACK_MS = 1500;
+
+const shorten = (text: string) =>
+  text.length > MAX_SHOWN_CHARACTERS ? `${text.slice(0, MAX_SHOWN_CHARACTERS)}…` : text;
 
 export function Command({ of }: { of: CommandSpec | CommandSpec[] }) {
   const prefix = commandPrefix(useSession());
-  const lines = [of].flat().map((spec) => commandLine(prefix, spec));
-  if (lines.includes(undefined)) {
+  const specs = [of].flat();
+  const lines = specs.flatMap((spec) => commandParts(prefix, spec) ?? []);
+  if (lines.length < specs.length) {
     return <p class="muted">No equivalent command: an argument cannot contain a NUL byte.</p>;
   }
-  const text = lines.join("\n");
-  const isCut = text.length > MAX_SHOWN_CHARACTERS;
+  const text = specs.map((spec) => commandLine(prefix, spec)).join("\n");
   return (
     <div class="command" role="group" aria-label="Equivalent command">
-      <code tabIndex={0}>{isCut ? `${text.slice(0, MAX_SHOWN_CHARACTERS)}…` : text}</code>
+      <code tabIndex={0}>
+        {lines.slice(0, MAX_SHOWN_LINES).map(({ connection, action }, index) => (
+          <>
+            {index > 0 && "\n"}
+            <span class="connection" title={connection}>
+              {connection}
+            </span>
+            {shorten(action)}
+          </>
+        ))}
+        {lines.length > MAX_SHOWN_LINES && "\n…"}
+      </code>
       <CopyButton text={text} />
     </div>
   );

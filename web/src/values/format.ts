@@ -56,6 +56,12 @@ export function decode(value: Uint8Array, table = NO_TABLE): Decoded {
   return { value, text, formats: looksLikeYaml(text) ? ["yaml", "text", "hex"] : ["text", "hex"] };
 }
 
+/** Whether the value is an object of Kubernetes, even an encrypted or a damaged one. */
+export function belongsToKubernetes(value: Uint8Array): boolean {
+  const decoded = decode(value);
+  return Boolean(decoded.object ?? decoded.encryption ?? decoded.isMalformedObject);
+}
+
 /** The value as text in `format`, which is one of `decoded.formats`. */
 export function render(decoded: Decoded, format: Format, isFolded = false): string {
   const { value, text, object, wrappedJson } = decoded;

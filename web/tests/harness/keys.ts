@@ -33,10 +33,13 @@ export async function stored(api: Api, key: string) {
   return { value: Buffer.from(kv?.value ?? "", "base64"), lease: kv?.lease };
 }
 
-/** Runs the dialog's command with the real etcdctl. */
+/** Runs the dialog's command with the real etcdctl, in a shell that has other endpoints. */
 export async function runShownCommand(page: Page) {
   const command = await page.locator("dialog .command code").innerText();
-  const env = { PATH: `${dirname(binaries.etcd())}:${process.env.PATH}` };
+  const env = {
+    PATH: `${dirname(binaries.etcd())}:${process.env.PATH}`,
+    ETCDCTL_ENDPOINTS: "unix:none",
+  };
   execFileSync("bash", ["--norc", "-c", command], { env });
 }
 

@@ -4,6 +4,7 @@ import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { useLoad } from "../../lib/load.ts";
 import { useRights } from "../../lib/rights.ts";
 import { Dialog, ErrorNotice, Field, Loaded, Notice } from "../../ui/index.ts";
+import { belongsToKubernetes } from "../../values/format.ts";
 import { useLeaveGuard } from "../hooks.ts";
 import type { Key } from "../key.ts";
 import { KEY_HINT, Name } from "../parts.tsx";
@@ -76,6 +77,8 @@ function StartedDialog(props: Props & { start: Start }) {
   const [isLeaving, setLeaving] = useState(false);
   useLeaveGuard(edit.isDirty);
   const isNew = !base && !revert;
+  const stored = props.start.base?.value ?? revert?.value;
+  const isKubernetes = useMemo(() => stored && belongsToKubernetes(stored), [stored]);
   // The button that led to the diff has gone, so the focus needs a new place.
   const subject = useRef<HTMLParagraphElement>(null);
   useEffect(
@@ -108,6 +111,12 @@ function StartedDialog(props: Props & { start: Start }) {
         <p class="dialog-subject" ref={subject} tabIndex={-1}>
           <Name of={change?.key ?? name} />
         </p>
+      )}
+      {isKubernetes && (
+        <Notice tone="warning">
+          This is a Kubernetes object. A change here bypasses the API server’s validation, and a
+          value that it cannot decode breaks every list of this kind. Use kubectl if you can.
+        </Notice>
       )}
       {!change && base && props.start.base?.modRevision !== base.modRevision && (
         <Notice>
