@@ -281,6 +281,8 @@ func TestConsoleFailover(t *testing.T) {
 		t.Helper()
 		expect.Eventually(t, fmt.Sprint("the overview has the state of ", count, " of 3 members"), func() bool {
 			body := c.post("quorate/v1/overview", "{}").body
+			// Only the errors of the members' states count.
+			body = strings.ReplaceAll(body, `"new_connection":{"error":`, "")
 			return strings.Count(body, `"member":`) == 3 && strings.Count(body, `"status":`) == count &&
 				strings.Count(body, `"counters":`) == count && strings.Count(body, `"error":`) == 3-count
 		})

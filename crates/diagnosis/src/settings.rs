@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_settings_read_alike_and_nothing_else_is_kept() {
+    fn equal_settings_read_alike_and_others_are_dropped() {
         let expected = "pre-vote=true max-learners=2 auto-compaction-retention=1h0m0s \
                         auth-token=jwt,sign-method=HS256 ";
         for flags in [
