@@ -95,7 +95,10 @@ async fn reread(settings: &Settings, member: &Observed) -> Option<Recheck> {
     let client = Client::connect_to(settings, member.endpoint.as_slice(), None).await.ok()?;
     // Behind a load balancer, each request may reach another member.
     let is_own = |header: &pb::ResponseHeader| header.member_id == member.member.id;
-    alarm::list(&client).await.ok()?.header.filter(is_own)?;
+    // etcd 3.4 answers this request without a member ID.
+    if alarm::list(&client).await.ok()?.header.is_some_and(|it| it.member_id != 0 && !is_own(&it)) {
+        return None;
+    }
     let request = pb::MemberListRequest { linearizable: true };
     let list = client.send(&rpc::cluster::MEMBER_LIST, &request).await.ok()?;
     list.header.filter(is_own)?;

@@ -73,7 +73,11 @@ async fn ask(settings: &Settings, endpoint: &[String], id: u64, revision: i64) -
         header.ok_or_else(|| failure::fail("another member answers at its address"))
     };
     // This request goes through the log, behind the write that made `revision`.
-    own(crate::alarm::list(&client).await?.header)?;
+    // etcd 3.4 answers it without a member ID.
+    let header = crate::alarm::list(&client).await?.header;
+    if header.is_some_and(|it| it.member_id != 0) {
+        own(header)?;
+    }
     let status = client.send(&rpc::maintenance::STATUS, &pb::StatusRequest {}).await?;
     let latest = own(status.header)?.revision;
     let revision = revision.min(latest);

@@ -61,7 +61,7 @@ fn require_hash(cluster: &Summary, member: &Observed) -> Result<(), NotChecked> 
     let others = cluster.select(&|it| !cluster.is_diverged(it));
     match others.iter().flat_map(|it| it.contents()).all(|it| it.compacted == own.compacted) {
         true => Ok(()),
-        false => Err("the hashes begin at different compactions; try again".into()),
+        false => Err("the hashes begin at different compactions; try after the next write".into()),
     }
 }
 
