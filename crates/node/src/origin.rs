@@ -67,7 +67,7 @@ impl Record {
     }
 
     /// Whether `peer` must show the origin. `listed` is its entry in the member list.
-    fn is_required_of(&self, peer: MemberId, listed: Option<&Member>) -> bool {
+    pub fn is_required_of(&self, peer: MemberId, listed: Option<&Member>) -> bool {
         let is_admitted =
             self.admitted.contains(&peer.get()) || listed.is_some_and(|it| self.admits(it));
         !is_admitted || self.shown.contains(&peer.get())

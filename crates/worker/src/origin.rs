@@ -50,7 +50,8 @@ pub(crate) fn establish(
     Ok(Some(record))
 }
 
-fn read(disk: &dyn Disk, dir: &DataDir) -> Result<Option<Record>, StartError> {
+/// Reads the record, if the directory has one.
+pub fn read(disk: &dyn Disk, dir: &DataDir) -> Result<Option<Record>, StartError> {
     let path = dir.member().join(NAME);
     let read = || {
         storage::record::read(disk, &path)?.map_err(|error| {

@@ -215,50 +215,6 @@ pub(super) fn complete_voters(sources: &[Source], members: &[Member]) -> (usize,
     (ids.len(), ends.into_iter().max().unwrap_or_default())
 }
 
-/// Rejects directories that belong to different clusters.
-pub(super) fn check_cluster(sources: &[Source]) -> Outcome {
-    let known = |source: &Source| source.identity.map(|(_, cluster)| cluster);
-    let first = sources.iter().find_map(|source| Some((source, known(source)?)));
-    let Some((first, cluster)) = first else {
-        return match sources {
-            [_] => Ok(()),
-            _ => Err(fail(
-                "no log is readable, so the directories may belong to different clusters; pass \
-                 only one directory",
-            )),
-        };
-    };
-    for source in sources {
-        let (dir, of) = (source.dir.root().display(), first.dir.root().display());
-        match known(source) {
-            Some(found) if found == cluster => {}
-            Some(found) => {
-                return Err(fail(format!(
-                    "{dir} belongs to cluster {found}, but {of} belongs to cluster {cluster}"
-                )));
-            }
-            // Without a log there is no cluster ID. A shared member ID is good enough evidence,
-            // because two clusters are unlikely to have one in common.
-            None if knows_members_of(source, sources) => {}
-            None => {
-                return Err(fail(format!(
-                    "cannot verify that {dir} belongs to cluster {cluster}, as {of} does: it has \
-                     no readable log, and its database lists no known member"
-                )));
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Whether the databases of `source` list a member whose log is among `sources`.
-fn knows_members_of(source: &Source, sources: &[Source]) -> bool {
-    let ids: BTreeSet<MemberId> =
-        sources.iter().filter_map(|source| source.identity).map(|id| id.0).collect();
-    // A directory without a database contributes no data, so it is harmless.
-    source.bases.is_empty() || source.member_ids().any(|id| ids.contains(&id))
-}
-
 /// The first log index to hold in memory. Earlier entries are in every intact database.
 pub(super) fn floor(sources: &[Source]) -> LogIndex {
     let bases = sources.iter().flat_map(|source| &source.bases);

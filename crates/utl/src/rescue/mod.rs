@@ -23,6 +23,7 @@ mod apply;
 mod choose;
 mod from_backup;
 mod join;
+mod one_cluster;
 mod report;
 mod source;
 mod successors;
@@ -231,7 +232,7 @@ fn read_logs_and_backup(call: &Call, sources: &mut Vec<Source>) -> Outcome<Optio
         source.read_log(floor);
     }
     let (directories, restored) = sources.split_at(count);
-    choose::check_cluster(directories)?;
+    one_cluster::check(directories)?;
     if let Some(backup) = &mut backup {
         backup.check_history(restored, directories)?;
         // Each round gets further in the timeline, across one of its gaps.
@@ -278,7 +279,10 @@ fn directories(call: &Call) -> Outcome<Vec<DataDir>> {
         } else if real.file_name().is_some_and(|name| name == "member") {
             real.parent().unwrap_or(Path::new("/")).to_owned()
         } else {
-            return Err(fail(format!("{shown}: not a data directory: no `member` subdirectory")));
+            return Err(fail(format!(
+                "{shown}: not a data directory: no `member` subdirectory; if you have only a \
+                 database file, copy it to DIR/member/snap/db, and pass DIR"
+            )));
         };
         if !seen.insert(root.canonicalize().unwrap_or(real)) {
             return Err(fail(format!("{shown} is given twice")));
@@ -296,6 +300,10 @@ fn snapshot_path(call: &Call) -> Outcome<Option<&str>> {
     }
     let others = ["output-dir", WAL_DIR.name, "name", PEER_URLS.name, "initial-cluster-token"];
     match others.into_iter().find(|name| values.changed(name)) {
+        Some(name) if name == WAL_DIR.name => Err(bad_args(
+            "--wal-dir is for a data directory that is written; name the old logs in \
+             --source-wal-dirs",
+        )),
         Some(name) => Err(bad_args(format!(
             "--{name} is for a data directory; pass either that flag or --snapshot-file"
         ))),

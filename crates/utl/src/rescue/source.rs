@@ -168,7 +168,9 @@ impl Source {
         let survey = &self.log.survey;
         let wal = self.dir.wal().display();
         if survey.segments.is_empty() {
-            self.damage.push(format!("{wal}: there is no log"));
+            self.damage.push(format!(
+                "{wal}: there is no log; if it is elsewhere, pass --source-wal-dirs"
+            ));
         }
         self.damage.extend(survey.damage().map(wal::Error::finding));
         for segment in &survey.segments {
