@@ -37,7 +37,9 @@ impl Settings {
                 [only] => !names_member(value, only),
                 _ => existing.iter().all(|config| config.file_values.get(key) == Some(value)),
             };
-            if is_shared && !key.split('.').any(|name| NEVER_COPIED.contains(&name)) {
+            let is_restore = key.starts_with("restore-");
+            if is_shared && !is_restore && !key.split('.').any(|name| NEVER_COPIED.contains(&name))
+            {
                 this.values.insert(key.clone(), value.clone());
             } else {
                 this.skipped.insert(key.clone());

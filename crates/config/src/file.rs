@@ -110,6 +110,10 @@ impl Config {
             } else if !value.is_null() {
                 // The last part of a nested key is compared, which also finds misplaced keys.
                 let name = key.rsplit('.').next().unwrap_or_default();
+                if let Some(meant) = super::restore::meant_by(name) {
+                    let reason = format!("{key} is unknown; write {meant}, without indentation");
+                    return Err(source.error(&key, reason));
+                }
                 if let Some(meant) = similar(name).and_then(find).and_then(keys::key_of) {
                     let hint = format!("{key} is unknown; did you mean {meant}?");
                     notices.push(Notice::Warning(source.locate(&key, &hint)));

@@ -139,7 +139,7 @@ pub fn from_command_line(
         notices.clear();
         from_file(&config, environment, &mut notices)
     };
-    match read {
+    match super::restore::check_spelling(environment).and(read) {
         Ok(config) => Ok(Outcome::Serve(Box::new(config), notices)),
         Err(refusal) => Err((refusal, notices)),
     }

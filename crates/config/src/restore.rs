@@ -31,10 +31,34 @@ pub(crate) fn parse_time(text: &str) -> Result<Option<u64>, String> {
     }
 }
 
+/// The restore flag that `name` is, apart from its case, its separators and one typing error. A
+/// looser match would reject the variables of users' own scripts.
+pub(crate) fn meant_by(name: &str) -> Option<&'static str> {
+    let letters = |name: &str| name.to_lowercase().replace(['-', '_'], "");
+    names().find(|flag| strsim::osa_distance(&letters(name), &letters(flag)) <= 1)
+}
+
+fn names() -> impl Iterator<Item = &'static str> {
+    FLAGS.iter().map(|flag| flag.name).filter(|name| name.starts_with("restore-"))
+}
+
+/// Fails if a variable is a misspelled setting of a restore.
+pub(crate) fn check_spelling(environment: &[(String, String)]) -> Result<(), Refusal> {
+    for (name, _) in environment.iter().filter(|(_, value)| !value.is_empty()) {
+        let flag = name.strip_prefix("ETCD_").or(name.strip_prefix("QUORATE_"));
+        if let Some(meant) = flag.and_then(meant_by).map(variable).filter(|it| it != name) {
+            return Err(Refusal::Config(format!("{name} is unknown; did you mean {meant}?")));
+        }
+    }
+    Ok(())
+}
+
 impl Config {
     pub(crate) fn check_restore(&self) -> Result<(), Invalid> {
         let restore = &self.restore;
-        let reason = if *restore == Restore::default() {
+        let reason = if restore.from.is_empty() && self.given.contains("restore-from") {
+            "--restore-from is empty; name the source, or remove the setting"
+        } else if *restore == Restore::default() {
             return Ok(());
         } else if restore.from.is_empty() {
             "the --restore flags need --restore-from; name the source, or remove them all"
@@ -62,8 +86,7 @@ impl Config {
             self.given.contains(name)
                 || environment.iter().any(|(it, value)| *it == variable(name) && !value.is_empty())
         };
-        let mut names = FLAGS.iter().map(|flag| flag.name).filter(|it| it.starts_with("restore-"));
-        let Some(name) = names.find(is_set) else { return Ok(()) };
+        let Some(name) = names().find(is_set) else { return Ok(()) };
         let (variable, path) = (variable(name), &self.config_file);
         Err(Refusal::Config(format!(
             "--{name} and {variable} do not apply beside a configuration file; set the key \
@@ -79,6 +102,7 @@ mod tests {
     #[test]
     fn a_restore_that_could_differ_or_be_ignored_is_refused() {
         for (words, expected) in [
+            ("--restore-from=", "is empty"),
             ("--restore-revision=5", "need --restore-from"),
             ("--restore-from=f --restore-at=14:03", "a zone"),
             ("--restore-from=f --restore-at=2026-12-18T14:03:00Z --restore-revision=5", "both"),
@@ -91,5 +115,13 @@ mod tests {
             let Err((refusal, _)) = from_command_line(&words, &[]) else { panic!("{words:?}") };
             assert!(refusal.to_string().contains(expected), "{refusal}");
         }
+    }
+
+    #[test]
+    fn only_a_near_miss_of_a_variable_is_refused() {
+        let names =
+            ["ETCD_RESTORE_FORM", "QUORATE_RESTORE_FROM", "ETCD_RESTORE_PORT", "ETCD_RESTORE"];
+        let refused = names.map(|it| from_command_line(&[], &[(it.into(), "x".into())]).is_err());
+        assert_eq!(refused, [true, true, false, false]);
     }
 }
