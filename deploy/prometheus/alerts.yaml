@@ -208,7 +208,7 @@ groups:
           severity: critical
         annotations:
           summary: "The data of member {{ $labels.server_id }} of {{ $labels.job }} differs from that of other members."
-          description: "Reads depend on the member that answers. Run quorate ctl cluster status, and replace the members of the minority."
+          description: "Reads depend on the member that answers. Run quorate ctl doctor, and save a snapshot of every member before you replace any."
 
       - alert: etcdDatabaseHighFragmentationRatio
         # Quorate members are excluded: free pages do not count against their quota, and most of
