@@ -119,7 +119,11 @@ impl Server {
     /// Runs a `ctl` command against this member, and returns its output.
     pub(crate) fn ctl(&self, words: &[&str]) -> String {
         let endpoint = format!("--endpoints={}", self.client);
-        let output = run(&[&["ctl", &endpoint], words].concat());
+        let output = run(&[
+            &["ctl", &endpoint, "--dial-timeout=1m", "--command-timeout=1m"],
+            words,
+        ]
+        .concat());
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
