@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"quorate/compat/harness"
+	"quorate/compat/internal/fixture"
 )
 
 // TestRecoverySlips skips and repeats the steps of the procedures in docs/tasks/recovery.md. Each slip must end in a wait
@@ -19,6 +20,7 @@ func TestRecoverySlips(t *testing.T) {
 	for name, slips := range map[string]func(d drill, a, b, c *harness.Member){
 		"before-founding": slipsBeforeFounding, "after-founding": slipsAfterFounding, "lists": slipsInTheList,
 		"offline": slipsInAnOfflineRestore, "rescue": slipsInARescue, "replacement": slipsInAReplacement,
+		"separate-log": slipsWithASeparateLog,
 	} {
 		t.Run(name, func(t *testing.T) {
 			harness.Parallel(t)
@@ -111,6 +113,29 @@ func slipsAfterFounding(d drill, a, b, c *harness.Member) {
 	d.returnTo(".old", "last", last)
 }
 
+func slipsWithASeparateLog(d drill, a, b, c *harness.Member) {
+	file, revision := d.save("right")
+	last, from, wal := d.write("last"), "--restore-from="+file, filepath.Join(d.t.TempDir(), "wal")
+	d.moveAside(".old", d.Members...)
+	d.t.Log("step 2: the setting is indented in a file")
+	indented := fixture.WriteFile(d.t, wal+".yaml", "peer-transport-security:\n  restore-from: "+file+"\n")
+	d.rejects("without indentation", "--config-file="+indented)
+
+	d.must(os.Symlink(d.t.TempDir(), wal))
+	d.restart(a, from, "--wal-dir="+wal)
+	d.restart(b, from)
+	d.restart(c, from)
+	d.serves("right", revision+margin)
+	// The new log must become longer than the old one.
+	for range 40 {
+		putRevision(d.t, d.ClientOf(a), "k", "newer")
+	}
+	d.t.Log("a goes back, but keeps the new log")
+	d.exits(a, "belongs to another cluster than the log", "--data-dir="+a.Dir+".old", "--wal-dir="+wal)
+	d.fails("belongs to another cluster than", "utl", "rescue", "--dry-run", a.Dir+".old", "--source-wal-dirs="+wal)
+	d.returnTo(".old", "last", last)
+}
+
 // slipsInTheList uses the lists of kubeadm, in which each node has only itself and those before it.
 func slipsInTheList(d drill, a, b, c *harness.Member) {
 	file, revision := d.save("right")
@@ -162,8 +187,13 @@ func slipsInAnOfflineRestore(d drill, a, b, c *harness.Member) {
 	}
 	d.logs(c, refusal)
 	d.serves("right", revision+margin, a, b)
-	d.t.Log("c is not restored, or uses --restore-from")
+	d.t.Log("a rescue gets directories from before and after the restore")
 	d.moveAside(".old", c)
+	b.Kill()
+	d.fails("has no record of that restore", "utl", "rescue", "--dry-run", c.Dir+".old", b.Dir)
+	d.restart(b)
+	d.serves("right", revision+margin, a, b)
+	d.t.Log("c is not restored, or uses --restore-from")
 	d.exits(c, "refusing to found an empty cluster")
 	d.restart(c, "--restore-from="+right)
 	d.waits(c, "already belongs to a cluster")

@@ -173,7 +173,7 @@ pub enum StartError {
     #[error(
         "database: {}: the database belongs to another cluster than the log: it lists the members \
          {members}, but the log belongs to member {own}. Was a restored database copied over the \
-         old one? Use the whole restored directory; {REMEDY}",
+         old one? Use the whole restored directory, and the --wal-dir that belongs to it; {REMEDY}",
         path.display(),
         REMEDY = storage::REMEDY
     )]

@@ -78,7 +78,7 @@ impl Staging {
             join_record::reset(&*self.disk, &self.dir)?;
             self.disk.remove(&self.file()).map_err(directory(self.file(), "remove"))?;
         }
-        self.remove_marker().map_err(directory(self.marker(), "remove"))?;
+        remove_marker(&*self.disk, &self.dir).map_err(directory(self.marker(), "remove"))?;
         check_new(&*self.disk, &self.dir, &self.files)?;
         origin::forget(&*self.disk, &self.dir)
     }
@@ -89,16 +89,19 @@ impl Staging {
         if join_record::read(&*self.disk, &self.dir)?.restore.is_some() {
             join_record::reset(&*self.disk, &self.dir)?;
         }
-        for path in [self.marker(), self.dir.snap()] {
+        // An unusable place for the log must fail now, before the founders have agreed.
+        let log = self.clear_log()?;
+        for path in [log, self.marker(), self.dir.snap()] {
             self.disk.create_dir_all(&path).map_err(directory(&path, "create"))?;
         }
-        Ok(())
+        self.clear_log().map(drop)
     }
 
     /// Gives the database in [`Self::file`] its members and its revision, and makes it durable.
     /// Returns the record for [`node::join::Joiner::resume`].
     pub fn seal(&self, mut database: Database, content: Content) -> Result<Record, StartError> {
-        let mut batch = restored::replace_members(&database.view(), &self.members(None)?.0)?;
+        let mut batch =
+            restored::replace_members(&database.view(), &self.members(Some(content), None)?.0)?;
         if content.raised > content.revision {
             restored::raise_revision(&mut batch, Revision(content.raised));
         }
@@ -119,14 +122,14 @@ impl Staging {
     pub fn publish(&self) -> Result<(), StartError> {
         let Self { disk, dir, .. } = self;
         let record = join_record::read(&**disk, dir)?;
-        let (members, identity) = self.members(record.founders.as_ref())?;
+        let (members, identity) = self.members(record.content(), record.founders.as_ref())?;
         let move_database = || {
             if disk.exists(&self.file())? {
                 dir.forget_sums(&**disk)?;
                 disk.rename(&self.file(), &dir.database())?;
             }
             disk.sync_dir(&dir.snap())?;
-            self.remove_marker()?;
+            remove_marker(&**disk, dir)?;
             disk.sync_dir(dir.root())
         };
         move_database().map_err(directory(self.file(), "rename"))?;
@@ -138,37 +141,52 @@ impl Staging {
             let record = origin::Record { origin, founders, admitted: vec![], shown: vec![] };
             origin::write(&**disk, dir, &record)?;
         }
-        let log = with_suffix(dir.wal().components().as_path(), ".staged");
-        for path in [&log, dir.wal()] {
-            wal::check_own(&**disk, path)?;
-        }
-        if self.exists(&log)? {
-            disk.remove_dir_all(&log).map_err(directory(&log, "remove"))?;
-        }
+        let log = self.clear_log()?;
         restored::write_log(disk, &log, identity, &members, self.files.wal)?;
-        // This replaces only an empty directory. Erasing the nonce syncs the new name.
+        // As at any first start, an empty directory or a link to one is replaced.
+        if disk.list(dir.wal()).is_ok_and(|names| names.is_empty()) {
+            disk.remove_dir_all(dir.wal()).map_err(directory(dir.wal(), "replace"))?;
+        }
+        // Erasing the nonce syncs the new name.
         disk.rename(&log, dir.wal()).map_err(directory(dir.wal(), "replace"))
     }
 
-    fn members(&self, founders: Option<&Founders>) -> Result<(Vec<Member>, Identity), StartError> {
-        let Settings { name, members, token, .. } = &self.settings;
+    /// Removes an unfinished log, and returns its path.
+    fn clear_log(&self) -> Result<PathBuf, StartError> {
+        let log = with_suffix(self.dir.wal().components().as_path(), ".staged");
+        for path in [&log, self.dir.wal()] {
+            wal::check_own(&*self.disk, path)?;
+        }
+        if self.exists(&log)? {
+            self.disk.remove_dir_all(&log).map_err(directory(&log, "remove"))?;
+        }
+        Ok(log)
+    }
+
+    fn members(
+        &self,
+        content: Option<Content>,
+        founders: Option<&Founders>,
+    ) -> Result<(Vec<Member>, Identity), StartError> {
+        let Settings { name, members, .. } = &self.settings;
+        let token = &self.settings.founding_token(content);
         let listed =
             members.clone().into_iter().map(|(name, peer_urls)| InitialMember { name, peer_urls });
         first_members(name, &Vec::from_iter(listed), token, founders.map(Founders::cluster_id))
     }
 
-    /// Removes the marker, unless it holds the files of an offline restore.
-    fn remove_marker(&self) -> io::Result<()> {
-        let (disk, path) = (&self.disk, self.marker());
-        if disk.exists(&path)? && disk.list(&path)?.is_empty() {
-            disk.remove_dir_all(&path)?;
-        }
-        Ok(())
-    }
-
     fn exists(&self, path: &Path) -> Result<bool, StartError> {
         self.disk.exists(path).map_err(directory(path, "read"))
     }
+}
+
+/// Removes the marker, unless it holds the files of an offline restore.
+fn remove_marker(disk: &dyn Disk, dir: &DataDir) -> io::Result<()> {
+    let path = dir.root().join(datadir::UNFINISHED);
+    if disk.exists(&path)? && disk.list(&path)?.is_empty() {
+        disk.remove_dir_all(&path)?;
+    }
+    Ok(())
 }
 
 /// Whether [`Staging::publish`] has written the log with this identity, and so the origin too. No
@@ -181,6 +199,8 @@ pub(crate) fn has_published(disk: &dyn Disk, dir: &DataDir, identity: Identity) 
 /// Forgets the source of a finished restore, at a start without the flag. The same flag then asks
 /// for a new restore, which is refused, instead of being taken for a restart.
 pub fn forget_source(disk: &dyn Disk, dir: &DataDir) -> Result<(), StartError> {
+    // An abandoned restore leaves its marker, which only matters once the directory is empty again.
+    drop(remove_marker(disk, dir));
     let mut record = join_record::read(disk, dir).unwrap_or_default();
     let Some(staged) = record.restore.as_mut().filter(|it| !it.source.is_empty()) else {
         return Ok(());

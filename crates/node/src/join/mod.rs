@@ -89,8 +89,16 @@ impl Settings {
         TokenHash(member_id(&[], &self.token).get())
     }
 
-    fn founder_id(&self) -> MemberId {
-        member_id(self.own_urls(), &self.token)
+    /// The text from which the founders' IDs derive. A restore gives new IDs, so that a database
+    /// from before it is refused beside a log from after it, and the other way round.
+    pub fn founding_token(&self, restored: Option<Content>) -> String {
+        let suffix = restored.map(|it| format!(" {} {}", it.raised, it.checksum));
+        self.token.clone() + &suffix.unwrap_or_default()
+    }
+
+    /// The ID that this member gets if it founds a cluster with this record.
+    pub fn founder_id(&self, record: &Record) -> MemberId {
+        member_id(self.own_urls(), &self.founding_token(record.content()))
     }
 
     fn has_own_url(&self, member: &Member) -> bool {

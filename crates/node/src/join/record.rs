@@ -71,7 +71,8 @@ impl Record {
         self.nonce.is_some() && self.founders.is_some()
     }
 
-    pub(super) fn content(&self) -> Option<Content> {
+    /// The restored data, if any.
+    pub fn content(&self) -> Option<Content> {
         self.restore.as_ref().map(|staged| staged.content)
     }
 

@@ -60,7 +60,7 @@ impl Survey {
         own: Nonce,
         record: &Record,
     ) -> Result<Verdict, Waiting> {
-        if let Some(founders) = self.founders_with(settings, own) {
+        if let Some(founders) = self.founders_with(settings, own, record) {
             return Ok(Verdict::Founded(founders.clone()));
         }
         self.check_own_urls(settings, own)?;
@@ -136,8 +136,8 @@ impl Survey {
     }
 
     /// Finds founders that include this data directory, unless its member has been removed since.
-    fn founders_with(&self, settings: &Settings, own: Nonce) -> Option<&Founders> {
-        let (id, fingerprint) = (settings.founder_id(), settings.fingerprint());
+    fn founders_with(&self, settings: &Settings, own: Nonce, record: &Record) -> Option<&Founders> {
+        let (id, fingerprint) = (settings.founder_id(record), settings.fingerprint());
         let mut members = self.memberships().flat_map(|(_, it)| &it.members).peekable();
         if members.peek().is_some() && !members.any(|member| member.id == id) {
             return None;

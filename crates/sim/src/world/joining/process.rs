@@ -92,9 +92,8 @@ impl World {
                 }
                 let status = record.status(&self.join_settings(machine), None);
                 self.fleet.machines[machine].status = Some(status);
-                if let Some(founders) = record.founders {
-                    let token = self.join_settings(machine).token;
-                    let member = bootstrap::member_id(&[peer_url(machine)], &token);
+                if let Some(founders) = &record.founders {
+                    let member = self.join_settings(machine).founder_id(&record);
                     self.fleet.machines[machine].identity =
                         Some(Identity { member, cluster: founders.cluster_id() });
                 }
