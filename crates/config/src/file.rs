@@ -110,7 +110,10 @@ impl Config {
             } else if !value.is_null() {
                 // The last part of a nested key is compared, which also finds misplaced keys.
                 let name = key.rsplit('.').next().unwrap_or_default();
-                if let Some(meant) = super::restore::meant_by(name) {
+                // The chart's values have a section `restore`.
+                let typed =
+                    if value.get("from").is_some() { &format!("{name}-from") } else { name };
+                if let Some(meant) = super::restore::meant_by(typed.trim_start_matches("etcd_")) {
                     let reason = format!("{key} is unknown; write {meant}, without indentation");
                     return Err(source.error(&key, reason));
                 }

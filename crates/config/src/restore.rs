@@ -58,6 +58,8 @@ impl Config {
         let restore = &self.restore;
         let reason = if restore.from.is_empty() && self.given.contains("restore-from") {
             "--restore-from is empty; name the source, or remove the setting"
+        } else if restore.at_ms.is_none() && self.given.contains("restore-at") {
+            "--restore-at is empty; name a time, or remove the setting"
         } else if *restore == Restore::default() {
             return Ok(());
         } else if restore.from.is_empty() {
@@ -103,6 +105,7 @@ mod tests {
     fn a_restore_that_could_differ_or_be_ignored_is_refused() {
         for (words, expected) in [
             ("--restore-from=", "is empty"),
+            ("--restore-from=f --restore-at=", "is empty"),
             ("--restore-revision=5", "need --restore-from"),
             ("--restore-from=f --restore-at=14:03", "a zone"),
             ("--restore-from=f --restore-at=2026-12-18T14:03:00Z --restore-revision=5", "both"),
