@@ -88,9 +88,18 @@ func (d drill) restore(suffix string, flags ...string) {
 	}
 }
 
+// otherCluster is logged by a member whose peers have another cluster ID. It may exit before it logs etcd's line.
+const otherCluster = "cluster ID mismatch|the members at its peers' addresses form cluster"
+
+// hasLogged reports whether a member has logged one of the alternatives in text, which "|" separates.
+func hasLogged(m *harness.Member, text string) bool {
+	log := m.LastLog()
+	return slices.ContainsFunc(strings.Split(text, "|"), func(part string) bool { return strings.Contains(log, part) })
+}
+
 func (d drill) logs(m *harness.Member, text string) {
 	d.t.Helper()
-	awaitBackup(d.t, m.Name+" logs "+text, func() bool { return strings.Contains(m.LastLog(), text) })
+	awaitBackup(d.t, m.Name+" logs "+text, func() bool { return hasLogged(m, text) })
 }
 
 // waits requires that a member names the cause, and has founded nothing.

@@ -101,7 +101,7 @@ func slipsAfterFounding(d drill, a, b, c *harness.Member) {
 	old := "--data-dir=" + c.Dir + ".old"
 	d.exits(c, "to use the data, remove --restore-from", from, old)
 	d.restart(c, old)
-	d.logs(c, "cluster ID mismatch")
+	d.logs(c, otherCluster)
 	d.t.Log("the setting is removed, and etcd takes a directory")
 	c.Kind = harness.Real
 	d.restart(c)
@@ -133,6 +133,10 @@ func slipsWithASeparateLog(d drill, a, b, c *harness.Member) {
 	d.t.Log("a goes back, but keeps the new log")
 	d.exits(a, "belongs to another cluster than the log", "--data-dir="+a.Dir+".old", "--wal-dir="+wal)
 	d.fails("belongs to another cluster than", "utl", "rescue", "--dry-run", a.Dir+".old", "--source-wal-dirs="+wal)
+	d.t.Log("the same source is restored again, and a gets the log of the first restore")
+	d.restore(".first", from)
+	d.serves("right", revision+margin)
+	d.exits(a, "belongs to another cluster than the log", "--wal-dir="+wal)
 	d.returnTo(".old", "last", last)
 }
 
@@ -161,7 +165,7 @@ func slipsInTheList(d drill, a, b, c *harness.Member) {
 	d.restart(a, from, first(2))
 	// If c is too slow to be noticed, the new cluster ID keeps it out.
 	awaitBackup(d.t, "c is noticed or refused", func() bool {
-		return strings.Contains(a.LastLog()+b.LastLog(), "keeps contacting this one") || strings.Contains(c.LastLog(), "cluster ID mismatch")
+		return strings.Contains(a.LastLog()+b.LastLog(), "keeps contacting this one") || hasLogged(c, otherCluster)
 	})
 	c.Kill()
 	d.serves("right", revision+margin, a, b)
@@ -183,6 +187,7 @@ func slipsInAnOfflineRestore(d drill, a, b, c *harness.Member) {
 	for _, m := range d.Members[:2] {
 		d.run(restore(m, right)...)
 		d.fails("not empty", restore(m, right)...)
+		d.exits(m, "the log is from before the restore", "--wal-dir="+harness.WALDir(m.Dir+".old"))
 		d.restart(m)
 	}
 	d.logs(c, refusal)
@@ -205,7 +210,7 @@ func slipsInAnOfflineRestore(d drill, a, b, c *harness.Member) {
 	}{
 		{restore(c, other), refusal},
 		{restore(c, right, "--bump-revision=0", "--mark-compacted=false"), refusal},
-		{restore(c, right, "--initial-cluster-token=other"), "cluster ID mismatch"},
+		{restore(c, right, "--initial-cluster-token=other"), otherCluster},
 	} {
 		d.run(slip.command...)
 		d.restart(c)
@@ -244,7 +249,7 @@ func slipsInARescue(d drill, a, b, c *harness.Member) {
 	d.t.Log("after --output-dir, c is left running, and b is not added")
 	d.restart(a)
 	d.serves("last", last, a)
-	d.logs(c, "cluster ID mismatch")
+	d.logs(c, otherCluster)
 	d.moveAside(".old", c)
 	d.exits(b, "refusing to found an empty cluster")
 	d.exits(b, "member count is unequal", "--initial-cluster-state=existing")

@@ -185,6 +185,13 @@ pub enum StartError {
         /// The member in the log's metadata.
         own: MemberId,
     },
+    /// The database was restored with the old IDs, but the log is the old one.
+    #[error(
+        "write-ahead log: {}: the log is from before the restore of the database; move both aside, \
+         and restore again, with --wal-dir if the member has that flag",
+        .0.display()
+    )]
+    LogBeforeRestore(PathBuf),
     /// The directory has a database or a snapshot, but no log.
     #[error(
         "write-ahead log: {}: the log is missing, but {found} exists: the data directory was only \

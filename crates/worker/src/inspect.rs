@@ -208,6 +208,9 @@ pub(crate) fn check_database(
     let members = shared.members();
     let is_known =
         members.iter().any(|member| member.id == own) || shared.removed_members().contains(&own);
+    if is_known && crate::origin::lacks_restored_log(store, at) {
+        return Err(StartError::LogBeforeRestore(dir.wal().into()));
+    }
     if is_known || members.is_empty() {
         return Ok(());
     }

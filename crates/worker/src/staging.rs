@@ -97,15 +97,9 @@ impl Staging {
         self.clear_log().map(drop)
     }
 
-    /// Gives the database in [`Self::file`] its members and its revision, and makes it durable.
-    /// Returns the record for [`node::join::Joiner::resume`].
-    pub fn seal(&self, mut database: Database, content: Content) -> Result<Record, StartError> {
-        let mut batch =
-            restored::replace_members(&database.view(), &self.members(Some(content), None)?.0)?;
-        if content.raised > content.revision {
-            restored::raise_revision(&mut batch, Revision(content.raised));
-        }
-        database.commit(batch)?;
+    /// Closes the database in [`Self::file`], and makes it durable. Returns the record for
+    /// [`node::join::Joiner::resume`].
+    pub fn seal(&self, database: Database, content: Content) -> Result<Record, StartError> {
         drop(database);
         let sync = || {
             self.disk.open(&self.file(), Open::Write)?.sync_data()?;
@@ -122,7 +116,18 @@ impl Staging {
     pub fn publish(&self) -> Result<(), StartError> {
         let Self { disk, dir, .. } = self;
         let record = join_record::read(&**disk, dir)?;
-        let (members, identity) = self.members(record.content(), record.founders.as_ref())?;
+        let (Some(founders), Some(Staged { content, .. })) = (&record.founders, &record.restore)
+        else {
+            let error = io::Error::other("it was changed during the restore; start again");
+            return Err(directory(dir.member(), "complete")(error));
+        };
+        let (members, identity) = self.members(founders, &record)?;
+        if self.exists(&self.file())? {
+            let mut database = Database::open(&**disk, &self.file(), self.files.database)?;
+            let mut batch = restored::replace_members(&database.view(), &members)?;
+            restored::raise_revision(&mut batch, Revision(content.raised));
+            database.commit(batch)?;
+        }
         let move_database = || {
             if disk.exists(&self.file())? {
                 dir.forget_sums(&**disk)?;
@@ -134,13 +139,11 @@ impl Staging {
         };
         move_database().map_err(directory(self.file(), "rename"))?;
         restored::write_snapshot(&Snapshots::new(Arc::clone(disk), dir.snap()), &members)?;
-        if let Some(Staged { content, .. }) = record.restore {
-            // The founders have compared this checksum, so the start need not hash every row.
-            let origin = origin::Origin { revision: content.raised, digest: content.checksum };
-            let founders = members.iter().map(|member| member.id.get()).collect();
-            let record = origin::Record { origin, founders, admitted: vec![], shown: vec![] };
-            origin::write(&**disk, dir, &record)?;
-        }
+        // The founders have compared this checksum, so the start need not hash every row.
+        let origin = origin::Origin { revision: content.raised, digest: content.checksum };
+        let founders = members.iter().map(|member| member.id.get()).collect();
+        let record = origin::Record { origin, founders, admitted: vec![], shown: vec![] };
+        origin::write(&**disk, dir, &record)?;
         let log = self.clear_log()?;
         restored::write_log(disk, &log, identity, &members, self.files.wal)?;
         // As at any first start, an empty directory or a link to one is replaced.
@@ -165,14 +168,14 @@ impl Staging {
 
     fn members(
         &self,
-        content: Option<Content>,
-        founders: Option<&Founders>,
+        founders: &Founders,
+        record: &Record,
     ) -> Result<(Vec<Member>, Identity), StartError> {
         let Settings { name, members, .. } = &self.settings;
-        let token = &self.settings.founding_token(content);
+        let token = &self.settings.founding_token(founders, record);
         let listed =
             members.clone().into_iter().map(|(name, peer_urls)| InitialMember { name, peer_urls });
-        first_members(name, &Vec::from_iter(listed), token, founders.map(Founders::cluster_id))
+        first_members(name, &Vec::from_iter(listed), token, Some(founders.cluster_id()))
     }
 
     fn exists(&self, path: &Path) -> Result<bool, StartError> {
@@ -191,7 +194,7 @@ fn remove_marker(disk: &dyn Disk, dir: &DataDir) -> io::Result<()> {
 
 /// Whether [`Staging::publish`] has written the log with this identity, and so the origin too. No
 /// other restore yields the same cluster ID.
-pub(crate) fn has_published(disk: &dyn Disk, dir: &DataDir, identity: Identity) -> bool {
+pub fn has_published(disk: &dyn Disk, dir: &DataDir, identity: Identity) -> bool {
     let Record { restore, founders, .. } = join_record::read(disk, dir).unwrap_or_default();
     restore.is_some() && founders.is_some_and(|it| it.cluster_id() == identity.cluster)
 }

@@ -89,16 +89,18 @@ impl Settings {
         TokenHash(member_id(&[], &self.token).get())
     }
 
-    /// The text from which the founders' IDs derive. A restore gives new IDs, so that a database
-    /// from before it is refused beside a log from after it, and the other way round.
-    pub fn founding_token(&self, restored: Option<Content>) -> String {
-        let suffix = restored.map(|it| format!(" {} {}", it.raised, it.checksum));
-        self.token.clone() + &suffix.unwrap_or_default()
+    /// The text from which the founders' IDs derive. After a restore they are as unique as the
+    /// cluster ID, so that no database is accepted beside the log of another history.
+    pub fn founding_token(&self, founders: &Founders, record: &Record) -> String {
+        match record.restore {
+            Some(_) => founders.cluster_id().to_string(),
+            None => self.token.clone(),
+        }
     }
 
-    /// The ID that this member gets if it founds a cluster with this record.
-    pub fn founder_id(&self, record: &Record) -> MemberId {
-        member_id(self.own_urls(), &self.founding_token(record.content()))
+    /// The ID that the member with this record has among these founders.
+    pub fn founder_id(&self, founders: &Founders, record: &Record) -> MemberId {
+        member_id(self.own_urls(), &self.founding_token(founders, record))
     }
 
     fn has_own_url(&self, member: &Member) -> bool {

@@ -71,8 +71,7 @@ impl Record {
         self.nonce.is_some() && self.founders.is_some()
     }
 
-    /// The restored data, if any.
-    pub fn content(&self) -> Option<Content> {
+    pub(super) fn content(&self) -> Option<Content> {
         self.restore.as_ref().map(|staged| staged.content)
     }
 

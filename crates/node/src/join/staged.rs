@@ -29,7 +29,7 @@ impl fmt::Display for Content {
 pub struct Staged {
     /// The flags that have named the source. Empty once the member has started without them.
     pub source: String,
-    /// The configuration whose members the database lists.
+    /// The configuration for which the database was staged.
     pub fingerprint: Fingerprint,
     /// Its data.
     pub content: Content,

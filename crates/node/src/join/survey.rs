@@ -137,15 +137,13 @@ impl Survey {
 
     /// Finds founders that include this data directory, unless its member has been removed since.
     fn founders_with(&self, settings: &Settings, own: Nonce, record: &Record) -> Option<&Founders> {
-        let (id, fingerprint) = (settings.founder_id(record), settings.fingerprint());
-        let mut members = self.memberships().flat_map(|(_, it)| &it.members).peekable();
-        if members.peek().is_some() && !members.any(|member| member.id == id) {
-            return None;
-        }
-        self.founders().find(|it| {
-            it.fingerprint == fingerprint
+        let founders = self.founders().find(|it| {
+            it.fingerprint == settings.fingerprint()
                 && (it.nonces.contains(&own) || mutant::is_on(Mutant::JoinKeepsOldId))
-        })
+        })?;
+        let id = settings.founder_id(founders, record);
+        let mut members = self.memberships().flat_map(|(_, it)| &it.members).peekable();
+        (members.peek().is_none() || members.any(|member| member.id == id)).then_some(founders)
     }
 
     /// Checks that the advertised peer URLs lead to this process. With a copied configuration they

@@ -60,7 +60,9 @@ pub(crate) async fn run(
             None => read_source(config, client, &staging).await?,
         };
         agree(config, client, port, &staging, record).await?;
-        staging.publish().map_err(file_error)?;
+        let agreed = staging.clone();
+        let published = tokio::task::spawn_blocking(move || agreed.publish()).await;
+        published.map_err(classify(StartError::System))?.map_err(file_error)?;
         logging::info("restore: founding a new cluster, because all members have the same data")
             .field("initial-cluster", &config.initial_cluster)
             .emit();

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use base::MemberId;
 use cli::failure::Outcome;
 use storage::disk::Real;
+use worker::bootstrap::Identity;
 use worker::origin::{self, Record};
+use worker::staging::has_published;
 
 use super::source::Source;
 use crate::fail;
@@ -14,7 +16,13 @@ use crate::fail;
 pub(super) fn check(sources: &[Source]) -> Outcome {
     check_cluster(sources)?;
     sources.iter().try_for_each(check_own_log)?;
-    check_origins(sources)
+    // After `--restore-from`, equal IDs already prove an equal origin.
+    if sources.iter().any(has_unique_ids) { Ok(()) } else { check_origins(sources) }
+}
+
+fn has_unique_ids(source: &Source) -> bool {
+    let identity = source.identity.map(|(member, cluster)| Identity { member, cluster });
+    identity.is_some_and(|identity| has_published(&Real, &source.dir, identity))
 }
 
 /// Rejects directories that belong to different clusters.
@@ -97,13 +105,17 @@ fn check_origins(sources: &[Source]) -> Outcome {
         for (other, theirs) in &known {
             let holds = match theirs {
                 Some(it) if it.origin != record.origin => format!("began with {}", it.origin),
-                None if !admits(one, record, other) => "has no record of that restore".to_owned(),
+                None if !admits(one, record, other) => {
+                    "has no record of that restore (if it was last used after that restore, copy \
+                     member/origin into it)"
+                        .to_owned()
+                }
                 _ => continue,
             };
             let (one, other) = (one.dir.root().display(), other.dir.root().display());
             return Err(fail(format!(
-                "{one} began with a restore of {}, but {other} {holds}; keep both, compare them \
-                 with `quorate utl inspect`, and pass only the directories of one side",
+                "{one} began with a restore of {}, but {other} {holds}; keep both, compare their \
+                 revisions with `quorate utl inspect`, and pass the directories of one side",
                 record.origin
             )));
         }

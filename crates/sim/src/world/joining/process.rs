@@ -93,7 +93,7 @@ impl World {
                 let status = record.status(&self.join_settings(machine), None);
                 self.fleet.machines[machine].status = Some(status);
                 if let Some(founders) = &record.founders {
-                    let member = self.join_settings(machine).founder_id(&record);
+                    let member = self.join_settings(machine).founder_id(founders, &record);
                     self.fleet.machines[machine].identity =
                         Some(Identity { member, cluster: founders.cluster_id() });
                 }
