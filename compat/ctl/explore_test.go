@@ -388,5 +388,7 @@ func TestFindHidesSecrets(t *testing.T) {
 			t.Errorf("find prints a secret:\n%s", out)
 		}
 		e.expect(0, append(find, "--show-secrets"), "hunter2")
+		e.expect(0, append(find, "-w=json"), `"excerpt":""`)
+		e.expect(0, append(find, "-w=json", "--show-secrets"), "cGFzc3dvcmQ9aHVudGVyMg==")
 	})
 }

@@ -71,7 +71,7 @@ func TestDoctorRaisesNoFalseAlarm(t *testing.T) {
 				t.Errorf("a false alarm: %v", found)
 			}
 		}
-		if runs++; report.hasPassed("data") && report.hasPassed("settings") && report.hasPassed("member-lists") {
+		if runs++; report.hasPassed("data") && report.hasPassed("member-lists") {
 			compared++
 		}
 		return compared > 0 && compactions.Load() > 0
@@ -80,6 +80,6 @@ func TestDoctorRaisesNoFalseAlarm(t *testing.T) {
 		run()
 	}
 	expect.Eventually(t, "a run compares everything", run)
-	t.Logf("evidence: %d runs, of which %d compared all data and settings, during %d writes and %d compactions",
+	t.Logf("evidence: %d runs, of which %d compared all data and member lists, during %d writes and %d compactions",
 		runs, compared, writes.Load(), compactions.Load())
 }

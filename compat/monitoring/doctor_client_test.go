@@ -163,11 +163,18 @@ func isSameFinding(shown finding[commandParts], printed finding[string]) bool {
 	isSame := shown.Kind == printed.Kind && len(shown.Remedy) == len(printed.Remedy)
 	for i, step := range shown.Remedy {
 		isSame = isSame && step.Text == printed.Remedy[i].Text &&
-			slices.EqualFunc(step.Commands, printed.Remedy[i].Commands, func(parts commandParts, line string) bool {
+			slices.EqualFunc(step.Commands, unchain(printed.Remedy[i].Commands), func(parts commandParts, line string) bool {
 				return strings.HasSuffix(line, " "+parts.Arguments) && expect.ContainsAll(line, []string{parts.Endpoint, parts.Timeout})
 			})
 	}
 	return isSame
+}
+
+func unchain(chains []string) (commands []string) {
+	for _, chain := range chains {
+		commands = append(commands, strings.Split(chain, " && ")...)
+	}
+	return commands
 }
 
 // follow pastes all commands of a finding into a shell, and returns their output.
@@ -177,7 +184,7 @@ func (d *doctorCase) follow(f finding[string], env ...string) string {
 	for _, step := range f.Remedy {
 		lines = append(lines, step.Commands...)
 	}
-	cmd := d.command("bash", "-exc", strings.Join(lines, "\n"))
+	cmd := d.command("bash", "-exc", strings.Join(lines, " &&\n"))
 	cmd.Env = append(cmd.Env, env...)
 	out, err := cmd.Output()
 	if err != nil || len(lines) == 0 {

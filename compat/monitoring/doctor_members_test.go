@@ -19,7 +19,7 @@ import (
 // doctorLostMember gives the member a name that a shell or a flag parser would misread.
 func doctorLostMember(d *doctorCase) {
 	d.prepare(3)
-	const name = "-m3's $(false)"
+	const name = "-m3's $(>ran)`>ran`;>ran"
 	d.Members[2].Name = name
 	for _, m := range d.Members {
 		m.Initial = strings.Replace(m.Initial, "m3=", name+"=", 1)
@@ -27,7 +27,13 @@ func doctorLostMember(d *doctorCase) {
 	lost := d.start()
 	d.Settle()
 	lost.Kill()
-	d.replace(d.allFind("unreachable", name, "member remove"), lost)
+	found := d.allFind("unreachable", name, "member remove")
+	d.paste(d.printed("member remove", "doctor"))
+	d.paste(d.printed("the same data was not checked", "cluster", "status"))
+	if len(d.files("ran*")) > 0 || len(expect.ResultOf(d.ClientOf(d.Members[0]).MemberList(d.t.Context()))(d.t).Members) != 3 {
+		d.t.Fatal("pasting the whole output has run a name or a last resort")
+	}
+	d.replace(found, lost)
 }
 
 func doctorNoQuorum(d *doctorCase) {

@@ -25,7 +25,7 @@ func (d *doctorCase) restart(m *harness.Member, flags ...string) {
 
 // restoreFirstSaved restores all members from the first snapshot that a remedy has saved.
 func (d *doctorCase) restoreFirstSaved() {
-	file := expect.ResultOf(filepath.Glob(filepath.Join(filepath.Dir(d.Members[0].Dir), "saved-1-*.db")))(d.t)[:1]
+	file := expect.ResultOf(filepath.Glob(filepath.Join(filepath.Dir(d.Members[0].Dir), "saved-1-*")))(d.t)[:1]
 	d.restore(slices.Repeat(file, len(d.Members))...)
 }
 
@@ -71,7 +71,7 @@ func (d *doctorCase) reports(kind, part string) {
 }
 
 func doctorSettings(d *doctorCase) {
-	d.prepare(3)
+	d.prepare(3, "--max-request-bytes=1572864", "--auto-compaction-retention=0")
 	odd := d.Members[2]
 	equal := odd.Flags
 	odd.Flags = append(odd.Flags, "--max-request-bytes=9000", "--auto-compaction-retention=90m", "--quota-backend-bytes=900000000")

@@ -91,12 +91,12 @@ func doctorFullLearner(d *doctorCase) {
 		d.t.Error("--if-needed hides that a revision does not exist")
 	}
 	steps := d.allFind("no-space", "learner m2", "utl defrag --data-dir").Remedy
-	d.follow(finding[string]{Remedy: steps[:4]})
+	d.follow(finding[string]{Remedy: steps[:3]})
 	fixture.WaitForMessage(d.t, learner, "finished scheduled compaction")
 	harness.MustStop(d.t, learner)
 	d.quorate("utl", "defrag", "--data-dir", learner.Dir)
 	d.must(learner.StartMember(true))
-	d.follow(finding[string]{Remedy: steps[5:]})
+	d.follow(finding[string]{Remedy: steps[4:]})
 	fixture.MustPut(d.t, d.ClientOf(voter), "after", "1")
 }
 

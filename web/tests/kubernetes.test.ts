@@ -163,5 +163,9 @@ browserTest("editing warns of a Kubernetes object, but not of other JSON", async
     await button(page, "Review").waitFor();
     assert.equal(await page.getByText("This is a Kubernetes object").isVisible(), name !== "other");
     await button(page, "Cancel").click();
+    await button(page, "Delete").click();
+    await page.getByText("Until the next compaction, you can restore").waitFor();
+    assert.equal(await page.getByText("Deleting it here").isVisible(), name !== "other");
+    await button(page, "Cancel").click();
   }
 });

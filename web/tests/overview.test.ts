@@ -23,6 +23,7 @@ browserTest("the overview follows a cluster from healthy to gone", async ({ open
   assert.ok(!(await removal.isVisible()));
   await page.getByText("Last resort").click();
   await waitForText(page, ["snapshot save", "member remove"]);
+  assert.match((await removal.textContent()) ?? "", /snapshot save .* &&\n.*member remove/);
 
   await cluster.member(1).program.kill();
   await waitForText(page, ["No quorum", "Leader None", "Answering: 1"]);

@@ -24,12 +24,14 @@ pub(crate) enum Action<'a> {
     MoveLeader(&'a Member),
     UpdatePeerUrls(&'a Member, &'a str),
     Add(&'a Member),
+    /// Saves to a new file, whose name begins with this text.
     Save(String),
     Compact(i64, Permit),
     Remove(&'a Member, Permit),
 }
 
 /// An action with its target.
+#[derive(Clone)]
 pub(crate) struct Command(RemedyCommand);
 
 impl From<Command> for RemedyCommand {
@@ -67,7 +69,8 @@ impl Action<'_> {
                 let urls = shell_word(&member.peer_ur_ls.join(","));
                 format!("{learner} --peer-urls {urls} -- {}", shell_word(&member.name))
             }
-            Self::Save(file) => format!(" {}", shell_word(file)),
+            // The shell picks the name, because a command may be pasted twice.
+            Self::Save(name) => format!(" \"$(mktemp -u {}.XXXXXX)\"", shell_word(name)),
             Self::Compact(revision, _) => format!(" --physical --if-needed {revision}"),
         }
     }

@@ -158,7 +158,7 @@ impl Backup {
             problems.push((Problem::Behind, problem));
         }
         if self.members.iter().any(|(_, it)| it.is_damaged) {
-            let problem = "the last verification found damage; run `quorate backup verify --all`";
+            let problem = "the last verification found damage; run \"quorate backup verify --all\"";
             problems.push((Problem::Damaged, problem.to_owned()));
         }
         for (_, source) in self.sources() {
@@ -298,7 +298,7 @@ mod tests {
         ];
         expect![[r#"
             Backup: member 1 uploads. Nothing is known to be restorable. The last verification failed.
-            Backup problem: the last verification found damage; run `quorate backup verify --all`.
+            Backup problem: the last verification found damage; run "quorate backup verify --all".
         "#]].assert_eq(&text(&members));
         let json = &Backup::of(&members, NOW).unwrap().json()["timelines"][0];
         assert!(json["restorableRevision"].is_null() && json["verifiedSecondsAgo"].is_null());
@@ -329,7 +329,7 @@ mod tests {
             Backup: no member uploads. Restorable up to 5 minutes ago (revision 7). Never verified.
             Backup problem: upload fails on member 1; see "backup: failed" in its log.
             Backup problem: the changes of the last 5 minutes cannot be restored.
-            Backup problem: the last verification found damage; run `quorate backup verify --all`.
+            Backup problem: the last verification found damage; run "quorate backup verify --all".
         "#]]
         .assert_eq(&text(&members));
     }

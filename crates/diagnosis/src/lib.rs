@@ -9,7 +9,7 @@
 //! *Invariants.*
 //! 1. Every threshold, finding and remedy is here. The callers only measure and print.
 //! 2. A check ends as passed, failed, or not checked with a reason (`check`).
-//! 3. A step that discards data follows a step that saves the data (`remedy`).
+//! 3. A command that discards data is in one step with those that save the data (`remedy`).
 //! 4. Text from a member reaches a finding only escaped, and a command only quoted.
 //!
 //! *Absent.* Sockets and clocks.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use proto::etcdserverpb as pb;
-use proto::quorate::v1::{ClockOffset, NewConnection, Readings, Setting};
+use proto::quorate::v1::{ClockOffset, NewConnection, NextStart, Readings, Setting};
 
 use crate::metrics::{self, NO_LEADER, Page, STARTED};
 use crate::text::safe;
@@ -33,6 +33,12 @@ pub struct Observed {
     pub is_silent: bool,
     /// False if the member runs etcd, or if its product is unknown.
     pub is_quorate: bool,
+    /// The release of Quorate, or empty if the member has not reported one.
+    pub quorate_version: String,
+    /// `None` unless the member has checked the files with which it would start again.
+    pub next_start: Option<NextStart>,
+    /// Whether the certificate of the client port may authenticate a client, if one was seen.
+    pub has_client_purpose: Option<bool>,
     /// Whether the member was asked to apply a new log entry, and the caller was allowed to ask.
     pub is_tested: bool,
     /// The current member list, which the member has served after applying that entry.
@@ -147,6 +153,7 @@ impl Observed {
         self.is_quorate |= metrics::is_quorate(&self.metrics);
         self.diverged = metrics::diverged(&self.metrics);
         self.clock = readings.clock;
+        self.next_start = readings.next_start.or(self.next_start.take());
         if !readings.settings.is_empty() {
             self.settings = readings.settings;
         }
@@ -192,7 +199,7 @@ impl Observed {
         let found = self.settings.iter().find(|it| it.name == name);
         found.map(|it| it.value.as_str()).ok_or_else(|| match self.is_quorate {
             true => "it has not reported its settings".into(),
-            false => "its flags are unknown; etcd shows only its command line, to clients".into(),
+            false => "etcd shows only the flags on its command line, and only to clients".into(),
         })
     }
 

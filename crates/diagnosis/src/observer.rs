@@ -64,6 +64,7 @@ fn observed(state: &MemberState, asked: u64, earlier: Option<&BTreeMap<u64, Page
         status: state.status.clone(),
         is_reachable: state.is_reachable,
         is_quorate: !state.quorate_version.is_empty(),
+        quorate_version: state.quorate_version.clone(),
         error: Some(state.error.clone()).filter(|it| !it.is_empty()),
         diverged: state.diverged.clone(),
         new_connections: state.new_connection.iter().map(|it| (asked, it.clone())).collect(),

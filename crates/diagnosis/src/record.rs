@@ -123,7 +123,11 @@ pub(crate) fn shared_settings(member: &Observed) -> BTreeMap<&'static str, (Stri
 
 /// The product, and the version of etcd that the member reports.
 pub(crate) fn release(member: &Observed) -> Option<String> {
-    let product = if member.is_quorate { "Quorate, as etcd" } else { "etcd" };
+    let product = match member.quorate_version.as_str() {
+        _ if !member.is_quorate => "etcd".to_owned(),
+        "" | "unknown" => "Quorate, as etcd".to_owned(),
+        own => format!("Quorate {own}, as etcd"),
+    };
     Some(format!("{product} {}", member.status.as_ref()?.version))
 }
 
@@ -142,8 +146,10 @@ pub(crate) fn holdings(member: &Observed) -> String {
 pub(crate) fn harmless_differences(cluster: &Summary) -> Vec<String> {
     let priority = compare(cluster, |it| it.priority().map(str::to_owned));
     let role = |it: &Observed| Some(if it.member.is_learner { "learner" } else { "voter" }.into());
+    let reported =
+        |it: &Observed| release(it).filter(|_| !it.is_quorate || !it.quorate_version.is_empty());
     let all = [
-        ("Release", compare(cluster, release)),
+        ("Release", compare(cluster, reported)),
         ("Role", compare(cluster, role)),
         ("--leader-priority", priority),
     ];

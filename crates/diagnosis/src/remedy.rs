@@ -5,8 +5,8 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. Only [`Saved`] has steps that discard data. [`Remedy::save`] chooses what to save, so a rule
-//!    cannot leave out a copy that differs.
+//! 1. Only [`Saved`] has steps that discard data, and each begins by saving every copy. A step's
+//!    commands are printed as one `&&` chain, so a failed save ends it.
 //! 2. A member is removed only while the other healthy voters form a quorum, and never if it is
 //!    known to hold more than they do.
 //! 3. A step for all members names those that were not examined.
@@ -40,6 +40,7 @@ pub(crate) struct Remedy {
 pub(crate) struct Saved<'a> {
     remedy: Remedy,
     cluster: &'a Summary,
+    saves: Vec<Command>,
 }
 
 /// Shows that this module has checked the preconditions of an action that discards data.
@@ -109,28 +110,27 @@ impl Remedy {
         Self { is_last_resort: true, ..self }.step(condition)
     }
 
-    /// Saves the data of one voter or, if the copies may differ, that of every endpoint.
+    /// Saves the data of every endpoint, because the copies may differ unnoticed.
     pub(crate) fn save(self, cluster: &Summary) -> Saved<'_> {
         let all = || cluster.members.iter().chain(&cluster.inspection.strangers);
         // A learner serves no snapshot.
         let can_save = |it: &&Observed| it.status.is_some() && !it.member.is_learner;
-        let mut sources = Vec::from_iter(all().filter(can_save));
-        if !cluster.is_in_doubt() {
-            sources = Vec::from_iter(cluster.healthy().into_iter().chain(sources).take(1));
-        }
-        // The name keeps a later run from overwriting the file with other data.
+        let sources = Vec::from_iter(all().filter(can_save));
         let commands = (1..).zip(&sources).map(|(number, it)| {
             let file = format!("saved-{number}-{:x}-r{}.db", it.member.id, it.revision());
             Action::Save(file).on(cluster, it)
         });
+        let saves = Vec::from_iter(commands);
         let mut text = "Save the data, and continue only if that succeeds.".to_owned();
         text.extend(sources.iter().map(|it| format!(" {}", holdings(it))));
         let others = Vec::from_iter(all().filter(|it| !can_save(it)));
         if !others.is_empty() {
             let others = names(&others);
-            text += &format!(" No snapshot can be taken of {others}: keep each data directory.");
+            text += &format!(
+                " No snapshot can be taken of {others}, which may hold more: keep each directory."
+            );
         }
-        Saved { remedy: self.run(&text, commands), cluster }
+        Saved { remedy: self.run(&text, saves.clone()), cluster, saves }
     }
 
     /// Saves the data from the directories, which also have writes that a snapshot would lack.
@@ -140,7 +140,7 @@ impl Remedy {
                         reports what may be lost. If no directory is left, take a backup."
             .to_owned();
         text.extend(cluster.answering().iter().map(|it| format!(" {}", holdings(it))));
-        Saved { remedy: self.step(&text), cluster }
+        Saved { remedy: self.step(&text), cluster, saves: Vec::new() }
     }
 
     /// Removes a member if it was added and has never run, so that it has no data to save. A
@@ -175,9 +175,22 @@ impl Saved<'_> {
         self.remedy
     }
 
+    /// Adds a step that runs the saves and then `commands`. It absorbs a preceding saving step.
+    fn discard(self, text: &str, commands: impl IntoIterator<Item = Command>) -> Remedy {
+        let Self { mut remedy, saves, .. } = self;
+        if saves.is_empty() {
+            return remedy.step("No voter can serve a snapshot. Start one, and check again.");
+        }
+        let text = match remedy.steps.pop_if(|step| !step.commands.is_empty()) {
+            Some(saving) => format!("{} {text}", saving.text),
+            None => text.to_owned(),
+        };
+        remedy.run(&text, saves.into_iter().chain(commands))
+    }
+
     /// Removes the history, and waits for that on each of `members`.
     pub(crate) fn compact(self, members: &[&Observed]) -> Remedy {
-        let Self { remedy, cluster } = self;
+        let cluster = self.cluster;
         let revision = cluster.members.iter().map(Observed::revision).max().unwrap_or(0);
         let compact = || Action::Compact(revision, Permit(()));
         let mut commands = Vec::from_iter(members.iter().map(|it| compact().on(cluster, it)));
@@ -185,12 +198,12 @@ impl Saved<'_> {
             commands.push(compact().anywhere(cluster));
         }
         let text = "Remove the history. Earlier revisions can then no longer be read or watched.";
-        remedy.run(text, commands)
+        self.discard(text, commands)
     }
 
     /// Replaces the spare member of `majority` with an empty one.
-    pub(crate) fn replace(self, majority: &Majority<'_>, disarms: bool) -> Remedy {
-        let (Self { remedy, cluster }, Majority { spare, voters }) = (self, majority);
+    pub(crate) fn replace(mut self, majority: &Majority<'_>, disarms: bool) -> Remedy {
+        let (cluster, Majority { spare, voters }) = (self.cluster, majority);
         let mut actions =
             vec![Action::Remove(&spare.member, Permit(())), Action::Add(&spare.member)];
         actions.extend(disarms.then_some(Action::Disarm));
@@ -198,17 +211,18 @@ impl Saved<'_> {
         let (name, others) = (spare.name(), names(voters));
         let text =
             format!("Replace {name} only if the data of {others} is right. That needs no restore.");
-        Remedy { is_last_resort: true, ..remedy }
-            .run(&text, move_leader(cluster, spare, voters).into_iter().chain(commands))
-            .step(&format!(
+        self.remedy.is_last_resort = true;
+        self.discard(&text, move_leader(cluster, spare, voters).into_iter().chain(commands)).step(
+            &format!(
                 "After these commands, stop {name}, move its data directory aside, and start it \
                  with an empty one. {JOIN_SETTINGS} Keep the old directory, and check again."
-            ))
+            ),
+        )
     }
 
     /// The one procedure that gives all members the same data. `choice` says which snapshot to use.
     pub(crate) fn restore(self, choice: &str) -> Self {
-        let Self { remedy, cluster } = self;
+        let Self { remedy, cluster, saves } = self;
         let mut text = format!(
             "{choice} Stop all members, give each the same --initial-cluster and --restore-from \
              FILE, move each data directory aside, and start them (see docs/tasks/recovery.md)."
@@ -217,7 +231,7 @@ impl Saved<'_> {
             text += " etcd lacks that flag: run \"quorate utl snapshot restore\" for each member \
                      instead, with a new --data-dir, --bump-revision and --mark-compacted.";
         }
-        Self { remedy: remedy.everywhere(cluster, &text, []), cluster }
+        Self { remedy: remedy.everywhere(cluster, &text, []), cluster, saves }
     }
 }
 

@@ -32,24 +32,32 @@ const ELECTIONS: &str = "Unequal timing causes needless elections.";
 const TOKENS: &str = "One member rejects tokens that another accepts.";
 const ACCESS: &str = "One member rejects connections that another accepts.";
 
-/// The settings that should be equal: the name, etcd's default if its command line shows the
-/// setting, and the effect of a difference.
-pub(crate) const EQUAL: &[(&str, Option<&str>, &str)] = &[
-    ("heartbeat-interval", Some("100"), ELECTIONS),
-    ("election-timeout", Some("1000"), ELECTIONS),
-    ("pre-vote", Some("true"), "A member without pre-votes deposes the leader when it reconnects."),
-    ("max-request-bytes", Some("1572864"), REQUESTS),
-    ("max-txn-ops", Some("128"), REQUESTS),
-    ("max-learners", Some("1"), "An etcd member exits if there are more learners than it allows."),
-    ("strict-reconfig-check", Some("true"), REQUESTS),
-    (RETENTION, Some("0"), "Only the leader compacts, so the history depends on who leads."),
-    ("auth-token", Some("simple"), TOKENS),
-    ("auth-token-ttl", Some("300"), TOKENS),
-    (TOKEN_KEY, None, TOKENS),
-    ("client-cert-auth", Some("false"), ACCESS),
-    ("peer-client-cert-auth", Some("false"), ACCESS),
-    (CLIENT_CAS, None, ACCESS),
-    (PEER_CAS, None, ACCESS),
+/// How etcd's command line shows a setting.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Form {
+    Text,
+    Switch,
+    /// Only as a path, which says nothing about the contents.
+    File,
+}
+
+/// The settings that should be equal, each with the effect of a difference.
+pub(crate) const EQUAL: &[(&str, Form, &str)] = &[
+    ("heartbeat-interval", Form::Text, ELECTIONS),
+    ("election-timeout", Form::Text, ELECTIONS),
+    ("pre-vote", Form::Switch, "A member without pre-votes deposes the leader when it reconnects."),
+    ("max-request-bytes", Form::Text, REQUESTS),
+    ("max-txn-ops", Form::Text, REQUESTS),
+    ("max-learners", Form::Text, "An etcd member exits if there are more learners than it allows."),
+    ("strict-reconfig-check", Form::Switch, REQUESTS),
+    (RETENTION, Form::Text, "Only the leader compacts, so the history depends on who leads."),
+    ("auth-token", Form::Text, TOKENS),
+    ("auth-token-ttl", Form::Text, TOKENS),
+    (TOKEN_KEY, Form::File, TOKENS),
+    ("client-cert-auth", Form::Switch, ACCESS),
+    ("peer-client-cert-auth", Form::Switch, ACCESS),
+    (CLIENT_CAS, Form::File, ACCESS),
+    (PEER_CAS, Form::File, ACCESS),
 ];
 
 /// A setting with this name and value.
@@ -65,26 +73,25 @@ pub fn token_type(value: &str) -> String {
 }
 
 /// Reads the settings from etcd's `/debug/vars`, which shows neither variables nor a configuration
-/// file. A missing flag counts as its default only if the member has its addresses in flags.
+/// file. A setting without a flag is therefore unknown.
 pub fn of_debug_vars(all: &serde_json::Value) -> Vec<Setting> {
     let words = all["cmdline"].as_array().into_iter().flatten().filter_map(|it| it.as_str());
     let flags = flags(words.skip(1));
     if flags.contains_key("config-file") {
         return Vec::new();
     }
-    let uses_flags = flags.contains_key(CLIENT_URLS) && flags.contains_key("listen-client-urls");
-    let known = EQUAL.iter().filter_map(|(name, default, _)| Some((*name, (*default)?)));
+    let known = EQUAL.iter().map(|(name, form, _)| (*name, *form));
     let mut settings = Vec::new();
-    for (name, default) in known.chain([(FORCE_NEW_CLUSTER, "false")]) {
-        let Some(text) = flags.get(name).copied().or(uses_flags.then_some(default)) else {
-            continue;
-        };
-        let value = match (name, default) {
+    for (name, form) in known.chain([(FORCE_NEW_CLUSTER, Form::Switch)]) {
+        let Some(text) = flags.get(name).copied() else { continue };
+        let value = match (name, form) {
+            (_, Form::File) => continue,
             ("auth-token", _) => token_type(text),
-            (RETENTION, _) => {
-                retention(text, flags.get("auto-compaction-mode") == Some(&"revision"))
-            }
-            (_, "true" | "false") => go::parse_bool(text).unwrap_or(true).to_string(),
+            (RETENTION, _) => match flags.get("auto-compaction-mode") {
+                None if matches!(text.parse::<u64>(), Ok(1..)) => continue,
+                mode => retention(text, mode == Some(&"revision")),
+            },
+            (_, Form::Switch) => go::parse_bool(text).unwrap_or(true).to_string(),
             _ => text.to_owned(),
         };
         settings.push(setting(name, value));
@@ -93,10 +100,9 @@ pub fn of_debug_vars(all: &serde_json::Value) -> Vec<Setting> {
         // A URL can contain a password.
         settings.extend(flags.get(name).filter(|it| !it.contains('@')).map(|it| setting(name, it)));
     }
-    if flags.contains_key("peer-cert-file") {
-        let verifies = [PEER_CAS, "peer-client-cert-auth"].iter().any(|it| flags.contains_key(it));
-        settings.push(setting(HAS_PEER_CLIENT_CERT, flags.contains_key(HAS_PEER_CLIENT_CERT)));
-        settings.push(setting(VERIFIES_PEERS, verifies));
+    settings.extend(flags.get(HAS_PEER_CLIENT_CERT).map(|_| setting(HAS_PEER_CLIENT_CERT, true)));
+    if [PEER_CAS, "peer-client-cert-auth"].iter().any(|it| flags.contains_key(it)) {
+        settings.push(setting(VERIFIES_PEERS, true));
     }
     settings
 }
@@ -134,7 +140,7 @@ mod tests {
         let expected = "pre-vote=true max-learners=2 auto-compaction-retention=1h0m0s \
                         auth-token=jwt,sign-method=HS256 ";
         for flags in [
-            "--pre-vote --max-learners 2 --auto-compaction-retention=1",
+            "--pre-vote --max-learners 2 --auto-compaction-retention=1 -auto-compaction-mode periodic",
             "-pre-vote=1 --experimental-max-learners=2 --auto-compaction-retention 60m",
         ] {
             let private = "--discovery-password x --auth-token jwt,priv-key=/x,sign-method=HS256";
@@ -143,9 +149,10 @@ mod tests {
     }
 
     #[test]
-    fn defaults_count_only_for_a_member_that_is_configured_by_flags() {
-        let flags = "etcd --listen-client-urls=a --advertise-client-urls=a";
-        assert!(read(flags).contains("max-txn-ops=128"));
+    fn an_absent_flag_is_unknown() {
+        let flags = "etcd --listen-client-urls=a --advertise-client-urls=a --peer-cert-file=a \
+                     --auto-compaction-retention=8";
+        assert_eq!(read(flags), "advertise-client-urls=a ");
         assert_eq!(read(&format!("{flags} --config-file f")), "");
         assert_eq!(read("etcd"), "");
     }

@@ -180,13 +180,6 @@ impl Summary {
         signs
     }
 
-    /// Whether there may be several copies of the data, of which the right one is unknown.
-    pub(crate) fn is_in_doubt(&self) -> bool {
-        !self.diverged.is_empty()
-            || !self.alarmed("CORRUPT").is_empty()
-            || !self.splits().is_empty()
-    }
-
     /// Fails if the members are only those of the given endpoints.
     pub(crate) fn require_list(&self) -> Result<(), NotChecked> {
         self.inspection.list_error.as_ref().map_or(Ok(()), |error| Err(NotChecked(safe(error))))

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use proto::etcdserverpb as pb;
-use proto::quorate::v1::{Diagnosis, MemberState, OverviewResponse, Readings};
+use proto::quorate::v1::{Diagnosis, MemberState, NewConnection, OverviewResponse, Readings};
 
 use crate::metrics;
 use crate::{
-    Contents, Inspection, Observed, Observer, Recheck, Silence, Summary, clock_offset, diagnose,
+    Contents, Inspection, Observed, Observer, PeerCertificate, PeerPort, Recheck, Silence, Summary,
+    clock_offset, diagnose,
 };
 
 const NOW: Duration = Duration::from_secs(1_000_000);
@@ -124,7 +125,7 @@ fn a_removal_needs_all_copies_saved_and_a_majority_that_has_as_much() {
     let saves = ["snapshot save"; 3];
     assert_eq!(
         verbs(&hashed([1, 1, 2], "")),
-        [&saves[..], &["member remove", "member add"]].concat()
+        [&saves[..], &saves, &["member remove", "member add"]].concat()
     );
     assert_eq!(verbs(&hashed([1, 1, 2], "etcd_debugging_mvcc_keys_total 1")), saves);
     assert_eq!(verbs(&hashed([1, 1, 2], "etcd_debugging_mvcc_current_revision 2")), saves);
@@ -141,10 +142,10 @@ fn an_alarm_alone_removes_no_member() {
     assert_eq!(remedy([0, 0, 0]), ["doctor"]);
     assert_eq!(remedy([0, 1, 1]), ["doctor"]);
     assert_eq!(remedy([1, 1, 1]), ["alarm disarm"]);
-    assert_eq!(remedy([1, 1, 0])[3], "member remove 3");
+    assert_eq!(remedy([1, 1, 0])[6], "member remove 3");
     assert!(!remedy([1, 2, 0]).concat().contains("remove"));
     let overruled = remedy([2, 1, 1]);
-    assert_eq!([&overruled[3], &overruled[5]], ["member remove 1", "alarm disarm"]);
+    assert_eq!([&overruled[6], &overruled[8]], ["member remove 1", "alarm disarm"]);
 }
 
 #[test]
@@ -239,15 +240,15 @@ fn a_step_for_all_members_names_those_that_were_not_examined() {
 
 #[test]
 fn the_history_is_given_up_only_after_other_remedies() {
-    let compaction = "compaction --physical --if-needed 7";
+    let save = "snapshot save";
     for (in_use, first) in
-        [(10, &["defrag"][..]), (80, &["du", "snapshot save saved-1-1-r0.db", compaction])]
+        [(10, &["defrag"][..]), (80, &["du", save, save, save, "compaction --physical"])]
     {
         let samples = format!(
             "etcd_mvcc_db_total_size_in_bytes 90\netcd_debugging_mvcc_current_revision 7\n\
              etcd_mvcc_db_total_size_in_use_in_bytes {in_use}"
         );
-        let all = commands(&with_third(member(3, &samples), Inspection::default()));
+        let all = verbs(&with_third(member(3, &samples), Inspection::default()));
         assert_eq!(all[..first.len()], *first);
     }
 }
@@ -322,5 +323,66 @@ fn most_members_must_have_seen_frequent_leader_changes() {
         let members = (1..).zip(starts).map(|(id, start)| member(id, &format!("{seen} {start}")));
         let summary = Summary::of(members.collect(), Inspection::default(), NOW);
         assert_eq!(diagnose(&summary).findings.len(), findings);
+    }
+}
+
+/// Everything that is said about these members.
+fn report(members: [Observed; 3]) -> String {
+    format!("{:?}", diagnose(&Summary::of(members.into(), Inspection::default(), NOW)))
+}
+
+#[test]
+fn different_cas_are_only_advice() {
+    let found = report([(1, "a"), (2, "a"), (3, "b")].map(|(id, authority)| {
+        let certificate = Some(PeerCertificate {
+            authority: authority.into(),
+            is_for_clients: true,
+            is_for_servers: true,
+            names_host: None,
+            not_before: 0,
+        });
+        Observed {
+            peer_port: Some(PeerPort { certificate, ..PeerPort::default() }),
+            ..member(id, "")
+        }
+    }));
+    assert!(found.contains("a on m1, m2; b on m3") && !found.contains("warning"), "{found}");
+}
+
+#[test]
+fn voters_that_all_answer_are_not_restored() {
+    let found = report([1, 2, 3].map(|id| Observed { is_tested: true, ..member(id, "") }));
+    assert!(found.contains("MTU") && !found.contains("rescue"), "{found}");
+}
+
+#[test]
+fn a_member_is_blamed_only_if_no_peer_can_connect() {
+    for (second, is_blamed) in [("tls: denied", true), ("", false)] {
+        let attempt = |error: &str| NewConnection { error: error.into(), has_timed_out: false };
+        let new_connections = [(1, attempt("tls: denied")), (2, attempt(second))].into();
+        let found =
+            report([member(1, ""), member(2, ""), Observed { new_connections, ..silent("") }]);
+        assert_eq!(found.contains("A peer cannot connect"), is_blamed);
+    }
+}
+
+#[test]
+fn causes_are_named() {
+    let added = |url: &str| Observed {
+        member: pb::Member { id: 3, peer_ur_ls: vec![url.into()], ..pb::Member::default() },
+        peer_port: Some(PeerPort::default()),
+        ..Observed::default()
+    };
+    let third = || member(3, "");
+    let learner = pb::Member { is_learner: true, ..third().member };
+    let settings = vec![crate::settings::setting("client-cert-auth", true)];
+    for (third, cause) in [
+        (added("http://m3:2379"), "their client port"),
+        (added("http://m3:2380"), "runs as another cluster"),
+        (Observed { member: learner, ..third() }, "member promote 3"),
+        (Observed { has_client_purpose: Some(false), settings, ..third() }, "JSON gateway of m3"),
+        (Observed { is_quorate: true, quorate_version: "1.2".into(), ..third() }, "Quorate 1.2"),
+    ] {
+        assert!(report([member(1, ""), member(2, ""), third]).contains(cause), "{cause}");
     }
 }

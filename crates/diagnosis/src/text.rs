@@ -18,6 +18,26 @@ pub fn safe(text: &str) -> String {
     if unquoted == text { unquoted } else { quoted }
 }
 
+/// Makes a line of [`safe`] text a comment for a shell. An interactive zsh has no comments by
+/// default, so substitutions are escaped too.
+pub fn comment(line: &str) -> String {
+    format!("# {}", line.replace('$', r"\x24").replace('`', r"\x60"))
+}
+
+/// For [`safe`] text that cannot be a [`comment`]: replaces what would make a shell start another
+/// command, write a file, or continue a quotation on the next line.
+pub fn inert(text: &str) -> String {
+    let has_open_quote = text.contains("\\\"") || !text.matches('"').count().is_multiple_of(2);
+    let replace = |character| match character {
+        ';' => ",".to_owned(),
+        '\'' => "’".to_owned(),
+        '"' if has_open_quote => "”".to_owned(),
+        '$' | '`' | '|' | '&' | '<' | '>' | '!' => format!("\\x{:02x}", u32::from(character)),
+        _ => character.to_string(),
+    };
+    text.chars().map(replace).collect()
+}
+
 /// Quotes `text` as one argument for bash or zsh, if necessary.
 pub fn shell_word(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:,@".contains(&byte);

@@ -209,8 +209,8 @@ impl Client {
     }
 
     /// A client that dials in the same way, but shares no open connection with this one.
-    pub fn unconnected(&self) -> Self {
-        Self::new(Arc::clone(&self.0.dial), self.0.dial_timeout)
+    pub fn unconnected(&self, dial_timeout: Duration) -> Self {
+        Self::new(Arc::clone(&self.0.dial), dial_timeout)
     }
 
     pub(crate) fn of(caller: Caller) -> Self {

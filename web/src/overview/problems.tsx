@@ -52,7 +52,7 @@ function Problem({ finding }: { finding: Finding }) {
   const step = ({ text, commands }: Finding["remedy"][number]) => (
     <li>
       {text}
-      {!isRestricted && commands.length > 0 && <Command of={commands.map(specOf)} />}
+      {!isRestricted && commands.length > 0 && <Command of={commands.map(specOf)} isChain />}
     </li>
   );
   return (

@@ -10,20 +10,27 @@ const FEEDBACK_MS = 1500;
 const shorten = (text: string) =>
   text.length > MAX_SHOWN_CHARACTERS ? `${text.slice(0, MAX_SHOWN_CHARACTERS)}…` : text;
 
-export function Command({ of }: { of: CommandSpec | CommandSpec[] }) {
+interface Props {
+  of: CommandSpec | CommandSpec[];
+  /** Whether each command may run only if those before it have succeeded. */
+  isChain?: boolean;
+}
+
+export function Command({ of, isChain }: Props) {
+  const separator = isChain ? " &&\n" : "\n";
   const prefix = commandPrefix(useSession());
   const specs = [of].flat();
   const lines = specs.flatMap((spec) => commandParts(prefix, spec) ?? []);
   if (lines.length < specs.length) {
     return <p class="muted">No equivalent command: an argument cannot contain a NUL byte.</p>;
   }
-  const text = specs.map((spec) => commandLine(prefix, spec)).join("\n");
+  const text = specs.map((spec) => commandLine(prefix, spec)).join(separator);
   return (
     <div class="command" role="group" aria-label="Equivalent command">
       <code tabIndex={0}>
         {lines.slice(0, MAX_SHOWN_LINES).map(({ connection, action }, index) => (
           <>
-            {index > 0 && "\n"}
+            {index > 0 && separator}
             <span class="connection" title={connection}>
               {connection}
             </span>

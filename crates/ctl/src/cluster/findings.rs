@@ -1,11 +1,12 @@
 //! Prints findings, with commands that connect in the same way as the running one.
 //!
-//! *Invariants.* No password or token is printed.
+//! *Invariants.* No password or token is printed. A shell that gets the whole text runs no stored
+//! text and no last resort, and stops each step at its first failure.
 
 use cli::command::Call;
 use cli::failure::{self, Failure, Outcome};
 use cli::output::Format;
-use diagnosis::text::shell_word;
+use diagnosis::text::{comment, inert, shell_word};
 use proto::quorate::v1::{Check, Diagnosis, Finding, RemedyCommand, RemedyStep};
 use serde_json::{Value, json};
 
@@ -44,6 +45,14 @@ impl Invocation {
         Self { tool, endpoints: settings.endpoints.join(","), flags }
     }
 
+    /// The commands of a step as one, with `space` after each `&&`.
+    fn chain(&self, step: &RemedyStep, space: &str) -> Option<String> {
+        step.commands
+            .iter()
+            .map(|it| self.line(it))
+            .reduce(|all, it| format!("{all} &&{space}{it}"))
+    }
+
     fn line(&self, command: &RemedyCommand) -> String {
         let endpoints =
             if command.endpoint.is_empty() { &self.endpoints } else { &command.endpoint };
@@ -80,14 +89,17 @@ pub(crate) fn is_json(call: &Call, command: &str) -> Outcome<bool> {
 
 /// Renders each finding as a paragraph, then the other differences and what was not checked.
 pub(crate) fn text(diagnosis: &Diagnosis, invocation: &Invocation) -> String {
+    let prose = |line: &String| format!("  {}\n", comment(line));
     let mut text = String::new();
     for finding in &diagnosis.findings {
         let Finding { severity, summary, kind, .. } = finding;
-        text += &format!("{}: {summary} [{kind}]\n", severity.to_uppercase());
-        text.extend(finding.evidence.iter().map(|line| format!("  {line}\n")));
+        text += &format!("{}: {} [{kind}]\n", severity.to_uppercase(), inert(summary));
+        text.extend(finding.evidence.iter().map(prose));
         for (number, step) in (1..).zip(&finding.remedy) {
-            text += &format!("  {number}. {}\n", step.text);
-            text.extend(step.commands.iter().map(|it| format!("       {}\n", invocation.line(it))));
+            text += &prose(&format!("{number}. {}", step.text));
+            // A last resort has one line, so that it cannot be enabled without its saves.
+            let (mark, space) = if step.is_last_resort { ("# ", " ") } else { ("", "\n       ") };
+            text.extend(invocation.chain(step, space).map(|it| format!("       {mark}{it}\n")));
         }
         text.push('\n');
     }
@@ -95,7 +107,7 @@ pub(crate) fn text(diagnosis: &Diagnosis, invocation: &Invocation) -> String {
     for (heading, lines) in [("Not equal on all members", differences), ("Not checked", unchecked)]
     {
         if !lines.is_empty() {
-            text += &format!("{heading}:\n  {}\n\n", lines.join("\n  "));
+            text += &format!("{heading}:\n{}\n", String::from_iter(lines.iter().map(prose)));
         }
     }
     text
@@ -110,7 +122,7 @@ pub(crate) fn checks(diagnosis: &Diagnosis) -> Value {
 /// Renders the findings as a list.
 pub(crate) fn json(diagnosis: &Diagnosis, invocation: &Invocation) -> Value {
     let step = |step: &RemedyStep| {
-        let commands: Value = step.commands.iter().map(|it| invocation.line(it)).collect();
+        let commands = Value::from_iter(invocation.chain(step, " "));
         json!({ "text": step.text, "commands": commands, "lastResort": step.is_last_resort })
     };
     let finding = |finding: &Finding| {

@@ -138,7 +138,7 @@ pub(crate) async fn fetch_all(tls: &TlsOptions, endpoint: &str) -> io::Result<Re
         metrics: response.text(),
         certificate_expires_at,
         endpoint: endpoint.to_owned(),
-        settings: Vec::new(),
+        ..Readings::default()
     })
 }
 

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::certificates;
 use super::metrics::MemberMetrics;
+use super::strangers::has_same_log;
 use super::timeouts::check_connection;
 use crate::alarm;
 use crate::client::{Client, RequestError};
@@ -44,13 +45,28 @@ pub(super) async fn all(settings: &Settings, members: Vec<pb::Member>) -> Vec<Ob
 
 /// Probes a member at its advertised URLs and at a `given` endpoint, which may be a tunnel. An
 /// advertised URL is preferred, because a load balancer would pass the remedies to any member.
+/// But if it leads to another server with the same IDs, the caller means the given one.
 pub(super) async fn probe(
     settings: Settings,
     member: pb::Member,
     given: Option<String>,
 ) -> Observed {
-    let mut endpoints = Vec::from_iter(given.filter(|it| !member.client_ur_ls.contains(it)));
-    endpoints.extend(member.client_ur_ls.iter().cloned());
+    let given = given.filter(|it| !member.client_ur_ls.contains(it));
+    let endpoints = given.iter().chain(&member.client_ur_ls).cloned().collect();
+    let best = probe_at(&settings, member, endpoints).await;
+    let is_other = |given: &String| best.endpoint.iter().any(|it| !it.ends_with(given));
+    let Some(given) = given.filter(is_other) else { return best };
+    let compared = timeout(settings.command_timeout / 5, async {
+        let client = Client::connect_to(&settings, std::slice::from_ref(&given), None).await?;
+        has_same_log(&settings, &best, &client).await
+    });
+    match compared.await {
+        Ok(Ok(false)) => probe_at(&settings, best.member, vec![given]).await,
+        _ => best,
+    }
+}
+
+async fn probe_at(settings: &Settings, member: pb::Member, endpoints: Vec<String>) -> Observed {
     let mut tasks = JoinSet::new();
     for endpoint in endpoints.into_iter().take(ENDPOINTS_MAX) {
         let (settings, member) = (settings.clone(), member.clone());
@@ -114,6 +130,8 @@ async fn connect(settings: &Settings, endpoint: &str, probed: &mut Observed) -> 
         Err(_) => certificates::presented(settings, endpoint).await,
     };
     probed.add_certificate("the client port", expires_at);
+    let presented = connected.as_ref().ok().and_then(|it| net::tls::Presented::of_remote(it, ""));
+    probed.has_client_purpose = presented.map(|it| it.is_for_clients);
     probed.is_silent = connected.as_ref().is_err_and(|it| it.is_silent);
     connected.map(drop).map_err(|it| it.reason)
 }

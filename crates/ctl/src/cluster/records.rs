@@ -73,7 +73,11 @@ async fn add_settings(
     let mut attempts = Vec::new();
     for state in overview.members {
         match state.member?.id {
-            own if own == id => probed.settings = state.readings.unwrap_or_default().settings,
+            own if own == id => {
+                let readings = state.readings.unwrap_or_default();
+                (probed.settings, probed.next_start) = (readings.settings, readings.next_start);
+                probed.quorate_version = state.quorate_version;
+            }
             other => attempts.extend(state.new_connection.map(|it| (other, it))),
         }
     }

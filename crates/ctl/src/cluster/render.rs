@@ -2,7 +2,7 @@
 
 use diagnosis::backup::Backup;
 use diagnosis::metrics::{self, Latency};
-use diagnosis::text::safe;
+use diagnosis::text::{inert, safe};
 use diagnosis::{Observed, Summary};
 use proto::quorate::v1::Diagnosis;
 use serde_json::{Value, json};
@@ -31,6 +31,7 @@ pub(crate) fn table(summary: &Summary, diagnosis: &Diagnosis, invocation: &Invoc
     for (id, alarm) in &summary.alarms {
         lines.push(format!("Alarm {} was raised by member {id:x}.", safe(alarm)));
     }
+    let mut lines = Vec::from_iter(lines.iter().map(|line| inert(line)));
     if let Some(backup) = backup(summary) {
         lines.extend(backup.lines().into_iter().chain(backup.problem_lines()));
     }
@@ -38,8 +39,10 @@ pub(crate) fn table(summary: &Summary, diagnosis: &Diagnosis, invocation: &Invoc
     if !summary.alarms.is_empty() {
         verdict += " An alarm is active, so writes are rejected.";
     }
-    if !diagnosis.unchecked.is_empty() {
-        verdict += " Some checks were not made; see above.";
+    if diagnosis.checks.iter().any(|it| it.name == "data" && it.result == "not-checked") {
+        verdict += " Whether the members have the same data was not checked.";
+    } else if !diagnosis.unchecked.is_empty() {
+        verdict += " Some checks were not made.";
     }
     lines.push(findings::text(diagnosis, invocation) + &verdict);
     format!("{}{}\n", cli::table::table(&HEADINGS, &rows), lines.join("\n"))
@@ -54,13 +57,13 @@ fn backup(summary: &Summary) -> Option<Backup> {
 }
 
 fn row(summary: &Summary, probed: &Observed) -> Vec<String> {
-    let known = |text: Option<String>| text.unwrap_or_else(|| UNKNOWN.to_owned());
+    let known = |text: Option<String>| inert(text.as_deref().unwrap_or(UNKNOWN));
     let millis = |latency: Latency| {
         let mark = if latency.is_recent { "" } else { "~" };
         format!("{mark}{:.2} ms", latency.time.as_secs_f64() * 1e3)
     };
     vec![
-        safe(&probed.member.name),
+        inert(&safe(&probed.member.name)),
         format!("{:x}", probed.member.id),
         summary.role(probed).to_owned(),
         summary.condition(probed).name().to_owned(),

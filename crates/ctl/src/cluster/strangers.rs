@@ -90,7 +90,11 @@ async fn examine(
 }
 
 /// Reads the commit index at both endpoints in turn. In one log, it never falls.
-async fn has_same_log(settings: &Settings, known: &Observed, other: &Client) -> Outcome<bool> {
+pub(super) async fn has_same_log(
+    settings: &Settings,
+    known: &Observed,
+    other: &Client,
+) -> Outcome<bool> {
     let endpoint =
         known.endpoint.clone().ok_or_else(|| failure::fail("its member was not examined"))?;
     let own = Client::connect_to(settings, &[endpoint], None).await?;

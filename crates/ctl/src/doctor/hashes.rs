@@ -59,6 +59,9 @@ async fn ask_voter(
     revision: i64,
     deadline: Instant,
 ) -> Result<Answer, NotChecked> {
+    if member.member.is_learner {
+        return Err("a learner serves no hash".into());
+    }
     member.confirmed.as_ref().ok_or("it is not a healthy voter")?;
     let asked = ask(settings, member.endpoint.as_slice(), member.member.id, revision);
     let answer = timeout_at(deadline, asked).await.map_err(|_| TOO_SLOW)?;

@@ -39,7 +39,7 @@ pub(crate) static FIND: Command = Command {
 /// The number of matches in a page.
 const PAGE_MATCHES: i64 = 2000;
 
-/// Replaces the excerpt of a secret. JSON keeps the excerpt, which is base64 and meant for scripts.
+/// Replaces the excerpt of a secret. In JSON, the excerpt is empty.
 const HIDDEN: &str = "(a secret; --show-secrets prints the match)";
 
 /// Kubernetes stores Secrets in the directory `secrets`, below a prefix that differs between
@@ -88,7 +88,7 @@ async fn run(call: &mut Call) -> Outcome {
         for hit in &page.matches {
             let is_hidden = !shows_secrets && !hit.excerpt.is_empty() && is_secret(&hit.key);
             out += &match context.is_json {
-                true => list.item(&json(hit)),
+                true => list.item(&json(hit, is_hidden)),
                 false if is_hidden => format!("{}  {HIDDEN}\n", context.show(&hit.key)),
                 false => line(&context, hit),
             };
@@ -131,12 +131,12 @@ fn line(context: &Context, hit: &FindMatch) -> String {
     }
 }
 
-fn json(hit: &FindMatch) -> Value {
+fn json(hit: &FindMatch, is_hidden: bool) -> Value {
     json!({
         "key": encoded(&hit.key),
         "key_text": text::word(&hit.key),
         "bytes": hit.bytes,
         "mod_revision": hit.mod_revision,
-        "excerpt": encoded(&hit.excerpt),
+        "excerpt": encoded(if is_hidden { &[] } else { &hit.excerpt }),
     })
 }

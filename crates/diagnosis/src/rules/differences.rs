@@ -10,7 +10,7 @@ use crate::check::Verdict::Passed;
 use crate::check::{NotChecked, Outcome, fail, group, pass_if_all};
 use crate::record::{compare, describe_list, release, shared_settings, stable_list};
 use crate::remedy::{IN_THE_FILE, Remedy};
-use crate::settings::{EQUAL, PEER_URLS, TOKEN_KEY};
+use crate::settings::{EQUAL, Form, PEER_URLS, TOKEN_KEY};
 use crate::text::{names, safe};
 use crate::{Observed, Summary};
 
@@ -119,17 +119,13 @@ pub(super) fn settings(cluster: &Summary) -> Outcome {
     if flags.is_empty() {
         return pass_if_all(cluster, require_settings);
     }
-    if cluster.members.iter().any(|it| !it.is_quorate && !it.settings.is_empty()) {
-        let note = "etcd does not show its variables, so a missing flag counts as the default.";
-        evidence.push(note.to_owned());
-    }
     let step = format!("Set the same values, and restart one member at a time. {IN_THE_FILE}");
-    let summary = format!("The members' settings differ: {}.", flags.join(", "));
+    let summary = format!("The settings of the members differ: {}.", flags.join(", "));
     fail(Warning, "settings", summary, evidence, Remedy::default().everywhere(cluster, &step, []))
 }
 
 fn require_settings(member: &Observed) -> Result<(), NotChecked> {
-    for (name, ..) in EQUAL.iter().filter(|(_, default, _)| default.is_some()) {
+    for (name, ..) in EQUAL.iter().filter(|(_, form, _)| *form != Form::File) {
         member.setting(name)?;
     }
     if member.setting("auth-token")?.starts_with("jwt") && member.setting(TOKEN_KEY).is_err() {

@@ -37,6 +37,12 @@ pub(super) fn quorum(cluster: &Summary) -> Outcome {
         let cause = member.silence().map(|it| format!(" ({})", it.name())).unwrap_or_default();
         evidence.push(format!("{}: {}{cause}", member.name(), cluster.condition(member).name()));
     }
+    if cluster.require_list().is_ok() && answering == voters {
+        let step = "All voters run, so keep their data. Check the peer network (addresses, \
+                    certificates, lost packets, and the MTU, which affects only large packets), \
+                    and then the disks.";
+        return fail(Critical, "no-quorum", summary, evidence, Remedy::new(step));
+    }
     if cluster.require_list().is_err() || voters - answering >= quorum {
         remedy =
             remedy.step("Check from another member's machine too: only this side may be cut off.");
@@ -70,8 +76,10 @@ pub(super) fn absent(cluster: &Summary, member: &Observed) -> Outcome {
         evidence.push(format!("It still has a peer connection to {}.", names(&connected)));
     }
     // A member that waits cannot say why, but the peers that try to reach it can.
-    let mut errors = member.new_connections.values().map(|it| &it.error);
-    let rejected = errors.find(|it| Silence::of_error(it) == Some(Silence::Tls));
+    // If one of them succeeds, the fault is with the others.
+    let errors = || member.new_connections.values().map(|it| &it.error);
+    let rejected = errors().find(|it| Silence::of_error(it) == Some(Silence::Tls));
+    let rejected = rejected.filter(|_| errors().all(|it| !it.is_empty()));
     evidence.extend(rejected.map(|it| format!("A peer cannot connect to it: {}", safe(it))));
     let unknown = "Start it. If it runs, check the route to its client URL, and the TLS flags.";
     let mut remedy = Remedy::new(step.unwrap_or(unknown));
@@ -109,7 +117,55 @@ fn unstarted(cluster: &Summary, member: &Observed) -> Outcome {
     let errors = member.new_connections.values().map(|it| &it.error);
     let mut errors = errors.chain(member.peer_port.iter().flat_map(|it| &it.error));
     evidence.extend(errors.find(|it| !it.is_empty()).map(|it| safe(it)));
+    evidence.extend(why_unstarted(cluster, member).map(str::to_owned));
     fail(Warning, "unstarted", format!("Member {name} {summary}."), evidence, remedy)
+}
+
+fn why_unstarted(cluster: &Summary, member: &Observed) -> Option<&'static str> {
+    let port = |url: &String| url.rsplit_once(':')?.1.parse::<u16>().ok();
+    let clients = cluster.members.iter().flat_map(|it| &it.member.client_ur_ls);
+    let clients = Vec::from_iter(clients.filter_map(port));
+    if member.member.peer_ur_ls.iter().filter_map(port).any(|it| clients.contains(&it)) {
+        return Some(
+            "Other members use that port as their client port. If it is not its peer port, \
+             correct the URL with \"member update\".",
+        );
+    }
+    let answers = member.new_connections.values().any(|it| it.error.is_empty())
+        || member.peer_port().is_ok_and(|it| it.error.is_none());
+    answers.then_some(
+        "Its peer port answers. Unless it is just joining, it runs as another cluster, as after a \
+         start with --initial-cluster-state new or on an old data directory.",
+    )
+}
+
+/// The clients probably have the same endpoints as the caller.
+pub(super) fn unlisted(cluster: &Summary) -> Outcome {
+    let all = &cluster.inspection.unidentified;
+    let silent = Vec::from_iter(all.iter().filter(|it| Silence::of_error(it).is_some()));
+    if silent.is_empty() {
+        return Err(NotChecked(safe(&all.join("; "))));
+    }
+    let summary = "A given endpoint does not answer, and is not in the member list.";
+    let remedy = Remedy::new(
+        "If its member was removed, it cannot start on its old data: add it as a new member (see \
+         docs/tasks/membership.md). Otherwise correct the endpoints, also those of your clients.",
+    );
+    fail(Warning, "unlisted-endpoint", summary, silent.into_iter().map(|it| safe(it)), remedy)
+}
+
+/// etcd's JSON gateway connects to its own member, with the server's certificate.
+pub(super) fn gateway(_: &Summary, member: &Observed) -> Outcome {
+    if member.is_quorate
+        || member.has_client_purpose.ok_or("it has presented no certificate")?
+        || member.setting("client-cert-auth")? != "true"
+    {
+        return Ok(Passed);
+    }
+    let summary = format!("The JSON gateway of {} may reject all requests.", member.name());
+    let cause = "Its server certificate lacks the purpose clientAuth. gRPC is not affected.";
+    let remedy = Remedy::new("Add that purpose, unless the member has a --client-cert-file.");
+    fail(Advice, "json-gateway", summary, [cause.to_owned()], remedy)
 }
 
 pub(super) fn behind(cluster: &Summary, member: &Observed) -> Outcome {
@@ -174,9 +230,12 @@ pub(super) fn count(cluster: &Summary) -> Outcome {
         _ => return Ok(Passed),
     };
     let mut evidence = vec![format!("The quorum is {quorum} of {voters}.")];
+    let mut remedy = Remedy::new("For production, run three or five voters on separate machines.");
     for learner in cluster.select(&|it| it.member.is_learner) {
-        evidence.push(format!("{} is a learner, and has not been promoted.", learner.name()));
+        let (name, id) = (learner.name(), learner.member.id);
+        evidence.push(format!("{name} is a learner, and has not been promoted."));
+        remedy =
+            remedy.step(&format!("If {name} is meant to vote, use \"member promote {id:x}\"."));
     }
-    let remedy = Remedy::new("For production, run three or five voters on separate machines.");
     fail(Advice, "voters", summary, evidence, remedy)
 }

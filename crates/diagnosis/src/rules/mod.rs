@@ -37,6 +37,8 @@ type Applies = fn(&Summary) -> bool;
 
 const ALWAYS: Applies = |_| true;
 const SEVERAL: Applies = |it| it.members.len() > 1 || it.require_list().is_err();
+const ETCD_TLS: Applies =
+    |it| it.members.iter().any(|it| !it.is_quorate && it.has_client_purpose.is_some());
 const BACKUP: Applies =
     |it| Backup::of(&it.members, it.now).is_some() || !it.members.iter().any(Observed::has_metrics);
 
@@ -46,6 +48,7 @@ const CHECKS: &[(&str, Applies, Rule)] = &[
     ("identity", ALWAYS, Cluster(differences::identity)),
     ("data", ALWAYS, Cluster(data::equal)),
     ("member-lists", SEVERAL, Cluster(differences::member_lists)),
+    ("next-start", ALWAYS, Cluster(restart::files)),
     ("disk-progress", ALWAYS, Each(disks::stalled)),
     ("peer-urls", ALWAYS, Each(differences::peer_urls)),
     ("links", SEVERAL, Cluster(network::cut)),
@@ -55,6 +58,7 @@ const CHECKS: &[(&str, Applies, Rule)] = &[
     ("new-peer-connections", SEVERAL, Cluster(restart::connections)),
     ("client-urls", ALWAYS, Cluster(differences::client_urls)),
     ("answers", ALWAYS, Each(members::absent)),
+    ("endpoints", |it| !it.inspection.unidentified.is_empty(), Cluster(members::unlisted)),
     ("file-descriptors", ALWAYS, Each(load::descriptors)),
     ("disk-latency", ALWAYS, Each(disks::slow)),
     ("round-trips", SEVERAL, Cluster(network::slow)),
@@ -72,12 +76,13 @@ const CHECKS: &[(&str, Applies, Rule)] = &[
     ("settings", SEVERAL, Cluster(differences::settings)),
     ("leader-changes", ALWAYS, Cluster(members::leader_changes)),
     ("watchers", ALWAYS, Each(load::watchers)),
+    ("json-gateway", ETCD_TLS, Each(members::gateway)),
     ("voters", ALWAYS, Cluster(members::count)),
     ("fragmentation", ALWAYS, Cluster(space::fragmentation)),
 ];
 
 /// The kinds of findings after which it is unknown which copy of the data is right.
-const DOUBTS: [&str; 3] = ["several-clusters", "corrupt", "diverged"];
+const DOUBTS: [&str; 4] = ["several-clusters", "corrupt", "diverged", "member-lists"];
 
 /// Runs all checks.
 pub fn diagnose(cluster: &Summary) -> Diagnosis {

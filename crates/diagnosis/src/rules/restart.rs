@@ -1,13 +1,38 @@
 //! Checks what works now, but would fail at the next restart of a member.
 
-use crate::check::Severity::Warning;
+use crate::check::Severity::{Advice, Critical, Warning};
 use crate::check::Verdict::Passed;
 use crate::check::{NotChecked, Outcome, fail, pass_if_all};
 use crate::record::compare;
 use crate::remedy::{IN_THE_FILE, Remedy};
 use crate::settings::{FORCE_NEW_CLUSTER, HAS_PEER_CLIENT_CERT, VERIFIES_PEERS};
 use crate::text::{names, safe};
-use crate::{Observed, Summary};
+use crate::{Observed, PeerCertificate, Summary};
+
+/// A running member does not miss the files that it has already opened or read.
+pub(super) fn files(cluster: &Summary) -> Outcome {
+    let obstacles = |member: &Observed| {
+        member.answer()?;
+        let missing = match member.is_quorate {
+            true => "it has not reported on its files",
+            false => "etcd does not report on its files",
+        };
+        Ok(member.next_start.as_ref().ok_or(missing)?.obstacles.join(" "))
+    };
+    let affected = cluster.select(&|it| obstacles(it).is_ok_and(|text| !text.is_empty()));
+    if affected.is_empty() {
+        return pass_if_all(cluster, obstacles);
+    }
+    let summary =
+        format!("Files that {} would need to start again are unusable.", names(&affected));
+    let describe = |it: &&Observed| Some(format!("{}: {}", it.name(), safe(&obstacles(it).ok()?)));
+    let remedy = Remedy::new("Stop no member yet: a running process may have the only copy.");
+    let remedy = remedy.save(cluster).done().step(
+        "Put back the certificates and keys. Replace the members that lack a database or a log, \
+         one at a time (see docs/tasks/membership.md).",
+    );
+    fail(Critical, "next-start", summary, affected.iter().filter_map(describe), remedy)
+}
 
 /// Open connections outlast a change of certificates, names or firewalls. A Quorate member tries a
 /// new connection when it is asked. etcd cannot be asked, so its certificate is examined instead.
@@ -24,28 +49,48 @@ pub(super) fn connections(cluster: &Summary) -> Outcome {
         let describe = |flaw| format!("The peer certificate of {} {flaw}.", to.name());
         evidence.extend(flaw(cluster, to).map(describe));
     }
-    let authority =
-        |it: &Observed| Some(it.peer_port.as_ref()?.certificate.as_ref()?.authority.clone());
-    let authorities = compare(cluster, authority);
-    let summary = match (evidence.is_empty(), &authorities) {
-        (true, None) => return pass_if_all(cluster, |it| require_attempts(cluster, it)),
-        (true, Some(_)) => {
-            "The peer certificates have different CAs, which every member must trust."
-        }
-        (false, _) => "New peer connections fail, so a member that restarts may not rejoin.",
+    let doubts = doubts(cluster);
+    let (severity, summary) = match (&evidence[..], &doubts[..]) {
+        ([], []) => return pass_if_all(cluster, |it| require_attempts(cluster, it)),
+        ([], _) => (Advice, "The peer certificates need settings that etcd does not show."),
+        _ => (Warning, "New peer connections fail, so a member that restarts may not rejoin."),
     };
-    evidence.extend(authorities.map(|all| format!("The CA is {all}.")));
+    evidence.extend(doubts);
     let mut remedy = Remedy::new(
-        "Restart no working member until this is corrected. Check that each peer URL leads to its \
-         member.",
+        "Before you restart a working member, check that each peer URL leads to its member, and \
+         that no firewall drops new connections.",
     );
     if cluster.members.iter().any(Observed::uses_tls) {
         let step = "A peer certificate needs the purposes serverAuth and clientAuth, the host of \
-                    its peer URL, its own key, and a CA that all members trust. Members load a \
-                    replaced certificate without a restart, but etcd loads CAs only when it starts.";
+                    its peer URL, the address that its member connects from, its own key, and a CA \
+                    that all members trust. Members load a replaced certificate without a \
+                    restart, but etcd loads CAs only when it starts.";
         remedy = remedy.everywhere(cluster, step, []);
     }
-    fail(Warning, "peer-connection", summary, evidence, remedy)
+    fail(severity, "peer-connection", summary, evidence, remedy)
+}
+
+/// What is right or wrong depending on files and variables that etcd does not show.
+fn doubts(cluster: &Summary) -> Vec<String> {
+    fn certificate(member: &Observed) -> Option<&PeerCertificate> {
+        member.peer_port.as_ref()?.certificate.as_ref()
+    }
+    let only_serving = cluster.select(&|it| {
+        certificate(it).is_some_and(|it| !it.is_for_clients)
+            && it.setting(VERIFIES_PEERS).is_ok()
+            && it.setting(HAS_PEER_CLIENT_CERT).is_err()
+    });
+    let purposes = only_serving.iter().map(|it| {
+        format!(
+            "The peer certificate of {} lacks the purpose clientAuth. It cannot open connections \
+             unless ETCD_PEER_CLIENT_CERT_FILE is set.",
+            it.name()
+        )
+    });
+    let authorities = compare(cluster, |it| Some(certificate(it)?.authority.clone()));
+    purposes
+        .chain(authorities.map(|all| format!("All members must trust each CA: {all}.")))
+        .collect()
 }
 
 /// Why the certificate that a peer port presents cannot work.
@@ -57,11 +102,8 @@ fn flaw(cluster: &Summary, member: &Observed) -> Option<&'static str> {
         return Some("cannot be loaded: a file is missing, or the key does not match");
     }
     let certificate = port.certificate.as_ref()?;
-    let dials_with_it = member.setting(HAS_PEER_CLIENT_CERT) == Ok("false")
-        && member.setting(VERIFIES_PEERS) == Ok("true");
     let flaws = [
         (!certificate.is_for_servers, "lacks the purpose serverAuth"),
-        (!certificate.is_for_clients && dials_with_it, "lacks the purpose clientAuth"),
         (certificate.names_host == Some(false), "does not name the host of its peer URL"),
         (certificate.not_before > cluster.now.as_secs().cast_signed(), "is not valid yet"),
     ];

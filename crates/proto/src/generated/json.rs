@@ -1009,6 +1009,12 @@ pub static QUORATE_V1_NEWCONNECTION: Message = Message {
     Field { number: 1, name: "error", json_name: "error", kind: Kind::String, is_repeated: false, oneof: None },
     Field { number: 2, name: "has_timed_out", json_name: "hasTimedOut", kind: Kind::Bool, is_repeated: false, oneof: None },
 ] };
+/// `quorate.v1.NextStart`.
+pub static QUORATE_V1_NEXTSTART: Message = Message {
+    name: "quorate.v1.NextStart",
+    fields: &[
+    Field { number: 1, name: "obstacles", json_name: "obstacles", kind: Kind::String, is_repeated: true, oneof: None },
+] };
 /// `quorate.v1.OverviewRequest`.
 pub static QUORATE_V1_OVERVIEWREQUEST: Message = Message {
     name: "quorate.v1.OverviewRequest",
@@ -1034,6 +1040,7 @@ pub static QUORATE_V1_READINGS: Message = Message {
     Field { number: 3, name: "certificate_expires_at", json_name: "certificateExpiresAt", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 4, name: "endpoint", json_name: "endpoint", kind: Kind::String, is_repeated: false, oneof: None },
     Field { number: 5, name: "settings", json_name: "settings", kind: Kind::Message(&QUORATE_V1_SETTING), is_repeated: true, oneof: None },
+    Field { number: 6, name: "next_start", json_name: "nextStart", kind: Kind::Message(&QUORATE_V1_NEXTSTART), is_repeated: false, oneof: None },
 ] };
 /// `quorate.v1.RemedyCommand`.
 pub static QUORATE_V1_REMEDYCOMMAND: Message = Message {

@@ -408,6 +408,13 @@ pub struct Readings {
     pub endpoint: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "5")]
     pub settings: ::prost::alloc::vec::Vec<Setting>,
+    #[prost(message, optional, tag = "6")]
+    pub next_start: ::core::option::Option<NextStart>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NextStart {
+    #[prost(string, repeated, tag = "1")]
+    pub obstacles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Setting {

@@ -32,6 +32,8 @@ struct Options {
     public: String,
     private: String,
     ttl: Duration,
+    /// The names of the options that have no effect.
+    unknown: Vec<String>,
 }
 
 impl Options {
@@ -53,15 +55,12 @@ impl Options {
             "" => TTL_DEFAULT,
             text => parse_duration(text).map_err(|why| refuse(format!("ttl: {why}")))?,
         };
-        let unknown: Vec<_> = given.into_keys().collect();
-        if !unknown.is_empty() {
-            logging::warn("unknown JWT options").texts("keys", &unknown).emit();
-        }
+        let unknown = given.into_keys().map(str::to_owned).collect();
         let found = Method::find(&method);
         let expected = "expected HS, RS, PS or ES followed by 256, 384 or 512, or EdDSA";
         let method =
             found.ok_or_else(|| refuse(format!("unknown sign-method {method:?}; {expected}")))?;
-        Ok(Self { method, public, private, ttl })
+        Ok(Self { method, public, private, ttl, unknown })
     }
 
     fn read_at_start(&self) -> Result<Keys, String> {
@@ -110,6 +109,9 @@ impl Signed {
     /// Reads the keys, and starts a task that reloads them when their files change.
     pub(super) fn start(options: &str) -> Result<Arc<Self>, String> {
         let options = Options::parse(options)?;
+        if !options.unknown.is_empty() {
+            logging::warn("unknown JWT options").texts("keys", &options.unknown).emit();
+        }
         let keys = options.read_at_start()?;
         let keys = RwLock::new(Arc::new(keys));
         let paths = vec![options.public.clone(), options.private.clone()];
@@ -187,7 +189,8 @@ mod tests {
         let given = Options::parse("priv-key=a.pem,sign-method=RS256,ttl=10m").unwrap();
         let ttl = Duration::from_secs(600);
         let private = "a.pem".to_owned();
-        assert_eq!(given, Options { method: Method::Rs256, public: String::new(), private, ttl });
+        let (public, unknown) = Default::default();
+        assert_eq!(given, Options { method: Method::Rs256, public, private, ttl, unknown });
         assert_eq!(Options::parse("sign-method=EdDSA,other=1").unwrap().ttl, TTL_DEFAULT);
         for (text, part) in [
             ("", "unknown sign-method \"\"; expected"),

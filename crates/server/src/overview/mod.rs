@@ -12,6 +12,7 @@
 //! 3. An answer counts only if it names the member that was asked.
 
 mod metrics;
+mod next_start;
 pub(crate) mod own;
 mod settings;
 
@@ -53,6 +54,7 @@ pub(crate) struct Overview {
     latest: Arc<Mutex<Option<Round>>>,
     observer: parking_lot::Mutex<diagnosis::Observer>,
     settings: settings::Settings,
+    files: Arc<Mutex<next_start::Files>>,
     tls: Arc<Tls>,
     /// The client for the members' client ports. It is created when an etcd member needs it.
     metrics_client: OnceLock<peer::Client>,
@@ -64,6 +66,7 @@ impl Overview {
             latest: Arc::default(),
             observer: parking_lot::Mutex::default(),
             settings: settings::Settings::of(config),
+            files: next_start::Files::of(config),
             tls,
             metrics_client: OnceLock::new(),
         }
@@ -128,19 +131,23 @@ async fn ask(api: Arc<Api>, member: store::Member) -> MemberState {
 
 /// Tries a new connection, because open ones outlast a bad certificate or address.
 async fn connect(api: &Api, member: &store::Member) -> Option<NewConnection> {
-    let (client, mut failure) = (api.member.peers()?.unconnected(), None);
+    let (peers, mut failure) = (api.member.peers()?, None);
     let mut has_timed_out = false;
     for (url, within) in attempts(&member.peer_urls) {
-        let Err(error) = client.version(&url, within).await else {
-            return Some(NewConnection::default());
-        };
-        has_timed_out |= match &error {
-            ClientError::Call(CallError::Dial { source, .. }) => {
-                source.kind() == ErrorKind::TimedOut
+        // The kernel accepts connections even for a busy member, so two that get no answer are a
+        // failure. The shorter timeout tells them from a late response.
+        let client = peers.unconnected(within * 3 / 4);
+        let result = match client.version(&url, within).await {
+            Err(ClientError::Call(CallError::Dial { source, .. }))
+                if source.kind() == ErrorKind::TimedOut =>
+            {
+                client.version(&url, within).await
             }
-            ClientError::Call(CallError::Timeout(_) | CallError::DialTimeout(_)) => true,
-            _ => false,
+            result => result,
         };
+        let Err(error) = result else { return Some(NewConnection::default()) };
+        has_timed_out |=
+            matches!(error, ClientError::Call(CallError::Timeout(_) | CallError::DialTimeout(_)));
         failure = Some(NewConnection { error: describe(&url, &error), has_timed_out });
     }
     failure
@@ -228,6 +235,10 @@ fn describe(url: &Url, error: &ClientError) -> String {
         ClientError::Refused { status, .. } => format!("{url}: HTTP status {status}"),
         ClientError::Call(CallError::Dial { source, .. }) => {
             format!("{url}: {source}")
+        }
+        // The text of rustls for this error ends in a link to its manual.
+        error if error.to_string().contains("close_notify") => {
+            format!("{url}: tls: the peer has closed the connection")
         }
         error => format!("{url}: {error}"),
     }

@@ -8,9 +8,10 @@ use crate::services::own_status;
 
 /// The state without the entry of the member list, which the asking member adds.
 pub(crate) async fn state(api: &Api) -> MemberState {
-    let readings = readings(api).await;
+    let next_start = tokio::time::timeout(super::ANSWER_TIMEOUT / 2, super::next_start::check(api));
+    let (readings, next_start) = tokio::join!(readings(api), next_start);
     MemberState {
-        readings,
+        readings: readings.map(|it| Readings { next_start: next_start.ok().flatten(), ..it }),
         status: Some(own_status(api)),
         is_reachable: true,
         quorate_version: env!("CARGO_PKG_VERSION").to_owned(),

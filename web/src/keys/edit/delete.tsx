@@ -3,6 +3,7 @@
 import { useState } from "preact/hooks";
 import { useAction } from "../../lib/load.ts";
 import { Command, Dialog, ErrorNotice, Notice } from "../../ui/index.ts";
+import { belongsToKubernetes } from "../../values/format.ts";
 import { cluster } from "../cluster.ts";
 import { txnCommand } from "../commands.ts";
 import { Name } from "../parts.tsx";
@@ -36,6 +37,12 @@ export function DeleteDialog({ entry, onClose }: { entry: Entry; onClose: () => 
       <p>
         <Name of={entry.key} />
       </p>
+      {belongsToKubernetes(entry.value) && (
+        <Notice tone="warning">
+          This is a Kubernetes object. Deleting it here bypasses the API server and the object’s
+          finalizers. Use kubectl if you can.
+        </Notice>
+      )}
       <p class="muted">Until the next compaction, you can restore the key from its history.</p>
       <Command of={txnCommand(guards, writes)} />
       {isConflict && (
