@@ -4,7 +4,7 @@
 
 use std::io;
 
-use base::Revision;
+use base::{LogIndex, Revision};
 pub use node::origin::{Origin, Record};
 use proto::raftpb::Entry;
 use proto::walpb;
@@ -26,18 +26,18 @@ pub fn of(store: &Store) -> Result<Origin, ReadError> {
 /// Whether a restore has written this state and this log, and no leader has added to them. The log
 /// has `entries` after its snapshot `at`.
 pub(crate) fn is_fresh_restore(store: &Store, at: &walpb::Snapshot, entries: &[Entry]) -> bool {
-    at.term() == FIRST_TERM.0 && entries.is_empty() && has_past(store)
-}
-
-/// Whether a restore has written this state, but not the log whose last snapshot is `at`.
-pub(crate) fn lacks_restored_log(store: &Store, at: &walpb::Snapshot) -> bool {
-    at.index() == 0 && store.applied().1 == FIRST_TERM && has_past(store)
-}
-
-/// Whether the state has more than a founding gives it. No leader writes in the first term.
-fn has_past(store: &Store) -> bool {
     let shared = store.handle();
-    shared.cluster_version().is_some() || shared.revision() > Revision(1)
+    // With a tiny `--snapshot-count`, an empty founder has such a snapshot too.
+    let has_past = shared.cluster_version().is_some() || shared.revision() > Revision(1);
+    at.term() == FIRST_TERM.0 && entries.is_empty() && has_past
+}
+
+/// Whether a restore has written this state, but not the log whose last snapshot is `at`. Only a
+/// restore gives a state keys when it has applied nothing but its founders.
+pub(crate) fn lacks_restored_log(store: &Store, at: &walpb::Snapshot) -> bool {
+    let shared = store.handle();
+    let founded = (LogIndex(shared.members().len() as u64), FIRST_TERM);
+    at.index() == 0 && store.applied() == founded && shared.revision() > Revision(1)
 }
 
 /// Returns the directory's record. For a fresh restore, computes and stores the record first: an
