@@ -133,16 +133,6 @@ impl Remedy {
         Saved { remedy: self.run(&text, saves.clone()), cluster, saves }
     }
 
-    /// Saves the data from the directories, which also have writes that a snapshot would lack.
-    pub(crate) fn rescue(self, cluster: &Summary) -> Saved<'_> {
-        let mut text = "Stop all members, and copy all remaining data directories to one machine. \
-                        \"quorate utl rescue DIR... --snapshot-file FILE\" saves their data, and \
-                        reports what may be lost. If no directory is left, take a backup."
-            .to_owned();
-        text.extend(cluster.answering().iter().map(|it| format!(" {}", holdings(it))));
-        Saved { remedy: self.step(&text), cluster, saves: Vec::new() }
-    }
-
     /// Removes a member if it was added and has never run, so that it has no data to save. A
     /// founding member has a name from the start, and may have been restored.
     pub(crate) fn cancel_addition(self, cluster: &Summary, majority: &Majority<'_>) -> Self {
@@ -220,17 +210,14 @@ impl Saved<'_> {
         )
     }
 
-    /// The one procedure that gives all members the same data. `choice` says which snapshot to use.
+    /// Points to the one procedure that gives all members the same data, because a summary of it
+    /// would be followed instead. `choice` says which snapshot to use.
     pub(crate) fn restore(self, choice: &str) -> Self {
         let Self { remedy, cluster, saves } = self;
-        let mut text = format!(
-            "{choice} Stop all members, give each the same --initial-cluster and --restore-from \
-             FILE, move each data directory aside, and start them (see docs/tasks/recovery.md)."
+        let text = format!(
+            "{choice} Keep every data directory, and follow \"Restore\" in docs/tasks/recovery.md. \
+             It uses --restore-from, and links to the steps for etcd and Quorate 1.0."
         );
-        if cluster.members.iter().any(|it| !it.is_quorate) {
-            text += " etcd lacks that flag: run \"quorate utl snapshot restore\" for each member \
-                     instead, with a new --data-dir, --bump-revision and --mark-compacted.";
-        }
         Self { remedy: remedy.everywhere(cluster, &text, []), cluster, saves }
     }
 }

@@ -49,9 +49,16 @@ pub(super) fn quorum(cluster: &Summary) -> Outcome {
     }
     let remedy = remedy
         .step("Start or reconnect a majority of the voters.")
-        .last_resort("Continue only if a majority is lost for good.")
-        .rescue(cluster)
-        .restore("Restore that file.");
+        .last_resort(
+            "Continue only if a majority is lost for good. A login needs a quorum, but a Quorate \
+             member also serves a snapshot on member/local.sock in its data directory.",
+        )
+        .save(cluster)
+        .restore(
+            "The directories may have later writes. Stop all members, and save those with \
+             \"quorate utl rescue DIR... --snapshot-file FILE\". Use that file, unless a snapshot \
+             or a backup is newer.",
+        );
     fail(Critical, "no-quorum", summary, evidence, remedy.done())
 }
 
