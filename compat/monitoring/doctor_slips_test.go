@@ -70,6 +70,13 @@ func doctorNextStart(d *doctorCase) {
 	for i, file := range files {
 		d.must(os.Rename(fmt.Sprint(m.Dir, ".", i), file))
 	}
+	// The member does not write to a copy at the same path.
+	snap := m.Dir + "/member/snap"
+	d.must(os.Rename(snap, m.Dir+".snap"))
+	d.must(os.CopyFS(snap, os.DirFS(m.Dir+".snap")))
+	d.finds("next-start", "moved or replaced")
+	d.must(os.RemoveAll(snap))
+	d.must(os.Rename(m.Dir+".snap", snap))
 }
 
 // doctorTunnel reaches a member whose advertised URL leads to another server with the same IDs.

@@ -46,7 +46,12 @@ pub fn check(directory: &DataDir) -> Result<(), String> {
     {
         logging::warn("check file permission").field("error", &permission_warning).emit();
     }
-    for path in [root, &directory.member(), &directory.snap(), directory.wal()] {
+    check_writable(directory)
+}
+
+/// Fails if this process may not write to a part of the data directory.
+pub fn check_writable(directory: &DataDir) -> Result<(), String> {
+    for path in [directory.root(), &directory.member(), &directory.snap(), directory.wal()] {
         match access(path, Access::WRITE_OK | Access::EXEC_OK) {
             Ok(()) | Err(Errno::NOENT) => {}
             Err(error) => return Err(not_writable(path, error)),

@@ -3,9 +3,12 @@
 //! *Invariants.* At most one check runs, so a stalled disk holds one thread. Every user may read
 //! the result, so it names no path.
 
+use std::fs::{self, Metadata};
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
 use config::Config;
+use process::directory::check_writable;
 use process::tls::{Endpoint, Tls};
 use proto::quorate::v1::NextStart;
 use storage::datadir::DataDir;
@@ -17,19 +20,32 @@ use crate::{auth, startup};
 /// What a start reads, apart from the TLS files.
 pub(super) struct Files {
     directory: DataDir,
+    /// The directories of the log and of the database, as the start has found them.
+    inodes: [Option<u64>; 2],
     auth_token: String,
+}
+
+/// The member's open files keep these numbers from being reused.
+fn inodes(directory: &DataDir) -> [Option<u64>; 2] {
+    [directory.wal(), &directory.snap()].map(|it| fs::metadata(it).ok().as_ref().map(Metadata::ino))
 }
 
 impl Files {
     pub(super) fn of(config: &Config) -> Arc<Mutex<Self>> {
         let (directory, auth_token) = (startup::directory(config), config.auth_token.clone());
-        Arc::new(Mutex::new(Self { directory, auth_token }))
+        Arc::new(Mutex::new(Self { inodes: inodes(&directory), directory, auth_token }))
     }
 
-    fn examine(&self, tls: &Tls) -> NextStart {
+    fn examine(&self, tls: &Tls) -> Option<NextStart> {
+        if check_writable(&self.directory).is_err() {
+            return Some(NextStart {
+                obstacles: vec!["Its data directory is not writable.".into()],
+            });
+        }
         // An error may only mean that the process has run out of descriptors.
-        let has_log = startup::is_initialized(&self.directory).unwrap_or(true);
+        let has_log = startup::is_initialized(&self.directory).ok()?;
         let parts = [
+            (inodes(&self.directory) == self.inodes, "Its data directory was moved or replaced."),
             (self.directory.database().exists(), "Its database file is missing."),
             (has_log, "Its write-ahead log is missing."),
             (tls.would_load(Endpoint::Client), "Its client certificate, key or CA does not load."),
@@ -37,7 +53,7 @@ impl Files {
             (auth::check_auth_token(&self.auth_token).is_ok(), "Its token key does not load."),
         ];
         let failed = parts.into_iter().filter(|(is_intact, _)| !is_intact);
-        NextStart { obstacles: failed.map(|(_, text)| text.to_owned()).collect() }
+        Some(NextStart { obstacles: failed.map(|(_, text)| text.to_owned()).collect() })
     }
 }
 
@@ -45,5 +61,5 @@ impl Files {
 pub(super) async fn check(api: &Api) -> Option<NextStart> {
     let files = Arc::clone(&api.overview.files).lock_owned().await;
     let tls = Arc::clone(&api.overview.tls);
-    tokio::task::spawn_blocking(move || files.examine(&tls)).await.ok()
+    tokio::task::spawn_blocking(move || files.examine(&tls)).await.ok()?
 }
