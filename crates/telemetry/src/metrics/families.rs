@@ -6,14 +6,12 @@ use base::MemberId;
 use base::grpc::Code;
 use grpc::method::METHODS;
 use proto::etcdserverpb::AlarmType;
-use store::{Operation, View, schema};
+use store::Operation;
+use store::auth::Auth;
 
 use super::process::Process;
 use super::text::{Kind, Page};
 use super::{Broken, Counter, Metrics, Scraped, network};
-
-/// The auth revision of a new database.
-const FIRST_AUTH_REVISION: u64 = 1;
 
 /// Renders the response body for `/metrics`.
 pub fn render(scraped: &Scraped) -> String {
@@ -120,19 +118,9 @@ fn storage(page: &mut Page, scraped: &Scraped) {
     let index = store.index_size();
     page.gauge("etcd_debugging_mvcc_keys_total", "Keys that currently exist.", index.live as f64);
     page.gauge("quorate_index_bytes", "Estimated memory of the key index.", index.bytes() as f64);
-    if let Some(revision) = auth_revision(&view) {
-        let help = "The revision of the users and roles.";
-        page.gauge("etcd_debugging_auth_revision", help, revision as f64);
-    }
-}
-
-/// Returns the revision of the users and roles, or `None` if it cannot be read.
-fn auth_revision(view: &View) -> Option<u64> {
-    match view.database().get(schema::AUTH, schema::AUTH_REVISION).ok()? {
-        Some(row) => schema::read_number(&row),
-        // In a new database, the row has not been committed yet.
-        None => Some(FIRST_AUTH_REVISION),
-    }
+    let (help, revision) =
+        ("The revision of the users and roles.", store.auth().read(Auth::revision));
+    page.gauge("etcd_debugging_auth_revision", help, revision as f64);
 }
 
 fn watches(page: &mut Page, scraped: &Scraped) {
