@@ -1,8 +1,7 @@
 //! Benchmarks the database with etcd's workload: rows appended by revision in batches of 1,000,
 //! random gets, scans of 10,000 rows, and deleting 90 %. Prints CPU and wall time per operation.
 //!
-//! Usage: `bolt_bench PATH [ROWS [CACHE_MIB]]`. PATH must not exist. `bench/engines` compares the
-//! results with other storage engines.
+//! Usage: `bolt_bench PATH [ROWS [CACHE_MIB]]`. PATH must not exist.
 
 use std::error::Error;
 use std::io::Write;
