@@ -21,7 +21,7 @@ import (
 
 // servedMethods reads the server's table of methods, and returns the path for each name.
 func servedMethods(t *testing.T) map[string]string {
-	source, err := os.ReadFile(filepath.Join(harness.Root(), "../crates/grpc/src/method.rs"))
+	source, err := os.ReadFile(filepath.Join(harness.Root(), "../crates/serving/grpc/src/method.rs"))
 	check(t, err)
 	paths := map[string]string{}
 	for _, match := range regexp.MustCompile(`(\w+)\s+"([\w.]+)"\s+"(\w+)"\s+\w+;`).FindAllStringSubmatch(string(source), -1) {

@@ -50,7 +50,7 @@ func metricsInSource(t *testing.T) map[string]string {
 		return nil
 	}
 	// Where a proxy has a metric of the same name, the help of the member replaces it.
-	for _, crate := range []string{"proxies", "telemetry", "process", "server"} {
+	for _, crate := range []string{"serving/proxies", "serving/telemetry", "serving/process", "server"} {
 		if err := fs.WalkDir(os.DirFS(filepath.Dir(harness.Root())), "crates/"+crate+"/src", visit); err != nil {
 			t.Fatal(err)
 		}

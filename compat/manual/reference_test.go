@@ -101,12 +101,12 @@ func TestReferenceOfCommandsIsCurrent(t *testing.T) {
 func TestReferenceOfAPIIsCurrent(t *testing.T) {
 	body := "Members serve these methods over gRPC, and as JSON to `POST` requests. In JSON, bytes are encoded in base64, and\n" +
 		"64-bit numbers are strings. All services but `quorate.v1.Explorer` are etcd's, with a few [differences](../../COMPAT.md).\n"
-	routes := read(t, "crates/grpc/src/json/routes.rs")
+	routes := read(t, "crates/serving/grpc/src/json/routes.rs")
 	method := regexp.MustCompile(`rpc (\w+)\((stream )?(\w+)\) returns \((stream )?(\w+)\)`)
 	link := func(name string) string { return fmt.Sprintf("[%s](#%s)", name, strings.ToLower(name)) }
 	messages := "\n## Messages\n"
 	for _, file := range []string{"rpc", "v3lockpb", "v3electionpb", "quorate", "mvccpb", "authpb"} {
-		source, prefix := read(t, "crates/proto/proto/"+file+".proto"), "/v3/"
+		source, prefix := read(t, "crates/core/proto/proto/"+file+".proto"), "/v3/"
 		if file == "quorate" {
 			prefix = "/quorate/v1/"
 		}

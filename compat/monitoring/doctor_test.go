@@ -103,7 +103,7 @@ func TestDoctor(t *testing.T) {
 
 // expectAllVerbs fails unless each verb of the diagnosis's type Action is in a pasted command.
 func expectAllVerbs(t *testing.T, pasted *sync.Map) {
-	source := string(expect.ResultOf(os.ReadFile(filepath.Join(harness.Root(), "../crates/diagnosis/src/action.rs")))(t))
+	source := string(expect.ResultOf(os.ReadFile(filepath.Join(harness.Root(), "../crates/core/diagnosis/src/action.rs")))(t))
 	verbs := regexp.MustCompile(`Self::\S+ => "([a-z -]+)",`).FindAllStringSubmatch(source, -1)
 	if len(verbs) == 0 {
 		t.Fatal("action.rs has no verbs")

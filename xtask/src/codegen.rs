@@ -3,8 +3,8 @@
 //! The generated code is committed, so that a build needs neither `protoc` nor a build script. A
 //! test regenerates it and fails if the committed files differ.
 //!
-//! The message structs and their JSON descriptor tables go to `crates/proto`. The services go to
-//! `crates/rpc`, as one static per method that names its request and response types.
+//! The message structs and their JSON descriptor tables go to `crates/core/proto`. The services go to
+//! `crates/serving/rpc`, as one static per method that names its request and response types.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -51,18 +51,18 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the workspace").into()
 }
 
-/// Regenerates the files in `crates/proto` and `crates/rpc`.
+/// Regenerates the files in `crates/core/proto` and `crates/serving/rpc`.
 pub(crate) fn write() -> Result<()> {
     let root = root();
     generate(
         &root,
-        &root.join("crates/proto/src/generated"),
-        &root.join("crates/rpc/src/generated"),
+        &root.join("crates/core/proto/src/generated"),
+        &root.join("crates/serving/rpc/src/generated"),
     )
 }
 
 fn generate(root: &Path, messages: &Path, services: &Path) -> Result<()> {
-    let protos = root.join("crates/proto/proto");
+    let protos = root.join("crates/core/proto/proto");
     let descriptors = protox::compile(FILES, [&protos]).context("compiling the proto files")?;
     for directory in [messages, services] {
         if directory.exists() {
@@ -155,8 +155,8 @@ mod tests {
         let root = root();
         generate(&root, &messages, &services).unwrap();
         for (fresh, committed) in [
-            (messages, root.join("crates/proto/src/generated")),
-            (services, root.join("crates/rpc/src/generated")),
+            (messages, root.join("crates/core/proto/src/generated")),
+            (services, root.join("crates/serving/rpc/src/generated")),
         ] {
             let (fresh, committed) = (contents(&fresh), contents(&committed));
             assert_eq!(fresh.keys().collect::<Vec<_>>(), committed.keys().collect::<Vec<_>>());

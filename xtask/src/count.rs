@@ -1,7 +1,7 @@
 //! `cargo xtask count`: compares the instruction counts of hot paths with the recorded counts.
 //!
 //! ```text
-//!  crates/member/examples/count ─► callgrind ─► instructions per call ─► bench/instructions.txt
+//!  crates/serving/member/examples/count ─► callgrind ─► instructions per call ─► bench/instructions.txt
 //! ```
 //!
 //! Timings vary between runs, especially on a busy machine. Instruction counts are reproducible, so
@@ -116,7 +116,7 @@ fn count_path(program: &Path, name: &str) -> Result<u64> {
 
 fn written(counts: &Counts, compiler: &str) -> String {
     let mut text = format!(
-        "# Instructions per operation for the hot paths in crates/member/examples/count.\n\
+        "# Instructions per operation for the hot paths in crates/serving/member/examples/count.\n\
          # `cargo xtask count` fails when one rises by {RISE_MAX} % or more. If that is intended,\n\
          # or the compiler has changed, `cargo xtask count --write` updates this file.\n\
          # Counted with {compiler}.\n"

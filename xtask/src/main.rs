@@ -34,7 +34,7 @@ const USAGE: &str = "usage: cargo xtask TASK
   dist                 build the release binary and its symbol file in target/dist/
   release [FLAGS]      make archives, packages and images in target/release-artifacts/
     --arch amd64|arm64  --profile dist|release  --relink  --binary PATH  --out DIR  --fast  --twice
-  codegen              generate the Rust code of the wire messages from crates/proto/proto
+  codegen              generate the Rust code of the wire messages from crates/core/proto/proto
   count [--write]      compare instruction counts with bench/instructions.txt; needs valgrind
   bench [FLAGS] [NAME=BINARY ...]
                        benchmark etcd (needs Go) and target/dist/quorate, or the named

@@ -23,12 +23,7 @@ pub(crate) fn examples(root: &Path) -> PathBuf {
 /// A job that runs a cargo command, such as `test` or `clippy`, on the entire workspace.
 pub(crate) fn cargo(root: &Path, command: &str, words: &[&str]) -> Result<Job> {
     let mut names = vec!["quorate".to_owned(), "fuzzing".to_owned(), "xtask".to_owned()];
-    for entry in root.join("crates").read_dir()? {
-        let entry = entry?;
-        if entry.path().join("Cargo.toml").exists() {
-            names.push(entry.file_name().to_string_lossy().into_owned());
-        }
-    }
+    add_crates(&root.join("crates"), &mut names)?;
     let mut settings = "[profile.release.package]\n".to_owned();
     for name in names {
         // The library `age` has the same name as our crate.
@@ -47,4 +42,17 @@ pub(crate) fn cargo(root: &Path, command: &str, words: &[&str]) -> Result<Job> {
     let flags = [command, "--workspace", "--release", "--target-dir", &target, "--config", &file];
     let job = Job::cargo(&[&flags, words].concat());
     Ok(job.env("CARGO_BUILD_BUILD_DIR", &shared.to_string_lossy()))
+}
+
+/// Adds the names of all crates below `folder`.
+fn add_crates(folder: &Path, names: &mut Vec<String>) -> Result<()> {
+    for entry in folder.read_dir()? {
+        let entry = entry?;
+        if entry.path().join("Cargo.toml").exists() {
+            names.push(entry.file_name().to_string_lossy().into_owned());
+        } else if entry.path().is_dir() {
+            add_crates(&entry.path(), names)?;
+        }
+    }
+    Ok(())
 }

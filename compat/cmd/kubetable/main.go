@@ -1,6 +1,6 @@
 // Command kubetable generates the table with which ctl and the console name the fields of Kubernetes objects.
 //
-//	go run ./cmd/kubetable VERSION ../crates/ctl/src/explore/kubernetes/table.json
+//	go run ./cmd/kubetable VERSION ../crates/tools/ctl/src/explore/kubernetes/table.json
 //
 // VERSION is a version of the module k8s.io/api. The command reads its Go types, because the .proto files do not
 // say which fields the JSON form renames, inlines or omits. Decision 085 describes the table.

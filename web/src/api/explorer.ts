@@ -1,4 +1,4 @@
-// The messages of quorate.v1. crates/proto/proto/quorate.proto documents their fields.
+// The messages of quorate.v1. crates/core/proto/proto/quorate.proto documents their fields.
 import { bool, bytes, int, list, message, optional, text, type Decoded } from "./decode.ts";
 import { alarm, event, header, member, status } from "./etcd.ts";
 

@@ -28,7 +28,7 @@ const NULL = { literal: "null" };
 const NULL_IF_EMPTY = ["time", "microtime", "json", "[]string"];
 
 export async function loadTable() {
-  return (await import("../../../crates/ctl/src/explore/kubernetes/table.json")).default;
+  return (await import("../../../crates/tools/ctl/src/explore/kubernetes/table.json")).default;
 }
 
 export function namedFields(table: Table, version: string, kind: string, fields: Fields): Item {

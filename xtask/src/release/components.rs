@@ -22,7 +22,7 @@ const LICENCE_DEPTH_MAX: usize = 1;
 const NPM_PACKAGES: &str = "web/dist/packages.json";
 
 /// The field names of Kubernetes objects, which are derived from Kubernetes' source.
-const KUBERNETES_TABLE: &str = "crates/ctl/src/explore/kubernetes/table.json";
+const KUBERNETES_TABLE: &str = "crates/tools/ctl/src/explore/kubernetes/table.json";
 
 /// A library that is linked into the binary.
 pub(super) struct Component {

@@ -71,9 +71,10 @@ pub(super) fn check(files: &[File]) -> Vec<Finding> {
     findings
 }
 
-/// The path of a product source file without `crates/` and `src/`, as the page writes it.
+/// The path of a product source file from its crate on, without `src/`, as the page writes it.
 fn short_path(file: &File) -> Option<String> {
-    let (name, rest) = file.path.strip_prefix("crates/")?.split_once("/src/")?;
+    let (folder, rest) = file.path.strip_prefix("crates/")?.split_once("/src/")?;
+    let name = folder.rsplit('/').next()?;
     let is_product = rest.ends_with(".rs") && !rest.contains("tests") && !rest.ends_with("fuzz.rs");
     is_product.then(|| format!("{name}/{rest}"))
 }
@@ -109,7 +110,7 @@ fn has_test(files: &[File], name: &str) -> bool {
     let scenario = format!("name: {name:?}");
     files.iter().any(|File { path, text }| {
         path.ends_with(&script)
-            || path.starts_with("crates/sim/") && text.contains(&scenario)
+            || path.starts_with("crates/testing/sim/") && text.contains(&scenario)
             || path.ends_with(".rs") && text.contains(&rust)
             || path.ends_with("_test.go") && text.contains(&go)
     })
@@ -125,7 +126,7 @@ mod tests {
                     #[test]\nfn full() { const D_MAX: u8 = 1; }\n";
         let page = "| `net/a.rs` `A_MAX` | waits | `full`, `gone` |\n\
                     | `net/b.rs` `B_MAX` | waits | |\n";
-        let files = [("crates/net/src/a.rs", code), (PAGE, page)]
+        let files = [("crates/serving/net/src/a.rs", code), (PAGE, page)]
             .map(|(path, text)| File { path: path.to_owned(), text: text.to_owned() });
         let found = check(&files);
         let expected = [

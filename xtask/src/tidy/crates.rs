@@ -174,15 +174,16 @@ const IMPURE: [&str; 12] = [
     "tower",
 ];
 
-/// The crates in `bench/` and the root package are no crate's dependency, and may use anything.
+/// `xtask` and the root package are no crate's dependency, and may use anything.
 pub(super) fn check(files: &[File]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in files {
-        let Some(name) =
+        let Some(folder) =
             file.path.strip_prefix("crates/").and_then(|path| path.strip_suffix("/Cargo.toml"))
         else {
             continue;
         };
+        let name = folder.rsplit('/').next().unwrap_or(folder);
         let Some((_, allowed)) = ARROWS.iter().find(|(known, _)| *known == name) else {
             let advice = format!(
                 "crate `{name}` is not in the table: add it to ARCHITECTURE.md with one sentence, \

@@ -13,24 +13,24 @@ use super::{File, Finding};
 
 /// The directories whose code must be deterministic.
 const TREES: [&str; 9] = [
-    "crates/backup/src/",
-    "crates/base/src/",
-    "crates/node/src/",
-    "crates/peer/src/codec/",
-    "crates/raft/src/",
-    "crates/sim/src/",
-    "crates/storage/src/",
-    "crates/store/src/",
-    "crates/worker/src/",
+    "crates/core/backup/src/",
+    "crates/core/base/src/",
+    "crates/core/node/src/",
+    "crates/serving/peer/src/codec/",
+    "crates/core/raft/src/",
+    "crates/testing/sim/src/",
+    "crates/core/storage/src/",
+    "crates/core/store/src/",
+    "crates/core/worker/src/",
 ];
 
 /// The simulator's command-line program, which may use clocks, threads and files.
-const RUNNERS: [&str; 2] = ["crates/sim/src/main.rs", "crates/sim/src/runner.rs"];
+const RUNNERS: [&str; 2] = ["crates/testing/sim/src/main.rs", "crates/testing/sim/src/runner.rs"];
 
 /// The source files that may access the file system: the real disk, and the export of a simulated
 /// disk.
 const REAL_DISK: [&str; 2] =
-    ["crates/storage/src/disk/real.rs", "crates/storage/src/disk/image.rs"];
+    ["crates/core/storage/src/disk/real.rs", "crates/core/storage/src/disk/image.rs"];
 
 /// A source of nondeterminism.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -337,17 +337,21 @@ mod tests {
         ] {
             let expected = format!("a.rs:2: `{name}` differs");
             let text = format!("//! Purpose.\n{code}");
-            let found = crate::tidy::tests::findings("crates/node/src/a.rs", &text);
+            let found = crate::tidy::tests::findings("crates/core/node/src/a.rs", &text);
             assert!(found.iter().any(|found| found.contains(&expected)), "{code}: {found:?}");
             expect_in("crates/server/src/a.rs", code, &[]);
-            expect_in("crates/node/tests/it/a.rs", code, &[]);
+            expect_in("crates/core/node/tests/it/a.rs", code, &[]);
         }
     }
 
     #[test]
     fn imports_over_several_lines_are_read() {
         let code = "use std::{\n    fmt,\n    net::{\n        IpAddr,\n    },\n    thread,\n};\n";
-        expect_in("crates/raft/src/a.rs", code, &["a.rs:5: `std::net`", "a.rs:7: `std::thread`"]);
+        expect_in(
+            "crates/core/raft/src/a.rs",
+            code,
+            &["a.rs:5: `std::net`", "a.rs:7: `std::thread`"],
+        );
     }
 
     #[test]
@@ -358,12 +362,13 @@ mod tests {
                     const A: &str = \"std::net\";\n\
                     #[cfg(test)]\nmod tests {\n    use std::thread;\n    \
                     fn f(a: HashMap<u8, u8>) {}\n}\n";
-        expect_in("crates/worker/src/a.rs", code, &[]);
+        expect_in("crates/core/worker/src/a.rs", code, &[]);
     }
 
     #[test]
     fn maps_with_hashes_need_a_fixed_hasher_and_a_reason() {
-        let of = |code: &str, expected: &[&str]| expect_in("crates/store/src/a.rs", code, expected);
+        let of =
+            |code: &str, expected: &[&str]| expect_in("crates/core/store/src/a.rs", code, expected);
         of("use std::collections::HashMap;\n", &[]);
         of("fn f(a: HashMap<u8, u8>) {}\n", &["a.rs:2: `HashMap` with the default"]);
         of("fn f() { HashSet::new() }\n", &["a.rs:2: `HashSet` with the default"]);
@@ -381,22 +386,23 @@ mod tests {
         let clock = "use std::time::Instant;\n";
         let thread = "use std::thread;\n";
         let found = &["a.rs:2: `Instant`"];
-        for tree in ["base", "node", "raft", "sim", "storage", "store", "worker", "peer/src/codec"]
-        {
-            let src = if tree.contains('/') { "" } else { "src/" };
-            expect_in(&format!("crates/{tree}/{src}a.rs"), clock, found);
+        for name in ["base", "node", "raft", "storage", "store", "worker"] {
+            expect_in(&format!("crates/core/{name}/src/a.rs"), clock, found);
         }
-        for free in ["peer", "net", "server", "cli", "fuzz"] {
+        for tree in ["testing/sim/src", "serving/peer/src/codec"] {
+            expect_in(&format!("crates/{tree}/a.rs"), clock, found);
+        }
+        for free in ["serving/peer", "serving/net", "server", "tools/cli"] {
             expect_in(&format!("crates/{free}/src/a.rs"), clock, &[]);
         }
-        for runner in ["crates/sim/src/main.rs", "crates/sim/src/runner.rs"] {
+        for runner in ["crates/testing/sim/src/main.rs", "crates/testing/sim/src/runner.rs"] {
             expect_in(runner, clock, &[]);
             expect_in(runner, thread, &[]);
             expect_in(runner, "fn f() { rand::random(); }\n", &["`rand`"]);
             expect_in(runner, "fn f(a: HashSet<u8>) {}\n", &["`HashSet`"]);
         }
-        expect_in("crates/sim/src/lib.rs", thread, &["lib.rs:2: `std::thread`"]);
-        let disk = "crates/storage/src/disk/real.rs";
+        expect_in("crates/testing/sim/src/lib.rs", thread, &["lib.rs:2: `std::thread`"]);
+        let disk = "crates/core/storage/src/disk/real.rs";
         expect_in(disk, "use std::fs;\n", &[]);
         expect_in(disk, clock, &["real.rs:2: `Instant`"]);
     }

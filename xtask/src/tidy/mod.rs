@@ -123,7 +123,7 @@ mod tests {
 
     pub(super) fn findings(path: &str, text: &str) -> Vec<String> {
         let file = File { path: path.to_owned(), text: text.to_owned() };
-        let known = ["README.md", "docs/formats.md", "crates/base/src/lib.rs"];
+        let known = ["README.md", "docs/formats.md", "crates/core/base/src/lib.rs"];
         let mut paths: Vec<String> = known.iter().map(|path| (*path).to_owned()).collect();
         paths.push(path.to_owned());
         let mut found = check(&[file], &paths);
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn tidy_code_has_no_findings() {
         let text = "//! Purpose.\n\nuse std::collections::BTreeMap;\n\nfn f() {}\n";
-        expect("crates/raft/src/a.rs", text, &[]);
+        expect("crates/core/raft/src/a.rs", text, &[]);
     }
 
     #[test]
@@ -153,10 +153,10 @@ mod tests {
             "é".repeat(98),
             "x".repeat(200)
         );
-        expect("crates/cli/src/a.rs", &wide, &["a.rs:2: 101 columns"]);
+        expect("crates/tools/cli/src/a.rs", &wide, &["a.rs:2: 101 columns"]);
         let long = format!("//! Purpose.\n{}", "//\n".repeat(1200));
-        expect("crates/cli/src/a.rs", &long, &["a.rs:1201: longer than 1200 lines"]);
-        expect("crates/cli/src/a.rs", "use x;\n", &["a.rs:1: no header"]);
+        expect("crates/tools/cli/src/a.rs", &long, &["a.rs:1201: longer than 1200 lines"]);
+        expect("crates/tools/cli/src/a.rs", "use x;\n", &["a.rs:1: no header"]);
     }
 
     #[test]
@@ -165,12 +165,12 @@ mod tests {
                     \"todo!()\";\n}\n#[cfg(test)]\nmod tests {\n    fn g() { a.unwrap(); }\n}\n\
                     fn h() { dbg!(1) }\n";
         expect(
-            "crates/cli/src/a.rs",
+            "crates/tools/cli/src/a.rs",
             text,
             &["a.rs:3: `todo!`", "a.rs:4: `.unwrap()`", "a.rs:12: `dbg!`"],
         );
         expect(
-            "crates/cli/src/tests.rs",
+            "crates/tools/cli/src/tests.rs",
             &text.replace("todo!(\"x\");", "").replace("dbg!(1)", ""),
             &[],
         );
@@ -185,7 +185,7 @@ mod tests {
             "Cargo.toml:6: `raft` must not use `store`",
             "Cargo.toml:7: `raft` must not use `tokio`",
         ];
-        expect("crates/raft/Cargo.toml", manifest, &expected);
+        expect("crates/core/raft/Cargo.toml", manifest, &expected);
         expect(
             "crates/new/Cargo.toml",
             "[package]\nname = \"new\"\n",
@@ -196,11 +196,11 @@ mod tests {
     #[test]
     fn links_and_paths() {
         let text = "[a](README.md) [b](nosuch.md#x) [c](https://x/y) [d](#e)\n```\n[f](no.md)\n```\n\
-                    see `crates/base/src/lib.rs` and `crates/base/src/no.rs`\n";
+                    see `crates/core/base/src/lib.rs` and `crates/core/base/src/no.rs`\n";
         expect(
             "GUIDE.md",
             text,
-            &["GUIDE.md:1: link to `nosuch.md`", "GUIDE.md:5: `crates/base/src/no.rs`"],
+            &["GUIDE.md:1: link to `nosuch.md`", "GUIDE.md:5: `crates/core/base/src/no.rs`"],
         );
         expect("docs/GUIDE.md", "[a](../README.md) [b](formats.md)\n", &[]);
     }

@@ -7,7 +7,7 @@ use super::source::Line;
 use super::{File, Finding};
 
 /// The crates that may depend on Linux: `platform` itself, and one that only tests use.
-const EXEMPT: [&str; 2] = ["crates/platform/", "crates/fuzz/"];
+const EXEMPT: [&str; 2] = ["crates/core/platform/", "crates/testing/fuzz/"];
 
 /// Parts of names that only Linux has, or that select code by operating system.
 const NAMES: [&str; 23] = [
@@ -53,7 +53,7 @@ pub(super) fn check(file: &File, lines: &[Line]) -> Vec<Finding> {
         if let Some(found) = names.chain(PATHS.iter().filter(|path| text.contains(*path))).next() {
             let found = found.trim_start_matches('"');
             let advice = format!(
-                "`{found}` depends on the operating system: move it to crates/platform, with a \
+                "`{found}` depends on the operating system: move it to crates/core/platform, with a \
                  fallback in portable.rs"
             );
             findings.push(file.finding(index + 1, advice));
@@ -71,8 +71,8 @@ mod tests {
         let text = "//! Reads \"/proc/self\".\nuse rustix::mm::mlockall;\n\
                     const A: &str = \"/proc/uptime\";\nconst B: &str = \"fallocate\";\n\
                     #[cfg(test)]\nuse std::os::linux;\n";
-        expect("crates/net/src/a.rs", text, &["a.rs:2: `rustix::mm`", "a.rs:3: `/proc/`"]);
-        expect("crates/platform/src/a.rs", text, &[]);
+        expect("crates/serving/net/src/a.rs", text, &["a.rs:2: `rustix::mm`", "a.rs:3: `/proc/`"]);
+        expect("crates/core/platform/src/a.rs", text, &[]);
         expect("xtask/src/a.rs", text, &[]);
     }
 }

@@ -4,7 +4,7 @@
 use super::{File, Finding, web};
 
 /// The file that names the targeted etcd release.
-const HOME: &str = "crates/base/src/etcd.rs";
+const HOME: &str = "crates/core/base/src/etcd.rs";
 
 /// The Go module files that select an etcd release, each with the module that it must require.
 const GO_MODULES: [(&str, &str); 2] = [

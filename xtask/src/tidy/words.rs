@@ -101,7 +101,7 @@ mod tests {
                     fn f(is_told: bool) {\n    g(is_told);\n}\n\
                     #[cfg(test)]\nmod tests {\n    fn nobody_waits() {}\n}\n";
         expect(
-            "crates/cli/src/a.rs",
+            "crates/tools/cli/src/a.rs",
             text,
             &[
                 "a.rs:2: the name `EffectLane`: use a precise term: `queue`",
@@ -116,7 +116,7 @@ mod tests {
     fn strings_comments_and_longer_words_pass() {
         let text = "//! The whole.\n/// Nobody is told.\nfn background(nothing: u8) {\n    \
                     log(\"kept by \\\n    somebody\", nothing); // said\n}\n";
-        expect("crates/cli/src/a.rs", text, &[]);
-        expect("crates/cli/src/generated/a.rs", "struct Lane;\n", &[]);
+        expect("crates/tools/cli/src/a.rs", text, &[]);
+        expect("crates/tools/cli/src/generated/a.rs", "struct Lane;\n", &[]);
     }
 }
