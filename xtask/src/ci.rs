@@ -191,7 +191,9 @@ fn fuzz(root: &Path) -> Result<Outcome> {
 /// The targets of `cargo xtask fuzz`, without its instrumented build.
 fn fuzz_sockets(root: &Path) -> Result<Outcome> {
     if !crate::fuzz::can_isolate(root) {
-        return Ok(Outcome::Skipped("fuzzing/isolated cannot create a network namespace"));
+        return Ok(Outcome::Skipped(
+            "crates/testing/fuzz-sockets/isolated cannot create a network namespace",
+        ));
     }
     Ok(Outcome::Done(crate::fuzz::replay(root)?))
 }

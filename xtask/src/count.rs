@@ -1,7 +1,7 @@
 //! `cargo xtask count`: compares the instruction counts of hot paths with the recorded counts.
 //!
 //! ```text
-//!  crates/serving/member/examples/count ─► callgrind ─► instructions per call ─► bench/instructions.txt
+//!  crates/serving/member/examples/count ─► callgrind ─► instructions per call ─► xtask/instructions.txt
 //! ```
 //!
 //! Timings vary between runs, especially on a busy machine. Instruction counts are reproducible, so
@@ -20,7 +20,7 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::job::Job;
 
 /// The file with the recorded counts.
-const FILE: &str = "bench/instructions.txt";
+const FILE: &str = "xtask/instructions.txt";
 /// Makes callgrind count only the function `counted` and its callees.
 const COUNTED: &str = "--toggle-collect=count::counted*";
 /// A rise of this many percent fails the check.
@@ -175,7 +175,7 @@ mod tests {
         let (lines, failures) = compare(&before, &now);
         let expected = [
             "b takes 5.0 % more instructions",
-            "new is not in bench/instructions.txt",
+            "new is not in xtask/instructions.txt",
             "gone is no longer counted",
         ];
         assert_eq!(failures, expected);

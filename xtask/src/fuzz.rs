@@ -3,7 +3,7 @@
 //! The targets run side by side, each in a network namespace of its own. The corpus, the log and
 //! any finding of a target stay in `target/fuzz/TARGET/`, and the next run continues from them.
 //!
-//! *Contract.* `fuzzing/README.md`.
+//! *Contract.* `crates/testing/fuzz-sockets/README.md`.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -64,7 +64,7 @@ pub(crate) fn run(root: &Path, seconds: &str, names: &[&str]) -> Result<()> {
 /// Runs the short CI version: replays the seeds and mutations of them on the test build.
 pub(crate) fn replay(root: &Path) -> Result<Counts> {
     test_build::cargo(root, "build", &["--example", "replay"])?.run(root)?;
-    let isolated = root.join("fuzzing/isolated");
+    let isolated = root.join("crates/testing/fuzz-sockets/isolated");
     Job::new(
         &isolated.to_string_lossy(),
         &[&test_build::examples(root).join("replay").to_string_lossy()],
@@ -75,14 +75,16 @@ pub(crate) fn replay(root: &Path) -> Result<Counts> {
 
 /// Whether this user may create a network namespace here.
 pub(crate) fn can_isolate(root: &Path) -> bool {
-    Job::new(&root.join("fuzzing/isolated").to_string_lossy(), &["true"]).is_possible(root)
+    Job::new(&root.join("crates/testing/fuzz-sockets/isolated").to_string_lossy(), &["true"])
+        .is_possible(root)
 }
 
 fn build(root: &Path) -> Result<()> {
     Job::cargo(&["install", "--locked", "--debug", "--root", "target/tools", CARGO_FUZZ])
         .run(root)?;
     // Sanitizers need a nightly compiler, and have little to find in code without `unsafe`.
-    let words = "fuzz build --fuzz-dir fuzzing --target-dir target/fuzz --sanitizer none \
+    let words = "fuzz build --fuzz-dir crates/testing/fuzz-sockets \
+                 --target-dir target/fuzz --sanitizer none \
                  --features libfuzzer --codegen-units 4";
     let program = root.join("target/tools/bin/cargo-fuzz");
     Job::new(&program.to_string_lossy(), &Vec::from_iter(words.split(' ')))
@@ -93,7 +95,9 @@ fn build(root: &Path) -> Result<()> {
 }
 
 fn start(root: &Path, name: &str, seconds: u32) -> Result<Child> {
-    let read = |path: String| fs::read_to_string(root.join("fuzzing").join(&path)).context(path);
+    let read = |path: String| {
+        fs::read_to_string(root.join("crates/testing/fuzz-sockets").join(&path)).context(path)
+    };
     let directory = root.join("target/fuzz").join(name);
     fs::create_dir_all(directory.join("corpus"))?;
     let seeds = read(format!("seeds/{name}.txt"))?;
@@ -106,7 +110,7 @@ fn start(root: &Path, name: &str, seconds: u32) -> Result<Child> {
     fs::write(directory.join("words.dict"), words.into_iter().collect::<Result<String>>()?)?;
     let host = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let log = File::create(directory.join("log"))?;
-    let child = Command::new(root.join("fuzzing/isolated"))
+    let child = Command::new(root.join("crates/testing/fuzz-sockets/isolated"))
         .arg("nice")
         .arg(root.join(format!("target/fuzz/{host}/release/fuzz-{name}")))
         .args(LIBFUZZER_FLAGS)

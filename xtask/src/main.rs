@@ -35,7 +35,7 @@ const USAGE: &str = "usage: cargo xtask TASK
   release [FLAGS]      make archives, packages and images in target/release-artifacts/
     --arch amd64|arm64  --profile dist|release  --relink  --binary PATH  --out DIR  --fast  --twice
   codegen              generate the Rust code of the wire messages from crates/core/proto/proto
-  count [--write]      compare instruction counts with bench/instructions.txt; needs valgrind
+  count [--write]      compare instruction counts with xtask/instructions.txt; needs valgrind
   bench [FLAGS] [NAME=BINARY ...]
                        benchmark etcd (needs Go) and target/dist/quorate, or the named
                        binaries; the first server is the baseline

@@ -22,14 +22,12 @@ pub(crate) fn examples(root: &Path) -> PathBuf {
 
 /// A job that runs a cargo command, such as `test` or `clippy`, on the entire workspace.
 pub(crate) fn cargo(root: &Path, command: &str, words: &[&str]) -> Result<Job> {
-    let mut names = vec!["quorate".to_owned(), "fuzzing".to_owned(), "xtask".to_owned()];
+    let mut names = vec!["quorate".to_owned(), "xtask".to_owned()];
     add_crates(&root.join("crates"), &mut names)?;
     let mut settings = "[profile.release.package]\n".to_owned();
     for name in names {
-        // The library `age` has the same name as our crate.
-        let spec = if name == "age" { concat!("age@", env!("CARGO_PKG_VERSION")) } else { &name };
         let values = "opt-level = 0, debug-assertions = true, overflow-checks = true";
-        settings += &format!("\"{spec}\" = {{ {values} }}\n");
+        settings += &format!("\"{name}\" = {{ {values} }}\n");
     }
     let (target, file) = (target(root), target(root).join("profile.toml"));
     // Another cargo may be reading the file.

@@ -6,10 +6,10 @@
 use super::{File, Finding};
 
 /// Our crates from the bottom up, each with the crates of ours that it may depend on.
-const ARROWS: [(&str, &[&str]); 43] = [
+const ARROWS: [(&str, &[&str]); 44] = [
     ("base", &[]),
     ("platform", &["base"]),
-    ("fuzz", &["base"]),
+    ("fuzz-decoders", &["base"]),
     ("http2", &[]),
     ("proto", &["base"]),
     ("keyspace", &["base", "proto"]),
@@ -19,8 +19,8 @@ const ARROWS: [(&str, &[&str]); 43] = [
     ("store", &["base", "proto", "storage"]),
     ("node", &["base", "proto", "raft", "store"]),
     ("worker", &["base", "proto", "raft", "storage", "store", "node"]),
-    ("age", &["base", "platform"]),
-    ("backup", &["base", "proto", "storage", "store", "age"]),
+    ("encryption", &["base", "platform"]),
+    ("backup", &["base", "proto", "storage", "store", "encryption"]),
     ("net", &["base", "platform"]),
     ("logging", &["base", "platform", "proto", "net"]),
     ("bucket", &["base", "platform", "backup", "net"]),
@@ -79,7 +79,7 @@ const ARROWS: [(&str, &[&str]); 43] = [
             "store",
             "node",
             "worker",
-            "age",
+            "encryption",
             "backup",
             "net",
             "logging",
@@ -101,8 +101,19 @@ const ARROWS: [(&str, &[&str]); 43] = [
     (
         "utl",
         &[
-            "base", "platform", "proto", "storage", "store", "worker", "age", "backup", "net",
-            "logging", "bucket", "config", "cli",
+            "base",
+            "platform",
+            "proto",
+            "storage",
+            "store",
+            "worker",
+            "encryption",
+            "backup",
+            "net",
+            "logging",
+            "bucket",
+            "config",
+            "cli",
         ],
     ),
     (
@@ -154,6 +165,7 @@ const ARROWS: [(&str, &[&str]); 43] = [
     ),
     ("quorate-recipes", &["recipes"]),
     ("quorate-server", &["server"]),
+    ("fuzz-sockets", &["config", "logging", "server"]),
     ("sim", &["base", "proto", "raft", "storage", "store", "node", "worker", "backup", "peer"]),
 ];
 

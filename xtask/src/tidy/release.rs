@@ -9,7 +9,7 @@ const HOME: &str = "crates/core/base/src/etcd.rs";
 /// The Go module files that select an etcd release, each with the module that it must require.
 const GO_MODULES: [(&str, &str); 2] = [
     ("compat/go.mod", "go.etcd.io/etcd/server/v3"),
-    ("bench/rivals/go.mod", "go.etcd.io/etcd/client/v3"),
+    ("compat/rivals/go.mod", "go.etcd.io/etcd/client/v3"),
 ];
 
 /// The static pod whose image tag must be the release, because `kubeadm upgrade` parses it.
@@ -18,7 +18,7 @@ const POD: &str = "deploy/kubernetes/etcd.yaml";
 /// The files that may name a release: records of history or measurements, and lists of modules.
 const HISTORY: [&str; 5] = [
     "CHANGELOG.md",
-    "bench/rivals/go.",
+    "compat/rivals/go.",
     "compat/go.",
     "docs/internals/performance.md",
     "Cargo.lock",

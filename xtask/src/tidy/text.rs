@@ -11,7 +11,7 @@ const MACHINE_PATHS: [&str; 4] =
 const REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
 
 /// A path in backquotes must exist if it starts with one of these directories.
-const TREES: [&str; 7] = ["bench/", "compat/", "crates/", "docs/", "src/", "web/", "xtask/"];
+const TREES: [&str; 6] = ["compat/", "crates/", "docs/", "src/", "web/", "xtask/"];
 
 /// Reports machine-specific paths and crate registries other than crates.io.
 pub(super) fn check_machine_paths(file: &File) -> Vec<Finding> {

@@ -114,7 +114,7 @@ impl Site {
     fn new() -> Self {
         let time = Arc::new(Time::default());
         let bucket = Arc::new(MemoryBucket::new(time.clone()));
-        let identities = vec![age::Identity::generate()];
+        let identities = vec![encryption::Identity::generate()];
         let recipients = vec![identities[0].recipient()];
         let destination = Destination { bucket: bucket.clone(), recipients };
         let archive = Archive { bucket, identities, excluded: Vec::new(), clock: time.clone() };

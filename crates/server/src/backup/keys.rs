@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use age::{Identity, Recipient};
+use encryption::{Identity, Recipient};
 
 /// How often key files are read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,9 +47,9 @@ pub(super) fn recipients(flag: Option<&str>) -> Result<Vec<Recipient>, String> {
     for item in flag.split(',').map(str::trim).filter(|item| !item.is_empty()) {
         let is_key = item.contains("AGE-") || item.starts_with("ssh-") || item.contains('\n');
         let found = if is_key || item.starts_with("age1") && !item.contains(['.', '/']) {
-            age::parse_recipients(item).map_err(|error| error.to_string())
+            encryption::parse_recipients(item).map_err(|error| error.to_string())
         } else {
-            age::read_key_file(item, age::parse_recipients)
+            encryption::read_key_file(item, encryption::parse_recipients)
         };
         recipients.extend(found.map_err(failed)?);
     }
@@ -71,7 +71,7 @@ pub(crate) fn identities(path: &str, recipients: &[Recipient]) -> Result<Vec<Ide
                     --backup-identity-file; or run `quorate backup verify` on another machine"
             .to_owned());
     }
-    age::read_key_file(path, age::parse_identities)
+    encryption::read_key_file(path, encryption::parse_identities)
         .map_err(|what| format!("--backup-identity-file: {what}"))
 }
 

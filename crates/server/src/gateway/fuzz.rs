@@ -1,7 +1,7 @@
-//! Fuzzes the gateway with almost valid headers and paths. The `fuzz` crate explains how to run
+//! Fuzzes the gateway with almost valid headers and paths. `fuzz_decoders` explains how to run
 //! longer and how to reproduce a failure.
 
-use fuzz::{Verdict, fuzz, int, mutate_text};
+use fuzz_decoders::{Verdict, fuzz, int, mutate_text};
 use grpc::json::routes;
 use grpc::plain::Path;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};

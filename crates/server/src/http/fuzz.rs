@@ -1,7 +1,7 @@
-//! Fuzzes plain HTTP handlers with almost valid requests. The `fuzz` crate explains how to run
+//! Fuzzes plain HTTP handlers with almost valid requests. `fuzz_decoders` explains how to run
 //! longer and how to reproduce a failure.
 
-use fuzz::{Verdict, fuzz, int, mutate_text};
+use fuzz_decoders::{Verdict, fuzz, int, mutate_text};
 use grpc::plain::Query;
 
 use super::forwarded::read_revision;

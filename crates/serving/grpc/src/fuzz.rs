@@ -1,10 +1,10 @@
-//! Fuzzes gRPC decoding with almost valid bodies and headers. The `fuzz` crate explains how to run
+//! Fuzzes gRPC decoding with almost valid bodies and headers. `fuzz_decoders` explains how to run
 //! longer and how to reproduce a failure.
 
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use fuzz::{Result, Unstructured, Verdict, fuzz, int, mutate, mutate_text};
+use fuzz_decoders::{Result, Unstructured, Verdict, fuzz, int, mutate, mutate_text};
 use prost::Message;
 use proto::Shaped;
 use proto::etcdserverpb::request_op::Request;

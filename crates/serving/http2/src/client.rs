@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::Buf;
-use fuzz::{Result, Unstructured};
+use fuzz_decoders::{Result, Unstructured};
 
 use crate::frame::{HEAD_BYTES, Head, Kind, PREFACE, flag};
 use crate::hpack::{Decoder, ENTRY_BYTES, Field, TABLE_BYTES, huffman, put_number};

@@ -1,9 +1,9 @@
-//! Fuzzes a connection with client bytes that are split at arbitrary points. The `fuzz` crate
+//! Fuzzes a connection with client bytes that are split at arbitrary points. `fuzz_decoders`
 //! explains how to run longer and how to reproduce a failure.
 
 use std::time::{Duration, Instant};
 
-use fuzz::{Result, Unstructured, Verdict, fuzz, mutate, pieces};
+use fuzz_decoders::{Result, Unstructured, Verdict, fuzz, mutate, pieces};
 
 use crate::client::{Client, Pair, drain, opening};
 use crate::frame::Kind;

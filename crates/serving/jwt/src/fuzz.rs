@@ -1,6 +1,6 @@
 //! Feeds almost valid tokens to the parser.
 
-use fuzz::{Unstructured, Verdict, fuzz, mutate_text};
+use fuzz_decoders::{Unstructured, Verdict, fuzz, mutate_text};
 
 use crate::{Claims, Keys, Method};
 

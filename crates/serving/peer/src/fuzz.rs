@@ -1,9 +1,9 @@
-//! Fuzzes the parsers for other members' responses with almost valid input. The crate `fuzz`
+//! Fuzzes the parsers for other members' responses with almost valid input. `fuzz_decoders`
 //! explains how to run longer and how to reproduce a failure.
 
 use base::LeaseId;
 use bytes::Bytes;
-use fuzz::{Verdict, fuzz, mutate, mutate_text};
+use fuzz_decoders::{Verdict, fuzz, mutate, mutate_text};
 use prost::Message as _;
 use proto::etcdserverpb::{LeaseKeepAliveResponse, LeaseTimeToLiveResponse, ResponseHeader};
 use proto::leasepb::LeaseInternalResponse;

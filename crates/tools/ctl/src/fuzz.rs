@@ -1,11 +1,11 @@
-//! Fuzzes the parsers of `txn` and `watch` with almost valid input. The `fuzz` crate explains how
+//! Fuzzes the parsers of `txn` and `watch` with almost valid input. `fuzz_decoders` explains how
 //! to run longer and how to reproduce a failure.
 
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use base::go;
-use fuzz::{Result, Unstructured, Verdict, fuzz, int, mutate, mutate_text};
+use fuzz_decoders::{Result, Unstructured, Verdict, fuzz, int, mutate, mutate_text};
 
 use super::txn;
 use super::watch_args::{Environment, from_line};

@@ -21,7 +21,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ::base::{Clock, LogIndex, Revision, Term};
-use age::{DecryptError, Decryptor, Identity};
+use encryption::{DecryptError, Decryptor, Identity};
 use storage::bolt::Database;
 use storage::disk::Disk;
 use store::Store;

@@ -343,7 +343,7 @@ fn only_a_change_of_the_keys_leads_to_a_new_base() {
     let mut site = Site { base_interval: Duration::MAX, ..Site::new() };
     let mut first = site.member(1, 1, &[]);
     first.run(["a"]);
-    let (id, new) = (first.timeline(), age::Identity::generate());
+    let (id, new) = (first.timeline(), encryption::Identity::generate());
     let bases = |site: &Site, seed, values: &[&str]| {
         let mut restarted = site.copy_as(seed, &first, 1, values);
         restarted.idle(30);
@@ -480,7 +480,7 @@ fn a_failed_base_is_reported_until_any_member_has_uploaded_one() {
 #[test]
 fn replaced_keys_alone_restore_the_latest_state() {
     let mut site = Site { base_interval: Duration::MAX, ..Site::new() };
-    let (mut member, new) = (site.member(1, 1, &[]), age::Identity::generate());
+    let (mut member, new) = (site.member(1, 1, &[]), encryption::Identity::generate());
     member.run(0..4);
     member.workers.0.set_recipients(vec![new.recipient()]);
     member.run(4..6);

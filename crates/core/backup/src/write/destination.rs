@@ -3,8 +3,8 @@
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use age::{Encryptor, Recipient};
 use base::ClusterId;
+use encryption::{Encryptor, Recipient};
 
 use super::Failure;
 use crate::FORMAT;

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use age::Recipient;
 use base::{Clock, LogIndex, Moment, Term};
+use encryption::Recipient;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use storage::bolt::Image;

@@ -14,9 +14,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use age::Recipient;
 use base::{LogIndex, MemberId, Moment, Revision, Rng};
 use bytes::Bytes;
+use encryption::Recipient;
 use storage::bolt::Seal;
 
 use super::base::advance;

@@ -46,7 +46,7 @@ impl Verifier {
     }
 
     /// Decrypts with these keys from now on.
-    pub fn set_identities(&mut self, identities: Vec<age::Identity>) {
+    pub fn set_identities(&mut self, identities: Vec<encryption::Identity>) {
         self.archive.identities = identities;
     }
 

@@ -1,5 +1,5 @@
 //! Fuzzes request validation with almost valid requests: each must be rejected or be well-formed.
-//! The crate `fuzz` explains how to run longer and how to reproduce a failure.
+//! `fuzz_decoders` explains how to run longer and how to reproduce a failure.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::{ClusterId, MemberId, Rng, Term};
 use bytes::Bytes;
-use fuzz::{Result, Unstructured, Verdict, fuzz, int, mutate};
+use fuzz_decoders::{Result, Unstructured, Verdict, fuzz, int, mutate};
 use node::requests::check::{
     check_delete_range, check_put, check_range, check_range_stream, check_txn, is_serializable,
 };

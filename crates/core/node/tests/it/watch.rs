@@ -187,7 +187,7 @@ fn random_watch(rng: &mut Rng, current: i64) -> WatchCreateRequest {
 #[test]
 fn every_watcher_receives_exactly_what_it_watches() {
     let (mut canceled, mut installs) = (0, 0);
-    for seed in 0..fuzz::quick_or(15, 40) {
+    for seed in 0..fuzz_decoders::quick_or(15, 40) {
         let mut rng = Rng::new(seed);
         let mut member = Member::new();
         let shared = member.shared();

@@ -1,7 +1,7 @@
-//! Fuzz tests with slightly corrupted JSON and protobuf. The `fuzz` crate explains how to run them
+//! Fuzz tests with slightly corrupted JSON and protobuf. `fuzz_decoders` explains how to run them
 //! for longer and how to reproduce a failure.
 
-use fuzz::{Verdict, fuzz, mutate, mutate_text, pieces};
+use fuzz_decoders::{Verdict, fuzz, mutate, mutate_text, pieces};
 
 use super::{Form, METHODS, Malformed, Message, Values, Writer, decode};
 

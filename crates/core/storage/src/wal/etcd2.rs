@@ -105,7 +105,7 @@ pub(super) fn replace(disk: &dyn Disk, dir: &Path, segment: &mut Segment) -> Res
 
 #[cfg(test)]
 mod tests {
-    use fuzz::{Verdict, fuzz, mutate};
+    use fuzz_decoders::{Verdict, fuzz, mutate};
 
     use super::super::record::Encoder;
     use super::*;

@@ -1,4 +1,4 @@
-//! Fuzzes the WAL, snapshot files and the database with almost valid files. The `fuzz` crate
+//! Fuzzes the WAL, snapshot files and the database with almost valid files. `fuzz_decoders`
 //! explains how to run longer and how to reproduce a failure.
 //!
 //! *Invariants.* Each test mutates files that this crate or etcd wrote. Half of the inputs get

@@ -1,4 +1,4 @@
-//! Fuzzes the store with almost valid database rows and log entries. The `fuzz` crate explains how
+//! Fuzzes the store with almost valid database rows and log entries. `fuzz_decoders` explains how
 //! to run longer and how to reproduce a failure.
 //!
 //! *Invariants.* A store that opens is also used: read at several revisions, written, compacted and
@@ -10,7 +10,7 @@ use std::path::Path;
 
 use base::{Moment, Revision};
 use bytes::Bytes;
-use fuzz::{Result, Unstructured, Verdict, fuzz, int, mutate, mutate_text};
+use fuzz_decoders::{Result, Unstructured, Verdict, fuzz, int, mutate, mutate_text};
 use prost::Message as _;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{

@@ -11,7 +11,7 @@ use crate::driver::Doing;
 use crate::lives::Run;
 use crate::workload::Kinds;
 
-const SEEDS: u64 = fuzz::quick_or(10, 16);
+const SEEDS: u64 = fuzz_decoders::quick_or(10, 16);
 const LIVES: u64 = 5;
 const IMAGES: u64 = 3;
 
@@ -76,8 +76,9 @@ pub(crate) fn number(name: &str, otherwise: u64) -> u64 {
 
 #[test]
 fn nothing_acknowledged_is_lost_whatever_the_power_interrupts() {
-    let (first, seeds) = (number("CRASH_SEED", 1), number("CRASH_SEEDS", fuzz::few_or(5, SEEDS)));
-    let ends = fuzz::on_all_cores(first..first + seeds, |seed| {
+    let (first, seeds) =
+        (number("CRASH_SEED", 1), number("CRASH_SEEDS", fuzz_decoders::few_or(5, SEEDS)));
+    let ends = fuzz_decoders::on_all_cores(first..first + seeds, |seed| {
         let mut seen = Seen::default();
         let ended = catch_unwind(AssertUnwindSafe(|| run(seed, false, &mut seen)));
         (seed, seen, ended.unwrap_or_else(|_| Err("the member panicked".into())))

@@ -50,7 +50,7 @@ fn the_first_entries_survive_a_kill_and_a_power_loss() {
     let uninterrupted = SimDisk::new(1);
     let shared: Arc<dyn Disk> = Arc::new(uninterrupted.clone());
     bootstrap::create(&shared, &directory(), "b", &founders(), "t", &files()).unwrap();
-    let every = fuzz::few_or(2, 1);
+    let every = fuzz_decoders::few_or(2, 1);
     for killed_at in (0..uninterrupted.operations()).step_by(every) {
         let killed = || {
             let disk = SimDisk::new(1);

@@ -1,7 +1,7 @@
-//! Fuzzes the parser of locations with almost valid input. The `fuzz` crate explains how to run
+//! Fuzzes the parser of locations with almost valid input. `fuzz_decoders` explains how to run
 //! longer and how to reproduce a failure.
 
-use fuzz::{Verdict, fuzz, mutate_text};
+use fuzz_decoders::{Verdict, fuzz, mutate_text};
 use object_store::path::Path;
 
 use crate::Location;

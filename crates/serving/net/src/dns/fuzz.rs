@@ -1,7 +1,7 @@
-//! Fuzzes the DNS parsers with almost valid input. The `fuzz` crate explains how to run longer and
+//! Fuzzes the DNS parsers with almost valid input. `fuzz_decoders` explains how to run longer and
 //! how to reproduce a failure.
 
-use fuzz::{Verdict, fuzz, mutate, mutate_text};
+use fuzz_decoders::{Verdict, fuzz, mutate, mutate_text};
 use hickory_proto::op::Message;
 use hickory_proto::rr::{RData, RecordType};
 

@@ -1,9 +1,9 @@
-//! Fuzzes the stream decoders with almost valid input, split into random chunks. The crate `fuzz`
+//! Fuzzes the stream decoders with almost valid input, split into random chunks. `fuzz_decoders`
 //! explains how to run longer and how to reproduce a failure.
 
 use base::MemberId;
 use bytes::{Bytes, BytesMut};
-use fuzz::{Result, Unstructured, Verdict, fuzz, int, mutate, pieces};
+use fuzz_decoders::{Result, Unstructured, Verdict, fuzz, int, mutate, pieces};
 use peer::codec::{
     AppDecoder, AppEncoder, DecodeError, MessageDecoder, MessageEncoder, decode, link_heartbeat,
 };

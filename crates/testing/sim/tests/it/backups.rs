@@ -5,7 +5,7 @@ use sim::run::Mode;
 
 #[test]
 fn backups_restore_the_true_state_and_the_same_seed_is_the_same_run() {
-    let runs = fuzz::on_all_cores([1, 1, 2], |seed| {
+    let runs = fuzz_decoders::on_all_cores([1, 1, 2], |seed| {
         let report = Mode::Backup.run(seed, false);
         (report.failure, report.digest, report.coverage)
     });

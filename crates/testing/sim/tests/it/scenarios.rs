@@ -32,7 +32,7 @@ fn every_scenario_comes_to_what_users_want() {
     let wanted = (first..first + count)
         .flat_map(|seed| scenarios::all().map(move |scenario| (scenario, seed)))
         .filter(|(scenario, _)| scenario.name.contains(&part));
-    let judged = fuzz::on_all_cores(wanted, |(scenario, seed)| judge(scenario, seed));
+    let judged = fuzz_decoders::on_all_cores(wanted, |(scenario, seed)| judge(scenario, seed));
     let failures: Vec<String> = judged.into_iter().flatten().collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

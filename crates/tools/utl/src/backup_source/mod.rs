@@ -178,10 +178,10 @@ fn location(flag: &str) -> Outcome<Location> {
     Location::parse(text).map_err(|error| bad_args(format!("{origin}: {error}")))
 }
 
-fn read_identities(file: &str) -> Outcome<Vec<age::Identity>> {
+fn read_identities(file: &str) -> Outcome<Vec<encryption::Identity>> {
     if file.to_ascii_uppercase().contains("AGE-SECRET-KEY-") {
         return Err(bad_args("--identity takes a file name; save the secret key in a file"));
     }
-    age::read_key_file(file, age::parse_identities)
+    encryption::read_key_file(file, encryption::parse_identities)
         .map_err(|error| fail(format!("--identity {error}")))
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use base::Revision;
-use fuzz::{Verdict, fuzz, int, mutate};
+use fuzz_decoders::{Verdict, fuzz, int, mutate};
 use proto::etcdserverpb::Metadata;
 use proto::raftpb::{ConfChange, ConfState};
 use proto::walpb;

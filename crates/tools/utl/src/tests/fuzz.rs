@@ -1,10 +1,10 @@
-//! Fuzzes the commands with slightly damaged data directories. The crate `fuzz` explains how to run
+//! Fuzzes the commands with slightly damaged data directories. `fuzz_decoders` explains how to run
 //! longer and how to reproduce a failure.
 
 use std::path::{Path, PathBuf};
 
 use cli::failure::Failure;
-use fuzz::{Result, Unstructured, Verdict, fuzz, int, mutate};
+use fuzz_decoders::{Result, Unstructured, Verdict, fuzz, int, mutate};
 
 use super::{call, contents, parsed};
 use crate::rescue::tests::{COMPLETE, FileState, Remains, file_states};

@@ -10,12 +10,12 @@ mod machine;
 use group::Group;
 
 /// The number of simulated groups. The seed alone reproduces a run.
-const SEEDS: u64 = fuzz::quick_or(100, 250);
+const SEEDS: u64 = fuzz_decoders::quick_or(100, 250);
 
 #[test]
 fn groups_agree_and_recover() {
     let mut sums = group::Counts::default();
-    for counts in fuzz::on_all_cores(0..SEEDS, |seed| Group::new(seed).run()) {
+    for counts in fuzz_decoders::on_all_cores(0..SEEDS, |seed| Group::new(seed).run()) {
         sums.add(&counts);
     }
     println!("{SEEDS} groups: {sums:?}");

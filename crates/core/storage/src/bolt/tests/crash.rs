@@ -88,13 +88,13 @@ fn a_power_loss_at_any_operation_leaves_the_last_commit_or_the_one_under_way() {
     run(&uninterrupted, 7);
     let operations = uninterrupted.operations();
     assert!(operations > ROUNDS * 4, "{operations}");
-    let every = fuzz::few_or(2, 1);
-    let in_flight = fuzz::on_all_cores((0..operations).step_by(every), |operation| {
+    let every = fuzz_decoders::few_or(2, 1);
+    let in_flight = fuzz_decoders::on_all_cores((0..operations).step_by(every), |operation| {
         let mut in_flight = 0;
         let disk = SimDisk::new(7);
         disk.crash_at(operation);
         let (durable, under_way) = run(&disk, 7);
-        for seed in 0..fuzz::quick_or(2, 4) {
+        for seed in 0..fuzz_decoders::quick_or(2, 4) {
             let found = recover(&disk.image(&mut Rng::new(seed))).unwrap();
             assert!(found == durable || found == under_way, "operation {operation}, {seed}");
             in_flight += u64::from(found != durable);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
-use fuzz::{Result, Unstructured, Verdict, fuzz, int, mutate};
+use fuzz_decoders::{Result, Unstructured, Verdict, fuzz, int, mutate};
 use storage::REMEDY;
 use storage::bolt::{Batch, Database, Error, Options, View};
 use storage::disk::{Blob, Image, SimDisk};

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fuzz::{Verdict, fuzz, mutate};
+use fuzz_decoders::{Verdict, fuzz, mutate};
 use prost::Message as _;
 use proto::{raftpb, snappb};
 use storage::disk::{Disk, Open, SimDisk};

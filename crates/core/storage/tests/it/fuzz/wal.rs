@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fuzz::{Result, Unstructured, Verdict, fuzz, int, mutate};
+use fuzz_decoders::{Result, Unstructured, Verdict, fuzz, int, mutate};
 use prost::Message as _;
 use prost::encoding::{decode_varint, encode_varint};
 use proto::{raftpb, walpb};

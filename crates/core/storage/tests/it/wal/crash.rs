@@ -218,7 +218,7 @@ fn crash_everywhere(seed: u64, lie: bool) -> Result<u64, String> {
 #[test]
 fn no_power_loss_loses_what_was_synced() {
     let mut judged = 0;
-    let seeds = fuzz::quick_or(10, 25);
+    let seeds = fuzz_decoders::quick_or(10, 25);
     for seed in 0..seeds {
         match crash_everywhere(seed, false) {
             Ok(images) => judged += images,

@@ -256,7 +256,7 @@ fn member(id: &[u8]) -> Result<MemberId, String> {
 #[cfg(test)]
 mod tests {
     use base::LogIndex;
-    use fuzz::{Verdict, fuzz, mutate};
+    use fuzz_decoders::{Verdict, fuzz, mutate};
     use serde_json::{Value, json};
 
     use crate::v2::{DEPTH_MAX, Old};

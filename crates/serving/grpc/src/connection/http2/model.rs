@@ -8,7 +8,7 @@
 //! streams stay stalled. The server never exceeds a window. A finished or cancelled call leaves no
 //! handler behind, and afterwards the connection behaves like a new connection.
 //!
-//! `FUZZ_SECONDS` extends a run, and `FUZZ_SEED` reproduces a run. See the `fuzz` crate.
+//! `FUZZ_SECONDS` extends a run, and `FUZZ_SEED` reproduces a run. See `fuzz_decoders`.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::Rng;
 use bytes::{Buf, Bytes};
-use fuzz::{Verdict, fuzz};
+use fuzz_decoders::{Verdict, fuzz};
 use http_body::Frame;
 use http2::frame::{self, HEAD_BYTES, Kind, Reason, WINDOW_DEFAULT, flag, setting};
 use http2::{PREFACE, SHORT_BYTES_MAX};

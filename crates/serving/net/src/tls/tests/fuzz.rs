@@ -1,7 +1,7 @@
-//! Fuzzes the parsers with almost valid certificates and revocation lists. The `fuzz` crate
+//! Fuzzes the parsers with almost valid certificates and revocation lists. `fuzz_decoders`
 //! explains how to run longer and how to reproduce a failure.
 
-use fuzz::{Verdict, fuzz, mutate};
+use fuzz_decoders::{Verdict, fuzz, mutate};
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::super::certificate::{self, Subject};

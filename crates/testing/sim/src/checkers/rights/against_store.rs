@@ -354,7 +354,7 @@ impl World {
 #[test]
 fn no_request_finds_a_way_to_a_key_that_is_not_its_callers() {
     let (mut allowed, mut refused) = (0, 0);
-    let worlds = fuzz::few_or(50, 200);
+    let worlds = fuzz_decoders::few_or(50, 200);
     for seed in 0..worlds {
         let mut world = World::new(seed);
         let revision = world.revision();

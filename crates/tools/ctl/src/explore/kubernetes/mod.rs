@@ -67,7 +67,7 @@ fn unwrap_envelope(envelope: &[u8]) -> Option<Item> {
 mod tests {
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;
-    use fuzz::Verdict;
+    use fuzz_decoders::Verdict;
 
     use super::*;
 
@@ -79,9 +79,9 @@ mod tests {
             STANDARD.decode(sample["stored"].as_str().unwrap()).unwrap()
         }));
         assert!(values.iter().all(|value| Object::decode(value).is_some()));
-        fuzz::fuzz("kubernetes objects", |u| {
+        fuzz_decoders::fuzz("kubernetes objects", |u| {
             let mut value = u.choose(&values)?.clone();
-            fuzz::mutate(u, &mut value)?;
+            fuzz_decoders::mutate(u, &mut value)?;
             let Some(object) = Object::decode(&value) else { return Ok(Verdict::Refused) };
             assert!(object.yaml(false).chars().all(|c| !c.is_control() || "\n\t".contains(c)));
             Ok(Verdict::Taken)

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use age_library::secrecy::ExposeSecret as _;
-use age_library::x25519;
+use age::secrecy::ExposeSecret as _;
+use age::x25519;
 use aws_lc_rs::agreement::{self, PrivateKey, UnparsedPublicKey, X25519};
 
 const RECIPIENT_PREFIX: &str = "age1";

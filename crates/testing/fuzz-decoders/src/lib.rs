@@ -12,7 +12,7 @@
 //! * `FUZZ_ALL=1`: randomized tests run all of their cases instead of a subset ([`few_or`]).
 //! * `FUZZ_SEED`: the seed for all inputs. Default: a different one in each run.
 //! * `ARBTEST_SEED=0x…`: runs only the input that a failure printed. Name the test too, as in
-//!   `ARBTEST_SEED=0x… cargo test -p storage --test it fuzz::wal`.
+//!   `ARBTEST_SEED=0x… cargo test -p storage --test it fuzz_decoders::wal`.
 //! * `FUZZ_TRACE=1`: prints the seed of each input before it runs. This helps with failures that
 //!   print nothing, such as a stack overflow or a killed process.
 //!

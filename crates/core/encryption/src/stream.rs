@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::io::{self, BufReader, Cursor, ErrorKind, Read, Write};
 use std::rc::Rc;
 
-use age_library::stream::StreamWriter;
+use age::stream::StreamWriter;
 
 use crate::{DecryptError, Identity, Recipient};
 
@@ -55,7 +55,7 @@ impl<R: Read> Encryptor<R> {
             return Err(io::Error::new(ErrorKind::InvalidInput, text));
         }
         let (keys, output) = (recipients.iter().map(|key| &key.0 as _), Output::default());
-        let header = age_library::Encryptor::with_recipients(keys).map_err(io::Error::other)?;
+        let header = age::Encryptor::with_recipients(keys).map_err(io::Error::other)?;
         let writer = Some(header.wrap_output(output.clone())?);
         Ok(Self { plain, writer, is_complete: false, output })
     }
@@ -89,12 +89,10 @@ impl<'a> Decryptor<'a> {
         check_header_bounds(&start)?;
         let source = Cursor::new(start).chain(BufReader::new(Source(encrypted)));
         let keys = identities.iter().map(|key| &key.0 as _);
-        match age_library::Decryptor::new_buffered(source).and_then(|file| file.decrypt(keys)) {
+        match age::Decryptor::new_buffered(source).and_then(|file| file.decrypt(keys)) {
             Ok(plain) => Ok(Self(Box::new(plain))),
-            Err(age_library::DecryptError::Io(error)) => Err(classify(error)),
-            Err(age_library::DecryptError::NoMatchingKeys) => {
-                Err(DecryptError::NoMatchingIdentity)?
-            }
+            Err(age::DecryptError::Io(error)) => Err(classify(error)),
+            Err(age::DecryptError::NoMatchingKeys) => Err(DecryptError::NoMatchingIdentity)?,
             Err(_) => Err(DecryptError::DamagedHeader)?,
         }
     }

@@ -1,7 +1,7 @@
-//! Fuzzes the decryptor and the key files with almost valid input. The `fuzz` crate explains how to
+//! Fuzzes the decryptor and the key files with almost valid input. `fuzz_decoders` explains how to
 //! run longer and how to reproduce a failure.
 
-use fuzz::{Verdict, fuzz, mutate, mutate_text};
+use fuzz_decoders::{Verdict, fuzz, mutate, mutate_text};
 
 use crate::stream::CHUNK_BYTES;
 use crate::tests::{SAMPLE_IDENTITY, SAMPLE_RECIPIENT, decrypt, encrypt, plaintext};

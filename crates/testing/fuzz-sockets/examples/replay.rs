@@ -8,7 +8,7 @@
 use std::sync::Mutex;
 
 use base::Rng;
-use fuzzing::Target;
+use fuzz_sockets::Target;
 
 /// The number of mutated seeds that are sent to each target.
 const MUTATIONS: usize = 200;
@@ -50,7 +50,7 @@ fn main() {
 
 fn send(target: Target, input: &[u8]) -> Vec<u8> {
     input.clone_into(&mut CURRENT.lock().expect("a panic aborts the process"));
-    fuzzing::run(target, input)
+    fuzz_sockets::run(target, input)
 }
 
 fn replay(name: &str, target: Target, seeds: &str) {

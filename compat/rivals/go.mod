@@ -1,4 +1,4 @@
-module quorate/bench/rivals
+module quorate/compat/rivals
 
 go 1.26.0
 

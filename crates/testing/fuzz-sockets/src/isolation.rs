@@ -12,7 +12,7 @@ pub(crate) fn require() {
     let outer = std::env::var(OUTER_NAMESPACE).ok();
     assert!(
         is_isolated(&own.to_string_lossy(), outer.as_deref(), &routes),
-        "refusing to fuzz in the machine's network; run this command through fuzzing/isolated"
+        "refusing to fuzz in the machine's network; run this command through crates/testing/fuzz-sockets/isolated"
     );
 }
 

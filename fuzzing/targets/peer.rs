@@ -1,5 +1,0 @@
-//! libFuzzer's entry point for [`fuzzing::Target::Peer`].
-
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(|input: &[u8]| drop(fuzzing::run(fuzzing::Target::Peer, input)));
