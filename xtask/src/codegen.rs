@@ -3,8 +3,8 @@
 //! The generated code is committed, so that a build needs neither `protoc` nor a build script. A
 //! test regenerates it and fails if the committed files differ.
 //!
-//! The message structs and their JSON descriptor tables go to `crates/core/proto`. The services go to
-//! `crates/serving/rpc`, as one static per method that names its request and response types.
+//! The message structs and their JSON descriptor tables go to `crates/core/proto`. The services go
+//! to `crates/serving/rpc`, as one static per method that names its request and response types.
 
 use std::collections::BTreeMap;
 use std::fs;

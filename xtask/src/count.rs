@@ -1,7 +1,7 @@
 //! `cargo xtask count`: compares the instruction counts of hot paths with the recorded counts.
 //!
 //! ```text
-//!  crates/serving/member/examples/count ─► callgrind ─► instructions per call ─► xtask/instructions.txt
+//!  crates/serving/member/examples/count ─► callgrind ─► counts per call ─► xtask/instructions.txt
 //! ```
 //!
 //! Timings vary between runs, especially on a busy machine. Instruction counts are reproducible, so

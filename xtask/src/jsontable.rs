@@ -1,5 +1,5 @@
-//! Generates `crates/core/proto/src/generated/json.rs`, the descriptor tables of the JSON gateway. The
-//! tables describe the gateway's methods and every message and enum that those methods use.
+//! Generates `crates/core/proto/src/generated/json.rs`, the descriptor tables of the JSON gateway.
+//! The tables describe the gateway's methods and every message and enum that those methods use.
 //!
 //! *Invariants.* Fields are listed in declaration order, which is also the order of Go's JSON
 //! output.

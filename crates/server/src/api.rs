@@ -21,7 +21,7 @@ use crate::future_watch::FutureWatches;
 use crate::limits::Limits;
 use crate::memory::Memory;
 use crate::native::Native;
-use crate::overview::Overview;
+use crate::overview_state::Overview;
 use crate::top::Top;
 
 /// The maximum number of calls that wait for a lock or an election. Each waiter holds a call, a key
@@ -80,7 +80,7 @@ pub(crate) struct Api {
     pub(crate) top: Top,
     /// The recent state of all members.
     pub(crate) overview: Overview,
-    pub(crate) future_watches: FutureWatches,
+    pub(crate) future_watches: Arc<FutureWatches>,
 }
 
 impl Deref for Api {
@@ -143,7 +143,7 @@ impl Api {
             executors: executors.to_vec(),
             top: Top::default(),
             overview: Overview::new(tls, config),
-            future_watches: FutureWatches::default(),
+            future_watches: Arc::default(),
         }
     }
 }

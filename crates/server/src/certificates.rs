@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use process::tls::Tls;
 use telemetry::metrics::{Kind, Page};
 
-use crate::tasks::Ticker;
+use crate::periodic::Ticker;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use config::{Config, Notice, Outcome, Refusal, shown_command_line};
+use config::{Config, Outcome, Refusal, shown_command_line};
 use net::tls::{Algorithms, Version};
 use process::signals::{End, Hangups, Signals, raise_unhandled, signalled};
 use process::{descriptors, notify, print};
@@ -23,13 +23,11 @@ use proxies::httpproxy;
 use telemetry::{profiles, trace};
 use tokio::sync::{Notify, oneshot};
 
-use crate::library::StartError;
-use crate::run::{self, Control, Ended, Stage, classify};
-use crate::{Capacities, startup};
-
-/// etcd's log message after it has loaded a configuration file.
-const LOADED: &str = "loaded server configuration, other configuration command line flags and \
-                      environment variables will be ignored if provided";
+use crate::capacities::Capacities;
+use crate::notices::log_notices;
+use crate::run::{self, Control, Ended, Stage};
+use crate::start_error::{StartError, classify};
+use crate::startup;
 
 /// The exit code for an unknown flag or an invalid flag value.
 const EXIT_USAGE: u8 = 2;
@@ -106,36 +104,6 @@ fn version() -> String {
         platform::go_os(),
         platform::go_arch()
     )
-}
-
-pub(crate) fn log_notices(notices: &[Notice]) {
-    for notice in notices {
-        let line = match notice {
-            Notice::Used { name, value } => {
-                logging::info("recognized and used environment variable")
-                    .field("variable-name", name)
-                    .field("variable-value", value)
-            }
-            Notice::Unrecognized(variable) => logging::warn("unrecognized environment variable")
-                .field("environment-variable", variable),
-            Notice::Special { name, value } => {
-                logging::warn("cannot set special environment variable")
-                    .field("key", name)
-                    .field("value", value)
-            }
-            Notice::Loaded { path } => logging::info(LOADED).field("path", path),
-            Notice::IgnoredKeys { path, keys } => {
-                logging::warn("ignoring keys of the configuration file that have no effect")
-                    .field("path", path)
-                    .field("keys", keys)
-            }
-            Notice::Info(line) => logging::info(line),
-            Notice::Warning(line)
-            | Notice::Misspelled { line, .. }
-            | Notice::Outdated { line, .. } => logging::warn(line),
-        };
-        line.emit();
-    }
 }
 
 fn log_refusal(refusal: &Refusal) -> ExitCode {

@@ -16,9 +16,9 @@ use telemetry::metrics::Metrics;
 use telemetry::trace::timing;
 use tokio::sync;
 
-use crate::Capacities;
-use crate::corruption::divergence::Divergence;
+use crate::capacities::Capacities;
 use crate::damage::DamageReporter;
+use crate::divergence::Divergence;
 use crate::pool::Pool;
 use crate::reload::Live;
 

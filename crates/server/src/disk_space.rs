@@ -10,7 +10,7 @@ use storage::datadir::DataDir;
 use store::Shared;
 use telemetry::metrics::{Kind, Page};
 
-use crate::tasks::Ticker;
+use crate::periodic::Ticker;
 
 /// The free space that the log needs to grow to its usual size. The data directory also needs room
 /// for a second database, because a snapshot from the leader arrives beside the old one.

@@ -11,7 +11,7 @@ use proto::etcdserverpb::WatchRequest;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use tokio::sync::Semaphore;
 
-use crate::api::Api;
+use crate::core::Core;
 
 /// The number of watches that may wait for a read index. Further ones are not checked.
 const CHECKS_MAX: usize = 16;
@@ -34,31 +34,39 @@ impl Default for FutureWatches {
     }
 }
 
-/// Checks the start revision of an admitted watcher, in the background if it is suspicious.
-pub(crate) fn check(api: &Arc<Api>, request: &WatchRequest, client: &net::RemoteAddress) {
-    let Some(RequestUnion::CreateRequest(create)) = &request.request_union else { return };
-    let start = create.start_revision;
-    // A client that has seen every change watches from the next revision.
-    let seen = start.saturating_sub(1);
-    if seen <= api.store.revision().get() {
-        return;
-    }
-    let Ok(slot) = Arc::clone(&api.future_watches.checks).try_acquire_owned() else { return };
-    let (api, client) = (Arc::clone(api), client.to_string());
-    net::contain::spawn(async move {
-        let is_confirmed = api.member.with_request_timeout(api.member.read_index()).await.is_ok();
-        drop(slot);
-        let current = api.store.revision().get();
-        if is_confirmed && seen > current && api.future_watches.log_throttle.is_due(WARNING) {
-            logging::warn(WARNING)
-                .text("remote-addr", &client)
-                .field("start-revision", &start)
-                .field("current-revision", &current)
-                .field("cause", CAUSE)
-                .field("remedy", REMEDY)
-                .emit();
+impl FutureWatches {
+    /// Checks the start revision of an admitted watcher, in the background if it is suspicious.
+    pub(crate) fn check(
+        self: &Arc<Self>,
+        core: &Arc<Core>,
+        request: &WatchRequest,
+        client: &net::RemoteAddress,
+    ) {
+        let Some(RequestUnion::CreateRequest(create)) = &request.request_union else { return };
+        let start = create.start_revision;
+        // A client that has seen every change watches from the next revision.
+        let seen = start.saturating_sub(1);
+        if seen <= core.store.revision().get() {
+            return;
         }
-    });
+        let Ok(slot) = Arc::clone(&self.checks).try_acquire_owned() else { return };
+        let (this, core, client) = (Arc::clone(self), Arc::clone(core), client.to_string());
+        net::contain::spawn(async move {
+            let is_confirmed =
+                core.member.with_request_timeout(core.member.read_index()).await.is_ok();
+            drop(slot);
+            let current = core.store.revision().get();
+            if is_confirmed && seen > current && this.log_throttle.is_due(WARNING) {
+                logging::warn(WARNING)
+                    .text("remote-addr", &client)
+                    .field("start-revision", &start)
+                    .field("current-revision", &current)
+                    .field("cause", CAUSE)
+                    .field("remedy", REMEDY)
+                    .emit();
+            }
+        });
+    }
 }
 
 #[cfg(test)]
@@ -76,7 +84,9 @@ mod tests {
             let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
             let checks = &api.future_watches.checks;
             for _round in 0..2 {
-                (0..=CHECKS_MAX).for_each(|_| check(api, &request, &net::RemoteAddress::Unix));
+                (0..=CHECKS_MAX).for_each(|_| {
+                    api.future_watches.check(&api.core, &request, &net::RemoteAddress::Unix)
+                });
                 assert_eq!(Arc::strong_count(checks), 1 + CHECKS_MAX);
                 drop(checks.acquire_many(CHECKS_MAX as u32).await);
             }

@@ -13,7 +13,8 @@
 //!  SIGHUP ─► reload: reads the configuration file again
 //! ```
 //!
-//! *Invariants.* This crate adds no semantics. `node` and `store` decide what a request does.
+//! *Invariants.* This crate adds no semantics. `node` and `store` decide what a request does. A
+//! module uses only those before it in `xtask/src/tidy/layers.rs`.
 //!
 //! *Absent.* Flags are in `config`. Ports, TLS and signals are in `process`. The log is in
 //! `logging`, and metrics and traces are in `telemetry`.
@@ -28,12 +29,14 @@ mod backup;
 mod capacities;
 mod certificates;
 mod cluster;
+mod cluster_header;
 mod command;
 mod connection;
 mod core;
 mod corruption;
 mod damage;
 mod disk_space;
+mod divergence;
 mod feed;
 mod future_watch;
 mod gateway;
@@ -41,19 +44,25 @@ mod http;
 mod library;
 mod limits;
 mod local_socket;
+mod members;
 mod memory;
 mod native;
 mod newest_view;
+mod notices;
 mod origin;
 mod overview;
+mod overview_state;
 mod peer_port;
+mod periodic;
 mod pipeline;
 mod pool;
 mod reload;
 mod restore;
 mod run;
 mod services;
+mod start_error;
 mod startup;
+mod status;
 mod stop;
 mod tasks;
 #[cfg(test)]
@@ -66,7 +75,8 @@ pub use capacities::Capacities;
 pub use command::main;
 pub use config::{AutoJoin, ClusterState, Config, Discovery, Tls};
 pub use http::is_probe;
-pub use library::{Handle, ServeError, Server, StartError};
+pub use library::{Handle, ServeError, Server};
 pub use logging::{Level as LogLevel, forward_log, set_level as set_log_level};
 pub use net::Url;
 pub use node::Priority;
+pub use start_error::StartError;

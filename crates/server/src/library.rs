@@ -15,59 +15,12 @@ use config::Config;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
-use crate::Capacities;
+use crate::capacities::Capacities;
 use crate::run::{self, Control, Ended, Stage, Started};
+use crate::start_error::{StartError, classify};
 
 /// How long a failed member may take to close its files.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
-
-/// Why a member could not start. Each variant holds the message that describes the cause.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum StartError {
-    /// A setting is invalid, or a policy or key file that it names cannot be loaded.
-    #[error("{0}")]
-    Config(String),
-    /// A certificate is missing or invalid.
-    #[error("{0}")]
-    Tls(String),
-    /// An address cannot be bound, usually because it is in use.
-    #[error("{0}")]
-    Listen(String),
-    /// The member cannot find, create or join its cluster.
-    #[error("{0}")]
-    Discovery(String),
-    /// Another process has the data directory open.
-    #[error("{0}")]
-    DataDirInUse(String),
-    /// The data directory is inaccessible, incomplete or corrupt.
-    #[error("{0}")]
-    DataDir(String),
-    /// The operating system refused a resource, such as a thread or locked memory.
-    #[error("{0}")]
-    System(String),
-}
-
-impl StartError {
-    /// What the operator should check, in addition to any advice in the message itself.
-    pub const fn remedy(&self) -> &'static str {
-        match self {
-            Self::Config(_) => "Correct the setting; --help describes all flags.",
-            Self::Tls(_) => "Check the certificate and key flags; every https URL needs both.",
-            Self::Listen(_) => {
-                "Choose a free port on an address of this machine in the --listen-*-urls flags, or \
-                 stop the process that uses the port."
-            }
-            Self::Discovery(_) => {
-                "Check that --name, --initial-advertise-peer-urls and the --initial-cluster or \
-                 --discovery flags agree, and that the other members are reachable."
-            }
-            Self::DataDirInUse(_) => "Stop the other member, or choose another --data-dir.",
-            Self::DataDir(_) => "Check --data-dir and --wal-dir, and copy them before any repair.",
-            Self::System(_) => "Check the resource limits of the process (ulimit -a).",
-        }
-    }
-}
 
 /// Why a member that has started is not serving.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -236,7 +189,7 @@ fn run(
     config.derive();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = config.check().map_err(StartError::Config).and_then(|()| {
-        let runtime = runtime.as_ref().map_err(run::classify(StartError::System))?;
+        let runtime = runtime.as_ref().map_err(classify(StartError::System))?;
         let is_abrupt = Arc::clone(&reporter.0.is_abrupt);
         let control = Control { stop, is_abrupt, reload: Arc::default(), report: &mut report };
         runtime.block_on(run::serve(&mut config, capacities, control))

@@ -36,7 +36,7 @@ use store::Shared;
 use telemetry::metrics::{Counter, Gauge, Page};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::Capacities;
+use crate::capacities::Capacities;
 
 /// The number of bytes that one semaphore permit represents.
 const UNIT_BYTES: usize = 1024;

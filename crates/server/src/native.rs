@@ -31,8 +31,8 @@ use proto::etcdserverpb::{DowngradeVersionTestRequest, InternalRaftRequest};
 use tokio::sync::watch;
 
 use crate::core::Core;
-use crate::tasks::Ticker;
-use crate::tasks::peers::other_members;
+use crate::members::other_members;
+use crate::periodic::Ticker;
 
 /// The check intervals: while members start, while native requests are unavailable, and while they
 /// are available.

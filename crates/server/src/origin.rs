@@ -5,8 +5,7 @@ use discovery::bootstrap::Bootstrapped;
 use member::Beginning;
 use storage::disk::Real;
 
-use crate::library::StartError;
-use crate::run::open_error;
+use crate::start_error::{StartError, open_error};
 use crate::startup;
 
 /// Stores the origin if the member joins a restored cluster. Call this before the WAL is created,

@@ -22,7 +22,7 @@ use store::Shared;
 use telemetry::trace::slow::Thresholds;
 use tokio::sync::{Notify, watch};
 
-use crate::command::log_notices;
+use crate::notices::log_notices;
 
 /// The slow-request threshold if the flag is 0 (etcd's `DefaultWarningUnaryRequestDuration`).
 const SLOW_REQUEST: Duration = Duration::from_millis(300);

@@ -29,7 +29,6 @@ use process::ports::{self, Bound, Port, PortError};
 use process::tls::{Endpoint, Tls};
 use storage::datadir::DataDir;
 use storage::disk::Real;
-use storage::{bolt, wal};
 use telemetry::metrics::{Measured, Metrics};
 use telemetry::observer::Reporter;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -38,16 +37,15 @@ use worker::bootstrap::StartError as OpenError;
 use crate::acceptor::Acceptor;
 use crate::api::{Api, Guards};
 use crate::auto_join::{AutoJoin, liveness};
+use crate::capacities::Capacities;
 use crate::connection::Service;
 use crate::core::{Core, Notifications, Options, Phase};
 use crate::damage::DamageReporter;
-use crate::library::StartError;
 use crate::local_socket::LocalSocket;
 use crate::peer_port::{self, PeerPort};
 use crate::reload::{self, Live};
-use crate::{
-    Capacities, backup, cluster, corruption, memory, origin, restore, startup, stop, tasks,
-};
+use crate::start_error::{StartError, classify, open_error};
+use crate::{backup, cluster, corruption, memory, origin, restore, startup, stop, tasks};
 
 /// How long a member may take to close its files after a failed start.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
@@ -373,26 +371,6 @@ async fn start_member(
     start(MemberConfig { are_peers_confirmed: true, ..plan }).map_err(failed)
 }
 
-/// Wraps the text of any error in the given variant of [`StartError`].
-pub(crate) fn classify<E: ToString>(variant: fn(String) -> StartError) -> impl Fn(E) -> StartError {
-    move |error| variant(error.to_string())
-}
-
-/// Classifies a failure to open the data directory. `is_forced` is `--force-new-cluster`.
-pub(crate) fn open_error(error: &OpenError, is_forced: bool) -> StartError {
-    let text = error.to_string();
-    match error {
-        OpenError::Log(wal::Error::Locked { .. })
-        | OpenError::Database(bolt::Error::Locked { .. }) => StartError::DataDirInUse(text),
-        OpenError::NotAMember(_) | OpenError::DuplicateMember => StartError::Discovery(text),
-        // etcd detects this state only with the flag, so the text begins with etcd's.
-        OpenError::LogBehind { .. } if is_forced => StartError::DataDir(format!(
-            "adjusted commit index is ahead of the last WAL entry: {text}"
-        )),
-        _ => StartError::DataDir(text),
-    }
-}
-
 /// A member that has started.
 struct Running {
     api: Arc<Api>,
@@ -531,7 +509,7 @@ async fn wait_published(member: &Member) {
 /// Runs `test` on a new member that accepts no clients.
 #[cfg(test)]
 pub(crate) async fn with_member(capacities: Capacities, test: impl AsyncFnOnce(&Arc<Api>)) {
-    crate::set_log_level(crate::LogLevel::Error);
+    logging::set_level(logging::Level::Error);
     let directory = tempfile::tempdir().unwrap();
     let mut config = Config::loopback(directory.path().join("data"));
     (config.unsafe_no_fsync, config.bcrypt_cost, config.memory_limit) = (true, 4, 1 << 30);

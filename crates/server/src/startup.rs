@@ -20,8 +20,8 @@ use storage::{bolt, wal};
 use tokio::runtime::Handle;
 use worker::bootstrap::FileOptions;
 
-use crate::library::StartError;
 use crate::memory;
+use crate::start_error::StartError;
 
 /// The size of a write-ahead log segment.
 const SEGMENT_BYTES: u64 = 64_000_000;

@@ -339,7 +339,7 @@ mod tests {
             let text = format!("//! Purpose.\n{code}");
             let found = crate::tidy::tests::findings("crates/core/node/src/a.rs", &text);
             assert!(found.iter().any(|found| found.contains(&expected)), "{code}: {found:?}");
-            expect_in("crates/server/src/a.rs", code, &[]);
+            expect_in("crates/serving/net/src/a.rs", code, &[]);
             expect_in("crates/core/node/tests/it/a.rs", code, &[]);
         }
     }
@@ -392,7 +392,7 @@ mod tests {
         for tree in ["testing/sim/src", "serving/peer/src/codec"] {
             expect_in(&format!("crates/{tree}/a.rs"), clock, found);
         }
-        for free in ["serving/peer", "serving/net", "server", "tools/cli"] {
+        for free in ["serving/peer", "serving/net", "tools/cli"] {
             expect_in(&format!("crates/{free}/src/a.rs"), clock, &[]);
         }
         for runner in ["crates/testing/sim/src/main.rs", "crates/testing/sim/src/runner.rs"] {

@@ -9,6 +9,7 @@
 mod bounds;
 mod crates;
 mod determinism;
+mod layers;
 mod platform;
 mod release;
 mod rust;
@@ -75,6 +76,7 @@ fn check(files: &[File], paths: &[String]) -> Vec<Finding> {
     for file in files {
         if file.path.ends_with(".rs") && !file.is_generated() {
             findings.extend(rust::check(file));
+            findings.extend(layers::check(file));
         }
         if file.path.ends_with(".md") {
             findings.extend(text::check_links(file, paths));

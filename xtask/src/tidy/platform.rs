@@ -7,7 +7,7 @@ use super::source::Line;
 use super::{File, Finding};
 
 /// The crates that may depend on Linux: `platform` itself, and one that only tests use.
-const EXEMPT: [&str; 2] = ["crates/core/platform/", "crates/testing/fuzz-decoders/"];
+const EXEMPT: [&str; 2] = ["crates/core/platform/", "crates/testing/"];
 
 /// Parts of names that only Linux has, or that select code by operating system.
 const NAMES: [&str; 23] = [

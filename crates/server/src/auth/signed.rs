@@ -11,7 +11,7 @@ use jwt::{Claims, Error, Keys, Method};
 use parking_lot::RwLock;
 
 use super::AuthInfo;
-use crate::tasks;
+use crate::periodic;
 
 /// The default TTL of a token.
 const TTL_DEFAULT: Duration = Duration::from_secs(300);
@@ -116,7 +116,7 @@ impl Signed {
         let keys = RwLock::new(Arc::new(keys));
         let paths = vec![options.public.clone(), options.private.clone()];
         let signed = Arc::new(Self { options, keys, verified: RwLock::default() });
-        tasks::on_file_change(&signed, paths, CHECK_INTERVAL, Self::reload);
+        periodic::on_file_change(&signed, paths, CHECK_INTERVAL, Self::reload);
         Ok(signed)
     }
 

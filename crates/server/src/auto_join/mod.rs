@@ -32,9 +32,8 @@ use tokio::sync::mpsc;
 use worker::bootstrap::{Identity, StartError as OpenError, create_with_id, read_cluster_id};
 use worker::join_record;
 
-use crate::library::StartError;
 use crate::peer_port::PeerPort;
-use crate::run::{classify, open_error};
+use crate::start_error::{StartError, classify, open_error};
 use crate::startup;
 use wait_log::WaitLog;
 

@@ -10,7 +10,7 @@ use platform::clock::SystemClock;
 use tokio::time::timeout;
 
 use super::wait_log::WaitLog;
-use crate::tasks::Ticker;
+use crate::periodic::Ticker;
 
 /// After this many failed probes in a row, the log explains why the learner is not promoted.
 const QUIET_PROBES_MAX: u32 = 10;

@@ -28,8 +28,8 @@ use storage::datadir::DataDir;
 use storage::disk::Real;
 use tokio::task::JoinSet;
 
-use crate::tasks::Ticker;
-use crate::tasks::peers::other_members;
+use crate::members::other_members;
+use crate::periodic::Ticker;
 use source::MemberSource;
 use threads::Threads;
 

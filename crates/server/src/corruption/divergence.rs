@@ -10,21 +10,18 @@
 //!
 //! *Absent.* The evaluation, which is in `node::requests::divergence`.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::{MemberId, Revision};
 use discovery::peers::readable;
 use node::requests::divergence::{Data, Own, Round, diverged, revision_to_ask};
-use parking_lot::Mutex;
-use telemetry::metrics::{Kind, Page};
 use tokio::time::{sleep, timeout};
 
 use super::{hash, peer_hash, silence};
 use crate::core::Core;
-use crate::tasks::peers::other_members;
+use crate::members::other_members;
 
 /// The time between comparisons while all members agree and stay connected.
 const INTERVAL: Duration = Duration::from_secs(300);
@@ -39,37 +36,6 @@ const PAUSE_FACTOR: u32 = 100;
 
 /// How many times longer than this member a peer may hash. Any further time counts as a stall.
 const PEER_SLOWDOWN_MAX: u32 = 20;
-
-/// The results of the comparisons.
-#[derive(Default)]
-pub(crate) struct Divergence {
-    reported: Mutex<BTreeSet<MemberId>>,
-    complete_rounds: AtomicU64,
-}
-
-impl Divergence {
-    /// The hexadecimal IDs of the members whose data differs.
-    pub(crate) fn ids(&self) -> Vec<String> {
-        self.reported.lock().iter().map(MemberId::to_string).collect()
-    }
-
-    pub(crate) fn show(&self, members: &[store::Member], page: &mut Page) {
-        let help = "Comparisons that have covered the data of all members.";
-        let rounds = self.complete_rounds.load(Ordering::Relaxed);
-        page.count("quorate_data_comparisons_total", help, &[], rounds);
-        for member in members {
-            let help = "1 if a comparison has found that the data of this member differs.";
-            let (id, value) = (member.id.to_string(), self.reported.lock().contains(&member.id));
-            page.sample(
-                "quorate_data_diverged",
-                help,
-                Kind::Gauge,
-                &[("server_id", &id)],
-                value.into(),
-            );
-        }
-    }
-}
 
 /// Compares until the member stops.
 pub(super) async fn watch(core: Arc<Core>) {

@@ -31,9 +31,9 @@ use proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
 use store::HashKv;
 
 use crate::core::Core;
+use crate::members::other_members;
 use crate::newest_view::with_newest_view;
-use crate::tasks::Ticker;
-use crate::tasks::peers::other_members;
+use crate::periodic::Ticker;
 
 /// Starts the default comparison, and the periodic checks that the flags enable.
 pub(crate) fn start(core: &Arc<Core>, config: &Config) {

@@ -20,10 +20,11 @@ use proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use store::auth::need::Judge;
 use store::{ApplyError, Shared};
 
-use super::peer::{CLUSTER_ID, PROTOBUF, member_list, refused_promotion, with_cluster_id};
+use super::peer::{PROTOBUF, member_list, refused_promotion};
 use crate::audit::{self, Name, Outcome};
 use crate::auth::{Caller, Origin};
 use crate::cluster::{leases, members};
+use crate::cluster_header::{CLUSTER_ID, with_cluster_id};
 use crate::pipeline::{Operation, Permit, Pipeline};
 
 /// The maximum body size of a request from another member.

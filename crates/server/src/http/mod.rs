@@ -24,7 +24,6 @@ use crate::pipeline::Pipeline;
 use crate::{gateway, v2};
 
 pub use health::is_probe;
-pub(crate) use peer::with_cluster_id;
 pub(crate) use probes::Probes;
 
 const JSON_UTF8: HeaderValue = HeaderValue::from_static("application/json; charset=utf-8");

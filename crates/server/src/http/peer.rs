@@ -3,11 +3,11 @@
 //! *Contract.* `server/etcdserver/api/etcdhttp/peer.go` and `version.go`, and
 //! `DowngradeEnabledHandler` of `server/etcdserver/server.go` of etcd v3.7.
 
+use base::MemberId;
 use base::etcd::VERSION;
-use base::{ClusterId, MemberId};
 use grpc::Body;
 use grpc::plain::response::{self, JSON};
-use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
+use http::{HeaderValue, Method, Response, StatusCode};
 use node::requests::Rejected;
 use node::{HealthReport, Priority};
 use peer::client::{BACKUP_STATUS_PATH, KNOWS_V2, MARKED, ORIGIN, STATE_PATH, show_round_trips};
@@ -15,9 +15,9 @@ use prost::Message as _;
 
 use crate::api::Api;
 use crate::cluster::members;
+use crate::cluster_header::with_cluster_id;
 use crate::overview;
 
-pub(super) const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 pub(super) const PROTOBUF: HeaderValue = HeaderValue::from_static("application/protobuf");
 const PLAIN: HeaderValue = HeaderValue::from_static("text/plain");
 
@@ -49,15 +49,6 @@ pub(super) async fn probe(api: &Api, method: &Method, path: &str) -> Option<Resp
         }
         _ => return None,
     })
-}
-
-/// Adds the cluster ID header to a response.
-pub(crate) fn with_cluster_id(cluster: ClusterId, mut response: Response<Body>) -> Response<Body> {
-    // A hexadecimal ID is always a valid header value.
-    if let Ok(id) = HeaderValue::from_str(&cluster.to_string()) {
-        response.headers_mut().insert(CLUSTER_ID, id);
-    }
-    response
 }
 
 /// The JSON with the versions of the server, the cluster and the data directory.

@@ -35,7 +35,7 @@ use store::auth::Need;
 use telemetry::metrics::Counter;
 
 use crate::core::Core;
-use crate::tasks;
+use crate::periodic;
 use rate::{Account, Cost};
 use rules::Rules;
 use stored::{Reservation, Stored};
@@ -188,7 +188,7 @@ pub(crate) fn start(limits: &Arc<Limits>, core: &Arc<Core>) {
     let rules = limits.rules.read().clone();
     limits.stored.limit(&rules.prefixes, core);
     let core = Arc::downgrade(core);
-    tasks::on_file_change(limits, vec![limits.path.clone()], CHECK_INTERVAL, move |limits| {
+    periodic::on_file_change(limits, vec![limits.path.clone()], CHECK_INTERVAL, move |limits| {
         let Some(core) = core.upgrade() else { return };
         match Rules::read(&limits.path) {
             Ok(rules) => {

@@ -12,74 +12,32 @@
 //! 3. An answer counts only if it names the member that was asked.
 
 mod metrics;
-mod next_start;
 pub(crate) mod own;
-mod settings;
 
 use std::io::ErrorKind;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::MemberId;
 use bytes::Bytes;
-use config::Config;
 use discovery::peers::readable;
 use net::Url;
 use net::http1::FullResponse;
 use node::requests::Rejected;
 use peer::client::{CallError, ClientError};
 use platform::clock::since_epoch;
-use process::tls::Tls;
 use prost::Message as _;
 use proto::quorate::v1::{MemberState, NewConnection, OverviewResponse};
-use tokio::sync::Mutex;
 
 use crate::api::Api;
-use crate::services::show_member;
+use crate::members::show_member;
+use crate::overview_state::ANSWER_TIMEOUT;
 
 /// For how long after its end a round answers further callers.
 const REUSE_TIME: Duration = Duration::from_millis(500);
 
-/// The time for a member to answer on its peer port, and again on its client port.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
-
 /// The number of a port's URLs that are tried. They share the timeout.
 const URLS_MAX: usize = 3;
-
-/// The end and the result of a round.
-type Round = (Instant, OverviewResponse);
-
-/// The state that the callers of [`members`] share.
-pub(crate) struct Overview {
-    latest: Arc<Mutex<Option<Round>>>,
-    observer: parking_lot::Mutex<diagnosis::Observer>,
-    settings: settings::Settings,
-    files: Arc<Mutex<next_start::Files>>,
-    tls: Arc<Tls>,
-    /// The client for the members' client ports. It is created when an etcd member needs it.
-    metrics_client: OnceLock<peer::Client>,
-}
-
-impl Overview {
-    pub(crate) fn new(tls: Arc<Tls>, config: &Config) -> Self {
-        Self {
-            latest: Arc::default(),
-            observer: parking_lot::Mutex::default(),
-            settings: settings::Settings::of(config),
-            files: next_start::Files::of(config),
-            tls,
-            metrics_client: OnceLock::new(),
-        }
-    }
-
-    fn metrics_client(&self) -> Result<&peer::Client, String> {
-        if let Some(client) = self.metrics_client.get() {
-            return Ok(client);
-        }
-        let dialer = Arc::new(self.tls.dial_clients(&["http/1.1"])?);
-        Ok(self.metrics_client.get_or_init(|| peer::Client::new(dialer, ANSWER_TIMEOUT)))
-    }
-}
 
 /// The recent state of every member, in the order of the member list, and the diagnosis.
 pub(crate) async fn members(api: &Arc<Api>) -> Result<OverviewResponse, Rejected> {

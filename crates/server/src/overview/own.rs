@@ -4,11 +4,11 @@ use proto::quorate::v1::{ClockOffset, Counters, MemberState, Readings};
 use telemetry::metrics::Histogram;
 
 use crate::api::Api;
-use crate::services::own_status;
+use crate::status::own_status;
 
 /// The state without the entry of the member list, which the asking member adds.
 pub(crate) async fn state(api: &Api) -> MemberState {
-    let next_start = tokio::time::timeout(super::ANSWER_TIMEOUT / 2, super::next_start::check(api));
+    let next_start = tokio::time::timeout(super::ANSWER_TIMEOUT / 2, api.overview.next_start());
     let (readings, next_start) = tokio::join!(readings(api), next_start);
     MemberState {
         readings: readings.map(|it| Readings { next_start: next_start.ok().flatten(), ..it }),
@@ -27,7 +27,7 @@ async fn readings(api: &Api) -> Option<Readings> {
     let mut text = tokio::time::timeout(super::ANSWER_TIMEOUT / 2, scrape).await.ok()??;
     let bytes = std::iter::from_fn(|| text.next_piece()).collect::<Vec<_>>().concat();
     let metrics = diagnosis::metrics::select(&String::from_utf8_lossy(&bytes)).0;
-    let settings = api.overview.settings.current(api);
+    let settings = api.overview.settings.current(&api.options.live, &api.certificates, &api.auth);
     Some(Readings { metrics, settings, clock: Some(ClockOffset::default()), ..Readings::default() })
 }
 

@@ -29,9 +29,8 @@ use worker::staging::Staging;
 
 use crate::auto_join::wait_log::WaitLog;
 use crate::auto_join::{file_error, fresh_rng, listed, settings};
-use crate::library::StartError;
 use crate::peer_port::PeerPort;
-use crate::run::classify;
+use crate::start_error::{StartError, classify};
 use crate::startup;
 
 const WAITING: &str = "restore: waiting for the other members";

@@ -13,24 +13,15 @@ use super::Admitted;
 use super::call::Call;
 use crate::api::Api;
 use crate::cluster::members;
+use crate::members::show_member;
 
 /// The response header of the Cluster service, in which etcd leaves the revision at 0.
 fn header(api: &Api) -> Option<ResponseHeader> {
     Some(ResponseHeader { revision: 0, ..api.header() })
 }
 
-pub(crate) fn show(member: store::Member) -> Member {
-    Member {
-        id: member.id.get(),
-        name: member.name,
-        peer_ur_ls: member.peer_urls,
-        client_ur_ls: member.client_urls,
-        is_learner: member.is_learner,
-    }
-}
-
 fn show_all(members: Vec<store::Member>) -> Vec<Member> {
-    members.into_iter().map(show).collect()
+    members.into_iter().map(show_member).collect()
 }
 
 pub(super) fn list((permit, _): Admitted<'_, MemberListRequest>) -> EncodedResponse {
@@ -45,7 +36,7 @@ pub(super) async fn add(call: &mut Call, message: Bytes) -> Result<EncodedRespon
     if let Some(record) = call.operation.record() {
         record.about_member = member.id.get();
     }
-    let (member, members) = (Some(show(member)), show_all(members));
+    let (member, members) = (Some(show_member(member)), show_all(members));
     Ok(EncodedResponse::of(&MemberAddResponse { header, member, members }))
 }
 

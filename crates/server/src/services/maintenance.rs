@@ -3,15 +3,14 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use base::etcd::VERSION;
 use base::{MemberId, Revision};
 use grpc::{EncodedResponse, Status};
 use node::requests::Rejected;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::{
-    AlarmMember, AlarmType, DefragmentRequest, DefragmentResponse, DowngradeInfo, DowngradeRequest,
-    DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
-    MoveLeaderResponse, StatusRequest, StatusResponse,
+    DefragmentRequest, DefragmentResponse, DowngradeRequest, DowngradeResponse, HashKvRequest,
+    HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest, MoveLeaderResponse,
+    StatusRequest,
 };
 
 use super::Admitted;
@@ -19,53 +18,10 @@ use crate::api::Api;
 use crate::cluster::downgrade;
 use crate::corruption;
 use crate::newest_view::with_newest_view;
-
-/// Formats an alarm in the protobuf text format, as Go prints it.
-pub(crate) fn alarm_text(alarm: &AlarmMember) -> String {
-    let kind = AlarmType::try_from(alarm.alarm).unwrap_or_default();
-    match (alarm.member_id, kind) {
-        (0, AlarmType::None) => String::new(),
-        (0, kind) => format!("alarm:{}", kind.as_str_name()),
-        (id, AlarmType::None) => format!("memberID:{id}"),
-        (id, kind) => format!("memberID:{id} alarm:{}", kind.as_str_name()),
-    }
-}
+use crate::status::own_status;
 
 pub(super) fn status((api, _): Admitted<'_, StatusRequest>) -> EncodedResponse {
     EncodedResponse::of(&own_status(api))
-}
-
-pub(crate) fn own_status(api: &Api) -> StatusResponse {
-    let status = api.member.status();
-    let downgrade = api.store.downgrade();
-    let mut errors = Vec::new();
-    if status.leader == MemberId::NONE {
-        errors.push(Rejected::NoLeader.to_string());
-    }
-    errors.extend(api.store.alarms().iter().map(alarm_text));
-    let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-    let quota = match api.options.live.quota_backend_bytes() {
-        0 => api.store.quota().map_or(0, signed),
-        given => given,
-    };
-    StatusResponse {
-        header: Some(api.header()),
-        version: VERSION.to_owned(),
-        db_size: signed(api.store.db_size()),
-        leader: status.leader.get(),
-        raft_index: status.committed.get(),
-        raft_term: status.term.get(),
-        raft_applied_index: status.applied.get(),
-        errors,
-        db_size_in_use: signed(api.store.db_size_in_use()),
-        is_learner: status.is_learner,
-        storage_version: api.store.storage_version().unwrap_or_default(),
-        db_size_quota: quota,
-        downgrade_info: Some(DowngradeInfo {
-            enabled: downgrade.enabled,
-            target_version: downgrade.target_version,
-        }),
-    }
 }
 
 /// Shrinks the database file by a small step with each commit, so that no request is blocked.
@@ -160,18 +116,4 @@ pub(super) async fn downgrade(
     }
     let version = downgrade::response_version(api)?;
     Ok(EncodedResponse::of(&DowngradeResponse { header: Some(api.header()), version }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn alarms_have_gos_text() {
-        let text = |member_id, alarm: AlarmType| {
-            alarm_text(&AlarmMember { member_id, alarm: alarm as i32 })
-        };
-        assert_eq!(text(5, AlarmType::Nospace), "memberID:5 alarm:NOSPACE");
-        assert_eq!(text(0, AlarmType::Corrupt), "alarm:CORRUPT");
-    }
 }

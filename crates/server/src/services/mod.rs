@@ -60,8 +60,6 @@ use call::Call;
 use explore::{Find, History, List, Usage};
 use stream::Stream;
 
-pub(crate) use cluster::show as show_member;
-pub(crate) use maintenance::own_status;
 pub(crate) use watch_response::is_sent_twice;
 
 /// Serves one gRPC request, which comes from an HTTP/2 connection or from the gateway.

@@ -214,7 +214,7 @@ impl Requests {
         self.resumed_at = self.resumed_at.map(|_| Instant::now());
         match admitted {
             Ok(permit) => {
-                crate::future_watch::check(&permit, &request, call.peer());
+                permit.future_watches.check(&permit.core, &request, call.peer());
                 // If users or roles changed during the admission, the next response triggers a
                 // recheck.
                 self.checked_at = self.checked_at.min(permit.checked_at());

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use base::{ClusterId, MemberId};
 use config::Config;
-use discovery::peers::{self, Address};
+use discovery::peers::{self};
 use member::Member;
 use net::Url;
 use node::HealthReport;
@@ -20,7 +20,8 @@ use peer::client::Cluster;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::Ticker;
+use crate::members::other_members;
+use crate::periodic::Ticker;
 
 /// How often, and for how long, a starting member checks whether its peers are connected.
 const CONNECTED_POLL: Duration = Duration::from_millis(50);
@@ -32,12 +33,6 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a leader asks the members for their health, and how long it waits for an answer.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The IDs and peer URLs of all other members.
-pub(crate) fn other_members(member: &Member) -> Vec<Address> {
-    let others = member.store().members().into_iter().filter(|other| other.id != member.id());
-    others.map(|other| (other.id, other.peer_urls)).collect()
-}
 
 /// Shortens the first election timeout of a member that has just started and is connected to its
 /// peers. If there were a leader, its heartbeat would have arrived by then.

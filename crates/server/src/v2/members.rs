@@ -20,7 +20,7 @@ use super::response::to_json;
 use super::{Call, Demand, MEMBERS, refuse_method};
 use crate::api::Api;
 use crate::cluster::members;
-use crate::http::with_cluster_id;
+use crate::cluster_header::with_cluster_id;
 use crate::pipeline::{Operation, Permit};
 
 /// The maximum body size of a request about a member.

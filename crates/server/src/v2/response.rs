@@ -17,7 +17,7 @@ use node::requests::Rejected;
 use store::v2::{Code, Event, Refused, Shown};
 
 use crate::api::Api;
-use crate::http::with_cluster_id;
+use crate::cluster_header::with_cluster_id;
 
 const ETCD_INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
 const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");

@@ -24,7 +24,7 @@ use super::access::{self, Permission};
 use super::keys::change;
 use super::response::{Failure, to_json};
 use super::{AUTH, Call, Demand, refuse_method};
-use crate::http::with_cluster_id;
+use crate::cluster_header::with_cluster_id;
 use crate::pipeline::Permit;
 
 pub(super) use role::Role;

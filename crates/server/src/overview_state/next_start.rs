@@ -14,7 +14,6 @@ use proto::quorate::v1::NextStart;
 use storage::datadir::DataDir;
 use tokio::sync::Mutex;
 
-use crate::api::Api;
 use crate::{auth, startup};
 
 /// What a start reads, apart from the TLS files.
@@ -36,7 +35,7 @@ impl Files {
         Arc::new(Mutex::new(Self { inodes: inodes(&directory), directory, auth_token }))
     }
 
-    fn examine(&self, tls: &Tls) -> Option<NextStart> {
+    pub(super) fn examine(&self, tls: &Tls) -> Option<NextStart> {
         if check_writable(&self.directory).is_err() {
             return Some(NextStart {
                 obstacles: vec!["Its data directory is not writable.".into()],
@@ -55,11 +54,4 @@ impl Files {
         let failed = parts.into_iter().filter(|(is_intact, _)| !is_intact);
         Some(NextStart { obstacles: failed.map(|(_, text)| text.to_owned()).collect() })
     }
-}
-
-/// Reads the files as they are now.
-pub(super) async fn check(api: &Api) -> Option<NextStart> {
-    let files = Arc::clone(&api.overview.files).lock_owned().await;
-    let tls = Arc::clone(&api.overview.tls);
-    tokio::task::spawn_blocking(move || files.examine(&tls)).await.ok()?
 }

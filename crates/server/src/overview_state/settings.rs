@@ -13,7 +13,9 @@ use net::Url;
 use proto::quorate::v1::Setting;
 use sha2::{Digest as _, Sha256};
 
-use crate::api::Api;
+use crate::auth::Authenticator;
+use crate::certificates::Certificates;
+use crate::reload::Live;
 
 /// The part of a SHA-256 digest that is shown.
 const FINGERPRINT_BYTES: usize = 8;
@@ -58,22 +60,25 @@ impl Settings {
     }
 
     /// The settings in effect, including those that are reloaded.
-    pub(super) fn current(&self, api: &Api) -> Vec<Setting> {
+    pub(crate) fn current(
+        &self,
+        live: &Live,
+        certificates: &Certificates,
+        auth: &Authenticator,
+    ) -> Vec<Setting> {
         let mut all = self.fixed.clone();
-        let retention = match *api.options.live.retention().borrow() {
+        let retention = match *live.retention().borrow() {
             Some(Retention::Revisions(count)) => format!("{count} revisions"),
             Some(Retention::Period(period)) => go::format_duration(period),
             None => go::format_duration(Duration::ZERO),
         };
         all.push(setting(settings::RETENTION, retention));
         for (name, file) in &self.ca_files {
-            let authorities = api.certificates.authorities(file);
+            let authorities = certificates.authorities(file);
             let sorted = BTreeSet::from_iter(authorities.iter().map(|der| fingerprint(der)));
             all.push(setting(name, format!("[{}]", Vec::from_iter(sorted).join(" "))));
         }
-        all.extend(
-            api.auth.public_key().map(|key| setting(settings::TOKEN_KEY, fingerprint(&key))),
-        );
+        all.extend(auth.public_key().map(|key| setting(settings::TOKEN_KEY, fingerprint(&key))));
         all
     }
 }

@@ -1,0 +1,56 @@
+//! What `overview` keeps between its rounds.
+
+mod next_start;
+mod settings;
+
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use config::Config;
+use process::tls::Tls;
+use proto::quorate::v1::{NextStart, OverviewResponse};
+use tokio::sync::Mutex;
+
+/// The time for a member to answer on its peer port, and again on its client port.
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// The end and the result of a round.
+type Round = (Instant, OverviewResponse);
+
+/// The state that the callers of `Overview` share.
+pub(crate) struct Overview {
+    pub(crate) latest: Arc<Mutex<Option<Round>>>,
+    pub(crate) observer: parking_lot::Mutex<diagnosis::Observer>,
+    pub(crate) settings: settings::Settings,
+    files: Arc<Mutex<next_start::Files>>,
+    tls: Arc<Tls>,
+    /// The client for the members' client ports. It is created when an etcd member needs it.
+    metrics_client: OnceLock<peer::Client>,
+}
+
+impl Overview {
+    pub(crate) fn new(tls: Arc<Tls>, config: &Config) -> Self {
+        Self {
+            latest: Arc::default(),
+            observer: parking_lot::Mutex::default(),
+            settings: settings::Settings::of(config),
+            files: next_start::Files::of(config),
+            tls,
+            metrics_client: OnceLock::new(),
+        }
+    }
+
+    /// Examines the files of the next start as they are now.
+    pub(crate) async fn next_start(&self) -> Option<NextStart> {
+        let (files, tls) = (Arc::clone(&self.files).lock_owned().await, Arc::clone(&self.tls));
+        tokio::task::spawn_blocking(move || files.examine(&tls)).await.ok()?
+    }
+
+    pub(crate) fn metrics_client(&self) -> Result<&peer::Client, String> {
+        if let Some(client) = self.metrics_client.get() {
+            return Ok(client);
+        }
+        let dialer = Arc::new(self.tls.dial_clients(&["http/1.1"])?);
+        Ok(self.metrics_client.get_or_init(|| peer::Client::new(dialer, ANSWER_TIMEOUT)))
+    }
+}
