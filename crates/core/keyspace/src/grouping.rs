@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use base::key::End;
 use bytes::Bytes;
 use proto::quorate::v1::TopRequest;
 
@@ -71,10 +72,10 @@ impl Grouping {
 
 /// The longest prefix that all keys of a range have.
 fn shared_prefix<'a>(key: &'a [u8], range_end: &[u8]) -> &'a [u8] {
-    match range_end {
-        [] => key,
-        [0] => &[],
-        _ => {
+    match End::of(range_end) {
+        End::Single => key,
+        End::Unbounded => &[],
+        End::Before(_) => {
             let equal = key.iter().zip(range_end).take_while(|(a, b)| a == b).count();
             match (&key[equal..], &range_end[equal..]) {
                 // The range ends where a prefix ends. That prefix may have trailing 0xff bytes.

@@ -6,7 +6,7 @@
 //!
 //! *Contract.* The field names of Kubernetes' `audit.k8s.io/v1` policy, where they apply here.
 
-use base::key::prefix_end;
+use base::key::{KeyRange, prefix_end};
 use config::rule_file::{Node, RuleFile, Users};
 use grpc::method::METHODS;
 
@@ -201,7 +201,7 @@ fn covers(prefix: &str, key: &[u8], end: &[u8]) -> bool {
 /// Whether the range can contain a key that starts with the prefix.
 fn overlaps(prefix: &str, key: &[u8], end: &[u8]) -> bool {
     let prefix = prefix.as_bytes();
-    key.starts_with(prefix) || !end.is_empty() && key <= prefix && (end == [0] || end > prefix)
+    key.starts_with(prefix) || KeyRange::new(key, end).contains(prefix)
 }
 
 #[cfg(test)]

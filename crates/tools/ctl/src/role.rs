@@ -2,7 +2,7 @@
 //!
 //! *Invariants.* As in etcdctl, these commands have no timeout: they wait until a member responds.
 
-use base::key::prefix_end;
+use base::key::{End, prefix_end};
 use cli::command::{Arg, Call, Command, Group, utf8};
 use cli::failure::{Outcome, bad_args};
 use cli::flag::{Flag, Values};
@@ -176,10 +176,10 @@ async fn revoke_permission(call: &mut Call) -> Outcome {
 
 /// The message for a revoked permission. It is bytes, because keys need not be UTF-8.
 fn revoked(role: &str, key: &[u8], end: &[u8]) -> Arg {
-    let (what, end) = match end {
-        b"" => (&b"key "[..], Vec::new()),
-        b"\0" => (&b"range ["[..], b", <open ended>".to_vec()),
-        end => (&b"range ["[..], [b", ", end, b")"].concat()),
+    let (what, end) = match End::of(end) {
+        End::Single => (&b"key "[..], Vec::new()),
+        End::Unbounded => (&b"range ["[..], b", <open ended>".to_vec()),
+        End::Before(end) => (&b"range ["[..], [b", ", end, b")"].concat()),
     };
     [b"Permission of ", what, key, &end, b" is revoked from role ", role.as_bytes()].concat()
 }

@@ -4,7 +4,7 @@
 //! etcdctl has no such command.
 
 use base::go;
-use base::key::prefix_end;
+use base::key::{End, KeyRange, prefix_end};
 use cli::command::{Call, Command, utf8};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
@@ -31,30 +31,21 @@ pub(super) static WHY: Command = Command {
 /// The name of a role, and one of the role's permissions.
 type Granted = (String, Permission);
 
-/// The exclusive end of a key range, or `None` if the range is unbounded.
-fn end(key: &[u8], range_end: &[u8]) -> Option<Vec<u8>> {
-    match range_end {
-        [] => Some([key, &[0]].concat()),
-        [0] => None,
-        end => Some(end.to_vec()),
-    }
-}
-
 fn describe(key: &[u8], range_end: &[u8]) -> String {
-    match range_end {
-        [] => go::quote(key),
-        [0] => format!("[{}, …)", go::quote(key)),
-        end => format!("[{}, {})", go::quote(key), go::quote(end)),
+    match End::of(range_end) {
+        End::Single => go::quote(key),
+        End::Unbounded => format!("[{}, …)", go::quote(key)),
+        End::Before(end) => format!("[{}, {})", go::quote(key), go::quote(end)),
     }
 }
 
 /// The permissions that together cover a key range. The error is the first key that no permission
 /// covers.
 fn cover(granted: &[Granted], key: &[u8], range_end: &[u8]) -> Result<Vec<Granted>, Vec<u8>> {
-    let last = end(key, range_end);
+    let last = KeyRange::new(key, range_end).exclusive_end();
     let (mut at, mut used) = (key.to_vec(), Vec::new());
     loop {
-        let ends = |(_, has): &Granted| end(&has.key, &has.range_end);
+        let ends = |(_, has): &Granted| KeyRange::new(&has.key, &has.range_end).exclusive_end();
         let reaches = |one: &&Granted| {
             one.1.key[..] <= at[..] && ends(one).is_none_or(|end| end[..] > at[..])
         };

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base::key::End;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
@@ -238,7 +239,9 @@ fn run<'a>(request: &'a TxnRequest, before: DeletedFrom<'a>) -> Outcome<'a> {
 fn run_ops<'a>(ops: &'a [RequestOp], mut deleted: DeletedFrom<'a>) -> Outcome<'a> {
     for op in ops {
         match &op.request {
-            Some(Request::RequestDeleteRange(delete)) if &delete.range_end[..] == b"\0" => {
+            Some(Request::RequestDeleteRange(delete))
+                if End::of(&delete.range_end) == End::Unbounded =>
+            {
                 deleted = deleted.with(&delete.key);
             }
             Some(Request::RequestPut(put))

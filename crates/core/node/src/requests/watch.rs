@@ -32,6 +32,7 @@ use std::sync::atomic::AtomicUsize;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use base::key::KeyRange;
 use base::mutant::{Mutant, is_on};
 use base::{ClusterId, MemberId, Revision, Rng, Term, WatchId};
 use bytes::Bytes;
@@ -285,12 +286,9 @@ impl WatchStream {
         // Copy the key: a watcher is long-lived, and a slice would keep the request buffer alive.
         let key = if request.key.is_empty() { &[0] } else { &request.key[..] };
         let key = Bytes::copy_from_slice(key);
-        let is_empty = !request.range_end.is_empty()
-            && request.range_end[..] != [0]
-            && key >= request.range_end;
         let refusal = if request.start_revision < 0 {
             Some(COMPACTED)
-        } else if is_empty {
+        } else if KeyRange::new(&key, &request.range_end).is_empty() {
             Some(RANGE_EMPTY)
         } else if WatchId(request.watch_id) == NO_WATCH {
             Some(RESERVED_ID)

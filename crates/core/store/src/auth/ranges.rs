@@ -1,10 +1,11 @@
 //! A sorted set of disjoint key ranges.
 
+use base::key::End;
 use bytes::Bytes;
 
 /// Whether `range_end` is the special value that means "all keys from the start key onwards".
 pub(super) fn is_open(range_end: &[u8]) -> bool {
-    range_end == [0]
+    End::of(range_end) == End::Unbounded
 }
 
 /// Whether `key` is below the range end `end`. An empty `end` is unbounded.

@@ -17,6 +17,7 @@
 //!
 //! *Contract.* `server/storage/mvcc/index.go` of etcd v3.7.
 
+pub(crate) use base::key::End;
 use base::mutant::{Mutant, is_on};
 use base::{LeaseId, Revision};
 
@@ -32,36 +33,6 @@ use crate::sync::RwLock;
 
 /// The most keys that a reader visits before it releases the index lock.
 pub(crate) const VISIT_MAX: usize = if cfg!(feature = "interleave") { 2 } else { 1024 };
-
-/// The end of a key range.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End<'a> {
-    /// The range consists of its start key only.
-    Single,
-    /// The range ends before this key.
-    Before(&'a [u8]),
-    /// The range includes all keys from its start key onwards.
-    Unbounded,
-}
-
-impl<'a> End<'a> {
-    /// Interprets the `range_end` field of a request.
-    pub(crate) fn of(range_end: &'a [u8]) -> Self {
-        match range_end {
-            [] => Self::Single,
-            [0] => Self::Unbounded,
-            end => Self::Before(end),
-        }
-    }
-
-    pub(super) fn covers(self, key: &[u8]) -> bool {
-        match self {
-            Self::Single => false,
-            Self::Before(end) => key < end,
-            Self::Unbounded => true,
-        }
-    }
-}
 
 /// The progress that [`Index::compact_chunk`] reports.
 #[derive(Debug, Clone, PartialEq, Eq)]

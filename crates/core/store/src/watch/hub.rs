@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base::key::{End, KeyRange};
 use base::mutant::{Mutant, is_on};
 use base::{Revision, WatchId};
 use bytes::Bytes;
@@ -41,10 +42,10 @@ pub struct Watched {
 
 impl Watched {
     pub(super) fn scope(&self) -> Scope {
-        match &self.range_end[..] {
-            [] => Scope::Key(self.key.clone()),
-            [0] => Scope::Range(Interval { start: self.key.clone(), end: None }),
-            _ => Scope::Range(Interval {
+        match End::of(&self.range_end) {
+            End::Single => Scope::Key(self.key.clone()),
+            End::Unbounded => Scope::Range(Interval { start: self.key.clone(), end: None }),
+            End::Before(_) => Scope::Range(Interval {
                 start: self.key.clone(),
                 end: Some(self.range_end.clone()),
             }),
@@ -53,11 +54,7 @@ impl Watched {
 
     /// Whether `key` is in the watched range, ignoring the filter.
     pub fn covers(&self, key: &[u8]) -> bool {
-        match &self.range_end[..] {
-            [] => self.key == key,
-            [0] => &self.key[..] <= key,
-            end => &self.key[..] <= key && key < end,
-        }
+        KeyRange::new(&self.key, &self.range_end).contains(key)
     }
 }
 

@@ -12,6 +12,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use base::key::KeyRange;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -37,11 +38,7 @@ pub(super) struct Range {
 
 impl Range {
     fn is_before(&self, key: &[u8]) -> bool {
-        match &self.end[..] {
-            [] => self.key < key,
-            [0] => false,
-            end => end <= key,
-        }
+        KeyRange::new(&self.key, &self.end).is_before(key)
     }
 
     /// Whether the two ranges have a key in common.

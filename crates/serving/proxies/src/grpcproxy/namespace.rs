@@ -6,7 +6,7 @@
 //! *Contract.* `client/v3/namespace` of etcd v3.7, except that locks and elections get the prefix
 //! too.
 
-use base::key::prefix_end;
+use base::key::{End, prefix_end};
 use bytes::Bytes;
 use node::requests::Rejected;
 use proto::etcdserverpb::request_op::Request;
@@ -36,10 +36,10 @@ impl Namespace {
     /// Adds the prefix to both ends of a range. An unbounded range ends where the namespace ends.
     pub(super) fn add_prefixes(&self, key: &mut Bytes, end: &mut Bytes) {
         self.add_prefix(key);
-        match &end[..] {
-            [] => {}
-            [0] => *end = prefix_end(&self.0).into(),
-            _ => self.add_prefix(end),
+        match End::of(end) {
+            End::Single => {}
+            End::Unbounded => *end = prefix_end(&self.0).into(),
+            End::Before(_) => self.add_prefix(end),
         }
     }
 

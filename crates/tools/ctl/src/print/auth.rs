@@ -1,7 +1,7 @@
 //! Prints the responses about users, roles and permissions, in the formats that etcdctl supports.
 
 use base::go;
-use base::key::prefix_end;
+use base::key::{End, prefix_end};
 use prost::Message;
 use proto::authpb::{Permission, permission::Type};
 use proto::etcdserverpb as pb;
@@ -130,10 +130,10 @@ fn role(name: &str, perms: &[Permission]) -> Vec<u8> {
 }
 
 fn range(key: &[u8], end: &[u8]) -> Vec<u8> {
-    let mut out = match end {
-        b"" => return [b"\t", key, b"\n"].concat(),
-        b"\0" => [b"\t[", key, b", <open ended>"].concat(),
-        end => [b"\t[", key, b", ", end, b")"].concat(),
+    let mut out = match End::of(end) {
+        End::Single => return [b"\t", key, b"\n"].concat(),
+        End::Unbounded => [b"\t[", key, b", <open ended>"].concat(),
+        End::Before(end) => [b"\t[", key, b", ", end, b")"].concat(),
     };
     if !key.is_empty() && prefix_end(key) == end {
         out.extend([b" (prefix ", key, b")"].concat());

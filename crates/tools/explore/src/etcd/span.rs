@@ -3,7 +3,7 @@
 //! *Contract.* `server/auth/range_perm_cache.go` of etcd v3.7: a range is permitted if the user's
 //! permissions together cover it.
 
-use base::key::prefix_end;
+use base::key::{KeyRange, prefix_end};
 use bytes::Bytes;
 use proto::authpb::Permission;
 use proto::authpb::permission::Type;
@@ -84,11 +84,7 @@ pub(crate) async fn readable(
 fn covered(permissions: &[Permission], wanted: &Span) -> Vec<Span> {
     let reads = permissions.iter().filter(|it| it.perm_type != Type::Write as i32);
     let granted = reads.map(|it| {
-        let end = match &it.range_end[..] {
-            [] => Some(successor(&it.key)),
-            [0] => None,
-            _ => Some(it.range_end.clone()),
-        };
+        let end = KeyRange::new(&it.key, &it.range_end).exclusive_end().map(Bytes::from);
         Span { start: it.key.clone(), end }
     });
     let mut parts: Vec<Span> = granted.filter_map(|span| span.intersect(wanted)).collect();
