@@ -22,6 +22,7 @@ use crate::limits::Limits;
 use crate::memory::Memory;
 use crate::native::Native;
 use crate::overview_state::Overview;
+use crate::start_error::StartError;
 use crate::top::Top;
 
 /// The maximum number of calls that wait for a lock or an election. Each waiter holds a call, a key
@@ -37,7 +38,7 @@ pub(crate) struct Guards {
 
 impl Guards {
     /// Builds the guards from the flags, and reads the files that the flags name.
-    pub(crate) fn new(config: &Config) -> Result<Self, String> {
+    pub(crate) fn new(config: &Config) -> Result<Self, StartError> {
         let auth = Authenticator::new(config)?;
         Ok(Self {
             auth,

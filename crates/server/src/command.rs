@@ -88,9 +88,10 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
 }
 
 /// Converts the arguments to UTF-8. A lossy conversion could turn a path into that of another file.
-fn to_utf8(words: Vec<OsString>) -> Result<Vec<String>, String> {
+fn to_utf8(words: Vec<OsString>) -> Result<Vec<String>, StartError> {
     let text = |word: OsString| {
-        word.into_string().map_err(|word| format!("argument {word:?} is not UTF-8"))
+        word.into_string()
+            .map_err(|word| StartError::Config(format!("argument {word:?} is not UTF-8")))
     };
     words.into_iter().map(text).collect()
 }
@@ -302,6 +303,9 @@ mod tests {
         assert_eq!(to_utf8(vec!["--name=\u{e4}".into()]), Ok(vec!["--name=\u{e4}".to_owned()]));
         let word = OsString::from_vec(b"--data-dir=/a\xff".to_vec());
         let message = "argument \"--data-dir=/a\\xFF\" is not UTF-8";
-        assert_eq!(to_utf8(vec!["--name=a".into(), word]), Err(message.to_owned()));
+        assert_eq!(
+            to_utf8(vec!["--name=a".into(), word]),
+            Err(StartError::Config(message.to_owned()))
+        );
     }
 }

@@ -170,7 +170,7 @@ impl Native {
         }
         // Never mark twice: a member that ran `native-exit` would get its own empty v2 tree.
         if !core.store.is_native() && !self.is_another_marked() {
-            mark(core).await.map_err(NotReady::Temporary)?;
+            mark(core).await?;
         }
         for _ in 0..VIEWS_MAX {
             self.ask(core, &self.unconfirmed(core)).await?;
@@ -302,7 +302,7 @@ fn check_versions(id: MemberId, versions: Option<&Versions>) -> Result<(), NotRe
 }
 
 /// Marks the directories of all members, so that etcd does not open them.
-async fn mark(core: &Core) -> Result<(), String> {
+async fn mark(core: &Core) -> Result<(), NotReady> {
     logging::warn(
         "marking the data directories of all members for the first write to the v2 API: etcd will \
          not open them, or their snapshots, until `quorate utl native-exit` has been run",
@@ -313,8 +313,8 @@ async fn mark(core: &Core) -> Result<(), String> {
         downgrade_version_test: Some(mark),
         ..InternalRaftRequest::default()
     };
-    core.propose(request).await.map_err(|error| error.to_string())?;
-    core.member.commit_now().await.map_err(|error| error.to_string())?;
+    core.propose(request).await.map_err(|error| NotReady::Temporary(error.to_string()))?;
+    core.member.commit_now().await.map_err(|error| NotReady::Temporary(error.to_string()))?;
     // The mark becomes visible once the apply thread has received the commit's receipt.
     for _ in 0..VIEWS_MAX {
         if core.store.is_native() {
@@ -322,7 +322,8 @@ async fn mark(core: &Core) -> Result<(), String> {
         }
         tokio::time::sleep(VIEW_INTERVAL).await;
     }
-    Err("this member's data directory is not yet marked for the v2 API; try again".to_owned())
+    let reason = "this member's data directory is not yet marked for the v2 API; try again";
+    Err(NotReady::Temporary(reason.to_owned()))
 }
 
 /// While this member leads, removes v2 keys whose TTL has expired.

@@ -23,6 +23,7 @@ use telemetry::trace::slow::Thresholds;
 use tokio::sync::{Notify, watch};
 
 use crate::notices::log_notices;
+use crate::start_error::StartError;
 
 /// The slow-request threshold if the flag is 0 (etcd's `DefaultWarningUnaryRequestDuration`).
 const SLOW_REQUEST: Duration = Duration::from_millis(300);
@@ -39,7 +40,7 @@ pub(crate) struct Live {
 
 impl Live {
     /// Takes the initial values from `config`. Fails if the compaction retention is invalid.
-    pub(crate) fn of(config: &Config) -> Result<Self, String> {
+    pub(crate) fn of(config: &Config) -> Result<Self, StartError> {
         let live = Self {
             thresholds: Arc::default(),
             quota_backend_bytes: AtomicI64::new(0),
@@ -50,8 +51,8 @@ impl Live {
         Ok(live)
     }
 
-    fn set(&self, config: &Config) -> Result<(), String> {
-        let retention = config.retention()?;
+    fn set(&self, config: &Config) -> Result<(), StartError> {
+        let retention = config.retention().map_err(StartError::Config)?;
         let slow_request = match config.warning_unary_request_duration {
             Duration::ZERO => SLOW_REQUEST,
             given => given,
@@ -97,6 +98,7 @@ pub(crate) async fn follow(
         let Ok(reloaded) = tokio::task::spawn_blocking(move || asked.reload()).await else {
             continue;
         };
+        let reloaded = reloaded.map_err(StartError::Config);
         match reloaded.and_then(|reloaded| live.set(&reloaded.config).map(|()| reloaded)) {
             Ok(reloaded) => {
                 running.adopt(&reloaded.config);
@@ -107,7 +109,7 @@ pub(crate) async fn follow(
                 "failed to reload the configuration file; keeping the previous settings",
             )
             .field("path", &running.config_file)
-            .field("error", &reason)
+            .text("error", &reason)
             .emit(),
         }
     }

@@ -157,7 +157,7 @@ impl Prepared {
     /// connections from other members.
     async fn prepare(config: &mut Config) -> Result<Self, StartError> {
         let directory = startup::directory(config);
-        let live = Arc::new(Live::of(config).map_err(StartError::Config)?);
+        let live = Arc::new(Live::of(config)?);
         directory::check(&directory).map_err(StartError::DataDir)?;
         let gates = Gates::from_descriptor_limit().map_err(classify(StartError::System))?;
         let tls = Tls::prepare(config, &gates).map_err(StartError::Tls)?;
@@ -173,7 +173,7 @@ impl Prepared {
                 .and_then(|()| worker::origin::forget(&Real, &directory))
                 .map_err(|error| open_error(&error, config.force_new_cluster))?;
         }
-        let guards = Guards::new(config).map_err(classify(StartError::Config))?;
+        let guards = Guards::new(config)?;
         discovery::prepare(config, is_initialized, directory.wal())
             .await
             .map_err(classify(StartError::Discovery))?;
@@ -271,7 +271,7 @@ impl Prepared {
         let thresholds = Arc::clone(&self.live.thresholds);
         let (changed, rights) = watch::channel(());
         let auditor = self.guards.auditor.clone();
-        let backup = backup::prepare(config, &directory, &clock).map_err(StartError::DataDir)?;
+        let backup = backup::prepare(config, &directory, &clock)?;
         let observer = Arc::new(Reporter {
             metrics: Arc::clone(&metrics),
             thresholds,
@@ -319,7 +319,7 @@ impl Prepared {
         {
             // Close the files, because a program that embeds the server keeps running.
             let _timed_out = tokio::time::timeout(CLOSE_MAX, member.stop()).await;
-            return Err(classify(StartError::DataDir)(reason));
+            return Err(reason);
         }
         if let Some(auto_join) = self.auto_join
             && let Err(error) = auto_join.started(&member, config, self.failed.clone())
@@ -420,8 +420,8 @@ impl Running {
             let is_waiting = !is_ready.load(Ordering::Relaxed);
             tokio::select! {
                 prepared = prepare_for_clients(&self.api, config), if is_waiting => {
-                    if let Err(line) = prepared {
-                        break Ended::Fatal(line);
+                    if let Err(error) = prepared {
+                        break Ended::Fatal(error.to_string());
                     }
                     is_ready.store(true, Ordering::Relaxed);
                     self.open(config);
@@ -483,7 +483,7 @@ impl Running {
 }
 
 /// Waits until the client ports may be opened.
-async fn prepare_for_clients(api: &Api, config: &Config) -> Result<(), String> {
+async fn prepare_for_clients(api: &Api, config: &Config) -> Result<(), StartError> {
     wait_published(&api.member).await;
     api.auth.init(api, &config.auth_init_password_file).await
 }

@@ -49,7 +49,9 @@ pub(crate) fn directory(config: &Config) -> DataDir {
 /// precedence over the flags.
 pub(crate) fn is_for_proxy(config: &Config) -> Result<bool, StartError> {
     let root = &config.data_dir;
-    let (is_member, is_proxy) = children(root).map_err(StartError::DataDir)?;
+    let (is_member, is_proxy) = children(root).map_err(|error| {
+        StartError::DataDir(format!("failed to list data directory {root}: {error}"))
+    })?;
     // A proxy of etcd 3.4 can leave a `member` directory with a database but no log. Such a
     // directory does not count as a member's.
     let has_member_data = is_member && (!is_proxy || is_initialized(&directory(config))?);
@@ -73,11 +75,11 @@ pub(crate) fn is_for_proxy(config: &Config) -> Result<bool, StartError> {
 }
 
 /// Whether the data directory contains a `member` entry, and whether it contains a `proxy` entry.
-fn children(root: &str) -> Result<(bool, bool), String> {
+fn children(root: &str) -> io::Result<(bool, bool)> {
     let names = match fs::read_dir(root) {
         Ok(entries) => entries.filter_map(Result::ok).map(|entry| entry.file_name()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((false, false)),
-        Err(error) => return Err(format!("failed to list data directory {root}: {error}")),
+        Err(error) => return Err(error),
     };
     let (mut is_member, mut is_proxy) = (false, false);
     for name in names {

@@ -265,9 +265,9 @@ impl Store {
         now: Moment,
     ) -> Result<(), Fatal> {
         let index = applied.index;
-        let request = decoded.0.as_ref().map_err(|what| fatal(index, what.clone()))?;
+        let request = decoded.0.as_ref().map_err(|what| fatal(index, what))?;
         applied.request = Some(match (request.id, &request.header) {
-            (0, None) => return Err(fatal(index, "the request has no ID".into())),
+            (0, None) => return Err(fatal(index, "the request has no ID")),
             (0, Some(header)) => RequestId(header.id),
             (id, _) => RequestId(id),
         });
@@ -448,7 +448,7 @@ impl Store {
             let outcome = self.shared.v2.apply(request, &self.tables.active);
             return Ok(Ok(Response::V2(outcome)));
         }
-        Err(fatal(index, "the request is empty or unknown to etcd 3.7".into()))
+        Err(fatal(index, "the request is empty or unknown to etcd 3.7"))
     }
 
     /// Whether a client may be waiting on this member for the response to `request`.
@@ -598,8 +598,8 @@ impl Store {
     }
 }
 
-fn fatal(index: LogIndex, what: String) -> Fatal {
-    Fatal::Entry { index, what }
+fn fatal(index: LogIndex, what: impl ToString) -> Fatal {
+    Fatal::Entry { index, what: what.to_string() }
 }
 
 /// Whether the request only reads auth state. etcd puts such reads into its log too.

@@ -7,16 +7,36 @@ use proto::raftpb::{Entry, EntryType};
 
 use crate::mvcc::row::bodies;
 
+/// Why no member can apply an entry.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum BadEntry {
+    #[error("not a request")]
+    Empty,
+    #[error("not a request: {0}")]
+    Request(String),
+    #[error("{0}")]
+    Nesting(String),
+    #[error("not a request of the v2 API: {0}")]
+    V2Request(String),
+    #[error("invalid attributes in {}: {}", .0.escape_ascii(), .1)]
+    Attributes(Vec<u8>, String),
+    #[error("{} \"{}\" by the v2 API cannot be applied; remove the v2 keys with the etcd version \
+         that wrote them, or keep using that version",
+        .method.escape_debug(), .path.escape_ascii())]
+    V2Write { method: String, path: Vec<u8> },
+}
+
 /// The request of an entry, or the reason why the entry holds none.
 #[derive(Debug)]
-pub struct Decoded(pub(crate) Result<InternalRaftRequest, String>);
+pub struct Decoded(pub(crate) Result<InternalRaftRequest, BadEntry>);
 
 impl Decoded {
     /// Decodes an entry. A failure is reported when the entry is applied.
     pub fn of(entry: &Entry) -> Self {
         Self(match (entry.r#type(), &entry.data) {
             (EntryType::EntryNormal, Some(data)) => decode(data),
-            _ => Err("not a request".to_owned()),
+            _ => Err(BadEntry::Empty),
         })
     }
 
@@ -42,14 +62,14 @@ fn is_short(branch: &[RequestOp]) -> bool {
     }
 }
 
-fn decode(data: &Bytes) -> Result<InternalRaftRequest, String> {
+fn decode(data: &Bytes) -> Result<InternalRaftRequest, BadEntry> {
     const TXN: u64 = 6;
     // Limit the nesting depth of a transaction before the recursive decoder parses it.
     for txn in bodies(data, TXN) {
         proto::check_nesting(txn, base::limits::TXN_DEPTH_MAX)
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| BadEntry::Nesting(error.to_string()))?;
     }
-    proto::decode(data.clone()).map_err(|error| format!("not a request: {error}"))
+    proto::decode(data.clone()).map_err(|error| BadEntry::Request(error.to_string()))
 }
 
 #[cfg(test)]

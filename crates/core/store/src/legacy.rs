@@ -16,6 +16,7 @@ use proto::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersio
 use proto::raftpb::{Entry, EntryType};
 use serde::Deserialize;
 
+use crate::decoded::BadEntry;
 use crate::mvcc::row::bodies;
 use crate::v2::clean;
 use crate::version::Version;
@@ -47,12 +48,12 @@ struct MemberAttributes {
 }
 
 /// Translates a v2 request to the equivalent v3 request. Returns `None` for other entries.
-pub(crate) fn translated(data: &Bytes) -> Option<Result<InternalRaftRequest, String>> {
+pub(crate) fn translated(data: &Bytes) -> Option<Result<InternalRaftRequest, BadEntry>> {
     is_legacy(data).then(|| translate(data.clone()))
 }
 
 /// Decodes a v2 request. Returns `None` for other entries.
-pub(crate) fn request(data: &Bytes) -> Option<Result<Request, String>> {
+pub(crate) fn request(data: &Bytes) -> Option<Result<Request, BadEntry>> {
     is_legacy(data).then(|| read(data.clone()))
 }
 
@@ -93,8 +94,8 @@ pub fn is_native(entry: &Entry) -> bool {
     entry.r#type() == EntryType::EntryNormal && bodies(entry.data(), V2).next().is_some()
 }
 
-fn read(data: Bytes) -> Result<Request, String> {
-    proto::decode(data).map_err(|error| format!("not a request of the v2 API: {error}"))
+fn read(data: Bytes) -> Result<Request, BadEntry> {
+    proto::decode(data).map_err(|error| BadEntry::V2Request(error.to_string()))
 }
 
 fn is_legacy(data: &[u8]) -> bool {
@@ -110,7 +111,7 @@ fn is_legacy(data: &[u8]) -> bool {
 }
 
 /// Translates a v2 request. A no-op keeps only its ID. The error is a message for the operator.
-fn translate(data: Bytes) -> Result<InternalRaftRequest, String> {
+fn translate(data: Bytes) -> Result<InternalRaftRequest, BadEntry> {
     let request = read(data)?;
     let (method, path) = (request.method(), request.path());
     let mut same = InternalRaftRequest { id: request.id(), ..Default::default() };
@@ -121,10 +122,8 @@ fn translate(data: Bytes) -> Result<InternalRaftRequest, String> {
             same.cluster_version_set = Some(ClusterVersionSetRequest { ver });
         }
         "PUT" if member_of(path).is_some() => {
-            let attributes: MemberAttributes =
-                serde_json::from_slice(request.val()).map_err(|error| {
-                    format!("invalid attributes in {}: {error}", path.escape_ascii())
-                })?;
+            let attributes: MemberAttributes = serde_json::from_slice(request.val())
+                .map_err(|error| BadEntry::Attributes(path.to_vec(), error.to_string()))?;
             same.cluster_member_attr_set = Some(ClusterMemberAttrSetRequest {
                 member_id: member_of(path).unwrap_or(MemberId::NONE).0,
                 member_attributes: Some(Attributes {
@@ -136,12 +135,7 @@ fn translate(data: Bytes) -> Result<InternalRaftRequest, String> {
         // SYNC made keys expire and the others are logged reads. None has an effect here.
         "SYNC" | "GET" | "QGET" => {}
         _ => {
-            return Err(format!(
-                "{} \"{}\" by the v2 API cannot be applied; remove the v2 keys with \
-                 the etcd version that wrote them, or keep using that version",
-                method.escape_debug(),
-                path.escape_ascii()
-            ));
+            return Err(BadEntry::V2Write { method: method.to_owned(), path: path.to_vec() });
         }
     }
     Ok(same)
@@ -215,9 +209,9 @@ mod tests {
         for (method, path) in
             [("PUT", "/1/mine"), ("DELETE", "/0/members/1"), ("PUT", "/0/members/x/attributes")]
         {
-            assert!(same(method, path, "{}").unwrap_err().contains(path));
+            assert!(same(method, path, "{}").unwrap_err().to_string().contains(path));
         }
-        let line = same("PU\nT", "/1/a\nb", "").unwrap_err();
+        let line = same("PU\nT", "/1/a\nb", "").unwrap_err().to_string();
         assert!(line.starts_with(r#"PU\nT "/1/a\nb" by the v2 API"#), "{line}");
     }
 }

@@ -39,7 +39,7 @@ mod version;
 pub mod watch;
 
 pub use apply::{Applied, ConfChanged, NATIVE_MARK, Response};
-pub use decoded::Decoded;
+pub use decoded::{BadEntry, Decoded};
 pub use error::{ApplyError, ConfChangeError, Damage, Fatal, OpenError, ReadError};
 pub use legacy::{is_legacy_entry, is_native, is_of_users};
 pub use load::history;

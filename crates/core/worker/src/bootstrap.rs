@@ -134,7 +134,7 @@ pub enum StartError {
     },
     /// A request in the log of an older etcd cannot be applied.
     #[error("write-ahead log: {0}")]
-    OldRequest(String),
+    OldRequest(store::v2::ImportError),
     /// The directory has v2 keys from an older etcd, and the v2 API is not enabled.
     #[error(
         "{0} has keys of the v2 API ({census}), which would be lost: start with --enable-v2 to \

@@ -78,8 +78,10 @@ impl LastSnapshot<'_> {
         let snapshots = Snapshots::new(Arc::clone(self.disk), self.dir.snap());
         let path = snapshots.path(Term(self.at.term()), index);
         let read = snapshots.read_recorded(self.at)?;
-        read.and_then(|snapshot| Old::read(&snapshot.data.unwrap_or_default(), index))
-            .map_err(|what| StartError::OldSnapshot { path, what })
+        read.and_then(|snapshot| {
+            Old::read(&snapshot.data.unwrap_or_default(), index).map_err(|error| error.to_string())
+        })
+        .map_err(|what| StartError::OldSnapshot { path, what })
     }
 
     /// The v2 store of an etcd 2.x, which has no database; `None` for any later version.

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
+use crate::start_error::StartError;
 use base::LeaseId;
 use bytes::Bytes;
 use config::Config;
@@ -47,9 +48,11 @@ pub(crate) struct Auditor {
 
 impl Auditor {
     /// Builds the auditor from the flags. Returns `None` without `--audit-log-path`.
-    pub(crate) fn new(config: &Config) -> Result<Option<Self>, String> {
+    pub(crate) fn new(config: &Config) -> Result<Option<Self>, StartError> {
         let refuse = |flag: &str, why: &str| {
-            config.locate(flag.trim_start_matches('-'), &format!("{flag}: {why}"))
+            StartError::Config(
+                config.locate(flag.trim_start_matches('-'), &format!("{flag}: {why}")),
+            )
         };
         if config.audit_log_path.is_empty() {
             let set = [
@@ -63,7 +66,7 @@ impl Auditor {
         }
         let policy = match &*config.audit_policy {
             "" => Policy::default(),
-            path => Policy::read(path).map_err(|why| refuse("--audit-policy", &why))?,
+            path => Policy::read(path).map_err(|why| refuse("--audit-policy", &why.to_string()))?,
         };
         let sink = logging::rotated(&config.log, &config.audit_log_path)
             .map_err(|why| refuse("--audit-log-path", &why))?;

@@ -7,7 +7,7 @@
 //! *Contract.* The field names of Kubernetes' `audit.k8s.io/v1` policy, where they apply here.
 
 use base::key::{KeyRange, prefix_end};
-use config::rule_file::{Node, RuleFile, Users};
+use config::rule_file::{Node, RuleError, RuleFile, Users};
 use grpc::method::METHODS;
 
 use super::record::{Access, Name, Record, Source, Target};
@@ -49,7 +49,7 @@ pub(super) struct Policy(Vec<Rule>);
 
 impl Policy {
     /// Reads the policy file and logs any warnings about it.
-    pub(super) fn read(path: &str) -> Result<Self, String> {
+    pub(super) fn read(path: &str) -> Result<Self, RuleError> {
         let file = RuleFile::read(path)?;
         let policy = Self::parse(&file)?;
         for warning in file.take_warnings() {
@@ -58,7 +58,7 @@ impl Policy {
         Ok(policy)
     }
 
-    fn parse(file: &RuleFile) -> Result<Self, String> {
+    fn parse(file: &RuleFile) -> Result<Self, RuleError> {
         // Accept and ignore the header fields of a Kubernetes policy.
         let [nodes, ..] = file.fields(file.root(), ["rules", "apiVersion", "kind", "metadata"])?;
         let mut rules: Vec<Rule> = Vec::new();
@@ -85,7 +85,7 @@ impl Policy {
 
 impl Rule {
     /// Parses a rule. Returns `None` for a rule that can never match.
-    fn parse(file: &RuleFile, node: &Node) -> Result<Option<Self>, String> {
+    fn parse(file: &RuleFile, node: &Node) -> Result<Option<Self>, RuleError> {
         let [level, users, methods, prefixes] =
             file.fields(node, ["level", "users", "methods", "keyPrefixes"])?;
         let levels = "expected None, Metadata or Request";
@@ -229,7 +229,7 @@ mod tests {
         assert!(!is_hidden(v3(Method::Put)));
     }
 
-    fn parse(text: &str) -> Result<(Policy, Vec<String>), String> {
+    fn parse(text: &str) -> Result<(Policy, Vec<String>), RuleError> {
         let file = RuleFile::parse("policy", text)?;
         Ok((Policy::parse(&file)?, file.take_warnings()))
     }
@@ -274,7 +274,7 @@ mod tests {
             ("rules: [{level: None, methods: [Get]}]", "policy:1: unknown method \"Get\""),
             ("rules: [{users: [a]}]", "policy:1: the rule has no level"),
         ] {
-            let why = parse(text).unwrap_err();
+            let why = parse(text).unwrap_err().to_string();
             assert!(why.starts_with(part), "{why}");
         }
     }

@@ -17,13 +17,14 @@ use store::auth::{Auth, ROOT, password};
 
 use super::Authenticator;
 use crate::core::Core;
+use crate::start_error::StartError;
 
 /// The pause between two attempts. Like the wait for a quorum, they go on until the member stops.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 impl Authenticator {
     /// Returns when authentication has been on once, or at once if `path` is empty.
-    pub(crate) async fn init(&self, core: &Core, path: &str) -> Result<(), String> {
+    pub(crate) async fn init(&self, core: &Core, path: &str) -> Result<(), StartError> {
         let was_on = || core.store.auth().read(Auth::was_ever_enabled);
         if path.is_empty() || core.store.auth().is_enabled() {
             return Ok(());
@@ -37,10 +38,17 @@ impl Authenticator {
             return Ok(());
         }
         let failed = |cause: String| {
-            format!("cannot turn authentication on with --auth-init-password-file {path}: {cause}")
+            StartError::Config(format!(
+                "cannot turn authentication on with --auth-init-password-file {path}: {cause}"
+            ))
         };
-        let hashed = self.hash_file(path).await;
-        let hashed = hashed.map_err(|cause| failed(cause + "; put the password of root there"))?;
+        let unusable = |cause: String| failed(cause + "; put the password of root there");
+        let clear = platform::file::read_password(path).map_err(|it| unusable(error_text(&it)))?;
+        if clear.is_empty() {
+            return Err(unusable("the file is empty".to_owned()));
+        }
+        let hashed = self.passwords.hash(clear).await.map_err(|it| unusable(it.to_string()))?;
+        let hashed = password::encode(&hashed);
         while !was_on() {
             self.check_enable(core).map_err(|error| failed(error.to_string()))?;
             if let Err(error) = enable(core, &hashed).await
@@ -53,15 +61,6 @@ impl Authenticator {
         }
         logging::info("authentication is now on, as --auth-init-password-file requires").emit();
         Ok(())
-    }
-
-    async fn hash_file(&self, path: &str) -> Result<String, String> {
-        let clear = platform::file::read_password(path).map_err(|error| error_text(&error))?;
-        if clear.is_empty() {
-            return Err("the file is empty".to_owned());
-        }
-        let hashed = self.passwords.hash(clear).await.map_err(|error| error.to_string())?;
-        Ok(password::encode(&hashed))
     }
 }
 

@@ -34,6 +34,7 @@ use node::requests::{Code, Rejected};
 use store::auth::{Identity, ROOT, Right};
 
 use crate::core::Core;
+use crate::start_error::StartError;
 use learner::LearnerLogins;
 use passwords::Passwords;
 use signed::Signed;
@@ -92,7 +93,7 @@ impl Authenticator {
     }
 
     /// Builds the authenticator from the flags, and reads the keys for signed tokens.
-    pub(crate) fn new(config: &Config) -> Result<Self, String> {
+    pub(crate) fn new(config: &Config) -> Result<Self, StartError> {
         let (kind, options) = config.auth_token.split_once(',').unwrap_or((&config.auth_token, ""));
         let tokens = match kind {
             "simple" => {

@@ -12,6 +12,18 @@ use parking_lot::RwLock;
 
 use super::AuthInfo;
 use crate::periodic;
+use crate::start_error::StartError;
+
+/// Why the keys of `--auth-token` cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum KeyError {
+    #[error("{}: {}", .0, base::go::error_text(.1))]
+    Unreadable(String, std::io::Error),
+    #[error("{0}: {1}")]
+    Invalid(String, Error),
+    #[error("{0}")]
+    Missing(Error),
+}
 
 /// The default TTL of a token.
 const TTL_DEFAULT: Duration = Duration::from_secs(300);
@@ -38,8 +50,10 @@ struct Options {
 
 impl Options {
     /// Parses `name=value,…`. As in etcd, unknown names only cause a warning.
-    fn parse(text: &str) -> Result<Self, String> {
-        let refuse = |why: String| format!("--auth-token: auth: invalid auth options: {why}");
+    fn parse(text: &str) -> Result<Self, StartError> {
+        let refuse = |why: String| {
+            StartError::Config(format!("--auth-token: auth: invalid auth options: {why}"))
+        };
         let mut given = BTreeMap::new();
         for option in text.split(',').filter(|_| !text.is_empty()) {
             let pair = option.split_once('=').filter(|(_, value)| !value.contains('='));
@@ -63,16 +77,14 @@ impl Options {
         Ok(Self { method, public, private, ttl, unknown })
     }
 
-    fn read_at_start(&self) -> Result<Keys, String> {
-        self.read().map_err(|why| format!("--auth-token: {why}"))
+    fn read_at_start(&self) -> Result<Keys, StartError> {
+        self.read().map_err(|why| StartError::Config(format!("--auth-token: {why}")))
     }
 
-    fn read(&self) -> Result<Keys, String> {
+    fn read(&self) -> Result<Keys, KeyError> {
         let read = |path: &str| match path {
             "" => Ok(Vec::new()),
-            path => {
-                fs::read(path).map_err(|error| format!("{path}: {}", base::go::error_text(&error)))
-            }
+            path => fs::read(path).map_err(|error| KeyError::Unreadable(path.to_owned(), error)),
         };
         let (public, private) = (read(&self.public)?, read(&self.private)?);
         Keys::read(self.method, &public, &private).map_err(|error| {
@@ -81,7 +93,11 @@ impl Options {
             } else {
                 &self.private
             };
-            if file.is_empty() { error.to_string() } else { format!("{file}: {error}") }
+            if file.is_empty() {
+                KeyError::Missing(error)
+            } else {
+                KeyError::Invalid(file.clone(), error)
+            }
         })
     }
 }
@@ -89,7 +105,10 @@ impl Options {
 /// Checks the value of `--auth-token`, and the keys that it names, as a starting member does.
 pub fn check_auth_token(value: &str) -> Result<(), String> {
     match value.split_once(',').unwrap_or((value, "")) {
-        ("jwt", options) => Options::parse(options)?.read_at_start().map(drop),
+        ("jwt", options) => Options::parse(options)
+            .and_then(|it| it.read_at_start())
+            .map(drop)
+            .map_err(|error| error.to_string()),
         _ => Ok(()),
     }
 }
@@ -107,7 +126,7 @@ pub(super) struct Signed {
 
 impl Signed {
     /// Reads the keys, and starts a task that reloads them when their files change.
-    pub(super) fn start(options: &str) -> Result<Arc<Self>, String> {
+    pub(super) fn start(options: &str) -> Result<Arc<Self>, StartError> {
         let options = Options::parse(options)?;
         if !options.unknown.is_empty() {
             logging::warn("unknown JWT options").texts("keys", &options.unknown).emit();
@@ -168,7 +187,7 @@ impl Signed {
             }
             Err(why) => logging::warn("failed to reload the JWT keys; keeping the previous keys")
                 .texts("files", &files)
-                .field("error", &why)
+                .text("error", &why)
                 .emit(),
         }
     }
@@ -200,7 +219,7 @@ mod tests {
             ("ttl=1s,ttl=2s", "ttl is given twice"),
             ("sign-method=HS256,ttl=x", "ttl: "),
         ] {
-            let why = Options::parse(text).unwrap_err();
+            let why = Options::parse(text).unwrap_err().to_string();
             assert!(why.contains(part), "{why}");
         }
     }
@@ -223,7 +242,8 @@ mod tests {
         }
         signed.adopt(Keys::read(Method::Hs256, &[], b"two").unwrap());
         assert!(signed.check(&token, 100).is_none());
-        let missing = Signed::start("sign-method=RS256,priv-key=/nowhere").err().unwrap();
+        let missing =
+            Signed::start("sign-method=RS256,priv-key=/nowhere").err().unwrap().to_string();
         assert_eq!(missing, "--auth-token: /nowhere: no such file or directory");
     }
 

@@ -75,9 +75,7 @@ impl AutoJoin {
         let mut majority = Majority::Unknown;
         if let Some(cluster) = read_cluster_id(&Real, &self.directory) {
             self.peer_port.report_join_status(&record.status(&settings, Some(cluster)));
-            majority = restart::check(config, client, &settings, cluster)
-                .await
-                .map_err(StartError::DataDir)?;
+            majority = restart::check(config, client, &settings, cluster).await?;
         }
         self.forces = restart::forces(config, is_initialized, &record, majority);
         let Bootstrapped { beginning, known } = match is_initialized {

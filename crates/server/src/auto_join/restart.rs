@@ -3,6 +3,7 @@
 //!
 //! *Invariants.* Nothing here writes to the data directory.
 
+use crate::start_error::StartError;
 use base::ClusterId;
 use config::Config;
 use discovery::auto_join::ask_all;
@@ -24,7 +25,7 @@ pub(super) async fn check(
     client: &peer::Client,
     settings: &Settings,
     own: ClusterId,
-) -> Result<Majority, String> {
+) -> Result<Majority, StartError> {
     let is_known = |survey: &Survey| survey.majority(settings, own) != Majority::Unknown;
     let asking = async {
         loop {
@@ -36,13 +37,13 @@ pub(super) async fn check(
         }
     };
     match timeout(settings.election_timeout * WAIT_TIMEOUTS_MAX, asking).await {
-        Ok(Majority::Other(other)) => Err(format!(
+        Ok(Majority::Other(other)) => Err(StartError::DataDir(format!(
             "data directory {} belongs to cluster {own}, but most members of --initial-cluster \
              form cluster {other}: start the member with its correct --data-dir, or stop the \
              others if they have lost their data. Keep this directory, which may hold the only \
              copy; if their data is right, move it aside so that the member joins again",
             config.data_dir
-        )),
+        ))),
         majority => Ok(majority.unwrap_or(Majority::Unknown)),
     }
 }
@@ -57,8 +58,8 @@ pub(super) async fn keep_checking(
     let Some(client) = member.peers() else { return };
     let pause = settings.election_timeout * WAIT_TIMEOUTS_MAX;
     while timeout(pause, member.published()).await.is_err() {
-        if let Err(line) = check(&config, &client, &settings, member.cluster_id()).await {
-            drop(failed.try_send(line));
+        if let Err(error) = check(&config, &client, &settings, member.cluster_id()).await {
+            drop(failed.try_send(error.to_string()));
             return;
         }
     }

@@ -7,6 +7,25 @@ use std::time::{Duration, Instant};
 
 use encryption::{Identity, Recipient};
 
+/// Why the keys of a backup cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeyError {
+    #[error("--backup-encrypt-to: {0}")]
+    Recipient(String),
+    #[error(
+        "--backup-encrypt-to: the value is empty; pass a public key from age-keygen, or remove \
+         the setting for a backup without encryption"
+    )]
+    NoRecipient,
+    #[error("--backup-identity-file: {0}")]
+    Identity(String),
+    #[error(
+        "verifying an encrypted backup needs the name of a file with a secret key in \
+         --backup-identity-file; or run `quorate backup verify` on another machine"
+    )]
+    NoIdentity,
+}
+
 /// How often key files are read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -25,11 +44,12 @@ impl Reloader {
     }
 
     /// Returns the keys, if reading them was due and has succeeded.
-    pub(super) fn poll<K>(&mut self, read: impl FnOnce() -> Result<K, String>) -> Option<K> {
+    pub(super) fn poll<K>(&mut self, read: impl FnOnce() -> Result<K, KeyError>) -> Option<K> {
         let now = Instant::now();
         *self.due.as_mut().filter(|due| **due <= now)? = now + RELOAD_INTERVAL;
         let result = read();
-        let earlier = std::mem::replace(&mut self.error, result.as_ref().err().cloned());
+        let earlier =
+            std::mem::replace(&mut self.error, result.as_ref().err().map(KeyError::to_string));
         if let Some(error) = self.error.as_ref().filter(|_| self.error != earlier) {
             logging::warn("backup: cannot reload a key file; the previous keys stay in use")
                 .field("error", error)
@@ -40,9 +60,8 @@ impl Reloader {
 }
 
 /// Parses `--backup-encrypt-to`: public keys and files with public keys, separated by commas.
-pub(super) fn recipients(flag: Option<&str>) -> Result<Vec<Recipient>, String> {
+pub(super) fn recipients(flag: Option<&str>) -> Result<Vec<Recipient>, KeyError> {
     let Some(flag) = flag else { return Ok(Vec::new()) };
-    let failed = |what: String| format!("--backup-encrypt-to: {what}");
     let mut recipients = Vec::new();
     for item in flag.split(',').map(str::trim).filter(|item| !item.is_empty()) {
         let is_key = item.contains("AGE-") || item.starts_with("ssh-") || item.contains('\n');
@@ -51,28 +70,23 @@ pub(super) fn recipients(flag: Option<&str>) -> Result<Vec<Recipient>, String> {
         } else {
             encryption::read_key_file(item, encryption::parse_recipients)
         };
-        recipients.extend(found.map_err(failed)?);
+        recipients.extend(found.map_err(KeyError::Recipient)?);
     }
     if recipients.is_empty() {
-        let what = "the value is empty; pass a public key from age-keygen, or remove the setting \
-                    for a backup without encryption";
-        return Err(failed(what.to_owned()));
+        return Err(KeyError::NoRecipient);
     }
     Ok(recipients)
 }
 
 /// Reads `--backup-identity-file`, which is needed if the backup is encrypted to `recipients`.
-pub(crate) fn identities(path: &str, recipients: &[Recipient]) -> Result<Vec<Identity>, String> {
+pub(crate) fn identities(path: &str, recipients: &[Recipient]) -> Result<Vec<Identity>, KeyError> {
     if path.is_empty() && recipients.is_empty() {
         return Ok(Vec::new());
     }
     if path.is_empty() || path.contains("AGE-SECRET-KEY") {
-        return Err("verifying an encrypted backup needs the name of a file with a secret key in \
-                    --backup-identity-file; or run `quorate backup verify` on another machine"
-            .to_owned());
+        return Err(KeyError::NoIdentity);
     }
-    encryption::read_key_file(path, encryption::parse_identities)
-        .map_err(|what| format!("--backup-identity-file: {what}"))
+    encryption::read_key_file(path, encryption::parse_identities).map_err(KeyError::Identity)
 }
 
 #[cfg(test)]
@@ -86,7 +100,7 @@ mod tests {
         for flag in
             ["", " ", ",", "age1wrong", "/no/such/file", "/dev/zero", path, &identity.expose()]
         {
-            let error = recipients(Some(flag)).unwrap_err();
+            let error = recipients(Some(flag)).unwrap_err().to_string();
             assert!(
                 !error.contains(&identity.expose()) && error.starts_with("--backup-encrypt-to")
             );

@@ -30,6 +30,7 @@ use tokio::task::JoinSet;
 
 use crate::members::other_members;
 use crate::periodic::Ticker;
+use crate::start_error::StartError;
 use source::MemberSource;
 use threads::Threads;
 
@@ -60,10 +61,13 @@ pub(crate) fn prepare(
     config: &Config,
     dir: &DataDir,
     clock: &Arc<dyn Clock>,
-) -> Result<Option<Prepared>, String> {
+) -> Result<Option<Prepared>, StartError> {
     if config.force_new_cluster {
         backup::record::leave_unsealed_timeline(&Real, &dir.member()).map_err(|error| {
-            format!("{}: cannot start a new backup timeline: {error}", dir.member().display())
+            StartError::DataDir(format!(
+                "{}: cannot start a new backup timeline: {error}",
+                dir.member().display()
+            ))
         })?;
     }
     let flags = &config.backup;
@@ -87,7 +91,8 @@ pub(crate) fn prepare(
         learners_max: config.max_learners,
     };
     let mut seed = [0; 8];
-    platform::fill_random(&mut seed).map_err(|error| format!("no random numbers: {error}"))?;
+    platform::fill_random(&mut seed)
+        .map_err(|error| StartError::System(format!("no random numbers: {error}")))?;
     let (disk, clock, seed) = (Arc::new(Real), Arc::clone(clock), u64::from_be_bytes(seed));
     let backup = Backup::new(Setup { settings, disk, dir: dir.clone(), clock, seed });
     Ok(Some(Prepared(Arc::new(backup), dir.clone())))

@@ -15,6 +15,17 @@ use tokio::sync::Notify;
 use super::keys;
 use super::source::MemberSource;
 
+/// Why uploads cannot begin.
+#[derive(Debug, thiserror::Error)]
+enum DestinationError {
+    #[error("--backup-to: {0}")]
+    Location(#[from] bucket::LocationError),
+    #[error("{0}; nothing is uploaded")]
+    Key(#[from] keys::KeyError),
+    #[error(transparent)]
+    Store(#[from] backup::BucketError),
+}
+
 /// How often the flags' files are read again while they are unusable. They may be mounted late.
 const SETUP_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -83,22 +94,24 @@ impl Threads {
     }
 
     /// Repeats `attempt` until it succeeds. Returns `None` if the threads must end first.
-    fn set_up<T>(&self, activity: Activity, attempt: impl Fn() -> Result<T, String>) -> Option<T> {
+    fn set_up<T, E: std::error::Error>(
+        &self,
+        activity: Activity,
+        attempt: impl Fn() -> Result<T, E>,
+    ) -> Option<T> {
         loop {
             match attempt() {
                 Ok(result) => return Some(result),
-                Err(message) => self.backup.note(&*self.source, activity, Err(message)),
+                Err(error) => self.backup.note(&*self.source, activity, Err(error.to_string())),
             }
             self.sleep(SETUP_RETRY_PAUSE).then_some(())?;
         }
     }
 
-    fn destination(&self) -> Result<Destination, String> {
-        let location = Location::parse(&self.flags.to);
-        let location = location.map_err(|error| format!("--backup-to: {error}"))?;
-        let recipients = keys::recipients(self.flags.encrypt_to.as_deref())
-            .map_err(|error| format!("{error}; nothing is uploaded"))?;
-        let bucket = bucket::open(&location, Access::Member).map_err(|error| error.message)?;
+    fn destination(&self) -> Result<Destination, DestinationError> {
+        let location = Location::parse(&self.flags.to)?;
+        let recipients = keys::recipients(self.flags.encrypt_to.as_deref())?;
+        let bucket = bucket::open(&location, Access::Member)?;
         Ok(Destination { bucket, recipients })
     }
 

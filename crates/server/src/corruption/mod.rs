@@ -34,6 +34,7 @@ use crate::core::Core;
 use crate::members::other_members;
 use crate::newest_view::with_newest_view;
 use crate::periodic::Ticker;
+use crate::start_error::StartError;
 
 /// Starts the default comparison, and the periodic checks that the flags enable.
 pub(crate) fn start(core: &Arc<Core>, config: &Config) {
@@ -116,7 +117,7 @@ fn silence(error: HashError) -> Silence {
 
 /// Compares this member's hash with those of its peers before it serves clients. An error makes the
 /// process exit.
-pub(crate) async fn check_before_serving(core: &Arc<Core>) -> Result<(), String> {
+pub(crate) async fn check_before_serving(core: &Arc<Core>) -> Result<(), StartError> {
     let own = core.member.id();
     logging::info("starting initial corruption check")
         .text("local-member-id", &own)
@@ -124,14 +125,14 @@ pub(crate) async fn check_before_serving(core: &Arc<Core>) -> Result<(), String>
         .emit();
     let (hash, _) = hash(core, Revision(0))
         .await
-        .map_err(|error| format!("{own} failed to fetch hash ({error})"))?;
+        .map_err(|error| StartError::DataDir(format!("{own} failed to fetch hash ({error})")))?;
     let peers = ask_peers(core, hash.hash_revision).await;
     let (is_corrupt, found) = corrupt::initial(hash, &peers);
     findings::log_all(own, hash, &found);
     if is_corrupt {
         let line = format!("{own} found data inconsistency with peers");
         logging::error("checkInitialHashKV failed").field("error", &line).emit();
-        return Err(line);
+        return Err(StartError::DataDir(line));
     }
     logging::info("initial corruption checking passed; no corruption")
         .text("local-member-id", &own)

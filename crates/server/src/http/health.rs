@@ -19,6 +19,33 @@ use proto::etcdserverpb::{AlarmType, RangeRequest};
 
 use crate::api::Api;
 
+/// Why a check fails. The texts in capitals are those of `/health`.
+#[derive(Debug, thiserror::Error)]
+enum Unhealthy {
+    #[error("alarm activated: CORRUPT")]
+    Corrupt,
+    #[error("not supported for learner")]
+    Learner,
+    #[error("{0}")]
+    Rejected(Rejected),
+    #[error("{0}")]
+    Read(std::borrow::Cow<'static, str>),
+    #[error("a disk write has been in progress for {} s", .0.as_secs())]
+    DiskBusy(Duration),
+    #[error("queued {} work has made no progress for {} s", .0, .1.as_secs())]
+    Stalled(&'static str, Duration),
+    #[error("{0}")]
+    AuditLog(&'static str),
+    #[error("ALARM {0}")]
+    Alarm(&'static str),
+    #[error("RAFT NO LEADER")]
+    NoLeader,
+    #[error("DISK STALLED")]
+    DiskStalled,
+    #[error("RANGE ERROR:{0}")]
+    Range(Box<Self>),
+}
+
 /// The member is unhealthy if one log write or database commit takes longer than this. The value is
 /// above the latency of a busy disk and below typical client timeouts.
 const DISK_BUSY_MAX: Duration = Duration::from_secs(5);
@@ -56,32 +83,27 @@ impl Check {
         !(is_ok && matches!(self, Self::Disk | Self::Progress | Self::AuditLog))
     }
 
-    async fn run(self, api: &Arc<Api>) -> Result<(), String> {
+    async fn run(self, api: &Arc<Api>) -> Result<(), Unhealthy> {
         match self {
             Self::DataCorruption if api.store.is_raised(AlarmType::Corrupt) => {
-                Err("alarm activated: CORRUPT".to_owned())
+                Err(Unhealthy::Corrupt)
             }
-            Self::NonLearner if api.member.status().is_learner => {
-                Err("not supported for learner".to_owned())
-            }
-            Self::LinearizableRead => {
-                api.bounded_read_index().await.map_err(|error| error.to_string())
-            }
+            Self::NonLearner if api.member.status().is_learner => Err(Unhealthy::Learner),
+            Self::LinearizableRead => api.bounded_read_index().await.map_err(Unhealthy::Rejected),
             Self::SerializableRead => read(api).await,
-            Self::Disk => disk(api).map_err(|took| {
-                format!("a disk write has been in progress for {} s", took.as_secs())
-            }),
+            Self::Disk => disk(api).map_err(Unhealthy::DiskBusy),
             Self::Progress => progress(api),
-            Self::AuditLog => {
-                api.auditor.as_ref().map_or(Ok(()), |it| it.check_ready().map_err(str::to_owned))
-            }
+            Self::AuditLog => api
+                .auditor
+                .as_ref()
+                .map_or(Ok(()), |it| it.check_ready().map_err(Unhealthy::AuditLog)),
             Self::DataCorruption | Self::NonLearner => Ok(()),
         }
     }
 }
 
 /// Reads one key from the local state. Times out if the state stays locked.
-async fn read(api: &Arc<Api>) -> Result<(), String> {
+async fn read(api: &Arc<Api>) -> Result<(), Unhealthy> {
     let reading = Arc::clone(api);
     let read = grpc::blocking(move || {
         let request = RangeRequest {
@@ -95,14 +117,14 @@ async fn read(api: &Arc<Api>) -> Result<(), String> {
         view.short_range(&request, 1, 1, &mut |_| {}).map(drop)
     });
     match tokio::time::timeout(api.options.request_timeout, read).await {
-        Err(_) => Err(Rejected::Timeout.to_string()),
-        Ok(Err(stopped)) => Err(stopped.message.into_owned()),
-        Ok(Ok(result)) => result.map_err(|error| api.damage.status(error).message.into_owned()),
+        Err(_) => Err(Unhealthy::Rejected(Rejected::Timeout)),
+        Ok(Err(stopped)) => Err(Unhealthy::Read(stopped.message)),
+        Ok(Ok(result)) => result.map_err(|error| Unhealthy::Read(api.damage.status(error).message)),
     }
 }
 
 /// Fails when a pool or an executor has queued work and has made no progress for too long.
-fn progress(api: &Api) -> Result<(), String> {
+fn progress(api: &Api) -> Result<(), Unhealthy> {
     let pools = [&api.pool, &api.scans].map(|pool| (pool.name(), pool.stalled_for()));
     let executors = api.executors.iter().map(|executor| ("connection", executor.stalled_for()));
     first_stalled(pools.into_iter().chain(executors), api.options.capacities.stall_max)
@@ -111,10 +133,10 @@ fn progress(api: &Api) -> Result<(), String> {
 fn first_stalled(
     mut queues: impl Iterator<Item = (&'static str, Duration)>,
     stall_max: Duration,
-) -> Result<(), String> {
-    queues.find(|(_, stalled)| *stalled > stall_max).map_or(Ok(()), |(name, stalled)| {
-        Err(format!("queued {name} work has made no progress for {} s", stalled.as_secs()))
-    })
+) -> Result<(), Unhealthy> {
+    queues
+        .find(|(_, stalled)| *stalled > stall_max)
+        .map_or(Ok(()), |(name, stalled)| Err(Unhealthy::Stalled(name, stalled)))
 }
 
 /// Fails with the elapsed time if a disk write has been running for too long.
@@ -200,29 +222,29 @@ pub(super) async fn check(api: &Arc<Api>, path: &str, query: &Query) -> Response
 /// Serves `/health`, the older endpoint that reports a single result.
 pub(super) async fn health(api: &Arc<Api>, query: &Query) -> Response<Body> {
     let is_serializable = query.first("serializable") == Some("true");
-    api.metrics.health(probe(api, query, is_serializable).await)
+    api.metrics.health(probe(api, query, is_serializable).await.map_err(|error| error.to_string()))
 }
 
-async fn probe(api: &Arc<Api>, query: &Query, is_serializable: bool) -> Result<(), String> {
+async fn probe(api: &Arc<Api>, query: &Query, is_serializable: bool) -> Result<(), Unhealthy> {
     for alarm in api.store.alarms() {
         let name = AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
         if !query.has_value("exclude", name) {
-            return Err(format!("ALARM {name}"));
+            return Err(Unhealthy::Alarm(name));
         }
     }
     if is_serializable {
         return read(api).await.map_err(range_error);
     }
     if api.member.status().leader == MemberId::NONE {
-        return Err("RAFT NO LEADER".to_owned());
+        return Err(Unhealthy::NoLeader);
     }
-    disk(api).map_err(|_| "DISK STALLED".to_owned())?;
-    api.bounded_read_index().await.map_err(|error| range_error(error.to_string()))?;
+    disk(api).map_err(|_| Unhealthy::DiskStalled)?;
+    api.bounded_read_index().await.map_err(|error| range_error(Unhealthy::Rejected(error)))?;
     read(api).await.map_err(range_error)
 }
 
-fn range_error(error: String) -> String {
-    format!("RANGE ERROR:{error}")
+fn range_error(error: Unhealthy) -> Unhealthy {
+    Unhealthy::Range(Box::new(error))
 }
 
 #[cfg(test)]
@@ -251,7 +273,10 @@ mod tests {
     #[test]
     fn a_queue_that_is_stalled_for_too_long_is_named() {
         let queues = [("read", Duration::from_secs(60)), ("scan", Duration::from_secs(61))];
-        let check = |seconds| first_stalled(queues.into_iter(), Duration::from_secs(seconds));
+        let check = |seconds| {
+            first_stalled(queues.into_iter(), Duration::from_secs(seconds))
+                .map_err(|error| error.to_string())
+        };
         assert_eq!(check(61), Ok(()));
         assert_eq!(check(60), Err("queued scan work has made no progress for 61 s".to_owned()));
     }

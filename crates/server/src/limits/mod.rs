@@ -36,6 +36,7 @@ use telemetry::metrics::Counter;
 
 use crate::core::Core;
 use crate::periodic;
+use crate::start_error::StartError;
 use rate::{Account, Cost};
 use rules::Rules;
 use stored::{Reservation, Stored};
@@ -74,11 +75,12 @@ pub(crate) struct Limits {
 
 impl Limits {
     /// Reads the limits file. Returns `None` without `--limits`.
-    pub(crate) fn new(config: &Config) -> Result<Option<Self>, String> {
+    pub(crate) fn new(config: &Config) -> Result<Option<Self>, StartError> {
         if config.limits.is_empty() {
             return Ok(None);
         }
-        let rules = Rules::read(&config.limits).map_err(|why| format!("--limits: {why}"))?;
+        let rules = Rules::read(&config.limits)
+            .map_err(|why| StartError::Config(format!("--limits: {why}")))?;
         let rules = RwLock::new(Arc::new(rules));
         Ok(Some(Self { path: config.limits.clone(), rules, ..Self::default() }))
     }
@@ -196,7 +198,7 @@ pub(crate) fn start(limits: &Arc<Limits>, core: &Arc<Core>) {
                 logging::info("read the limits again").field("path", &limits.path).emit();
             }
             Err(why) => logging::warn("failed to reload the limits; keeping the previous limits")
-                .field("error", &why)
+                .text("error", &why)
                 .emit(),
         }
     });

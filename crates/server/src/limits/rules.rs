@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use config::rule_file::{Node, RuleFile, Users};
+use config::rule_file::{Node, RuleError, RuleFile, Users};
 
 use super::rate::Rates;
 
@@ -33,7 +33,7 @@ struct UserRule {
 
 impl Rules {
     /// Reads the limits file and logs any warnings about it.
-    pub(super) fn read(path: &str) -> Result<Self, String> {
+    pub(super) fn read(path: &str) -> Result<Self, RuleError> {
         let file = RuleFile::read(path)?;
         let rules = Self::parse(&file)?;
         for warning in file.take_warnings() {
@@ -42,7 +42,7 @@ impl Rules {
         Ok(rules)
     }
 
-    fn parse(file: &RuleFile) -> Result<Self, String> {
+    fn parse(file: &RuleFile) -> Result<Self, RuleError> {
         let [users, prefixes] = file.fields(file.root(), ["users", "prefixes"])?;
         let mut rules = Self::default();
         for node in users.map_or(&[][..], Node::items) {
@@ -57,7 +57,7 @@ impl Rules {
         Ok(rules)
     }
 
-    fn add_users(&mut self, file: &RuleFile, node: &Node) -> Result<(), String> {
+    fn add_users(&mut self, file: &RuleFile, node: &Node) -> Result<(), RuleError> {
         let [list, requests, bytes] =
             file.fields(node, ["users", "requestsPerSecond", "bytesPerSecond"])?;
         let list = list.ok_or_else(|| file.message(node, "the rule needs \"users\""))?;
@@ -82,7 +82,7 @@ impl Rules {
         Ok(())
     }
 
-    fn add_prefix(&mut self, file: &RuleFile, node: &Node) -> Result<(), String> {
+    fn add_prefix(&mut self, file: &RuleFile, node: &Node) -> Result<(), RuleError> {
         let [prefix, keys, bytes] = file.fields(node, ["prefix", "keys", "bytes"])?;
         let prefix = prefix.ok_or_else(|| file.message(node, "the rule needs \"prefix\""))?;
         let prefix = file.prefix(prefix)?;
@@ -115,7 +115,7 @@ impl Rules {
 
 /// Parses a number with an optional Kubernetes-style unit, such as `10Mi`. Returns `None` if the
 /// value is missing.
-fn quantity(file: &RuleFile, node: Option<&Node>) -> Result<Option<f64>, String> {
+fn quantity(file: &RuleFile, node: Option<&Node>) -> Result<Option<f64>, RuleError> {
     let Some(node) = node.filter(|node| !node.is_empty()) else { return Ok(None) };
     let text = file.text(node)?;
     let why = || format!("invalid quantity {text:?}; use a form like 500, 2k or 10Mi");
@@ -146,7 +146,7 @@ fn parse_quantity(text: &str) -> Option<f64> {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<(Rules, Vec<String>), String> {
+    fn parse(text: &str) -> Result<(Rules, Vec<String>), RuleError> {
         let file = RuleFile::parse("limits", text)?;
         Ok((Rules::parse(&file)?, file.take_warnings()))
     }
@@ -181,7 +181,7 @@ mod tests {
             ("prefixes: [{keys: 1}]", "1: the rule needs \"prefix\""),
             ("[]", "1: expected keys: users, prefixes"),
         ] {
-            let why = parse(text).unwrap_err();
+            let why = parse(text).unwrap_err().to_string();
             assert!(why.starts_with(&format!("limits:{part}")), "{why}");
         }
     }

@@ -33,6 +33,19 @@ use crate::api::Api;
 use crate::members::show_member;
 use crate::overview_state::ANSWER_TIMEOUT;
 
+/// Why the metrics of a member cannot be read.
+#[derive(Debug, thiserror::Error)]
+enum NoMetrics {
+    #[error(transparent)]
+    Tls(#[from] std::io::Error),
+    #[error("it has no valid client URL")]
+    NoUrl,
+    #[error("{0}: another server answers at this address")]
+    OtherServer(Url),
+    #[error("{}", describe(.0, .1))]
+    Request(Url, Box<ClientError>),
+}
+
 /// For how long after its end a round answers further callers.
 const REUSE_TIME: Duration = Duration::from_millis(500);
 
@@ -156,9 +169,9 @@ fn read_state(body: Bytes, api: &Api, id: MemberId) -> Option<MemberState> {
 }
 
 /// Reads the state of an etcd member from its metrics, which need no login, unlike its status.
-async fn ask_metrics(api: &Api, member: &store::Member) -> Result<MemberState, String> {
+async fn ask_metrics(api: &Api, member: &store::Member) -> Result<MemberState, NoMetrics> {
     let client = api.overview.metrics_client()?;
-    let mut failure = "it has no valid client URL".to_owned();
+    let mut failure = NoMetrics::NoUrl;
     for (url, within) in attempts(&member.client_urls) {
         let sent = since_epoch();
         failure = match client.metrics(&url, within).await {
@@ -171,10 +184,10 @@ async fn ask_metrics(api: &Api, member: &store::Member) -> Result<MemberState, S
                     leader,
                 ) {
                     Some(state) => return Ok(with_clock(state, &response, sent)),
-                    None => format!("{url}: another server answers at this address"),
+                    None => NoMetrics::OtherServer(url),
                 }
             }
-            Err(error) => describe(&url, &error),
+            Err(error) => NoMetrics::Request(url, Box::new(error)),
         };
     }
     Err(failure)

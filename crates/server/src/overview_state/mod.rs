@@ -3,6 +3,7 @@
 mod next_start;
 mod settings;
 
+use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -46,11 +47,11 @@ impl Overview {
         tokio::task::spawn_blocking(move || files.examine(&tls)).await.ok()?
     }
 
-    pub(crate) fn metrics_client(&self) -> Result<&peer::Client, String> {
+    pub(crate) fn metrics_client(&self) -> Result<&peer::Client, io::Error> {
         if let Some(client) = self.metrics_client.get() {
             return Ok(client);
         }
-        let dialer = Arc::new(self.tls.dial_clients(&["http/1.1"])?);
+        let dialer = Arc::new(self.tls.dial_clients(&["http/1.1"]).map_err(io::Error::other)?);
         Ok(self.metrics_client.get_or_init(|| peer::Client::new(dialer, ANSWER_TIMEOUT)))
     }
 }

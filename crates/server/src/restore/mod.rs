@@ -136,8 +136,7 @@ async fn read_source(
         (config.clone(), staging.clone(), oneshot::channel::<()>());
     let work =
         tokio::task::spawn_blocking(move || stage::run(&config, &staging, &|| wanted.is_closed()));
-    let staged = work.await.map_err(classify(StartError::System))?;
-    staged.map_err(|reason| StartError::DataDir(format!("--restore-from: {reason}")))
+    work.await.map_err(classify(StartError::System))?
 }
 
 /// Waits until the record names this member as a founder.

@@ -7,6 +7,19 @@ use std::time::{Duration, Instant};
 use backup::Progress;
 use storage::wal::SEGMENT_BYTES;
 
+/// The disk has too few free bytes.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "too little disk space in {directory}: {} MiB are left, but at least {} MiB are needed; \
+     enlarge the disk, or choose another --data-dir",
+    .free >> 20, .needed.div_ceil(1 << 20)
+)]
+pub(super) struct Shortage {
+    directory: PathBuf,
+    free: u64,
+    needed: u64,
+}
+
 /// The space that must remain for the first WAL segment and the spare one.
 const RESERVE_BYTES: u64 = 2 * SEGMENT_BYTES;
 
@@ -18,7 +31,7 @@ pub(super) struct Monitor<'a> {
     is_cancelled: &'a dyn Fn() -> bool,
     logged: Instant,
     /// The error, once space has run short.
-    pub(super) shortage: Option<String>,
+    pub(super) shortage: Option<Shortage>,
 }
 
 impl<'a> Monitor<'a> {
@@ -27,16 +40,12 @@ impl<'a> Monitor<'a> {
     }
 
     /// Fails unless the disk has room for `bytes` more, and for the WAL.
-    pub(super) fn check_space(&self, bytes: u64) -> Result<(), String> {
+    pub(super) fn check_space(&self, bytes: u64) -> Result<(), Shortage> {
         let needed = bytes.saturating_add(RESERVE_BYTES);
         match platform::free_bytes(&self.directory) {
-            Ok(free) if free < needed => Err(format!(
-                "too little disk space in {}: {} MiB are left, but at least {} MiB are needed; \
-                 enlarge the disk, or choose another --data-dir",
-                self.directory.display(),
-                free >> 20,
-                needed.div_ceil(1 << 20)
-            )),
+            Ok(free) if free < needed => {
+                Err(Shortage { directory: self.directory.clone(), free, needed })
+            }
             _ => Ok(()),
         }
     }

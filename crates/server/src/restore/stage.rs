@@ -20,6 +20,7 @@ use super::progress::Monitor;
 use super::source::Source;
 use super::write_behind::syncing;
 use crate::backup::keys;
+use crate::start_error::StartError;
 
 /// The page cache for a snapshot, of which only a few rows are read.
 const CACHE_BYTES: usize = 16 << 20;
@@ -31,7 +32,7 @@ pub(super) fn run(
     config: &Config,
     staging: &Staging,
     is_cancelled: &dyn Fn() -> bool,
-) -> Result<Record, String> {
+) -> Result<Record, StartError> {
     let mut monitor = Monitor::new(staging.dir.root().to_owned(), is_cancelled);
     build(config, staging, &mut monitor).map_err(|error| {
         if !is_cancelled() {
@@ -41,7 +42,8 @@ pub(super) fn run(
             let dir = &staging.dir;
             drop(fs::remove_dir(dir.snap()).and_then(|()| fs::remove_dir(dir.member())));
         }
-        monitor.shortage.unwrap_or_else(|| error.to_string())
+        let cause = monitor.shortage.map_or(error, Failure::from);
+        StartError::DataDir(format!("--restore-from: {cause}"))
     })
 }
 

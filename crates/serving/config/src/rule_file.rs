@@ -13,6 +13,17 @@ use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
 use super::file;
 
+/// Why a rule file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum RuleError {
+    /// The file cannot be read. The text names it.
+    #[error("{0}")]
+    Unreadable(String),
+    /// The path, the line, and what is wrong there.
+    #[error("{0}:{1}: {2}")]
+    Invalid(String, usize, String),
+}
+
 /// In a list of users, this name matches every user, and callers without a user.
 const ANY_USER: &str = "*";
 
@@ -92,15 +103,15 @@ pub struct RuleFile {
 
 impl RuleFile {
     /// Reads the first document of a file.
-    pub fn read(path: &str) -> Result<Self, String> {
-        Self::parse(path, &file::read(path)?)
+    pub fn read(path: &str) -> Result<Self, RuleError> {
+        Self::parse(path, &file::read(path).map_err(RuleError::Unreadable)?)
     }
 
     /// Parses the first document of `text`, and names `path` in messages.
-    pub fn parse(path: &str, text: &str) -> Result<Self, String> {
+    pub fn parse(path: &str, text: &str) -> Result<Self, RuleError> {
         let first = file::first_document(text);
         let root = build(first);
-        let root = root.map_err(|(line, why)| format!("{path}:{line}: {why}"))?;
+        let root = root.map_err(|(line, why)| RuleError::Invalid(path.to_owned(), line, why))?;
         let file = Self { path: path.to_owned(), root, warnings: RefCell::default() };
         if !build(&text[first.len()..]).is_ok_and(|rest| rest.is_empty()) {
             let rest = Node { line: first.lines().count() + 1, content: Content::Empty };
@@ -115,13 +126,13 @@ impl RuleFile {
     }
 
     /// A message about a value, with file and line.
-    pub fn message(&self, about: &Node, text: impl Display) -> String {
-        format!("{}:{}: {text}", self.path, about.line)
+    pub fn message(&self, about: &Node, text: impl Display) -> RuleError {
+        RuleError::Invalid(self.path.clone(), about.line, text.to_string())
     }
 
     /// Records a warning about a value that is accepted, but is probably a mistake.
     pub fn warn(&self, about: &Node, text: impl Display) {
-        self.warnings.borrow_mut().push(self.message(about, text));
+        self.warnings.borrow_mut().push(self.message(about, text).to_string());
     }
 
     /// Removes and returns the collected warnings.
@@ -134,7 +145,7 @@ impl RuleFile {
         &self,
         node: &'n Node,
         keys: [&str; N],
-    ) -> Result<[Option<&'n Node>; N], String> {
+    ) -> Result<[Option<&'n Node>; N], RuleError> {
         let mut values = [None; N];
         self.collect_fields(node, &keys, &mut values, 0)?;
         Ok(values)
@@ -146,7 +157,7 @@ impl RuleFile {
         keys: &[&str],
         values: &mut [Option<&'n Node>],
         depth: usize,
-    ) -> Result<(), String> {
+    ) -> Result<(), RuleError> {
         let pairs = match &node.content {
             Content::Empty => return Ok(()),
             Content::Map(pairs) if depth < DEPTH_MAX => pairs,
@@ -177,7 +188,7 @@ impl RuleFile {
     }
 
     /// The text of a scalar. Anything else is an error.
-    pub fn text<'n>(&self, node: &'n Node) -> Result<&'n str, String> {
+    pub fn text<'n>(&self, node: &'n Node) -> Result<&'n str, RuleError> {
         match &node.content {
             Content::Text(text) => Ok(text),
             Content::Empty => Err(self.message(node, "a value is missing")),
@@ -186,7 +197,7 @@ impl RuleFile {
     }
 
     /// Reads a list of users, in which `*` matches all.
-    pub fn users(&self, list: &Node) -> Result<Users, String> {
+    pub fn users(&self, list: &Node) -> Result<Users, RuleError> {
         let name = |node: &Node| {
             let name = self.text(node)?;
             if name != ANY_USER && name.contains('*') {
@@ -202,7 +213,7 @@ impl RuleFile {
     }
 
     /// Reads a key prefix, and warns if it looks like a pattern.
-    pub fn prefix(&self, node: &Node) -> Result<String, String> {
+    pub fn prefix(&self, node: &Node) -> Result<String, RuleError> {
         let prefix = self.text(node)?;
         if let Some((before, _)) = prefix.split_once('*') {
             let why = "matches only keys with a literal *";
@@ -278,7 +289,7 @@ mod tests {
     use super::*;
 
     /// The users of a file with the keys `users` and `other`, and the warnings.
-    fn users(text: &str) -> Result<(Vec<String>, Vec<String>), String> {
+    fn users(text: &str) -> Result<(Vec<String>, Vec<String>), RuleError> {
         let file = RuleFile::parse("f", text)?;
         let [users, _] = file.fields(file.root(), ["users", "other"])?;
         let users = users.map(|list| file.users(list)).transpose()?.unwrap_or_default();
@@ -329,7 +340,7 @@ mod tests {
             ("users: &a [*a]", 1, "alias"),
             (&("[".repeat(100) + &"]".repeat(100)), 1, "levels of nesting"),
         ] {
-            let error = users(text).unwrap_err();
+            let error = users(text).unwrap_err().to_string();
             assert!(error.starts_with(&format!("f:{line}: ")) && error.contains(part), "{error}");
         }
     }

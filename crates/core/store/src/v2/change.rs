@@ -81,7 +81,8 @@ impl State {
     /// Checks that a node may be stored at `path`, without regard to an existing node there.
     fn check_path(&mut self, path: &Bytes) -> Result<(), Refused> {
         self.tree.check_fixed(path)?;
-        path::check_bounds(path).map_err(|cause| self.tree.refuse(Code::InvalidField, cause))?;
+        path::check_bounds(path)
+            .map_err(|cause| self.tree.refuse(Code::InvalidField, cause.to_string()))?;
         self.tree.check_above(path)
     }
 

@@ -19,6 +19,19 @@ use super::tree::Tree;
 use super::{Old, path};
 use crate::store::Store;
 
+/// Why v2 keys cannot become v3 keys.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum ExportError {
+    #[error("{count} of the keys already exist in v3, such as \"{}\"; use --prefix",
+        .first.escape_ascii())]
+    Conflict { count: usize, first: Bytes },
+    #[error(transparent)]
+    Put(#[from] crate::TxnError),
+    #[error(transparent)]
+    Grant(#[from] crate::ApplyError),
+}
+
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 /// Options for converting v2 keys to v3.
@@ -91,7 +104,7 @@ impl Tree {
 impl Store {
     /// Checks that converting would not overwrite a v3 key. If `old` is given, its keys are checked
     /// instead of the store's v2 keys. The error is a message for the operator.
-    pub fn check_v3(&self, old: Option<&Old>, how: &ToV3) -> Result<(), String> {
+    pub fn check_v3(&self, old: Option<&Old>, how: &ToV3) -> Result<(), ExportError> {
         let keys = match old {
             Some(old) => old.state.tree.keys(),
             None => self.shared.v2.state.lock().tree.keys(),
@@ -101,7 +114,7 @@ impl Store {
 
     /// Converts the v2 keys to v3 and removes them. This bypasses the log, so it is only for a
     /// stopped single-member cluster. The error is a message for the operator.
-    pub fn make_v3(&mut self, how: &ToV3, now: Moment) -> Result<Made, String> {
+    pub fn make_v3(&mut self, how: &ToV3, now: Moment) -> Result<Made, ExportError> {
         let mut made = Made::default();
         let keys = self.shared.v2.state.lock().tree.keys();
         let all = keys.len();
@@ -124,29 +137,28 @@ impl Store {
             made.keys += 1;
             made.leased += usize::from(expiration.is_some());
             let put = PutRequest { key: name, value, lease: lease.0, ..PutRequest::default() };
-            self.write(|writer| writer.put(&put)).map_err(|error| error.to_string())?;
+            self.write(|writer| writer.put(&put))?;
         }
         self.leave_native();
         Ok(made)
     }
 
-    fn check_no_v3_conflict(&self, keys: &[Key]) -> Result<(), String> {
+    fn check_no_v3_conflict(&self, keys: &[Key]) -> Result<(), ExportError> {
         let index = self.view.core().index.read();
         let revision = self.view.revision();
         let mut taken = keys.iter().filter(|key| index.get(&key.name, revision).is_some());
         let Some(first) = taken.next() else { return Ok(()) };
-        let (name, count) = (first.name.escape_ascii(), 1 + taken.count());
-        Err(format!("{count} of the keys already exist in v3, such as \"{name}\"; use --prefix"))
+        Err(ExportError::Conflict { count: 1 + taken.count(), first: first.name.clone() })
     }
 
     /// Grants a lease that expires at `end`. Its ID is `end`, or the next unused number.
-    fn lease_until(&mut self, end: i64, time: i64, now: Moment) -> Result<LeaseId, String> {
+    fn lease_until(&mut self, end: i64, time: i64, now: Moment) -> Result<LeaseId, ExportError> {
         let left = end - time;
         let ttl = left / NANOS_PER_SECOND + i64::from(left % NANOS_PER_SECOND > 0);
         let ttl = ttl.max(self.options.min_lease_ttl);
         let is_free = |id: &i64| !self.shared.lessor.exists(LeaseId(*id));
         let id = (end..).find(is_free).unwrap_or(end);
         let granted = self.grant(&LeaseGrantRequest { id, ttl }, now);
-        granted.map(|_| LeaseId(id)).map_err(|error| error.to_string())
+        granted.map(|_| LeaseId(id)).map_err(ExportError::Grant)
     }
 }

@@ -2,6 +2,11 @@
 
 use bytes::Bytes;
 
+/// A key exceeds the bounds on its size.
+#[derive(Debug, thiserror::Error)]
+#[error("a key may have at most {PATH_BYTES_MAX} bytes and {DEPTH_MAX} path components")]
+pub struct TooLong;
+
 /// The most components in a path. Trees are traversed recursively, so their depth is limited.
 pub const DEPTH_MAX: usize = 500;
 
@@ -44,11 +49,9 @@ pub fn clean_path(path: &[u8]) -> Vec<u8> {
 }
 
 /// Checks that a path is within the limits on length and depth.
-pub(super) fn check_bounds(path: &[u8]) -> Result<(), String> {
+pub(super) fn check_bounds(path: &[u8]) -> Result<(), TooLong> {
     match path.len() > PATH_BYTES_MAX || parts(path).count() > DEPTH_MAX {
-        true => Err(format!(
-            "a key may have at most {PATH_BYTES_MAX} bytes and {DEPTH_MAX} path components"
-        )),
+        true => Err(TooLong),
         false => Ok(()),
     }
 }

@@ -35,7 +35,9 @@ pub(super) fn read(dir: &DataDir) -> Result<(Member, Option<Census>), String> {
         let recorded = Snapshots::new(Arc::new(Real), dir.snap()).read_recorded(&at);
         let snapshot = recorded.map_err(|error| error.to_string()).and_then(|read| read);
         old = snapshot
-            .and_then(|snapshot| Old::read(snapshot.data(), LogIndex(at.index())))
+            .and_then(|snapshot| {
+                Old::read(snapshot.data(), LogIndex(at.index())).map_err(|error| error.to_string())
+            })
             .map_err(|why| format!("the snapshot at entry {}: {why}", at.index()))?;
     }
 
@@ -46,7 +48,10 @@ pub(super) fn read(dir: &DataDir) -> Result<(Member, Option<Census>), String> {
     let has_v2_writes = log.entries.iter().any(store::is_of_users);
     let mut census = None;
     if has_v2_writes || cluster_version.is_none_or(|version| version < FIRST_WITHOUT_V2) {
-        log.entries.iter().try_for_each(|entry| old.replay(entry))?;
+        log.entries
+            .iter()
+            .try_for_each(|entry| old.replay(entry))
+            .map_err(|error| error.to_string())?;
         census = old.was_used().then(|| old.census());
     }
     let members = membership.members().cloned().collect();

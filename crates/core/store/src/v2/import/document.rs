@@ -18,6 +18,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::ImportError;
 use crate::backend::Memtable;
 use crate::membership::{Member, Membership};
 use crate::v2::State;
@@ -104,7 +105,7 @@ pub(super) fn read(
     document: &[u8],
     state: &mut State,
     table: &Memtable,
-) -> Result<Membership, String> {
+) -> Result<Membership, ImportError> {
     let document: Document<'_> = parse(document)?;
     let mut members = Members::default();
     let mut left = vec![(Bytes::from_static(b"/"), document.root)];
@@ -113,7 +114,7 @@ pub(super) fn read(
         check_bounds(&path)?;
         for (name, child) in stored.children.iter().flatten() {
             if matches!(name.as_str(), "" | "." | "..") || name.contains('/') {
-                return Err(format!("{:?} in {:?} is not a valid key name", name, path));
+                return Err(ImportError::Name(name.clone(), path));
             }
             left.push((path::join(&path, name.as_bytes()), child));
         }
@@ -131,19 +132,20 @@ pub(super) fn read(
     Ok(Membership::from_parts(members.members, members.removed, members.version))
 }
 
-fn parse<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, String> {
-    serde_json::from_slice(json).map_err(|error| error.to_string())
+fn parse<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, ImportError> {
+    serde_json::from_slice(json).map_err(ImportError::Json)
 }
 
-fn expiration(path: &dyn std::fmt::Debug, text: &str) -> Result<Option<i64>, String> {
+fn expiration(path: &dyn std::fmt::Debug, text: &str) -> Result<Option<i64>, ImportError> {
     if text == NEVER {
         return Ok(None);
     }
     let read = base::time::parse(text).and_then(|time| i64::try_from(time.as_nanosecond()).ok());
-    read.map(Some).ok_or_else(|| format!("{path:?} has invalid expiration time {text:?}"))
+    read.map(Some)
+        .ok_or_else(|| ImportError::Expiration { path: format!("{path:?}"), text: text.to_owned() })
 }
 
-fn node(path: &Bytes, stored: &StoredNode<'_>) -> Result<Node, String> {
+fn node(path: &Bytes, stored: &StoredNode<'_>) -> Result<Node, ImportError> {
     let content = match &stored.children {
         Some(_) => Content::Children(BTreeMap::new()),
         None => Content::Value(Bytes::copy_from_slice(stored.value.as_bytes())),
@@ -157,17 +159,17 @@ fn node(path: &Bytes, stored: &StoredNode<'_>) -> Result<Node, String> {
 }
 
 /// Extracts the events from etcd's ring buffer, oldest first.
-fn events(queue: Queue) -> Result<Vec<Event>, String> {
+fn events(queue: Queue) -> Result<Vec<Event>, ImportError> {
     let Queue { mut events, size, front } = queue;
     if size > events.len() || size > EVENTS_MAX || front > events.len() {
-        return Err(format!("invalid event history: {size} events in {} slots", events.len()));
+        return Err(ImportError::HistorySize { size, slots: events.len() });
     }
     events.rotate_left(front);
     let mut read: Vec<Event> = Vec::with_capacity(size);
     for event in events.into_iter().take(size) {
-        let event = event.ok_or("the event history has a gap")?.into_event()?;
+        let event = event.ok_or(ImportError::HistoryGap)?.into_event()?;
         if read.last().is_some_and(|last| last.index() >= event.index()) {
-            return Err(format!("event {} is out of order", event.index()));
+            return Err(ImportError::HistoryOrder(event.index()));
         }
         read.push(event);
     }
@@ -175,10 +177,10 @@ fn events(queue: Queue) -> Result<Vec<Event>, String> {
 }
 
 impl StoredEvent {
-    fn into_event(self) -> Result<Event, String> {
+    fn into_event(self) -> Result<Event, ImportError> {
         let action = (0..).map_while(|number| Action::try_from(number).ok());
         let action = { action }.find(|action| action.name() == self.action);
-        let action = action.ok_or_else(|| format!("unknown event action {:?}", self.action))?;
+        let action = action.ok_or(ImportError::Action(self.action))?;
         let before = self.prev_node.map(ShownNode::into_shown).transpose()?;
         let mut event = Event::new(action, self.node.into_shown()?, before);
         event.is_refresh = self.refresh;
@@ -187,7 +189,7 @@ impl StoredEvent {
 }
 
 impl ShownNode {
-    fn into_shown(self) -> Result<Shown, String> {
+    fn into_shown(self) -> Result<Shown, ImportError> {
         let expiration = self.expiration.map(|text| expiration(&self.key, &text)).transpose()?;
         Ok(Shown {
             key: self.key.into(),
@@ -210,7 +212,7 @@ struct Members {
 }
 
 impl Members {
-    fn take(&mut self, path: &Bytes, stored: &StoredNode<'_>) -> Result<(), String> {
+    fn take(&mut self, path: &Bytes, stored: &StoredNode<'_>) -> Result<(), ImportError> {
         let parts: Vec<&[u8]> = path::parts(path).skip(1).collect();
         let id = parts.get(1).map_or(Ok(MemberId::NONE), |id| member(id))?;
         match parts[..] {
@@ -248,9 +250,8 @@ struct Attributes {
 }
 
 /// Parses the hexadecimal member ID in a path component.
-fn member(id: &[u8]) -> Result<MemberId, String> {
-    crate::schema::read_member(id)
-        .ok_or_else(|| format!("invalid member ID \"{}\"", id.escape_ascii()))
+fn member(id: &[u8]) -> Result<MemberId, ImportError> {
+    crate::schema::read_member(id).ok_or_else(|| ImportError::MemberId(id.to_vec()))
 }
 
 #[cfg(test)]
@@ -299,7 +300,7 @@ mod tests {
         })
     }
 
-    fn read(document: &Value) -> Result<Old, String> {
+    fn read(document: &Value) -> Result<Old, ImportError> {
         Old::read(document.to_string().as_bytes(), LogIndex(11))
     }
 
@@ -324,7 +325,7 @@ mod tests {
 
     #[test]
     fn invalid_documents_are_rejected_with_a_reason() {
-        let refused = |keys: &Value| read(&document(keys)).map(|_| ()).unwrap_err();
+        let refused = |keys: &Value| read(&document(keys)).map(|_| ()).unwrap_err().to_string();
         assert!(refused(&json!({ "a/b": leaf("v", NEVER) })).contains("not a valid key name"));
         assert!(refused(&json!({ "a": leaf("v", "soon") })).contains("invalid expiration time"));
         let mut deep = leaf("v", NEVER);
@@ -348,7 +349,7 @@ mod tests {
             let old = Old::read(&bytes, LogIndex(1));
             match &old {
                 Ok(old) => assert!(old.census().keys <= valid.len()),
-                Err(why) => assert!(!why.is_empty() && !why.contains('\n'), "{why}"),
+                Err(why) => assert_eq!(why.to_string().lines().count(), 1, "{why}"),
             }
             Ok(Verdict::of(&old))
         });

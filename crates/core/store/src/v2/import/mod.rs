@@ -13,6 +13,9 @@
 //! *Contract.* `server/etcdserver/apply_v2.go` and `api/membership` of etcd v3.4.
 
 mod document;
+mod error;
+
+pub use error::ImportError;
 
 use base::LogIndex;
 use bytes::Bytes;
@@ -42,7 +45,7 @@ pub struct Old {
 
 impl Old {
     /// Parses the v2 store in a snapshot taken at `index`. The error is a message for the operator.
-    pub fn read(document: &[u8], index: LogIndex) -> Result<Self, String> {
+    pub fn read(document: &[u8], index: LogIndex) -> Result<Self, ImportError> {
         let mut old = Self { upto: index, ..Self::default() };
         old.membership = document::read(document, &mut old.state, &old.table)?;
         Ok(old)
@@ -76,12 +79,14 @@ impl Old {
     }
 
     /// Applies the next log entry to the store. The error is a message for the operator.
-    pub fn replay(&mut self, entry: &Entry) -> Result<(), String> {
+    pub fn replay(&mut self, entry: &Entry) -> Result<(), ImportError> {
         let data = entry.data.clone().unwrap_or_default();
         let result = match entry.r#type() {
             EntryType::EntryConfChange => self.change_members(data),
             EntryType::EntryNormal => match legacy::request(&data) {
-                Some(request) => request.and_then(|request| self.apply(&request)),
+                Some(request) => {
+                    request.map_err(ImportError::Request).and_then(|request| self.apply(&request))
+                }
                 None => {
                     if legacy::is_cluster_request(&data) {
                         self.record_internal(Action::Set, b"/0");
@@ -91,12 +96,12 @@ impl Old {
             },
             EntryType::EntryConfChangeV2 => Ok(()),
         };
-        result.map_err(|why| format!("entry {}: {why}", entry.index()))?;
+        result.map_err(|why| ImportError::Entry(entry.index(), Box::new(why)))?;
         self.upto = LogIndex(entry.index());
         Ok(())
     }
 
-    fn apply(&mut self, request: &Request) -> Result<(), String> {
+    fn apply(&mut self, request: &Request) -> Result<(), ImportError> {
         let path = path::clean(request.path());
         if request.method() == "PUT" && path::is_below(&path, b"/0") {
             let member = legacy::member_of(&path);
@@ -108,17 +113,17 @@ impl Old {
         match self.state.apply(request, &self.table) {
             // This is the only rejection that etcd would not have made too, so it is an error.
             Err(refused) if refused.code == Code::InvalidField => {
-                Err(String::from_utf8_lossy(&refused.cause).into_owned())
+                Err(ImportError::Refused(String::from_utf8_lossy(&refused.cause).into_owned()))
             }
             _ => Ok(()),
         }
     }
 
-    fn change_members(&mut self, data: Bytes) -> Result<(), String> {
+    fn change_members(&mut self, data: Bytes) -> Result<(), ImportError> {
         let change: ConfChange =
-            proto::decode(data).map_err(|error| format!("not a conf change: {error}"))?;
+            proto::decode(data).map_err(|error| ImportError::ConfChange(error.to_string()))?;
         let changed = self.membership.change(&change, usize::MAX, &self.table);
-        if changed.map_err(|InvalidEntry(what)| what)?.is_err() {
+        if changed.map_err(|InvalidEntry(what)| ImportError::Refused(what))?.is_err() {
             return Ok(());
         }
         if change.r#type() == ConfChangeType::ConfChangeRemoveNode {
