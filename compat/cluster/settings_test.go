@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -100,6 +101,17 @@ func TestNewMemberKeepsTTLOfOldGrant(t *testing.T) {
 	c.MoveLeader(added)
 	if renewed := expect.ResultOf(c.ClientOf(added).KeepAliveOnce(t.Context(), lease.ID))(t); renewed.TTL != lease.TTL {
 		t.Errorf("granted for %d s, and renewed for %d s", lease.TTL, renewed.TTL)
+	}
+}
+
+// TestNewEtcdMemberSeesItsPublication adds etcd members. One whose snapshot contains its own entry waits for a timeout.
+func TestNewEtcdMemberSeesItsPublication(t *testing.T) {
+	harness.Parallel(t)
+	c := harness.LaunchCluster(t, false, clusters.Mix("Q").Kinds(), "--max-learners=4", "--strict-reconfig-check=false")
+	for range 4 {
+		if added := c.JoinThrough(c.Members[:1], harness.Real, true); strings.Contains(added.Log(), "failed to publish") {
+			t.Errorf("%s has published itself twice", added.Name)
+		}
 	}
 }
 

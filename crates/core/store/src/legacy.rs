@@ -71,6 +71,12 @@ pub(crate) fn is_cluster_request(data: &[u8]) -> bool {
     fields.iter().any(|field| bodies(data, *field).next().is_some())
 }
 
+/// Whether an entry publishes a member's name and client URLs.
+pub fn is_publication(entry: &Entry) -> bool {
+    let data = entry.data.as_ref().filter(|_| entry.r#type() == EntryType::EntryNormal);
+    data.and_then(cluster_request).is_some_and(|it| it.cluster_member_attr_set.is_some())
+}
+
 /// Whether an entry is a request of the v2 API, which only an etcd before 3.6 proposes.
 pub fn is_legacy_entry(entry: &Entry) -> bool {
     entry.r#type() == EntryType::EntryNormal && is_legacy(entry.data())

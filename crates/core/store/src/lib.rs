@@ -41,7 +41,7 @@ pub mod watch;
 pub use apply::{Applied, ConfChanged, NATIVE_MARK, Response};
 pub use decoded::{BadEntry, Decoded};
 pub use error::{ApplyError, ConfChangeError, Damage, Fatal, OpenError, ReadError};
-pub use legacy::{is_legacy_entry, is_native, is_of_users};
+pub use legacy::{is_legacy_entry, is_native, is_of_users, is_publication};
 pub use load::history;
 pub use membership::{Downgrade, Member};
 pub use mvcc::{

@@ -35,6 +35,8 @@ pub(super) struct Proposals {
     /// Proposals of other members that wait until the leader is confirmed after a pause, or has
     /// applied more entries.
     delayed: Forwarded,
+    /// The latest publication of each member that has acknowledged no entry yet.
+    publications: Vec<Message>,
     pub(super) in_flight: InFlight,
     /// The latest term whose leader has announced that it accepts bound proposals.
     pub(super) binding_term: Term,
@@ -42,6 +44,12 @@ pub(super) struct Proposals {
     changes: VecDeque<Postponed>,
     /// The last forwarded membership change that was dropped, until the caller takes it.
     pub(super) dropped_change: Option<DroppedChange>,
+}
+
+/// Whether this member leads, and the sender of `message` has acknowledged nothing to it.
+fn may_need_snapshot(raft: &raft::Raft, message: &Message) -> bool {
+    let sender = raft.tracker().progress(MemberId(message.from()));
+    raft.is_leader() && sender.is_some_and(|it| it.matched.0 == 0)
 }
 
 impl Node {
@@ -161,7 +169,14 @@ impl Node {
         // The sender of a bound proposal repeats it if it is lost.
         let is_unbound = message.r#type() == MessageType::MsgProp;
         let is_paused = self.pause.holds_proposals() || !self.proposals.delayed.is_empty();
-        if self.delays_forwarded() || is_unbound && is_paused {
+        if is_unbound
+            && may_need_snapshot(&self.raft, &message)
+            && message.entries.iter().all(store::is_publication)
+        {
+            // etcd does not notice its entry inside a snapshot, and would wait for a timeout.
+            self.proposals.publications.retain(|it| it.from != message.from);
+            self.proposals.publications.push(message);
+        } else if self.delays_forwarded() || is_unbound && is_paused {
             self.proposals.delayed.push(message, self.now + 2 * self.election());
         } else if self.must_wait(&message) {
             self.proposals.changes.push_back(Postponed::Forwarded(Box::new(message)));
@@ -189,6 +204,12 @@ impl Node {
 
     /// Submits the proposals that were waiting for a leader.
     pub(super) fn release_held(&mut self) {
+        while let Some(at) =
+            self.proposals.publications.iter().position(|it| !may_need_snapshot(&self.raft, it))
+        {
+            let publication = self.proposals.publications.remove(at);
+            self.step(publication);
+        }
         if !self.pause.holds_proposals() && !self.delays_forwarded() {
             self.proposals.delayed.take(self.now).for_each(|message| self.step(message));
         }
