@@ -62,7 +62,9 @@ pub(crate) fn missed_changes(a: &Observed, b: &Observed) -> Vec<String> {
             format!("{a} has applied the log of {b}, but its {what} is {own} instead of {other}.")
         })
     };
-    REVISIONS.into_iter().filter_map(describe).collect()
+    // Quorate 1.0, which lacks this metric, reports the revision of users only after a delay.
+    let lags = a.is_quorate && a.metrics.number("quorate_restore_flag_set").is_none();
+    REVISIONS.into_iter().filter(|it| !lags || it.0 != AUTH_REVISION).filter_map(describe).collect()
 }
 
 /// Whether the data of two members is known to differ.

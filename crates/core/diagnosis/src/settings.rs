@@ -37,6 +37,7 @@ const ACCESS: &str = "One member rejects connections that another accepts.";
 pub(crate) enum Form {
     Text,
     Switch,
+    List,
     /// Only as a path, which says nothing about the contents.
     File,
 }
@@ -56,6 +57,11 @@ pub(crate) const EQUAL: &[(&str, Form, &str)] = &[
     (TOKEN_KEY, Form::File, TOKENS),
     ("client-cert-auth", Form::Switch, ACCESS),
     ("peer-client-cert-auth", Form::Switch, ACCESS),
+    ("client-cert-allowed-hostname", Form::List, ACCESS),
+    ("cipher-suites", Form::List, ACCESS),
+    ("tls-min-version", Form::Text, ACCESS),
+    ("client-crl-file", Form::File, ACCESS),
+    ("peer-crl-file", Form::File, ACCESS),
     (CLIENT_CAS, Form::File, ACCESS),
     (PEER_CAS, Form::File, ACCESS),
 ];
@@ -65,11 +71,22 @@ pub fn setting(name: &str, value: impl ToString) -> Setting {
     Setting { name: name.to_owned(), value: value.to_string() }
 }
 
-/// The type and the signing method in a value of `--auth-token`, without its files.
+/// The items of a comma-separated list, in a form in which their order does not matter.
+pub fn list(items: &str) -> String {
+    format!("[{}]", crate::record::sorted(items.split(',')))
+}
+
+/// The lifetime of a JWT without the option `ttl`.
+const JWT_TTL: Duration = Duration::from_secs(300);
+
+/// The type, the signing method and any other lifetime than the default in a value of
+/// `--auth-token`, without its files.
 pub fn token_type(value: &str) -> String {
-    let mut options = value.split(',').map(str::trim);
-    let kind = options.next().into_iter();
-    Vec::from_iter(kind.chain(options.filter(|it| it.starts_with("sign-method=")))).join(",")
+    let options = || value.split(',').map(str::trim);
+    let method = options().filter(|it| it.starts_with("sign-method="));
+    let ttl = options().find_map(|it| go::parse_duration(it.strip_prefix("ttl=")?).ok());
+    let ttl = ttl.filter(|it| *it != JWT_TTL).map(|it| format!("ttl={}", go::format_duration(it)));
+    Vec::from_iter(options().take(1).chain(method).chain(ttl.as_deref())).join(",")
 }
 
 /// Reads the settings from etcd's `/debug/vars`, which shows neither variables nor a configuration
@@ -92,6 +109,7 @@ pub fn of_debug_vars(all: &serde_json::Value) -> Vec<Setting> {
                 mode => retention(text, mode == Some(&"revision")),
             },
             (_, Form::Switch) => go::parse_bool(text).unwrap_or(true).to_string(),
+            (_, Form::List) => list(text),
             _ => text.to_owned(),
         };
         settings.push(setting(name, value));
@@ -146,6 +164,13 @@ mod tests {
             let private = "--discovery-password x --auth-token jwt,priv-key=/x,sign-method=HS256";
             assert_eq!(read(&format!("etcd {flags} {private}")), expected);
         }
+    }
+
+    #[test]
+    fn lifetimes_and_lists_are_compared_by_their_meaning() {
+        assert_eq!(token_type("jwt,ttl=60m"), "jwt,ttl=1h0m0s");
+        assert_eq!(token_type("jwt,ttl=300s"), "jwt");
+        assert_eq!(read("etcd --cipher-suites b,a"), "cipher-suites=[a,b] ");
     }
 
     #[test]

@@ -83,8 +83,10 @@ impl Summary {
         let committed = statuses().map(|status| status.raft_index).max().unwrap_or(0);
         let earlier = |it: &Observed| it.earlier.number("etcd_server_proposals_committed_total");
         let due = committed.min(members.iter().filter_map(earlier).fold(0.0, f64::max) as u64);
-        let serving: Vec<_> = members.iter().filter(|it| is_serving(it, term, due)).collect();
+        let mut serving: Vec<_> = members.iter().filter(|it| is_serving(it, term, due)).collect();
         let has_quorum = serving.iter().any(|it| !it.member.is_learner);
+        // A learner never campaigns, so it goes on naming a leader that is gone.
+        serving.retain(|_| has_quorum);
         let mut summary = Self {
             has_quorum,
             leader: leader.filter(|_| has_quorum),

@@ -75,6 +75,11 @@ impl LogWorker {
         }
     }
 
+    /// See [`Wal::needed`].
+    pub fn needed_segments(&self) -> std::ops::Range<u64> {
+        self.wal.needed()
+    }
+
     /// Executes the effects with a single sync for all appends and snapshot records. Saving a
     /// received snapshot and removing files need further syncs. `on_progress` is called between
     /// the syncs, so that a slow disk does not appear stalled.

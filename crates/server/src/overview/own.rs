@@ -8,7 +8,10 @@ use crate::status::own_status;
 
 /// The state without the entry of the member list, which the asking member adds.
 pub(crate) async fn state(api: &Api) -> MemberState {
-    let next_start = tokio::time::timeout(super::ANSWER_TIMEOUT / 2, api.overview.next_start());
+    let next_start = tokio::time::timeout(
+        super::ANSWER_TIMEOUT / 2,
+        api.overview.next_start(api.member.clone()),
+    );
     let (readings, next_start) = tokio::join!(readings(api), next_start);
     MemberState {
         readings: readings.map(|it| Readings { next_start: next_start.ok().flatten(), ..it }),

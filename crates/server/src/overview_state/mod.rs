@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use config::Config;
+use member::Member;
 use process::tls::Tls;
 use proto::quorate::v1::{NextStart, OverviewResponse};
 use tokio::sync::Mutex;
@@ -42,9 +43,9 @@ impl Overview {
     }
 
     /// Examines the files of the next start as they are now.
-    pub(crate) async fn next_start(&self) -> Option<NextStart> {
+    pub(crate) async fn next_start(&self, member: Member) -> Option<NextStart> {
         let (files, tls) = (Arc::clone(&self.files).lock_owned().await, Arc::clone(&self.tls));
-        tokio::task::spawn_blocking(move || files.examine(&tls)).await.ok()?
+        tokio::task::spawn_blocking(move || files.examine(&tls, &member)).await.ok()?
     }
 
     pub(crate) fn metrics_client(&self) -> Result<&peer::Client, io::Error> {

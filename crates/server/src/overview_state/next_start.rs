@@ -4,14 +4,16 @@
 //! the result, so it names no path.
 
 use std::fs::{self, Metadata};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::sync::Arc;
 
 use config::Config;
+use member::Member;
 use process::directory::check_writable;
 use process::tls::{Endpoint, Tls};
 use proto::quorate::v1::NextStart;
 use storage::datadir::DataDir;
+use storage::disk::Real;
 use tokio::sync::Mutex;
 
 use crate::{auth, startup};
@@ -35,21 +37,31 @@ impl Files {
         Arc::new(Mutex::new(Self { inodes: inodes(&directory), directory, auth_token }))
     }
 
-    pub(super) fn examine(&self, tls: &Tls) -> Option<NextStart> {
+    /// A pipe is not read again, because the next start gets a new one.
+    fn token_key_loads(&self) -> bool {
+        let mut paths = self.auth_token.split(',').filter_map(|it| it.split_once("-key="));
+        paths.any(|(_, path)| fs::metadata(path.trim()).is_ok_and(|it| it.file_type().is_fifo()))
+            || auth::check_auth_token(&self.auth_token).is_ok()
+    }
+
+    pub(super) fn examine(&self, tls: &Tls, member: &Member) -> Option<NextStart> {
         if check_writable(&self.directory).is_err() {
             return Some(NextStart {
                 obstacles: vec!["Its data directory is not writable.".into()],
             });
         }
         // An error may only mean that the process has run out of descriptors.
-        let has_log = startup::is_initialized(&self.directory).ok()?;
+        let end = member.needed_segments()?.end;
+        let found = storage::wal::sequences(&Real, self.directory.wal()).ok()?;
+        // Segments come and go meanwhile, so only those count that were needed all the time.
+        let has_log = (member.needed_segments()?.start..end).all(|it| found.contains(&it));
         let parts = [
             (inodes(&self.directory) == self.inodes, "Its data directory was moved or replaced."),
             (self.directory.database().exists(), "Its database file is missing."),
-            (has_log, "Its write-ahead log is missing."),
+            (has_log, "Its write-ahead log is missing or incomplete."),
             (tls.would_load(Endpoint::Client), "Its client certificate, key or CA does not load."),
             (tls.would_load(Endpoint::Peer), "Its peer certificate, key or CA does not load."),
-            (auth::check_auth_token(&self.auth_token).is_ok(), "Its token key does not load."),
+            (self.token_key_loads(), "Its token key does not load."),
         ];
         let failed = parts.into_iter().filter(|(is_intact, _)| !is_intact);
         Some(NextStart { obstacles: failed.map(|(_, text)| text.to_owned()).collect() })

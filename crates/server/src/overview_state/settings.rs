@@ -36,6 +36,8 @@ impl Settings {
             let urls = urls.iter().map(Url::to_string).filter(|it| is_set && !it.contains('@'));
             setting(name, Vec::from_iter(urls).join(","))
         };
+        let list = |items: &[String]| settings::list(&items.join(","));
+        let presence = |path: &str| if path.is_empty() { "unset" } else { "set" };
         let fixed = vec![
             urls(settings::PEER_URLS, &config.initial_advertise_peer_urls),
             urls(settings::CLIENT_URLS, &config.advertise_client_urls),
@@ -51,6 +53,11 @@ impl Settings {
             setting("auth-token-ttl", config.auth_token_ttl),
             setting("client-cert-auth", config.client_tls.client_cert_auth),
             setting("peer-client-cert-auth", config.peer_tls.client_cert_auth),
+            setting("client-cert-allowed-hostname", list(&config.client_tls.allowed_hostnames)),
+            setting("cipher-suites", list(&config.cipher_suites)),
+            setting("tls-min-version", &config.tls_min_version),
+            setting("client-crl-file", presence(&config.client_tls.crl_file)),
+            setting("peer-crl-file", presence(&config.peer_tls.crl_file)),
         ];
         let ca_files = [
             (settings::CLIENT_CAS, config.client_tls.trusted_ca_file.clone()),

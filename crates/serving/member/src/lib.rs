@@ -145,6 +145,8 @@ struct Links {
     /// Track the log write and the database commit that are in progress.
     logging: Busy,
     committing: Busy,
+    /// See [`Member::needed_segments`].
+    needed_segments: Mutex<Option<std::ops::Range<u64>>>,
     /// Counters for the messages from other members.
     received: Received,
     /// The number of append messages sent to other members.
@@ -199,6 +201,7 @@ impl Links {
             committed: Mutex::new(opened.database.view()),
             logging: Busy::default(),
             committing: Busy::default(),
+            needed_segments: Mutex::default(),
             received: Received::default(),
             appends_sent: AtomicU64::default(),
             timeline: Timeline::default(),
@@ -563,6 +566,11 @@ impl Member {
     pub fn disk_busy(&self, now: Moment) -> Duration {
         let links = &self.0.links;
         links.logging.so_far(now).max(links.committing.so_far(now))
+    }
+
+    /// The sequence numbers of the log segments that a start needs; `None` while they change.
+    pub fn needed_segments(&self) -> Option<std::ops::Range<u64>> {
+        self.0.links.needed_segments.lock().clone()
     }
 
     /// Whether this member is the leader.

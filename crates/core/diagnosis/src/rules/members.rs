@@ -180,6 +180,9 @@ pub(super) fn behind(cluster: &Summary, member: &Observed) -> Outcome {
     let (kind, problem) = match (cluster.condition(member), &member.error) {
         _ if !cluster.has_quorum => return Err("there is no quorum".into()),
         (Condition::NoLeader, _) => ("no-leader", "has no leader"),
+        (Condition::NotServing, Some(_)) if cluster.lag(member) == Some(0) => {
+            ("lag", "has not completed a test request")
+        }
         (Condition::NotServing, _) => ("lag", "does not keep up with the leader"),
         (_, Some(error)) => return Err(NotChecked(safe(error))),
         _ if member.is_tested => return Ok(Passed),
@@ -193,7 +196,7 @@ pub(super) fn behind(cluster: &Summary, member: &Observed) -> Outcome {
     }
     let remedy = Remedy::new(
         "If it has just started, let it catch up. Otherwise give it more network bandwidth, disk \
-         speed or CPU time, and read its log.",
+         speed or CPU time, and read its log. A slow login needs a longer --command-timeout.",
     );
     fail(Warning, kind, format!("{} {problem}.", member.name()), evidence, remedy)
 }

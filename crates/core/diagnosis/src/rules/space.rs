@@ -5,7 +5,7 @@ use crate::check::Severity::{Advice, Critical, Warning};
 use crate::check::Verdict::Passed;
 use crate::check::{NotChecked, Outcome, fail, pass_if_all};
 use crate::metrics::STARTED;
-use crate::record::compare;
+use crate::record::{compare, key_count};
 use crate::remedy::{IN_THE_FILE, Remedy};
 use crate::text::size;
 use crate::{Observed, Summary};
@@ -55,8 +55,11 @@ pub(super) fn quota(cluster: &Summary) -> Outcome {
                  delete some keys or raise --quota-backend-bytes on all members, and check again. \
                  {IN_THE_FILE}"
             );
-            remedy =
-                remove_history(cluster, remedy.run(&text, [Action::ShowUsage.anywhere(cluster)]));
+            remedy = remedy.run(&text, [Action::ShowUsage.anywhere(cluster)]);
+            if key_count(member).is_some_and(|keys| member.revision() <= keys + 1) {
+                remedy = remedy.last_resort("Continue only if keys were overwritten or deleted.");
+            }
+            remedy = remove_history(cluster, remedy);
         }
         remedy = shrink_files(cluster, remedy);
     }

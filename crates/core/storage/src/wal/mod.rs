@@ -38,6 +38,7 @@ mod survey;
 
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -190,6 +191,11 @@ pub struct Contents {
 pub fn read(disk: &dyn Disk, dir: &Path, at: &walpb::Snapshot) -> Result<Contents, Error> {
     let (_, read, end) = replay::collect(disk, dir, at, Open::Read)?;
     Ok(Contents { metadata: end.metadata, hard_state: read.state, entries: read.entries })
+}
+
+/// The sequence numbers of the segments in `dir`, ascending.
+pub fn sequences(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<u64>> {
+    Ok(segment::list(disk, dir)?.iter().map(|name| name.sequence).collect())
 }
 
 /// Removes the oldest segments until `keep` are left or one is in use, and returns their paths.
@@ -370,6 +376,11 @@ impl Wal {
         self.check()?;
         self.segments.drain(..self.segment_of(index));
         Ok(())
+    }
+
+    /// The sequence numbers of the segments that are not released, and that a start may read.
+    pub fn needed(&self) -> Range<u64> {
+        self.segments[0].name.sequence..self.tail().name.sequence + 1
     }
 
     /// The number of released segments beyond the newest `keep` segments.

@@ -1,6 +1,6 @@
 //! The thread that writes the log, with one sync for all queued entries.
 
-use node::Input;
+use node::{Input, LogEffect};
 use worker::{Fatal, LogWorker};
 
 use super::Context;
@@ -8,14 +8,19 @@ use super::Context;
 /// Writes the log until the queue is closed and empty, and then closes the log.
 pub(super) fn run(mut worker: LogWorker, context: &Context) -> Result<(), Fatal> {
     let Context { links, queues, clock, observer } = context;
+    *links.needed_segments.lock() = Some(worker.needed_segments());
     while let Some(effects) = queues.log.take(None) {
         if effects.is_empty() {
             continue;
+        }
+        if effects.iter().any(|effect| matches!(effect, LogEffect::Release(_))) {
+            *links.needed_segments.lock() = None;
         }
         let begun = clock.now();
         links.logging.begin(begun);
         let logged = worker.run(effects, &|| links.inbox.push(Input::LogProgress))?;
         links.logging.end();
+        *links.needed_segments.lock() = Some(worker.needed_segments());
         links.timeline.note_logged(begun, clock.now());
         for took in logged.syncs {
             observer.wal_synced(took);

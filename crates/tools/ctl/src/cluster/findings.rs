@@ -23,6 +23,8 @@ pub(crate) struct Invocation {
     endpoints: String,
     /// The names of flags, with their quoted values.
     flags: Vec<(&'static str, String)>,
+    /// Whether the user logs in, and not as `root`.
+    may_lack_root: bool,
 }
 
 impl Invocation {
@@ -42,7 +44,11 @@ impl Invocation {
             let is_link = !cli::tool::name_or("etcdctl").ends_with(" ctl");
             shell_word(&name) + if is_link { "" } else { " ctl" }
         });
-        Self { tool, endpoints: settings.endpoints.join(","), flags }
+        let may_lack_root = match &settings.credentials {
+            Some(Credentials::Password { user, .. }) => user != "root",
+            other => other.is_some() || !call.values.show("cert").is_empty(),
+        };
+        Self { tool, endpoints: settings.endpoints.join(","), flags, may_lack_root }
     }
 
     /// The commands of a step as one, with `space` after each `&&`.
@@ -95,6 +101,9 @@ pub(crate) fn text(diagnosis: &Diagnosis, invocation: &Invocation) -> String {
         let Finding { severity, summary, kind, .. } = finding;
         text += &format!("{}: {} [{kind}]\n", severity.to_uppercase(), inert(summary));
         text.extend(finding.evidence.iter().map(prose));
+        if invocation.may_lack_root && finding.remedy.iter().any(|it| !it.commands.is_empty()) {
+            text += &prose(&"With authentication, the commands need the role root.".to_owned());
+        }
         for (number, step) in (1..).zip(&finding.remedy) {
             text += &prose(&format!("{number}. {}", step.text));
             // A last resort has one line, so that it cannot be enabled without its saves.
