@@ -168,4 +168,7 @@ browserTest("editing warns of a Kubernetes object, but not of other JSON", async
     assert.equal(await page.getByText("Deleting it here").isVisible(), name !== "other");
     await button(page, "Cancel").click();
   }
+  await go(page, "#/keys?prefix=/t/edited/");
+  await button(page, "Delete prefix").click();
+  await page.getByText("These keys include Kubernetes objects").waitFor();
 });

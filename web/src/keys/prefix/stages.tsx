@@ -8,6 +8,7 @@ import { Dialog, ErrorNotice, Loading } from "../../ui/index.ts";
 import { cluster } from "../cluster.ts";
 import { useLeaveGuard } from "../hooks.ts";
 import type { Key } from "../key.ts";
+import { KubernetesWarning } from "./kubernetes.tsx";
 import type { Operation, Plan } from "./plan.ts";
 import { NEEDS, Progress, ReportView } from "./report-view.tsx";
 import { type Report, run } from "./run.ts";
@@ -128,6 +129,7 @@ export function StagedDialog(props: Props) {
       {(stage.name === "form" || stage.name === "preview") && children}
       {previewing.isRunning && <Loading label="Listing the keys…" />}
       <ErrorNotice error={previewing.error} needs={NEEDS[operation]} />
+      {stage.name === "preview" && <KubernetesWarning plan={stage.plan} />}
       {stage.name === "preview" && view(stage.plan)}
       {stage.name === "running" && <Progress report={stage.report} />}
       {stage.name === "finished" && <ReportView plan={stage.plan} report={stage.report} />}
