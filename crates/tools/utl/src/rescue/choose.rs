@@ -25,6 +25,7 @@ use cli::failure::{Failure, Outcome};
 use proto::raftpb::{Entry, EntryType};
 use storage::wal::Salvaged;
 use store::Member;
+use store::identity::FIRST_TERM;
 
 use super::source::{Base, Position, Source};
 use crate::fail;
@@ -205,11 +206,29 @@ fn proves_committed(source: &Source, entry: &Entry) -> bool {
         || source.log.agreed(at.index) && has()
 }
 
-/// Returns the number of voters whose log is complete, and the most advanced end of those logs.
-pub(super) fn complete_voters(sources: &[Source], members: &[Member]) -> (usize, Position) {
+impl Choice<'_> {
+    /// Whether `source` is known to have the chosen history. Its IDs do not prove that: a member
+    /// that starts empty gets them again, with the same entries of the first term.
+    pub(super) fn overlaps(&self, source: &Source) -> bool {
+        let term = |it: &Source, index| {
+            let stored = it.bases.iter().find(|base| base.at.index == index);
+            known_term(it, index).or(stored.map(|base| base.at.term))
+        };
+        let ends = |it: &Source| [it.committed(), it.log_end().index];
+        self.base.map(|(it, _)| it).into_iter().chain(self.log).any(|chosen| {
+            let is_shared =
+                |at| term(source, at) > Some(FIRST_TERM) && term(source, at) == term(chosen, at);
+            std::ptr::eq(source, chosen)
+                || ends(source).into_iter().chain(ends(chosen)).any(is_shared)
+        })
+    }
+}
+
+/// Returns the number of voters among these directories, and the most advanced end of their logs.
+pub(super) fn complete_voters(complete: &[&Source], members: &[Member]) -> (usize, Position) {
     let is_voter = |id| members.iter().any(|member| member.id == id && !member.is_learner);
-    let complete = sources.iter().filter(|source| source.log_is_complete());
-    let complete = complete.filter_map(|source| Some((source.identity?.0, source.log_end())));
+    let complete =
+        complete.iter().filter_map(|source| Some((source.identity?.0, source.log_end())));
     let (ids, ends): (BTreeSet<MemberId>, Vec<Position>) =
         complete.filter(|(id, _)| is_voter(*id)).unzip();
     (ids.len(), ends.into_iter().max().unwrap_or_default())

@@ -43,6 +43,7 @@ use proto::etcdserverpb::AlarmMember;
 use storage::bolt::{self, Database, View};
 use storage::datadir::DataDir;
 use storage::disk::{Real, SimDisk};
+use store::identity::FIRST_TERM;
 use store::schema::{self, ConfStateRow};
 
 use crate::backup_source::{BACKUP_FROM, EXCLUDE, IDENTITY, SCRATCH_DIR, TIMELINE};
@@ -244,7 +245,10 @@ fn read_logs_and_backup(call: &Call, sources: &mut Vec<Source>) -> Outcome<Optio
 }
 
 fn report_end(chosen: &mut Chosen, end: &End, choice: &Choice<'_>, sources: &[Source]) {
-    let (complete, farthest) = choose::complete_voters(sources, &end.members);
+    let intact = Vec::from_iter(sources.iter().filter(|it| it.log_is_complete()));
+    let (_, farthest) = choose::complete_voters(&intact, &end.members);
+    let (related, unrelated): (Vec<_>, Vec<_>) = intact.iter().partition(|it| choice.overlaps(it));
+    let (complete, _) = choose::complete_voters(&related, &end.members);
     let voters = end.members.iter().filter(|member| !member.is_learner).count();
     (chosen.revision, chosen.certain_revision) = (end.revision, end.certain);
     (chosen.voters, chosen.complete_voters) = (voters, complete);
@@ -255,6 +259,13 @@ fn report_end(chosen: &mut Chosen, end: &End, choice: &Choice<'_>, sources: &[So
     chosen.doubt(chosen.lost_entries.is_some(), "committed entries cannot be recovered");
     let unusable = "a complete log goes further, but continues no intact database";
     chosen.doubt(choice.last < farthest, unusable);
+    for source in unrelated {
+        let dir = source.dir.root().display();
+        let reason =
+            format!("{dir} does not overlap with the chosen log, and may be of another cluster");
+        // A log that no leader has written to holds no write.
+        chosen.doubt(source.log_end().term > FIRST_TERM || complete <= voters / 2, &reason);
+    }
     let alarm = |alarm: &AlarmMember| {
         format!("{} of member {:x}", alarm.alarm().as_str_name(), alarm.member_id)
     };

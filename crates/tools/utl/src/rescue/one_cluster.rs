@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use base::MemberId;
+use base::{LogIndex, MemberId};
 use cli::failure::Outcome;
+use proto::raftpb::Entry;
 use storage::disk::Real;
+use store::identity::FIRST_TERM;
 use worker::bootstrap::Identity;
-use worker::origin::{self, Record};
+use worker::origin::{self, Origin, Record};
 use worker::staging::has_published;
 
 use super::source::Source;
@@ -103,9 +105,9 @@ fn check_origins(sources: &[Source]) -> Outcome {
     let known: Vec<_> = known.collect();
     for (one, record) in known.iter().filter_map(|(it, record)| Some((it, record.as_ref()?))) {
         for (other, theirs) in &known {
-            let holds = match theirs {
-                Some(it) if it.origin != record.origin => format!("began with {}", it.origin),
-                None if !admits(one, record, other) => {
+            let holds = match theirs.as_ref().map(|it| it.origin).or_else(|| stored_origin(other)) {
+                Some(it) if it != record.origin => format!("began with {it}"),
+                None if !admits(one, record, other) && !share_a_request(one, other) => {
                     "has no record of that restore (if it was last used after that restore, copy \
                      member/origin into it)"
                         .to_owned()
@@ -129,4 +131,19 @@ fn admits(one: &Source, record: &Record, other: &Source) -> bool {
         let listed = one.bases.iter().flat_map(|base| &base.members).find(|it| it.id == id);
         !record.is_required_of(id, listed)
     })
+}
+
+/// Whether both logs have the same request. Its unique ID shows that they had the same leader.
+fn share_a_request(one: &Source, other: &Source) -> bool {
+    let is_request = |it: &&Entry| it.term() > FIRST_TERM.0 && !it.data().is_empty();
+    let mut requests = one.log.entries.iter().filter(is_request);
+    requests.any(|it| other.log.entry(LogIndex(it.index())) == Some(it))
+}
+
+/// The origin of a database that has applied nothing since its restore.
+fn stored_origin(source: &Source) -> Option<Origin> {
+    let base = source.bases.first().filter(|it| it.at.term == FIRST_TERM)?;
+    source.recorded().find(|at| *at == base.at)?;
+    let digest = store::history(base.view.clone()).ok()?.digest().ok()?.0;
+    Some(Origin { revision: base.revision, digest })
 }
