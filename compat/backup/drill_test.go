@@ -1,12 +1,16 @@
 package backup
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"quorate/compat/harness"
 	"quorate/compat/internal/fixture"
@@ -157,5 +161,18 @@ func (d drill) serves(value string, revision int64, members ...*harness.Member) 
 	}
 }
 
-// margin is the default of --restore-bump-revision.
+// servesRestored is like serves, at any revision above `seen` that is compacted. It returns that revision.
+func (d drill) servesRestored(value string, seen int64, members ...*harness.Member) int64 {
+	d.t.Helper()
+	d.must(d.Members[0].WaitReady(harness.AgreeMax))
+	client := d.ClientOf(d.Members[0])
+	revision := fixture.MustGet(d.t, client, "k").Header.Revision
+	if _, err := client.Get(d.t.Context(), "k", clientv3.WithRev(seen)); !errors.Is(err, rpctypes.ErrCompacted) {
+		d.t.Fatalf("the cluster begins at revision %d, and a read at %d gives %v", revision, seen, err)
+	}
+	d.serves(value, revision, members...)
+	return revision
+}
+
+// margin is the bump of offline restores.
 const margin = 1_000_000_000

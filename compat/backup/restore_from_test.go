@@ -18,10 +18,57 @@ func TestRecoveryFromOneSurvivor(t *testing.T) {
 	d.Members[1].Kill()
 	d.run("utl", "rescue", d.Members[1].Dir, "--snapshot-file", file)
 	d.restore(".old", "--restore-from="+file)
-	d.serves("last", revision+margin)
+	d.servesRestored("last", revision)
+	seen := d.write("newer")
 	// A second restore must not reuse the revisions of the first.
-	d.restore(".first", "--restore-from=file://"+file, "--restore-bump-revision=2000000000")
+	d.restore(".first", "--restore-from="+file)
+	d.servesRestored("last", seen)
+	d.restore(".second", "--restore-from=file://"+file, "--restore-bump-revision=2000000000")
 	d.serves("last", revision+2*margin)
+}
+
+// TestRescueBesideAnEmptyMember passes the directory of a member that has lost its disk and started again. It has the
+// old IDs, but proves nothing about the old log.
+func TestRescueBesideAnEmptyMember(t *testing.T) {
+	harness.Parallel(t)
+	d := newDrill(t, 3)
+	a, b := d.Members[0], d.Members[1]
+	d.serves("last", d.write("last"))
+	d.moveAside(".old", d.Members...)
+	d.restart(b)
+	d.logs(b, "is starting a new election")
+	b.Kill()
+	for dir, verdict := range map[string]string{b.Dir: "does not overlap", b.Dir + ".old": "nothing that was acknowledged is lost"} {
+		if out, _ := d.quorate([]string{"utl", "rescue", "--dry-run", a.Dir + ".old", dir}); !strings.Contains(string(out), verdict) {
+			t.Errorf("the report lacks %q: %s", verdict, out)
+		}
+	}
+}
+
+// TestRescueAfterAnOfflineRestore passes directories without a record of the restore: etcd's, and one never started.
+func TestRescueAfterAnOfflineRestore(t *testing.T) {
+	harness.Parallel(t)
+	d := newDrill(t, 3)
+	a, b, c := d.Members[0], d.Members[1], d.Members[2]
+	right, revision := d.save("right")
+	other, _ := d.save("other")
+	d.moveAside(".old", d.Members...)
+	d.run(offlineRestore(c, other)...)
+	d.moveAside(".other", c)
+	for _, m := range d.Members {
+		d.run(offlineRestore(m, right)...)
+	}
+	b.Kind = harness.Real
+	d.restart(a)
+	d.restart(b)
+	d.serves("right", revision+margin, a, b)
+	a.Kill()
+	b.Kill()
+	d.run("utl", "rescue", "--dry-run", a.Dir, b.Dir, c.Dir)
+	d.fails("began with", "utl", "rescue", "--dry-run", a.Dir, b.Dir, c.Dir+".other")
+	d.must(os.Remove(filepath.Join(a.Dir, "member/snap/db")))
+	d.run("utl", "rescue", "--dry-run", a.Dir, b.Dir)
+	d.fails("has no record of that restore", "utl", "rescue", "--dry-run", a.Dir, b.Dir+".old")
 }
 
 func TestRecoveryFromAnObjectStore(t *testing.T) {
@@ -49,21 +96,21 @@ func TestRecoveryFromAnObjectStore(t *testing.T) {
 	for _, m := range d.Members {
 		d.restart(m, from, key, fmt.Sprint("--restore-revision=", revision))
 	}
-	d.serves("right", last+margin)
-	awaitRestorable(t, last+margin, d.Members...)
+	last = d.servesRestored("right", last)
+	awaitRestorable(t, last, d.Members...)
 
 	d.restore(".first", from, key)
 	d.logs(a, "choose one with --restore-timeline")
 	for _, m := range d.Members {
 		d.restart(m, from, key, timeline)
 	}
-	d.serves("last", last+2*margin)
+	last = d.servesRestored("last", last)
 
 	content, err := os.ReadFile(file)
 	d.must(err)
 	s.bucket.Put("saved.db", content)
 	d.restore(".second", object)
-	d.serves("right", revision+margin)
+	d.servesRestored("right", last)
 }
 
 func TestRecoveryRejectsBadSnapshots(t *testing.T) {
@@ -113,6 +160,6 @@ func TestRecoveryWithAConfigurationFile(t *testing.T) {
 			d.run(append(way.command, config)...)
 		}
 		d.restart(m, config)
-		d.serves("right", revision+margin)
+		d.servesRestored("right", revision+margin-1)
 	}
 }

@@ -57,19 +57,17 @@ func slipsBeforeFounding(d drill, a, b, c *harness.Member) {
 	d.exits(b, "give this member the same --restore-from")
 	d.restart(c, "--auto-join")
 	d.waits(c, "this member has no --restore-from")
-	d.t.Log("step 2: c has another snapshot, and then another bump")
+	d.t.Log("step 2: c has another snapshot")
 	d.restart(b, from)
 	d.restart(c, "--restore-from="+older)
 	d.waits(c, fmt.Sprintf("has restored revision %d ", revision))
-	d.restart(c, from, "--restore-bump-revision=5")
-	d.waits(c, fmt.Sprintf("raised to %d); give all members the same", revision+5))
 	d.t.Log("step 6: c loses the setting too early")
 	d.exits(c, "left by a restore")
-	d.t.Log("steps 2 and 3: both are repeated on c")
+	d.t.Log("steps 2 and 3: both are repeated on c, which also gets a bump of its own")
 	d.must(os.Rename(c.Dir+"/member", c.Dir+"/old"))
-	d.restart(c, from, from)
-	d.serves("right", revision+margin)
-	if response := <-d.Client().Watch(d.t.Context(), "k", clientv3.WithRev(last+1)); response.CompactRevision != revision+margin {
+	d.restart(c, from, from, "--restore-bump-revision=5")
+	raised := d.servesRestored("right", revision+margin)
+	if response := <-d.Client().Watch(d.t.Context(), "k", clientv3.WithRev(last+1)); response.CompactRevision != raised {
 		d.t.Errorf("a client of the old cluster is not told to list again: %+v", response)
 	}
 	d.returnTo(".old", "last", last)
@@ -80,7 +78,7 @@ func slipsAfterFounding(d drill, a, b, c *harness.Member) {
 	other, last := d.save("last")
 	from := "--restore-from=" + right
 	d.restore(".old", from)
-	d.serves("right", revision+margin)
+	d.servesRestored("right", revision+margin)
 	newer := d.write("newer")
 
 	d.t.Log("step 6: the setting is forgotten")
@@ -125,7 +123,7 @@ func slipsWithASeparateLog(d drill, a, b, c *harness.Member) {
 	d.restart(a, from, "--wal-dir="+wal)
 	d.restart(b, from)
 	d.restart(c, from)
-	d.serves("right", revision+margin)
+	d.servesRestored("right", revision+margin)
 	// The new log must become longer than the old one.
 	for range 40 {
 		putRevision(d.t, d.ClientOf(a), "k", "newer")
@@ -135,7 +133,7 @@ func slipsWithASeparateLog(d drill, a, b, c *harness.Member) {
 	d.fails("belongs to another cluster than", "utl", "rescue", "--dry-run", a.Dir+".old", "--source-wal-dirs="+wal)
 	d.t.Log("the same source is restored again, and a gets the log of the first restore")
 	d.restore(".first", from)
-	d.serves("right", revision+margin)
+	d.servesRestored("right", revision+margin)
 	d.exits(a, "belongs to another cluster than the log", "--wal-dir="+wal)
 	d.returnTo(".old", "last", last)
 }
@@ -151,7 +149,7 @@ func slipsInTheList(d drill, a, b, c *harness.Member) {
 	d.t.Log("a lists only itself")
 	d.moveAside(".old", d.Members...)
 	d.restart(a, from, first(1))
-	d.serves("right", revision+margin, a)
+	d.servesRestored("right", revision+margin, a)
 	d.restart(b, from, first(2))
 	d.waits(b, "member m1 already belongs to a cluster")
 	d.t.Log("b has a shorter list")
@@ -168,25 +166,26 @@ func slipsInTheList(d drill, a, b, c *harness.Member) {
 		return strings.Contains(a.LastLog()+b.LastLog(), "keeps contacting this one") || hasLogged(c, otherCluster)
 	})
 	c.Kill()
-	d.serves("right", revision+margin, a, b)
+	d.servesRestored("right", revision+margin, a, b)
 	d.returnTo(".old", "last", last)
+}
+
+func offlineRestore(m *harness.Member, file string, flags ...string) []string {
+	return append([]string{"utl", "snapshot", "restore", file, "--data-dir", m.Dir, "--name", m.Name, "--initial-cluster", m.Initial,
+		"--initial-advertise-peer-urls", m.PeerURL(), "--bump-revision=1000000000", "--mark-compacted"}, flags...)
 }
 
 func slipsInAnOfflineRestore(d drill, a, b, c *harness.Member) {
 	right, revision := d.save("right")
 	other, last := d.save("last")
-	restore := func(m *harness.Member, file string, flags ...string) []string {
-		return append([]string{"utl", "snapshot", "restore", file, "--data-dir", m.Dir, "--name", m.Name, "--initial-cluster", m.Initial,
-			"--initial-advertise-peer-urls", m.PeerURL(), "--bump-revision=1000000000", "--mark-compacted"}, flags...)
-	}
 	const refusal = "refused a peer that began with different data"
 
 	d.t.Log("the command runs on the old directory, or twice; the token is not changed, and c is left running")
-	d.fails("not empty", restore(c, right)...)
+	d.fails("not empty", offlineRestore(c, right)...)
 	d.moveAside(".old", a, b)
 	for _, m := range d.Members[:2] {
-		d.run(restore(m, right)...)
-		d.fails("not empty", restore(m, right)...)
+		d.run(offlineRestore(m, right)...)
+		d.fails("not empty", offlineRestore(m, right)...)
 		d.exits(m, "the log is from before the restore", "--wal-dir="+harness.WALDir(m.Dir+".old"))
 		d.restart(m)
 	}
@@ -208,16 +207,16 @@ func slipsInAnOfflineRestore(d drill, a, b, c *harness.Member) {
 		command []string
 		cause   string
 	}{
-		{restore(c, other), refusal},
-		{restore(c, right, "--bump-revision=0", "--mark-compacted=false"), refusal},
-		{restore(c, right, "--initial-cluster-token=other"), otherCluster},
+		{offlineRestore(c, other), refusal},
+		{offlineRestore(c, right, "--bump-revision=0", "--mark-compacted=false"), refusal},
+		{offlineRestore(c, right, "--initial-cluster-token=other"), otherCluster},
 	} {
 		d.run(slip.command...)
 		d.restart(c)
 		d.logs(c, slip.cause)
 		d.moveAside(fmt.Sprint(".", i), c)
 	}
-	d.run(restore(c, right)...)
+	d.run(offlineRestore(c, right)...)
 	d.restart(c)
 	d.serves("right", revision+margin)
 	d.returnTo(".old", "last", last)

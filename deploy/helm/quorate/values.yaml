@@ -111,7 +111,7 @@ restore:
   at: ""
   revision: ""
   timeline: ""
-  # How far the revision is raised. The default is 1000000000.
+  # How far the revision is raised. By default, it follows the clock.
   bumpRevision: ""
 
 service:

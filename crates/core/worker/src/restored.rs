@@ -7,6 +7,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::{LogIndex, Revision};
 use bytes::Bytes;
@@ -21,9 +22,23 @@ use store::{Member, RevKey, schema};
 
 use crate::bootstrap::Identity;
 
-/// By default, the new revision is this far above every revision in the source. The distance covers
-/// the writes that the source lacks.
+/// A bump that covers the writes which a source lacks.
 pub const REVISION_MARGIN: u64 = 1_000_000_000;
+
+/// The start of 2026, from which [`first_revision`] counts.
+const CLOCK_START: Duration = Duration::from_secs(1_767_225_600);
+
+/// No cluster sustains more than one write in this time. A smaller unit would soon give revisions
+/// of over 14 digits, which Lua clients round.
+const MICROS_PER_REVISION: u128 = 10;
+
+/// The revision at which a cluster begins that is restored at the Unix time `now`. It follows the
+/// clock, because a source cannot tell which revisions an earlier restore of it has used.
+pub fn first_revision(highest: Revision, now: Duration) -> Option<Revision> {
+    let counted = now.saturating_sub(CLOCK_START).as_micros() / MICROS_PER_REVISION;
+    let counted = Revision(counted.try_into().ok()?);
+    if counted > highest { Some(counted) } else { bumped(highest, REVISION_MARGIN) }
+}
 
 /// Adds `bump` to `latest`, unless later revisions could then overflow.
 pub fn bumped(latest: Revision, bump: u64) -> Option<Revision> {
@@ -101,4 +116,17 @@ pub fn write_snapshot(snapshots: &Snapshots, members: &[Member]) -> Result<(), s
     let metadata = raftpb::SnapshotMetadata { conf_state, index, term };
     snapshots.save(&raftpb::Snapshot { data: Some(data), metadata: Some(metadata) })?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_revision_follows_the_clock_unless_that_is_behind() {
+        let at = |highest, now| first_revision(Revision(highest), now).unwrap().0;
+        let later = CLOCK_START + Duration::from_secs(10);
+        assert_eq!((at(7, later), at(999_999, later)), (1_000_000, 1_000_000));
+        assert_eq!((at(7, Duration::ZERO), at(1_000_000, later)), (1_000_000_007, 1_001_000_000));
+    }
 }

@@ -99,7 +99,12 @@ impl Staging {
 
     /// Closes the database in [`Self::file`], and makes it durable. Returns the record for
     /// [`node::join::Joiner::resume`].
-    pub fn seal(&self, database: Database, content: Content) -> Result<Record, StartError> {
+    pub fn seal(
+        &self,
+        database: Database,
+        content: Content,
+        Revision(raised): Revision,
+    ) -> Result<Record, StartError> {
         drop(database);
         let sync = || {
             self.disk.open(&self.file(), Open::Write)?.sync_data()?;
@@ -109,14 +114,18 @@ impl Staging {
         };
         sync().map_err(directory(self.file(), "sync"))?;
         let (source, fingerprint) = (self.source.clone(), self.settings.fingerprint());
-        Ok(Record { restore: Some(Staged { source, fingerprint, content }), ..Record::default() })
+        Ok(Record {
+            restore: Some(Staged { source, fingerprint, content, raised }),
+            ..Record::default()
+        })
     }
 
     /// Completes the directory, once the founders are stored. Safe to repeat after a crash.
     pub fn publish(&self) -> Result<(), StartError> {
         let Self { disk, dir, .. } = self;
         let record = join_record::read(&**disk, dir)?;
-        let (Some(founders), Some(Staged { content, .. })) = (&record.founders, &record.restore)
+        let (Some(founders @ &Founders { raised: Some(raised), .. }), Some(Staged { content, .. })) =
+            (record.founders.as_ref(), &record.restore)
         else {
             let error = io::Error::other("it was changed during the restore; start again");
             return Err(directory(dir.member(), "complete")(error));
@@ -125,7 +134,7 @@ impl Staging {
         if self.exists(&self.file())? {
             let mut database = Database::open(&**disk, &self.file(), self.files.database)?;
             let mut batch = restored::replace_members(&database.view(), &members)?;
-            restored::raise_revision(&mut batch, Revision(content.raised));
+            restored::raise_revision(&mut batch, Revision(raised));
             database.commit(batch)?;
         }
         let move_database = || {
@@ -140,7 +149,7 @@ impl Staging {
         move_database().map_err(directory(self.file(), "rename"))?;
         restored::write_snapshot(&Snapshots::new(Arc::clone(disk), dir.snap()), &members)?;
         // The founders have compared this checksum, so the start need not hash every row.
-        let origin = origin::Origin { revision: content.raised, digest: content.checksum };
+        let origin = origin::Origin { revision: raised, digest: content.checksum };
         let founders = members.iter().map(|member| member.id.get()).collect();
         let record = origin::Record { origin, founders, admitted: vec![], shown: vec![] };
         origin::write(&**disk, dir, &record)?;

@@ -13,7 +13,7 @@ use node::join::{Content, Record};
 use storage::bolt::{self, Database, View};
 use storage::disk::Real;
 use store::{Version, schema};
-use worker::restored::{REVISION_MARGIN, bumped};
+use worker::restored::{bumped, first_revision};
 use worker::staging::{Staging, revision_of};
 
 use super::progress::Monitor;
@@ -63,10 +63,14 @@ fn build(config: &Config, staging: &Staging, monitor: &mut Monitor<'_>) -> Resul
         }
     };
     check(&database.view())?;
-    let raised = bumped(highest, flags.bump.unwrap_or(REVISION_MARGIN))
+    let raised = match flags.bump {
+        Some(bump) => bumped(highest, bump),
+        None => first_revision(highest, platform::clock::since_epoch()),
+    };
+    let raised = raised
         .ok_or("the bump leaves no room for later revisions; lower --restore-bump-revision")?;
-    let content = Content { revision: revision.0, raised: raised.0, checksum };
-    let record = staging.seal(database, content)?;
+    let content = Content { revision: revision.0, checksum };
+    let record = staging.seal(database, content, raised)?;
     let (member, timeline) =
         (staging.dir.member(), backup::record::Record { parent, ..Default::default() });
     backup::record::write(&Real, &member, &timeline)

@@ -370,7 +370,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Backup "restore-at" "" set!(Time restore.at_ms = |text| crate::restore::parse_time(text)), "Restore the continuous backup to this time, such as 2026-12-18T14:03:00Z, instead of its latest state. Not in etcd.";
     Backup "restore-revision" "" set!(Unsigned restore.revision = |text| value::parse_u64(text).map(Some)), "Restore the continuous backup to this revision instead of its latest state. Not in etcd.";
     Backup "restore-timeline" "" set!(text restore.timeline), "The ID of the timeline to restore, or its first digits; needed if the continuous backup has several. Not in etcd.";
-    Backup "restore-bump-revision" "" set!(Unsigned restore.bump = |text| value::parse_u64(text).map(Some)), "How far the restored cluster begins above the highest revision in the source; 1000000000 if omitted. Not in etcd.";
+    Backup "restore-bump-revision" "" set!(Unsigned restore.bump = |text| value::parse_u64(text).map(Some)), "How far the restored cluster begins above the highest revision in the source. By default, the revision follows the clock. Not in etcd.";
 
     Profiling "enable-pprof" "false" set!(bool enable_pprof), "Serve CPU and memory profiles under /debug/pprof/.";
     Profiling "metrics" "basic" set!(text metrics), "basic, or extensive to add latency histograms for gRPC methods.";

@@ -34,6 +34,9 @@ pub struct Founders {
     pub nonces: Vec<Nonce>,
     /// The cluster ID, which depends on the nonces. `None` if a founder runs an earlier release.
     pub cluster: Option<u64>,
+    /// The first revision of a restored cluster: the highest that a founder has proposed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub raised: Option<i64>,
 }
 
 impl Founders {
@@ -86,6 +89,7 @@ impl Record {
                 token,
                 seen: self.seen,
                 restore: self.content(),
+                raised: self.restore.as_ref().map(|staged| staged.raised),
             },
             (_, founders, cluster) => Status::HasData { founders, token, cluster },
         }
@@ -109,6 +113,9 @@ pub enum Status {
         /// The data with which the member would found the cluster.
         #[serde(skip_serializing_if = "Option::is_none")]
         restore: Option<Content>,
+        /// See [`Staged::raised`].
+        #[serde(skip_serializing_if = "Option::is_none")]
+        raised: Option<i64>,
     },
     /// The member belongs to a cluster.
     HasData {

@@ -11,16 +11,14 @@ use super::Fingerprint;
 pub struct Content {
     /// The revision in the source.
     pub revision: i64,
-    /// The revision at which the new cluster begins.
-    pub raised: i64,
     /// The beginning of a snapshot's SHA-256 digest, or the digest of a state from a backup.
     pub checksum: u64,
 }
 
 impl fmt::Display for Content {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { revision, raised, checksum } = self;
-        write!(f, "revision {revision} (checksum {checksum:016x}, raised to {raised})")
+        let Self { revision, checksum } = self;
+        write!(f, "revision {revision} (checksum {checksum:016x})")
     }
 }
 
@@ -33,4 +31,7 @@ pub struct Staged {
     pub fingerprint: Fingerprint,
     /// Its data.
     pub content: Content,
+    /// The revision at which this member proposes to begin.
+    #[serde(default)]
+    pub raised: i64,
 }

@@ -230,7 +230,7 @@ impl Survey {
         content: Option<Content>,
     ) -> Result<Founders, Waiting> {
         let own = settings.fingerprint();
-        let (mut nonces, mut unreachable) = (Vec::new(), Vec::new());
+        let (mut nonces, mut unreachable, mut raised) = (Vec::new(), Vec::new(), None);
         for (name, urls) in &settings.members {
             let mut found = None;
             for status in urls.iter().filter_map(|url| self.status(url)) {
@@ -249,11 +249,14 @@ impl Survey {
                     Status::Empty { nonce, .. } if nonces.contains(&nonce) => {
                         return Err(Waiting::ListedTwice(name.clone()));
                     }
-                    Status::Empty { nonce, .. } => found = found.or(Some(nonce)),
+                    Status::Empty { nonce, raised, .. } => found = found.or(Some((nonce, raised))),
                 }
             }
             match found {
-                Some(nonce) => nonces.push(nonce),
+                Some((nonce, proposed)) => {
+                    nonces.push(nonce);
+                    raised = raised.max(proposed);
+                }
                 None => unreachable
                     .extend(urls.iter().map(|url| format!("{name} at {}", self.failure(url)))),
             }
@@ -272,6 +275,6 @@ impl Survey {
             self.statuses().all(|it| matches!(it, Status::Empty { token: Some(_), .. }))
                 && !mutant::is_on(Mutant::FoundWithSameId);
         let cluster = is_unique.then(|| nonces.iter().fold(own.0, |id, nonce| id ^ nonce.0));
-        Ok(Founders { fingerprint: own, nonces, cluster })
+        Ok(Founders { fingerprint: own, nonces, cluster, raised })
     }
 }

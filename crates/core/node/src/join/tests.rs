@@ -38,7 +38,8 @@ fn record(nonce: u64) -> Record {
 /// An empty member of the first release.
 fn empty(nonce: u64) -> Answer {
     let (nonce, fingerprint) = (Nonce(nonce), settings().fingerprint());
-    let status = Status::Empty { nonce, fingerprint, token: None, seen: None, restore: None };
+    let status =
+        Status::Empty { nonce, fingerprint, token: None, seen: None, restore: None, raised: None };
     Answer::Reached { status, membership: None }
 }
 
@@ -51,6 +52,7 @@ fn founders(nonces: [u64; 3]) -> Founders {
         fingerprint: settings().fingerprint(),
         nonces: nonces.map(Nonce).into(),
         cluster: None,
+        raised: None,
     }
 }
 

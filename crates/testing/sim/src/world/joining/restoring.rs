@@ -60,7 +60,7 @@ fn rows_of(shared: &Shared) -> Result<BTreeSet<Vec<u8>>, Failure> {
 }
 
 /// Mirrors the steps of `server::restore` up to the first survey.
-fn stage(staging: &Staging, snapshot: &Snapshot) -> Result<Record, StartError> {
+fn stage(staging: &Staging, snapshot: &Snapshot, skew: i64) -> Result<Record, StartError> {
     staging.discard()?;
     staging.begin()?;
     let (disk, path) = (&*staging.disk, staging.file());
@@ -74,8 +74,8 @@ fn stage(staging: &Staging, snapshot: &Snapshot) -> Result<Record, StartError> {
     let database =
         Database::open(disk, &path, bolt::Options { sync: false, ..staging.files.database })?;
     let revision = revision_of(&database.view())?.0;
-    let raised = revision + REVISION_MARGIN.cast_signed();
-    staging.seal(database, Content { revision, raised, checksum: 0 })
+    let raised = Revision(revision + REVISION_MARGIN.cast_signed() + skew);
+    staging.seal(database, Content { revision, checksum: 0 }, raised)
 }
 
 impl World {
@@ -131,7 +131,7 @@ impl World {
         members.windows(2).try_for_each(|pair| state::compare_all(&pair[0], &pair[1]))?;
         let (rows, raised) =
             (rows_of(&members[0])?, source.revision.0 + REVISION_MARGIN.cast_signed());
-        if !rows.is_superset(&source.rows) || members[0].view().compact_revision().0 != raised {
+        if !rows.is_superset(&source.rows) || members[0].view().compact_revision().0 < raised {
             return Err(wrong("the cluster lacks the snapshot's keys or its raised revision"));
         }
         let new = rows.difference(&source.rows).map(|row| KeyValue::decode(&row[..]));
@@ -159,13 +159,15 @@ impl World {
 
     /// Starts the joiner of an empty machine, after staging its source if it has one.
     pub(super) fn new_joiner(&mut self, machine: usize) -> Result<(Joiner, Step), StartError> {
+        // Each staging reads another clock, and so proposes another revision.
+        let skew = if self.source_of(machine).is_some() { self.rng.below(1_000) as i64 } else { 0 };
         let (disk, settings) = (&self.fleet.machines[machine].disk, self.join_settings(machine));
         let Some((staging, snapshot)) = self.staging(machine, disk).zip(self.source_of(machine))
         else {
             let record = join_record::read(disk, &DataDir::new(ROOT))?;
             return Ok(Joiner::new(settings, record, Rng::new(self.rng.next_u64())));
         };
-        let record = staging.agreed()?.map_or_else(|| stage(&staging, snapshot), Ok)?;
+        let record = staging.agreed()?.map_or_else(|| stage(&staging, snapshot, skew), Ok)?;
         Ok(Joiner::resume(settings, record, Rng::new(self.rng.next_u64())))
     }
 }
