@@ -246,9 +246,9 @@ fn read_logs_and_backup(call: &Call, sources: &mut Vec<Source>) -> Outcome<Optio
 
 fn report_end(chosen: &mut Chosen, end: &End, choice: &Choice<'_>, sources: &[Source]) {
     let intact = Vec::from_iter(sources.iter().filter(|it| it.log_is_complete()));
-    let (_, farthest) = choose::complete_voters(&intact, &end.members);
+    let (complete, farthest) = choose::complete_voters(&intact, &end.members);
     let (related, unrelated): (Vec<_>, Vec<_>) = intact.iter().partition(|it| choice.overlaps(it));
-    let (complete, _) = choose::complete_voters(&related, &end.members);
+    let (proven, _) = choose::complete_voters(&related, &end.members);
     let voters = end.members.iter().filter(|member| !member.is_learner).count();
     (chosen.revision, chosen.certain_revision) = (end.revision, end.certain);
     (chosen.voters, chosen.complete_voters) = (voters, complete);
@@ -264,7 +264,7 @@ fn report_end(chosen: &mut Chosen, end: &End, choice: &Choice<'_>, sources: &[So
         let reason =
             format!("{dir} does not overlap with the chosen log, and may be of another cluster");
         // A log that no leader has written to holds no write.
-        chosen.doubt(source.log_end().term > FIRST_TERM || complete <= voters / 2, &reason);
+        chosen.doubt(source.log_end().term > FIRST_TERM || proven <= voters / 2, &reason);
     }
     let alarm = |alarm: &AlarmMember| {
         format!("{} of member {:x}", alarm.alarm().as_str_name(), alarm.member_id)
