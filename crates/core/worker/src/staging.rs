@@ -124,8 +124,8 @@ impl Staging {
     pub fn publish(&self) -> Result<(), StartError> {
         let Self { disk, dir, .. } = self;
         let record = join_record::read(&**disk, dir)?;
-        let (Some(founders @ &Founders { raised: Some(raised), .. }), Some(Staged { content, .. })) =
-            (record.founders.as_ref(), &record.restore)
+        let agreed = record.founders.as_ref().and_then(|it| Some((it, it.raised?)));
+        let (Some((founders, raised)), Some(Staged { content, .. })) = (agreed, &record.restore)
         else {
             let error = io::Error::other("it was changed during the restore; start again");
             return Err(directory(dir.member(), "complete")(error));
