@@ -190,7 +190,7 @@ func TestTokenAfterSnapshot(t *testing.T) {
 		m.Root = "root!"
 		m.Reconnect()
 	}
-	c.Net.Isolate(lagging, harness.Link{Cut: true})
+	clusters.CutOff(t, c, lagging)
 	root.As("root", func() { root.Prepare("user passwd ann new") })
 	clusters.FillLog(t, c, leader, clusters.LagEntries)
 	c.Net.Heal()
@@ -203,6 +203,6 @@ func TestTokenAfterSnapshot(t *testing.T) {
 		t.Errorf("ann's old token: %v", err)
 	}
 	if clusters.SnapshotsInstalled(t, lagging) == 0 {
-		harness.Timing(t).Errorf("no snapshot was needed")
+		t.Errorf("no snapshot was needed")
 	}
 }

@@ -76,12 +76,12 @@ func TestJWTEndsWithItsPassword(t *testing.T) {
 				caller := apicase.NewCaller(t, member)
 				old := caller.Login("admin", "admin!")
 				if source == "snapshot" {
-					c.Net.Isolate(member, harness.Link{Cut: true})
+					clusters.CutOff(t, c, member)
 				}
 				root.Prepare(revocation...)
 				switch source {
 				case "snapshot":
-					clusters.FillLog(t, c, c.WaitLeader(), clusters.LagEntries)
+					clusters.FillLog(t, c, c.WaitLeader(c.Others(member)...), clusters.LagEntries)
 					c.Net.Heal()
 				case "restart":
 					awaitUsers(t, caller)
@@ -108,7 +108,7 @@ func TestJWTEndsWithItsPassword(t *testing.T) {
 					}
 				}
 				if source == "snapshot" && clusters.SnapshotsInstalled(t, member) == 0 {
-					harness.Timing(t).Errorf("no snapshot was needed")
+					t.Errorf("no snapshot was needed")
 				}
 			})
 		}

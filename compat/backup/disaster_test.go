@@ -100,7 +100,7 @@ func TestBackupRestoresClusterAfterLossOfAllDisks(t *testing.T) {
 	// The kill comes at any point between two uploads.
 	time.Sleep(backupLossMax + time.Duration(harness.Seed(t)%1000)*time.Millisecond)
 	old, promised := timelineOf(t, c.Members[0]), int64(backupMetric(c.Members[0], "restorable_revision"))
-	killed := time.Now()
+	killed, stalled := time.Now(), stalls.Longest()
 	for _, m := range c.Members {
 		m.Kill()
 		if err := os.RemoveAll(m.Dir); err != nil {
@@ -129,8 +129,9 @@ func TestBackupRestoresClusterAfterLossOfAllDisks(t *testing.T) {
 		if slices.ContainsFunc(writes[lost:], func(w timedWrite) bool { return restored[w.key] != "" }) {
 			t.Errorf("%s is lost, but a later write is restored", first.key)
 		}
-		if age > backupLossMax {
-			stalls.Timing().Errorf("%s is lost, although it was acknowledged %v before the kill", first.key, age)
+		// An upload has several steps, and a stalled machine delays each.
+		if age > backupLossMax+4*stalled {
+			t.Errorf("%s is lost, although it was acknowledged %v before the kill", first.key, age)
 		}
 	}
 	last, next := writes[len(writes)-1].revision, putRevision(t, client, "after", "v")

@@ -57,6 +57,7 @@ func TestHeldWritesAvoidDeadStream(t *testing.T) {
 			// etcd's client could repeat a write.
 			conn := expect.ResultOf(follower.Dial())(t)
 			defer conn.Close()
+			stalls := harness.WatchStalls(t)
 			c.Net.Deaden(follower)
 			fixture.WriteThrough(t, leader)
 			time.Sleep(4500 * time.Millisecond)
@@ -69,7 +70,7 @@ func TestHeldWritesAvoidDeadStream(t *testing.T) {
 			}
 			for range cap(results) {
 				if err := <-results; err != nil {
-					harness.Timing(t).Fatalf("a write failed: %v", err)
+					stalls.Timing().Fatalf("a write failed: %v", err)
 				}
 			}
 		})

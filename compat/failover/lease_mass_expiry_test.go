@@ -105,7 +105,7 @@ func grantMany(ctx context.Context, t *testing.T, m *harness.Member, leases int,
 	})
 	if n := leasedKeys(ctx, t, c); n != int64(leases) {
 		left := time.Until(end)
-		harness.TimingIf(t, left <= 0).Fatalf("only %d leased keys exist %v before the leases expire", n, left)
+		t.Fatalf("only %d leased keys exist %v before the leases expire", n, left)
 	}
 	return end
 }

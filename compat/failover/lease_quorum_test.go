@@ -125,7 +125,7 @@ func TestLockIsHeldForTheConfirmedTTL(t *testing.T) {
 	lease := expect.ResultOf(holder.Grant(t.Context(), 5))(t)
 	heldUntil := asked.Add(time.Duration(lease.TTL) * time.Second)
 	if err := (<-apicase.NewCaller(t, leader).Lock(t.Context(), "lock", int64(lease.ID))).Err; err != nil {
-		harness.TimingIf(t, time.Now().After(heldUntil)).Fatalf("the first client did not get the lock: %v", err)
+		t.Fatalf("the first client did not get the lock: %v", err)
 	}
 	renew := func(client *clientv3.Client) bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -37,6 +37,7 @@ func TestBrokenLinkMovesLeadershipToTheThirdMember(t *testing.T) {
 			c.Settle()
 			leader := c.WaitLeader()
 			follower, third := c.Others(leader)[0], c.Others(leader)[1]
+			stalls := harness.WatchStalls(t)
 			term, broken := expect.ResultOf(leader.Status())(t).RaftTerm, time.Now()
 			c.Net.Set(leader, follower, links[name])
 			c.Net.Set(follower, leader, links[name])
@@ -47,9 +48,9 @@ func TestBrokenLinkMovesLeadershipToTheThirdMember(t *testing.T) {
 			}
 			t.Logf("evidence: all members serve %v after a link became %s", measure.RoundMillis(time.Since(broken)), name)
 			c.Agree(3)
-			if now := expect.ResultOf(third.Status())(t).RaftTerm; now != term+1 {
-				// A busy machine can cause an election of its own.
-				harness.Timing(t).Errorf("the term has grown from %d to %d, want one transfer", term, now)
+			// A stalled machine can cause an election of its own.
+			if now := expect.ResultOf(third.Status())(t).RaftTerm; now != term+1 && stalls.Longest() < harness.ElectionTimeout/2 {
+				t.Errorf("the term has grown from %d to %d, want one transfer", term, now)
 			}
 		})
 	}

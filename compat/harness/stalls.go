@@ -43,9 +43,12 @@ func WatchStalls(t testing.TB) *Stalls {
 	return s
 }
 
-// Timing is for a promise that holds on a responsive machine. A miss is final unless the machine has stalled.
-func (s *Stalls) Timing() testing.TB {
+// Longest is the longest stall so far.
+func (s *Stalls) Longest() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return TimingIf(s.t, max(s.longest, time.Since(s.due)) >= stallMin)
+	return max(s.longest, time.Since(s.due))
 }
+
+// Timing is for a promise that holds on a responsive machine. A miss is final unless the machine has stalled.
+func (s *Stalls) Timing() testing.TB { return TimingIf(s.t, s.Longest() >= stallMin) }

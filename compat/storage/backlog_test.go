@@ -20,12 +20,12 @@ func TestDiskSpaceIsReturned(t *testing.T) {
 	m := harness.Launch(t, harness.Ours, "--max-wals=1", "--max-snapshots=1", "--snapshot-count=100")
 	metric := func(name string) float64 { return observe.MetricOf(t, m.ClientURL()+"/metrics", name) }
 	keySet{6800, 50_000}.write(t, m, 0)
-	if first, _ := filepath.Glob(harness.WALDir(m.Dir) + "/0000000000000000-*.wal"); len(first) > 0 {
-		harness.Timing(t).Errorf("after 340 MB, %s still exists", first[0])
-	}
-	if files := metric("quorate_purge_backlog_files"); files == 0 {
-		harness.Timing(t).Errorf("the files since the last purge are not counted")
-	}
+	// Files are purged and counted as the log grows, so the writes go on.
+	expect.Eventually(t, "the first WAL file is gone, and later ones are counted", func() bool {
+		keySet{200, 50_000}.write(t, m, 0)
+		first, _ := filepath.Glob(harness.WALDir(m.Dir) + "/0000000000000000-*.wal")
+		return len(first) == 0 && metric("quorate_purge_backlog_files") > 0
+	})
 
 	client := fixture.Client(t, m)
 	fixture.MustPut(t, client, "last", "at the end of the file")

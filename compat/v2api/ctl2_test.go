@@ -292,13 +292,16 @@ func TestCtlAPI2Cluster(t *testing.T) {
 	}
 	run := func(lines ...string) {
 		t.Helper()
-		var commands []cli.Command
 		for _, line := range lines {
-			c := cli.Command{Text: line, Args: strings.Fields(line), Mixed: true} // members are listed in ID order
-			commands = append(commands, c)
+			// Each tool asks any member, so all must have applied the last change.
+			for _, c := range clusters {
+				if len(c.Running()) > 1 {
+					c.Settle()
+				}
+			}
+			command := cli.Command{Text: line, Args: strings.Fields(line), Mixed: true} // members are listed in ID order
+			api2Corpus(t, []cli.Command{command}, []string{"etcdctl 3.4", "quorate ctl"}, shells)
 		}
-		// Each tool asks any member, which may lag behind the last change or be in an election.
-		api2Corpus(harness.Timing(t), commands, []string{"etcdctl 3.4", "quorate ctl"}, shells)
 	}
 	run("cluster-health", "set /a 1", "member remove m3", "member update $ID1 http://$PEER1")
 	for _, c := range clusters {

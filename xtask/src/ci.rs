@@ -94,13 +94,16 @@ fn run_steps(root: &Path, steps: &[Step<'_>]) -> Result<()> {
     let start = Instant::now();
     let mut total = Counts::default();
     let mut times = Vec::new();
-    let mut failure = None;
+    let (mut failure, mut readme) = (None, Duration::ZERO);
     let ci = std::env::var("CI").ok();
     for (name, step) in steps {
         println!("== {name}");
         let begun = Instant::now();
         let outcome = step(root).and_then(|outcome| forbid_skip(outcome, ci.as_deref()));
         let took = seconds(begun.elapsed());
+        if ["build", "test"].contains(name) {
+            readme += begun.elapsed();
+        }
         let summary = match &outcome {
             Ok(Outcome::Done(counts)) => {
                 total.add(counts);
@@ -121,6 +124,12 @@ fn run_steps(root: &Path, steps: &[Step<'_>]) -> Result<()> {
         }
     }
     println!("\n{}\nall in {}", times.join("\n"), seconds(start.elapsed()));
+    if !readme.is_zero() {
+        println!(
+            "x{:.2} of the time of the README's commands",
+            start.elapsed().div_duration_f64(readme)
+        );
+    }
     println!("{} passed, {} failed", total.passed, total.failed);
     match failure {
         Some(name) => bail!("step {name} failed"),

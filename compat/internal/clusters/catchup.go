@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"quorate/compat/harness"
+	"quorate/compat/internal/expect"
+	"quorate/compat/internal/observe"
 )
 
 // LagFlags keep the raft log so short that a member needs a snapshot after missing a few hundred entries.
@@ -23,6 +25,15 @@ func SnapshotsInstalled(t *testing.T, m *harness.Member) int {
 		t.Fatalf("%s, %s: %v", m.Name, m.Kind, err)
 	}
 	return count
+}
+
+// CutOff isolates a member, and waits until it has lost its leader. No later entry is then queued for it.
+func CutOff(t *testing.T, c *harness.Cluster, m *harness.Member) {
+	t.Helper()
+	c.Net.Isolate(m, Cut)
+	expect.Eventually(t, "the member has no leader", func() bool {
+		return observe.MetricOf(t, m.ClientURL()+"/metrics", "etcd_server_has_leader") == 0
+	})
 }
 
 // FillLog writes n entries through a member.

@@ -26,8 +26,13 @@ const PARALLEL: [&str; 2] = ["-p=4", "-parallel=12"];
 /// All packages, beginning with those that have a test that waits for a minute.
 const PACKAGES: [&str; 3] = ["./monitoring", "./transport", "./..."];
 
-/// Leaves out the measurements that have no threshold. `cargo xtask prove` runs them.
-const SKIP: &str = "-skip=^TestMeasure";
+/// What only `cargo xtask prove compat` runs, every night: measurements without a threshold, the
+/// table of costs, and the slow tests that concern only other releases of etcd.
+const SKIP: &str = "-skip=^Test(Measure|NoRequestGrows|Cluster3[45]|PreflightCluster34|\
+                    DataDirDowngradesTo35|DataDirOfEtcd38|StartsOnDataDirsOfOlderEtcd|CtlAPI2$)";
+
+/// The tests that this page names never get another chance.
+const GUARANTEES: &str = include_str!("../../../docs/guarantees.md");
 
 /// The build tags of the tests that are not part of the comparison, but are vetted with it.
 const ALL_TAGS: &str = "-tags=chart,emulated,full,packaging,soak";
@@ -133,6 +138,9 @@ fn verdict(is_success: bool, log: &str) -> Result<BTreeSet<&str>> {
         ensure!(late.contains(name), "{name} was skipped although Go is installed");
     }
     let rerun: BTreeSet<&str> = late.into_iter().map(top_level).collect();
+    for name in &rerun {
+        ensure!(!GUARANTEES.contains(&format!("`{name}`")), "{name} tests a guarantee, and failed");
+    }
     ensure!(
         rerun.len() <= RERUN_TESTS_MAX,
         "more than {RERUN_TESTS_MAX} tests missed a timing expectation: {rerun:?}"
@@ -267,6 +275,12 @@ mod tests {
     fn any_other_skip_is_a_failure() {
         let log = format!("{LATE}--- PASS: TestA (1s)\n    --- SKIP: TestA/other (1s)\n");
         assert_eq!(judge(true, &log), "TestA/other was skipped although Go is installed");
+    }
+
+    #[test]
+    fn a_test_of_a_guarantee_never_runs_again() {
+        let log = LATE.replace("TestA", "TestStress");
+        assert_eq!(judge(true, &log), "TestStress tests a guarantee, and failed");
     }
 
     #[test]

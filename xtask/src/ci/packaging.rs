@@ -1,6 +1,7 @@
 //! Packages the binary that CI has built, and installs and runs the artifacts.
 //!
-//! *Absent.* The optimized build, arm64 and the slow tests; see `cargo xtask prove release`.
+//! *Absent.* The optimized build, arm64, reproducibility and the slow tests; see `cargo xtask prove
+//! release`.
 
 use std::path::Path;
 
@@ -25,7 +26,7 @@ pub(super) fn run(root: &Path) -> Result<Outcome> {
     if !Job::new(&root.join(AS_ROOT).to_string_lossy(), &["true"]).is_possible(root) {
         return Ok(Outcome::Skipped("installing packages needs root, or sudo without a password"));
     }
-    release::run(root, &["--relink", "--fast", "--twice"])?;
+    release::run(root, &["--relink", "--fast"])?;
     Ok(Outcome::Done(test_artifacts(root, "packaging")?))
 }
 
