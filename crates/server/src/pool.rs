@@ -1,7 +1,7 @@
 //! Thread pools for work that would block an executor, and so its connections, for too long.
 //!
 //! ```text
-//!  request ─► queue (first in, first out) ─► one of a fixed number of threads ─► result
+//!  request ─► the queue of its kind ─► one of a fixed number of threads ─► result
 //! ```
 //!
 //! *Invariants.*
@@ -12,9 +12,12 @@
 //! 3. A queued job is removed when its caller is dropped. So the queue has at most one job per open
 //!    request.
 //! 4. Threads start on demand and exit after [`IDLE_MAX`] without work.
+//! 5. The kinds of job take turns, and each is first in, first out. A kind is the type of the
+//!    closure, and so the place in the code that submits it.
 //!
 //! *Absent.* Health checks and `/metrics` use the runtime's own blocking threads instead.
 
+use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,8 +44,10 @@ struct Shared {
 }
 
 struct State {
-    /// The queued jobs, keyed by submission order.
-    queue: BTreeMap<u64, Job>,
+    /// The queued jobs, keyed by kind and submission order.
+    queue: BTreeMap<(TypeId, u64), Job>,
+    /// The kind of the job that was started last.
+    last_kind: TypeId,
     submitted: u64,
     threads: usize,
     /// When a job last started or reported progress, or when the queue stopped being empty.
@@ -52,8 +57,13 @@ struct State {
 impl Pool {
     /// Creates a pool of at most `threads_max` threads with this name.
     pub(crate) fn new(name: &'static str, threads_max: usize) -> Self {
-        let state =
-            State { queue: BTreeMap::new(), submitted: 0, threads: 0, progressed: Instant::now() };
+        let state = State {
+            queue: BTreeMap::new(),
+            last_kind: TypeId::of::<()>(),
+            submitted: 0,
+            threads: 0,
+            progressed: Instant::now(),
+        };
         let (threads_max, state) = (threads_max.max(1), Mutex::new(state));
         Self(Arc::new(Shared { name, threads_max, state, has_jobs: Condvar::new() }))
     }
@@ -65,14 +75,15 @@ impl Pool {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
         let (sender, result) = oneshot::channel();
+        let kind = std::any::Any::type_id(&work);
         // Sending fails only if the caller has stopped waiting.
-        let _queued = self.submit(Box::new(move || drop(sender.send(work()))))?;
+        let _queued = self.submit(kind, Box::new(move || drop(sender.send(work()))))?;
         result.await.map_err(|_| {
             Status::new(Code::Internal, "etcdserver: internal error; see the member's log")
         })
     }
 
-    fn submit(&self, job: Job) -> Result<Queued<'_>, Status> {
+    fn submit(&self, kind: TypeId, job: Job) -> Result<Queued<'_>, Status> {
         let mut state = self.0.state.lock();
         if !self.0.has_jobs.notify_one() && state.threads < self.0.threads_max {
             let shared = Arc::clone(&self.0);
@@ -91,9 +102,9 @@ impl Pool {
             state.progressed = Instant::now();
         }
         state.submitted += 1;
-        let number = state.submitted;
-        state.queue.insert(number, job);
-        Ok(Queued { pool: &self.0, number })
+        let place = (kind, state.submitted);
+        state.queue.insert(place, job);
+        Ok(Queued { pool: &self.0, place })
     }
 
     /// Records progress. A long job calls this to show that the pool is not stalled.
@@ -114,12 +125,22 @@ impl Pool {
     }
 }
 
+impl State {
+    /// Removes the oldest job of the next kind.
+    fn take_job(&mut self) -> Option<Job> {
+        let (&place, _) =
+            self.queue.range((self.last_kind, u64::MAX)..).chain(&self.queue).next()?;
+        self.last_kind = place.0;
+        self.queue.remove(&place)
+    }
+}
+
 impl Shared {
     /// The main loop of a pool thread.
     fn work(&self) {
         let mut state = self.state.lock();
         loop {
-            if let Some((_, job)) = state.queue.pop_first() {
+            if let Some(job) = state.take_job() {
                 state.progressed = Instant::now();
                 // If the job panics, its caller sees a closed channel.
                 MutexGuard::unlocked(&mut state, || net::contain::call(job));
@@ -136,12 +157,12 @@ impl Shared {
 /// Removes a job from the queue when the job's caller is dropped.
 struct Queued<'a> {
     pool: &'a Shared,
-    number: u64,
+    place: (TypeId, u64),
 }
 
 impl Drop for Queued<'_> {
     fn drop(&mut self) {
-        let job = self.pool.state.lock().queue.remove(&self.number);
+        let job = self.pool.state.lock().queue.remove(&self.place);
         // Drop the job outside the lock, because it may own a lot of memory.
         drop(job);
     }
@@ -174,6 +195,27 @@ mod tests {
             jobs.spawn(async move { pool.run(work).await });
         }
         assert!(jobs.join_all().await.into_iter().all(|at_once| matches!(at_once, Ok(1 | 2))));
+    }
+
+    #[tokio::test]
+    async fn a_job_waits_for_one_job_of_each_other_kind() {
+        static DONE: AtomicUsize = AtomicUsize::new(0);
+        let pool = Pool::new("test", 1);
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let (started, has_started) = oneshot::channel();
+        let mut blocker = pin!(pool.run(move || (started.send(()), released.recv())));
+        start(blocker.as_mut());
+        has_started.await.expect("it runs");
+        let count = || DONE.fetch_add(1, Ordering::SeqCst);
+        let mut many = Vec::from_iter((0..100).map(|_| Box::pin(pool.run(count))));
+        many.iter_mut().for_each(|job| start(job.as_mut()));
+        let mut other = pin!(pool.run(|| DONE.load(Ordering::SeqCst)));
+        start(other.as_mut());
+        drop(release);
+        assert!(matches!(other.await, Ok(0 | 1)));
+        for (position, job) in many.into_iter().enumerate() {
+            assert_eq!(job.await, Ok(position));
+        }
     }
 
     #[tokio::test]
