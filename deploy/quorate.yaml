@@ -25,6 +25,9 @@ initial-cluster: infra1=http://10.0.0.1:2380,infra2=http://10.0.0.2:2380,infra3=
 initial-cluster-state: new
 initial-cluster-token: etcd-cluster-1
 
+## Give up the older history rather than reject writes.
+auto-compaction-when-full: true
+
 ## SIGHUP applies changes to the keys of this paragraph without a restart.
 auto-compaction-mode: periodic
 auto-compaction-retention: 1h

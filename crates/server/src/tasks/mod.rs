@@ -5,6 +5,7 @@
 pub(crate) mod compaction;
 pub(crate) mod peers;
 mod reclaim;
+mod when_full;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +34,9 @@ pub(crate) fn start(api: &Api, config: &Config, leaderless: watch::Sender<u64>) 
     net::spawn(peers::ask_health(member.clone()));
     if config.auto_disarm_nospace {
         net::spawn(reclaim::run(Arc::clone(core), DataDir::new(&config.data_dir).quota_alarm()));
+    }
+    if config.auto_compaction_when_full {
+        net::spawn(when_full::run(Arc::clone(core)));
     }
     let directory = crate::startup::directory(config);
     net::spawn(Arc::clone(&api.disk_space).watch(directory, Arc::clone(&core.store)));

@@ -122,6 +122,7 @@ pub struct Config {
     /// The space quota in bytes; 0 selects the default, and a negative value disables the quota.
     pub quota_backend_bytes: i64,
     pub auto_disarm_nospace: bool,
+    pub auto_compaction_when_full: bool,
     pub backend_batch_interval: Duration,
     pub backend_batch_limit: u64,
     pub max_txn_ops: u64,
@@ -268,6 +269,7 @@ impl Default for Config {
             max_wals: 5,
             quota_backend_bytes: 0,
             auto_disarm_nospace: true,
+            auto_compaction_when_full: false,
             backend_batch_interval: Duration::ZERO,
             backend_batch_limit: 0,
             max_txn_ops: 128,

@@ -1,4 +1,4 @@
-//! Makes the configuration files of members. etcd accepts them too, and ignores `auto-join`.
+//! Makes the configuration files of members. etcd accepts them too, and ignores our own keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

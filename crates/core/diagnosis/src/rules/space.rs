@@ -70,6 +70,10 @@ pub(super) fn quota(cluster: &Summary) -> Outcome {
     if member.compact_revision() == Some(0) {
         remedy = compact_regularly(cluster, remedy);
     }
+    if member.is_quorate {
+        let step = "To keep history from filling the quota, set --auto-compaction-when-full.";
+        remedy = remedy.everywhere(cluster, &format!("{step} {IN_THE_FILE}"), []);
+    }
     if !alarmed.is_empty() {
         let summary = "The database has reached its quota, so the cluster rejects writes.";
         return fail(Critical, "no-space", summary, evidence, remedy);

@@ -16,6 +16,7 @@ pub mod plan;
 pub mod reclaim;
 pub mod versions;
 pub mod watch;
+pub mod when_full;
 
 pub use base::grpc::Code;
 pub use proto::Rejected;

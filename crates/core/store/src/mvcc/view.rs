@@ -132,7 +132,8 @@ impl View {
         self.compacted.0.max(0) - self.swept.0.max(0)
     }
 
-    pub(super) fn swept(&self) -> Revision {
+    /// The newest compaction that has removed its rows.
+    pub fn swept(&self) -> Revision {
         self.swept
     }
 

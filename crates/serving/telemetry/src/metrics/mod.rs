@@ -154,6 +154,8 @@ declare_metrics! {
         "etcd_server_snapshot_apply_in_progress_total" => pub installing: Gauge,
         /// Old WAL and snapshot files that wait for their removal.
         "quorate_purge_backlog_files" => pub obsolete_files: Gauge,
+        /// Compactions that this member made because its database was nearly full.
+        "quorate_compactions_when_full_total" => pub compactions_when_full: Counter,
         /// Leadership transfers that this member started because its disk stalled.
         "quorate_disk_stalls_total" => pub disk_stalls: Counter,
         /// Leadership transfers that this member started because its links were broken.
