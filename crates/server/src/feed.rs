@@ -3,16 +3,16 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Poll, Waker, ready};
+use std::task::{Poll, Waker};
 
 use base::Revision;
 use grpc::Status;
-use node::requests::watch::{Limits, Response, WatchStream};
+use node::requests::watch::{Access, Limits, WatchStream};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use proto::mvccpb::Event;
-use store::Shared;
 use telemetry::metrics::Metrics;
+use tokio::task::yield_now;
 
 use crate::core::Core;
 use crate::damage::DamageReporter;
@@ -23,14 +23,11 @@ const STEP_BYTES: usize = 256 << 10;
 /// Watches a key range from a start revision, and yields one event at a time.
 pub(crate) struct Feed {
     session: WatchStream,
-    store: Arc<Shared>,
     metrics: Arc<Metrics>,
     damage: DamageReporter,
-    /// The received responses whose events are not decoded yet.
-    responses: VecDeque<Response>,
     /// The decoded events, each with the revision of the response that carried it.
     events: VecDeque<(Event, Revision)>,
-    /// The revision of the last response that had events.
+    /// The revision of the last decoded event.
     revision: Revision,
     is_over: bool,
 }
@@ -44,16 +41,8 @@ impl Feed {
         session.handle(WatchRequest { request_union });
         let metrics = Arc::clone(&core.metrics);
         metrics.watchers.increment();
-        Self {
-            session,
-            store: Arc::clone(&core.store),
-            metrics,
-            damage: core.damage.clone(),
-            responses: VecDeque::new(),
-            events: VecDeque::new(),
-            revision: Revision(0),
-            is_over: false,
-        }
+        let (damage, events) = (core.damage.clone(), VecDeque::new());
+        Self { session, metrics, damage, events, revision: Revision(0), is_over: false }
     }
 
     /// Waits for the next event and the revision of its response. Returns `None` if the watch was
@@ -68,17 +57,19 @@ impl Feed {
     /// Returns the next event that has already happened. Returns `None` once all events up to
     /// `revision` were returned, or if the watch was cancelled.
     pub(crate) async fn next_until(&mut self, revision: Revision) -> Result<Option<Event>, Status> {
-        while self.events.is_empty()
-            && !self.is_over
-            && (self.revision < revision || self.session.is_behind() || !self.responses.is_empty())
-        {
-            // The poll does not see revisions that are applied, but still in the hub's backlog.
-            self.store.hub().publish_backlog();
-            match poll_fn(|context| Poll::Ready(self.poll(context.waker()))).await {
-                Poll::Ready(polled) => polled?,
-                Poll::Pending => break,
-            }
-            self.decode().await?;
+        let mut is_idle = false;
+        while self.events.is_empty() && !self.is_over && self.revision <= revision && !is_idle {
+            yield_now().await;
+            is_idle = poll_fn(|context| {
+                let is_published = self.session.is_published(revision);
+                match self.poll(context.waker()) {
+                    Poll::Pending if self.session.is_published(revision) => {
+                        Poll::Ready(Ok(is_published))
+                    }
+                    polled => polled.map_ok(|()| false),
+                }
+            })
+            .await?;
         }
         Ok(self.events.pop_front().map(|(event, _)| event))
     }
@@ -90,35 +81,31 @@ impl Feed {
 
     /// Waits for responses and queues their events. This method is cancel safe.
     pub(crate) async fn receive(&mut self) -> Result<(), Status> {
-        poll_fn(|context| self.poll(context.waker())).await?;
-        self.decode().await
+        // Yield, so that a long history or a large revision does not block the executor.
+        yield_now().await;
+        poll_fn(|context| self.poll(context.waker())).await
     }
 
-    /// Takes new responses from the session, once all earlier ones are decoded.
+    /// Reads one slice of history if that is needed, and decodes one step of events.
     fn poll(&mut self, waker: &Waker) -> Poll<Result<(), Status>> {
-        if self.responses.is_empty() {
-            let responses = ready!(self.session.poll_responses(waker));
-            self.responses = responses.map_err(|error| self.damage.status(error))?.into();
-        }
-        Poll::Ready(Ok(()))
-    }
-
-    async fn decode(&mut self) -> Result<(), Status> {
+        self.session.read_history(1).map_err(|error| self.damage.status(error))?;
         let mut bytes = 0;
-        while bytes < STEP_BYTES
-            && let Some(response) = self.responses.pop_front()
-        {
+        while bytes < STEP_BYTES && !self.is_over {
+            let response = match self.session.next_response(waker, |_| Access::Granted) {
+                Poll::Ready(Some(response)) => response,
+                Poll::Pending if bytes == 0 && !self.session.is_behind() => return Poll::Pending,
+                _ => break,
+            };
             bytes += response.events.encoded_len();
-            self.is_over |= response.canceled;
+            self.is_over = response.canceled;
             for event in response.events.iter() {
                 let event = event.load().map_err(|error| self.damage.status(error))?;
-                self.events.push_back((grpc::wire::decode(&event)?, response.revision));
-                self.revision = response.revision;
+                let event: Event = grpc::wire::decode(&event)?;
+                self.revision = Revision(event.kv.as_ref().map_or(0, |kv| kv.mod_revision));
+                self.events.push_back((event, response.revision));
             }
         }
-        // Yield, so that a long history or a large revision does not block the executor.
-        tokio::task::yield_now().await;
-        Ok(())
+        Poll::Ready(Ok(()))
     }
 }
 

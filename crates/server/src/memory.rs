@@ -6,7 +6,7 @@
 //!   ├─ 2/8 buffers:    rows that were read and wait for their client
 //!   ├─ 2/8 sorts:      working memory while a sort runs
 //!   ├─ 1/8 snapshots
-//!   └─ 1/8 events that wait for watchers; beyond it a watcher reads history
+//!   └─ 1/8 watchers:   unsent events, their send buffers, and views kept for them
 //! ```
 //!
 //! *Invariants.*
@@ -212,7 +212,7 @@ impl Memory {
             return;
         }
         let eighth = self.budget_bytes() / 8;
-        self.store.hub().set_event_bytes_max(eighth);
+        self.store.hub().memory().set_limit(eighth);
         let [selections, buffers, sorts, snapshots] = &self.shares;
         selections.resize(2 * eighth);
         buffers.resize(self.buffer_bytes_max.min(2 * eighth));
@@ -298,7 +298,7 @@ impl Memory {
         let Some(limit) = self.limit_bytes else { return };
         self.resize();
         let used: usize = self.shares.iter().map(Share::used_bytes).sum();
-        let used = used + self.store.hub().event_bytes();
+        let used = used + self.store.hub().memory().bytes();
         let waiting: f64 = self.shares.iter().map(|share| share.waiting.get() as f64).sum();
         page.gauge("quorate_memory_limit_bytes", "The memory limit.", limit as f64);
         let help = "Bytes available for reads, watchers and snapshots under the memory limit.";

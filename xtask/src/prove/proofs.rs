@@ -62,6 +62,9 @@ const CROWD: &[(&str, &str)] = &[
     ("COMPAT_STUCK", "1000/50"),
 ];
 
+const STALLED: &[(&str, &str)] =
+    &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_STALLED", "5000/500")];
+
 const GROWTH: &[(&str, &str)] = &[
     ("QUORATE_BIN", "../../target/dist/quorate"),
     ("COMPAT_DATABASE_MB", "2000/50"),
@@ -349,6 +352,12 @@ pub(super) const PROOFS: &[Proof] = &[
                 ]
             ),
         ],
+    },
+    Proof {
+        name: "stalled-watchers",
+        claim: "5,000 watchers that stop reading, live or in history, leave a member within a memory \
+                limit of 512 MiB, and lose no event.",
+        commands: &[DIST, compat!("^TestStalledWatchersStayWithinTheMemoryLimit$", STALLED)],
     },
     Proof {
         name: "watchers",

@@ -20,7 +20,7 @@ use crate::schema::{self, ConfStateRow};
 use crate::sync::{AtomicBool, AtomicU64, Ordering, RwLock};
 use crate::v2::V2;
 use crate::version::Version;
-use crate::watch::Hub;
+use crate::watch::{Hub, Pin};
 
 /// The value of `quota_bytes` when the quota is disabled.
 pub(crate) const NO_QUOTA: u64 = u64::MAX;
@@ -52,6 +52,12 @@ impl Shared {
     /// The newest view, which includes every applied entry.
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.view.read())
+    }
+
+    /// The newest view, and the pin for references to its changes.
+    pub fn view_with_pin(&self) -> (Arc<View>, Arc<Pin>) {
+        let view = self.view.read();
+        (Arc::clone(&view), self.hub.pin())
     }
 
     /// Replaces the newest view and informs the hub in one step. Otherwise a watcher could read a

@@ -190,10 +190,10 @@ impl Store {
         let first = Arc::new(loaded.first_view());
         let lessor = Lessor::default();
         loaded.fill(&lessor, now);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new_cyclic(|store| Shared {
             view: RwLock::new(Arc::clone(&first)),
             lessor,
-            hub: Hub::new(first.revision()),
+            hub: Hub::of(store.clone(), first.revision()),
             membership: RwLock::new(loaded.membership),
             alarms: RwLock::new(loaded.alarms),
             auth: AuthState::new(loaded.auth),
@@ -259,7 +259,10 @@ impl Store {
         shared.v2.replace(loaded.v2);
         // Readers wait during the restart, so leave it no backlog.
         shared.hub.publish_backlog();
-        shared.set_view(&first, |hub| hub.restart(first.revision()));
+        shared.set_view(&first, |hub| {
+            hub.keep_view(Arc::clone(&self.view));
+            hub.restart(first.revision());
+        });
         (self.core, self.tables, self.view) = (loaded.core, loaded.tables, first);
         (self.applied, self.frozen) = (loaded.applied, loaded.applied.0);
         self.missing_buckets = loaded.missing_buckets;
@@ -400,7 +403,9 @@ impl Store {
         } else {
             self.removing = Some(Compaction::new(at, previous, previous == self.swept));
         }
-        self.publish(self.view.revision());
+        let before = Arc::clone(&self.view);
+        self.renew_view(before.revision());
+        self.shared.set_view(&self.view, |hub| hub.keep_view(before));
         // Mark the index only after publishing the view: a reader that the mark rejects retries
         // with the newest view, which must already have the compaction.
         self.core.index.write().set_compacted(at);

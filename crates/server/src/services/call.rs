@@ -157,7 +157,11 @@ impl Call {
 
     /// Counts a message to the client.
     pub(super) fn sent(&mut self, bytes: usize) {
-        self.sent_many(1, bytes);
+        self.pipeline().metrics().sent_bytes.add(bytes as u64);
+        self.pipeline().metrics().method(self.method()).sent.increment();
+        if let Some(meter) = self.operation.meter() {
+            meter.charge(bytes);
+        }
     }
 
     /// Counts an error response, which the metrics treat as a message to the client.
@@ -185,15 +189,6 @@ impl Call {
     pub(super) fn stream_failed(&self, kind: Broken, status: &Status) {
         if *status != Rejected::Canceled.into() {
             self.pipeline().metrics().broken(kind);
-        }
-    }
-
-    /// Counts several messages to the client, and charges their bytes to the user's rate limit.
-    pub(super) fn sent_many(&mut self, count: u64, bytes: usize) {
-        self.pipeline().metrics().sent_bytes.add(bytes as u64);
-        self.pipeline().metrics().method(self.method()).sent.add(count);
-        if let Some(meter) = self.operation.meter() {
-            meter.charge(bytes);
         }
     }
 

@@ -31,7 +31,6 @@ mod stream;
 mod top;
 mod txn;
 mod watch;
-mod watch_response;
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -60,7 +59,7 @@ use call::Call;
 use explore::{Find, History, List, Usage};
 use stream::Stream;
 
-pub(crate) use watch_response::is_sent_twice;
+pub(crate) use watch::is_sent_twice;
 
 /// Serves one gRPC request, which comes from an HTTP/2 connection or from the gateway.
 pub(crate) async fn serve(pipeline: Pipeline, origin: Origin, request: Request) -> Response<Body> {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use grpc::encoded::EncodedResponse;
-use grpc::wire::{self, Encoding};
+use grpc::wire::Encoding;
 use grpc::{Item, Status};
 use node::requests::{Code, Rejected};
 use tokio::sync::{mpsc, watch};
@@ -15,10 +15,9 @@ use crate::pipeline::Pipeline;
 
 /// The number of items that may be queued for the connection. An item holds one message or a batch
 /// of small messages.
-const ITEMS_MAX: usize = 4;
+pub(super) const ITEMS_MAX: usize = 4;
 
-/// Small messages are batched up to this size. The size is small because thousands of stalled
-/// watchers may each hold a few batches.
+/// Small messages are batched up to this size.
 pub(super) const ITEM_BYTES: usize = 16 * 1024;
 
 /// Batches the messages of a stream and queues them for the connection.
@@ -31,7 +30,7 @@ pub(super) struct Output {
     items: mpsc::Sender<Item>,
     gathered: BytesMut,
     /// Whether only part of the current message has been sent.
-    is_in_message: bool,
+    pub(super) is_in_message: bool,
     leaderless: watch::Receiver<u64>,
     phase: watch::Receiver<Phase>,
     /// The phase of a shutdown that interrupts the stream, if any does.
@@ -87,16 +86,16 @@ impl Output {
 
     /// Compresses and adds a framed message that is given in pieces.
     async fn push_compressed(&mut self, pieces: VecDeque<Bytes>) -> Result<(), Status> {
-        for piece in super::compression::compress(&self.pipeline, pieces).await? {
+        for piece in self.compress(pieces).await? {
             self.push_bytes(piece).await?;
         }
         Ok(())
     }
 
     /// Adds bytes to the output. Short data is batched, and long data is sent without a copy.
-    pub(super) async fn push_bytes(&mut self, bytes: Bytes) -> Result<(), Status> {
+    async fn push_bytes(&mut self, bytes: Bytes) -> Result<(), Status> {
         if bytes.len() < ITEM_BYTES / 2 {
-            self.gather(&bytes);
+            self.gathered.extend_from_slice(&bytes);
             if self.gathered.len() < ITEM_BYTES {
                 return Ok(());
             }
@@ -106,44 +105,12 @@ impl Output {
         self.send(Item::Message(bytes)).await
     }
 
-    /// Appends bytes to the current batch. The buffer starts at the size of one message, and grows
-    /// to the full batch size for a second message.
-    fn gather(&mut self, bytes: &[u8]) {
-        let length = self.gathered.len() + bytes.len();
-        if length > self.gathered.capacity() {
-            let wanted = if self.gathered.is_empty() { length } else { length.max(ITEM_BYTES) };
-            let before = std::mem::replace(&mut self.gathered, BytesMut::with_capacity(wanted));
-            self.gathered.extend_from_slice(&before);
-        }
-        self.gathered.extend_from_slice(bytes);
-    }
-
-    /// Compresses and sends a message of `length` bytes that consists of these parts.
-    pub(super) async fn push_compressed_parts(
-        &mut self,
-        length: usize,
-        parts: impl Iterator<Item = Result<Bytes, Status>>,
-    ) -> Result<(), Status> {
-        let mut prefix = BytesMut::with_capacity(wire::PREFIX);
-        wire::put_prefix(&mut prefix, 0, length);
-        let pieces: Result<_, _> = std::iter::once(Ok(prefix.freeze())).chain(parts).collect();
-        self.push_compressed(pieces?).await?;
-        self.flush().await
-    }
-
-    /// Starts an uncompressed message of `length` bytes, which the caller then pushes in parts.
-    pub(super) async fn begin_message(&mut self, length: usize) -> Result<(), Status> {
-        self.flush().await?;
-        wire::put_prefix(&mut self.gathered, 0, length);
-        self.is_in_message = true;
-        Ok(())
-    }
-
-    /// Sends the rest of a message whose parts have all been pushed.
-    pub(super) async fn end_message(&mut self) -> Result<(), Status> {
-        self.flush().await?;
-        self.is_in_message = false;
-        Ok(())
+    /// Compresses a framed message that is given in pieces.
+    pub(super) async fn compress(
+        &self,
+        pieces: VecDeque<Bytes>,
+    ) -> Result<VecDeque<Bytes>, Status> {
+        super::compression::compress(&self.pipeline, pieces).await
     }
 
     /// Sends part of a message; the output must have been flushed before. If this future is dropped
@@ -193,13 +160,26 @@ impl Output {
     }
 
     async fn send(&mut self, item: Item) -> Result<(), Status> {
-        let (items, leaderless, phase) =
-            (&self.items, &mut self.leaderless, self.ends_at.zip(Some(&mut self.phase)));
-        let wants_leader = self.wants_leader;
+        if self.room() == 0 {
+            self.wait_for_room(1).await?;
+        }
+        self.items.send(item).await.map_err(|_| Rejected::Canceled.into())
+    }
+
+    /// The number of items that can be sent without waiting.
+    pub(super) fn room(&self) -> usize {
+        self.items.capacity()
+    }
+
+    /// Waits until this many items can be sent.
+    pub(super) async fn wait_for_room(&mut self, items: usize) -> Result<(), Status> {
+        let phase = self.ends_at.zip(Some(&mut self.phase));
         tokio::select! {
             biased;
-            sent = items.send(item) => sent.map_err(|_| Rejected::Canceled.into()),
-            status = interrupted(leaderless, phase, wants_leader) => Err(status),
+            room = self.items.reserve_many(items) => {
+                room.map(drop).map_err(|_| Rejected::Canceled.into())
+            }
+            status = interrupted(&mut self.leaderless, phase, self.wants_leader) => Err(status),
         }
     }
 
@@ -213,11 +193,6 @@ impl Output {
             () = items.closed() => Rejected::Canceled.into(),
             status = interrupted(leaderless, phase, wants_leader) => status,
         }
-    }
-
-    /// Returns a handle for waiting until the output queue has room or is empty.
-    pub(super) fn sender(&self) -> StreamSender {
-        StreamSender(self.items.clone())
     }
 
     /// Ends the stream with a status.
@@ -237,28 +212,6 @@ impl Output {
     /// The compression that the client requested.
     pub(super) fn encoding(&self) -> Encoding {
         self.encoding
-    }
-}
-
-/// A handle to wait for room in an [`Output`].
-pub(super) struct StreamSender(mpsc::Sender<Item>);
-
-impl StreamSender {
-    /// Waits until the output queue is empty. Never returns if the connection is closed.
-    pub(super) async fn drained(&self) {
-        self.wait_for_room(ITEMS_MAX).await;
-    }
-
-    /// Waits until the output queue has room for an item. Never returns if the connection is
-    /// closed.
-    pub(super) async fn has_room(&self) {
-        self.wait_for_room(1).await;
-    }
-
-    async fn wait_for_room(&self, items: usize) {
-        if self.0.reserve_many(items).await.is_err() {
-            std::future::pending::<()>().await;
-        }
     }
 }
 

@@ -17,6 +17,7 @@ use storage::datadir::DataDir;
 use tokio::sync::watch;
 
 use crate::api::Api;
+use crate::core::Core;
 use crate::periodic::Ticker;
 use crate::{corruption, limits, native};
 
@@ -32,6 +33,7 @@ pub(crate) fn start(api: &Api, config: &Config, leaderless: watch::Sender<u64>) 
     net::spawn(peers::shorten_first_election(member.clone(), config.clone()));
     net::spawn(peers::ask_versions(member.clone()));
     net::spawn(peers::ask_health(member.clone()));
+    net::spawn(release_watch_views(Arc::clone(core)));
     if config.auto_disarm_nospace {
         net::spawn(reclaim::run(Arc::clone(core), DataDir::new(&config.data_dir).quota_alarm()));
     }
@@ -60,5 +62,21 @@ async fn watch_leader(member: Member, leaderless: watch::Sender<u64>, election: 
         if polls >= LEADERLESS_POLLS {
             leaderless.send_modify(|times| *times += 1);
         }
+    }
+}
+
+/// Releases the compacted rows that stalled watchers pin, by the limits for long responses.
+async fn release_watch_views(core: Arc<Core>) {
+    let (limits, hub) = (&core.options.capacities, core.store.hub());
+    let mut ticker = Ticker::every(limits.contended_stall_max);
+    loop {
+        ticker.tick().await;
+        let (size, is_full) = (core.store.view().database().size_bytes(), hub.memory().is_full());
+        let stall_max =
+            if is_full { limits.contended_stall_max } else { limits.compacted_stall_max };
+        hub.release_views(core.now(), |view, unread| {
+            let growth = size.saturating_sub(view.database().size_bytes());
+            unread > stall_max || growth > limits.compacted_growth_bytes_max
+        });
     }
 }

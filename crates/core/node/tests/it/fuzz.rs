@@ -12,7 +12,7 @@ use node::requests::check::{
     check_delete_range, check_put, check_range, check_range_stream, check_txn, is_serializable,
 };
 use node::requests::versions;
-use node::requests::watch::{Limits, WatchStream};
+use node::requests::watch::{Limits, Notify, WatchStream};
 use prost::Message as _;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -212,14 +212,16 @@ fn watch_streams_survive_any_request() {
                 Ok(request) => session.handle(request),
                 Err(_) => refused = true,
             }
-            session.tick();
+            session.notify(Notify::IfIdle);
             // Polling must finish, because nothing is written to the store meanwhile.
             let mut rounds = 0;
-            while session.poll(Waker::noop()).unwrap() {
+            while session.is_behind() {
+                session.read_history(1).unwrap();
+                taken |= !session.take_responses(Waker::noop()).is_empty();
                 rounds += 1;
                 assert!(rounds < 1_000, "polling never finishes");
             }
-            taken |= !session.take_responses().is_empty();
+            taken |= !session.take_responses(Waker::noop()).is_empty();
         }
         Ok(if taken && !refused { Verdict::Taken } else { Verdict::Refused })
     });

@@ -4,18 +4,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::task::Waker;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use base::{ClusterId, MemberId, Moment, Revision, Rng, Term};
-use node::requests::watch::{Limits, ProgressPacer, Response, WatchStream};
+use node::requests::watch::{Access, Limits, Notify, ProgressPacer, Response, WatchStream};
 use prost::Message;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
 };
 use proto::mvccpb::{Event, KeyValue};
-use store::Shared;
+use store::{ReadError, Shared};
 
 use crate::store::{Member, delete, put};
 
@@ -53,9 +53,17 @@ fn revision(event: &Event) -> i64 {
     event.kv.as_ref().unwrap().mod_revision
 }
 
+fn slice(session: &mut WatchStream) -> Vec<Response> {
+    session.read_history(1).unwrap();
+    session.take_responses(Waker::noop())
+}
+
 fn drain(session: &mut WatchStream) -> Vec<Response> {
-    while session.poll(Waker::noop()).unwrap() {}
-    session.take_responses()
+    let mut responses = session.take_responses(Waker::noop());
+    while session.is_behind() {
+        responses.extend(slice(session));
+    }
+    responses
 }
 
 /// A watcher of the random test: its request, and the events it has received.
@@ -191,6 +199,8 @@ fn every_watcher_receives_exactly_what_it_watches() {
         let mut rng = Rng::new(seed);
         let mut member = Member::new();
         let shared = member.shared();
+        // Without memory, events are references.
+        shared.hub().memory().set_limit(if seed % 3 == 2 { 0 } else { usize::MAX });
         let mut sessions: Vec<(WatchStream, BTreeMap<i64, Watcher>)> =
             (0..3).map(|_| (session(&shared), BTreeMap::new())).collect();
         let (mut state, mut history) = (BTreeMap::new(), Vec::new());
@@ -228,8 +238,11 @@ fn every_watcher_receives_exactly_what_it_watches() {
                 // Simulate a slow stream, which is polled rarely and for one slice at a time.
                 3 => {
                     let (session, watchers) = &mut sessions[at];
-                    session.poll(Waker::noop()).unwrap();
-                    note(watchers, session.take_responses(), compacted);
+                    note(watchers, slice(session), compacted);
+                }
+                5 if rng.one_in(4) => {
+                    sessions[at].0.read_history(1).unwrap();
+                    sessions[at].0.drop_cache();
                 }
                 // This member applies nothing for a while, and then installs a snapshot.
                 4 if rng.one_in(3) => {
@@ -301,7 +314,7 @@ fn queued_events_of_any_size_survive_a_compaction() {
 #[test]
 fn a_live_watcher_that_stays_behind_gets_no_large_response() {
     let mut member = Member::new();
-    member.shared().hub().set_event_bytes_max(0);
+    member.shared().hub().memory().set_limit(0);
     let mut session = session(&member.shared());
     session.handle(create(WatchCreateRequest { key: "k".into(), ..<_>::default() }));
     for _ in 0..200 {
@@ -318,17 +331,17 @@ fn the_previous_values_of_a_large_deletion_are_not_held_in_memory() {
     const BYTES_MAX: usize = 4 << 20;
     let mut member = Member::new();
     let shared = member.shared();
-    shared.hub().set_event_bytes_max(BYTES_MAX);
+    shared.hub().memory().set_limit(BYTES_MAX);
     let value = "x".repeat(100_000);
     (0..200).for_each(|key| member.txn(vec![put(&format!("k{key:03}"), &value)]));
     let mut session = session(&shared);
     let (key, range_end) = ("k".into(), "l".into());
     session.handle(create(WatchCreateRequest { key, range_end, prev_kv: true, ..<_>::default() }));
     member.txn(vec![delete("k", "l")]);
+    assert!(shared.hub().memory().bytes() < BYTES_MAX + 2 * value.len());
     member.compact(202);
     member.commit();
     let responses = drain(&mut session);
-    assert!(shared.hub().event_bytes() < BYTES_MAX + 2 * value.len());
     let events = events(&responses[1]);
     assert_eq!((responses.len(), events.len()), (2, 200));
     assert!(events.into_iter().all(|event| event.prev_kv.unwrap().value == value));
@@ -352,7 +365,7 @@ fn a_deletion_of_many_keys_reaches_every_kind_of_watcher_unchanged() {
     let (mut complete, mut fragmented) = (watch(0, false), watch(0, true));
     // The put makes the revision a mix of packed and ordinary rows.
     member.txn(vec![delete("k", "k2"), put("other", ""), delete("k2", "l")]);
-    assert!(shared.hub().event_bytes() < 512 << 10);
+    assert!(shared.hub().memory().bytes() < 640 << 10);
     let mut all = vec![drain(&mut complete), drain(&mut fragmented), drain(&mut watch(3, false))];
     member.commit();
     all.push(drain(&mut watch(3, true)));
@@ -485,29 +498,33 @@ fn progress_is_reported_only_when_it_is_true() {
     };
     session.handle(notified(1));
     session.handle(progress());
-    assert_eq!(show(&session.take_responses()), ["0 @2 created c0 e0 "], "it is not synced");
+    assert_eq!(
+        show(&session.take_responses(Waker::noop())),
+        ["0 @2 created c0 e0 "],
+        "it is not synced"
+    );
     assert_eq!(show(&drain(&mut session)), ["0 @2  c0 e1 "]);
     session.handle(progress());
     assert_eq!(show(&drain(&mut session)), ["-1 @2  c0 e0 "]);
 
-    session.tick();
-    assert_eq!(show(&session.take_responses()), [""; 0], "it was busy");
-    session.tick();
-    assert_eq!(show(&session.take_responses()), ["0 @2  c0 e0 "]);
+    session.notify(Notify::IfIdle);
+    assert_eq!(show(&session.take_responses(Waker::noop())), [""; 0], "it was busy");
+    session.notify(Notify::IfIdle);
+    assert_eq!(show(&session.take_responses(Waker::noop())), ["0 @2  c0 e0 "]);
     member.txn(vec![put("other", "v")]);
-    session.tick();
-    assert_eq!(show(&session.take_responses()), ["0 @3  c0 e0 "]);
+    session.notify(Notify::IfIdle);
+    assert_eq!(show(&session.take_responses(Waker::noop())), ["0 @3  c0 e0 "]);
 
     session.handle(notified(9));
     session.handle(progress());
-    session.tick();
+    session.notify(Notify::IfIdle);
     assert_eq!(
         show(&drain(&mut session)),
         ["1 @3 created c0 e0 ", "0 @3  c0 e0 "],
         "one begins in the future"
     );
     session.handle(cancel(1));
-    session.take_responses();
+    session.take_responses(Waker::noop());
     session.handle(progress());
     assert_eq!(show(&drain(&mut session)), ["-1 @3  c0 e0 "]);
 }
@@ -532,7 +549,7 @@ fn the_history_of_few_keys_is_found_without_a_scan() {
         let (mut slices, mut responses) = (0, Vec::new());
         while session.is_behind() {
             slices += 1;
-            responses.extend(session.read_history(1).unwrap());
+            responses.extend(slice(&mut session));
         }
         let revisions = |response| events(response).iter().map(revision).collect::<Vec<_>>();
         (slices, responses[1..].iter().map(revisions).collect::<Vec<_>>())
@@ -567,7 +584,7 @@ fn slices_for_sparse_history(keys: usize, revisions: usize, value: &str) -> usiz
     let (mut slices, mut received) = (0, 0);
     while session.is_behind() {
         slices += 1;
-        let responses = session.read_history(1).unwrap();
+        let responses = slice(&mut session);
         received += responses.iter().map(|response| response.events.len()).sum::<usize>();
     }
     assert_eq!(received, keys / 50);
@@ -586,15 +603,15 @@ fn large_values_of_other_keys_make_a_search_worthwhile() {
 }
 
 #[test]
-fn many_watchers_share_longer_slices() {
+fn many_watchers_share_one_pass() {
     let mut member = Member::new();
     for number in 0..3500 {
         member.txn(vec![put(&format!("{number}/"), "v")]);
     }
     let mut session = session(&member.shared());
     (0..3500).for_each(|number| session.handle(watch_prefix(&number.to_string(), 1)));
-    session.take_responses();
-    let responses = [(); 2].map(|()| session.read_history(1).unwrap()).concat();
+    session.take_responses(Waker::noop());
+    let responses = [(); 4].map(|()| slice(&mut session)).concat();
     let received = responses.iter().flat_map(events).map(|event| revision(&event));
     assert!(!session.is_behind() && received.eq(2..3502));
 }
@@ -607,10 +624,10 @@ fn new_watchers_do_not_starve_one_that_catches_up() {
     }
     let mut session = session(&member.shared());
     let mut received = 0;
-    // The first watcher needs five slices, and must get at least every other slice.
-    for _ in 0..10 {
+    // The first watcher needs five slices.
+    for _ in 0..5 {
         session.handle(watch_prefix("all", 1));
-        let responses = session.read_history(1).unwrap();
+        let responses = slice(&mut session);
         let own = responses.iter().filter(|response| response.watch.get() == 0);
         received += own.map(|response| response.events.len()).sum::<usize>();
     }
@@ -654,4 +671,130 @@ fn early_notifications_are_bounded_with_50_000_watchers() {
         }
         assert_eq!((notifications, sessions.len()), (expected, 0), "{streams} streams");
     }
+}
+
+/// The revisions of all events, by watcher.
+fn revisions_by_watcher(responses: &[Response]) -> BTreeMap<i64, Vec<i64>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for response in responses {
+        all.entry(response.watch.0).or_default().extend(events(response).iter().map(revision));
+    }
+    all
+}
+
+#[test]
+fn neither_a_cursor_nor_progress_passes_events_without_permission() {
+    let mut member = Member::new();
+    let mut session = session(&member.shared());
+    session.handle(watch_prefix("secret", 0));
+    session.handle(watch_prefix("idle", 0));
+    drain(&mut session);
+    member.txn(vec![put("secret/", "")]);
+    session.handle(progress());
+    session.notify_all(Notify::Always);
+    let mut next = |access| {
+        session.next_response(Waker::noop(), |_| access).map(|it| show(it.as_slice()).concat())
+    };
+    assert_eq!(next(Access::Unknown), Poll::Ready(String::new()));
+    assert_eq!(next(Access::Denied), Poll::Ready("1 @2  c0 e0 ".into()));
+    assert_eq!(next(Access::Denied), Poll::Pending);
+    assert_eq!(show(&drain(&mut session)), ["0 @2  c0 e1 "]);
+}
+
+#[test]
+fn only_a_compacted_watcher_is_notified_without_asking() {
+    let mut member = Member::new();
+    let mut session = session(&member.shared());
+    for (prefix, start) in [("idle", 0), ("busy", 0), ("future", 50)] {
+        session.handle(watch_prefix(prefix, start));
+    }
+    drain(&mut session);
+    member.txn(vec![put("busy/", "")]);
+    member.compact(2);
+    session.notify_all(Notify::IfCompacted);
+    assert_eq!(show(&drain(&mut session)), ["1 @2  c0 e1 ", "0 @2  c0 e0 "]);
+    session.notify_all(Notify::IfCompacted);
+    assert!(drain(&mut session).is_empty());
+}
+
+#[test]
+fn a_large_revision_is_read_in_slices_and_never_sent_in_part() {
+    let mut member = Member::new();
+    member.txn((0..20_000).map(|number| put(&format!("all/{number}"), "")).collect());
+    let [mut complete, mut overtaken] = [(); 2].map(|()| {
+        let mut session = session(&member.shared());
+        session.handle(watch_prefix("all", 2));
+        assert_eq!(show(&slice(&mut session)), ["0 @2 created c0 e0 "]);
+        assert!(session.is_far_behind());
+        session
+    });
+    assert_eq!(show(&drain(&mut complete)), ["0 @2  c0 e20000 "]);
+    member.txn(vec![put("other", "")]);
+    member.compact(3);
+    assert_eq!(show(&drain(&mut overtaken)), ["0 @0 canceled c3 e0 "]);
+}
+
+#[test]
+fn overlapping_watchers_of_a_large_revision_take_turns() {
+    const KEYS: usize = 12_000;
+    let mut member = Member::new();
+    let shared = member.shared();
+    let mut session = session(&shared);
+    for number in 0..100 {
+        let (key, range_end) = ("k".into(), format!("l{number}").into());
+        session.handle(create(WatchCreateRequest { key, range_end, ..<_>::default() }));
+    }
+    drain(&mut session);
+    member.txn((0..KEYS).map(|number| put(&format!("k{number}"), "")).collect());
+    let turns = std::iter::from_fn(|| {
+        let responses = slice(&mut session);
+        assert!(responses.iter().all(|response| response.events.len() == KEYS));
+        (session.is_behind() || !responses.is_empty()).then_some(responses.len())
+    });
+    let turns = Vec::from_iter(turns.filter(|responses| *responses > 0));
+    assert!(turns[0] == 8 && turns.len() > 2 && turns.iter().sum::<usize>() == 100, "{turns:?}");
+    assert_eq!(shared.hub().memory().bytes(), 0);
+}
+
+#[test]
+fn more_watchers_than_a_pass_holds_all_catch_up() {
+    let mut member = Member::new();
+    let mut session = session(&member.shared());
+    (0..5_000).for_each(|_| session.handle(watch_prefix("all", 0)));
+    (0..2).for_each(|_| member.txn(vec![put("all/", "")]));
+    let received = revisions_by_watcher(&drain(&mut session));
+    assert!(received.len() == 5_000 && received.values().all(|it| *it == [2, 3]));
+}
+
+#[test]
+fn unsent_events_keep_few_compacted_views_for_a_limited_time() {
+    let mut member = Member::new();
+    let shared = member.shared();
+    let hub = shared.hub();
+    hub.memory().set_limit(0);
+    let _fills_memory = hub.memory().hold("x".into());
+    let mut session = session(&shared);
+    session.handle(watch_prefix("all", 0));
+    let unsent = [(); 9].map(|()| {
+        member.txn(vec![put("all/", "old")]);
+        let (response, view) = (drain(&mut session).pop().unwrap(), Arc::downgrade(&shared.view()));
+        member.txn(vec![put("all/", "new")]);
+        drain(&mut session);
+        assert_eq!(view.strong_count(), 0, "only a compaction makes a reference keep a view");
+        member.compact(member.revision().0);
+        member.commit();
+        response
+    });
+    let is_lost = |number: usize| {
+        matches!(unsent[number].encode(HEADER, &mut Vec::new()), Err(ReadError::Compacted))
+    };
+    let release = |seconds| {
+        let now = Moment::default() + Duration::from_secs(seconds);
+        hub.release_views(now, |_, unread| unread.as_secs() >= 10);
+    };
+    assert!(is_lost(0) && !is_lost(1));
+    release(0);
+    assert!(!is_lost(2));
+    release(10);
+    assert!(is_lost(1) && !is_lost(2));
 }

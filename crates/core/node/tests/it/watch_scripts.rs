@@ -8,7 +8,7 @@
 //! - `create [id=] [key=] [end=] [rev=] [prev_kv] [progress] [fragment] [no_put] [no_delete]`,
 //!   `cancel ID`, `progress`: the client's requests. `tick`: the stream's progress timer. A
 //!   command's prefix, if any, selects the stream.
-//! - `slice`: polls once. `drain`: polls until nothing is left. Both print the responses.
+//! - `slice`: reads one slice of history. `drain`: reads all of it. Both print the responses.
 //! - `early MILLISECONDS`: queues the early notifications at that time, and prints the next time.
 //! - `woken`: prints whether the stream was woken since the last `woken`.
 
@@ -23,7 +23,7 @@ use std::task::{Wake, Waker};
 use std::time::Duration;
 
 use base::{ClusterId, MemberId, Moment, Rng, Term};
-use node::requests::watch::{Limits, ProgressPacer, Response, WatchStream};
+use node::requests::watch::{Limits, Notify, ProgressPacer, Response, WatchStream};
 use prost::Message;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
@@ -231,7 +231,7 @@ impl goldenscript::Runner for Runner {
             }
             "progress" => handle(Some(RequestUnion::ProgressRequest(WatchProgressRequest {}))),
             "nothing" => handle(None),
-            "tick" => session.tick(),
+            "tick" => session.notify(Notify::IfIdle),
             "early" => {
                 let now = Duration::from_millis(args.next_pos().ok_or("time?")?.parse()?);
                 match session.report_early(&pacer, Moment::default() + now) {
@@ -242,8 +242,15 @@ impl goldenscript::Runner for Runner {
             "woken" => writeln!(out, "{}", woken.0.swap(false, Ordering::Relaxed))?,
             "slice" | "drain" => {
                 let waker = Waker::from(Arc::clone(woken));
-                while session.poll(&waker)? && name == "drain" {}
-                show_all(&session.take_responses(), &mut out);
+                let mut responses = session.take_responses(&waker);
+                while session.is_behind() {
+                    session.read_history(1)?;
+                    responses.extend(session.take_responses(&waker));
+                    if name == "slice" {
+                        break;
+                    }
+                }
+                show_all(&responses, &mut out);
             }
             name => return Err(format!("unknown command {name}").into()),
         }

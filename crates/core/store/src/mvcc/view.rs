@@ -176,9 +176,14 @@ impl View {
         self.tables.reader()
     }
 
-    /// The changes after `at`.
-    pub(crate) fn changes_after(&self, at: RevKey) -> impl Iterator<Item = Result<Change, Damage>> {
-        let rows = self.tables.scan(at.next(), self.revision);
+    /// The memory of the uncommitted rows that this view keeps alive.
+    pub(crate) fn memtable_bytes(&self) -> usize {
+        self.tables.active.bytes() + self.tables.frozen.as_ref().map_or(0, |table| table.bytes())
+    }
+
+    /// The changes from `at` onwards. They are complete unless `at` is compacted in this view.
+    pub fn changes_from(&self, at: RevKey) -> impl Iterator<Item = Result<Change, Damage>> {
+        let rows = self.tables.scan(at, self.revision);
         rows.filter_map(|row| row.and_then(Change::of).transpose())
     }
 

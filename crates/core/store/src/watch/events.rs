@@ -3,10 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use prost::encoding::encoded_len_varint;
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
+use super::memory::{Charged, EventMemory};
 use super::stored::{Run, Stored};
-use crate::ReadError;
+use crate::{ReadError, RevKey};
+
+/// Field number of `WatchResponse.events`.
+const EVENTS: u32 = 11;
 
 /// An event of a list.
 #[derive(Debug, Clone)]
@@ -46,40 +50,25 @@ impl Event<&Bytes> {
     pub fn load(&self) -> Result<Bytes, ReadError> {
         match self {
             Self::Here(bytes) => Ok(Bytes::clone(bytes)),
-            Self::Stored(stored) => stored.load(&mut stored.view.reader()),
-        }
-    }
-
-    /// Passes each encoded event to `sink`. Neighbours share their searches in the database.
-    pub fn load_all(
-        mut events: impl Iterator<Item = Self>,
-        mut sink: impl FnMut(&[u8]),
-    ) -> Result<(), ReadError> {
-        let mut next = events.next();
-        while let Some(event) = next {
-            next = events.next();
-            match event {
-                Self::Here(bytes) => sink(bytes),
-                Self::Stored(first) => {
-                    let mut reader = first.view.reader();
-                    sink(&first.load(&mut reader)?);
-                    while let Some(Self::Stored(stored)) = &next
-                        && Arc::ptr_eq(&stored.view, &first.view)
-                    {
-                        sink(&stored.load(&mut reader)?);
-                        next = events.next();
-                    }
-                }
+            Self::Stored(stored) => {
+                stored.pin.view().and_then(|it| stored.load(&it, &mut it.reader()))
             }
         }
-        Ok(())
     }
 }
 
 #[derive(Debug)]
 enum Piece {
     Here(Bytes),
-    Stored(Run),
+    Stored(Box<Run>),
+}
+
+/// A place in a list of events. The default is its beginning.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Position {
+    piece: usize,
+    offset: usize,
+    after: RevKey,
 }
 
 /// A list of events in revision order.
@@ -88,7 +77,8 @@ pub struct Events {
     pieces: Vec<Piece>,
     len: usize,
     encoded_len: usize,
-    pins_view: bool,
+    reference_bytes: usize,
+    charge: Option<Charged<()>>,
 }
 
 impl Events {
@@ -107,9 +97,22 @@ impl Events {
         self.encoded_len
     }
 
-    /// Whether any event is a reference, which keeps a view of the store alive.
-    pub(super) fn pins_view(&self) -> bool {
-        self.pins_view
+    /// The memory that the references take.
+    pub fn reference_bytes(&self) -> usize {
+        self.reference_bytes
+    }
+
+    /// Charges the list at its present size, which it returns. Encoded events are not included.
+    pub fn charge(&mut self, memory: &Arc<EventMemory>) -> usize {
+        let bytes = self.pieces.capacity() * size_of::<Piece>() + self.reference_bytes;
+        self.charge = (bytes > 0).then(|| memory.charge(size_of::<Self>() + bytes, ()));
+        bytes
+    }
+
+    /// Charges a complete list, and makes it shareable.
+    pub fn share(mut self, memory: &Arc<EventMemory>) -> Arc<Self> {
+        self.charge(memory);
+        Arc::new(self)
     }
 
     /// Appends an event.
@@ -119,36 +122,83 @@ impl Events {
             self.pieces.reserve_exact(1);
         }
         self.len += 1;
-        self.pins_view |= matches!(event, Event::Stored(_));
         self.encoded_len += event.encoded_len();
         match (event, self.pieces.last_mut()) {
             (Event::Here(bytes), _) => self.pieces.push(Piece::Here(bytes.clone())),
             (Event::Stored(event), Some(Piece::Stored(run))) if run.accepts(&event) => {
-                run.push(&event)
+                self.reference_bytes += run.push(&event);
             }
-            (Event::Stored(event), _) => self.pieces.push(Piece::Stored(Run::new(&event))),
+            (Event::Stored(event), _) => {
+                let mut run = Box::new(Run::new(&event.pin));
+                self.reference_bytes += size_of::<Run>() + run.push(&event);
+                self.pieces.push(Piece::Stored(run));
+            }
         }
     }
 
-    /// Appends the events of later revisions.
+    /// Moves the events of a later revision to the end of this list.
     pub fn append(&mut self, later: Self) {
+        if let [Piece::Stored(_)] = later.pieces[..] {
+            // A run for each revision would take many times the memory.
+            return later.iter().for_each(|event| self.push(event));
+        }
         self.len += later.len;
-        self.pins_view |= later.pins_view;
         self.encoded_len += later.encoded_len;
+        self.reference_bytes += later.reference_bytes;
         self.pieces.extend(later.pieces);
+    }
+
+    /// Returns the event at `position`, and advances the position.
+    pub fn next(&self, position: &mut Position) -> Option<Event<&Bytes>> {
+        loop {
+            let piece = self.pieces.get(position.piece)?;
+            if let Piece::Stored(run) = piece
+                && let Some(stored) = run.next(&mut position.offset, &mut position.after)
+            {
+                return Some(Event::Stored(stored));
+            }
+            *position = Position { piece: position.piece + 1, ..Position::default() };
+            if let Piece::Here(bytes) = piece {
+                return Some(Event::Here(bytes));
+            }
+        }
+    }
+
+    /// Appends the events from `position` on to `block`, as fields of a response, until it has
+    /// `bytes`. Stops at a longer event and returns it, after appending its field number and
+    /// length.
+    pub fn encode(
+        &self,
+        position: &mut Position,
+        block: &mut Vec<u8>,
+        bytes: usize,
+    ) -> Result<Option<Event<&Bytes>>, ReadError> {
+        while let Some(piece) = self.pieces.get(position.piece).filter(|_| block.len() < bytes) {
+            // The references of a run share their searches in the database.
+            let view = if let Piece::Stored(run) = piece { Some(run.pin.view()?) } else { None };
+            let (mut source, number) = (view.as_ref().map(|it| (it, it.reader())), position.piece);
+            while position.piece == number
+                && block.len() < bytes
+                && let Some(event) = self.next(position)
+            {
+                encode_key(EVENTS, WireType::LengthDelimited, block);
+                encode_varint(event.len() as u64, block);
+                match (&event, &mut source) {
+                    _ if event.len() > bytes => return Ok(Some(event)),
+                    (Event::Here(encoded), _) => block.extend_from_slice(encoded),
+                    (Event::Stored(it), Some((view, reader))) if position.piece == number => {
+                        block.extend_from_slice(&it.load(view, reader)?);
+                    }
+                    _ => block.extend_from_slice(&event.load()?),
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// The events in order.
     pub fn iter(&self) -> impl Iterator<Item = Event<&Bytes>> {
-        let (mut pieces, mut run) = (self.pieces.iter(), None);
-        std::iter::from_fn(move || {
-            if let Some(stored) = run.as_mut().and_then(Iterator::next) {
-                return Some(Event::Stored(stored));
-            }
-            match pieces.next()? {
-                Piece::Here(bytes) => Some(Event::Here(bytes)),
-                Piece::Stored(next) => run.insert(next.iter()).next().map(Event::Stored),
-            }
-        })
+        let mut position = Position::default();
+        std::iter::from_fn(move || self.next(&mut position))
     }
 }

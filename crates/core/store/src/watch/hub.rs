@@ -4,31 +4,43 @@
 //! lookup. Within a group, watchers with the same filter and `prev_kv` setting share one batch.
 //!
 //! *Invariants.*
-//! 1. `revision` is the newest published revision, and every subscription starts after it.
+//! 1. Every subscription starts after the revisions whose publishing has begun.
 //! 2. Every group has at least one member, and is listed in either `exact` or `ranges`.
-//! 3. A revision leaves the backlog and is published under one lock, so any thread may publish.
-//!    A method that reports on the published revisions first publishes the backlog.
+//! 3. A revision leaves the backlog and is published under `publishing`, so any thread may publish.
+//!    Streams never take that lock, and `state` is never held while a row is read.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
+use std::task::Waker;
+use std::time::Duration;
 
-use base::key::{End, KeyRange};
+use base::key::End;
 use base::mutant::{Mutant, is_on};
-use base::{Revision, WatchId};
+use base::{Moment, Revision, WatchId};
 use bytes::Bytes;
 
-use super::backlog::{Backlog, Unpublished};
 use super::event::{Filter, encode_event};
 use super::events::{Event, Events};
 use super::intervals::{Interval, Intervals};
+use super::memory::EventMemory;
+use super::pin::{Pin, Pins};
 use super::queue::{Batch, Drained, Lagging, Queue, Waiting};
 use super::stored::Stored;
-use crate::ReadError;
 use crate::mvcc::{Change, RevKey, View};
-use crate::sync::{AtomicBool, AtomicUsize, Mutex, MutexGuard, Ordering, gap};
+use crate::sync::{AtomicBool, AtomicI64, Mutex, Ordering};
+use crate::{ReadError, Shared};
+
+/// The bytes of events that one stream may queue while memory is scarce. An event that several
+/// streams share counts fully for each of them.
+const SCARCE_QUEUE_BYTES_MAX: usize = 4 << 20;
+
+/// Once the changes of a revision have matched groups this often, each further change goes to at
+/// most [`OVERLAPS_MAX`] groups. The other groups read the revision from history.
+const MATCHES_MAX: usize = 1 << 18;
+const OVERLAPS_MAX: usize = 8;
 
 /// The parameters of a subscription.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Watched {
     /// The watched key, or the first key of the watched range.
     pub key: Bytes,
@@ -50,11 +62,6 @@ impl Watched {
                 end: Some(self.range_end.clone()),
             }),
         }
-    }
-
-    /// Whether `key` is in the watched range, ignoring the filter.
-    pub fn covers(&self, key: &[u8]) -> bool {
-        KeyRange::new(&self.key, &self.range_end).contains(key)
     }
 }
 
@@ -84,23 +91,13 @@ struct Subscription {
     queue: Arc<Queue>,
     watch: WatchId,
     from: Revision,
-    filter: Filter,
-    prev_kv: bool,
+    variant: Variant,
 }
 
 impl Subscription {
-    fn variant(&self) -> Variant {
-        (self.filter, self.prev_kv)
-    }
-
     /// Whether the watcher wants the events of `revision`.
     fn wants(&self, revision: Revision) -> bool {
         revision >= self.from || is_on(Mutant::WatchBeforeStart)
-    }
-
-    /// Queues a batch for the watcher's stream. Returns false if the queue is full.
-    fn offer(&self, batch: Batch, memory: &EventMemory) -> bool {
-        self.queue.push(batch, memory.queue_bytes_max()) || is_on(Mutant::WatchDropsWhenFull)
     }
 }
 
@@ -109,6 +106,7 @@ type Variant = (Filter, bool);
 
 #[derive(Default)]
 struct State {
+    /// The newest revision whose publishing has begun.
     revision: Revision,
     next_id: u64,
     subscriptions: BTreeMap<SubscriptionId, GroupId>,
@@ -116,8 +114,8 @@ struct State {
     by_scope: BTreeMap<Scope, GroupId>,
     exact: BTreeMap<Bytes, GroupId>,
     ranges: Intervals<GroupId>,
-    /// The streams that the next revision wakes, even if it has no event for them.
-    awaiting_revision: Vec<Arc<Queue>>,
+    /// The streams that the next revision wakes even without an event, by their queue's address.
+    awaiting_revision: BTreeMap<usize, Arc<Queue>>,
     events_total: u64,
     lagging_total: u64,
 }
@@ -125,103 +123,29 @@ struct State {
 /// The watch hub. The store publishes changes to it, and watch streams subscribe to it.
 pub struct Hub {
     state: Mutex<State>,
-    backlog: Backlog,
+    publishing: Mutex<()>,
+    /// The newest revision whose events are all queued. It changes only under `state`.
+    published: AtomicI64,
+    /// The revisions that are applied but not published, from at most two batches of entries.
+    backlog: Mutex<VecDeque<Unpublished>>,
+    pins: Mutex<Pins>,
     /// Whether the last published revision found subscriptions. A stale value costs only time.
     is_watched: AtomicBool,
     waiting: Waiting,
     memory: Arc<EventMemory>,
 }
 
-/// The memory limit for events that some stream has not sent yet, including streams whose clients
-/// do not read. [`Hub::set_event_bytes_max`] can lower it.
-const EVENT_BYTES_MAX: usize = 512 << 20;
-
-/// The bytes of events that one stream may queue once half of the memory for events is in use. An
-/// event that several streams share counts fully for each of them.
-const SCARCE_QUEUE_BYTES_MAX: usize = 4 << 20;
-
-/// The approximate memory that an encoded event takes besides its bytes.
-pub const EVENT_OVERHEAD_BYTES: usize = 192;
-
-/// Tracks the memory of encoded events until the last stream has sent them.
-struct EventMemory {
-    bytes: AtomicUsize,
-    /// The limit on `bytes`. Above it, slow streams must read history instead of queueing.
-    bytes_max: AtomicUsize,
-}
-
-/// An encoded event whose size counts against the event memory until it is dropped.
-struct CountedEvent {
-    event: Bytes,
-    memory: Arc<EventMemory>,
-}
-
-impl AsRef<[u8]> for CountedEvent {
-    fn as_ref(&self) -> &[u8] {
-        &self.event
-    }
-}
-
-impl Drop for CountedEvent {
-    fn drop(&mut self) {
-        self.memory.bytes.fetch_sub(self.event.len() + EVENT_OVERHEAD_BYTES, Ordering::Relaxed);
-    }
-}
-
-impl EventMemory {
-    fn hold(self: &Arc<Self>, event: Bytes) -> Bytes {
-        self.bytes.fetch_add(event.len() + EVENT_OVERHEAD_BYTES, Ordering::Relaxed);
-        Bytes::from_owner(CountedEvent { event, memory: Arc::clone(self) })
-    }
-
-    /// The bytes that one stream may queue now. As in etcd, they are usually not limited.
-    fn queue_bytes_max(&self) -> usize {
-        if !self.is_fuller_than(2) {
-            usize::MAX
-        } else if !self.is_fuller_than(1) {
-            SCARCE_QUEUE_BYTES_MAX
-        } else {
-            0
-        }
-    }
-
-    /// Whether more than `1 / parts` of the event memory is in use.
-    fn is_fuller_than(&self, parts: usize) -> bool {
-        self.bytes.load(Ordering::Relaxed) > self.bytes_max.load(Ordering::Relaxed) / parts
-    }
-}
-
-/// Builds the event of a change that was just applied. It is only a reference if `is_stored`, or if
-/// the memory for events is full.
-fn event(
-    view: &Arc<View>,
-    change: &Change,
-    (prev_kv, is_stored): (bool, bool),
-    memory: &Arc<EventMemory>,
-) -> Result<Event, ReadError> {
-    let before = if prev_kv { previous(view, change) } else { None };
-    // The size of a request bounds its new values, but not those that it replaces or deletes.
-    if is_stored || (before.is_some() || change.tombstone) && memory.is_fuller_than(1) {
-        let stored = Stored::new(view, change, prev_kv)?;
-        if !stored.is_negligible() {
-            return Ok(Event::Stored(stored));
-        }
-    }
-    let row = before.map(|before| view.row(before)).transpose()?.flatten();
-    Ok(Event::Here(memory.hold(encode_event(change, row.as_ref()))))
-}
+/// The arguments of a postponed [`Hub::publish`].
+type Unpublished = (Arc<View>, Vec<Change>, bool);
 
 /// The key's row from before the change's revision.
 fn previous(view: &View, change: &Change) -> Option<RevKey> {
-    let previous = change.previous?;
-    if is_on(Mutant::WatchPreviousIsNew) {
-        return Some(change.at);
-    }
-    if previous.main < change.at.main {
-        Some(previous)
-    } else {
-        // The same transaction put the key earlier, so find the row from before it.
-        view.put_before(&change.key, change.at.main)
+    match change.previous {
+        Some(_) if is_on(Mutant::WatchPreviousIsNew) => Some(change.at),
+        Some(previous) if previous.main < change.at.main => Some(previous),
+        None if change.creates() => None,
+        // The change comes from history, or its transaction put the key earlier.
+        _ => view.put_before(&change.key, change.at.main),
     }
 }
 
@@ -231,14 +155,19 @@ type Matched = BTreeMap<GroupId, Vec<(Variant, Events)>>;
 impl Hub {
     /// Creates a hub for the changes after `revision`. Earlier changes must be read from history.
     pub fn new(revision: Revision) -> Self {
-        let state = Mutex::new(State { revision, ..State::default() });
-        let memory = EventMemory { bytes: AtomicUsize::new(0), bytes_max: EVENT_BYTES_MAX.into() };
+        Self::of(Weak::new(), revision)
+    }
+
+    pub(crate) fn of(store: Weak<Shared>, revision: Revision) -> Self {
         Self {
-            state,
-            backlog: Backlog::default(),
+            state: Mutex::new(State { revision, ..State::default() }),
+            publishing: Mutex::default(),
+            published: revision.0.into(),
+            backlog: Mutex::default(),
+            pins: Mutex::new(Pins::new(store)),
             is_watched: AtomicBool::new(false),
             waiting: Waiting::default(),
-            memory: Arc::new(memory),
+            memory: EventMemory::new(),
         }
     }
 
@@ -252,34 +181,45 @@ impl Hub {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// The memory used by events that some stream has not sent yet.
-    pub fn event_bytes(&self) -> usize {
-        self.memory.bytes.load(Ordering::Relaxed)
+    /// The memory budget of all watchers.
+    pub fn memory(&self) -> &Arc<EventMemory> {
+        &self.memory
     }
 
-    /// Limits the memory for unsent events. Above the limit, each stream queues only one batch and
-    /// reads the rest from history.
-    pub fn set_event_bytes_max(&self, bytes: usize) {
-        self.memory.bytes_max.store(bytes.min(EVENT_BYTES_MAX), Ordering::Relaxed);
+    pub(crate) fn pin(&self) -> Arc<Pin> {
+        Arc::clone(&self.pins.lock().current)
     }
 
-    /// Counts an event read from history against the event memory until it is dropped. Returns
-    /// `None` if half of that memory is in use, which leaves the rest to streams that keep up.
-    pub fn hold(&self, event: Bytes) -> Option<Bytes> {
-        (!self.memory.is_fuller_than(2)).then(|| self.memory.hold(event))
+    /// Keeps `view` for the unsent events, because the next view may lack their rows.
+    pub(crate) fn keep_view(&self, view: Arc<View>) {
+        self.pins.lock().keep(self.memory.charge(view.memtable_bytes(), view));
     }
 
-    /// Sends the changes of one revision to their watchers. `view` must be at that revision. With
-    /// `has_more`, the revision's remaining changes are read from it.
-    ///
-    /// This calls the streams' wakers, which must do no more than schedule a task.
-    pub fn publish(&self, view: &Arc<View>, changes: &[Change], has_more: bool) {
-        self.publish_to(&mut self.current(), view, changes, has_more);
+    /// Releases each kept view for which `is_due` holds, given how long nobody has read from it.
+    /// Loading an event that needed the view then fails with [`ReadError::Compacted`].
+    pub fn release_views(&self, now: Moment, is_due: impl Fn(&View, Duration) -> bool) {
+        self.pins.lock().release(now, is_due);
+    }
+
+    /// Builds the event of a change: a reference if there is a `pin`, and otherwise encoded.
+    pub fn event(
+        &self,
+        view: &View,
+        change: &Change,
+        prev_kv: bool,
+        pin: Option<&Arc<Pin>>,
+    ) -> Result<Event, ReadError> {
+        if let Some(pin) = pin {
+            return Stored::new(view, pin, change, prev_kv).map(Event::Stored);
+        }
+        let before = if prev_kv { previous(view, change) } else { None };
+        let row = before.map(|before| view.existing_row(before)).transpose()?;
+        Ok(Event::Here(self.memory.hold(encode_event(change, row.as_ref()))))
     }
 
     /// Leaves [`Self::publish`] to the next [`Self::publish_backlog`].
     pub(crate) fn publish_later(&self, view: &Arc<View>, changes: Vec<Change>, has_more: bool) {
-        self.backlog.push(Unpublished { view: Arc::clone(view), changes, has_more });
+        self.backlog.lock().push_back((Arc::clone(view), changes, has_more));
     }
 
     /// Whether publishing is likely to be more work than waking another thread for it.
@@ -289,84 +229,127 @@ impl Hub {
 
     /// Whether [`Self::publish_backlog`] has work.
     pub fn has_backlog(&self) -> bool {
-        self.backlog.newest().is_some()
+        !self.backlog.lock().is_empty()
     }
 
-    /// Publishes every revision that was applied before this call.
+    /// Publishes every revision that was applied before this call. That may take long.
     pub fn publish_backlog(&self) {
-        drop(self.current());
+        let newest = self.backlog.lock().back().map(|(view, ..)| view.revision());
+        self.shorten_backlog(newest.unwrap_or_default());
+        // Another thread may still be publishing the last revision.
+        drop(self.publishing.lock());
     }
 
     /// Publishes the backlog until only the revisions after `revision` remain in it.
     pub fn shorten_backlog(&self, revision: Revision) {
-        while self.backlog.oldest().is_some_and(|oldest| oldest <= revision) {
-            let mut state = self.state.lock();
-            if let Some(Unpublished { view, changes, has_more }) = self.backlog.pop() {
-                self.publish_to(&mut state, &view, &changes, has_more);
-            }
+        let is_due = |(view, ..): &Unpublished| view.revision() <= revision;
+        while self.published() < revision && self.backlog.lock().front().is_some_and(is_due) {
+            let _publishing = self.publishing.lock();
+            let Some((view, changes, has_more)) = self.backlog.lock().pop_front() else { return };
+            self.publish(&view, &changes, has_more);
         }
     }
 
-    /// Locks the state once it includes every revision that was applied before this call.
-    fn current(&self) -> MutexGuard<'_, State> {
-        if let Some(newest) = self.backlog.newest() {
-            self.shorten_backlog(newest);
-        }
-        self.state.lock()
+    /// The newest revision whose events have all been queued.
+    pub fn published(&self) -> Revision {
+        Revision(self.published.load(Ordering::Acquire))
     }
 
-    fn publish_to(&self, state: &mut State, view: &Arc<View>, changes: &[Change], has_more: bool) {
+    /// Sends the changes of one revision to their watchers. `view` must be at that revision. With
+    /// `has_more`, the revision's remaining changes are read from it. Calls must not overlap.
+    ///
+    /// This calls the streams' wakers, which must do no more than schedule a task.
+    pub fn publish(&self, view: &View, changes: &[Change], has_more: bool) {
         let Some(revision) = changes.first().map(|change| change.at.main) else { return };
+        let mut state = self.state.lock();
         assert!(state.revision < revision, "revisions are published once, in order");
         state.revision = revision;
-        while let Some(queue) = state.awaiting_revision.pop() {
-            queue.wake();
-        }
         self.is_watched.store(!state.subscriptions.is_empty(), Ordering::Relaxed);
-        if state.subscriptions.is_empty() {
-            return;
+        if !state.subscriptions.is_empty() {
+            drop(state);
+            match self.collect(view, changes, has_more) {
+                Ok(matched) => matched.into_iter().for_each(|(to, lists)| self.deliver(to, lists)),
+                // An affected stream hits the same damage when it reads history, and reports it.
+                Err(_) => self.state.lock().evict_all(revision),
+            }
+            state = self.state.lock();
         }
+        self.finish_revision(&mut state);
+    }
 
-        let mut lagging = Vec::new();
-        let matched = state.collect(view, changes, has_more, &self.memory).unwrap_or_else(|_| {
-            // An affected stream hits the same damage when it reads history, and reports it.
-            let all = state.groups.values().flat_map(|group| &group.members);
-            lagging.extend(all.filter(|(_, it)| it.wants(revision)).map(|(id, _)| *id));
-            Matched::new()
-        });
-        for (group, variants) in matched {
-            let variants = Vec::from_iter(variants.into_iter().map(|(of, it)| (of, Arc::new(it))));
-            for (id, subscription) in &state.groups[&group].members {
-                let found = variants.iter().find(|(of, _)| *of == subscription.variant());
-                let Some((_, events)) = found.filter(|_| subscription.wants(revision)) else {
-                    continue;
-                };
-                if events.is_empty() {
-                    continue;
-                }
-                state.events_total += events.len() as u64;
-                let batch = Batch {
-                    watch: subscription.watch,
-                    subscription: *id,
-                    revision,
-                    events: Arc::clone(events),
-                };
-                if !subscription.offer(batch, &self.memory) {
-                    lagging.push(*id);
+    fn finish_revision(&self, state: &mut State) {
+        self.published.store(state.revision.0, Ordering::Release);
+        if !state.awaiting_revision.is_empty() {
+            std::mem::take(&mut state.awaiting_revision).values().for_each(|queue| queue.wake());
+        }
+    }
+
+    /// Builds the events of a revision for the groups that watch its keys.
+    fn collect(
+        &self,
+        view: &View,
+        changes: &[Change],
+        has_more: bool,
+    ) -> Result<Matched, ReadError> {
+        let (mut matched, mut groups, mut matches, pin) =
+            (Matched::new(), Vec::new(), 0, self.pin());
+        let mut add = |change: &Change, is_stored: bool| -> Result<(), ReadError> {
+            let mut state = self.state.lock();
+            groups.extend(state.exact.get(&change.key).copied());
+            state.ranges.stab(&change.key, &mut |group| groups.push(group));
+            matches += groups.len();
+            if matches > MATCHES_MAX && groups.len() > OVERLAPS_MAX {
+                let surplus = groups.drain(OVERLAPS_MAX..).map(|it| &state.groups[&it].members);
+                let ids = surplus.flat_map(BTreeMap::keys).copied().collect();
+                state.evict(ids, change.at.main);
+            }
+            for group in &groups {
+                matched.entry(*group).or_insert_with(|| state.variants(*group));
+            }
+            drop(state);
+            let pin = (is_stored || self.memory.is_full()).then_some(&pin);
+            let mut built = [None, None];
+            for group in groups.drain(..) {
+                for ((filter, prev_kv), events) in matched.entry(group).or_default() {
+                    if filter.lets_through(change.tombstone) {
+                        let event: &Event = match &mut built[usize::from(*prev_kv)] {
+                            Some(event) => event,
+                            none => none.insert(self.event(view, change, *prev_kv, pin)?),
+                        };
+                        events.push(event.borrowed());
+                    }
                 }
             }
+            Ok(())
+        };
+        changes.iter().try_for_each(|change| add(change, false))?;
+        if let Some(last) = changes.last().filter(|_| has_more) {
+            view.changes_from(last.at.next()).try_for_each(|change| add(&change?, true))?;
         }
-        state.lagging_total += lagging.len() as u64;
-        for id in lagging {
-            if let Some(subscription) = state.remove(id) {
-                let watch = subscription.watch;
-                subscription.queue.push_lagging(Lagging {
-                    watch,
-                    subscription: id,
-                    from: revision,
-                });
+        Ok(matched)
+    }
+
+    /// Queues the events of each variant for the members of a group.
+    fn deliver(&self, group: GroupId, lists: Vec<(Variant, Events)>) {
+        let lists = lists.into_iter().filter(|(_, events)| !events.is_empty());
+        let lists = Vec::from_iter(lists.map(|(of, events)| (of, events.share(&self.memory))));
+        // As in etcd, the bytes in a queue are usually not limited.
+        let bytes_max = if self.memory.is_scarce() { SCARCE_QUEUE_BYTES_MAX } else { usize::MAX };
+        let bytes_max = if self.memory.is_full() { 0 } else { bytes_max };
+        let state = &mut *self.state.lock();
+        let Some(group) = state.groups.get(&group) else { return };
+        let (revision, mut lagging) = (state.revision, Vec::new());
+        for (&subscription, member) in &group.members {
+            let found = lists.iter().find(|(of, _)| *of == member.variant);
+            let Some((_, events)) = found.filter(|_| member.wants(revision)) else { continue };
+            state.events_total += events.len() as u64;
+            let (watch, events) = (member.watch, Arc::clone(events));
+            let batch = Batch { watch, subscription, revision, events };
+            if !member.queue.push(batch, bytes_max) && !is_on(Mutant::WatchDropsWhenFull) {
+                lagging.push(subscription);
             }
         }
+        state.evict(lagging, revision);
     }
 
     /// Subscribes a watcher that has been sent all events below revision `from`, which may be a
@@ -379,17 +362,13 @@ impl Hub {
         from: Revision,
     ) -> Result<SubscriptionId, Behind> {
         let mut state = self.state.lock();
-        if state.has_published(from) {
+        if from <= state.revision && !(is_on(Mutant::SubscribeMissesOne) && from == state.revision)
+        {
             return Err(Behind);
         }
         let id = SubscriptionId(state.fresh_id());
-        let subscription = Subscription {
-            queue: Arc::clone(queue),
-            watch,
-            from,
-            filter: watched.filter,
-            prev_kv: watched.prev_kv,
-        };
+        let variant = (watched.filter, watched.prev_kv);
+        let subscription = Subscription { queue: Arc::clone(queue), watch, from, variant };
         let group = state.join(watched.scope(), id, subscription);
         state.subscriptions.insert(id, group);
         Ok(id)
@@ -401,18 +380,11 @@ impl Hub {
         if is_on(Mutant::InstallForgetsWatchers) {
             return;
         }
-        let mut state = self.current();
+        let mut state = self.state.lock();
         assert!(revision >= state.revision, "revisions must not decrease");
         let previous = std::mem::replace(&mut state.revision, revision);
-        let all: Vec<SubscriptionId> = state.subscriptions.keys().copied().collect();
-        state.lagging_total += all.len() as u64;
-        for id in all {
-            if let Some(subscription) = state.remove(id) {
-                let from = previous.next().max(subscription.from);
-                let lagging = Lagging { watch: subscription.watch, subscription: id, from };
-                subscription.queue.push_lagging(lagging);
-            }
-        }
+        state.evict_all(previous.next());
+        self.finish_revision(&mut state);
     }
 
     /// Ends a subscription. Returns false if it had already ended.
@@ -420,29 +392,25 @@ impl Hub {
         self.state.lock().remove(id).is_some()
     }
 
-    /// Atomically drains `queue` and returns the newest published revision with the queue's
-    /// content. No event of that revision or an earlier one can be queued afterwards.
-    pub fn settle(&self, queue: &Queue) -> (Revision, Drained) {
-        let state = self.current();
-        let drained = queue.take();
-        let state = gap(Mutant::SettleInTwoSteps, &self.state, state);
-        (state.revision, drained)
+    /// Drains `queue`, and returns its content with a revision up to which no event can follow.
+    pub fn settle(&self, queue: &Queue, waker: &Waker) -> (Revision, Drained) {
+        let (settled, drained) = (self.published(), queue.drain(waker));
+        (if is_on(Mutant::SettleInTwoSteps) { self.published() } else { settled }, drained)
     }
 
-    /// Wakes a stream once, when a revision after `seen` is published. Callers must keep the number
-    /// of waiting streams small, because the thread that publishes wakes them.
+    /// Wakes a stream once: now if a revision after `seen` is published, or else with the next one.
     pub fn wake_after(&self, seen: Revision, queue: &Arc<Queue>) {
         let mut state = self.state.lock();
-        if state.revision > seen {
+        if self.published() > seen {
             queue.wake();
-        } else if !state.awaiting_revision.iter().any(|other| Arc::ptr_eq(other, queue)) {
-            state.awaiting_revision.push(Arc::clone(queue));
+        } else {
+            state.awaiting_revision.insert(Arc::as_ptr(queue).addr(), Arc::clone(queue));
         }
     }
 
     /// Undoes [`Hub::wake_after`].
     pub fn cancel_wake(&self, queue: &Arc<Queue>) {
-        self.state.lock().awaiting_revision.retain(|other| !Arc::ptr_eq(other, queue));
+        self.state.lock().awaiting_revision.remove(&Arc::as_ptr(queue).addr());
     }
 
     /// How many watchers are subscribed.
@@ -452,65 +420,35 @@ impl Hub {
 
     /// The total number of events queued for watchers, and of times that a watcher fell behind.
     pub fn totals(&self) -> (u64, u64) {
-        let state = self.current();
+        let state = self.state.lock();
         (state.events_total, state.lagging_total)
     }
 }
 
 impl State {
-    /// Builds the events of a revision for the groups that watch its keys.
-    fn collect(
-        &self,
-        view: &Arc<View>,
-        changes: &[Change],
-        has_more: bool,
-        memory: &Arc<EventMemory>,
-    ) -> Result<Matched, ReadError> {
-        let (mut matched, mut groups) = (Matched::new(), Vec::new());
-        let mut add = |change: &Change, is_stored| -> Result<(), ReadError> {
-            groups.extend(self.exact.get(&change.key).copied());
-            self.ranges.stab(&change.key, &mut |group| groups.push(group));
-            let mut built = [None, None];
-            for group in groups.drain(..) {
-                let variants = matched.entry(group).or_insert_with(|| self.variants(group));
-                for ((filter, prev_kv), events) in variants {
-                    if filter.lets_through(change.tombstone) {
-                        let event: &Event = match &mut built[usize::from(*prev_kv)] {
-                            Some(event) => event,
-                            none => {
-                                none.insert(event(view, change, (*prev_kv, is_stored), memory)?)
-                            }
-                        };
-                        events.push(event.borrowed());
-                    }
-                }
+    /// Ends subscriptions, and tells their streams to read history from revision `missed`.
+    fn evict(&mut self, ids: Vec<SubscriptionId>, missed: Revision) {
+        self.lagging_total += ids.len() as u64;
+        for subscription in ids {
+            if let Some(Subscription { queue, watch, from, .. }) = self.remove(subscription) {
+                queue.push_lagging(Lagging { watch, subscription, from: from.max(missed) });
             }
-            Ok(())
-        };
-        changes.iter().try_for_each(|change| add(change, false))?;
-        if let Some(last) = changes.last().filter(|_| has_more) {
-            view.changes_after(last.at).try_for_each(|change| add(&change?, true))?;
         }
-        Ok(matched)
+    }
+
+    fn evict_all(&mut self, missed: Revision) {
+        self.evict(self.subscriptions.keys().copied().collect(), missed);
     }
 
     /// An empty list for each variant among the members of a group.
     fn variants(&self, group: GroupId) -> Vec<(Variant, Events)> {
         let mut variants = Vec::with_capacity(1);
         for member in self.groups[&group].members.values().filter(|it| it.wants(self.revision)) {
-            if variants.iter().all(|(variant, _)| *variant != member.variant()) {
-                variants.push((member.variant(), Events::default()));
+            if variants.iter().all(|(variant, _)| *variant != member.variant) {
+                variants.push((member.variant, Events::default()));
             }
         }
         variants
-    }
-
-    /// Whether the events of `revision` have already been published.
-    fn has_published(&self, revision: Revision) -> bool {
-        if is_on(Mutant::SubscribeMissesOne) && revision == self.revision {
-            return false;
-        }
-        revision <= self.revision
     }
 
     fn fresh_id(&mut self) -> u64 {

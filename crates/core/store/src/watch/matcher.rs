@@ -53,7 +53,9 @@ mod tests {
             let mut found = Vec::new();
             matcher.find(key, &mut |number| found.push(number));
             found.sort_unstable();
-            let covering = (0..watchers.len()).filter(|number| watchers[*number].covers(key));
+            let covers =
+                |it: &Watched| base::key::KeyRange::new(&it.key, &it.range_end).contains(key);
+            let covering = (0..watchers.len()).filter(|number| covers(&watchers[*number]));
             assert_eq!(found, covering.collect::<Vec<_>>());
         }
     }

@@ -19,18 +19,21 @@
 //!
 //! *Contract.* `server/storage/mvcc/watchable_store.go` of etcd v3.7.
 
-mod backlog;
 mod event;
 mod events;
 mod hub;
 mod intervals;
 mod matcher;
+mod memory;
+mod pin;
 mod queue;
 mod stored;
 
 pub use event::Filter;
-pub use events::{Event, Events};
-pub use hub::{Behind, EVENT_OVERHEAD_BYTES, Hub, SubscriptionId, Watched};
+pub use events::{Event, Events, Position};
+pub use hub::{Behind, Hub, SubscriptionId, Watched};
 pub use matcher::Matcher;
+pub use memory::{EVENT_OVERHEAD_BYTES, EventMemory};
+pub use pin::Pin;
 pub use queue::{Batch, Drained, Lagging, Queue};
 pub use stored::Stored;

@@ -17,10 +17,6 @@ use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, gap};
 /// The most batches that may be queued for a stream (etcd's `chanBufLen`).
 const BATCHES_MAX: usize = 128;
 
-/// The most views that the batches of a queue may pin. Each keeps megabytes of unrelated writes in
-/// memory, and old pages in the database.
-const VIEWS_MAX: usize = 4;
-
 /// The events of one revision for one watcher.
 #[derive(Debug, Clone)]
 pub struct Batch {
@@ -59,15 +55,12 @@ struct State {
     drained: Drained,
     bytes: usize,
     events: u64,
-    /// The revisions whose batches pin a view.
-    views: Vec<Revision>,
     waker: Option<Waker>,
 }
 
 impl State {
     fn take(&mut self, waiting: &Waiting) -> Drained {
         self.bytes = 0;
-        self.views.clear();
         waiting.fetch_sub(std::mem::take(&mut self.events), Ordering::Relaxed);
         std::mem::take(&mut self.drained)
     }
@@ -114,12 +107,6 @@ impl Queue {
         let waiting = state.drained.batches.len();
         if waiting > 0 && (waiting >= BATCHES_MAX || state.bytes + bytes > bytes_max) {
             return false;
-        }
-        if batch.events.pins_view() && state.views.last() != Some(&batch.revision) {
-            if state.views.len() >= VIEWS_MAX {
-                return false;
-            }
-            state.views.push(batch.revision);
         }
         state.bytes += bytes;
         let events = batch.events.len() as u64;

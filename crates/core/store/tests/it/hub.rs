@@ -1,12 +1,12 @@
 //! Tests the limit on the memory that unsent watch events may use.
 
-use std::sync::Arc;
+use std::task::Waker;
 
 use base::{Revision, WatchId};
 use bytes::Bytes;
-use proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, InternalRaftRequest, PutRequest};
+use proto::etcdserverpb::{CompactionRequest, InternalRaftRequest, PutRequest};
 use store::StoreOptions;
-use store::watch::{Filter, Hub, Watched};
+use store::watch::{Filter, Watched};
 
 use crate::member::Member;
 
@@ -26,7 +26,7 @@ fn streams_that_lag_read_history_when_events_take_too_much_memory() {
     let mut member = Member::new(StoreOptions::default());
     let shared = member.shared();
     let hub = shared.hub();
-    hub.set_event_bytes_max(3 * VALUE_BYTES);
+    hub.memory().set_limit(3 * VALUE_BYTES);
     let watched = Watched {
         key: Bytes::from_static(b"k"),
         range_end: Bytes::new(),
@@ -38,7 +38,7 @@ fn streams_that_lag_read_history_when_events_take_too_much_memory() {
         hub.subscribe(queue, WatchId(0), &watched, Revision(2)).expect("nothing is written");
     }
     put(&mut member);
-    let shared_once = hub.event_bytes();
+    let shared_once = hub.memory().bytes();
     assert!((VALUE_BYTES..2 * VALUE_BYTES).contains(&shared_once), "{shared_once}");
     // One stream keeps up, and the other never drains its queue.
     for _ in 0..5 {
@@ -50,20 +50,7 @@ fn streams_that_lag_read_history_when_events_take_too_much_memory() {
     assert_eq!(lagging.lagging[0].from, Revision(4));
     drop(lagging);
     queues[0].take();
-    assert_eq!(hub.event_bytes(), 0);
-}
-
-#[test]
-fn history_leaves_half_of_the_memory_to_streams_that_keep_up() {
-    let hub = Hub::new(Revision(1));
-    hub.set_event_bytes_max(5 * VALUE_BYTES);
-    let event = || Bytes::from(vec![b'x'; VALUE_BYTES]);
-    let mut held: Vec<_> = std::iter::from_fn(|| hub.hold(event())).collect();
-    assert_eq!(held.len(), 3, "the one above the half is the last");
-    held.pop();
-    assert!(hub.hold(event()).is_some(), "there is room for another when one was sent");
-    drop(held);
-    assert_eq!(hub.event_bytes(), 0);
+    assert_eq!(hub.memory().bytes(), 0);
 }
 
 #[test]
@@ -71,7 +58,7 @@ fn one_stream_cannot_take_the_second_half_of_the_memory() {
     let mut member = Member::new(StoreOptions::default());
     let shared = member.shared();
     let (hub, filter) = (shared.hub(), Filter::default());
-    hub.set_event_bytes_max(7 << 20);
+    hub.memory().set_limit(7 << 20);
     let watched = Watched { key: "k".into(), range_end: Bytes::new(), filter, prev_kv: false };
     let put = PutRequest { key: "k".into(), value: vec![0; 100_000].into(), ..<_>::default() };
     let queue = hub.queue();
@@ -86,33 +73,6 @@ fn one_stream_cannot_take_the_second_half_of_the_memory() {
 }
 
 #[test]
-fn a_stalled_stream_pins_the_views_of_only_a_few_large_deletions() {
-    let mut member = Member::new(StoreOptions::default());
-    let shared = member.shared();
-    let (hub, filter) = (shared.hub(), Filter { no_put: true, no_delete: false });
-    let watched = Watched { key: "a".into(), range_end: "z".into(), filter, prev_kv: false };
-    let delete = DeleteRangeRequest { key: "a".into(), range_end: "z".into(), ..<_>::default() };
-    let queue = hub.queue();
-    for _round in 0..2 {
-        for id in [WatchId(0), WatchId(1)] {
-            hub.subscribe(&queue, id, &watched, member.revision().next()).expect("up to date");
-        }
-        let deletions = [(); 6].map(|()| {
-            for letter in b'a'..=b'y' {
-                let put = PutRequest { key: vec![letter; 10_000].into(), ..<_>::default() };
-                member.apply(InternalRaftRequest { put: Some(put), ..<_>::default() });
-            }
-            let delete_range = Some(delete.clone());
-            member.apply(InternalRaftRequest { delete_range, ..<_>::default() });
-            (member.revision(), Arc::downgrade(&member.view()))
-        });
-        put(&mut member);
-        assert_eq!(deletions.iter().filter(|(_, view)| view.strong_count() > 0).count(), 4);
-        assert!(queue.take().lagging.iter().map(|it| it.from).eq([deletions[4].0; 2]));
-    }
-}
-
-#[test]
 fn postponed_events_are_the_same_after_a_compaction_and_precede_progress() {
     let [immediate, postponed] = [false, true].map(|postpones| {
         let mut member = Member::new(StoreOptions::default());
@@ -122,7 +82,7 @@ fn postponed_events_are_the_same_after_a_compaction_and_precede_progress() {
         let shared = member.shared();
         let (hub, filter) = (shared.hub(), Filter::default());
         // Without memory, events are references, which find their previous values in the index.
-        hub.set_event_bytes_max(0);
+        hub.memory().set_limit(0);
         let watched = Watched { key: "k".into(), range_end: Bytes::new(), filter, prev_kv: true };
         let queue = hub.queue();
         hub.subscribe(&queue, WatchId(0), &watched, Revision(2)).expect("nothing is written");
@@ -136,7 +96,8 @@ fn postponed_events_are_the_same_after_a_compaction_and_precede_progress() {
                 member.apply(InternalRaftRequest { compaction, ..<_>::default() });
                 member.sweep();
             }
-            let (settled, drained) = hub.settle(&queue);
+            hub.publish_backlog();
+            let (settled, drained) = hub.settle(&queue, Waker::noop());
             assert_eq!(settled, member.revision());
             Vec::from_iter(drained.batches[0].events.iter().map(|it| it.load().expect("intact")))
         })
@@ -155,5 +116,8 @@ fn a_watcher_can_subscribe_within_the_backlog() {
     (2..=5).for_each(|_| put(&mut member));
     let queue = hub.queue();
     hub.subscribe(&queue, WatchId(0), &watched, Revision(4)).expect("4 is not published");
-    assert!(hub.settle(&queue).1.batches.iter().map(|it| it.revision.get()).eq([4, 5]));
+    hub.publish_backlog();
+    assert!(
+        hub.settle(&queue, Waker::noop()).1.batches.iter().map(|it| it.revision.get()).eq([4, 5])
+    );
 }

@@ -32,7 +32,6 @@ use crate::memory::{Purpose, Reserved};
 use crate::newest_view::with_newest_view;
 use crate::pool::Pool;
 use layout::{Layout, Part};
-pub(super) use transfer::lengths_differ;
 
 /// A read that costs more than visiting this many keys runs on the scan pool, so that it does not
 /// delay short jobs.

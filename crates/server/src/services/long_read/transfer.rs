@@ -249,7 +249,7 @@ fn not_reading(api: &Api) -> Status {
 
 /// The status for a response whose rows do not have the announced length, which indicates a bug or
 /// a damaged database.
-pub(in crate::services) fn lengths_differ() -> Status {
+fn lengths_differ() -> Status {
     Status::new(Code::DataLoss, "etcdserver: stored rows differ from their announced lengths")
 }
 

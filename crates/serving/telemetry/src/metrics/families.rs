@@ -126,6 +126,7 @@ fn storage(page: &mut Page, scraped: &Scraped) {
 fn watches(page: &mut Page, scraped: &Scraped) {
     let (metrics, hub) = (&scraped.metrics, scraped.store.hub());
     metrics.watch_loop.render(page);
+    hub.publish_backlog();
     let (events, lagged) = hub.totals();
     page.count("etcd_debugging_mvcc_events_total", "Events sent to watchers.", &[], events);
     let help = "Times that a watcher's queue overflowed and it fell back to reading history.";

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use base::{LeaseId, MemberId, Revision};
 use bytes::Bytes;
-use node::requests::watch::WatchStream;
+use node::requests::watch::{Notify, WatchStream};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
     PutRequest, RangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
@@ -259,11 +259,11 @@ impl World {
     /// Collects the responses, and reads one slice of history for lagging watchers. Returns whether
     /// more is available immediately.
     pub fn read_some(&mut self, watching: &mut Watching) -> Result<bool, Failure> {
-        let more = watching.session.poll(Waker::noop());
+        let read = watching.session.read_history(1);
         let who = watching.member;
-        let more = more.map_err(|error| Failure::Crash(format!("member {who}: {error}")))?;
+        read.map_err(|error| Failure::Crash(format!("member {who}: {error}")))?;
         self.take(watching)?;
-        Ok(more)
+        Ok(watching.session.is_behind())
     }
 
     /// Collects all available responses.
@@ -281,7 +281,7 @@ impl World {
 
     /// Lets the stream send progress to idle watchers.
     pub fn tick_watch(&mut self, watching: &mut Watching) -> Result<(), Failure> {
-        watching.session.tick();
+        watching.session.notify(Notify::IfIdle);
         self.take(watching)
     }
 
@@ -299,7 +299,7 @@ impl World {
     }
 
     fn take(&mut self, watching: &mut Watching) -> Result<(), Failure> {
-        for response in watching.session.take_responses() {
+        for response in watching.session.take_responses(Waker::noop()) {
             let response = encode_and_decode(watching.member, &response)?;
             let now = self.now();
             if let Some(stream) = watching.stream {

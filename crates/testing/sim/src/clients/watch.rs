@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base::{ClusterId, MemberId, Moment, Rng, Term};
 use bytes::Bytes;
-use node::requests::watch::{Limits, ProgressPacer, Response, WatchStream};
+use node::requests::watch::{Limits, Notify, ProgressPacer, Response, WatchStream};
 use prost::Message as _;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -162,9 +162,13 @@ impl World {
                 session.handle(WatchRequest { request_union: Some(progress) });
             }
         }
+        if (60..64).contains(&fate) {
+            // Memory is short. The client must not notice what that drops.
+            session.drop_cache();
+        }
         if now >= watcher.ticks_at {
             watcher.ticks_at = now + session.progress_interval();
-            session.tick();
+            session.notify(Notify::IfIdle);
         }
         // Events are still queued here, as when they arrive just after a server's poll.
         session.report_early(&watcher.pacer, now);
@@ -176,18 +180,18 @@ impl World {
         let Some((member, session)) = &mut self.clients.watchers[at].session else {
             return Ok(());
         };
+        let mut responses = session.take_responses(Waker::noop());
         for _ in 0..slices_max {
-            match session.poll(Waker::noop()) {
-                Ok(true) => {}
-                Ok(false) => break,
-                Err(error) => {
-                    let (member, line) = (*member, error.to_string());
-                    self.end_stream(at, true);
-                    return self.unreadable(member, line);
-                }
+            if !session.is_behind() {
+                break;
             }
+            if let Err(error) = session.read_history(1) {
+                let (member, line) = (*member, error.to_string());
+                self.end_stream(at, true);
+                return self.unreadable(member, line);
+            }
+            responses.extend(session.take_responses(Waker::noop()));
         }
-        let responses = session.take_responses();
         self.take_responses(at, &responses)
     }
 

@@ -7,17 +7,15 @@
 //!                   ▲────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! *Invariants.* A stream notifies, or waits in the hub, only during a turn that it has reserved
-//! with the member's pacer. The member's cost is therefore independent of the number of watchers.
+//! *Invariants.* A stream notifies, or asks the hub to wake it, only during a turn that it has
+//! reserved with the pacer. The member's cost is therefore independent of the number of watchers.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use base::mutant::{Mutant, is_on};
-use base::{Moment, Revision, WatchId};
+use base::Moment;
 
-use super::{Response, WatchStream};
+use super::{Notify, WatchStream};
 
 /// How long a progress request stays in force. kube-apiserver waits this long between two requests.
 const REQUEST_LIFETIME: Duration = Duration::from_millis(100);
@@ -59,14 +57,10 @@ struct Turn {
 /// A stream's state for early notifications.
 #[derive(Default)]
 pub(super) struct EarlyProgress {
-    /// The watchers with `progress_notify`.
-    pub(super) watchers: BTreeSet<WatchId>,
     /// The number of progress requests since the last [`WatchStream::report_early`].
     pub(super) new_requests: u64,
     requests_in_succession: u64,
     last_request: Moment,
-    /// The revision in the last answer to a progress request, which addresses all watchers.
-    pub(super) answered: Revision,
     request_expires: Moment,
     turn: Option<Turn>,
 }
@@ -90,7 +84,7 @@ impl WatchStream {
         self.early.new_requests > 0 || self.early.turn.is_some()
     }
 
-    /// Queues the early progress notifications that are due, and returns when to call this again.
+    /// Asks for the early notifications that are due, and returns when to call this again.
     /// If a new revision makes an earlier call useful, it wakes the waker of the last poll.
     pub fn report_early(&mut self, pacer: &ProgressPacer, now: Moment) -> Option<Moment> {
         if self.early.new_requests > 0 {
@@ -101,37 +95,18 @@ impl WatchStream {
                 return Some(turn.begins);
             }
             if now < turn.ends {
-                let skips_queue = is_on(Mutant::WatchProgressSkipsQueue);
-                let settled = if skips_queue { self.shared.revision() } else { self.settle() };
-                if !self.notify(turn, settled) {
-                    self.shared.hub().wake_after(settled, &self.queue);
+                let (revision, ids) =
+                    (self.shared.revision(), self.notified.iter().take(turn.watchers));
+                let mut live =
+                    ids.clone().map(|id| &self.watchers[id]).filter(|it| it.subscription.is_some());
+                if !live.any(|watcher| self.progress.is_news(watcher, revision)) {
+                    self.shared.hub().wake_after(revision, &self.queue);
                     return Some(turn.ends);
                 }
+                self.progress.want(ids.copied(), Notify::IfNews, revision);
             }
-            self.end_turn();
         }
-        self.early.turn = pacer.reserve(self.early.watchers.len(), now, self.early.request_expires);
+        self.early.turn = pacer.reserve(self.notified.len(), now, self.early.request_expires);
         self.early.turn.map(|turn| turn.begins)
-    }
-
-    /// Reports `settled` to the watchers that do not know it yet. Returns whether there were any.
-    fn notify(&mut self, turn: Turn, settled: Revision) -> bool {
-        let responses_before = self.out.len();
-        for id in self.early.watchers.iter().take(turn.watchers) {
-            if let Some(watcher) = self.watchers.get_mut(id)
-                && watcher.is_settled(settled)
-                && watcher.reported.max(self.early.answered) < settled
-            {
-                watcher.reported = settled;
-                self.out.push(Response::new(*id, settled));
-            }
-        }
-        self.out.len() > responses_before
-    }
-
-    pub(super) fn end_turn(&mut self) {
-        if self.early.turn.take().is_some() {
-            self.shared.hub().cancel_wake(&self.queue);
-        }
     }
 }

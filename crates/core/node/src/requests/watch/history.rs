@@ -1,262 +1,219 @@
-//! Catches up lagging watchers from the history, in slices that all watchers of a stream share.
+//! Catches up lagging watchers. A *pass* reads the history once, in slices, for the watchers that
+//! have waited longest.
 //!
-//! ```text
-//!  few watched keys:  search the index ───┐
-//!  otherwise:         scan all revisions ─┴─► collect events ─► send each full response
-//! ```
-//!
-//! *Invariants.* Events are grouped into responses as in etcd, however the slices were read. Only a
-//! watcher that was once up to date gets smaller responses.
+//! *Invariants.* A pass moves no cursor, so it can be dropped at any time. Events are grouped into
+//! responses as in etcd. Only a watcher that was once up to date gets smaller responses.
 
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::mutant::{Mutant, is_on};
 use base::{Revision, WatchId};
-use bytes::Bytes;
-use store::watch::{EVENT_OVERHEAD_BYTES, Event, Events, Hub, Matcher, Stored, Watched};
-use store::{Change, ReadError, View};
+use store::watch::{EVENT_OVERHEAD_BYTES, Event, EventMemory, Events, Matcher, Pin, Watched};
+use store::{Change, ReadError, RevKey, View};
 
 use super::reader::Reader;
-use super::response::Response;
-use super::{State, WatchStream, Watcher, push};
+use super::{Response, STEPS_MAX, WatchStream};
 
 /// Revisions in one response of a watcher that catches up (`watchBatchMaxRevs` of etcd).
 const CATCH_UP_REVISIONS_MAX: usize = 1000;
 
 /// The size limit for a response with several revisions, for a watcher that was once up to date.
-/// etcd might have sent those revisions one by one, and by default clients reject messages over 4
-/// MiB.
+/// etcd might have sent them one by one, and by default clients reject messages over 4 MiB.
 const WAS_LIVE_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum size of the encoded history events that one stream keeps in memory.
+/// The most watchers in one pass.
+const PASS_WATCHERS_MAX: usize = 4096;
+
+/// The memory for the encoded events of a pass. Further events are references.
 const HELD_BYTES_MAX: usize = 8 << 20;
 
-/// The changes of a revision are only referred to from this position on, because an encoded event
-/// takes memory for each of its watchers.
-const STORED_SUB_MIN: i64 = 256;
+/// The memory for the lists of a pass. Above it, half of the watchers wait for a later pass.
+const LISTS_BYTES_MAX: usize = 16 << 20;
 
-/// Preparing a slice costs time for each lagging watcher. So a slice takes one more read for this
-/// many watchers, which cost about as much as that read.
-const WATCHERS_PER_READ: usize = 250;
+/// A watcher that lags by at most this many revisions is cheap to catch up.
+const NEAR_REVISIONS_MAX: i64 = 64;
 
-/// The history events collected for a watcher's next response.
+/// Responses from history, each with the revisions that it covers.
+pub(super) type Read = VecDeque<(Response, Range<Revision>)>;
+
+pub(super) struct Pass {
+    collectors: Vec<Collector>,
+    matcher: Matcher<usize>,
+    reader: Reader,
+    next: RevKey,
+    /// The pass ends after this revision, so that other watchers get their turn.
+    until: Revision,
+}
+
+/// Collects the next response for watchers that agree in keys, options and cursor.
 #[derive(Default)]
-pub(super) struct Held {
+struct Collector {
+    /// The watchers, as keys of [`WatchStream::behind`].
+    watchers: Vec<(u64, WatchId)>,
+    watched: Watched,
+    was_live: bool,
+    from: Revision,
     events: Events,
-    /// The number of revisions that changed watched keys, even if filtered out.
+    /// The number of revisions in `events`, including those whose events were filtered out.
     revisions: usize,
+    /// The last revision that changed watched keys. It may be incomplete.
+    newest: Option<(Revision, Events)>,
+    /// The memory of the events that were encoded for this response.
+    held_bytes: usize,
 }
 
-/// How far a watcher has read the history.
-pub(super) struct Position {
-    id: WatchId,
-    /// The next revision that the watcher needs.
-    pub(super) from: Revision,
-    /// Orders the watchers by when they began to lag.
-    since: u64,
+impl Collector {
+    /// Adds the newest revision to the response, after ending that response if it is full.
+    fn close_revision(&mut self, stream: &mut WatchStream, current: Revision) {
+        let Some((revision, events)) = self.newest.take() else { return };
+        let bytes = self.events.encoded_len() + events.encoded_len();
+        if self.revisions >= CATCH_UP_REVISIONS_MAX || self.was_live && bytes > WAS_LIVE_BYTES_MAX {
+            self.end_response(stream, revision, current);
+        }
+        self.revisions += 1;
+        self.events.append(events);
+    }
+
+    fn end_response(&mut self, stream: &mut WatchStream, end: Revision, current: Revision) {
+        let events = std::mem::take(&mut self.events).share(stream.shared.hub().memory());
+        self.watchers.retain(|place| stream.behind.contains(place));
+        for (_, id) in &self.watchers {
+            let response = Response::with_events(*id, current, Arc::clone(&events));
+            stream.read.push_back((response, self.from..end));
+        }
+        (self.from, self.revisions, self.held_bytes) = (end, 0, 0);
+    }
+
+    fn charge(&mut self, memory: &Arc<EventMemory>) -> usize {
+        self.events.charge(memory) + self.newest.as_mut().map_or(0, |(_, it)| it.charge(memory))
+    }
 }
 
-/// A revision that changed a watcher's keys, with the events that pass the watcher's filter.
-type Found = (WatchId, Revision, Events);
+fn matcher(collectors: &[Collector]) -> Matcher<usize> {
+    Matcher::new(collectors.iter().map(|it| &it.watched).zip(0..))
+}
 
 impl WatchStream {
-    /// A deliberate bug for mutation tests: skips compacted revisions instead of canceling
-    /// watchers.
-    fn skip_to(&mut self, compacted: Revision) {
-        for watcher in self.watchers.values_mut() {
-            if let State::CatchingUp(from) = &mut watcher.state {
-                *from = compacted.max(*from);
-            }
-        }
+    /// Whether some watcher needs [`WatchStream::read_history`].
+    pub fn is_behind(&self) -> bool {
+        !self.behind.is_empty()
     }
 
-    /// The positions of the watchers that are reading the history.
-    pub(super) fn lagging(&self) -> impl Iterator<Item = Position> {
-        self.catching_up.iter().filter_map(|id| {
-            let watcher = self.watchers.get(id)?;
-            let State::CatchingUp(from) = watcher.state else { return None };
-            Some(Position { id: *id, from, since: watcher.behind_since })
-        })
+    /// Whether the next slice should not be read on a thread that serves other clients.
+    pub fn is_far_behind(&self) -> bool {
+        let near = self.shared.revision().0 - NEAR_REVISIONS_MAX;
+        self.pass.is_some()
+            || self.behind.len() > STEPS_MAX
+            || self.behind.iter().any(|(_, id)| self.watchers[id].cursor.0 < near)
     }
 
-    /// Reads one slice of history for all watchers whose next revision is in it.
-    pub(super) fn catch_up(&mut self) -> Result<(), ReadError> {
-        let view = self.shared.view();
-        let (current, compacted) = (view.revision(), view.compact_revision());
-        if is_on(Mutant::WatchSkipsCompacted) {
-            self.skip_to(compacted);
-        }
-        let (lost, mut lagging): (Vec<_>, Vec<_>) =
-            self.lagging().partition(|lagging| lagging.from < compacted);
-        for Position { id, .. } in lost {
-            self.send_held(id, current);
-            self.cancel_compacted(id, compacted);
-        }
-        let first = self.choose_slice(&lagging).map_or(current.next(), |at| at.min(current.next()));
-        lagging.retain(|lagging| lagging.from >= first);
-        let mut next = first;
-        if first <= current {
-            let (found, end) = self.read_slice(&view, &lagging, first)?;
-            next = end;
-            for found in found {
-                self.hold(found, current);
+    /// Reads up to `slices_max` slices of history, but none while responses from history wait.
+    pub fn read_history(&mut self, slices_max: usize) -> Result<(), ReadError> {
+        for _ in 0..slices_max {
+            if !self.read.is_empty() || !self.is_behind() {
+                break;
             }
-        }
-        for Position { id, from, .. } in lagging {
-            let Some(watcher) = self.watchers.get_mut(&id) else { continue };
-            let from = from.max(next);
-            watcher.state = State::CatchingUp(from);
-            if from > current {
-                self.send_held(id, current);
+            let (view, pin) = self.shared.view_with_pin();
+            let Some(mut pass) = self.pass.take().or_else(|| self.begin_pass(&view)) else { break };
+            let is_compacted = pass.next.main < view.compact_revision();
+            if !is_compacted && pass.next.main <= view.revision() {
+                self.read_slice(&mut pass, &view, &pin)?;
             }
-            self.try_subscribe(id, from, current);
-        }
-        if !self.is_behind() {
-            self.reader = Reader::default();
+            let mut watchers = pass.collectors.iter().flat_map(|it| &it.watchers);
+            if is_compacted || pass.next.main > pass.until && pass.next.sub == 0 {
+                self.end_pass(pass, view.revision());
+            } else if watchers.any(|place| self.behind.contains(place)) {
+                self.pass = Some(pass);
+            }
         }
         Ok(())
     }
 
-    /// Chooses the revision at which the next slice begins. Slices alternate between two watchers:
-    /// the one furthest behind, which joins the others as it reaches them, and the one that has
-    /// lagged longest, so that a steady flow of new watchers cannot starve it.
-    fn choose_slice(&mut self, lagging: &[Position]) -> Option<Revision> {
-        self.slices += 1;
-        let chosen = if self.slices % 2 == 1 {
-            lagging.iter().min_by_key(|lagging| lagging.from)
-        } else {
-            lagging.iter().min_by_key(|lagging| (lagging.since, lagging.from))
-        };
-        chosen.map(|lagging| lagging.from)
+    /// Chooses the watchers of the next pass, and cancels those whose cursor is compacted.
+    fn begin_pass(&mut self, view: &View) -> Option<Pass> {
+        let (compact_revision, mut collectors) = (view.compact_revision(), Vec::new());
+        let mut numbers = BTreeMap::new();
+        for (turn, id) in Vec::from_iter(self.behind.iter().copied().take(PASS_WATCHERS_MAX)) {
+            let watcher = self.watchers.get_mut(&id)?;
+            if is_on(Mutant::WatchSkipsCompacted) {
+                watcher.cursor = watcher.cursor.max(compact_revision);
+            }
+            let (watched, from, was_live) =
+                (watcher.watched.clone(), watcher.cursor, watcher.was_live);
+            if from < compact_revision {
+                self.cancel(Response { compact_revision, ..Response::new(id, Revision(0)) });
+                continue;
+            }
+            let number = *numbers.entry((watched.clone(), from, was_live)).or_insert_with(|| {
+                collectors.push(Collector { watched, was_live, from, ..Collector::default() });
+                collectors.len() - 1
+            });
+            collectors[number].watchers.push((turn, id));
+        }
+        let next = RevKey::first_of(collectors.iter().map(|it| it.from).min()?);
+        let (matcher, reader) =
+            (matcher(&collectors), Reader::new(numbers.into_keys().map(|it| it.0)));
+        Some(Pass { collectors, matcher, reader, next, until: view.revision() })
     }
 
-    /// Reads the slice that begins at `first`. Returns the changes that match the watchers, in
-    /// order, and the first revision of the next slice.
     fn read_slice(
         &mut self,
-        view: &Arc<View>,
-        lagging: &[Position],
-        first: Revision,
-    ) -> Result<(Vec<Found>, Revision), ReadError> {
-        let (mut found, mut failure) = (Vec::<Found>::new(), None);
-        // The position of each watcher's newest entry in `found`.
-        let mut newest = vec![usize::MAX; lagging.len()];
-        let memory = (&self.held_bytes, self.shared.hub());
-        let watchers = lagging.iter().map(|at| (at, &self.watchers[&at.id].watched));
-        let matcher = Matcher::new(watchers.clone().enumerate().map(|it| (it.1.1, it)));
-        let mut show = |change: &Change, found: &mut Vec<Found>| {
-            let (mut built, mut is_watched) = ([None, None], false);
-            matcher.find(&change.key, &mut |(number, (at, &Watched { filter, prev_kv, .. }))| {
-                if change.at.main < at.from {
-                    return;
+        pass: &mut Pass,
+        view: &View,
+        pin: &Arc<Pin>,
+    ) -> Result<(), ReadError> {
+        let (shared, collectors, mut found) =
+            (Arc::clone(&self.shared), &mut pass.collectors, Vec::new());
+        let (hub, memory) = (shared.hub(), shared.hub().memory());
+        let mut held_bytes: usize = collectors.iter().map(|it| it.held_bytes).sum();
+        pass.next = pass.reader.read(view, pass.next, |change: &Change| {
+            pass.matcher.find(&change.key, &mut |number| found.push(number));
+            let (revision, matches, held_before) = (change.at.main, found.len(), held_bytes);
+            let mut built = [None, None];
+            for number in found.drain(..) {
+                let collector = &mut collectors[number];
+                if revision < collector.from {
+                    continue;
                 }
-                is_watched = true;
-                if found.get(newest[number]).is_none_or(|(_, main, _)| *main < change.at.main) {
-                    newest[number] = found.len();
-                    found.push((at.id, change.at.main, Events::default()));
+                if collector.newest.as_ref().is_some_and(|(newest, _)| *newest < revision) {
+                    collector.close_revision(self, view.revision());
                 }
-                let build =
-                    || event(view, change, prev_kv, memory).map_err(|it| failure = Some(it));
-                if filter.lets_through(change.tombstone)
-                    && let Ok(event) = built[usize::from(prev_kv)].get_or_insert_with(build)
-                {
-                    found[newest[number]].2.push(event.borrowed());
+                let (_, events) = collector.newest.get_or_insert((revision, Events::default()));
+                let Watched { filter, prev_kv, .. } = collector.watched;
+                let event = &mut built[usize::from(prev_kv)];
+                if !filter.lets_through(change.tombstone) {
+                    continue;
+                } else if event.is_none() {
+                    let pin = (held_bytes > HELD_BYTES_MAX || memory.is_scarce()).then_some(pin);
+                    if let Event::Here(bytes) = event.insert(hub.event(view, change, prev_kv, pin)?)
+                    {
+                        collector.held_bytes += bytes.len() + EVENT_OVERHEAD_BYTES;
+                        held_bytes += bytes.len() + EVENT_OVERHEAD_BYTES;
+                    }
                 }
-            });
-            is_watched
-        };
-        let intervals = watchers.map(|(_, watched)| (&watched.key[..], &watched.range_end[..]));
-        // The first slice stays short, because it may run on a thread that serves other clients.
-        let more_reads = if self.needs_more_slices { lagging.len() / WATCHERS_PER_READ } else { 0 };
-        let mut end = first;
-        for _ in 0..=more_reads {
-            end = match self.reader.read(view, intervals.clone(), end, |it| show(it, &mut found)) {
-                // A compaction began during the read. The next slice cancels the affected watchers.
-                Err(ReadError::Compacted) => return Ok((Vec::new(), first)),
-                end => end?,
-            };
-            if end > view.revision() || found.len() >= lagging.len() {
-                break;
+                event.iter().for_each(|event| events.push(event.borrowed()));
+            }
+            Ok(matches * size_of::<Event>() + held_bytes - held_before)
+        })?;
+        if collectors.iter_mut().map(|it| it.charge(memory)).sum::<usize>() > LISTS_BYTES_MAX {
+            collectors.truncate(collectors.len().div_ceil(2));
+            pass.matcher = matcher(collectors);
+        }
+        Ok(())
+    }
+
+    /// Ends the last responses. Each watcher then subscribes, or waits for another pass.
+    fn end_pass(&mut self, pass: Pass, current: Revision) {
+        for mut collector in pass.collectors {
+            // A compaction may have ended the pass within a revision.
+            collector.newest.take_if(|(revision, _)| *revision == pass.next.main);
+            collector.close_revision(self, current);
+            collector.end_response(self, collector.from.max(pass.next.main), current);
+            for (_, id) in collector.watchers {
+                self.subscribe(id, collector.from, current);
             }
         }
-        if let Some(error) = failure {
-            return Err(error);
-        }
-        Ok((found, end))
-    }
-
-    /// Adds a revision to the watcher's next response, after sending that response if it is full.
-    fn hold(&mut self, (id, _, events): Found, current: Revision) {
-        let Some(Watcher { held, was_live, .. }) = self.watchers.get(&id) else { return };
-        let bytes = held.events.encoded_len() + events.encoded_len();
-        if held.revisions >= CATCH_UP_REVISIONS_MAX || *was_live && bytes > WAS_LIVE_BYTES_MAX {
-            self.send_held(id, current);
-        }
-        let Some(Watcher { held, .. }) = self.watchers.get_mut(&id) else { return };
-        held.revisions += 1;
-        held.events.append(events);
-    }
-
-    fn send_held(&mut self, id: WatchId, current: Revision) {
-        let Some(watcher) = self.watchers.get_mut(&id) else { return };
-        let Held { events, .. } = std::mem::take(&mut watcher.held);
-        if !events.is_empty() {
-            watcher.was_busy = true;
-            let response = Response::with_events(id, current, Arc::new(events));
-            push(&mut self.out, response, watcher.fragment, &self.limits);
-        }
-    }
-
-    fn cancel_compacted(&mut self, id: WatchId, compacted: Revision) {
-        self.remove(id);
-        self.out.push(Response {
-            canceled: true,
-            compact_revision: compacted,
-            ..Response::new(id, Revision(0))
-        });
-    }
-}
-
-/// Builds the event for a change, with the previous value if that is requested and not compacted.
-/// If the memory limit is reached, returns a reference from which the event is read again later.
-fn event(
-    view: &Arc<View>,
-    change: &Change,
-    prev_kv: bool,
-    (held_bytes, hub): (&Arc<AtomicUsize>, &Hub),
-) -> Result<Event, ReadError> {
-    let stored = Stored::new(view, change, prev_kv)?;
-    if stored.is_negligible() {
-        return stored.encode(change).map(Event::Here);
-    }
-    let bytes = stored.len + EVENT_OVERHEAD_BYTES;
-    if change.at.sub < STORED_SUB_MIN
-        && held_bytes.load(Ordering::Relaxed) + bytes <= HELD_BYTES_MAX
-        && let Some(event) = hub.hold(stored.encode(change)?)
-    {
-        held_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let held_bytes = Arc::clone(held_bytes);
-        return Ok(Event::Here(Bytes::from_owner(Counted { event, bytes, held_bytes })));
-    }
-    Ok(Event::Stored(stored))
-}
-
-/// An encoded event that counts against its stream's memory limit until it is dropped.
-struct Counted {
-    event: Bytes,
-    bytes: usize,
-    held_bytes: Arc<AtomicUsize>,
-}
-
-impl AsRef<[u8]> for Counted {
-    fn as_ref(&self) -> &[u8] {
-        &self.event
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.held_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

@@ -6,18 +6,24 @@
 
 use std::collections::BTreeSet;
 
-use base::Revision;
-use store::{Change, ReadError, View};
+use bytes::Bytes;
+use store::watch::Watched;
+use store::{Change, ReadError, RevKey, View};
 
 /// The maximum number of revisions in a scanned slice, and of changes in a searched slice.
 const SLICE_REVISIONS_MAX: usize = 1000;
-/// The total row size after which a slice takes no further revision.
+/// The bytes read or built after which a slice takes no further revision. At twice as many, it ends
+/// within a revision.
 const SLICE_BYTES_MAX: usize = 1 << 20;
+/// Reading a row costs at least as much as this many bytes.
+const ROW_BYTES_MIN: usize = 256;
 /// The most slices that are scanned between two searches.
 const SCANS_BETWEEN_SEARCHES_MAX: u32 = 256;
 
-/// One stream's cost estimates for reading the history.
+/// Reads the history of some keys, and estimates the cost.
 pub(super) struct Reader {
+    /// Each watched key with its `range_end`.
+    ranges: BTreeSet<(Bytes, Bytes)>,
     /// Slices to scan before the next search.
     scans_left: u32,
     /// Slices to scan if the next search fails.
@@ -28,74 +34,77 @@ pub(super) struct Reader {
     changes_per_slice: usize,
 }
 
-impl Default for Reader {
-    fn default() -> Self {
-        let changes_per_slice = SLICE_REVISIONS_MAX;
-        Self { scans_left: 0, backoff: 1, rows_per_revision: 1, changes_per_slice }
-    }
-}
-
 impl Reader {
-    /// Reads the slice that begins at `first`, and calls `show` with at least every change in the
-    /// watched `intervals` (key and `range_end`). `show` returns whether a change is watched.
-    /// Returns the first revision of the next slice.
-    pub(super) fn read<'a>(
+    pub(super) fn new(watched: impl Iterator<Item = Watched>) -> Self {
+        let ranges = watched.map(|it| (it.key, it.range_end)).collect();
+        let changes_per_slice = SLICE_REVISIONS_MAX;
+        Self { ranges, scans_left: 0, backoff: 1, rows_per_revision: 1, changes_per_slice }
+    }
+
+    /// Reads the slice that begins at `first`, and returns where the next one begins. Calls `show`
+    /// with at least every watched change. It returns the bytes that it built, 0 if unwatched.
+    pub(super) fn read(
         &mut self,
         view: &View,
-        intervals: impl Iterator<Item = (&'a [u8], &'a [u8])>,
-        first: Revision,
-        mut show: impl FnMut(&Change) -> bool,
-    ) -> Result<Revision, ReadError> {
-        let (mut changes, mut bytes) = (0, 0);
-        let mut count = |change: &Change| {
-            if show(change) {
-                changes += 1;
-                bytes += change.row.len();
+        first: RevKey,
+        mut show: impl FnMut(&Change) -> Result<usize, ReadError>,
+    ) -> Result<RevKey, ReadError> {
+        let (mut last, mut revisions, mut bytes) = (None, 0, 0);
+        let (mut watched, mut watched_bytes) = (0, 0);
+        // Returns the end of the slice, if the change lies beyond it.
+        let mut visit = |change: &Change| {
+            if last.replace(change.at.main) != Some(change.at.main) {
+                if revisions >= SLICE_REVISIONS_MAX || bytes >= SLICE_BYTES_MAX {
+                    return Ok(Some(RevKey::first_of(change.at.main)));
+                }
+                revisions += 1;
+            } else if bytes >= 2 * SLICE_BYTES_MAX {
+                return Ok(Some(change.at));
             }
+            let built = show(change)?;
+            let cost = built.max(change.row.len()).max(ROW_BYTES_MIN);
+            bytes += cost;
+            if built > 0 {
+                (watched, watched_bytes) = (watched + 1, watched_bytes + cost);
+            }
+            Ok::<_, ReadError>(None)
         };
-        let end = match self.search(view, intervals, first, &mut count)? {
-            Some(end) => end,
-            None => self.scan(view, first, &mut count)?,
+        let mut found = Vec::new();
+        let end = if let Some(end) = self.search(view, first, &mut found)? {
+            let mut found = found.iter().filter(|change| change.at >= first);
+            found.find_map(|change| visit(change).transpose()).unwrap_or(Ok(end))?
+        } else {
+            let mut ends = view.changes_from(first).map(|change| visit(&change?));
+            let end = ends.find_map(Result::transpose).transpose()?;
+            drop(ends);
+            self.scans_left = self.scans_left.saturating_sub(1);
+            // Full slices cost about the same, whether they end by revisions or by bytes.
+            self.rows_per_revision = SLICE_REVISIONS_MAX.div_ceil(revisions.max(1));
+            end.unwrap_or(RevKey::first_of(view.revision().next()))
         };
-        if let Some(fitting) = SLICE_BYTES_MAX.saturating_mul(changes).checked_div(bytes) {
+        if let Some(fitting) = SLICE_BYTES_MAX.saturating_mul(watched).checked_div(watched_bytes) {
             self.changes_per_slice = fitting.clamp(1, SLICE_REVISIONS_MAX);
         }
         Ok(end)
     }
 
-    fn search<'a>(
+    fn search(
         &mut self,
         view: &View,
-        intervals: impl Iterator<Item = (&'a [u8], &'a [u8])>,
-        first: Revision,
-        show: &mut dyn FnMut(&Change),
-    ) -> Result<Option<Revision>, ReadError> {
+        first: RevKey,
+        found: &mut Vec<Change>,
+    ) -> Result<Option<RevKey>, ReadError> {
         if self.scans_left > 0 {
             return Ok(None);
         }
-        let mut distinct = intervals.collect::<BTreeSet<_>>().into_iter();
+        let ranges = &mut self.ranges.iter().map(|(key, end)| (&key[..], &end[..]));
         let (changes, cost) = (self.changes_per_slice, self.rows_per_revision);
-        let end = view.changes_of(&mut distinct, first, changes, SLICE_BYTES_MAX, cost, show)?;
+        let show = &mut |change: &Change| found.push(change.clone());
+        let end = view.changes_of(ranges, first.main, changes, SLICE_BYTES_MAX, cost, show)?;
         (self.scans_left, self.backoff) = match end {
             Some(_) => (0, 1),
             None => (self.backoff, SCANS_BETWEEN_SEARCHES_MAX.min(2 * self.backoff)),
         };
-        Ok(end)
-    }
-
-    fn scan(
-        &mut self,
-        view: &View,
-        first: Revision,
-        show: &mut dyn FnMut(&Change),
-    ) -> Result<Revision, ReadError> {
-        self.scans_left = self.scans_left.saturating_sub(1);
-        let end = view.changes(first, SLICE_REVISIONS_MAX, SLICE_BYTES_MAX, show)?;
-        // Full slices cost about the same, whether they end by revisions or by bytes.
-        if end <= view.revision() {
-            let revisions = usize::try_from(end.0 - first.0).unwrap_or(usize::MAX);
-            self.rows_per_revision = SLICE_REVISIONS_MAX.div_ceil(revisions.max(1));
-        }
-        Ok(end)
+        Ok(end.map(RevKey::first_of))
     }
 }

@@ -1,21 +1,17 @@
 //! Watch responses. Their events are either already encoded, or read from a view when sent.
 
-use std::iter;
 use std::sync::Arc;
 
 use base::{ClusterId, MemberId, Revision, Term, WatchId};
-use bytes::{BufMut, Bytes};
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint};
 use proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use store::ReadError;
-use store::watch::{Event, Events};
+use store::watch::{EventMemory, Events, Position};
 
-/// Field number of `WatchResponse.events`.
-const EVENTS: u32 = 11;
+use super::Limits;
 
-/// The maximum encoded size of an event's field number and length.
-const FRAME_BYTES: usize = 12;
+/// The fields of a response header other than the revision.
+pub type Header = (ClusterId, MemberId, Term);
 
 /// A watch response. The sender adds the cluster ID, member ID and term to its header.
 #[derive(Debug, Clone, Default)]
@@ -38,47 +34,6 @@ pub struct Response {
     pub events: Arc<Events>,
 }
 
-/// A part of an encoded response. Its bytes are produced by [`Part::load`].
-#[derive(Debug)]
-pub enum Part<'a> {
-    /// The fields of the response other than its events, or the prefix of a long event.
-    Encoded(Bytes),
-    /// Several short events, each encoded with its field number and length.
-    Short(Vec<Event<&'a Bytes>>),
-    /// One long event, sent without being copied.
-    Long(Event<&'a Bytes>),
-}
-
-impl Part<'_> {
-    /// Produces the bytes of the part. A long event is not copied.
-    pub fn load(self) -> Result<Bytes, ReadError> {
-        match self {
-            Self::Encoded(bytes) => Ok(bytes),
-            Self::Short(events) => {
-                let mut part = Vec::with_capacity(events.iter().map(Event::encoded_len).sum());
-                put_events(events.into_iter(), &mut part).map(|()| part.into())
-            }
-            Self::Long(event) => event.load(),
-        }
-    }
-}
-
-/// Writes the field number and length that precede an event in the encoded response.
-fn put_frame(len: usize, buffer: &mut impl BufMut) {
-    encode_key(EVENTS, WireType::LengthDelimited, buffer);
-    encode_varint(len as u64, buffer);
-}
-
-fn put_events<'a>(
-    events: impl Iterator<Item = Event<&'a Bytes>>,
-    buffer: &mut impl BufMut,
-) -> Result<(), ReadError> {
-    Event::load_all(events, |event| {
-        put_frame(event.len(), buffer);
-        buffer.put_slice(event);
-    })
-}
-
 impl Response {
     pub(super) fn new(watch: WatchId, revision: Revision) -> Self {
         Self { watch, revision, ..Self::default() }
@@ -97,7 +52,8 @@ impl Response {
         }
     }
 
-    fn without_events(&self, header: (ClusterId, MemberId, Term)) -> WatchResponse {
+    /// The fields that precede the events in the encoding.
+    pub fn without_events(&self, header: Header) -> WatchResponse {
         let (cluster, member, term) = header;
         WatchResponse {
             header: Some(ResponseHeader {
@@ -116,53 +72,50 @@ impl Response {
         }
     }
 
-    /// Splits the encoded `WatchResponse` into parts. Short events are grouped up to `part_bytes`,
-    /// and each long event is a separate part.
-    pub fn parts(
-        &self,
-        header: (ClusterId, MemberId, Term),
-        part_bytes: usize,
-    ) -> impl Iterator<Item = Part<'_>> {
-        let head = Bytes::from(self.without_events(header).encode_to_vec());
-        let (mut rest, mut long) = (self.events.iter().peekable(), None);
-        iter::once(Part::Encoded(head)).chain(iter::from_fn(move || {
-            if let Some(long) = long.take() {
-                return Some(Part::Long(long));
-            }
-            let (mut short, mut bytes) = (Vec::new(), 0);
-            let fits = |len, bytes| len < part_bytes / 2 && bytes + len <= part_bytes;
-            while let Some(event) = rest.next_if(|event| fits(event.encoded_len(), bytes)) {
-                bytes += event.encoded_len();
-                short.push(event);
-            }
-            if !short.is_empty() {
-                return Some(Part::Short(short));
-            }
-            let mut frame = Vec::with_capacity(FRAME_BYTES);
-            put_frame(long.insert(rest.next()?).len(), &mut frame);
-            Some(Part::Encoded(frame.into()))
-        }))
-    }
-
     /// Writes the encoded `WatchResponse`.
-    pub fn encode(
-        &self,
-        header: (ClusterId, MemberId, Term),
-        buffer: &mut impl BufMut,
-    ) -> Result<(), ReadError> {
+    pub fn encode(&self, header: Header, buffer: &mut Vec<u8>) -> Result<(), ReadError> {
         self.without_events(header).encode_raw(buffer);
-        put_events(self.events.iter(), buffer)
+        self.events.encode(&mut Position::default(), buffer, usize::MAX).map(drop)
     }
 
     /// The number of bytes that [`Response::encode`] writes.
-    pub fn encoded_len(&self, header: (ClusterId, MemberId, Term)) -> usize {
+    pub fn encoded_len(&self, header: Header) -> usize {
         self.without_events(header).encoded_len() + self.events.encoded_len()
+    }
+}
+
+/// A response that is being sent in fragments, and where its next fragment begins.
+pub(super) struct Fragments(Response, Position);
+
+impl Fragments {
+    pub(super) fn of(response: Response) -> Self {
+        Self(response, Position::default())
+    }
+
+    /// Splits off as many events as keep a fragment's size below the limit, but at least one.
+    pub(super) fn split(
+        mut self,
+        limits: &Limits,
+        memory: &Arc<EventMemory>,
+    ) -> (Response, Option<Self>) {
+        let empty = Response { fragment: true, ..Response::new(self.0.watch, self.0.revision) };
+        let room = limits.fragment_bytes.saturating_sub(empty.encoded_len(limits.header));
+        let (mut part, mut position) = (Events::default(), self.1);
+        while let Some(event) = self.0.events.next(&mut position) {
+            if !part.is_empty() && part.encoded_len() + event.encoded_len() >= room {
+                return (Response { events: part.share(memory), ..empty }, Some(self));
+            }
+            part.push(event);
+            self.1 = position;
+        }
+        (Response { events: part.share(memory), ..self.0 }, None)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use proto::mvccpb::{self, KeyValue};
+    use store::watch::Event;
 
     use super::*;
 
@@ -194,18 +147,24 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_any_size_concatenate_to_the_encoding() {
+    fn blocks_of_any_size_concatenate_to_the_encoding() {
         let header = (ClusterId(1), MemberId(2), Term(3));
         let event = |len: usize| vec![len as u8; len];
         let events = list(&[200, 1, 30, 30, 30, 0, 90, 90, 7].map(event));
         let response = Response { events, ..Response::new(WatchId(1), Revision(4)) };
         let mut bytes = Vec::new();
         response.encode(header, &mut bytes).unwrap();
-        for part_bytes in 0..600 {
-            let parts: Vec<_> =
-                response.parts(header, part_bytes).map(|it| it.load().unwrap()).collect();
-            assert_eq!(parts.concat(), bytes);
-            assert!(parts.iter().all(|part| part.len() <= part_bytes.max(200)));
+        for size in 1..600 {
+            let (mut sent, mut position) =
+                (response.without_events(header).encode_to_vec(), Position::default());
+            while sent.len() < bytes.len() {
+                let mut block = Vec::new();
+                let long = response.events.encode(&mut position, &mut block, size).unwrap();
+                assert!((1..2 * size + 3).contains(&block.len()));
+                sent.extend(block);
+                sent.extend(long.into_iter().flat_map(|event| event.load().unwrap()));
+            }
+            assert_eq!(sent, bytes);
         }
     }
 }

@@ -5,8 +5,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use base::{ClusterId, Moment, Rng, Term};
-use bytes::BytesMut;
-use node::requests::watch::{Limits, WatchStream};
+use node::requests::watch::{Limits, Notify, WatchStream};
 use prost::Message;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest};
@@ -29,12 +28,12 @@ fn ask(session: &mut WatchStream, request: RequestUnion) {
 }
 
 fn take(session: &mut WatchStream, stream: &mut Stream) {
-    for response in session.take_responses() {
-        let mut bytes = BytesMut::new();
+    for response in session.take_responses(Waker::noop()) {
+        let mut bytes = Vec::new();
         response.encode(LIMITS.header, &mut bytes).expect("rows that can be read");
         stream
             .responses
-            .push((Moment::default(), WatchResponse::decode(bytes).expect("a response")));
+            .push((Moment::default(), WatchResponse::decode(&bytes[..]).expect("a response")));
     }
 }
 
@@ -96,22 +95,24 @@ fn the_responses_of_a_real_member_pass() {
             }
             for (session, stream) in &mut watchers {
                 match rng.below(12) {
-                    0..=3 => drop(session.poll(Waker::noop()).unwrap()),
-                    4 => session.tick(),
+                    0..=3 => session.read_history(1).unwrap(),
+                    4 => session.notify(Notify::IfIdle),
                     5 => {
                         ask(session, RequestUnion::ProgressRequest(WatchProgressRequest {}));
                     }
-                    _ => {}
+                    6 => session.drop_cache(),
+                    _ => continue,
                 }
                 take(session, stream);
             }
         }
         let newest = builder.model.revision();
         for (mut session, mut stream) in watchers {
-            while session.poll(Waker::noop()).unwrap() {
+            take(&mut session, &mut stream);
+            while session.is_behind() {
+                session.read_history(1).unwrap();
                 take(&mut session, &mut stream);
             }
-            take(&mut session, &mut stream);
             let is_canceled = |(_, response): &(Moment, WatchResponse)| response.canceled;
             if !stream.responses.iter().any(is_canceled) {
                 stream.complete_to = Some(newest);

@@ -1,0 +1,110 @@
+//! Reports progress. Requests, timers and stops only record that a notification is wanted.
+//!
+//! *Invariants.* A notification for revision `r` follows all events up to `r`, and no response with
+//! a later revision. `r` is at least the revision at which the notification was wanted.
+
+use std::collections::BTreeMap;
+
+use base::mutant::{Mutant, is_on};
+use base::{Revision, WatchId};
+
+use super::{NO_WATCH, Response, WatchStream, Watcher};
+
+/// The condition for notifying a watcher that has all its events. A later variant takes precedence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Notify {
+    /// No notification: the caller only waits until the events so far have been sent.
+    Never,
+    /// The client does not know the revision yet.
+    IfNews,
+    /// The watcher has had no event since the last check of this condition.
+    IfIdle,
+    /// The client would otherwise resume at a compacted revision.
+    IfCompacted,
+    /// There is no condition.
+    Always,
+}
+
+/// The notifications that a stream owes.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The number of unanswered progress requests.
+    pub(super) requests: usize,
+    pub(super) wanted: BTreeMap<WatchId, Notify>,
+    /// The lowest revision that may be reported.
+    pub(super) not_before: Revision,
+    /// The revision after the last answer to a request, which addresses all watchers.
+    resumes_at: Revision,
+}
+
+impl Progress {
+    pub(super) fn want(&mut self, ids: impl Iterator<Item = WatchId>, when: Notify, at: Revision) {
+        self.not_before = at;
+        for id in ids {
+            self.wanted.entry(id).and_modify(|it| *it = when.max(*it)).or_insert(when);
+        }
+    }
+
+    /// Whether the client would resume a watcher at `revision` or earlier.
+    pub(super) fn is_news(&self, watcher: &Watcher, revision: Revision) -> bool {
+        watcher.resumes_at.max(self.resumes_at) <= revision
+    }
+}
+
+impl WatchStream {
+    /// Asks for a notification of the watchers with `progress_notify`.
+    pub fn notify(&mut self, when: Notify) {
+        self.progress.want(self.notified.iter().copied(), when, self.shared.revision());
+    }
+
+    /// Asks for a notification of all watchers, for a client that is about to resume them.
+    pub fn notify_all(&mut self, when: Notify) {
+        self.progress.want(self.watchers.keys().copied(), when, self.shared.revision());
+    }
+
+    /// Whether a notification has been asked for, and is neither sent nor ruled out yet.
+    pub fn wants_progress(&self) -> bool {
+        self.progress.requests > 0 || !self.progress.wanted.is_empty()
+    }
+
+    /// Whether progress is wanted, and the subscribed watchers stand exactly at `settled`.
+    pub(super) fn is_progress_due(&self) -> bool {
+        let is_sent = self.live.lagging.is_empty()
+            && self.live.batches.front().is_none_or(|batch| batch.revision > self.settled);
+        self.wants_progress()
+            && self.settled >= self.progress.not_before
+            && (is_sent || is_on(Mutant::WatchProgressSkipsQueue))
+    }
+
+    /// Decides on one wanted notification. As in etcd, there is none that would cover a watcher
+    /// that reads history or has not started.
+    pub(super) fn report_progress(&mut self) -> Option<Response> {
+        let (settled, ignores_lag) = (self.settled, is_on(Mutant::WatchProgressEarly));
+        if self.progress.requests > 0 {
+            self.progress.requests -= 1;
+            let have_started = self.starts.last().is_none_or(|(start, _)| *start <= settled);
+            if self.watchers.is_empty() || !have_started || self.is_behind() && !ignores_lag {
+                return None;
+            }
+            self.progress.resumes_at = settled.next();
+            return Some(Response::new(NO_WATCH, settled));
+        }
+        let (id, when) = self.progress.wanted.pop_first()?;
+        let watcher = self.watchers.get_mut(&id)?;
+        let is_wanted = match when {
+            Notify::IfNews => self.progress.is_news(watcher, settled),
+            Notify::IfIdle => !std::mem::take(&mut watcher.was_busy),
+            Notify::IfCompacted => {
+                let compacted = self.shared.view().compact_revision();
+                watcher.resumes_at.max(self.progress.resumes_at) < compacted
+            }
+            Notify::Never => false,
+            Notify::Always => true,
+        };
+        let is_fed = watcher.subscription.is_some() || ignores_lag;
+        (is_wanted && is_fed && watcher.start <= settled).then(|| {
+            watcher.resumes_at = settled.next();
+            Response::new(id, settled)
+        })
+    }
+}
