@@ -39,7 +39,7 @@ pub(super) async fn forward(
         if position.next <= header.revision + 1 {
             let header = Some(ResponseHeader { revision: position.next - 1, ..header });
             let progress = WatchResponse { header, ..WatchResponse::default() };
-            let _gone = watcher.send(Shared::of(progress)).await;
+            let _gone = watcher.send(&Shared::of(progress)).await;
         }
         let needs_login = client.is_anonymous || reason != Rejected::PermissionDenied.status().1;
         let wait_max = if needs_login { LOGIN_WAIT_MAX } else { DENIAL_WAIT_MAX };
@@ -56,7 +56,7 @@ pub(super) async fn forward(
     // The client already got its `created` response, even if this one answers a resumed watch.
     response.created = false;
     // `send` fails only if the client has disconnected.
-    let _gone = watcher.send(Shared::of(response)).await;
+    let _gone = watcher.send(&Shared::of(response)).await;
     watcher.end();
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use grpc::method::Method;
 use grpc::wire::{self, Messages};
 use grpc::{Source, Status};
 use http::{HeaderMap, Response};
-use node::requests::watch::RESERVED_ID;
+use node::requests::watch::{DUPLICATE_ID, RESERVED_ID};
 use node::requests::{Code, Rejected};
 use parking_lot::Mutex;
 use proto::etcdserverpb::request_op::Request;
@@ -20,7 +21,7 @@ use proto::etcdserverpb::{
     WatchRequest, WatchResponse,
 };
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::follower::{Follower, Watched};
 use super::group::{Group, Slot};
@@ -33,12 +34,13 @@ use crate::grpcproxy::caller::Caller;
 use crate::grpcproxy::sender::{self, Disconnected, MessageSender, Permit};
 use crate::grpcproxy::{Proxy, forward, leader};
 
-/// How many times a progress request checks whether all of the client's watchers have caught up.
-const PROGRESS_CHECKS_MAX: usize = 20;
+/// The pause before a progress request is tried again, while a watcher is behind.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
 
-/// etcd's error message for a watch ID that is already in use.
-const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
+/// After this wait for the member, a progress request is answered with what the proxy knows. A
+/// member does not answer for a watch that was resumed at its next revision, until something is
+/// written.
+const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Serves a watch stream.
 pub(crate) async fn serve(
@@ -202,17 +204,18 @@ impl Client {
         let entry = Entry { watcher, slot };
         // Wait for queue capacity now, before taking the lock that other clients may wait for.
         drop(self.reserve().await?);
-        if start >= 0 && self.join(&entry, &watched, start, create.watch_id).await? {
-            return Ok(());
-        }
         // If many clients watch the same keys at once, one creates the watch and the others join.
         let slot = Arc::clone(&entry.slot);
-        let turn = if start == 0 { Some(slot.founding.lock().await) } else { None };
-        if start == 0 && self.join(&entry, &watched, start, create.watch_id).await? {
-            return Ok(());
+        let mut turn = Some(slot.founding.lock().await);
+        let is_valid = start > 0 && slot.is_valid.load(Ordering::Relaxed);
+        if is_valid || start == 0 && slot.current().is_some() {
+            turn = None;
+            if self.join(&entry, start, create.watch_id).await? {
+                return Ok(());
+            }
         }
         let watcher = Arc::clone(&entry.watcher);
-        let Some(refusal) = self.begin(entry, watched, start, create.watch_id).await? else {
+        let Some(refusal) = self.begin(entry, start, create.watch_id).await? else {
             return Ok(());
         };
         drop(turn);
@@ -229,17 +232,10 @@ impl Client {
             && self.watchers.lock().by_id.values().any(|entry| !entry.watcher.is_over())
     }
 
-    /// Joins an existing group, or rejects an unauthorized caller. Returns false if the watcher
+    /// Joins other watchers, or rejects an unauthorized caller. Returns false if the watcher
     /// needs a watch of its own.
-    async fn join(
-        &self,
-        entry: &Entry,
-        watched: &Watched,
-        start: i64,
-        asked_id: i64,
-    ) -> Result<bool, Status> {
-        let Some(group) = entry.slot.current() else { return Ok(false) };
-        let header = match self.check_permission(&watched.range).await {
+    async fn join(&self, entry: &Entry, start: i64, asked_id: i64) -> Result<bool, Status> {
+        let header = match self.check_permission(&entry.slot.watched.range).await {
             Ok(header) => header,
             // A member that waits for the end of a setup holds a separate watch back as well.
             Err(_) if self.may_predate_auth() => return Ok(false),
@@ -250,9 +246,6 @@ impl Client {
             // Fall back to a separate watch, which retries temporary errors.
             Err(_) => return Ok(false),
         };
-        if start != 0 && start <= header.revision {
-            return Ok(false);
-        }
         let permit = self.reserve().await?;
         let watcher = &entry.watcher;
         let send_created = |revision| {
@@ -261,7 +254,15 @@ impl Client {
             // `put` fails only if the client has disconnected.
             let _gone = watcher.put(created, permit);
         };
-        let has_joined = group.join(&self.proxy, watcher, (start, header.revision), send_created);
+        let has_joined = if (1..=header.revision).contains(&start) {
+            send_created(header.revision);
+            let Entry { watcher, slot } = entry.clone();
+            net::spawn(unsynced::resume(Arc::clone(&self.proxy), slot, watcher, start));
+            true
+        } else {
+            let (group, at) = (entry.slot.current(), (start, header.revision));
+            group.is_some_and(|group| group.join(&self.proxy, watcher, at, send_created))
+        };
         if has_joined {
             self.watchers.lock().insert(asked_id, entry.clone());
         }
@@ -291,12 +292,12 @@ impl Client {
     async fn begin(
         &self,
         entry: Entry,
-        watched: Arc<Watched>,
         start: i64,
         asked_id: i64,
     ) -> Result<Option<WatchResponse>, Status> {
         let (follower, created) =
-            Follower::begin(&self.proxy, &watched, start, self.state.is_go_client).await?;
+            Follower::begin(&self.proxy, &entry.slot.watched, start, self.state.is_go_client)
+                .await?;
         *self.header.lock() = created.header.unwrap_or_default();
         if created.canceled {
             return Ok(Some(created));
@@ -306,15 +307,10 @@ impl Client {
         let Entry { watcher, slot } = entry;
         let sent = watcher.put(created, permit);
         sent.map_err(|Disconnected| Status::from(Rejected::WatchCanceled))?;
-        let proxy = Arc::clone(&self.proxy);
-        let follower = match start {
-            0 => match slot.join_synced(&proxy, &watched, &watcher, follower) {
-                Ok(()) => return Ok(None),
-                Err(follower) => follower,
-            },
-            _ => follower,
-        };
-        net::spawn(unsynced::catch_up(proxy, watched, slot, watcher, follower));
+        slot.is_valid.store(true, Ordering::Relaxed);
+        let watchers = vec![watcher];
+        let joined = if start == 0 { slot.join_synced(&watchers, follower) } else { Err(follower) };
+        joined.unwrap_or_else(|follower| unsynced::start_with(&slot, watchers, follower));
         Ok(None)
     }
 
@@ -351,15 +347,11 @@ impl Client {
     async fn serve_progress(&self) -> Disconnected {
         loop {
             self.progress.notified().await;
-            for _ in 0..PROGRESS_CHECKS_MAX {
-                if let Some(groups) = self.groups() {
-                    if !ask_progress(&groups).await {
-                        break;
-                    }
-                    let Ok(permit) = self.sender.reserve_short().await else { return Disconnected };
-                    if self.send_progress(permit) {
-                        break;
-                    }
+            loop {
+                let _has_timed_out = timeout(PROGRESS_WAIT_MAX, self.ask_progress()).await;
+                let Ok(permit) = self.sender.reserve_short().await else { return Disconnected };
+                if self.send_progress(permit) {
+                    break;
                 }
                 sleep(PROGRESS_PAUSE).await;
             }
@@ -372,14 +364,12 @@ impl Client {
         watchers.by_id.values().filter(|entry| !entry.watcher.is_over()).cloned().collect()
     }
 
-    /// Returns the groups of the client's watchers, or `None` if a watcher is still catching up.
-    fn groups(&self) -> Option<Vec<Arc<Group>>> {
-        let entries = self.entries();
-        let groups = entries.iter().map(|entry| entry.delivered().map(|(group, _)| group));
-        let mut groups: Vec<_> = groups.collect::<Option<_>>()?;
-        groups.sort_by_key(Arc::as_ptr);
-        groups.dedup_by(|a, b| Arc::ptr_eq(a, b));
-        Some(groups)
+    /// Requests progress for the groups of the client's watchers, and waits for the member.
+    async fn ask_progress(&self) {
+        let groups = self.entries().into_iter().filter_map(|entry| entry.slot.current());
+        for mut answer in Vec::from_iter(groups.map(|group| group.ask_progress())) {
+            let _is_dissolved = answer.changed().await;
+        }
     }
 
     /// Reports the revision up to which all watchers have received all events. Returns false if a
@@ -407,63 +397,15 @@ impl Client {
         // Some watcher has already received a later revision. Clients resume after the notified
         // revision, so a stream-wide notification would cause duplicate events. Notify each
         // watcher.
-        for (entry, (group, _)) in entries.iter().zip(delivered) {
-            group.notify_progress(&entry.watcher, header);
-        }
-        true
+        entries
+            .iter()
+            .zip(delivered)
+            .all(|(it, (group, _))| group.notify_progress(&it.watcher, header))
     }
-}
-
-/// Requests progress for these groups. Returns false if any request times out.
-async fn ask_progress(groups: &[Arc<Group>]) -> bool {
-    let responses: Vec<_> = groups.iter().map(|group| group.ask_progress()).collect();
-    for response in responses {
-        if !response.await {
-            return false;
-        }
-    }
-    true
 }
 
 /// Whether a member rejected the caller's credentials or request, so that a retry cannot help.
 fn is_caller_error(status: &Status) -> bool {
     use Code as C;
     matches!(status.code, C::PermissionDenied | C::Unauthenticated | C::InvalidArgument)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::pin::pin;
-    use std::task::{Context, Waker};
-
-    use super::*;
-    use crate::grpcproxy::tests::proxy;
-
-    #[tokio::test]
-    async fn a_progress_request_is_dropped_while_a_watcher_stays_behind() {
-        let ((sender, mut queue), state) = (sender::queue(), Arc::default());
-        let watcher = Arc::new(Watcher::new(0, 0, false, Arc::clone(&state), sender.clone()));
-        let client = Client {
-            proxy: proxy(0, &[]).await.0,
-            caller: Caller::default(),
-            sender,
-            watchers: Mutex::default(),
-            header: Mutex::default(),
-            state,
-            progress: Notify::new(),
-        };
-        client.watchers.lock().insert(0, Entry { watcher, slot: Arc::default() });
-        let context = &mut Context::from_waker(Waker::noop());
-        let mut serving = pin!(client.serve_progress());
-        client.progress.notify_one();
-        for checks in 0..=PROGRESS_CHECKS_MAX {
-            assert!(serving.as_mut().poll(context).is_pending());
-            // The next request is taken only when the first has been dropped.
-            client.progress.notify_one();
-            let is_taken = pin!(client.progress.notified()).poll(context).is_pending();
-            assert_eq!(is_taken, checks == PROGRESS_CHECKS_MAX);
-            sleep(PROGRESS_PAUSE).await;
-        }
-        assert!(queue.poll_frame(context).is_pending());
-    }
 }

@@ -101,7 +101,7 @@ struct Open {
 }
 
 pub(super) struct Follower {
-    proxy: Arc<Proxy>,
+    pub proxy: Arc<Proxy>,
     watched: Arc<Watched>,
     pub position: Position,
     pub pending_progress: Arc<PendingProgress>,

@@ -11,13 +11,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::AtomicBool;
 
 use grpc::Status;
 use parking_lot::Mutex;
 use proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use tokio::sync::{Notify, watch};
-use tokio::time::timeout;
 
 use super::follower::{Follower, PendingProgress, Update, Watched};
 use super::position::{Position, revision_of};
@@ -25,9 +24,6 @@ use super::watcher::{Shared, Watcher};
 use super::{cancellation, unsynced};
 use crate::grpcproxy::Proxy;
 use crate::grpcproxy::sender::Refused;
-
-/// The timeout for a member's answer to a progress request.
-const PROGRESS_MAX: Duration = Duration::from_secs(10);
 
 /// A watcher in a group, and the first revision that it wants to receive.
 #[derive(Clone)]
@@ -47,36 +43,44 @@ pub(super) struct Group {
     /// Notified when the last watcher is removed, so that the group's task can exit.
     left: Notify,
     pending_progress: Arc<PendingProgress>,
-    /// The number of progress requests that the member has answered.
-    responses: watch::Sender<u64>,
+    /// Notified when the member answers a progress request.
+    answers: watch::Sender<()>,
 }
 
 /// Holds the group for one [`Watched`], if such a group currently exists.
-#[derive(Default)]
 pub(super) struct Slot {
+    pub watched: Arc<Watched>,
+    /// Whether a member has confirmed such a watch, which shows that its parameters are valid.
+    pub is_valid: AtomicBool,
+    /// The watchers that are about to share a watch from a past revision, by that revision.
+    pub resuming: Mutex<BTreeMap<i64, Vec<Arc<Watcher>>>>,
     pub group: Mutex<Option<Arc<Group>>>,
     /// Held while the group is created, so that other watchers wait and then join it.
     pub founding: tokio::sync::Mutex<()>,
 }
 
 impl Slot {
+    pub(super) fn new(watched: &Arc<Watched>) -> Self {
+        let (is_valid, resuming, group, founding) = Default::default();
+        Self { watched: Arc::clone(watched), is_valid, resuming, group, founding }
+    }
+
     pub(super) fn current(&self) -> Option<Arc<Group>> {
         self.group.lock().clone()
     }
 
-    /// Moves a watcher that has caught up into the group, creating the group if necessary. If the
-    /// group is still ahead, returns the watcher's follower so that it can continue.
+    /// Moves watchers that have caught up into the group, creating the group if necessary. If the
+    /// group is still ahead, returns their follower so that it can continue.
     pub(super) fn join_synced(
         self: &Arc<Self>,
-        proxy: &Arc<Proxy>,
-        watched: &Arc<Watched>,
-        watcher: &Arc<Watcher>,
+        watchers: &[Arc<Watcher>],
         mut follower: Box<Follower>,
     ) -> Result<(), Box<Follower>> {
-        let position = follower.position;
-        let member = Member { watcher: Arc::clone(watcher), from: position.next };
+        let (proxy, position) = (Arc::clone(&follower.proxy), follower.position);
+        let member = |watcher| Member { watcher: Arc::clone(watcher), from: position.next };
         let mut slot = self.group.lock();
-        if watcher.is_over() {
+        let mut members = watchers.iter().filter(|it| !it.is_over()).map(member).peekable();
+        if members.peek().is_none() {
             return Ok(());
         }
         if let Some(group) = &*slot {
@@ -84,25 +88,19 @@ impl Slot {
             if !position.reaches(state.position) {
                 return Err(follower);
             }
-            state.add(proxy, member);
+            members.for_each(|member| state.add(&proxy, member));
             return Ok(());
         }
         let group = Arc::new(Group {
             state: Mutex::new(State { position, members: BTreeMap::new() }),
             left: Notify::new(),
             pending_progress: Arc::clone(&follower.pending_progress),
-            responses: watch::Sender::new(0),
+            answers: watch::Sender::new(()),
         });
-        group.state.lock().add(proxy, member);
+        members.for_each(|member| group.state.lock().add(&proxy, member));
         *slot = Some(Arc::clone(&group));
-        let run = Run {
-            proxy: Arc::clone(proxy),
-            watched: Arc::clone(watched),
-            slot: Arc::clone(self),
-            group,
-        };
         follower.serve_group();
-        net::spawn(run.follow(follower));
+        net::spawn(Run { proxy, slot: Arc::clone(self), group }.follow(follower));
         Ok(())
     }
 
@@ -174,27 +172,20 @@ impl Group {
         (member.from <= state.position.next).then_some(state.position.next - 1)
     }
 
-    /// Notifies one watcher of the revision up to which it has received everything.
-    pub(super) fn notify_progress(&self, watcher: &Watcher, header: ResponseHeader) {
+    /// Notifies one watcher of the revision up to which it has received everything, if it can.
+    pub(super) fn notify_progress(&self, watcher: &Watcher, header: ResponseHeader) -> bool {
         let state = self.state.lock();
-        let Some(member) = state.members.get(&watcher.number) else { return };
-        let next = state.position.next;
-        if member.from <= next {
-            let header = Some(ResponseHeader { revision: next - 1, ..header });
-            // If the queue is full, the client has unread events and needs no notification.
-            let _full = watcher.offer(&Shared::of(WatchResponse { header, ..Default::default() }));
-        }
+        let header = Some(ResponseHeader { revision: state.position.next - 1, ..header });
+        state.members.get(&watcher.number).is_some_and(|it| it.from <= state.position.next)
+            && watcher.offer(&Shared::of(WatchResponse { header, ..Default::default() })).is_ok()
     }
 
-    /// Requests progress from the member. The future returns whether it answered in time.
-    pub(super) fn ask_progress(&self) -> impl Future<Output = bool> + use<> {
-        let mut responses = self.responses.subscribe();
-        let before = *responses.borrow_and_update();
+    /// Requests progress from the member. The receiver changes with the answer, and closes if the
+    /// group is dropped.
+    pub(super) fn ask_progress(&self) -> watch::Receiver<()> {
+        let answers = self.answers.subscribe();
         self.pending_progress.request();
-        async move {
-            let answered = responses.wait_for(|count| *count > before);
-            timeout(PROGRESS_MAX, answered).await.is_ok_and(|response| response.is_ok())
-        }
+        answers
     }
 
     /// Sends a response to all watchers. Removes and returns the watchers whose queues are full.
@@ -241,7 +232,7 @@ impl Group {
         }
         drop(state);
         if is_asked {
-            self.responses.send_modify(|count| *count += 1);
+            self.answers.send_replace(());
         }
     }
 }
@@ -258,7 +249,6 @@ impl Member {
 /// The background task that delivers a member's responses to a group.
 struct Run {
     proxy: Arc<Proxy>,
-    watched: Arc<Watched>,
     slot: Arc<Slot>,
     group: Arc<Group>,
 }
@@ -279,7 +269,10 @@ impl Run {
             match update {
                 Ok(Update::Events(fragments)) => {
                     let late = self.group.deliver(&self.proxy, &fragments, follower.position);
-                    late.into_iter().for_each(|member| self.leave_behind(member, before));
+                    for Member { watcher, from } in late {
+                        let position = before.not_before(from);
+                        unsynced::leave_behind(&self.proxy, &self.slot, watcher, position);
+                    }
                     if self.slot.close_if_empty(&self.group) {
                         return;
                     }
@@ -291,15 +284,6 @@ impl Run {
                 Err(status) => return self.end(Err(status), follower.position),
             }
         }
-    }
-
-    /// Gives a watcher with a full queue its own watch, starting at the first undelivered event.
-    fn leave_behind(&self, Member { watcher, from }: Member, before: Position) {
-        let position = before.not_before(from);
-        let follower = Box::new(Follower::at(&self.proxy, &self.watched, position).alone());
-        let (proxy, watched) = (Arc::clone(&self.proxy), Arc::clone(&self.watched));
-        let slot = Arc::clone(&self.slot);
-        net::spawn(unsynced::catch_up(proxy, watched, slot, watcher, follower));
     }
 
     /// Dissolves the group: forwards the member's cancellation, or ends the streams with an error.

@@ -3,14 +3,14 @@
 //!
 //! ```text
 //!  client ─► create ─┬─ a group watches these keys ─► authorize ─► join the group
-//!                    └─ no group, or a start in the past ─► a separate watch (`unsynced`)
+//!                    └─ no group, or a start in the past ─► one watch for each start (`unsynced`)
 //!                                                           └─ caught up: join or create the group
 //! ```
 //!
 //! *Invariants.* 1. A watcher joins a group only after a member has authorized its token. 2. Each
-//! watcher receives every event once and in order. 3. No client waits for another client. 4. Only
-//! callers with the same token share watches and streams, so a token's permissions and expiry
-//! affect no other caller.
+//! watcher receives every event once and in order. 3. No client in a group waits for another.
+//! 4. Only callers with the same token share watches and streams, so a token's permissions and
+//! expiry affect no other caller.
 //!
 //! *Contract.* Clients receive what `server/etcdserver/api/v3rpc/watch.go` of etcd v3.7 sends.
 
@@ -71,7 +71,7 @@ impl Watches {
             slots.by_watched.retain(|_, slot| slot.strong_count() > 0);
             slots.full = 2 * slots.by_watched.len();
         }
-        let slot = Arc::new(Slot::default());
+        let slot = Arc::new(Slot::new(watched));
         slots.by_watched.insert(Arc::clone(watched), Arc::downgrade(&slot));
         slot
     }

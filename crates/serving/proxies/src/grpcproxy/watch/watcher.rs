@@ -143,7 +143,7 @@ impl Watcher {
     }
 
     /// Queues a response as soon as the client's queue has capacity.
-    pub(super) async fn send(&self, response: Shared) -> Result<(), Disconnected> {
+    pub(super) async fn send(&self, response: &Shared) -> Result<(), Disconnected> {
         let message = response.framed(self.id);
         let permit = self.sender.reserve(&message).await?;
         self.put_framed(message, response.revision, permit)
