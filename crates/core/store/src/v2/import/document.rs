@@ -300,7 +300,7 @@ mod tests {
         })
     }
 
-    fn read(document: &Value) -> Result<Old, ImportError> {
+    fn read(document: &Value) -> Result<Old, crate::v2::ImportError> {
         Old::read(document.to_string().as_bytes(), LogIndex(11))
     }
 
