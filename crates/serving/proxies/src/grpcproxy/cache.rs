@@ -16,6 +16,8 @@ use base::key::KeyRange;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::caller::Anonymous;
+
 /// The TTL of a cache entry.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
@@ -104,7 +106,13 @@ impl Inner {
 
 impl Cache {
     /// Returns the cached response to a request, unless it has expired.
-    pub(super) fn get(&self, range: &Range, request: &Bytes, now: Instant) -> Option<Bytes> {
+    pub(super) fn get(
+        &self,
+        _: Anonymous,
+        range: &Range,
+        request: &Bytes,
+        now: Instant,
+    ) -> Option<Bytes> {
         let inner = self.0.lock();
         let entry = inner.entries.get(range)?.iter().find(|entry| entry.request == *request)?;
         let is_fresh = now.saturating_duration_since(entry.asked) < AGE_MAX;
@@ -126,6 +134,7 @@ impl Cache {
     /// Caches a response, unless a client has already received a newer revision.
     pub(super) fn insert(
         &self,
+        _: Anonymous,
         range: &Range,
         request: Bytes,
         framed: Bytes,
@@ -176,13 +185,18 @@ impl Cache {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::grpcproxy::caller::Caller;
+
+    fn anonymous() -> Anonymous {
+        Caller::default().anonymous().unwrap()
+    }
 
     fn range(key: &str, end: &str) -> Range {
         Range { key: key.to_owned().into(), end: end.to_owned().into() }
     }
 
     fn insert(cache: &Cache, range: &Range, revision: i64, now: Instant) {
-        cache.insert(range, "asked".into(), "answer".into(), revision, now);
+        cache.insert(anonymous(), range, "asked".into(), "answer".into(), revision, now);
     }
 
     #[test]
@@ -207,10 +221,11 @@ mod tests {
         for range in [&all, &one, &other] {
             insert(&cache, range, 5, now);
         }
-        let is_cached = |range: &Range| cache.get(range, &"asked".into(), now).is_some();
+        let is_cached =
+            |range: &Range| cache.get(anonymous(), range, &"asked".into(), now).is_some();
         assert!(is_cached(&all) && is_cached(&one));
-        assert_eq!(cache.get(&all, &"another question".into(), now), None);
-        assert_eq!(cache.get(&all, &"asked".into(), now + AGE_MAX), None);
+        assert_eq!(cache.get(anonymous(), &all, &"another question".into(), now), None);
+        assert_eq!(cache.get(anonymous(), &all, &"asked".into(), now + AGE_MAX), None);
         cache.sent(&one, 6);
         assert!(!is_cached(&one) && is_cached(&all), "only the same range is evicted");
         cache.changed(&[range("b", "")], Some(5));
@@ -230,6 +245,7 @@ mod tests {
         let insert = |number: usize, length: usize| {
             let (range, entry) = (range(&number.to_string(), ""), vec![0; length].into());
             cache.insert(
+                anonymous(),
                 &range,
                 "asked".into(),
                 entry,

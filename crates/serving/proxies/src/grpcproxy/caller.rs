@@ -11,6 +11,11 @@ const NAMES: [&str; 2] = ["token", "authorization"];
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct Caller([Option<HeaderValue>; 2]);
 
+/// Proves that a caller has no credentials. Members treat all such callers alike, so they may share
+/// cached responses.
+#[derive(Clone, Copy)]
+pub(super) struct Anonymous(());
+
 impl Caller {
     pub(super) fn of(headers: &HeaderMap) -> Self {
         Self(NAMES.map(|name| headers.get(name).cloned()))
@@ -19,6 +24,10 @@ impl Caller {
     /// Whether the caller sent credentials, in which case a member must authorize each read.
     pub(super) fn has_credentials(&self) -> bool {
         self.0.iter().any(Option::is_some)
+    }
+
+    pub(super) fn anonymous(&self) -> Option<Anonymous> {
+        (!self.has_credentials()).then_some(Anonymous(()))
     }
 
     /// Builds the headers for a call to a member on behalf of this caller.

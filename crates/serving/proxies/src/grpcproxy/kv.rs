@@ -35,10 +35,10 @@ pub(super) async fn range(
     let message = messages(&mut headers, body)?.only().await?;
     let mut request: RangeRequest = wire::decode(&message)?;
     let range = Range { key: request.key.clone(), end: request.range_end.clone() };
-    let is_cacheable = request.serializable && !Caller::of(&headers).has_credentials();
+    let cacheable = request.serializable.then(|| Caller::of(&headers).anonymous()).flatten();
     let started = Instant::now();
-    if is_cacheable {
-        if let Some(cached) = proxy.cache.get(&range, &message, started) {
+    if let Some(caller) = cacheable {
+        if let Some(cached) = proxy.cache.get(caller, &range, &message, started) {
             proxy.counts.cache_hits.increment();
             return Ok(unary_response(cached));
         }
@@ -59,8 +59,10 @@ pub(super) async fn range(
         proxy.cache.reset(read.revision);
     }
     proxy.cache.sent(&range, read.revision);
-    if is_cacheable && let Body::Own(grpc::Body::Message(response)) = &read.body {
-        proxy.cache.insert(&range, message, response.clone(), read.revision, started);
+    if let Some(caller) = cacheable
+        && let Body::Own(grpc::Body::Message(response)) = &read.body
+    {
+        proxy.cache.insert(caller, &range, message, response.clone(), read.revision, started);
     }
     Ok(grpc::success(read.body, Encoding::Identity))
 }

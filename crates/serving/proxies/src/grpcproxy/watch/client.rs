@@ -7,24 +7,20 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use grpc::method::Method;
 use grpc::wire::{self, Messages};
 use grpc::{Source, Status};
 use http::{HeaderMap, Response};
+use node::requests::Rejected;
 use node::requests::watch::{DUPLICATE_ID, RESERVED_ID};
-use node::requests::{Code, Rejected};
 use parking_lot::Mutex;
-use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{
-    RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse, WatchCreateRequest,
-    WatchRequest, WatchResponse,
-};
+use proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::follower::{Follower, Watched};
 use super::group::{Group, Slot};
+use super::permitted::Permitted;
 use super::stream::NO_WATCH;
 use super::watcher::{ClientState, Watcher};
 use super::{cancellation, unsynced};
@@ -210,7 +206,10 @@ impl Client {
         let is_valid = start > 0 && slot.is_valid.load(Ordering::Relaxed);
         if is_valid || start == 0 && slot.current().is_some() {
             turn = None;
-            if self.join(&entry, start, create.watch_id).await? {
+            // Otherwise a separate watch gets the member's refusal, or retries a temporary error.
+            if let Some(permitted) = Permitted::ask(&self.proxy, &slot.watched).await
+                && self.join(&entry, permitted, start, create.watch_id).await?
+            {
                 return Ok(());
             }
         }
@@ -219,33 +218,23 @@ impl Client {
             return Ok(());
         };
         drop(turn);
-        if self.may_predate_auth() {
+        let has_others = self.watchers.lock().by_id.values().any(|entry| !entry.watcher.is_over());
+        if self.state.is_go_client && has_others {
             cancellation::close_for_login(&watcher, &refusal).await?;
         }
         self.send(&WatchResponse { watch_id: NO_WATCH, ..refusal }).await
     }
 
-    /// Whether this is a Go client's stream that has watchers but no token.
-    fn may_predate_auth(&self) -> bool {
-        self.state.is_go_client
-            && self.state.is_anonymous
-            && self.watchers.lock().by_id.values().any(|entry| !entry.watcher.is_over())
-    }
-
-    /// Joins other watchers, or rejects an unauthorized caller. Returns false if the watcher
-    /// needs a watch of its own.
-    async fn join(&self, entry: &Entry, start: i64, asked_id: i64) -> Result<bool, Status> {
-        let header = match self.check_permission(&entry.slot.watched.range).await {
-            Ok(header) => header,
-            // A member that waits for the end of a setup holds a separate watch back as well.
-            Err(_) if self.may_predate_auth() => return Ok(false),
-            Err(status) if is_caller_error(&status) => {
-                let reason = rpc::status::grpc_text(status.code.number(), &status.message);
-                return self.refuse(&reason).await.map(|()| true);
-            }
-            // Fall back to a separate watch, which retries temporary errors.
-            Err(_) => return Ok(false),
-        };
+    /// Joins other watchers. Returns false if the watcher needs a watch of its own.
+    async fn join(
+        &self,
+        entry: &Entry,
+        permitted: Permitted,
+        start: i64,
+        asked_id: i64,
+    ) -> Result<bool, Status> {
+        let header = permitted.header();
+        *self.header.lock() = header;
         let permit = self.reserve().await?;
         let watcher = &entry.watcher;
         let send_created = |revision| {
@@ -267,25 +256,6 @@ impl Client {
             self.watchers.lock().insert(asked_id, entry.clone());
         }
         Ok(has_joined)
-    }
-
-    /// Asks a member whether the caller may read `range`, and returns the response header. The read
-    /// is in the untaken branch of a transaction, where it is authorized but not executed.
-    async fn check_permission(&self, range: &Range) -> Result<ResponseHeader, Status> {
-        let read = RangeRequest {
-            key: range.key.clone(),
-            range_end: range.end.clone(),
-            serializable: true,
-            ..RangeRequest::default()
-        };
-        let failure = vec![RequestOp { request: Some(Request::RequestRange(read)) }];
-        let request = TxnRequest { failure, ..TxnRequest::default() };
-        let headers = self.caller.headers();
-        let response: TxnResponse =
-            self.proxy.upstream.ask(Method::Txn, &headers, &request).await?;
-        let header = response.header.unwrap_or_default();
-        *self.header.lock() = header;
-        Ok(header)
     }
 
     /// Creates a new watch at a member for this watcher. Returns the member's refusal, if any.
@@ -402,10 +372,4 @@ impl Client {
             .zip(delivered)
             .all(|(it, (group, _))| group.notify_progress(&it.watcher, header))
     }
-}
-
-/// Whether a member rejected the caller's credentials or request, so that a retry cannot help.
-fn is_caller_error(status: &Status) -> bool {
-    use Code as C;
-    matches!(status.code, C::PermissionDenied | C::Unauthenticated | C::InvalidArgument)
 }

@@ -18,6 +18,7 @@ mod cancellation;
 mod client;
 mod follower;
 mod group;
+mod permitted;
 mod position;
 mod stream;
 mod unsynced;
