@@ -16,6 +16,7 @@ import (
 	"quorate/compat/internal/clusters"
 	"quorate/compat/internal/expect"
 	"quorate/compat/internal/fixture"
+	"quorate/compat/internal/observe"
 )
 
 // revocations are the ways to end the tokens of the administrator "admin" while that name keeps the role root.
@@ -236,5 +237,47 @@ func TestLaggingMemberProposesNothingAnonymous(t *testing.T) {
 	sent.Wait()
 	if _, err := root.KV.Range(root.Ctx, &pb.RangeRequest{Key: []byte("key"), Revision: first}); err != nil {
 		t.Errorf("the old revision: %v", err)
+	}
+}
+
+// TestLaggingMemberRefusesAPromotionForARevokedToken checks that the member reports the cause instead of a timeout. The
+// leader's refusal looks like a temporary failure.
+func TestLaggingMemberRefusesAPromotionForARevokedToken(t *testing.T) {
+	harness.Parallel(t)
+	c, root, member, _ := withAdmin(t, "simple")
+	caller := apicase.NewCaller(t, member)
+	old := fixture.WithToken(caller.Ctx, caller.Login("admin", "admin!"))
+	for _, other := range c.Others(member) {
+		c.Net.Set(other, member, harness.Link{Hold: true})
+	}
+	root.Prepare(revocations["new password"]...)
+	result := make(chan error, 1)
+	go func() {
+		_, err := caller.Cluster.MemberPromote(old, &pb.MemberPromoteRequest{ID: 1})
+		result <- err
+	}()
+	const started = `grpc_server_started_total{grpc_method="MemberPromote",grpc_service="etcdserverpb.Cluster",grpc_type="unary"}`
+	expect.Eventually(t, "the request has arrived", func() bool {
+		return observe.MetricOf(t, member.ClientURL()+"/metrics", started) > 0
+	})
+	c.Net.Heal()
+	if err := <-result; !strings.Contains(harness.Error(err), "invalid auth token") {
+		t.Errorf("the promotion: %v", err)
+	}
+}
+
+// TestMalformedDowngradeFailsWithoutQuorum checks that the request fails before the member waits for a read index.
+func TestMalformedDowngradeFailsWithoutQuorum(t *testing.T) {
+	harness.Parallel(t)
+	c := harness.LaunchCluster(t, true, []harness.Kind{harness.Real, harness.Ours})
+	callers := []*apicase.C{apicase.NewCaller(t, c.Members[0]), apicase.NewCaller(t, c.Members[1])}
+	c.Net.Isolate(c.Members[0], harness.Link{Cut: true})
+	for i, caller := range callers {
+		for _, action := range []pb.DowngradeRequest_DowngradeAction{pb.DowngradeRequest_VALIDATE, pb.DowngradeRequest_ENABLE} {
+			_, err := caller.Maint.Downgrade(caller.Ctx, &pb.DowngradeRequest{Action: action, Version: "x"})
+			if !strings.Contains(harness.Error(err), "wrong downgrade target version format") {
+				t.Errorf("member %d, %v: %v", i, action, err)
+			}
+		}
 	}
 }

@@ -176,6 +176,30 @@ mutants! {
     HonourOldRevision => "honour-old-revision",
     /// A change to users or roles does not increment the auth revision.
     LeaveRevisionOfRights => "leave-revision-of-rights",
+    /// A login without a secret makes a token, which is only the entry's index.
+    TokenWithoutSecret => "token-without-secret",
+    /// A JWT stays valid after its user has got a new password.
+    TokenOutlivesPassword => "token-outlives-password",
+    /// A member overlooks a new password that arrives in a snapshot.
+    SnapshotKeepsTokens => "snapshot-keeps-tokens",
+    /// After a restart, a member assumes that no password has ever changed.
+    RestartRevivesTokens => "restart-revives-tokens",
+    /// After a restart, a member does not know that root has turned authentication off.
+    RestartForgetsDisable => "restart-forgets-disable",
+    /// A new password ends the renewals of the user's leases.
+    PasswordEndsRenewals => "password-ends-renewals",
+    /// A running call passes to a new user of the same name.
+    CallPassesToNewUser => "call-passes-to-new-user",
+    /// A lagging member proposes a user's administrative change without catching up.
+    ProposeForRevokedToken => "propose-for-revoked-token",
+    /// A member that has not applied `auth enable` proposes administrative changes for anyone.
+    ProposeBeforeAuthEnable => "propose-before-auth-enable",
+    /// The keys of a lease that the leader lists are returned without a check.
+    ListUncheckedKeys => "list-unchecked-keys",
+    /// A read is not checked again although users or roles have changed since its admission.
+    RespondWithoutRecheck => "respond-without-recheck",
+    /// The unsent events of a cancelled watcher are sent without a check.
+    CancelledWatcherUnchecked => "cancelled-watcher-unchecked",
     // Disk and wire.
     /// The log worker reports a sync that it has not performed.
     ReportBeforeSync => "report-before-sync",

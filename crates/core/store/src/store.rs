@@ -251,10 +251,7 @@ impl Store {
         loaded.fill(&shared.lessor, now);
         *shared.membership.write() = loaded.membership;
         *shared.alarms.write() = loaded.alarms;
-        shared.auth.read(|earlier| {
-            shared.tokens.retain_users(|user| loaded.auth.keeps_tokens(earlier, user));
-        });
-        shared.auth.write(|auth| auth.replace(loaded.auth));
+        self.write_auth(|auth| auth.replace(loaded.auth));
         *shared.storage_version.write() = loaded.storage_version;
         shared.v2.replace(loaded.v2);
         // Readers wait during the restart, so leave it no backlog.

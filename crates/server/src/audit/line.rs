@@ -16,7 +16,6 @@ use store::auth::Right;
 
 use super::policy::Detail;
 use super::record::{Access, Outcome, Record, Target};
-use crate::auth::right_name;
 
 /// The maximum number of read keys that a line lists; the rest are only counted. Written keys are
 /// always listed.
@@ -70,7 +69,7 @@ impl Object {
 
     fn put_access(&mut self, access: &Access) {
         self.0.push(b'{');
-        self.put("right", right_name(access.right));
+        self.put("right", access.right.name());
         match &access.what {
             Target::Lease(lease) => self.put("lease", &format!("{lease:x}")),
             Target::Keys(key, end) => {

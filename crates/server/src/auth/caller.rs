@@ -6,8 +6,6 @@ use grpc::BY_GATEWAY;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use net::{RemoteAddress, RemoteIdentity};
 
-use super::AuthInfo;
-
 /// The header in which gRPC clients send their token. Gateway clients use `authorization`.
 const TOKEN: HeaderName = HeaderName::from_static("token");
 const BEARER: &str = "Bearer ";
@@ -86,32 +84,17 @@ pub(crate) struct Caller {
     origin: Origin,
     token: Option<HeaderValue>,
     is_by_other_gateway: bool,
-    /// The user of a running call whose credentials were already checked.
-    admitted: Option<AuthInfo>,
 }
 
 impl Caller {
     pub(crate) fn new(origin: Origin, metadata: &HeaderMap) -> Self {
         let is_by_other_gateway = !origin.0.is_own_gateway && metadata.contains_key(BY_GATEWAY);
         let token = metadata.get(TOKEN).or_else(|| metadata.get(header::AUTHORIZATION)).cloned();
-        Self { origin, token, is_by_other_gateway, admitted: None }
-    }
-
-    /// Returns a copy of this caller that is marked as already authenticated as `user`.
-    pub(crate) fn admitted_as(&self, user: &AuthInfo) -> Self {
-        Self { admitted: (!user.user.is_empty()).then(|| user.clone()), ..self.clone() }
+        Self { origin, token, is_by_other_gateway }
     }
 
     pub(crate) fn origin(&self) -> &Origin {
         &self.origin
-    }
-
-    pub(super) fn admitted(&self) -> Option<&AuthInfo> {
-        self.admitted.as_ref()
-    }
-
-    pub(crate) fn admitted_user(&self) -> Option<&Arc<str>> {
-        self.admitted().map(|admitted| &admitted.user)
     }
 
     pub(crate) fn address(&self) -> &RemoteAddress {

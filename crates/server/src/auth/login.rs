@@ -6,15 +6,11 @@ use proto::etcdserverpb::{
     AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest, AuthenticateResponse,
     InternalAuthenticateRequest, InternalRaftRequest,
 };
-use store::auth::{AuthAnswer, password};
+use store::auth::{Auth, AuthAnswer, ROOT, password};
 use store::{ApplyError, Response};
 
 use super::{Authenticator, Tokens, passwords, unknown};
 use crate::core::Core;
-
-/// How often a login is retried because users or roles changed during the attempt. etcd retries
-/// until the client's deadline.
-const TRIES_MAX: usize = 256;
 
 /// The alphabet for the random part of a simple token. The entry's log index follows that part.
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
@@ -70,11 +66,8 @@ impl Authenticator {
 
     /// Refuses to enable authentication if root would be unable to log in.
     pub(crate) fn check_enable(&self, core: &Core) -> Result<(), Rejected> {
-        let is_usable = self.takes_certificates
-            || core.store.auth().read(|auth| {
-                auth.is_enabled() || !auth.has_user(store::auth::ROOT) || auth.root_has_password()
-            });
-        if is_usable {
+        let is_locked_out = |auth: &Auth| !auth.is_enabled() && auth.lacks_password(ROOT);
+        if self.takes_certificates || !core.store.auth().read(is_locked_out) {
             return Ok(());
         }
         Err(Rejected::Other(Code::FailedPrecondition, ROOT_LOCKED_OUT.to_owned()))
@@ -90,53 +83,33 @@ impl Authenticator {
         self.check_password(core, &request.name, request.password.clone()).await.map(drop)
     }
 
-    /// Issues a token after [`Self::check_login`]. The password is checked again in case it has
-    /// changed since; the check hits the cache if it has not.
+    /// Issues a token after [`Self::check_login`].
     pub(crate) async fn log_in(
         &self,
         core: &Core,
         request: AuthenticateRequest,
     ) -> Result<AuthenticateResponse, Rejected> {
         let AuthenticateRequest { name, password } = request;
-        for _ in 0..TRIES_MAX {
-            let checked = self.check_password(core, &name, password.clone()).await?;
-            let simple_token = match &self.tokens {
-                // An etcd member with simple tokens makes a token of every login, even without a
-                // secret. So the entry needs a secret even if this member signs its tokens.
-                Tokens::Simple | Tokens::Signed(_) => random_letters(),
-                Tokens::None => return Err(Rejected::AuthFailed),
-            };
-            let login = InternalAuthenticateRequest {
-                name: name.clone(),
-                password: String::new(),
-                simple_token,
-            };
-            let entry =
-                InternalRaftRequest { authenticate: Some(login), ..InternalRaftRequest::default() };
-            let proposed = async { core.propose(entry).await };
-            let response = self.learner_logins.limit(core, proposed).await?;
-            let Response::Auth(AuthAnswer::LoggedIn { user, token, revision }) = response else {
-                return Err(unknown("internal error: unexpected response to a login"));
-            };
-            // A signed token holds the auth revision, so a change after the login also makes it
-            // stale.
-            let newest = match self.tokens {
-                Tokens::Signed(_) => core.store.auth().read(store::auth::Auth::revision),
-                _ => revision,
-            };
-            if checked != newest {
-                logging::info("revision when password checked became stale; retrying").emit();
-                continue;
-            }
-            let token = match &self.tokens {
-                Tokens::Signed(signed) => signed
-                    .sign(&user, revision, core.clock.unix_ms() / 1_000)
-                    .map_err(|error| unknown(error.to_string()))?,
-                _ => token,
-            };
-            return Ok(AuthenticateResponse { header: None, token });
+        if matches!(self.tokens, Tokens::None) {
+            return Err(Rejected::AuthFailed);
         }
-        Err(Rejected::AuthOldRevision)
+        // An etcd member with simple tokens makes a token of every login, even without a secret. So
+        // the entry needs a secret even if this member signs its tokens.
+        let simple_token = random_letters();
+        let login = InternalAuthenticateRequest { name, password: String::new(), simple_token };
+        let entry = InternalRaftRequest { authenticate: Some(login), ..Default::default() };
+        let response = self.learner_logins.limit(core, async { core.propose(entry).await }).await?;
+        let Response::Auth(AuthAnswer::LoggedIn { user, mut token, .. }) = response else {
+            return Err(unknown("internal error: unexpected response to a login"));
+        };
+        // Like any data, the token leaves only after a check against a state that is at least as
+        // new. Unless the password has changed, this check hits the cache.
+        let revision = self.check_password(core, &user, password).await?;
+        if let Tokens::Signed(signed) = &self.tokens {
+            let signed = signed.sign(&user, revision, core.clock.unix_ms() / 1_000);
+            token = signed.map_err(|error| unknown(error.to_string()))?;
+        }
+        Ok(AuthenticateResponse { header: None, token })
     }
 
     /// Checks a password, and returns the auth revision at which the check was made.
@@ -170,7 +143,7 @@ impl Authenticator {
 mod tests {
 
     use super::*;
-    use crate::tests::{enable_auth, while_roles_change, with_member};
+    use crate::tests::{apply, enable_auth, while_roles_change, with_member};
 
     #[test]
     fn tokens_consist_of_random_letters() {
@@ -180,14 +153,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_login_fails_only_while_roles_keep_changing() {
+    async fn only_a_new_password_fails_a_running_login() {
         with_member(<_>::default(), async |api| {
             enable_auth(api).await;
             let request = AuthenticateRequest { name: "root".into(), password: "root".into() };
             api.auth.check_login(api, &request).await.unwrap();
             let ended = while_roles_change(api, api.auth.log_in(api, request.clone())).await;
-            assert_eq!(ended, (Err(Rejected::AuthOldRevision), TRIES_MAX));
-            api.auth.log_in(api, request).await.unwrap();
+            assert!(matches!(ended, (Ok(_), 1)), "{ended:?}");
+            let (name, password) = ("root".into(), "new".into());
+            let mut change = AuthUserChangePasswordRequest { name, password, ..<_>::default() };
+            api.auth.hash_changed(&mut change).await.unwrap();
+            apply(api, change).await;
+            assert_eq!(api.auth.log_in(api, request).await, Err(Rejected::AuthFailed));
         })
         .await;
     }

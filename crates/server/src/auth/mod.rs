@@ -1,7 +1,7 @@
 //! Authentication: maps a token or a certificate to a user, and issues tokens for passwords.
 //!
 //! ```text
-//!  connection, metadata ─► Caller ─► identify ─► AuthInfo ─► judged by store::auth
+//!  connection, metadata ─► Caller ─► verify ─► Principal
 //!  name, password ─► Passwords (threads of their own) ─► the log ─► a token, known to all members
 //! ```
 //!
@@ -10,8 +10,7 @@
 //! 2. Passwords, tokens and secrets are never logged, and no password outlives its request. The
 //!    cache of checked passwords holds only digests, keyed with a secret of this process.
 //!
-//! *Absent.* Permissions are checked in [`store::auth`]. The permissions that each request needs
-//! are listed in `node::requests::plan`.
+//! *Absent.* Revocation and permissions are decided in [`node::requests::authorization`].
 //!
 //! *Contract.* `AuthInfoFromCtx` and `Authenticate` of `server/etcdserver` of etcd v3.7.
 
@@ -30,8 +29,9 @@ use bytes::Bytes;
 use config::Config;
 use logging::Throttle;
 use net::RemoteAddress;
+use node::requests::authorization::Principal;
 use node::requests::{Code, Rejected};
-use store::auth::{Identity, ROOT, Right};
+use store::auth::ROOT;
 
 use crate::core::Core;
 use crate::start_error::StartError;
@@ -60,22 +60,6 @@ pub(crate) struct Authenticator {
     learner_logins: LearnerLogins,
     /// Rate-limits the log lines about rejected requests.
     log_throttle: Throttle,
-}
-
-/// The user of a call.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct AuthInfo {
-    pub(crate) user: Arc<str>,
-    /// The auth revision, which counts changes of users and roles. 0 if there is no user.
-    pub(crate) revision: u64,
-    /// Whether the revision comes from a signed token rather than from this member's state.
-    pub(crate) is_signed: bool,
-}
-
-impl AuthInfo {
-    pub(crate) fn identity(&self) -> Identity<'_> {
-        Identity { user: &self.user, revision: self.revision }
-    }
 }
 
 impl Authenticator {
@@ -112,9 +96,9 @@ impl Authenticator {
         })
     }
 
-    /// Whether the common name in a client's certificate counts as a user name.
-    pub(crate) fn takes_certificates(&self) -> bool {
-        self.takes_certificates
+    /// The user that the caller's certificate names, if certificates count.
+    pub(crate) fn certified_user(&self, caller: &Caller) -> Option<Arc<str>> {
+        caller.certificate().filter(|_| self.takes_certificates).cloned()
     }
 
     /// Hashes the password of a v2 user for storage.
@@ -135,86 +119,44 @@ impl Authenticator {
         }
     }
 
-    /// Determines the user of a call. The user name is empty if the call has no credentials.
-    pub(crate) async fn identify(
-        &self,
-        core: &Core,
-        caller: &Caller,
-    ) -> Result<AuthInfo, Rejected> {
-        if let Some(auth_info) = self.known(core, caller) {
-            return Ok(auth_info);
-        }
-        if let (Some(token), Tokens::Simple) = (caller.token(), &self.tokens)
-            && self.may_be_unapplied(core, token)
-            && core.read_index().await.is_ok()
-            && let Some(auth_info) = self.known(core, caller)
-        {
-            return Ok(auth_info);
-        }
-        let address = caller.address();
-        let host = match address {
-            RemoteAddress::Tcp(address) => address.ip().to_string(),
-            other => other.to_string(),
-        };
-        self.log_throttled(logging::warn("invalid auth token").text("remote-addr", address), &host);
-        Err(Rejected::InvalidAuthToken)
-    }
-
-    /// Looks up the user of a call in this member's current state. Returns `None` for an unknown
-    /// token.
-    pub(crate) fn known(&self, core: &Core, caller: &Caller) -> Option<AuthInfo> {
-        let (revision, is_replaced) = core.store.auth().read(|auth| {
-            (auth.revision(), caller.admitted().is_some_and(|it| auth.is_replaced(it.identity())))
-        });
-        let here = |user: Arc<str>| AuthInfo { user, revision, is_signed: false };
+    /// Verifies the credentials of a call.
+    pub(crate) fn verify(&self, core: &Core, caller: &Caller) -> Principal {
         if caller.origin().is_local() {
-            return Some(here(ROOT.into()));
-        }
-        if let Some(admitted) = caller.admitted() {
-            // A running call does not pass to a new user of the same name.
-            return (!is_replaced).then(|| here(Arc::clone(&admitted.user)));
+            return Principal::named(&core.store, ROOT.into());
         }
         let Some(token) = caller.token() else {
-            let name = caller.certificate().filter(|_| self.takes_certificates);
-            return Some(name.map_or_else(AuthInfo::default, |name| here(Arc::clone(name))));
+            let name = self.certified_user(caller);
+            return name.map(|name| Principal::named(&core.store, name)).unwrap_or_default();
         };
+        let applied = || core.member.status().applied;
         match &self.tokens {
-            Tokens::Simple => core.store.tokens().user(token, core.now()).map(here),
+            Tokens::Simple => Principal::of_token(&core.store, token, core.now(), &applied),
             Tokens::Signed(signed) => signed.check(token, core.clock.unix_ms() / 1_000),
-            Tokens::None => None,
+            Tokens::None => Principal::Invalid,
         }
     }
 
-    /// The caller's user name for the audit log and the limits, or an empty name if there is no
-    /// user.
-    pub(crate) fn known_user(&self, core: &Core, caller: &Caller) -> Arc<str> {
-        let auth_info = core.store.auth().is_enabled().then(|| self.known(core, caller)).flatten();
-        auth_info.map(|auth_info| auth_info.user).unwrap_or_default()
-    }
-
-    /// Whether a simple token may come from a log entry that this member has not applied yet.
-    fn may_be_unapplied(&self, core: &Core, token: &str) -> bool {
-        let index = token.split_once('.').and_then(|(_, index)| index.parse::<u64>().ok());
-        index.is_some_and(|index| index >= core.member.status().applied.get())
-    }
-
-    /// Logs that a user lacks a permission.
-    pub(crate) fn log_refusal(&self, auth_info: &AuthInfo, need: &str, error: &Rejected) {
-        // Throttle by user and kind of permission, not by key.
-        let what = format!("{} {}", auth_info.user, need.split(' ').next().unwrap_or_default());
-        let line = logging::warn("request refused")
-            .field("user-name", &*auth_info.user)
-            .field("needs", need)
-            .text("error", error);
-        self.log_throttled(line, &what);
-    }
-}
-
-/// The name of a permission in the logs.
-pub(crate) fn right_name(right: Right) -> &'static str {
-    match right {
-        Right::Read => "read",
-        Right::Write => "write",
+    /// Logs that a caller has an invalid token, or lacks the permission `need`.
+    pub(crate) fn log_denial(
+        &self,
+        caller: &Caller,
+        user: &str,
+        error: &Rejected,
+        need: Option<&str>,
+    ) {
+        if let Some(need) = need {
+            // Throttle by user and kind of permission, not by key.
+            let what = format!("{user} {}", need.split(' ').next().unwrap_or_default());
+            let line = logging::warn("request refused").field("user-name", user);
+            self.log_throttled(line.field("needs", need).text("error", error), &what);
+        } else if matches!(error, Rejected::InvalidAuthToken | Rejected::AuthOldRevision) {
+            let host = match caller.address() {
+                RemoteAddress::Tcp(address) => address.ip().to_string(),
+                other => other.to_string(),
+            };
+            let line = logging::warn("invalid auth token").text("remote-addr", caller.address());
+            self.log_throttled(line, &host);
+        }
     }
 }
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use config::parse_duration;
 use jwt::{Claims, Error, Keys, Method};
+use node::requests::authorization::Principal;
 use parking_lot::RwLock;
 
-use super::AuthInfo;
 use crate::periodic;
 use crate::start_error::StartError;
 
@@ -113,8 +113,8 @@ pub fn check_auth_token(value: &str) -> Result<(), String> {
     }
 }
 
-/// A cache of verified tokens, each with its user and its claims.
-type Verified = BTreeMap<Box<str>, (Arc<str>, Claims)>;
+/// A cache of verified tokens, each with its principal and its expiry.
+type Verified = BTreeMap<Box<str>, (Principal, Option<u64>)>;
 
 /// Signs and checks tokens.
 pub(super) struct Signed {
@@ -149,20 +149,17 @@ impl Signed {
         keys.sign(&Claims { user: user.to_owned(), revision, expires })
     }
 
-    /// Returns the user of a token, or `None` if the token is invalid or expired.
-    pub(super) fn check(&self, token: &str, now: u64) -> Option<AuthInfo> {
-        let auth_info = |user: Arc<str>, claims: &Claims| {
-            let is_valid = claims.expires.is_none_or(|at| now < at);
-            is_valid.then_some(AuthInfo { user, revision: claims.revision, is_signed: true })
-        };
-        if let Some((user, claims)) = self.verified.read().get(token) {
-            return auth_info(Arc::clone(user), claims);
+    /// Verifies a token's signature and expiry.
+    pub(super) fn check(&self, token: &str, now: u64) -> Principal {
+        if let Some((principal, expires)) = self.verified.read().get(token) {
+            let is_valid = expires.is_none_or(|at| now < at);
+            return if is_valid { principal.clone() } else { Principal::Invalid };
         }
         let keys = Arc::clone(&self.keys.read());
-        let claims = keys.check(token, now).ok()?;
-        let user = Arc::from(claims.user.as_str());
+        let Ok(claims) = keys.check(token, now) else { return Principal::Invalid };
+        let principal = Principal::Signed(claims.user.into(), claims.revision);
         if token.len() > VERIFIED_BYTES_MAX {
-            return auth_info(user, &claims);
+            return principal;
         }
         let mut verified = self.verified.write();
         if verified.len() >= VERIFIED_MAX {
@@ -172,9 +169,9 @@ impl Signed {
         }
         // Cache the token only if the keys were not replaced during the check.
         if Arc::ptr_eq(&keys, &self.keys.read()) {
-            verified.insert(token.into(), (Arc::clone(&user), claims.clone()));
+            verified.insert(token.into(), (principal.clone(), claims.expires));
         }
-        auth_info(user, &claims)
+        principal
     }
 
     /// Reads the key files again. If the new keys are invalid, the old keys stay in use.
@@ -233,15 +230,11 @@ mod tests {
         let signed = Signed::start(&options).unwrap();
         let token = signed.sign("ann", 3, 100).unwrap();
         for _ in 0..2 {
-            let auth_info = signed.check(&token, 109).unwrap();
-            assert_eq!(
-                (&*auth_info.user, auth_info.revision, auth_info.is_signed),
-                ("ann", 3, true)
-            );
-            assert!(signed.check(&token, 110).is_none());
+            assert_eq!(signed.check(&token, 109), Principal::Signed("ann".into(), 3));
+            assert_eq!(signed.check(&token, 110), Principal::Invalid);
         }
         signed.adopt(Keys::read(Method::Hs256, &[], b"two").unwrap());
-        assert!(signed.check(&token, 100).is_none());
+        assert_eq!(signed.check(&token, 100), Principal::Invalid);
         let missing =
             Signed::start("sign-method=RS256,priv-key=/nowhere").err().unwrap().to_string();
         assert_eq!(missing, "--auth-token: /nowhere: no such file or directory");
@@ -249,15 +242,14 @@ mod tests {
 
     #[test]
     fn a_cache_full_of_valid_tokens_admits_a_new_token() {
-        let claims = Claims { user: "ann".to_owned(), revision: 1, expires: None };
-        let entry = |number: usize| (number.to_string().into(), ("ann".into(), claims.clone()));
+        let entry = |number: usize| (number.to_string().into(), (Principal::Anonymous, None));
         let signed = Signed {
             options: Options::parse("sign-method=HS256").unwrap(),
             keys: RwLock::new(Arc::new(Keys::read(Method::Hs256, &[], b"one").unwrap())),
             verified: RwLock::new((0..VERIFIED_MAX).map(entry).collect()),
         };
         let token = signed.sign("bob", 1, 100).unwrap();
-        assert_eq!(&*signed.check(&token, 100).unwrap().user, "bob");
+        assert_eq!(signed.check(&token, 100), Principal::Signed("bob".into(), 1));
         let verified = signed.verified.read();
         assert!(verified.contains_key(token.as_str()) && verified.len() < VERIFIED_MAX);
     }

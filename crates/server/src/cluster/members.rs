@@ -57,16 +57,22 @@ fn log_refused(
 async fn propose(
     permit: &Permit,
     change: ConfChange,
-    strict: impl Fn() -> Result<(), Rejected>,
+    strict: impl Fn(&Core) -> Result<(), Rejected>,
 ) -> Changed {
-    strict()?;
-    permit.confirm_member_change().await?;
-    strict()?;
+    permit.view(&change, |api| strict(api)).await??;
+    let proposal = permit.act(&change, |api| async {
+        strict(api)?;
+        propose_now(api, change.clone()).await
+    });
+    proposal.await
+}
+
+async fn propose_now(core: &Core, change: ConfChange) -> Changed {
     let (kind, id) = (change.r#type().as_str_name(), MemberId(change.node_id()));
-    let changed = permit.member.propose_conf_change(change).await;
+    let changed = core.member.propose_conf_change(change).await;
     if changed.is_ok() {
         logging::info("applied a configuration change through raft")
-            .text("local-member-id", &permit.member.id())
+            .text("local-member-id", &core.member.id())
             .field("raft-conf-change", kind)
             .text("raft-conf-change-node-id", &id)
             .emit();
@@ -80,12 +86,12 @@ pub(crate) async fn add(
     urls: &[String],
     is_learner: bool,
 ) -> Result<(Member, Vec<Member>), Rejected> {
-    let (core, peer_urls) = (&permit.core, membership::addresses(urls)?);
+    let peer_urls = membership::addresses(urls)?;
     // Mixing in the time gives a new ID even if a removed member had the same addresses.
-    let seconds = (core.clock.unix_ms() / 1_000).to_string();
+    let seconds = (permit.pipeline.unix_ns() / 1_000_000_000).to_string();
     let id = worker::bootstrap::member_id(&peer_urls, &seconds);
     let member = Member { id, peer_urls, is_learner, ..Member::default() };
-    let strict = || {
+    let strict = |core: &Core| {
         log_refused(core, "add", id, check(core, |sight| membership::may_add(sight, is_learner)))
     };
     let members = propose(permit, membership::add(&member), strict).await?;
@@ -94,39 +100,44 @@ pub(crate) async fn add(
 
 /// Removes a member.
 pub(crate) async fn remove(permit: &Permit, id: MemberId) -> Changed {
-    let core = &permit.core;
-    let strict =
-        || log_refused(core, "remove", id, check(core, |sight| membership::may_remove(sight, id)));
+    let strict = |core: &Core| {
+        log_refused(core, "remove", id, check(core, |sight| membership::may_remove(sight, id)))
+    };
+    let change = membership::remove(id);
+    // The others may turn this member away before it has received its own removal.
+    let turned_away = permit.read(&change, |api| async move {
+        if id != api.member.id() {
+            return std::future::pending().await;
+        }
+        api.member.removed().await;
+        Ok(api.store.members().into_iter().filter(|member| member.id != id).collect())
+    });
     tokio::select! {
         biased;
-        changed = propose(permit, membership::remove(id), strict) => changed,
-        // The others may turn this member away before it has received its own removal.
-        () = core.member.removed(), if id == core.member.id() => {
-            Ok(core.store.members().into_iter().filter(|member| member.id != id).collect())
-        }
+        changed = propose(permit, change.clone(), strict) => changed,
+        remaining = turned_away => remaining,
     }
 }
 
 /// Changes the peer URLs of a member. As in etcd, the URLs are stored exactly as given.
 pub(crate) async fn update(permit: &Permit, id: MemberId, urls: Vec<String>) -> Changed {
-    propose(permit, membership::update(id, urls), || Ok(())).await
+    propose(permit, membership::update(id, urls), |_| Ok(())).await
 }
 
 /// Promotes a learner. Only the leader knows the learner's progress, so a follower asks the leader.
 pub(crate) async fn promote(permit: &Permit, id: MemberId) -> Changed {
-    let core = &permit.core;
     let promote_here = async {
-        check_promotion(core, id).await?;
-        propose(permit, membership::promote(id), || Ok(())).await
+        permit.read(&membership::promote(id), |api| check_promotion(api, id)).await?;
+        propose(permit, membership::promote(id), |_| Ok(())).await
     };
     match promote_here.await {
         Err(Rejected::NotLeader) => promote_there(permit, id).await,
         Err(error) => {
-            core.metrics.promotion_failed(peer_error_text(&error).to_string());
+            permit.pipeline.metrics().promotion_failed(peer_error_text(&error).to_string());
             Err(error)
         }
         Ok(members) => {
-            core.metrics.promotions.increment();
+            permit.pipeline.metrics().promotions.increment();
             Ok(members)
         }
     }
@@ -160,22 +171,26 @@ pub(crate) async fn check_promotion(core: &Core, id: MemberId) -> Result<(), Rej
 }
 
 async fn promote_there(permit: &Permit, id: MemberId) -> Changed {
-    let (core, token) = (&permit.core, permit.token());
-    let client = client(core)?;
-    let until = Instant::now() + core.options.request_timeout;
+    let (change, token) = (membership::promote(id), permit.caller.token());
+    let client = permit.view(&change, |api| client(api)).await??;
+    let until = Instant::now() + permit.pipeline.options().request_timeout;
     loop {
-        for url in leader_urls(core, until).await? {
+        for url in permit.read(&change, |api| leader_urls(api, until)).await? {
             use peer::client::PromoteError::{NotFound, NotLearner, NotReady, Other};
             // A certificate cannot be forwarded. So a Quorate leader only checks the learner, and
             // this member makes the proposal.
-            if token.is_none() && core.store.auth().is_enabled() {
+            if token.is_none() && !permit.user_name().is_empty() {
                 match client.check_promotion(&url, id, until - Instant::now()).await {
-                    Ok(()) => return propose(permit, membership::promote(id), || Ok(())).await,
+                    Ok(()) => return propose(permit, membership::promote(id), |_| Ok(())).await,
                     Err(NotReady) => return Err(Rejected::LearnerNotReady),
                     Err(_) => {}
                 }
             }
-            match client.promote(&url, id, token, until - Instant::now()).await {
+            // The leader answers a denial like a temporary failure, so this member must decide too.
+            let forwarded = permit.act(&change, |_| async {
+                Ok::<_, Rejected>(client.promote(&url, id, token, until - Instant::now()).await)
+            });
+            match forwarded.await? {
                 Ok(members) => return Ok(members),
                 Err(NotFound) => return Err(Rejected::MemberNotFound),
                 Err(NotLearner) => return Err(Rejected::MemberNotLearner),

@@ -4,6 +4,8 @@
 //! *Contract.* `server/lease/leasehttp/http.go`, `server/etcdserver/corrupt.go`,
 //! `server/etcdserver/api/etcdhttp/peer.go` of etcd v3.7: every code and text.
 
+use std::sync::Arc;
+
 use base::{LeaseId, MemberId, Revision};
 use bytes::Bytes;
 use grpc::method::Method as Rpc;
@@ -21,11 +23,12 @@ use store::auth::need::Judge;
 use store::{ApplyError, Shared};
 
 use super::peer::{PROTOBUF, member_list, refused_promotion};
+use crate::api::Api;
 use crate::audit::{self, Name, Outcome};
 use crate::auth::{Caller, Origin};
 use crate::cluster::{leases, members};
 use crate::cluster_header::{CLUSTER_ID, with_cluster_id};
-use crate::pipeline::{Operation, Permit, Pipeline};
+use crate::pipeline::{Operation, Pipeline};
 
 /// The maximum body size of a request from another member.
 const BODY_BYTES_MAX: usize = 64 * 1024;
@@ -77,12 +80,16 @@ impl Call<'_> {
         self,
         method: Rpc,
         lease: i64,
-        respond: impl FnOnce(Permit) -> F,
+        respond: impl FnOnce(Arc<Api>) -> F,
     ) -> PlainResponse {
         let mut operation = self.operation(method);
-        let admitted = operation.admit(&OfMember(lease), &Bytes::new()).await.cloned();
-        let (response, refusal) = match admitted.map_err(Status::from) {
-            Ok(permit) => (respond(permit).await, None),
+        let served = async {
+            let permit = operation.admit(&OfMember(lease), &Bytes::new()).await?;
+            let respond = |api| async move { Ok::<_, Status>(respond(Arc::clone(api)).await) };
+            permit.act(&OfMember(lease), respond).await
+        };
+        let (response, refusal) = match served.await {
+            Ok(response) => (response, None),
             Err(status) => {
                 (response::error(StatusCode::SERVICE_UNAVAILABLE, &status.message), Some(status))
             }
@@ -109,7 +116,7 @@ pub(super) async fn serve(
             Err(refusal) => refusal,
             Ok(Err(_)) => unreadable(),
             Ok(Ok(LeaseKeepAliveRequest { id })) => {
-                call.run(Rpc::LeaseKeepAlive, id, |permit| renew(permit, LeaseId(id))).await
+                call.run(Rpc::LeaseKeepAlive, id, |api| renew(api, LeaseId(id))).await
             }
         },
         "/leases/internal" => match read(body).await.map(proto::decode::<LeaseInternalRequest>) {
@@ -117,7 +124,7 @@ pub(super) async fn serve(
             Ok(Err(_)) => unreadable(),
             Ok(Ok(body)) => {
                 let asked = body.lease_time_to_live_request.unwrap_or_default();
-                call.run(Rpc::LeaseTimeToLive, asked.id, |permit| time_to_live(permit, asked)).await
+                call.run(Rpc::LeaseTimeToLive, asked.id, |api| time_to_live(api, asked)).await
             }
         },
         "/members/hashkv" if head.method != Method::GET => response::method_not_allowed("GET"),
@@ -128,7 +135,7 @@ pub(super) async fn serve(
             _ => match read(body).await.map(|body| read_revision(&body)) {
                 Err(_) => response::error(StatusCode::BAD_REQUEST, "error reading body"),
                 Ok(None) => unreadable(),
-                Ok(Some(at)) => call.run(Rpc::HashKv, 0, |permit| hash_kv(permit, at)).await,
+                Ok(Some(at)) => call.run(Rpc::HashKv, 0, |api| hash_kv(api, at)).await,
             },
         },
         path if !path.starts_with(PROMOTE) => response::not_found(),
@@ -159,7 +166,7 @@ fn no_lease() -> PlainResponse {
     response::error(StatusCode::NOT_FOUND, "lease not found")
 }
 
-async fn renew(api: Permit, id: LeaseId) -> PlainResponse {
+async fn renew(api: Arc<Api>, id: LeaseId) -> PlainResponse {
     match leases::renew_here(&api, id).await {
         Ok(Some(seconds)) => protobuf(&lease::renewed(id, seconds)),
         Ok(None) => no_lease(),
@@ -167,7 +174,7 @@ async fn renew(api: Permit, id: LeaseId) -> PlainResponse {
     }
 }
 
-async fn time_to_live(api: Permit, body: LeaseTimeToLiveRequest) -> PlainResponse {
+async fn time_to_live(api: Arc<Api>, body: LeaseTimeToLiveRequest) -> PlainResponse {
     match leases::time_to_live_here(&api, LeaseId(body.id), body.keys).await {
         Ok(Some(mut remaining)) => {
             remaining.header = Some(ResponseHeader::default());
@@ -194,7 +201,7 @@ pub(super) fn read_revision(body: &[u8]) -> Option<Revision> {
     }
 }
 
-async fn hash_kv(api: Permit, at: Revision) -> PlainResponse {
+async fn hash_kv(api: Arc<Api>, at: Revision) -> PlainResponse {
     let (hash, revision) = match crate::corruption::hash(&api.core, at).await {
         Ok(hashed) => hashed,
         Err(refused) => {

@@ -9,33 +9,37 @@
 //!
 //! *Invariants.*
 //! 1. An entry point holds a [`Pipeline`], which exposes neither the store nor the member. Only a
-//!    [`Permit`] gives access to them, and only an [`Operation`] issues a permit.
+//!    [`Permit`] lends them, with a check, and only an [`Operation`] issues a permit.
 //! 2. Every operation that has begun gets an audit line, however it ends. The line names the user
 //!    that authorization identified.
 //! 3. Limits are checked after permissions, so limit errors reveal nothing to unauthorized callers.
 //!
 //! *Absent.* Health, metrics and version probes need no user, and are served by `http::Probes`.
 
-mod authorize;
 mod local;
 mod observe;
 mod operation;
 mod permit;
+mod watchers;
+mod write;
 
 use std::sync::Arc;
 
-use base::{ClusterId, MemberId};
+use base::{ClusterId, MemberId, RequestIds};
+use proto::etcdserverpb::ResponseHeader;
 use telemetry::metrics::Metrics;
 use telemetry::trace::slow;
 use tokio::sync::watch;
 
 use crate::api::Api;
+use crate::auth::Authenticator;
 use crate::core::{Options, Phase};
 use crate::pool::Pool;
 
-pub(crate) use authorize::{Authority, Verdict};
-pub(crate) use operation::Operation;
-pub(crate) use permit::Permit;
+pub(crate) use operation::{Authority, Operation, Verdict};
+pub(crate) use permit::{Permit, V2Check};
+pub(crate) use watchers::WatchPermit;
+pub(crate) use write::{answer, check_plan};
 
 /// The part of the server that an entry point may use before a request is admitted.
 #[derive(Clone)]
@@ -52,6 +56,14 @@ impl Pipeline {
 
     pub(crate) fn metrics(&self) -> &Metrics {
         &self.0.metrics
+    }
+
+    pub(crate) fn authenticator(&self) -> &Authenticator {
+        &self.0.auth
+    }
+
+    pub(crate) fn lease_ids(&self) -> &RequestIds {
+        &self.0.lease_ids
     }
 
     /// The pool for short jobs.
@@ -88,6 +100,11 @@ impl Pipeline {
         self.0.keepalive_streams.subscribe()
     }
 
+    /// A guard that delays a stop until the key of a lock's waiter is retained or deleted.
+    pub(crate) fn lock_guard(&self) -> watch::Receiver<()> {
+        self.0.guarded_keys.subscribe()
+    }
+
     pub(crate) fn has_leader(&self) -> bool {
         let status = self.0.member.status();
         status.leader != MemberId::NONE || status.is_electing
@@ -99,6 +116,11 @@ impl Pipeline {
 
     pub(crate) fn cluster_id(&self) -> ClusterId {
         self.0.member.cluster_id()
+    }
+
+    /// A response header with revision 0.
+    pub(crate) fn header(&self) -> ResponseHeader {
+        ResponseHeader { revision: 0, ..self.0.header() }
     }
 
     /// The current time in nanoseconds since the Unix epoch.

@@ -10,14 +10,12 @@ use crate::top::{Client, Scope};
 impl Permit {
     /// The sender of the request, as authorization identified it.
     pub(super) fn client(&self) -> Client<'_> {
-        let user = self.auth_info.as_ref().map(|auth_info| &auth_info.user);
-        let user = user.or(self.caller.admitted_user()).map(|user| &**user);
-        Client { user, caller: &self.caller }
+        Client { user: self.grant.principal.user().map(|user| &**user), caller: &self.caller }
     }
 
     /// Counts the caller's traffic. Call this only if `top` is active.
     pub(crate) fn record_traffic(&self, accesses: &[Access<'_>]) {
-        self.top.record(self.client(), accesses);
+        self.pipeline.0.top.record(self.client(), accesses);
     }
 
     /// The caller's user name. Empty while authentication is disabled.

@@ -3,16 +3,27 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use grpc::method::{Kind, Method};
+use grpc::method::Method;
 use node::requests::Rejected;
+use node::requests::authorization::{Grant, Purpose};
 use node::requests::plan::{Refusal, Request};
+use peer::BoxFuture;
 
-use super::authorize::{Authority, Verdict, authorize};
-use super::{Permit, Pipeline};
+use super::write::{check_plan, plan};
+use super::{Permit, Pipeline, V2Check, WatchPermit};
+use crate::api::Api;
 use crate::audit::{Name, Outcome, Record};
 use crate::auth::Caller;
 use crate::limits::Meter;
 use crate::top::access::Finished;
+
+/// Checks a password: that of a login, or that of a v2 user.
+pub(crate) trait Authority: Sync {
+    fn authorize<'a>(&'a self, api: &'a Api, caller: &'a Caller) -> BoxFuture<'a, Verdict>;
+}
+
+/// The user that a valid password names, and whether the request is permitted.
+pub(crate) type Verdict = (Arc<str>, Result<Option<V2Check>, Rejected>);
 
 /// The state of a request from its arrival until its audit line is written.
 pub(crate) struct Operation {
@@ -20,15 +31,14 @@ pub(crate) struct Operation {
     permit: Permit,
     name: Name,
     record: Option<Box<Record>>,
-    authority_user: Option<Arc<str>>,
     /// The account that the response is charged to, if the user has a rate limit.
     meter: Option<Meter>,
 }
 
 impl Operation {
     pub(crate) fn new(pipeline: Pipeline, caller: Caller, name: Name) -> Self {
-        let permit = Permit { pipeline, caller, auth_info: None, checked_at: 0 };
-        Self { permit, name, record: None, authority_user: None, meter: None }
+        let permit = Permit { pipeline, caller, grant: Grant::default(), v2_check: None };
+        Self { permit, name, record: None, meter: None }
     }
 
     /// Creates another operation for the same caller, for one request within a stream.
@@ -44,12 +54,6 @@ impl Operation {
         &self.permit.caller
     }
 
-    /// The user that the [`Authority`] identified, such as a v2 user. A v3 user of the same request
-    /// is a different account, even if it has the same name.
-    pub(crate) fn authority_user(&self) -> Option<&Arc<str>> {
-        self.authority_user.as_ref()
-    }
-
     pub(crate) fn method(&self) -> Method {
         self.name.method
     }
@@ -61,10 +65,12 @@ impl Operation {
         message: &Bytes,
     ) -> Result<&Permit, Rejected> {
         let api = &self.permit.pipeline.0;
-        self.permit.checked_at = api.store.auth().changes();
-        let is_guarded =
-            api.auditor.is_some() || api.limits.is_some() || api.store.auth().is_enabled();
-        if !is_guarded && self.permit.plan(request).is_ok() {
+        if api.auditor.is_none()
+            && api.limits.is_none()
+            && let Some(grant) = Grant::while_disabled(&api.store)
+            && plan(api, request).is_ok()
+        {
+            self.permit.grant = grant;
             return Ok(&self.permit);
         }
         Box::pin(self.admit_by(None, request, message)).await
@@ -78,34 +84,31 @@ impl Operation {
         message: &Bytes,
     ) -> Result<&Permit, Rejected> {
         self.begin(request, message);
-        self.permit.checked_at = self.permit.store.auth().changes();
-        let planned = self.permit.plan(request);
-        let Verdict { user, result } = match &planned {
+        let planned = plan(&self.permit.pipeline.0, request);
+        let (user, result) = match &planned {
             // As in etcd, a malformed request fails validation before any permission is checked.
-            Err(Refusal::Because(reason)) => {
-                Verdict { user: self.presented_user(), result: Err(reason.clone()) }
-            }
+            Err(Refusal::Because(reason)) => (self.permit.presented_user(), Err(reason.clone())),
             _ => self.authorize(authority, request).await,
         };
         if let Some(record) = &mut self.record {
             record.user = Arc::clone(&user);
         }
-        let permit = &self.permit;
-        if let Some(limits) = &permit.limits {
+        let api = &self.permit.pipeline.0;
+        if let Some(limits) = &api.limits {
             let payer = self.payer(user, request, result.is_ok());
             match &result {
-                Ok(()) => self.meter = limits.pace(permit, &payer, request, message.len()).await?,
-                Err(_) => limits.slow_refusal(permit, &payer, request).await,
+                Ok(()) => self.meter = limits.pace(api, &payer, request, message.len()).await?,
+                Err(_) => limits.slow_refusal(api, &payer, request).await,
             }
         }
         result?;
-        if let Err(refusal) = planned {
-            return Err(permit.refuse(refusal).await);
+        if planned.is_err() {
+            check_plan(api, request).await?;
         }
-        if let (Some(auditor), Some(record)) = (&permit.auditor, &mut self.record) {
+        if let (Some(auditor), Some(record)) = (&api.auditor, &mut self.record) {
             auditor.approve(record).await?;
         }
-        Ok(permit)
+        Ok(&self.permit)
     }
 
     /// Admits a request with an unbounded stream of responses, such as a new watcher. The audit
@@ -121,16 +124,17 @@ impl Operation {
         admitted
     }
 
-    /// Admits a bidirectional stream, whose requests must then be admitted one by one through
-    /// [`Self::sibling`]. Returns `None` for any other kind of call.
-    pub(crate) fn admit_stream(&self) -> Option<&Permit> {
-        (self.name.method.info().kind == Kind::BidiStream).then_some(&self.permit)
+    /// Opens a watch stream, whose watchers are then admitted one by one through [`Self::sibling`].
+    pub(crate) fn open_watch(&self) -> Option<(Arc<Api>, WatchPermit)> {
+        let (api, permit) = (Arc::clone(&self.pipeline().0), self.permit.clone());
+        let permit = WatchPermit { permit, checked_at: api.store.auth().changes() };
+        (self.name.method == Method::Watch).then_some((api, permit))
     }
 
     /// Starts the audit record. An entry point calls this directly for a request that it rejects
     /// itself.
     pub(crate) fn begin(&mut self, request: &dyn Request, message: &Bytes) {
-        if self.permit.auditor.is_some() {
+        if self.pipeline().0.auditor.is_some() {
             let record = Record::new(self.name, &self.permit.caller, request, message);
             self.record = Some(Box::new(record));
         }
@@ -138,7 +142,7 @@ impl Operation {
 
     /// Starts the audit record for a stream that is rejected before its first request.
     pub(crate) fn begin_without_request(&mut self) {
-        if self.permit.auditor.is_some() {
+        if self.pipeline().0.auditor.is_some() {
             self.record = Some(Box::new(Record::of_caller(self.name, &self.permit.caller)));
         }
     }
@@ -147,31 +151,21 @@ impl Operation {
         &mut self,
         authority: Option<&dyn Authority>,
         request: &dyn Request,
-    ) -> Verdict {
-        let (api, caller) = (&self.permit.pipeline.0, &self.permit.caller);
-        let first = match authority {
-            Some(authority) => {
-                let verdict = authority.authorize(api, caller).await;
-                self.authority_user = Some(Arc::clone(&verdict.user));
-                verdict
+    ) -> (Arc<str>, Result<(), Rejected>) {
+        let (permit, mut user) = (&mut self.permit, None);
+        if let Some(authority) = authority {
+            match authority.authorize(&permit.pipeline.0, &permit.caller).await {
+                (name, Ok(check)) => (user, permit.v2_check) = (Some(name), check),
+                (name, Err(reason)) => return (name, Err(reason)),
             }
-            None if request.ignores_credentials() => {
-                Verdict { user: self.presented_user(), result: Ok(()) }
-            }
-            None => Verdict { user: Arc::default(), result: Ok(()) },
-        };
-        if first.result.is_err() || request.ignores_credentials() {
-            return first;
         }
-        let Verdict { user, result } = authorize(api, caller, request).await;
-        let user = if user.is_empty() { first.user } else { user };
-        Verdict { user, result: result.map(|auth_info| self.permit.auth_info = auth_info) }
-    }
-
-    /// The user that the caller's token or certificate names, for requests without a permission
-    /// check.
-    fn presented_user(&self) -> Arc<str> {
-        self.permit.auth.known_user(&self.permit, &self.permit.caller)
+        let result = permit.authorize_with(request, Purpose::Serve, &mut None).await;
+        let result = result.map(|it| permit.grant = it);
+        let v3_user = match permit.grant.principal.user() {
+            None if user.is_none() || result.is_err() => Some(permit.presented_user()),
+            admitted => admitted.cloned(),
+        };
+        (v3_user.filter(|name| !name.is_empty()).or(user).unwrap_or_default(), result)
     }
 
     /// The user whose rate limit applies. A login with the correct password is charged to the user
@@ -193,7 +187,7 @@ impl Operation {
 
     /// Offers a unary request that has ended to the viewers of the slowest requests.
     pub(crate) fn record_duration(&self, request: &Finished<'_>) {
-        self.permit.top.record_duration(self.permit.client(), request);
+        self.pipeline().0.top.record_duration(self.permit.client(), request);
     }
 
     /// The audit record, so that a handler can add facts that are known only after execution.
@@ -210,11 +204,12 @@ impl Operation {
 
     /// Writes the audit line, unless it has already been written.
     pub(crate) fn end(&mut self, outcome: &Outcome<'_>) {
-        if let (Some(mut record), Some(auditor)) = (self.record.take(), &self.permit.auditor) {
+        if let (Some(mut record), Some(auditor)) = (self.record.take(), &self.pipeline().0.auditor)
+        {
             // The user is unset if the operation ended before authorization, or if authentication
             // was enabled afterwards.
             if record.user.is_empty() && record.name.is_v3() {
-                record.user = self.presented_user();
+                record.user = self.permit.presented_user();
             }
             auditor.end(&record, outcome);
         }

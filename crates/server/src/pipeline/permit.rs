@@ -1,355 +1,237 @@
-//! A permit proves that a request was admitted, and provides the methods to execute the request.
+//! A permit proves that a request was admitted, and is a handler's only way to the member's state.
 //!
-//! *Invariants.*
-//! 1. A response never comes from a state that is newer than the last check of the reader's
-//!    permissions.
-//! 2. A streaming or waiting call belongs to the user who started it. The token is checked once,
-//!    and the user's permissions are checked again whenever users or roles change.
-//! 3. A change that needs root or access to keys is never permitted just because this member lags.
-//!    If applying its entry could overlook a missing permission, the member waits for a read index
-//!    and checks again before it proposes.
+//! *Invariants.* Each method that lends that state checks the caller: `read` and `view` afterwards,
+//! `act` before, and `stream` throughout. `request` is the admitted request, or a step of a long
+//! call.
 
-use std::ops::Deref;
+use std::pin::pin;
 use std::sync::Arc;
 
 use grpc::Status;
-use node::requests::plan::{self, Entry, Refusal, Request, Standing, Way};
-use node::requests::reclaim::alarm_request;
-use node::requests::{Code, Rejected};
-use proto::etcdserverpb::alarm_request::AlarmAction;
-use proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
-use store::auth::need::Judge;
-use store::auth::{Need, Readable};
-use store::{ApplyError, Response};
+use node::requests::Rejected;
+use node::requests::authorization::{Decision, Grant, Principal, Purpose, decide};
+use node::requests::plan::{Request, Way};
+use peer::BoxFuture;
+use store::auth::Readable;
 
 use super::Pipeline;
-use super::authorize::authorize;
 use crate::api::Api;
-use crate::auth::{AuthInfo, Caller};
-use crate::top::access;
+use crate::auth::Caller;
 
-/// A type-erased request for the raft log. The code that waits for the result is then compiled once
-/// instead of once per request type, which shortens the build.
-pub(crate) trait Proposal: Request + Send {
-    /// Builds the log entry from a copy of the request.
-    fn entry(&self) -> InternalRaftRequest;
+/// Checks that a v2 user still has the permission for an admitted request.
+pub(crate) type V2Check = Arc<dyn Fn(&Api) -> bool + Send + Sync>;
 
-    /// Builds the log entry without copying the request.
-    fn into_entry(self: Box<Self>) -> InternalRaftRequest;
-}
-
-impl<E: Entry> Proposal for E {
-    fn entry(&self) -> InternalRaftRequest {
-        self.clone().into_entry()
-    }
-
-    fn into_entry(self: Box<Self>) -> InternalRaftRequest {
-        Entry::into_entry(*self)
-    }
-}
-
-/// Any change of members, whichever API it came through.
-struct MemberChange;
-
-impl Request for MemberChange {
-    fn way(&self) -> Way {
-        Way::Propose
-    }
-
-    fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
-        judge(Need::Root)
-    }
-}
-
-/// Whether applying the entry of a request could overlook a missing permission. As in etcd,
-/// applying notices a revoked token only when it checks a permission for keys, and it does not
-/// check compactions and alarms at all.
-fn is_decided_here(request: &dyn Request, has_user: bool) -> bool {
-    let mut is_decided = false;
-    let needs_no_keys = request.needs(&mut |need| {
-        match need {
-            Need::Keys(..) => return Err(ApplyError::PermissionDenied),
-            Need::Root => is_decided = true,
-            Need::Leased(..) => is_decided |= has_user,
-            _ => {}
-        }
-        Ok(())
-    });
-    needs_no_keys.is_ok() && is_decided
-}
-
-/// How often a request is checked or proposed again because users or roles changed meanwhile.
-const STALE_TRIES_MAX: usize = 8;
+type Decided = Result<Grant, Rejected>;
 
 /// Access to the store and the member on behalf of an admitted caller.
 #[derive(Clone)]
 pub(crate) struct Permit {
-    pub(super) pipeline: Pipeline,
-    pub(super) caller: Caller,
-    /// The authorized user, or `None` while authentication is disabled.
-    pub(super) auth_info: Option<AuthInfo>,
-    /// The count of user and role changes, read just before the permission check.
-    pub(super) checked_at: u64,
-}
-
-impl Deref for Permit {
-    type Target = Arc<Api>;
-
-    fn deref(&self) -> &Arc<Api> {
-        &self.pipeline.0
-    }
+    pub(crate) pipeline: Pipeline,
+    pub(crate) caller: Caller,
+    pub(super) grant: Grant,
+    pub(super) v2_check: Option<V2Check>,
 }
 
 impl Permit {
-    /// A permit for a long call of `user`, who is anonymous if the name is empty.
-    #[cfg(test)]
-    pub(crate) fn of(api: &Arc<Api>, user: &str) -> Self {
-        let origin = crate::auth::Origin::new(net::RemoteAddress::Unix, None);
-        let user = AuthInfo { user: user.into(), revision: u64::MAX, ..AuthInfo::default() };
-        let caller = Caller::new(origin, &http::HeaderMap::new()).admitted_as(&user);
-        Self { pipeline: Pipeline::new(Arc::clone(api)), caller, auth_info: None, checked_at: 0 }
-    }
-
-    /// The caller's token, to be forwarded to the leader.
-    pub(crate) fn token(&self) -> Option<&str> {
-        self.caller.token()
-    }
-
-    /// Returns a permit for a streaming or waiting call. The permit stays bound to the same user
-    /// after the token expires or becomes stale.
+    /// Returns a permit for a streaming or waiting call, which outlives its token.
     pub(crate) fn for_long_call(&self) -> Self {
-        let caller = match &self.auth_info {
-            Some(auth_info) => self.caller.admitted_as(auth_info),
-            None => self.caller.clone(),
-        };
-        Self {
-            pipeline: self.pipeline.clone(),
-            caller,
-            auth_info: None,
-            checked_at: self.checked_at,
-        }
+        Self { grant: self.grant.for_long_call(), ..self.clone() }
     }
 
-    /// Checks the caller's current permissions for a request.
-    pub(crate) async fn authorize(&self, request: &dyn Request) -> Result<(), Rejected> {
-        Box::pin(authorize(self, &self.caller, request)).await.result.map(drop)
-    }
-
-    /// Checks the caller's current permissions for a request, and returns the keys that the caller
-    /// may read.
-    pub(crate) async fn readable(&self, request: &dyn Request) -> Result<Readable, Rejected> {
-        for _ in 0..STALE_TRIES_MAX {
-            let auth_info = Box::pin(authorize(self, &self.caller, request)).await.result?;
-            let Some(auth_info) = auth_info else { return Ok(Readable::ALL) };
-            match self.store.auth().read(|auth| auth.readable(auth_info.identity())) {
-                // Users or roles have just changed. A JWT would fail again.
-                Err(ApplyError::AuthOldRevision) if !auth_info.is_signed => {}
-                result => return Ok(result?),
-            }
-        }
-        Err(Rejected::AuthOldRevision)
-    }
-
-    /// Checks the admitted request again if users or roles have changed since the admission.
-    pub(crate) async fn recheck(&self, request: &dyn Request) -> Result<(), Rejected> {
-        if self.is_current() { Ok(()) } else { self.authorize(request).await }
-    }
-
-    /// The count of user and role changes that the admission took into account.
-    pub(crate) fn checked_at(&self) -> u64 {
-        self.checked_at
-    }
-
-    /// Whether a permit for a long call has no user, because authentication was disabled.
-    pub(crate) fn is_anonymous(&self) -> bool {
-        self.caller.admitted_user().is_none()
-    }
-
-    /// Whether the user of a long call may have lost permissions after this count of changes.
-    pub(crate) fn has_changed_since(&self, changes: u64) -> bool {
-        let user = self.caller.admitted_user().map_or("", |user| user);
-        self.store.auth().read(|auth| auth.has_changed_for(user, changes))
-    }
-
-    /// Whether users and roles are unchanged since the admission.
-    fn is_current(&self) -> bool {
-        self.store.auth().changes() == self.checked_at
-    }
-
-    /// Waits until this member's state is recent enough for the admitted request, then rechecks
-    /// permissions.
-    pub(crate) async fn catch_up(&self, request: &dyn Request) -> Result<(), Rejected> {
-        if request.way() == Way::ConfirmedView {
-            self.read_index().await?;
-        }
-        self.recheck(request).await
-    }
-
-    /// Runs `work`, and fails if the caller loses permission for `request` before the work is done.
-    pub(crate) async fn while_permitted<T>(
-        &self,
+    /// Reads from a state that is as new as the request's plan requires.
+    pub(crate) async fn read<'a, T, E: From<Rejected>, F: Future<Output = Result<T, E>>>(
+        &'a self,
         request: &dyn Request,
-        work: impl Future<Output = Result<T, Status>>,
-    ) -> Result<T, Status> {
-        let mut rights = self.rights.clone();
-        let revoked = async {
-            while rights.changed().await.is_ok() {
-                if let Err(reason) = self.authorize(request).await {
-                    return Some(reason);
-                }
-            }
-            None
-        };
-        let result = tokio::select! {
-            biased;
-            result = work => result?,
-            Some(reason) = Box::pin(revoked) => return Err(reason.into()),
-        };
-        self.authorize(request).await?;
-        Ok(result)
-    }
-
-    /// Validates a request and checks the space quota.
-    pub(super) fn plan(&self, request: &dyn Request) -> Result<Way, Refusal> {
-        plan::plan(request, &Standing { store: &self.store, txn_ops_max: self.options.txn_ops_max })
-    }
-
-    /// Converts a refusal to the error for the client. Exceeding the quota also raises the
-    /// `NOSPACE` alarm.
-    pub(super) async fn refuse(&self, refusal: Refusal) -> Rejected {
-        match refusal {
-            Refusal::Because(reason) => reason,
-            Refusal::NoSpace => {
-                // The request is rejected even if raising the alarm fails.
-                drop(self.propose(alarm_request(AlarmAction::Activate, self.member.id())).await);
-                Rejected::NoSpace
-            }
+        read: impl FnOnce(&'a Arc<Api>) -> F,
+    ) -> Result<T, E> {
+        if request.way() == Way::ConfirmedView {
+            self.pipeline.0.read_index().await?;
         }
-    }
-
-    /// Validates one step of the admitted request and checks the space quota for that step.
-    pub(crate) async fn check_step(&self, request: &dyn Request) -> Result<(), Rejected> {
-        match self.plan(request) {
-            Ok(_) => Ok(()),
-            Err(refusal) => Err(Box::pin(self.refuse(refusal)).await),
+        let result = read(&self.pipeline.0).await;
+        if !self.holds(request, Purpose::Serve) {
+            self.authorize(request, Purpose::Serve).await?;
         }
-    }
-
-    /// Checks and proposes a write that is one step of the admitted request, such as creating a
-    /// lock's key.
-    pub(crate) async fn write_step<E: Entry>(&self, request: E) -> Result<E::Response, Status> {
-        self.authorize(&request).await?;
-        self.check_step(&request).await?;
-        self.write(request).await
-    }
-
-    /// Proposes the admitted request, and waits for its response.
-    pub(crate) async fn write<E: Entry>(&self, request: E) -> Result<E::Response, Status> {
-        let response = self.execute(Box::new(request)).await?;
-        self.answer::<E>(response)
-    }
-
-    /// Proposes a request of any type. [`Self::answer`] converts the result to the matching
-    /// response type.
-    pub(crate) async fn execute(&self, request: Box<dyn Proposal>) -> Result<Response, Rejected> {
-        let is_guarded = self.limits.is_some() || self.store.auth().is_enabled();
-        if is_guarded || self.top.is_active() || is_decided_here(&*request, false) {
-            return Box::pin(self.propose_and_count(&*request)).await;
-        }
-        self.propose(request.into_entry()).await
-    }
-
-    async fn propose_and_count(&self, request: &dyn Proposal) -> Result<Response, Rejected> {
-        let response = self.propose_within_limits(request).await?;
-        if self.top.is_active() {
-            self.record_traffic(&access::of_entry(&request.entry(), &response));
-        }
-        Ok(response)
-    }
-
-    async fn propose_within_limits(&self, request: &dyn Proposal) -> Result<Response, Rejected> {
-        let Some(limits) = &self.limits else { return self.propose_as_user(request).await };
-        let reservation = limits.reserve_space(self, request).await?;
-        let result = self.propose_as_user(request).await;
-        reservation.finish();
         result
     }
 
-    /// Proposes with the caller's identity, so that permissions are checked again when the entry is
-    /// applied.
-    async fn propose_as_user(&self, request: &dyn Proposal) -> Result<Response, Rejected> {
-        let mut admitted = self.auth_info.clone().filter(|_| self.is_current());
-        let mut has_caught_up = false;
-        for _ in 0..STALE_TRIES_MAX {
-            let auth_info = match admitted.take() {
-                None => authorize(self, &self.caller, request).await.result?,
-                admitted => admitted,
-            };
-            if !has_caught_up && is_decided_here(request, auth_info.is_some()) {
-                self.catch_up_for_proposal().await?;
-                has_caught_up = true;
-                continue;
-            }
-            let Some(auth_info) = auth_info else { return self.propose(request.entry()).await };
-            let header = RequestHeader {
-                username: auth_info.user.to_string(),
-                auth_revision: auth_info.revision,
-                ..RequestHeader::default()
-            };
-            let entry = InternalRaftRequest { header: Some(header), ..request.entry() };
-            match self.propose(entry).await {
-                // The entry had no effect, so retry. A JWT contains its auth revision and would
-                // fail again.
-                Err(Rejected::AuthOldRevision) if !auth_info.is_signed => {}
-                result => return result,
-            }
+    /// Like [`Self::read`], for a read that does not wait.
+    pub(crate) async fn view<T>(
+        &self,
+        request: &dyn Request,
+        read: impl FnOnce(&Api) -> T,
+    ) -> Result<T, Rejected> {
+        self.read(request, |api| std::future::ready(Ok(read(api)))).await
+    }
+
+    /// Makes a change for which no log entry names the user.
+    pub(crate) async fn act<'a, T, E: From<Rejected>, F: Future<Output = Result<T, E>>>(
+        &'a self,
+        request: &dyn Request,
+        change: impl FnOnce(&'a Arc<Api>) -> F,
+    ) -> Result<T, E> {
+        if !self.holds(request, Purpose::Change) {
+            self.authorize(request, Purpose::Change).await?;
         }
-        Err(Rejected::AuthOldRevision)
+        change(&self.pipeline.0).await
     }
 
-    /// Catches up with the cluster, and checks that the caller may still change members. The entry
-    /// of such a change names no user.
-    pub(crate) async fn confirm_member_change(&self) -> Result<(), Rejected> {
-        self.catch_up_for_proposal().await?;
-        self.recheck(&MemberChange).await
-    }
-
-    /// Waits for a read index. A timeout gives the error of a proposal that has found no leader,
-    /// which tells the client that it is safe to retry.
-    async fn catch_up_for_proposal(&self) -> Result<(), Rejected> {
-        match self.bounded_read_index().await {
-            Err(Rejected::Timeout) => Err(Rejected::DeadlineExceeded),
-            result => result,
+    /// Runs work that waits or sends data. It pauses for a check whenever users or roles change.
+    pub(crate) async fn stream<'a, T, F: Future<Output = Result<T, Status>>>(
+        &'a self,
+        request: &dyn Request,
+        work: impl FnOnce(&'a Arc<Api>) -> F,
+    ) -> Result<T, Status> {
+        let (mut rights, mut work) = (self.pipeline.0.rights.clone(), pin!(work(&self.pipeline.0)));
+        loop {
+            let result = tokio::select! {
+                biased;
+                Ok(()) = rights.changed() => None,
+                result = &mut work => Some(result?),
+            };
+            self.authorize(request, Purpose::Serve).await?;
+            if let Some(result) = result {
+                return Ok(result);
+            }
         }
     }
 
-    /// Extracts the response for a request of type `E`, and fills in its header.
-    pub(crate) fn answer<E: Entry>(&self, response: Response) -> Result<E::Response, Status> {
-        let kind = response.kind();
-        let Some(mut own) = E::answer(response) else {
-            // The store returned the wrong response type, which is a bug.
-            let text = format!("internal error: unexpected response type {kind}");
-            return Err(Status::new(Code::Internal, text));
-        };
-        self.fill(E::header(&mut own));
-        Ok(own)
+    /// Checks a request that filters keys, and returns the keys that the caller may read now.
+    pub(crate) async fn readable(&self, request: &dyn Request) -> Result<Readable, Rejected> {
+        let principal = self.authorize(request, Purpose::Serve).await?.principal;
+        let auth = self.pipeline.0.store.auth();
+        auth.read(|auth| Ok(auth.readable(principal.identity(auth, request)?)?))
+    }
+
+    pub(super) fn holds(&self, request: &dyn Request, purpose: Purpose) -> bool {
+        self.v2_check.is_none() && self.grant.holds(&self.pipeline.0.store, request, purpose)
+    }
+
+    /// Checks a request. The future is boxed, so that those of frequent calls stay small.
+    pub(super) fn authorize<'a>(
+        &'a self,
+        request: &'a dyn Request,
+        purpose: Purpose,
+    ) -> BoxFuture<'a, Decided> {
+        Box::pin(async move { self.authorize_with(request, purpose, &mut None).await })
+    }
+
+    /// Asks for a decision, and catches up with the cluster if the decision requires that.
+    pub(super) async fn authorize_with(
+        &self,
+        request: &dyn Request,
+        purpose: Purpose,
+        read_index: &mut Option<Result<(), Rejected>>,
+    ) -> Decided {
+        let api = &self.pipeline.0;
+        loop {
+            if let Some(result) = self.decide(request, purpose, read_index.as_ref()) {
+                return result;
+            }
+            *read_index = Some(api.bounded_read_index().await.map_err(|error| match error {
+                // The error of a proposal without a leader, which is safe to retry.
+                Rejected::Timeout if request.way() == Way::Propose => Rejected::DeadlineExceeded,
+                error => error,
+            }));
+        }
+    }
+
+    /// Returns `None` if the decision needs a read index.
+    pub(super) fn decide(
+        &self,
+        request: &dyn Request,
+        purpose: Purpose,
+        read_index: Option<&Result<(), Rejected>>,
+    ) -> Option<Decided> {
+        let api = &self.pipeline.0;
+        if self.v2_check.as_ref().is_some_and(|permits| !permits(api)) {
+            return Some(Err(Rejected::V2PermissionDenied));
+        }
+        let open = Grant::while_disabled(&api.store);
+        if let Some(grant) = open.filter(|grant| grant.holds(&api.store, request, purpose)) {
+            return Some(Ok(grant));
+        }
+        match decide(&api.store, self.principal(), request, purpose, read_index) {
+            Decision::Allow(grant) => Some(Ok(grant)),
+            Decision::CatchUp => None,
+            Decision::Deny(reason, need) => {
+                api.auth.log_denial(&self.caller, &self.presented_user(), &reason, need.as_deref());
+                Some(Err(reason))
+            }
+        }
+    }
+
+    /// The principal of the admission. Without one, the credentials have not been verified yet.
+    fn principal(&self) -> Principal {
+        match &self.grant.principal {
+            Principal::Anonymous => self.pipeline.0.auth.verify(&self.pipeline.0, &self.caller),
+            admitted => admitted.clone(),
+        }
+    }
+
+    /// The user that the caller's valid credentials name, for the logs and the limits.
+    pub(super) fn presented_user(&self) -> Arc<str> {
+        let auth = self.pipeline.0.store.auth();
+        let principal = auth.is_enabled().then(|| self.principal());
+        let valid = principal.filter(|it| !auth.read(|auth| it.has_ended(auth)));
+        valid.and_then(|it| it.user().cloned()).unwrap_or_default()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use proto::etcdserverpb::{
+        AuthDisableRequest, AuthEnableRequest, AuthRoleGetRequest, AuthUserGetRequest,
+        SnapshotRequest,
+    };
 
     use super::*;
-    use crate::tests::{enable_auth, put, while_roles_change, with_member};
+    use crate::auth::Origin;
+    use crate::tests::{apply, enable_auth, poll_once, put, with_member};
+
+    impl Permit {
+        /// A permit for a long call of `user`, who is anonymous if the name is empty.
+        pub(crate) fn of(api: &Arc<Api>, user: &str) -> Self {
+            let origin = Origin::new(net::RemoteAddress::Unix, None);
+            let (caller, mut grant) = (Caller::new(origin, &<_>::default()), Grant::default());
+            if !user.is_empty() {
+                grant.principal = Principal::named(&api.store, user.into());
+            }
+            Self { pipeline: Pipeline::new(Arc::clone(api)), caller, grant, v2_check: None }
+        }
+    }
 
     #[tokio::test]
-    async fn a_write_fails_only_while_roles_keep_changing() {
+    async fn users_and_roles_are_not_shown_if_the_permission_ends_before_they_are_read() {
         with_member(<_>::default(), async |api| {
             enable_auth(api).await;
-            let permit = Permit::of(api, "root");
-            let ended = while_roles_change(api, permit.write(put("a"))).await;
-            assert_eq!(ended, (Err(Rejected::AuthOldRevision.into()), STALE_TRIES_MAX));
-            permit.write(put("a")).await.unwrap();
+            let (user, role) = (AuthUserGetRequest::default(), AuthRoleGetRequest::default());
+            for request in [&user as &dyn Request, &role] {
+                apply(api, AuthDisableRequest {}).await;
+                let grant = Grant::while_disabled(&api.store).unwrap();
+                let permit = Permit { grant, ..Permit::of(api, "") };
+                let read = permit.read(request, |api| async move {
+                    apply(api, AuthEnableRequest {}).await;
+                    Ok(api.store.auth().read(store::auth::Auth::users))
+                });
+                assert_eq!(read.await, Err(Rejected::UserEmpty));
+            }
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_stream_sends_nothing_after_its_permission_has_ended() {
+        with_member(<_>::default(), async |api| {
+            let (permit, (resume, paused)) = (Permit::of(api, ""), tokio::sync::oneshot::channel());
+            let mut stream = pin!(permit.stream(&SnapshotRequest {}, |_| async {
+                assert!(paused.await.is_err(), "the stream has continued");
+                Ok(())
+            }));
+            assert!(poll_once(stream.as_mut()).is_pending());
+            enable_auth(api).await;
+            apply(api, put("secret")).await;
+            resume.send(()).unwrap();
+            assert_eq!(stream.await, Err(Rejected::UserEmpty.into()));
         })
         .await;
     }

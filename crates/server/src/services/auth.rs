@@ -22,9 +22,7 @@ use crate::pipeline::{Authority, Verdict};
 /// A login request is authorized by its own password.
 impl Authority for AuthenticateRequest {
     fn authorize<'a>(&'a self, api: &'a Api, _: &'a Caller) -> BoxFuture<'a, Verdict> {
-        Box::pin(async {
-            Verdict { user: Default::default(), result: api.auth.check_login(api, self).await }
-        })
+        Box::pin(async { (<_>::default(), api.auth.check_login(api, self).await.map(|()| None)) })
     }
 }
 
@@ -33,25 +31,28 @@ pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResp
     match call.method() {
         Method::AuthEnable => {
             let (permit, request) = call.open::<AuthEnableRequest>(message).await?;
-            permit.auth.check_enable(permit)?;
+            permit.view(&request, |api| api.auth.check_enable(api)).await??;
             Ok(EncodedResponse::of(&permit.write(request).await?))
         }
         Method::AuthDisable => call.write::<AuthDisableRequest>(message).await,
         Method::Authenticate => {
             let request: AuthenticateRequest = call.decode(&message)?;
             let permit = call.operation.admit_by(Some(&request), &request, &message).await?;
-            let mut response = permit.auth.log_in(permit, request).await?;
-            permit.fill(&mut response.header);
-            Ok(EncodedResponse::of(&response))
+            let log_in = permit.act(&request, |api| async {
+                let mut response = api.auth.log_in(api, request.clone()).await?;
+                api.fill(&mut response.header);
+                Ok(EncodedResponse::of(&response))
+            });
+            log_in.await
         }
         Method::UserAdd => {
             let (permit, mut request) = call.open::<AuthUserAddRequest>(message).await?;
-            permit.auth.hash_new(&mut request).await?;
+            permit.pipeline.authenticator().hash_new(&mut request).await?;
             Ok(EncodedResponse::of(&permit.write(request).await?))
         }
         Method::UserChangePassword => {
             let (permit, mut request) = call.open::<AuthUserChangePasswordRequest>(message).await?;
-            permit.auth.hash_changed(&mut request).await?;
+            permit.pipeline.authenticator().hash_changed(&mut request).await?;
             Ok(EncodedResponse::of(&permit.write(request).await?))
         }
         Method::UserDelete => call.write::<AuthUserDeleteRequest>(message).await,
@@ -63,48 +64,36 @@ pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResp
         Method::RoleRevokePermission => {
             call.write::<AuthRoleRevokePermissionRequest>(message).await
         }
-        _ => read(call, message).await,
+        Method::AuthStatus => call.view(message, status).await,
+        Method::UserGet => call.view(message, user).await,
+        Method::UserList => call.view(message, users).await,
+        Method::RoleGet => call.view(message, role).await,
+        Method::RoleList => call.view(message, roles).await,
+        other => Err(super::unimplemented(other)),
     }
 }
 
-/// Serves the read-only calls of the Auth service.
-async fn read(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
-    Ok(match call.method() {
-        Method::AuthStatus => {
-            let (permit, AuthStatusRequest {}) = call.ready(message).await?;
-            let (enabled, auth_revision) =
-                permit.store.auth().read(|auth| (auth.is_enabled(), auth.revision()));
-            EncodedResponse::of(&AuthStatusResponse {
-                header: Some(permit.header()),
-                enabled,
-                auth_revision,
-            })
-        }
-        Method::UserGet => {
-            let (permit, AuthUserGetRequest { name }) = call.ready(message).await?;
-            let roles =
-                permit.store.auth().read(|auth| auth.roles_of(&name)).map_err(Rejected::from)?;
-            EncodedResponse::of(&AuthUserGetResponse { header: Some(permit.header()), roles })
-        }
-        Method::UserList => {
-            let (permit, AuthUserListRequest {}) = call.ready(message).await?;
-            let users = permit.store.auth().read(store::auth::Auth::users);
-            EncodedResponse::of(&AuthUserListResponse { header: Some(permit.header()), users })
-        }
-        Method::RoleGet => {
-            let (permit, AuthRoleGetRequest { role }) = call.ready(message).await?;
-            let perm = permit
-                .store
-                .auth()
-                .read(|auth| auth.permissions_of(&role))
-                .map_err(Rejected::from)?;
-            EncodedResponse::of(&AuthRoleGetResponse { header: Some(permit.header()), perm })
-        }
-        Method::RoleList => {
-            let (permit, AuthRoleListRequest {}) = call.ready(message).await?;
-            let roles = permit.store.auth().read(store::auth::Auth::roles);
-            EncodedResponse::of(&AuthRoleListResponse { header: Some(permit.header()), roles })
-        }
-        other => return Err(super::unimplemented(other)),
-    })
+fn status(api: &Api, _: &AuthStatusRequest) -> Result<AuthStatusResponse, Rejected> {
+    let (enabled, auth_revision) = api.store.auth().read(|it| (it.is_enabled(), it.revision()));
+    Ok(AuthStatusResponse { header: Some(api.header()), enabled, auth_revision })
+}
+
+fn user(api: &Api, request: &AuthUserGetRequest) -> Result<AuthUserGetResponse, Rejected> {
+    let roles = api.store.auth().read(|auth| auth.roles_of(&request.name))?;
+    Ok(AuthUserGetResponse { header: Some(api.header()), roles })
+}
+
+fn users(api: &Api, _: &AuthUserListRequest) -> Result<AuthUserListResponse, Rejected> {
+    let users = api.store.auth().read(store::auth::Auth::users);
+    Ok(AuthUserListResponse { header: Some(api.header()), users })
+}
+
+fn role(api: &Api, request: &AuthRoleGetRequest) -> Result<AuthRoleGetResponse, Rejected> {
+    let perm = api.store.auth().read(|auth| auth.permissions_of(&request.role))?;
+    Ok(AuthRoleGetResponse { header: Some(api.header()), perm })
+}
+
+fn roles(api: &Api, _: &AuthRoleListRequest) -> Result<AuthRoleListResponse, Rejected> {
+    let roles = api.store.auth().read(store::auth::Auth::roles);
+    Ok(AuthRoleListResponse { header: Some(api.header()), roles })
 }

@@ -15,9 +15,10 @@ use telemetry::metrics::Broken;
 use telemetry::trace::timing::Timing;
 
 use super::stats;
+use crate::api::Api;
 use crate::audit::{Name, Outcome, Source};
 use crate::auth::{Caller, Origin};
-use crate::pipeline::{Operation, Permit, Pipeline};
+use crate::pipeline::{Operation, Permit, Pipeline, answer};
 
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
@@ -84,14 +85,14 @@ impl Call {
         Ok(request)
     }
 
-    /// Admits a request, and waits until this member's state is recent enough to serve it.
-    pub(super) async fn ready<M: Shaped + Request>(
+    /// Admits a request, and responds with what `read` finds without waiting.
+    pub(super) async fn view<M: Shaped + Request, R: prost::Message>(
         &mut self,
         message: Bytes,
-    ) -> Result<(&Permit, M), Status> {
+        read: fn(&Api, &M) -> Result<R, Rejected>,
+    ) -> Result<EncodedResponse, Status> {
         let (permit, request) = self.open::<M>(message).await?;
-        permit.catch_up(&request).await?;
-        Ok((permit, request))
+        Ok(EncodedResponse::of(&permit.view(&request, |api| read(api, &request)).await??))
     }
 
     /// Proposes a request, and returns its response.
@@ -103,8 +104,7 @@ impl Call {
         let request = Box::new(self.decode::<E>(&message)?);
         let permit = self.operation.admit(&*request, &message).await?;
         drop(message);
-        let response = permit.execute(request).await?;
-        permit.answer::<E>(response).map(|response| EncodedResponse::of(&response))
+        permit.execute(request, |api, done| Ok(EncodedResponse::of(&answer::<E>(api, done)?))).await
     }
 
     /// Counts the call as started, and runs the checks that depend only on its metadata.

@@ -1,8 +1,9 @@
-//! The Cluster service: lists and changes members.
+//! The Cluster service: lists and changes members. As in etcd, its headers have revision 0.
 
 use base::MemberId;
 use bytes::Bytes;
 use grpc::{EncodedResponse, Status};
+use proto::Rejected;
 use proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
@@ -15,24 +16,19 @@ use crate::api::Api;
 use crate::cluster::members;
 use crate::members::show_member;
 
-/// The response header of the Cluster service, in which etcd leaves the revision at 0.
-fn header(api: &Api) -> Option<ResponseHeader> {
-    Some(ResponseHeader { revision: 0, ..api.header() })
-}
-
 fn show_all(members: Vec<store::Member>) -> Vec<Member> {
     members.into_iter().map(show_member).collect()
 }
 
-pub(super) fn list((permit, _): Admitted<'_, MemberListRequest>) -> EncodedResponse {
-    let members = show_all(permit.store.members());
-    EncodedResponse::of(&MemberListResponse { header: header(permit), members })
+pub(super) fn list(api: &Api, _: &MemberListRequest) -> Result<MemberListResponse, Rejected> {
+    let header = Some(ResponseHeader { revision: 0, ..api.header() });
+    Ok(MemberListResponse { header, members: show_all(api.store.members()) })
 }
 
 pub(super) async fn add(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
-    let (permit, request) = call.ready::<MemberAddRequest>(message).await?;
+    let (permit, request) = call.open::<MemberAddRequest>(message).await?;
     let (member, members) = members::add(permit, &request.peer_ur_ls, request.is_learner).await?;
-    let header = header(permit);
+    let header = Some(permit.pipeline.header());
     if let Some(record) = call.operation.record() {
         record.about_member = member.id.get();
     }
@@ -44,7 +40,8 @@ pub(super) async fn remove(
     (permit, request): Admitted<'_, MemberRemoveRequest>,
 ) -> Result<EncodedResponse, Status> {
     let members = show_all(members::remove(permit, MemberId(request.id)).await?);
-    Ok(EncodedResponse::of(&MemberRemoveResponse { header: header(permit), members }))
+    let header = Some(permit.pipeline.header());
+    Ok(EncodedResponse::of(&MemberRemoveResponse { header, members }))
 }
 
 pub(super) async fn update(
@@ -52,12 +49,14 @@ pub(super) async fn update(
 ) -> Result<EncodedResponse, Status> {
     let members = members::update(permit, MemberId(request.id), request.peer_ur_ls).await?;
     let members = show_all(members);
-    Ok(EncodedResponse::of(&MemberUpdateResponse { header: header(permit), members }))
+    let header = Some(permit.pipeline.header());
+    Ok(EncodedResponse::of(&MemberUpdateResponse { header, members }))
 }
 
 pub(super) async fn promote(
     (permit, request): Admitted<'_, MemberPromoteRequest>,
 ) -> Result<EncodedResponse, Status> {
     let members = show_all(members::promote(permit, MemberId(request.id)).await?);
-    Ok(EncodedResponse::of(&MemberPromoteResponse { header: header(permit), members }))
+    let header = Some(permit.pipeline.header());
+    Ok(EncodedResponse::of(&MemberPromoteResponse { header, members }))
 }

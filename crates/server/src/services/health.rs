@@ -35,17 +35,17 @@ fn state(status: ServingStatus) -> HealthCheckResponse {
 }
 
 pub(super) fn check(
-    (api, request): Admitted<'_, HealthCheckRequest>,
+    (permit, request): Admitted<'_, HealthCheckRequest>,
 ) -> Result<EncodedResponse, Status> {
-    match status_of(&request.service, api.member.is_learner()) {
+    match status_of(&request.service, permit.pipeline.is_learner()) {
         ServingStatus::ServiceUnknown => Err(Status::new(Code::NotFound, "unknown service")),
         status => Ok(EncodedResponse::of(&state(status))),
     }
 }
 
 /// Lists only the empty service name, as etcd does.
-pub(super) fn list((api, _): Admitted<'_, HealthListRequest>) -> EncodedResponse {
-    let statuses = [(String::new(), state(status_of("", api.member.is_learner())))].into();
+pub(super) fn list((permit, _): Admitted<'_, HealthListRequest>) -> EncodedResponse {
+    let statuses = [(String::new(), state(status_of("", permit.pipeline.is_learner())))].into();
     EncodedResponse::of(&HealthListResponse { statuses })
 }
 

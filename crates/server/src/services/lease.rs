@@ -2,17 +2,17 @@
 
 use std::collections::VecDeque;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use base::LeaseId;
 use bytes::Bytes;
 use grpc::wire::{self, Messages};
 use grpc::{EncodedResponse, Status};
+use node::requests::plan::ListedKeys;
 use node::requests::{Rejected, lease};
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
-    LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, ResponseHeader,
+    LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use telemetry::metrics::Broken;
 use tokio::task::JoinHandle;
@@ -24,11 +24,11 @@ use super::output::stopped;
 use super::stream::Stream;
 use crate::api::Api;
 use crate::cluster::leases;
-use crate::pipeline::Operation;
+use crate::pipeline::{Operation, Permit};
 
 pub(super) async fn grant(call: &mut Call, message: Bytes) -> Result<EncodedResponse, Status> {
     let (permit, mut request) = call.open::<LeaseGrantRequest>(message).await?;
-    lease::choose_id(&mut request, &permit.lease_ids);
+    lease::choose_id(&mut request, permit.pipeline.lease_ids());
     let (id, permit) = (request.id, permit.clone());
     if let Some(record) = call.operation.record() {
         record.about_lease = id;
@@ -39,25 +39,18 @@ pub(super) async fn grant(call: &mut Call, message: Bytes) -> Result<EncodedResp
 pub(super) async fn time_to_live(
     (permit, request): Admitted<'_, LeaseTimeToLiveRequest>,
 ) -> Result<EncodedResponse, Status> {
-    let remaining = leases::time_to_live(permit, &request).await?;
-    if !remaining.keys.is_empty() {
-        // The leader may know keys, and changes of users, that the admission did not see.
-        permit.bounded_read_index().await?;
-        let readable = permit.for_long_call().readable(&request).await?;
-        if !remaining.keys.iter().all(|key| readable.holds(key)) {
-            return Err(Rejected::PermissionDenied.into());
-        }
-    }
-    permit.recheck(&request).await?;
-    Ok(EncodedResponse::of(&LeaseTimeToLiveResponse { header: Some(permit.header()), ..remaining }))
+    let read = permit.read(&request, |api| async {
+        let found = leases::time_to_live(api, &request).await?;
+        let header =
+            permit.for_long_call().view(&ListedKeys(&found.keys), |api| api.header()).await?;
+        Ok(EncodedResponse::of(&LeaseTimeToLiveResponse { header: Some(header), ..found }))
+    });
+    read.await
 }
 
-pub(super) async fn list(
-    (permit, request): Admitted<'_, LeaseLeasesRequest>,
-) -> Result<EncodedResponse, Status> {
-    let leases = lease::leases(permit.store.lessor());
-    permit.recheck(&request).await?;
-    Ok(EncodedResponse::of(&LeaseLeasesResponse { header: Some(permit.header()), ..leases }))
+pub(super) fn list(api: &Api, _: &LeaseLeasesRequest) -> Result<LeaseLeasesResponse, Rejected> {
+    let leases = lease::leases(api.store.lessor());
+    Ok(LeaseLeasesResponse { header: Some(api.header()), ..leases })
 }
 
 /// The maximum number of concurrent renewals on one stream. Concurrency keeps a renewal that waits
@@ -71,20 +64,23 @@ const STREAM_AGE_MIN: Duration = Duration::from_millis(500);
 /// A renewal in progress.
 struct Renewal {
     operation: Operation,
-    /// The header is taken before the renewal, so a lease reported as alive was alive at the
-    /// header's revision.
-    header: Option<ResponseHeader>,
-    id: i64,
     task: Task,
 }
 
 /// A renewal task that is aborted on drop.
-struct Task(JoinHandle<Result<i64, Rejected>>);
+struct Task(JoinHandle<Result<LeaseKeepAliveResponse, Rejected>>);
 
 impl Task {
-    fn start(api: &Arc<Api>, id: i64) -> Self {
-        let api = Arc::clone(api);
-        Self(tokio::spawn(async move { leases::renew(&api, LeaseId(id)).await }))
+    fn start(permit: Permit, request: LeaseKeepAliveRequest) -> Self {
+        Self(tokio::spawn(async move {
+            let renewal = permit.act(&request, |api| async {
+                // The header comes first, so a lease reported as alive was alive at its revision.
+                let (header, id) = (Some(api.header()), request.id);
+                let ttl = leases::renew(api, LeaseId(id)).await?;
+                Ok(LeaseKeepAliveResponse { header, id, ttl })
+            });
+            renewal.await
+        }))
     }
 }
 
@@ -96,14 +92,13 @@ impl Drop for Task {
 
 /// Waits for the oldest renewal and removes it from the queue. This function is cancel safe.
 async fn first(renewals: &mut VecDeque<Renewal>) -> Result<LeaseKeepAliveResponse, Status> {
-    let Some(Renewal { operation, header, id, task }) = renewals.front_mut() else {
+    let Some(Renewal { operation, task }) = renewals.front_mut() else {
         return std::future::pending().await;
     };
-    let ttl = (&mut task.0).await.unwrap_or(Err(Rejected::Stopped));
-    operation.end_with(&ttl);
-    let (id, header) = (*id, header.take());
+    let response = (&mut task.0).await.unwrap_or(Err(Rejected::Stopped));
+    operation.end_with(&response);
     renewals.pop_front();
-    Ok(LeaseKeepAliveResponse { header, id, ttl: ttl? })
+    Ok(response?)
 }
 
 pub(super) async fn keep_alive(stream: &mut Stream, mut requests: Messages) -> Result<(), Status> {
@@ -146,8 +141,7 @@ pub(super) async fn keep_alive(stream: &mut Stream, mut requests: Messages) -> R
         let admitted = operation.admit(&request, &message).await.cloned();
         let permit =
             admitted.inspect_err(|reason| operation.end_with(&Err::<(), _>(reason.clone())))?;
-        let (id, header) = (request.id, Some(permit.header()));
-        renewals.push_back(Renewal { operation, header, id, task: Task::start(&permit, id) });
+        renewals.push_back(Renewal { operation, task: Task::start(permit, request) });
     };
     while !renewals.is_empty() {
         let response = tokio::select! {

@@ -5,12 +5,11 @@ use std::time::Instant;
 
 use base::{MemberId, Revision};
 use grpc::{EncodedResponse, Status};
-use node::requests::Rejected;
+use node::requests::{Rejected, versions};
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::{
     DefragmentRequest, DefragmentResponse, DowngradeRequest, DowngradeResponse, HashKvRequest,
     HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest, MoveLeaderResponse,
-    StatusRequest,
 };
 
 use super::Admitted;
@@ -18,17 +17,16 @@ use crate::api::Api;
 use crate::cluster::downgrade;
 use crate::corruption;
 use crate::newest_view::with_newest_view;
-use crate::status::own_status;
-
-pub(super) fn status((api, _): Admitted<'_, StatusRequest>) -> EncodedResponse {
-    EncodedResponse::of(&own_status(api))
-}
 
 /// Shrinks the database file by a small step with each commit, so that no request is blocked.
 /// Defragmentation continues even if the caller disconnects.
 pub(super) async fn defragment(
-    (api, _): Admitted<'_, DefragmentRequest>,
+    (permit, request): Admitted<'_, DefragmentRequest>,
 ) -> Result<EncodedResponse, Status> {
+    permit.act(&request, shrink_in_task).await
+}
+
+async fn shrink_in_task(api: &Arc<Api>) -> Result<EncodedResponse, Status> {
     let api = Arc::clone(api);
     let work = tokio::spawn(async move { api.metrics.defragment(shrink(&api)).await });
     work.await.unwrap_or(Err(Rejected::Stopped))?;
@@ -50,8 +48,12 @@ async fn shrink(api: &Api) -> Result<(), Rejected> {
 }
 
 pub(super) async fn hash(
-    (api, request): Admitted<'_, HashRequest>,
+    (permit, request): Admitted<'_, HashRequest>,
 ) -> Result<EncodedResponse, Status> {
+    permit.read(&request, hash_database).await
+}
+
+async fn hash_database(api: &Arc<Api>) -> Result<EncodedResponse, Status> {
     api.member.commit_now().await?;
     let reading = Arc::clone(api);
     let (hash, revision) = api
@@ -64,16 +66,18 @@ pub(super) async fn hash(
             hashed
         })
         .await??;
-    api.recheck(&request).await?;
     let header = Some(api.member.header(revision));
     Ok(EncodedResponse::of(&HashResponse { header, hash }))
 }
 
 pub(super) async fn hash_kv(
-    (api, request): Admitted<'_, HashKvRequest>,
+    (permit, request): Admitted<'_, HashKvRequest>,
 ) -> Result<EncodedResponse, Status> {
-    let (hash, revision) = corruption::hash(&api.core, Revision(request.revision)).await?;
-    api.recheck(&request).await?;
+    permit.read(&request, |api| hash_keys(api, Revision(request.revision))).await
+}
+
+async fn hash_keys(api: &Arc<Api>, at: Revision) -> Result<EncodedResponse, Status> {
+    let (hash, revision) = corruption::hash(&api.core, at).await?;
     Ok(EncodedResponse::of(&HashKvResponse {
         header: Some(api.member.header(revision)),
         hash: hash.hash,
@@ -83,12 +87,15 @@ pub(super) async fn hash_kv(
 }
 
 pub(super) async fn move_leader(
-    (api, request): Admitted<'_, MoveLeaderRequest>,
+    (permit, request): Admitted<'_, MoveLeaderRequest>,
 ) -> Result<EncodedResponse, Status> {
+    permit.act(&request, |api| transfer(api, MemberId(request.target_id))).await
+}
+
+async fn transfer(api: &Arc<Api>, target: MemberId) -> Result<EncodedResponse, Status> {
     if !api.member.is_leader() {
         return Err(Rejected::NotLeader.into());
     }
-    let target = MemberId(request.target_id);
     if api.store.member(target).is_none_or(|member| member.is_learner) {
         return Err(Rejected::BadLeaderTransferee.into());
     }
@@ -106,14 +113,21 @@ pub(super) async fn move_leader(
 }
 
 pub(super) async fn downgrade(
-    (api, request): Admitted<'_, DowngradeRequest>,
+    (permit, request): Admitted<'_, DowngradeRequest>,
 ) -> Result<EncodedResponse, Status> {
-    match DowngradeAction::try_from(request.action) {
-        Ok(DowngradeAction::Validate) => drop(downgrade::validate(api, &request.version)?),
-        Ok(DowngradeAction::Enable) => downgrade::enable(api, &request.version).await?,
-        Ok(DowngradeAction::Cancel) => downgrade::cancel(api).await,
-        Err(_) => return Err(Rejected::UnknownMethod.into()),
+    // As in etcd, a malformed request fails without a quorum too.
+    let action = DowngradeAction::try_from(request.action).map_err(|_| Rejected::UnknownMethod)?;
+    if action != DowngradeAction::Cancel {
+        versions::parse_target(&request.version)?;
     }
-    let version = downgrade::response_version(api)?;
-    Ok(EncodedResponse::of(&DowngradeResponse { header: Some(api.header()), version }))
+    let change = permit.act(&request, |api| async {
+        match action {
+            DowngradeAction::Validate => drop(downgrade::validate(api, &request.version)?),
+            DowngradeAction::Enable => downgrade::enable(api, &request.version).await?,
+            DowngradeAction::Cancel => downgrade::cancel(api).await,
+        }
+        let version = downgrade::response_version(api)?;
+        Ok(EncodedResponse::of(&DowngradeResponse { header: Some(api.header()), version }))
+    });
+    change.await
 }

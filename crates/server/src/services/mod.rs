@@ -48,6 +48,7 @@ use node::requests::{Code, Rejected};
 use peer::BoxFuture;
 use proto::etcdserverpb::{
     AlarmRequest, CompactionRequest, DeleteRangeRequest, LeaseRevokeRequest, PutRequest,
+    StatusRequest,
 };
 use telemetry::trace::span::{self, SampledCall};
 use telemetry::trace::timing::{self, Timing};
@@ -55,6 +56,7 @@ use telemetry::trace::timing::{self, Timing};
 use crate::audit::Outcome;
 use crate::auth::Origin;
 use crate::pipeline::{Permit, Pipeline};
+use crate::status::own_status;
 use call::Call;
 use explore::{Find, History, List, Usage};
 use stream::Stream;
@@ -158,8 +160,7 @@ async fn dispatch(
         Method::Put => call.write::<PutRequest>(message).await,
         Method::DeleteRange => {
             let (permit, request) = call.open::<DeleteRangeRequest>(message).await?;
-            let response = permit.execute(Box::new(request)).await?;
-            long_read::written::encode::<DeleteRangeRequest>(permit, response, encoding)
+            long_read::written::write(permit, Box::new(request), encoding).await
         }
         Method::Txn => {
             wire::check_depth(&message)?;
@@ -186,24 +187,24 @@ async fn rare(
         Method::LeaseGrant => lease::grant(call, message).await,
         Method::LeaseRevoke => call.write::<LeaseRevokeRequest>(message).await,
         Method::LeaseTimeToLive => lease::time_to_live(call.open(message).await?).await,
-        Method::LeaseLeases => lease::list(call.open(message).await?).await,
+        Method::LeaseLeases => call.view(message, lease::list).await,
         Method::MemberAdd => cluster::add(call, message).await,
-        Method::MemberRemove => cluster::remove(call.ready(message).await?).await,
-        Method::MemberUpdate => cluster::update(call.ready(message).await?).await,
-        Method::MemberList => Ok(cluster::list(call.ready(message).await?)),
-        Method::MemberPromote => cluster::promote(call.ready(message).await?).await,
+        Method::MemberRemove => cluster::remove(call.open(message).await?).await,
+        Method::MemberUpdate => cluster::update(call.open(message).await?).await,
+        Method::MemberList => call.view(message, cluster::list).await,
+        Method::MemberPromote => cluster::promote(call.open(message).await?).await,
         Method::Alarm => call.write::<AlarmRequest>(message).await,
-        Method::Status => Ok(maintenance::status(call.ready(message).await?)),
-        Method::Defragment => maintenance::defragment(call.ready(message).await?).await,
-        Method::Hash => maintenance::hash(call.ready(message).await?).await,
-        Method::HashKv => maintenance::hash_kv(call.ready(message).await?).await,
-        Method::MoveLeader => maintenance::move_leader(call.ready(message).await?).await,
-        Method::Downgrade => maintenance::downgrade(call.ready(message).await?).await,
-        Method::List => explore::serve::<List>(call.ready(message).await?, encoding).await,
-        Method::Usage => explore::serve::<Usage>(call.ready(message).await?, encoding).await,
-        Method::Find => explore::serve::<Find>(call.ready(message).await?, encoding).await,
-        Method::History => explore::serve::<History>(call.ready(message).await?, encoding).await,
-        Method::Overview => overview::overview(call.ready(message).await?).await,
+        Method::Status => call.view(message, |api, StatusRequest {}| Ok(own_status(api))).await,
+        Method::Defragment => maintenance::defragment(call.open(message).await?).await,
+        Method::Hash => maintenance::hash(call.open(message).await?).await,
+        Method::HashKv => maintenance::hash_kv(call.open(message).await?).await,
+        Method::MoveLeader => maintenance::move_leader(call.open(message).await?).await,
+        Method::Downgrade => maintenance::downgrade(call.open(message).await?).await,
+        Method::List => explore::serve::<List>(call.open(message).await?, encoding).await,
+        Method::Usage => explore::serve::<Usage>(call.open(message).await?, encoding).await,
+        Method::Find => explore::serve::<Find>(call.open(message).await?, encoding).await,
+        Method::History => explore::serve::<History>(call.open(message).await?, encoding).await,
+        Method::Overview => overview::overview(call.open(message).await?).await,
         Method::HealthCheck => health::check(call.open(message).await?),
         Method::HealthList => Ok(health::list(call.open(message).await?)),
         Method::Lock

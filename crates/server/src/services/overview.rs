@@ -7,15 +7,18 @@ use super::Admitted;
 use crate::overview;
 
 pub(super) async fn overview(
-    (permit, _): Admitted<'_, OverviewRequest>,
+    (permit, request): Admitted<'_, OverviewRequest>,
 ) -> Result<EncodedResponse, Status> {
-    let OverviewResponse { members, diagnosis, .. } = overview::members(permit).await?;
-    Ok(EncodedResponse::of(&OverviewResponse {
-        header: Some(permit.header()),
-        members,
-        diagnosis,
-        alarms: permit.store.alarms(),
-        is_auth_enabled: permit.store.auth().is_enabled(),
-        user: permit.user_name().to_owned(),
-    }))
+    let read = permit.read(&request, |api| async {
+        let OverviewResponse { members, diagnosis, .. } = overview::members(api).await?;
+        Ok(EncodedResponse::of(&OverviewResponse {
+            header: Some(api.header()),
+            members,
+            diagnosis,
+            alarms: api.store.alarms(),
+            is_auth_enabled: api.store.auth().is_enabled(),
+            user: permit.user_name().to_owned(),
+        }))
+    });
+    read.await
 }

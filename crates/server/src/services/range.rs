@@ -10,7 +10,7 @@ use bytes::Bytes;
 use grpc::Status;
 use grpc::encoded::{EncodedResponse, Rows};
 use grpc::wire::{self, Encoding};
-use node::requests::plan::{Request as _, Streamed, Way};
+use node::requests::plan::Streamed;
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use store::{RangeSummary, ReadError, View};
@@ -48,36 +48,28 @@ pub(super) async fn range(
     encoding: Encoding,
 ) -> Result<EncodedResponse, Status> {
     let asked = Instant::now();
-    let result = range_planned(permit, request, encoding).await;
+    let reading = permit.read(request, |api| async move {
+        let began = Instant::now();
+        let result = read(api, request, encoding).await;
+        api.metrics.ranged(result.is_ok(), began.elapsed());
+        result
+    });
+    let result = reading.await;
     let took = asked.elapsed();
-    permit.metrics.read_seconds.observe(result.is_ok(), took);
-    if permit.top.is_active()
+    permit.pipeline.metrics().read_seconds.observe(result.is_ok(), took);
+    if permit.pipeline.is_observed()
         && let Ok(response) = &result
     {
         permit.record_traffic(&[Access::read(request, response.message_bytes())]);
     }
-    if took > permit.options.live.thresholds.apply() {
+    if took > permit.pipeline.options().live.thresholds.apply() {
         let outcome = result.as_ref().map_err(|status| &*status.message).map(|response| {
             let counts = ResponseCounts::of(response).unwrap_or_default();
             (counts.rows, response.message_bytes() - counts.identity)
         });
-        slow::log_range((&permit.options.live.thresholds, &permit.metrics), request, took, outcome);
+        let thresholds = &permit.pipeline.options().live.thresholds;
+        slow::log_range((thresholds, permit.pipeline.metrics()), request, took, outcome);
     }
-    result
-}
-
-async fn range_planned(
-    permit: &Permit,
-    request: &RangeRequest,
-    encoding: Encoding,
-) -> Result<EncodedResponse, Status> {
-    if request.way() == Way::ConfirmedView {
-        permit.read_index().await?;
-    }
-    let began = Instant::now();
-    let result = read(permit, request, encoding).await;
-    permit.recheck(request).await?;
-    permit.metrics.ranged(result.is_ok(), began.elapsed());
     result
 }
 
@@ -143,27 +135,30 @@ fn first_slice(
 
 /// Serves a `RangeStream` request.
 pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), Status> {
-    let asked = Streamed(wire::decode_streamed(&message)?);
+    let mut asked = Streamed(wire::decode_streamed(&message)?);
     let permit = stream.call.operation.admit(&asked, &message).await?.for_long_call();
     // All chunks are read at the requested revision, or else at the revision of the first chunk.
-    permit.catch_up(&asked).await?;
     let (mut request, encoding) = (asked.0.clone(), stream.output.encoding());
     let limit = if request.limit == 0 { i64::MAX } else { request.limit };
     request.limit = STREAM_ROWS_FIRST.min(limit);
     let (mut sent, mut revision) = (0, None);
     loop {
-        let began = Instant::now();
         let query = Query::Chunk(Chunk { request: request.clone(), revision, sent, limit });
+        let reading = permit.read(&asked, |api| async move {
+            let began = Instant::now();
+            let found = long_read::read(api, query, encoding).await;
+            api.metrics.ranged(found.is_ok(), began.elapsed());
+            found
+        });
         let found = tokio::select! {
             biased;
-            found = long_read::read(&permit, query, encoding) => found,
+            found = reading => found?,
             status = stream.output.interrupted() => return Err(status),
         };
-        permit.metrics.ranged(found.is_ok(), began.elapsed());
-        let found = found?;
-        permit.authorize(&asked).await?;
+        // Only the first chunk needs a read index.
+        asked.0.serializable = true;
         let bytes = found.response.message_bytes();
-        if permit.top.is_active() {
+        if permit.pipeline.is_observed() {
             permit.record_traffic(&[Access::chunk(&asked.0, bytes, revision.is_none())]);
         }
         stream.respond(found.response).await?;
@@ -174,7 +169,7 @@ pub(super) async fn stream(stream: &mut Stream, message: Bytes) -> Result<(), St
             request.revision = revision.get();
         }
         request.key = [&last_key[..], &[0]].concat().into();
-        request.limit = adjusted(request.limit, bytes, permit.options.request_bytes_max);
+        request.limit = adjusted(request.limit, bytes, permit.pipeline.options().request_bytes_max);
         // As in etcd, a negative limit means no limit, and a single response then has all rows.
         request.limit = request.limit.min(limit - sent);
     }

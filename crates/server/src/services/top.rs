@@ -13,6 +13,8 @@ use proto::quorate::v1::{TopRequest, TopResponse};
 use tokio::time::{sleep, timeout};
 
 use super::stream::Stream;
+use crate::api::Api;
+use crate::pipeline::Permit;
 
 /// A viewer that takes no report for this long loses its place.
 const STALL_MAX: Duration = Duration::from_secs(60);
@@ -20,10 +22,19 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 pub(super) async fn run(stream: &mut Stream, message: Bytes) -> Result<(), Status> {
     let request: TopRequest = wire::decode_streamed(&message)?;
     let permit = stream.call.operation.sibling().subscribe(&request, &message).await?;
-    let grouping = Grouping::of(&request);
+    permit.stream(&request, |api| report(api, &permit, &request, stream)).await
+}
+
+async fn report(
+    api: &Api,
+    permit: &Permit,
+    request: &TopRequest,
+    stream: &mut Stream,
+) -> Result<(), Status> {
+    let grouping = Grouping::of(request);
     let interval = grouping.interval;
-    let subscription = permit.top.subscribe(grouping, permit.traffic_scope(&request).await?)?;
-    let (viewer, mut rights) = (&subscription.viewer, permit.rights.clone());
+    let subscription = api.top.subscribe(grouping, permit.traffic_scope(request).await?)?;
+    let (viewer, mut rights) = (&subscription.viewer, api.rights.clone());
     loop {
         let mut end = std::pin::pin!(sleep(interval));
         let mut has_ended = false;
@@ -34,9 +45,9 @@ pub(super) async fn run(stream: &mut Stream, message: Bytes) -> Result<(), Statu
                 () = &mut end => has_ended = true,
                 Ok(()) = rights.changed() => {}
             }
-            viewer.set_scope(permit.traffic_scope(&request).await?);
+            viewer.set_scope(permit.traffic_scope(request).await?);
         }
-        let report = TopResponse { header: Some(permit.header()), ..viewer.report() };
+        let report = TopResponse { header: Some(api.header()), ..viewer.report() };
         timeout(STALL_MAX, stream.message(&report)).await.map_err(|_| {
             Status::new(Code::Unavailable, "the client has stopped reading: start top again")
         })??;

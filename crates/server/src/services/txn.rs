@@ -3,6 +3,7 @@
 //! *Invariants.* An executor thread reads only single keys, and only if the response is short. All
 //! other reads go to `long_read`, so that they do not delay writes on the same executor.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use grpc::encoded::TxnRows;
@@ -27,22 +28,26 @@ pub(super) async fn txn(
     request: TxnRequest,
     encoding: Encoding,
 ) -> Result<EncodedResponse, Status> {
-    let way = request.way();
-    if way == Way::Propose {
-        let response = permit.execute(Box::new(request)).await?;
-        return long_read::written::encode::<TxnRequest>(permit, response, encoding);
+    if request.way() == Way::Propose {
+        return long_read::written::write(permit, Box::new(request), encoding).await;
     }
     let asked = Instant::now();
-    let result = read_planned(permit, &request, way, encoding).await;
+    let reading = permit.read(&request, |api| async {
+        let began = Instant::now();
+        let result = read(api, permit, &request, encoding).await;
+        api.metrics.read_txn_seconds.observe(result.is_ok(), began.elapsed());
+        result
+    });
+    let result = reading.await;
     let took = asked.elapsed();
-    if took > permit.options.live.thresholds.apply() {
+    if took > permit.pipeline.options().live.thresholds.apply() {
         let result = result.as_ref().map_err(|status| &*status.message);
         let shown = result.map(|(response, rows)| {
             let identity = ResponseCounts::of(response).unwrap_or_default().identity;
             (&rows[..], response.message_bytes() - identity)
         });
-        let thresholds = &permit.options.live.thresholds;
-        slow::log_read_txn((thresholds, &permit.metrics), &request, took, shown);
+        let thresholds = &permit.pipeline.options().live.thresholds;
+        slow::log_read_txn((thresholds, permit.pipeline.metrics()), &request, took, shown);
     }
     result.map(|(response, _)| response)
 }
@@ -50,36 +55,25 @@ pub(super) async fn txn(
 /// The response to a read-only transaction, and the number of rows in each of its ranges.
 type Found = (EncodedResponse, Vec<usize>);
 
-async fn read_planned(
+async fn read(
+    api: &Arc<Api>,
     permit: &Permit,
     request: &TxnRequest,
-    way: Way,
     encoding: Encoding,
 ) -> Result<Found, Status> {
-    if way == Way::ConfirmedView {
-        permit.read_index().await?;
-    }
-    let began = Instant::now();
-    let result = read(permit, request, encoding).await;
-    permit.recheck(request).await?;
-    permit.metrics.read_txn_seconds.observe(result.is_ok(), began.elapsed());
-    result
-}
-
-async fn read(permit: &Permit, request: &TxnRequest, encoding: Encoding) -> Result<Found, Status> {
     let mut counts = Counts::default();
-    let short = with_newest_view(permit, |view| {
+    let short = with_newest_view(api, |view| {
         counts = Counts::default();
-        is_short(permit, view, request)
-            .then(|| read_short(permit, view, request, &mut counts))
+        is_short(api, view, request)
+            .then(|| read_short(api, permit, view, request, &mut counts))
             .transpose()
     });
-    permit.metrics.count(counts);
+    api.metrics.count(counts);
     if let Some(found) = short? {
         return Ok(found);
     }
-    let found = Box::pin(long_read::read(permit, Query::Txn(request.clone()), encoding)).await?;
-    if permit.top.is_active() {
+    let found = Box::pin(long_read::read(api, Query::Txn(request.clone()), encoding)).await?;
+    if api.top.is_active() {
         let succeeded = ResponseCounts::of(&found.response).is_some_and(|it| it.succeeded());
         permit.record_traffic(&access::of_read_txn(request, succeeded, &found.sizes));
     }
@@ -94,6 +88,7 @@ fn is_short(api: &Api, view: &View, request: &TxnRequest) -> bool {
 }
 
 fn read_short(
+    api: &Api,
     permit: &Permit,
     view: &View,
     request: &TxnRequest,
@@ -101,7 +96,7 @@ fn read_short(
 ) -> Result<Found, TxnError> {
     let mut rows = TxnRows::default();
     let header = ResponseHeader { revision: view.revision().get(), ..Default::default() };
-    let (mut sizes, mut size) = (permit.top.is_active().then(Vec::new), 0);
+    let (mut sizes, mut size) = (api.top.is_active().then(Vec::new), 0);
     let succeeded = read_txn(view, request, counts, &mut |part| match part {
         TxnPart::Row(row) => {
             rows.push(row);
@@ -117,5 +112,5 @@ fn read_short(
     if let Some(sizes) = sizes {
         permit.record_traffic(&access::of_read_txn(request, succeeded, &sizes));
     }
-    Ok(rows.finish(&permit.member.header(view.revision()), succeeded))
+    Ok(rows.finish(&api.member.header(view.revision()), succeeded))
 }

@@ -51,8 +51,9 @@ struct Watch<'a> {
 
 pub(super) async fn run(stream: &mut Stream, messages: Messages) -> Result<(), Status> {
     let operation = &stream.call.operation;
-    let owner = operation.admit_stream().ok_or_else(|| super::unimplemented(operation.method()))?;
-    let (api, requests) = (Arc::clone(owner), Requests::new(messages, owner.clone()));
+    let (api, owner) =
+        operation.open_watch().ok_or_else(|| super::unimplemented(operation.method()))?;
+    let requests = Requests::new(messages, owner, &api);
     let limits = Limits { header: header(&api), ..api.options.watch };
     let session = WatchStream::new(Arc::clone(&api.store), limits, &mut api.rng());
     let watch = Watch { api, stream, requests, session, block: Vec::new(), reference_bytes: 0 };
@@ -80,7 +81,7 @@ impl Watch<'_> {
         let ended = loop {
             let Self { stream, requests, session, .. } = &mut self;
             let (checked_at, awaited) =
-                (requests.checked_at, requests.postponed.as_ref().map(|it| it.0));
+                (requests.owner.checked_at(), requests.postponed.as_ref().map(|it| it.0));
             let work = poll_fn(|context| {
                 poll_work(&api, session, (checked_at, awaited), early.as_mut(), context)
             });
@@ -125,7 +126,7 @@ impl Watch<'_> {
     async fn take_turn(&mut self, first: Option<Response>) -> Result<(), Status> {
         let published = self.api.store.hub().published();
         self.send_some(first, access).await?;
-        if access(&self.api, self.requests.checked_at) == Access::Unknown {
+        if access(&self.api, self.requests.owner.checked_at()) == Access::Unknown {
             Box::pin(permissions::recheck(self)).await?;
         } else if let Some((_, request)) = self.requests.postponed.take_if(|it| it.0 <= published) {
             self.requests.handle(&mut self.stream.call, &mut self.session, request);
@@ -143,7 +144,7 @@ impl Watch<'_> {
     ) -> Result<(), Status> {
         let header = header(&self.api);
         for _ in 0..TURN_MAX {
-            let permitted = |_: &_| access(&self.api, self.requests.checked_at);
+            let permitted = |_: &_| access(&self.api, self.requests.owner.checked_at());
             let pull = |context: &mut Context<'_>| match next.take() {
                 None => Poll::Ready(self.session.next_response(context.waker(), permitted)),
                 first => Poll::Ready(Poll::Ready(first)),
@@ -159,7 +160,7 @@ impl Watch<'_> {
     async fn send_progress(&mut self, access: fn(&Api, u64) -> Access) -> Result<(), Status> {
         let was_open = std::mem::take(&mut self.requests.is_open);
         while self.session.wants_progress() {
-            let permitted = |_: &_| access(&self.api, self.requests.checked_at);
+            let permitted = |_: &_| access(&self.api, self.requests.owner.checked_at());
             let first =
                 poll_fn(|context| match self.session.next_response(context.waker(), permitted) {
                     Poll::Pending if !self.session.wants_progress() => Poll::Ready(None),

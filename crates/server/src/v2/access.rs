@@ -3,49 +3,68 @@
 //! *Contract.* `hasKeyPrefixAccess` and `hasRootAccess` of
 //! `server/etcdserver/api/v2http/client_auth.go` of etcd v3.4.23.
 
+use std::sync::Arc;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header};
 use node::requests::Rejected;
 use peer::BoxFuture;
 use serde::de::DeserializeOwned;
+use store::v2::{Node, V2};
 
+use super::Demand;
 use super::auth::{GUEST, ROOT, Role, User};
 use crate::api::Api;
 use crate::auth::{Caller, Origin};
-use crate::pipeline::{Authority, Verdict};
+use crate::pipeline::{Authority, V2Check, Verdict};
 
 /// The permission that a request requires of its v2 user.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Permission<'a> {
+#[derive(Debug, Clone)]
+pub(super) enum Permission {
     None,
     Root,
     /// Access to a key. `key` is the name as the client sent it.
     Key {
-        key: &'a [u8],
+        key: Bytes,
         is_write: bool,
         is_recursive: bool,
     },
 }
 
-/// The credentials of a request, and the permission that they must grant.
+/// The credentials of a request, and what they must permit.
 pub(super) struct Credentials<'a> {
     pub(super) header: Option<&'a HeaderValue>,
-    pub(super) permission: Permission<'a>,
-    /// Whether the request must wait until the v2 key tree is available.
-    pub(super) needs_tree: bool,
+    pub(super) demand: &'a Demand<'a>,
 }
 
-/// Reads a JSON value from the v2 auth data. Returns `None` if the key is missing or the JSON is
-/// invalid.
-pub(super) fn stored<T: DeserializeOwned>(api: &Api, path: &str) -> Option<T> {
-    let found = api.store.v2().get(path.as_bytes()).ok()?;
-    serde_json::from_slice(found.node.value()?).ok()
+/// A way to read the v2 users and roles. The reads that etcd makes too go through `Api`, and count
+/// in the store's statistics. Repeated checks go through `V2`, and do not count.
+pub(super) trait Tree {
+    fn node(&self, path: &str) -> Option<Arc<Node>>;
+}
+
+impl Tree for Api {
+    fn node(&self, path: &str) -> Option<Arc<Node>> {
+        Some(self.store.v2().get(path.as_bytes()).ok()?.node)
+    }
+}
+
+impl Tree for V2 {
+    fn node(&self, path: &str) -> Option<Arc<Node>> {
+        self.peek(path.as_bytes())
+    }
+}
+
+/// Reads a JSON value. Returns `None` if the key is missing or the JSON is invalid.
+fn stored<T: DeserializeOwned>(tree: &dyn Tree, path: &str) -> Option<T> {
+    serde_json::from_slice(tree.node(path)?.value()?).ok()
 }
 
 /// Whether v2 authentication is enabled.
-pub(super) fn is_enabled(api: &Api) -> bool {
-    stored(api, "/2/enabled").unwrap_or(false)
+pub(super) fn is_enabled(tree: &dyn Tree) -> bool {
+    stored(tree, "/2/enabled").unwrap_or(false)
 }
 
 /// Logs a warning if the v3 API requires a login and the v2 API does not.
@@ -72,8 +91,10 @@ pub(super) fn v3_caller(origin: Origin, headers: &HeaderMap) -> Caller {
 }
 
 /// Looks up a v2 user. The user `root` always has the role `root`.
-pub(super) fn user(api: &Api, name: &str) -> Option<User> {
-    let mut user: User = stored(api, &format!("/2/users/{name}"))?;
+pub(super) fn user(tree: &dyn Tree, name: &str) -> Option<User> {
+    let node = tree.node(&format!("/2/users/{name}"))?;
+    let mut user: User = serde_json::from_slice(node.value()?).ok()?;
+    user.created = node.created;
     if user.user == ROOT && !user.has(ROOT) {
         user.roles.get_or_insert_default().push(ROOT.to_owned());
     }
@@ -81,33 +102,34 @@ pub(super) fn user(api: &Api, name: &str) -> Option<User> {
 }
 
 /// Looks up a v2 role. The role `root` is built in.
-pub(super) fn role(api: &Api, name: &str) -> Option<Role> {
+pub(super) fn role(tree: &dyn Tree, name: &str) -> Option<Role> {
     match name {
         ROOT => Some(Role::everything(ROOT)),
-        _ => stored(api, &format!("/2/roles/{name}")),
+        _ => stored(tree, &format!("/2/roles/{name}")),
     }
 }
 
 impl Authority for Credentials<'_> {
     fn authorize<'a>(&'a self, api: &'a Api, caller: &'a Caller) -> BoxFuture<'a, Verdict> {
         Box::pin(async {
-            let anonymous = |result| Verdict { user: Default::default(), result };
-            let ready = if self.needs_tree { api.native.ready().await } else { Ok(()) };
+            if self.demand.needs_tree()
+                && let Err(reason) = api.native.ready().await
+            {
+                return (Arc::default(), Err(reason));
+            }
             // As in etcd, each read of the auth data counts in the store's statistics, so avoid
             // needless reads.
             let has_credentials = self.header.is_some() || caller.certificate().is_some();
-            let is_open = matches!(self.permission, Permission::None) && !has_credentials;
-            if ready.is_err() || is_open || !is_enabled(api) {
-                return anonymous(ready);
-            }
-            let user = self.identify(api, caller).await;
-            let is_permitted = match (self.permission, &user) {
-                (Permission::None, _) => true,
-                (permission, Ok(user)) => permits(api, user.as_ref(), permission),
-                (_, Err(())) => false,
-            };
-            let user = user.ok().flatten().map(|user| user.user.into()).unwrap_or_default();
-            Verdict { user, result: is_permitted.then_some(()).ok_or(Rejected::V2PermissionDenied) }
+            let permission = &self.demand.permission;
+            let is_open = matches!(permission, Permission::None);
+            let is_checked = (has_credentials || !is_open) && is_enabled(api);
+            let user = if is_checked { self.identify(api, caller).await } else { Ok(None) };
+            let is_allowed = |user: &Option<User>| permits(api, user.as_ref(), permission);
+            let is_permitted = is_open || !is_checked || user.as_ref().is_ok_and(is_allowed);
+            let user = user.ok().flatten();
+            let name = user.as_ref().map(|user| user.user.as_str().into()).unwrap_or_default();
+            let check = (!is_open).then(|| recheck(user, permission.clone()));
+            (name, is_permitted.then_some(check).ok_or(Rejected::V2PermissionDenied))
         })
     }
 }
@@ -122,8 +144,7 @@ impl Credentials<'_> {
     /// `None` for a guest.
     async fn identify(&self, api: &Api, caller: &Caller) -> Result<Option<User>, ()> {
         let Some(given) = self.header.filter(|given| !given.is_empty()) else {
-            let name = caller.certificate().filter(|_| api.auth.takes_certificates());
-            return Ok(name.and_then(|name| user(api, name)));
+            return Ok(api.auth.certified_user(caller).and_then(|name| user(api, &name)));
         };
         let (name, password) = credentials(given.as_bytes()).ok_or(())?;
         let user = user(api, &name).ok_or(())?;
@@ -140,21 +161,24 @@ fn credentials(header: &[u8]) -> Option<(String, String)> {
     Some((name.to_owned(), password.to_owned()))
 }
 
-/// Whether a previously authenticated user, or a guest if `name` is `None`, still has a permission.
-pub(super) fn still_permits(api: &Api, name: Option<&str>, permission: Permission<'_>) -> bool {
-    !is_enabled(api)
-        || match name.map(|name| user(api, name)) {
-            Some(None) => false,
-            found => permits(api, found.flatten().as_ref(), permission),
-        }
+/// The check that an admitted user, or a guest, still has a permission. As in v3, a request does
+/// not pass to a new user of the same name.
+fn recheck(admitted: Option<User>, permission: Permission) -> V2Check {
+    Arc::new(move |api| {
+        let tree: &V2 = api.store.v2();
+        let current = admitted.as_ref().and_then(|it| user(tree, &it.user));
+        let is_same =
+            current.as_ref().map(|it| it.created) == admitted.as_ref().map(|it| it.created);
+        !is_enabled(tree) || is_same && permits(tree, current.as_ref(), &permission)
+    })
 }
 
-fn permits(api: &Api, user: Option<&User>, permission: Permission<'_>) -> bool {
-    let Permission::Key { key, is_write, is_recursive } = permission else {
+fn permits(tree: &dyn Tree, user: Option<&User>, permission: &Permission) -> bool {
+    let Permission::Key { ref key, is_write, is_recursive } = *permission else {
         return user.is_some_and(|user| user.has(ROOT));
     };
     let allows = |name: &str, is_recursive| {
-        role(api, name).is_some_and(|role| role.allows(key, is_write, is_recursive))
+        role(tree, name).is_some_and(|role| role.allows(key, is_write, is_recursive))
     };
     match user {
         // As in etcd, `recursive` is ignored for a guest.

@@ -1,7 +1,5 @@
 //! Takes a v2 request through the pipeline.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use grpc::method::Method as Rpc;
 use grpc::{Body, Source, Status};
@@ -22,7 +20,7 @@ use crate::pipeline::{Operation, Permit, Pipeline};
 pub(super) struct Demand<'a> {
     /// The gRPC method with the same effect.
     pub(super) method: Rpc,
-    pub(super) permission: Permission<'a>,
+    pub(super) permission: Permission,
     /// The normalized key that the store accesses, which may differ from the name that the client
     /// sent.
     pub(super) clean_key: Option<&'a [u8]>,
@@ -56,7 +54,7 @@ impl Demand<'_> {
 
     /// Whether the request uses the v2 tree of keys and users, which is unavailable in some
     /// clusters.
-    fn needs_tree(&self) -> bool {
+    pub(super) fn needs_tree(&self) -> bool {
         !self.changes_members() && !matches!(self.method, Rpc::MemberList | Rpc::Status)
     }
 }
@@ -75,7 +73,7 @@ impl plan::Request for Demand<'_> {
     }
 
     fn accesses(&self, visit: &mut Judge<'_>) -> Result<(), ApplyError> {
-        let Permission::Key { key, is_write, is_recursive } = self.permission else {
+        let Permission::Key { ref key, is_write, is_recursive } = self.permission else {
             return Ok(());
         };
         let right = if is_write { Right::Write } else { Right::Read };
@@ -130,22 +128,14 @@ impl<'a> Call<'a> {
         matches!(*self.request.method(), Method::GET | Method::HEAD)
     }
 
-    /// The v2 user of the admitted request, or `None` for a guest.
-    pub(super) fn user(&self) -> Option<Arc<str>> {
-        self.operation.as_ref()?.authority_user().filter(|user| !user.is_empty()).cloned()
-    }
-
     /// Runs all checks of the pipeline on the request.
-    pub(super) async fn admit(&mut self, demand: Demand<'_>) -> Result<Permit, Rejected> {
+    pub(super) async fn admit(&mut self, demand: &Demand<'_>) -> Result<Permit, Rejected> {
         let name = Name { source: audit::Source::V2, method: demand.method };
         let operation = Operation::new(self.pipeline.clone(), self.caller.clone(), name);
-        let credentials = Credentials {
-            header: self.request.headers().get(header::AUTHORIZATION),
-            permission: demand.permission,
-            needs_tree: demand.needs_tree(),
-        };
+        let header = self.request.headers().get(header::AUTHORIZATION);
+        let credentials = Credentials { header, demand };
         let operation = self.operation.insert(operation);
-        let admitted = operation.admit_by(Some(&credentials), &demand, &demand.message).await;
+        let admitted = operation.admit_by(Some(&credentials), demand, &demand.message).await;
         let admitted = admitted.cloned();
         if matches!(admitted, Err(Rejected::V2PermissionDenied))
             && let Some(record) = operation.record().filter(|record| record.user.is_empty())

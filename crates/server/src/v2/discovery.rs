@@ -48,17 +48,19 @@ pub(super) async fn create(call: &mut Call<'_>) -> Response<Body> {
 }
 
 async fn write(call: &mut Call<'_>, token: &str, size: u64) -> Result<(), Failure> {
-    let permission = Permission::Key { key: token.as_bytes(), is_write: true, is_recursive: false };
-    let api = &call.admit(Demand { permission, ..Demand::open(Rpc::Put) }).await?;
+    let permission =
+        Permission::Key { key: token.to_owned().into(), is_write: true, is_recursive: false };
+    let demand = Demand { permission, ..Demand::open(Rpc::Put) };
+    let permit = call.admit(&demand).await?;
     let request = Change {
         method: Some("PUT".to_owned()),
         path: Some(format!("/1{token}/_config/size").into()),
         val: Some(size.to_string().into()),
         prev_exist: Some(false),
-        time: Some(api.unix_ns()),
+        time: Some(call.pipeline.unix_ns()),
         ..Change::default()
     };
-    change(api, request).await.map(drop)
+    permit.act(&demand, |api| change(api, request)).await.map(drop)
 }
 
 /// The scheme and the host through which the client reached this member.

@@ -16,12 +16,12 @@ use proto::etcdserverpb::{AlarmType, InternalRaftRequest, PutRequest, Request as
 use store::ApplyError;
 use store::v2::{Code, Event, Watched, clean};
 
-use super::access::{Permission, still_permits};
+use super::access::Permission;
 use super::form::{Form, FormError};
 use super::response::{Failure, USERS_KEYS, changed, trim};
 use super::{Call, Demand, KEYS, listing, refuse_method, watch};
 use crate::api::Api;
-use crate::pipeline::{Operation, Permit};
+use crate::pipeline::{Operation, check_plan};
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
@@ -53,31 +53,34 @@ async fn respond(call: &mut Call<'_>) -> Result<Response<Body>, Failure> {
     let path = clean(&[USERS_KEYS, b"/", &name].concat());
     let parsed = read(&form.map_err(wrong)?, call.request.method(), &path, call.pipeline.unix_ns());
     let parsed = parsed.map_err(wrong)?;
-    let api = &call.admit(demand(&parsed, call.request.method(), &name, trim(&path))).await?;
-    api.store.preview_v2_index();
+    let demand = demand(&parsed, call.request.method(), &name, trim(&path));
+    let permit = call.admit(&demand).await?;
     if !call.is_read() {
-        let event = change(api, parsed.change).await?;
-        return Ok(changed(api, &event, parsed.is_short));
+        let write = permit.act(&demand, |api| async move {
+            api.store.preview_v2_index();
+            let event = change(api, parsed.change).await?;
+            Ok(changed(api, &event, parsed.is_short))
+        });
+        return write.await;
     }
-    if parsed.is_quorum {
-        api.bounded_read_index().await?;
-    } else if parsed.is_wait {
-        let (permit, user, is_recursive) = (api.clone(), call.user(), parsed.watched.is_recursive);
-        let is_permitted = move || {
-            let permission = Permission::Key { key: &name, is_write: false, is_recursive };
-            still_permits(&permit, user.as_deref(), permission)
-        };
-        return watch::respond(api, &path, parsed.watched, is_permitted);
-    }
-    let found = api.store.v2().get(&path)?;
     let meter = call.operation.as_ref().and_then(Operation::meter).cloned();
-    Ok(listing::respond(api, &path, &found, parsed.watched.is_recursive, meter))
+    let read = permit.read(&demand, |api| async {
+        api.store.preview_v2_index();
+        if parsed.is_quorum {
+            api.bounded_read_index().await?;
+        } else if parsed.is_wait {
+            return watch::respond(api, permit.clone(), &path, parsed.watched);
+        }
+        let found = api.store.v2().get(&path)?;
+        Ok(listing::respond(api, &path, &found, parsed.watched.is_recursive, meter))
+    });
+    read.await
 }
 
 fn demand<'a>(
     parsed: &KeyRequest,
     method: &Method,
-    key: &'a Bytes,
+    key: &Bytes,
     clean_key: &'a [u8],
 ) -> Demand<'a> {
     let (clean_key, appends) = (Some(clean_key), method == Method::POST);
@@ -88,7 +91,8 @@ fn demand<'a>(
         _ => Rpc::Range,
     };
     let is_write = matches!(method, Rpc::Put | Rpc::DeleteRange);
-    let permission = Permission::Key { key, is_write, is_recursive: parsed.watched.is_recursive };
+    let permission =
+        Permission::Key { key: key.clone(), is_write, is_recursive: parsed.watched.is_recursive };
     let message = parsed.change.val.clone().filter(|_| method == Rpc::Put).map(|value| {
         PutRequest { key: key.clone(), value, ..PutRequest::default() }.encode_to_vec().into()
     });
@@ -102,9 +106,9 @@ fn demand<'a>(
 }
 
 /// Proposes a change, and waits for its result.
-pub(super) async fn change(api: &Permit, change: Change) -> Result<Arc<Event>, Failure> {
+pub(super) async fn change(api: &Api, change: Change) -> Result<Arc<Event>, Failure> {
     let _reserved = api.native.reserve_space(api, change.cost())?;
-    api.check_step(&change).await?;
+    check_plan(api, &change).await?;
     if !api.store.is_native() {
         check_first_write(api, &change).await?;
     }

@@ -27,7 +27,7 @@ use crate::pipeline::{Operation, Permit};
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// Serves `/v2/machines`, which lists the client URLs of all members.
-pub(super) fn machines(api: &Permit) -> Response<Body> {
+pub(super) fn machines(api: &Api) -> Response<Body> {
     let members = api.store.members();
     let mut urls: Vec<_> = members.into_iter().flat_map(|member| member.client_urls).collect();
     urls.sort();
@@ -41,7 +41,7 @@ pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
     }
     let path = String::from_utf8_lossy(&call.path[MEMBERS.len()..]).into_owned();
     let name = path.trim_start_matches('/');
-    let api = match call.admit(demand(call.request.method(), name)).await {
+    let permit = match call.admit(&demand(call.request.method(), name)).await {
         Ok(permit) => permit,
         Err(reason) => return failure(refusal_of(&reason)),
     };
@@ -51,7 +51,7 @@ pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
         let response = plain::error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
         return with_cluster_id(call.pipeline.cluster_id(), response);
     }
-    let response = match respond(call, &api, name).await {
+    let response = match respond(call, &permit, name).await {
         Ok((StatusCode::NO_CONTENT, _)) => {
             let mut response = Response::new(Body::Empty);
             *response.status_mut() = StatusCode::NO_CONTENT;
@@ -76,13 +76,14 @@ fn demand(method: &Method, name: &str) -> Demand<'static> {
 
 type Outcome = Result<(StatusCode, String), Refusal>;
 
-async fn respond(call: &mut Call<'_>, api: &Permit, name: &str) -> Outcome {
+async fn respond(call: &mut Call<'_>, permit: &Permit, name: &str) -> Outcome {
+    let (demand, denied) = (demand(call.request.method(), name), |reason| refusal_of(&reason));
     if call.is_read() {
-        return show_members(api, name);
+        return permit.view(&demand, |api| show_members(api, name)).await.map_err(denied)?;
     }
     if call.request.method() == Method::POST {
-        let added = members::add(api, &urls(call).await?, false).await;
-        let (member, _) = added.map_err(|error| refusal(api, error, MemberId::NONE))?;
+        let added = members::add(permit, &urls(call).await?, false).await;
+        let (member, _) = added.map_err(|error| refusal(error, MemberId::NONE, false))?;
         if let Some(record) = call.operation.as_mut().and_then(Operation::record) {
             record.about_member = member.id.get();
         }
@@ -91,10 +92,13 @@ async fn respond(call: &mut Call<'_>, api: &Permit, name: &str) -> Outcome {
     let unknown = |_| (StatusCode::NOT_FOUND, format!("No such member: {name}"));
     let id = u64::from_str_radix(name, 16).map(MemberId).map_err(unknown)?;
     let changed = match *call.request.method() {
-        Method::DELETE => members::remove(api, id).await,
-        _ => members::update(api, id, urls(call).await?).await,
+        Method::DELETE => members::remove(permit, id).await,
+        _ => members::update(permit, id, urls(call).await?).await,
     };
-    changed.map_err(|error| refusal(api, error, id))?;
+    if let Err(error) = changed {
+        let is_removed = permit.view(&demand, |api| api.store.is_removed(id)).await;
+        return Err(refusal(error, id, is_removed.map_err(denied)?));
+    }
     Ok((StatusCode::NO_CONTENT, String::new()))
 }
 
@@ -113,11 +117,11 @@ fn show_members(api: &Api, name: &str) -> Outcome {
 }
 
 /// Converts the error of a membership change to an HTTP status and message.
-fn refusal(api: &Api, error: Rejected, id: MemberId) -> Refusal {
+fn refusal(error: Rejected, id: MemberId, is_removed: bool) -> Refusal {
     match error {
         Rejected::PeerUrlExists => (StatusCode::CONFLICT, "membership: peerURL exists".to_owned()),
         Rejected::MemberExists => (StatusCode::CONFLICT, "membership: ID exists".to_owned()),
-        Rejected::MemberNotFound if api.store.is_removed(id) => {
+        Rejected::MemberNotFound if is_removed => {
             (StatusCode::GONE, format!("Member permanently removed: {id}"))
         }
         Rejected::MemberNotFound => (StatusCode::NOT_FOUND, format!("No such member: {id}")),

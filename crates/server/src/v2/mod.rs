@@ -33,8 +33,9 @@ use http::{Response, StatusCode};
 use hyper::Request;
 use store::v2::clean_path;
 
+use crate::api::Api;
 use crate::auth::Origin;
-use crate::pipeline::{Permit, Pipeline};
+use crate::pipeline::Pipeline;
 use call::{Call, Demand};
 
 pub(crate) use access::warn_if_open;
@@ -97,15 +98,14 @@ async fn describe(
     call: &mut Call<'_>,
     allowed: &'static str,
     method: Rpc,
-    show: fn(&Permit) -> Response<Body>,
+    show: fn(&Api) -> Response<Body>,
 ) -> Response<Body> {
     if let Some(refusal) = refuse_method(call, allowed) {
         return refusal;
     }
-    match call.admit(Demand::open(method)).await {
-        Ok(permit) => show(&permit),
-        Err(reason) => auth::failure(auth::refusal_of(&reason)),
-    }
+    let demand = Demand::open(method);
+    let shown = async { call.admit(&demand).await?.view(&demand, show).await };
+    shown.await.unwrap_or_else(|reason| auth::failure(auth::refusal_of(&reason)))
 }
 
 /// Whether `path` equals `above` or lies below it.

@@ -15,7 +15,7 @@ use http::{Response, StatusCode};
 use store::v2::Counted;
 
 use super::auth::failure;
-use crate::pipeline::Permit;
+use crate::api::Api;
 
 /// The names of the operation counters, as etcd spells and orders them.
 const COUNTED: [(&str, Counted); 7] = [
@@ -29,7 +29,7 @@ const COUNTED: [(&str, Counted); 7] = [
 ];
 
 /// Serves `/v2/stats/store`: the operation counts of this member's v2 store.
-pub(super) fn store(api: &Permit) -> Response<Body> {
+pub(super) fn store(api: &Api) -> Response<Body> {
     let stats = api.store.v2().stats();
     let mut out = "{".to_owned();
     for (name, counted) in COUNTED {
@@ -42,7 +42,7 @@ pub(super) fn store(api: &Permit) -> Response<Body> {
 }
 
 /// Serves `/v2/stats/self`: the state of this member.
-pub(super) fn own(api: &Permit) -> Response<Body> {
+pub(super) fn own(api: &Api) -> Response<Body> {
     let status = api.member.status();
     let name = api.store.member(api.member.id()).map(|member| member.name).unwrap_or_default();
     let mut out = "{\"name\":".to_owned();
@@ -73,7 +73,7 @@ fn time(unix_ms: u64) -> String {
 }
 
 /// Serves `/v2/stats/leader`: the leader's statistics for each follower.
-pub(super) fn leader(api: &Permit) -> Response<Body> {
+pub(super) fn leader(api: &Api) -> Response<Body> {
     let member = &api.member;
     if !member.is_leader() {
         return failure((StatusCode::FORBIDDEN, "not current leader".to_owned()));

@@ -10,12 +10,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{LeaseId, LogIndex, MemberId, Moment, RequestId, Revision};
+use node::requests::plan::Request;
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest,
     LeaseRevokeRequest, PutRequest, RangeRequest, TxnRequest, WatchCreateRequest, WatchResponse,
 };
 use proto::raftpb::Entry;
 use store::{ApplyError, Response};
+
+use crate::checkers::access::Access;
 
 /// The id of a client of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -38,6 +41,21 @@ pub enum Call {
     LeaseGrant(LeaseGrantRequest),
     /// A lease revocation.
     LeaseRevoke(LeaseRevokeRequest),
+}
+
+impl Call {
+    /// The request of the call.
+    pub fn request(&self) -> &dyn Request {
+        match self {
+            Self::Range(request) => request,
+            Self::Put(request) => request,
+            Self::DeleteRange(request) => request,
+            Self::Txn(request) => request,
+            Self::Compact(request) => request,
+            Self::LeaseGrant(request) => request,
+            Self::LeaseRevoke(request) => request,
+        }
+    }
 }
 
 impl From<Call> for InternalRaftRequest {
@@ -156,6 +174,8 @@ pub struct History {
     pub streams: Vec<Stream>,
     /// Keepalives, in the order of their answers.
     pub keep_alives: Vec<KeepAlive>,
+    /// What members have done for callers, as the observer saw it.
+    pub accesses: Vec<Access>,
     /// The replicated log and the outcomes of its requests.
     pub log: Log,
     /// The bounds of clock errors.

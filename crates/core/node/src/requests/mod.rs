@@ -6,6 +6,7 @@
 //!
 //! *Absent.* Sockets, threads, clocks, and the order of effects (`crate::node`).
 
+pub mod authorization;
 pub mod check;
 pub mod compactor;
 pub mod corrupt;

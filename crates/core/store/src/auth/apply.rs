@@ -1,10 +1,11 @@
 //! Authorizes log entries, and applies the entries that change users and roles.
 
+use base::mutant::{Mutant, is_on};
 use base::{LogIndex, Moment};
 use proto::etcdserverpb::InternalRaftRequest;
 
-use super::change::{Change, TokenEffect};
-use super::{AuthAnswer, Identity, Need, need};
+use super::change::Change;
+use super::{Auth, AuthAnswer, Identity, Need, need};
 use crate::error::ApplyError;
 use crate::store::Store;
 
@@ -50,24 +51,26 @@ impl Store {
             let answer = shared.auth.read(|auth| auth.log_in(login, index));
             // Logins at an etcd member with JWT, and those in a backup, have no secret. Their token
             // would be only the log index, which anybody can guess.
-            if let Ok(AuthAnswer::LoggedIn { user, token, .. }) = &answer
-                && !login.simple_token.is_empty()
+            if let Ok(AuthAnswer::LoggedIn { user, token, revision }) = &answer
+                && (!login.simple_token.is_empty() || is_on(Mutant::TokenWithoutSecret))
             {
-                shared.tokens.assign(token, user, now);
+                shared.tokens.assign(token, user, *revision, now);
             }
             return Some(answer);
         }
         if !need::is_for_root(request) {
             return None;
         }
-        let changed = shared.auth.write(|auth| Change { auth, table, index }.run(request))?;
-        Some(changed.map(|effect| {
-            match effect {
-                TokenEffect::Valid => {}
-                TokenEffect::RevokeUser(user) => shared.tokens.forget(user),
-                TokenEffect::RevokeAll => shared.tokens.clear(),
-            }
-            AuthAnswer::Done
-        }))
+        let changed = self.write_auth(|auth| Change { auth, table, index }.run(request))?;
+        Some(changed.map(|_| AuthAnswer::Done))
+    }
+
+    /// Changes the auth state. As in etcd, no simple token exists while authentication is off.
+    pub(crate) fn write_auth<T>(&self, change: impl FnOnce(&mut Auth) -> T) -> T {
+        let changed = self.shared.auth.write(change);
+        if !self.shared.auth.is_enabled() {
+            self.shared.tokens.clear();
+        }
+        changed
     }
 }

@@ -37,17 +37,8 @@ pub enum AuthAnswer {
     },
 }
 
-/// The effect of a change on existing tokens.
-pub(super) enum TokenEffect<'a> {
-    /// All tokens stay valid.
-    Valid,
-    /// The tokens of this user become invalid.
-    RevokeUser(&'a str),
-    /// All tokens become invalid.
-    RevokeAll,
-}
-
-type Changed<'a> = Result<TokenEffect<'a>, ApplyError>;
+/// Whether a change increments the auth revision.
+type Changed = Result<bool, ApplyError>;
 
 /// The context for applying one log entry that changes auth state.
 pub(super) struct Change<'a> {
@@ -58,8 +49,8 @@ pub(super) struct Change<'a> {
 
 impl Change<'_> {
     /// Applies an auth change. Returns `None` for any other request.
-    pub(super) fn run<'r>(&mut self, request: &'r InternalRaftRequest) -> Option<Changed<'r>> {
-        Some(if request.auth_enable.is_some() {
+    pub(super) fn run(&mut self, request: &InternalRaftRequest) -> Option<Changed> {
+        let changed = if request.auth_enable.is_some() {
             self.enable()
         } else if request.auth_disable.is_some() {
             self.disable()
@@ -83,30 +74,23 @@ impl Change<'_> {
             self.revoke(request)
         } else {
             return None;
-        })
+        };
+        if changed == Ok(true) && !is_on(Mutant::LeaveRevisionOfRights) {
+            self.auth.revision += 1;
+            self.save(schema::AUTH_REVISION, schema::number(self.auth.revision));
+        }
+        Some(changed)
     }
 
     fn save(&self, name: &'static [u8], value: Bytes) {
         self.table.put(schema::AUTH, schema::name(name), value);
     }
 
-    fn bump_revision(&mut self) {
-        if is_on(Mutant::LeaveRevisionOfRights) {
-            return;
-        }
-        self.auth.revision += 1;
-        self.save(schema::AUTH_REVISION, schema::number(self.auth.revision));
-    }
-
     fn put_user(&mut self, row: authpb::User) {
         let value = Bytes::from(row.encode_to_vec());
         self.table.put(schema::AUTH_USERS, row.name.clone(), value);
-        let next = self.auth.revision + 1;
-        let since = match self.auth.users.get(&row.name) {
-            None => Since::at(next),
-            Some(user) if user.row.password == row.password => user.since,
-            Some(user) => Since { password: next, ..user.since },
-        };
+        let known = self.auth.users.get(&row.name);
+        let since = known.map_or(Since::at(self.auth.revision + 1), |user| user.since);
         self.auth.insert_user(row.name.clone(), row, since);
     }
 
@@ -120,9 +104,9 @@ impl Change<'_> {
         self.auth.roles.insert(row.name.clone(), row);
     }
 
-    fn enable<'r>(&mut self) -> Changed<'r> {
+    fn enable(&mut self) -> Changed {
         if self.auth.is_enabled {
-            return Ok(TokenEffect::Valid);
+            return Ok(false);
         }
         let root = self.auth.user(ROOT).ok_or(ApplyError::RootUserNotExist)?;
         if !root.is_root() {
@@ -132,16 +116,14 @@ impl Change<'_> {
         self.auth.is_enabled = true;
         self.auth.all_changed_at = self.auth.changes;
         self.auth.was_ever_enabled = true;
-        Ok(TokenEffect::RevokeAll)
+        Ok(false)
     }
 
-    fn disable<'r>(&mut self) -> Changed<'r> {
+    fn disable(&mut self) -> Changed {
         if self.auth.is_enabled {
             self.save(schema::AUTH_ENABLED, Bytes::from_static(&[0]));
-            self.bump_revision();
-            self.auth.is_enabled = false;
         }
-        Ok(TokenEffect::RevokeAll)
+        Ok(std::mem::take(&mut self.auth.is_enabled))
     }
 
     /// Returns the password hash to store. Only etcd before 3.5 logs passwords in clear text.
@@ -152,7 +134,7 @@ impl Change<'_> {
         password::decode(hashed).ok_or(ApplyError::NoPasswordUser)
     }
 
-    fn add_user<'r>(&mut self, request: &'r AuthUserAddRequest) -> Changed<'r> {
+    fn add_user(&mut self, request: &AuthUserAddRequest) -> Changed {
         let AuthUserAddRequest { name, password, options, hashed_password } = request;
         if name.is_empty() {
             return Err(ApplyError::UserEmpty);
@@ -168,18 +150,16 @@ impl Change<'_> {
         let name = Bytes::copy_from_slice(name.as_bytes());
         let options = Some(options);
         self.put_user(authpb::User { name, password, options, roles: Vec::new() });
-        self.bump_revision();
-        Ok(TokenEffect::Valid)
+        Ok(true)
     }
 
-    fn delete_user<'r>(&mut self, name: &'r str) -> Changed<'r> {
+    fn delete_user(&mut self, name: &str) -> Changed {
         if self.auth.is_enabled && name == ROOT {
             return Err(ApplyError::InvalidAuthManagement);
         }
         let key = self.auth.remove_user(name.as_bytes()).ok_or(ApplyError::UserNotFound)?;
         self.table.delete(schema::AUTH_USERS, key);
-        self.bump_revision();
-        Ok(TokenEffect::RevokeUser(name))
+        Ok(true)
     }
 
     /// Returns a copy of a user's row for modification.
@@ -187,7 +167,7 @@ impl Change<'_> {
         self.auth.user(name).map(|user| user.row.clone()).ok_or(ApplyError::UserNotFound)
     }
 
-    fn change_password<'r>(&mut self, request: &'r AuthUserChangePasswordRequest) -> Changed<'r> {
+    fn change_password(&mut self, request: &AuthUserChangePasswordRequest) -> Changed {
         let AuthUserChangePasswordRequest { name, password, hashed_password } = request;
         let mut user = self.user(name)?;
         user.password = match user.options {
@@ -195,25 +175,24 @@ impl Change<'_> {
             _ => self.hashed(name, password, hashed_password)?,
         };
         self.put_user(user);
-        self.bump_revision();
-        Ok(TokenEffect::RevokeUser(name))
+        let user = self.auth.users.get_mut(name.as_bytes()).expect("the user was just stored");
+        user.since.password = self.auth.revision + 1;
+        Ok(true)
     }
 
-    fn grant_role<'r>(&mut self, name: &str, role: &str) -> Changed<'r> {
+    fn grant_role(&mut self, name: &str, role: &str) -> Changed {
         let mut user = self.user(name)?;
         if role != ROOT && !self.auth.roles.contains_key(role.as_bytes()) {
             return Err(ApplyError::RoleNotFound);
         }
         let has = |has: &String| has.as_str().cmp(role);
-        if let Err(position) = user.roles.binary_search_by(has) {
-            user.roles.insert(position, role.to_owned());
-            self.put_user(user);
-            self.bump_revision();
-        }
-        Ok(TokenEffect::Valid)
+        let Err(position) = user.roles.binary_search_by(has) else { return Ok(false) };
+        user.roles.insert(position, role.to_owned());
+        self.put_user(user);
+        Ok(true)
     }
 
-    fn revoke_role<'r>(&mut self, name: &str, role: &str) -> Changed<'r> {
+    fn revoke_role(&mut self, name: &str, role: &str) -> Changed {
         if self.auth.is_enabled && name == ROOT && role == ROOT {
             return Err(ApplyError::InvalidAuthManagement);
         }
@@ -224,11 +203,10 @@ impl Change<'_> {
             return Err(ApplyError::RoleNotGranted);
         }
         self.put_user(user);
-        self.bump_revision();
-        Ok(TokenEffect::Valid)
+        Ok(true)
     }
 
-    fn add_role<'r>(&mut self, name: &str) -> Changed<'r> {
+    fn add_role(&mut self, name: &str) -> Changed {
         if name.is_empty() {
             return Err(ApplyError::RoleEmpty);
         }
@@ -237,11 +215,10 @@ impl Change<'_> {
         }
         let name = Bytes::copy_from_slice(name.as_bytes());
         self.put_role(authpb::Role { name, key_permission: Vec::new() });
-        self.bump_revision();
-        Ok(TokenEffect::Valid)
+        Ok(true)
     }
 
-    fn delete_role<'r>(&mut self, name: &str) -> Changed<'r> {
+    fn delete_role(&mut self, name: &str) -> Changed {
         if self.auth.is_enabled && name == ROOT {
             return Err(ApplyError::InvalidAuthManagement);
         }
@@ -253,15 +230,14 @@ impl Change<'_> {
             user.roles.retain(|has| has != name);
             self.put_user(user);
         }
-        self.bump_revision();
-        Ok(TokenEffect::Valid)
+        Ok(true)
     }
 
     fn role(&self, name: &str) -> Result<authpb::Role, ApplyError> {
         self.auth.roles.get(name.as_bytes()).cloned().ok_or(ApplyError::RoleNotFound)
     }
 
-    fn grant<'r>(&mut self, request: &AuthRoleGrantPermissionRequest) -> Changed<'r> {
+    fn grant(&mut self, request: &AuthRoleGrantPermissionRequest) -> Changed {
         let permission = request.perm.as_ref().ok_or(ApplyError::PermissionNotGiven)?;
         let Permission { key, range_end, perm_type } = permission;
         let is_valid = range_end.is_empty() || key < range_end || is_open(range_end);
@@ -276,18 +252,18 @@ impl Change<'_> {
                 has.perm_type = *perm_type
             }
             // Insert after the permissions with the same key. etcd re-sorts the list, which gives
-            // the same order except for roles with 13 to 49 permissions (docs/decisions/031).
+            // the same order except for roles with 13 to 49 permissions, where its sort is
+            // unstable.
             _ => {
                 let position = permissions.partition_point(|has| has.key <= *key);
                 permissions.insert(position, permission.clone());
             }
         }
         self.put_role(role);
-        self.bump_revision();
-        Ok(TokenEffect::Valid)
+        Ok(true)
     }
 
-    fn revoke<'r>(&mut self, request: &AuthRoleRevokePermissionRequest) -> Changed<'r> {
+    fn revoke(&mut self, request: &AuthRoleRevokePermissionRequest) -> Changed {
         let mut role = self.role(&request.role)?;
         let before = role.key_permission.len();
         role.key_permission
@@ -296,8 +272,7 @@ impl Change<'_> {
             return Err(ApplyError::PermissionNotGranted);
         }
         self.put_role(role);
-        self.bump_revision();
-        Ok(TokenEffect::Valid)
+        Ok(true)
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  entries ─► change ─► rows, Auth ◄─ judge ─┬─ apply, by the user in the entry
-//!                │                           └─ the serving side, by token or certificate
+//!                │                           └─ `node::requests::authorization`
 //!                └─► tokens (simple ones: every member knows each, none survives a restart)
 //! ```
 //!
@@ -69,9 +69,11 @@ struct User {
 /// The auth revisions since which this member knows a user, and the user's current password. The
 /// database does not record them, so both begin at the revision that was loaded.
 #[derive(Clone, Copy)]
-struct Since {
-    user: u64,
-    password: u64,
+pub struct Since {
+    /// The revision that added the user.
+    pub user: u64,
+    /// The revision that set the password.
+    pub password: u64,
 }
 
 impl Since {
@@ -133,9 +135,9 @@ impl Auth {
                 .map_err(|error| Damage::row(schema::AUTH_ROLES, &name, error.to_string()))?;
             roles.insert(name, role);
         }
+        let is_enabled = enabled.as_ref().is_some_and(|row| row[..] == [1]);
         // As in etcd, the first `AuthEnable` creates the row, and nothing deletes it.
-        let was_ever_enabled = enabled.is_some();
-        let is_enabled = enabled.is_some_and(|row| row[..] == [1]);
+        let was_ever_enabled = enabled.is_some() && !is_on(Mutant::RestartForgetsDisable);
         let mut auth = Self {
             is_enabled,
             was_ever_enabled,
@@ -146,7 +148,8 @@ impl Auth {
             changes: 0,
             all_changed_at: 0,
         };
-        users.into_iter().for_each(|(name, row)| auth.insert_user(name, row, Since::at(revision)));
+        let since = Since::at(if is_on(Mutant::RestartRevivesTokens) { 0 } else { revision });
+        users.into_iter().for_each(|(name, row)| auth.insert_user(name, row, since));
         Ok(auth)
     }
 
@@ -154,13 +157,13 @@ impl Auth {
     pub(crate) fn replace(&mut self, mut loaded: Self) {
         for (name, user) in &mut loaded.users {
             // Another password hash may mean that the user was deleted and added again.
-            user.since = self.with_same_password(name, user).map_or(user.since, |it| it.since);
+            if let Some(known) = self.users.get(name)
+                && (known.row.password == user.row.password || is_on(Mutant::SnapshotKeepsTokens))
+            {
+                user.since = known.since;
+            }
         }
         *self = Self { changes: self.changes, all_changed_at: self.changes, ..loaded };
-    }
-
-    fn with_same_password(&self, name: &[u8], other: &User) -> Option<&User> {
-        self.users.get(name).filter(|user| user.row.password == other.row.password)
     }
 
     fn insert_user(&mut self, name: Bytes, row: authpb::User, since: Since) {
@@ -189,14 +192,9 @@ impl Auth {
         self.is_enabled && self.user(user).is_none_or(has_changed)
     }
 
-    /// Whether the caller's name now belongs to a user who was added after the caller's revision.
-    pub fn is_replaced(&self, who: Identity<'_>) -> bool {
-        self.user(who.user).is_some_and(|user| user.since.user > who.revision)
-    }
-
-    /// Whether the caller may have logged in with an earlier password of this user name.
-    pub fn predates_password(&self, who: Identity<'_>) -> bool {
-        self.user(who.user).is_some_and(|user| user.since.password > who.revision)
+    /// Since when a user and the user's password exist. Older credentials are revoked.
+    pub fn since(&self, user: &str) -> Option<Since> {
+        self.user(user).map(|user| user.since)
     }
 
     /// Whether authentication is on.
@@ -224,21 +222,15 @@ impl Auth {
             return Err(ApplyError::AuthNotEnabled);
         }
         let user = self.user(name).ok_or(ApplyError::AuthFailed)?;
-        if user.row.options.is_some_and(|options| options.no_password) {
+        if self.lacks_password(name) {
             return Err(ApplyError::NoPasswordUser);
         }
         Ok((user.row.password.clone(), self.revision))
     }
 
-    /// Whether root has a password to log in with.
-    pub fn root_has_password(&self) -> bool {
-        let has_one = |user: &User| !user.row.options.is_some_and(|options| options.no_password);
-        self.user(ROOT).is_some_and(has_one)
-    }
-
-    /// Whether there is a user with this name.
-    pub fn has_user(&self, name: &str) -> bool {
-        self.user(name).is_some()
+    /// Whether a user was added without a password.
+    pub fn lacks_password(&self, name: &str) -> bool {
+        self.user(name).and_then(|user| user.row.options).is_some_and(|it| it.no_password)
     }
 
     /// The names of all users.
@@ -308,18 +300,6 @@ impl Auth {
         if user.is_root() { Ok(()) } else { Err(ApplyError::PermissionDenied) }
     }
 
-    /// Whether the tokens that a user obtained in the `earlier` state are still valid. They are not
-    /// if the entries between the two states would have revoked them.
-    pub(crate) fn keeps_tokens(&self, earlier: &Self, name: &str) -> bool {
-        let is_same = |user| earlier.with_same_password(name.as_bytes(), user).is_some();
-        self.is_enabled && self.user(name).is_some_and(is_same)
-    }
-
-    /// Whether users and roles have changed since the caller was authenticated.
-    fn is_outdated(&self, who: Identity<'_>) -> bool {
-        who.revision < self.revision && !is_on(Mutant::HonourOldRevision)
-    }
-
     /// The keys that the caller may read.
     pub fn readable(&self, who: Identity<'_>) -> Result<Readable, ApplyError> {
         if !self.is_enabled {
@@ -334,7 +314,7 @@ impl Auth {
         if who.revision == 0 {
             return Err(ApplyError::UserEmpty);
         }
-        if self.is_outdated(who) {
+        if who.revision < self.revision && !is_on(Mutant::HonourOldRevision) {
             return Err(ApplyError::AuthOldRevision);
         }
         self.user(who.user).ok_or(ApplyError::PermissionDenied)

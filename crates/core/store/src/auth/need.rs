@@ -4,6 +4,8 @@
 //! *Invariants.* Requests in the log need exactly the permissions that etcd requires, because these
 //! decide whether an entry has an effect.
 
+use std::fmt;
+
 use base::LeaseId;
 use base::mutant::{Mutant, is_on};
 use proto::etcdserverpb::request_op::Request;
@@ -20,6 +22,13 @@ pub enum Right {
     Read,
     /// Permission to put and delete keys.
     Write,
+}
+
+impl Right {
+    /// The name of the permission in the logs.
+    pub const fn name(self) -> &'static str {
+        if matches!(self, Self::Read) { "read" } else { "write" }
+    }
 }
 
 /// One requirement that the caller of a request must meet.
@@ -41,6 +50,24 @@ pub enum Need<'a> {
     Itself(&'a str),
     /// The caller must have this role or the root role.
     Role(&'a str),
+}
+
+impl fmt::Display for Need<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Nothing => write!(f, "nothing"),
+            Self::User => write!(f, "a user"),
+            Self::Root => write!(f, "role root"),
+            Self::Itself(name) => write!(f, "to be {name}"),
+            Self::Role(role) => write!(f, "role {role}"),
+            Self::Leased(right, id) => write!(f, "{} of the keys of lease {id}", right.name()),
+            Self::AllLeased => write!(f, "read of the keys of all leases"),
+            Self::Keys(right, key, []) => write!(f, "{} of {}", right.name(), key.escape_ascii()),
+            Self::Keys(right, key, end) => {
+                write!(f, "{} of [{}, {})", right.name(), key.escape_ascii(), end.escape_ascii())
+            }
+        }
+    }
 }
 
 /// A callback that checks each requirement in turn. The first error ends the traversal.

@@ -100,6 +100,11 @@ impl V2 {
         found.map(|node| Found { node, index })
     }
 
+    /// Like [`Self::get`], but does not count in the statistics.
+    pub fn peek(&self, path: &[u8]) -> Option<Arc<Node>> {
+        self.state.lock().tree.find(&clean(path)).ok().cloned()
+    }
+
     /// The index of the last change.
     pub fn index(&self) -> u64 {
         self.state.lock().tree.index()

@@ -3,7 +3,7 @@
 use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use store::StoreOptions;
-use store::auth::{Auth, Identity};
+use store::auth::Auth;
 
 use crate::member::Member;
 
@@ -61,10 +61,9 @@ fn a_change_concerns_exactly_the_users_whose_permissions_it_touches() {
 fn only_a_new_user_of_the_same_name_replaces_a_caller() {
     let (mut member, mut lagging) = (with_users(), with_users());
     let now = |member: &Member| member.shared().auth().read(Auth::revision);
-    let replaced = |member: &Member, revision| -> Vec<_> {
+    let replaced = |member: &Member, revision: u64| -> Vec<_> {
         let shared = member.shared();
-        let is_replaced =
-            |user| shared.auth().read(|it| it.is_replaced(Identity { user, revision }));
+        let is_replaced = |user| shared.auth().read(|it| it.since(user).unwrap().user > revision);
         USERS.into_iter().filter(|user| is_replaced(*user)).collect()
     };
     let before = now(&member);
@@ -84,10 +83,9 @@ fn only_a_new_user_of_the_same_name_replaces_a_caller() {
 fn a_login_predates_each_password_that_the_member_has_learned_since() {
     let (mut member, mut lagging) = (with_users(), with_users());
     let now = |member: &Member| member.shared().auth().read(Auth::revision);
-    let predated = |member: &Member, revision| -> Vec<_> {
+    let predated = |member: &Member, revision: u64| -> Vec<_> {
         let shared = member.shared();
-        let predates =
-            |user| shared.auth().read(|it| it.predates_password(Identity { user, revision }));
+        let predates = |user| shared.auth().read(|it| it.since(user).unwrap().password > revision);
         USERS.into_iter().filter(|user| predates(*user)).collect()
     };
     let before = now(&member);

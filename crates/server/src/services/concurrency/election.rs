@@ -64,11 +64,12 @@ pub(in crate::services) async fn resign(
 pub(in crate::services) async fn leader(
     (permit, request): Admitted<'_, LeaderRequest>,
 ) -> Result<LeaderResponse, Status> {
-    permit.catch_up(&request).await?;
-    let (view, first) = Queue::of(&request.name).first(permit).await?;
-    permit.recheck(&request).await?;
-    let kv = Some(first.ok_or_else(|| refused(NO_LEADER))?);
-    Ok(LeaderResponse { header: Some(permit.member.header(view.revision())), kv })
+    let read = permit.read(&request, |api| async {
+        let (view, first) = Queue::of(&request.name).first(api).await?;
+        let kv = Some(first.ok_or_else(|| refused(NO_LEADER))?);
+        Ok(LeaderResponse { header: Some(api.member.header(view.revision())), kv })
+    });
+    read.await
 }
 
 #[cfg(test)]

@@ -62,7 +62,7 @@ async fn lease(permit: &Permit, given: i64) -> Result<i64, Status> {
         return Ok(given);
     }
     let mut request = LeaseGrantRequest { id: 0, ttl: LEASE_SECONDS };
-    choose_id(&mut request, &permit.lease_ids);
+    choose_id(&mut request, permit.pipeline.lease_ids());
     Ok(permit.write_step(request).await?.id)
 }
 

@@ -65,23 +65,22 @@ impl Observer {
     /// election.
     pub(crate) async fn next(&mut self) -> Result<LeaderResponse, Status> {
         let (permit, request) = (self.permit.clone(), self.request.clone());
-        permit.while_permitted(&request, self.find_next()).await
+        permit.stream(&request, |api| self.find_next(api)).await
     }
 
-    async fn find_next(&mut self) -> Result<LeaderResponse, Status> {
-        let api = Arc::clone(&self.permit);
+    async fn find_next(&mut self, api: &Arc<Api>) -> Result<LeaderResponse, Status> {
         loop {
             match &mut self.state {
                 State::Looking => {
                     api.read_index().await.map_err(|_| refused(CLOSED))?;
-                    let (view, first) = self.queue.first(&self.permit).await?;
+                    let (view, first) = self.queue.first(api).await?;
                     let next = view.revision().next();
                     if let Some(leader) = first {
                         let revision = view.revision();
-                        return Ok(self.follow(leader, revision, next));
+                        return Ok(self.follow(api, leader, revision, next));
                     }
                     let Queue { prefix, end } = self.queue.clone();
-                    self.state = State::Waiting(feed(&api, prefix, end, next));
+                    self.state = State::Waiting(feed(api, prefix, end, next));
                 }
                 State::Waiting(feed) => {
                     let (event, _) = next(feed).await?;
@@ -89,7 +88,7 @@ impl Observer {
                         && let Some(leader) = event.kv
                     {
                         let revision = Revision(leader.mod_revision);
-                        return Ok(self.follow(leader, revision, revision.next()));
+                        return Ok(self.follow(api, leader, revision, revision.next()));
                     }
                 }
                 State::Following(feed) => {
@@ -104,9 +103,15 @@ impl Observer {
         }
     }
 
-    fn follow(&mut self, leader: KeyValue, revision: Revision, from: Revision) -> LeaderResponse {
+    fn follow(
+        &mut self,
+        api: &Arc<Api>,
+        leader: KeyValue,
+        revision: Revision,
+        from: Revision,
+    ) -> LeaderResponse {
         let key = leader.key.clone();
-        self.state = State::Following(feed(&self.permit, key, Bytes::new(), from));
-        LeaderResponse { header: Some(self.permit.member.header(revision)), kv: Some(leader) }
+        self.state = State::Following(feed(api, key, Bytes::new(), from));
+        LeaderResponse { header: Some(api.member.header(revision)), kv: Some(leader) }
     }
 }

@@ -57,15 +57,15 @@ impl Queue {
     /// from. The queue may be long, so the read runs on the pool and does not block connections.
     pub(super) async fn first(
         &self,
-        permit: &Permit,
+        api: &Arc<Api>,
     ) -> Result<(Arc<View>, Option<KeyValue>), Status> {
-        let (reading, request) = (Arc::clone(permit), self.request(SortOrder::Ascend, 0));
+        let (reading, request) = (Arc::clone(api), self.request(SortOrder::Ascend, 0));
         let read = move || {
             let view = reading.store.view();
             let first = read_one(&reading, &view, &request)?;
             Ok((view, first))
         };
-        permit.pool.run(read).await?
+        api.pool.run(read).await?
     }
 
     fn request(&self, order: SortOrder, max_create_revision: i64) -> RangeRequest {
@@ -133,14 +133,28 @@ impl Enqueued {
     /// queue, so it does not count.
     pub(super) async fn acquire(&self, permit: &Permit) -> Result<Option<ResponseHeader>, Status> {
         let mut guard = KeyGuard::new(permit, self);
+        let Queue { prefix, end } = &self.own_key.queue;
+        let keys = WatchedKeys { key: prefix, range_end: end };
+        let header =
+            permit.stream(&keys, |api| self.wait_for_turn(api, permit, &mut guard)).await?;
+        guard.disarm();
+        Ok(header)
+    }
+
+    async fn wait_for_turn(
+        &self,
+        api: &Arc<Api>,
+        permit: &Permit,
+        guard: &mut KeyGuard,
+    ) -> Result<Option<ResponseHeader>, Status> {
         let mut header = self.header.unwrap_or_default();
-        if self.own_key.wait_deletes(permit, &mut guard).await? {
+        if self.own_key.wait_deletes(api, guard).await? {
             // The lease may have expired, and this member may not have applied that yet.
-            permit.read_index().await?;
-            header = permit.member.header(permit.store.view().revision());
+            api.read_index().await?;
+            header = api.member.header(api.store.view().revision());
         }
         let key = self.own_key.key.clone();
-        let row = get(permit, &permit.store.view(), &key)?;
+        let row = get(api, &api.store.view(), &key)?;
         let is_held = match row.filter(|row| row.create_revision == self.own_key.created) {
             None => false,
             Some(row) if row.mod_revision == self.written => true,
@@ -151,7 +165,6 @@ impl Enqueued {
                 self.own_key.change(permit, Request::RequestPut(put)).await?.succeeded
             }
         };
-        guard.disarm();
         Ok(is_held.then_some(header))
     }
 }
@@ -238,23 +251,22 @@ impl OwnKey {
     ///
     /// A stale read is safe as long as it includes the caller's own key, because older keys can
     /// only disappear.
-    async fn wait_deletes(&self, permit: &Permit, guard: &mut KeyGuard) -> Result<bool, Status> {
-        let Some(first) = self.ahead(permit).await? else { return Ok(false) };
+    async fn wait_deletes(&self, api: &Arc<Api>, guard: &mut KeyGuard) -> Result<bool, Status> {
+        let Some(first) = self.ahead(api).await? else { return Ok(false) };
         guard.is_armed = true;
-        let waiter = permit.lock_waiters.try_acquire();
+        let waiter = api.lock_waiters.try_acquire();
         let _waiter = waiter.map_err(|_| Rejected::TooManyRequests)?;
-        let mut phase = permit.phase.clone();
+        let mut phase = api.phase.clone();
         let all_gone = async {
             let mut next = Some(first);
             while let Some(ahead) = next {
-                deletion(permit, &ahead).await?;
-                next = self.ahead(permit).await?;
+                deletion(api, &ahead).await?;
+                next = self.ahead(api).await?;
             }
             Ok::<_, Status>(())
         };
-        let keys = WatchedKeys { key: &self.queue.prefix, range_end: &self.queue.end };
         tokio::select! {
-            gone = permit.while_permitted(&keys, all_gone) => gone?,
+            gone = all_gone => gone?,
             () = Phase::Aborting.reached(&mut phase) => {
                 return Err(Rejected::Stopped.into());
             }
@@ -264,11 +276,11 @@ impl OwnKey {
 
     /// Returns the key directly ahead of this one. The queue may be long, so the read runs on the
     /// pool and does not block connections.
-    async fn ahead(&self, permit: &Permit) -> Result<Option<Predecessor>, Status> {
+    async fn ahead(&self, api: &Arc<Api>) -> Result<Option<Predecessor>, Status> {
         let request = self.queue.request(SortOrder::Descend, self.created - 1);
-        let (reading, request) = (Arc::clone(permit), RangeRequest { keys_only: true, ..request });
+        let (reading, request) = (Arc::clone(api), RangeRequest { keys_only: true, ..request });
         let read = move || read_one(&reading, &reading.store.view(), &request);
-        Ok(permit.pool.run(read).await??.map(Predecessor::of))
+        Ok(api.pool.run(read).await??.map(Predecessor::of))
     }
 }
 
@@ -288,7 +300,7 @@ impl KeyGuard {
     fn new(permit: &Permit, enqueued: &Enqueued) -> Self {
         let (key, written) = (enqueued.own_key.key.clone(), enqueued.written);
         let is_armed = enqueued.own_key.created == written;
-        let delays_stop = permit.guarded_keys.subscribe();
+        let delays_stop = permit.pipeline.lock_guard();
         Self { permit: permit.clone(), key, written, is_armed, delays_stop }
     }
 
@@ -407,15 +419,15 @@ mod tests {
         OwnKey::enqueue(permit, Queue::of(b"l"), 1, value).await.unwrap()
     }
 
-    async fn holder(permit: &Permit) -> Option<(i64, Bytes)> {
-        Queue::of(b"l").first(permit).await.unwrap().1.map(|row| (row.create_revision, row.value))
+    async fn holder(api: &Arc<Api>) -> Option<(i64, Bytes)> {
+        Queue::of(b"l").first(api).await.unwrap().1.map(|row| (row.create_revision, row.value))
     }
 
-    async fn give_up(permit: &Permit, call: &Enqueued) {
+    async fn give_up(api: &Api, permit: &Permit, call: &Enqueued) {
         let mut guard = KeyGuard::new(permit, call);
         guard.is_armed = true;
         drop(guard);
-        permit.guarded_keys.closed().await;
+        api.guarded_keys.closed().await;
     }
 
     #[tokio::test]
@@ -427,10 +439,10 @@ mod tests {
                 let first = enqueue(permit, Some("v".into())).await;
                 let retry = enqueue(permit, value).await;
                 assert_eq!(retry.own_key.created, first.own_key.created);
-                give_up(permit, &first).await;
-                assert_eq!(holder(permit).await, Some((first.own_key.created, "v".into())));
-                give_up(permit, &retry).await;
-                assert_eq!(holder(permit).await, None);
+                give_up(api, permit, &first).await;
+                assert_eq!(holder(api).await, Some((first.own_key.created, "v".into())));
+                give_up(api, permit, &retry).await;
+                assert_eq!(holder(api).await, None);
             }
         })
         .await;
@@ -442,7 +454,7 @@ mod tests {
             let permit = &Permit::of(api, "");
             apply(api, LeaseGrantRequest { id: 1, ttl: 600 }).await;
             let first = enqueue(permit, None).await;
-            give_up(permit, &enqueue(permit, None).await).await;
+            give_up(api, permit, &enqueue(permit, None).await).await;
             assert_eq!(first.acquire(permit).await, Ok(None));
             apply(api, put("l/2")).await;
             enqueue(permit, None).await;
@@ -459,10 +471,10 @@ mod tests {
             let first = enqueue(permit, Some("v".into())).await;
             let second = enqueue(permit, None).await;
             assert!(first.acquire(permit).await.unwrap().is_some());
-            give_up(permit, &second).await;
-            assert_eq!(holder(permit).await, Some((first.own_key.created, "v".into())));
+            give_up(api, permit, &second).await;
+            assert_eq!(holder(api).await, Some((first.own_key.created, "v".into())));
             apply(api, LeaseRevokeRequest { id: 1 }).await;
-            assert_eq!(holder(permit).await, None);
+            assert_eq!(holder(api).await, None);
         })
         .await;
     }
@@ -474,10 +486,10 @@ mod tests {
             apply(api, LeaseGrantRequest { id: 1, ttl: 600 }).await;
             let call = enqueue(permit, None).await;
             enable_auth(api).await;
-            give_up(permit, &call).await;
-            assert!(holder(permit).await.is_some());
+            give_up(api, permit, &call).await;
+            assert!(holder(api).await.is_some());
             apply(api, LeaseRevokeRequest { id: 1 }).await;
-            assert_eq!(holder(permit).await, None);
+            assert_eq!(holder(api).await, None);
         })
         .await;
     }

@@ -28,6 +28,7 @@ use store::auth::Readable;
 use store::{ReadError, View};
 
 use super::{Admitted, long_read};
+use crate::api::Api;
 use crate::memory::{Purpose, Reserved};
 use crate::newest_view::NEWER_VIEWS_MAX;
 use crate::pipeline::Permit;
@@ -73,44 +74,54 @@ pub(super) async fn serve<J: Job>(
     (permit, request): Admitted<'_, J::Request>,
     encoding: Encoding,
 ) -> Result<EncodedResponse, Status> {
+    let request = Arc::new(request);
+    permit.read(&*request, |api| page::<J>(api, permit, Arc::clone(&request), encoding)).await
+}
+
+async fn page<J: Job>(
+    api: &Arc<Api>,
+    permit: &Permit,
+    request: Arc<J::Request>,
+    encoding: Encoding,
+) -> Result<EncodedResponse, Status> {
     let bytes = PAGE_MEMORY_BYTES + J::EXTRA_MEMORY_BYTES;
-    let reserved = Arc::new(permit.memory.reserve(Purpose::Selection, bytes).await?);
-    let (asked, request) = (J::revision(&request), Arc::new(request));
+    let reserved = Arc::new(api.memory.reserve(Purpose::Selection, bytes).await?);
+    let asked = J::revision(&request);
     let mut obstacle = Rejected::Compacted;
     for _ in 0..NEWER_VIEWS_MAX {
         let (latest, at) = {
-            let view = permit.store.view();
-            (view.revision(), view.read_at(asked).map_err(|error| permit.damage.status(error))?)
+            let view = api.store.view();
+            (view.revision(), view.read_at(asked).map_err(|error| api.damage.status(error))?)
         };
         let readable = Arc::new(permit.readable(&*request).await?);
         let (moved, allowed) = (Arc::clone(&request), Arc::clone(&readable));
-        let job = permit.explorers.run(move || J::start(&moved, &allowed, at)).await??;
-        let job = match complete(permit, job, &reserved).await? {
+        let job = api.explorers.run(move || J::start(&moved, &allowed, at)).await??;
+        let job = match complete(api, job, &reserved).await? {
             Ok(job) => job,
             // The next attempt reads a newer revision, or rejects the one that was asked for.
             Err(ReadError::Compacted) => continue,
-            Err(error) => return Err(permit.damage.status(error)),
+            Err(error) => return Err(api.damage.status(error)),
         };
         if permit.readable(&*request).await? != *readable {
             obstacle = Rejected::AuthOldRevision;
             continue;
         }
-        let response = job.finish(permit.member.header(latest))?;
+        let response = job.finish(api.member.header(latest))?;
         let reserved = Arc::into_inner(reserved).unwrap_or_default();
-        return Ok(long_read::encode_in_memory(permit, &response, reserved, encoding));
+        return Ok(long_read::encode_in_memory(api, &response, reserved, encoding));
     }
     Err(obstacle.into())
 }
 
 /// Runs a job to its end.
 async fn complete<J: Job>(
-    permit: &Permit,
+    api: &Api,
     mut job: J,
     reserved: &Arc<Reserved>,
 ) -> Result<Result<J, ReadError>, Status> {
     loop {
         // The slice shares the reservation, because it may outlive the request.
-        let (store, reserved) = (Arc::clone(&permit.store), Arc::clone(reserved));
+        let (store, reserved) = (Arc::clone(&api.store), Arc::clone(reserved));
         let slice = move || {
             let (_reserved, view, began) = (reserved, store.view(), Instant::now());
             let mut resumed = began;
@@ -125,7 +136,7 @@ async fn complete<J: Job>(
             }
             Ok((job, true))
         };
-        match permit.explorers.run(slice).await? {
+        match api.explorers.run(slice).await? {
             Ok((complete, true)) => return Ok(Ok(complete)),
             Ok((unfinished, false)) => job = unfinished,
             Err(error) => return Ok(Err(error)),

@@ -17,7 +17,8 @@ use store::{DeferredRows, Response, Selection};
 
 use super::layout::{self, Layout, Part};
 use super::{reserve_at_once, transfer};
-use crate::pipeline::Permit;
+use crate::api::Api;
+use crate::pipeline::{Permit, answer};
 use crate::services::range::short_bytes_max;
 
 /// Field numbers: `TxnResponse.responses`, the cases of `ResponseOp`, and
@@ -52,9 +53,17 @@ impl Missing {
     }
 }
 
-/// Encodes the response to a write of kind `E`.
-pub(in crate::services) fn encode<E>(
-    api: &Permit,
+/// Proposes a write, and encodes its response.
+pub(in crate::services) fn write<E: Entry<Response: WithRows>>(
+    permit: &Permit,
+    request: Box<E>,
+    encoding: Encoding,
+) -> impl Future<Output = Result<EncodedResponse, Status>> {
+    permit.execute(request, move |api, response| encode::<E>(api, response, encoding))
+}
+
+fn encode<E>(
+    api: &Arc<Api>,
     response: Response,
     encoding: Encoding,
 ) -> Result<EncodedResponse, Status>
@@ -65,7 +74,7 @@ where
         Response::Deferred(deferred) => (deferred.0, Some(deferred.1)),
         response => (response, None),
     };
-    let response = api.answer::<E>(response)?;
+    let response = answer::<E>(api, response)?;
     let (selections, source) = match deferred {
         Some(DeferredRows { selections, source }) => (selections, source),
         // Under a memory limit, a long response counts against the budget even if no rows were

@@ -73,7 +73,7 @@ impl FrameSink for Receiver<'_> {
 pub(super) async fn send(stream: &mut Stream, message: Bytes) -> Result<(), Status> {
     let request: SnapshotRequest = wire::decode_streamed(&message)?;
     let permit = stream.call.operation.admit(&request, &message).await?.for_long_call();
-    permit.while_permitted(&request, send_image(&permit, stream)).await
+    permit.stream(&request, |api| send_image(api, stream)).await
 }
 
 async fn send_image(api: &Api, stream: &mut Stream) -> Result<(), Status> {

@@ -5,21 +5,17 @@
 //! that was opened before `auth enable` has no user, so all its watchers end, and the client must
 //! log in to resume them.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::WatchId;
 use grpc::Status;
-use node::requests::plan::WatchedKeys;
+use node::requests::Code;
 use node::requests::watch::{Access, Expulsion, Notify, WatchStream};
-use node::requests::{Code, Rejected};
 use tokio::task::consume_budget;
 use tokio::time::timeout;
 
 use super::Watch;
 use super::requests::refusal;
 use crate::api::Api;
-use crate::pipeline::Permit;
 
 /// If tokens are JWTs, clients are told to log in after `auth enable` only when users and roles
 /// have not changed for this long, or after [`SETUP_WAIT_MAX`]. Each further change would
@@ -31,14 +27,10 @@ const SETUP_WAIT_MAX: Duration = Duration::from_secs(30);
 /// must be closed.
 pub(super) async fn recheck(watch: &mut Watch<'_>) -> Result<(), Status> {
     let Watch { stream, requests, session, .. } = watch;
-    let changes = requests.owner.store.auth().changes();
-    if !requests.owner.has_changed_since(std::mem::replace(&mut requests.checked_at, changes)) {
-        return Ok(());
-    }
-    let rejected = rejected_watchers(&requests.owner, session).await;
+    let needs_login = requests.owner.permit.user_name().is_empty();
+    let rejected = requests.owner.denials(session.watched()).await;
     let Some(first_reason) = rejected.values().next() else { return Ok(()) };
 
-    let needs_login = requests.owner.is_anonymous();
     let are_all_rejected = rejected.len() == session.watchers();
     let expulsion = Expulsion::choose(stream.call.is_go_client(), needs_login, are_all_rejected);
     if needs_login || expulsion == Expulsion::CloseStream {
@@ -66,25 +58,6 @@ pub(super) async fn recheck(watch: &mut Watch<'_>) -> Result<(), Status> {
         consume_budget().await;
     }
     Ok(())
-}
-
-/// Returns the watchers whose keys `owner` may not read, each with the reason.
-fn rejected_watchers<'a>(
-    owner: &'a Permit,
-    session: &WatchStream,
-) -> impl Future<Output = BTreeMap<WatchId, Rejected>> + use<'a> {
-    let watched: Vec<_> = session.watched().map(|(id, watched)| (id, watched.clone())).collect();
-    async move {
-        let mut rejected = BTreeMap::new();
-        for (id, watched) in watched {
-            consume_budget().await;
-            let keys = WatchedKeys { key: &watched.key, range_end: &watched.range_end };
-            if let Err(reason) = owner.authorize(&keys).await {
-                rejected.insert(id, reason);
-            }
-        }
-        rejected
-    }
 }
 
 /// Waits until users and roles have stopped changing.

@@ -19,7 +19,8 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use telemetry::metrics::{Broken, Metrics};
 use tokio::time::sleep;
 
-use crate::pipeline::Permit;
+use crate::api::Api;
+use crate::pipeline::{Permit, WatchPermit};
 use crate::services::call::Call;
 
 /// The pause before a watcher is admitted again while the member cannot serve it.
@@ -87,11 +88,8 @@ pub(super) struct Requests {
     /// A request that is waiting in the pipeline. No other request is read meanwhile, to preserve
     /// their order.
     admission: Option<BoxFuture<'static, Admission>>,
-    /// The permit of the user whose permissions the existing watchers depend on. As in etcd, each
-    /// new watcher needs a valid token, and the token's user becomes the owner.
-    pub(super) owner: Permit,
-    /// The count of user and role changes up to which the permissions of all watchers are checked.
-    pub(super) checked_at: u64,
+    api: Arc<Api>,
+    pub(super) owner: WatchPermit,
     /// When the last watcher was created. `None` once the client is no longer resuming watchers.
     resumed_at: Option<Instant>,
     /// A request that waits for the events up to a revision, unless the client is not reading.
@@ -102,16 +100,16 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn new(messages: Messages, owner: Permit) -> Self {
+    pub(super) fn new(messages: Messages, owner: WatchPermit, api: &Arc<Api>) -> Self {
         Self {
             messages,
             is_open: true,
             admission: None,
-            checked_at: owner.store.auth().changes(),
+            api: Arc::clone(api),
             resumed_at: Some(Instant::now()),
             postponed: None,
             failure: None,
-            gauge: Gauge::new(&owner.metrics),
+            gauge: Gauge::new(&api.metrics),
             owner,
         }
     }
@@ -207,11 +205,10 @@ impl Requests {
         self.resumed_at = self.resumed_at.map(|_| Instant::now());
         match admitted {
             Ok(permit) => {
-                permit.future_watches.check(&permit.core, &request, call.peer());
-                // If users or roles changed during the admission, the next response triggers a
-                // recheck.
-                self.checked_at = self.checked_at.min(permit.checked_at());
-                self.owner = permit;
+                self.api.future_watches.check(&self.api.core, &request, call.peer());
+                if let Some(RequestUnion::CreateRequest(create)) = &request.request_union {
+                    self.owner.add(permit, &WatchedKeys::of(create), session.watchers() == 0);
+                }
                 session.handle(request);
             }
             // The token was valid for the previous watchers. A rejection would end the remaining

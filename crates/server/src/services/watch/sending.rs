@@ -81,7 +81,7 @@ impl Watch<'_> {
         let mut events = access::of_events(response, &self.session).peekable();
         while events.peek().is_some() {
             let some = Vec::from_iter(events.by_ref().take(RECORDED_EVENTS_MAX));
-            self.requests.owner.record_traffic(&some);
+            self.requests.owner.permit.record_traffic(&some);
             consume_budget().await;
         }
     }

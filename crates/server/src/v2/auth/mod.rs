@@ -24,8 +24,8 @@ use super::access::{self, Permission};
 use super::keys::change;
 use super::response::{Failure, to_json};
 use super::{AUTH, Call, Demand, refuse_method};
+use crate::api::Api;
 use crate::cluster_header::with_cluster_id;
-use crate::pipeline::Permit;
 
 pub(super) use role::Role;
 pub(super) use user::User;
@@ -78,21 +78,39 @@ pub(super) async fn serve(call: &mut Call<'_>) -> Response<Body> {
     if let Some(refusal) = refuse_method(call, allowed) {
         return refusal;
     }
-    let api = &match call.admit(demand(call.request.method(), &parts)).await {
-        Ok(permit) => permit,
-        Err(reason @ Rejected::V2PermissionDenied) => return failure(refusal_of(&reason)),
-        Err(reason) => return Failure::from(reason).into_response(call.pipeline.cluster_id()),
+    let (method, cluster) = (call.request.method().clone(), call.pipeline.cluster_id());
+    let served = async {
+        let demand = demand(&method, &parts);
+        let permit = call.admit(&demand).await?;
+        if method == Method::GET {
+            return permit.read(&demand, |api| respond(api, &method, &parts, &[])).await;
+        }
+        // The client decides how long its body takes, so the check follows the body.
+        let body = Limited::new(call.request.body_mut(), BODY_BYTES_MAX).collect().await;
+        let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+        permit.act(&demand, |api| respond(api, &method, &parts, &body)).await
     };
-    let result = match parts[..] {
-        ["enable"] => enable(api, call.request.method()).await,
+    match served.await {
+        Ok(response) => with_cluster_id(cluster, response),
+        Err(reason @ Rejected::V2PermissionDenied) => failure(refusal_of(&reason)),
+        Err(reason) => Failure::from(reason).into_response(cluster),
+    }
+}
+
+async fn respond(
+    api: &Api,
+    method: &Method,
+    parts: &[&str],
+    body: &[u8],
+) -> Result<Response<Body>, Rejected> {
+    let result = match *parts {
+        ["enable"] => enable(api, method).await,
         ["users"] => Ok((StatusCode::OK, user::list(api))),
-        ["roles"] => Ok((StatusCode::OK, role::list(api))),
-        ["users", name] => user::serve(call, api, name).await,
-        [_, name] => role::serve(call, api, name).await,
-        _ => return plain::not_found(),
+        ["users", name] => user::serve(api, method, body, name).await,
+        [_, name] => role::serve(api, method, body, name).await,
+        _ => Ok((StatusCode::OK, role::list(api))),
     };
-    let response = result.map_or_else(failure, |(code, body)| plain::json(code, body));
-    with_cluster_id(call.pipeline.cluster_id(), response)
+    Ok(result.map_or_else(failure, |(code, body)| plain::json(code, body)))
 }
 
 /// Describes a request for the pipeline. A `PUT` is audited as an addition, even if it changes an
@@ -114,7 +132,7 @@ fn demand<'a>(method: &Method, parts: &[&'a str]) -> Demand<'a> {
     Demand { permission: Permission::Root, subject, ..Demand::open(method) }
 }
 
-async fn enable(api: &Permit, method: &Method) -> Result<(StatusCode, String), Refusal> {
+async fn enable(api: &Api, method: &Method) -> Result<(StatusCode, String), Refusal> {
     let is_enabled = access::is_enabled(api);
     let done = Ok((StatusCode::OK, String::new()));
     match *method {
@@ -142,23 +160,16 @@ async fn enable(api: &Permit, method: &Method) -> Result<(StatusCode, String), R
     }
 }
 
-/// Reads and parses the JSON body of a request.
-async fn body<T: DeserializeOwned>(call: &mut Call<'_>) -> Result<T, Refusal> {
-    let read = Limited::new(call.request.body_mut(), BODY_BYTES_MAX).collect().await;
-    let read = read.map(|body| body.to_bytes()).unwrap_or_default();
-    // As in Go's decoder, anything after the first JSON value is ignored.
-    let value = serde_json::Deserializer::from_slice(&read).into_iter().next();
-    let invalid = || (StatusCode::BAD_REQUEST, "Invalid JSON in request body.".to_owned());
-    value.and_then(Result::ok).ok_or_else(invalid)
-}
-
-/// Reads the body of a request about a user or a role, and checks that its name matches the path.
-async fn body_about<T: DeserializeOwned>(
-    call: &mut Call<'_>,
+/// Parses the body of a request about a user or a role, and checks that its name matches the path.
+fn body_about<T: DeserializeOwned>(
+    body: &[u8],
     (kind, name): (&str, &str),
     name_of: fn(&T) -> &str,
 ) -> Result<T, Refusal> {
-    let requested: T = body(call).await?;
+    // As in Go's decoder, anything after the first JSON value is ignored.
+    let value = serde_json::Deserializer::from_slice(body).into_iter().next();
+    let invalid = || (StatusCode::BAD_REQUEST, "Invalid JSON in request body.".to_owned());
+    let requested: T = value.and_then(Result::ok).ok_or_else(invalid)?;
     if name_of(&requested) != name {
         let text = format!("{kind} JSON name does not match the name in the URL");
         return refused(StatusCode::BAD_REQUEST, text);
@@ -179,7 +190,7 @@ impl From<WriteError> for Refusal {
     }
 }
 
-async fn put(api: &Permit, request: Change) -> Result<(), WriteError> {
+async fn put(api: &Api, request: Change) -> Result<(), WriteError> {
     let request = Change { time: Some(api.unix_ns()), ..request };
     match change(api, request).await {
         Ok(_) => Ok(()),
@@ -194,7 +205,7 @@ async fn put(api: &Permit, request: Change) -> Result<(), WriteError> {
 }
 
 /// Creates the directories for users and roles, as etcd does before the first change.
-async fn prepare(api: &Permit) -> Result<(), WriteError> {
+async fn prepare(api: &Api) -> Result<(), WriteError> {
     if api.store.v2().get(b"/2/enabled").is_ok() {
         return Ok(());
     }
@@ -218,12 +229,7 @@ async fn prepare(api: &Permit) -> Result<(), WriteError> {
 }
 
 /// Writes a key of the v2 auth data. `must_exist` states whether the key must already exist.
-async fn write(
-    api: &Permit,
-    path: &str,
-    value: String,
-    must_exist: bool,
-) -> Result<(), WriteError> {
+async fn write(api: &Api, path: &str, value: String, must_exist: bool) -> Result<(), WriteError> {
     prepare(api).await?;
     let request = Change {
         method: Some("PUT".to_owned()),
@@ -236,7 +242,7 @@ async fn write(
 }
 
 /// Deletes a key of the v2 auth data.
-async fn delete(api: &Permit, path: &str) -> Result<(), WriteError> {
+async fn delete(api: &Api, path: &str) -> Result<(), WriteError> {
     // Before the first v2 write there is nothing to delete, and a failed delete must not mark the
     // data directories.
     if api.store.is_native() {
@@ -252,7 +258,7 @@ async fn delete(api: &Permit, path: &str) -> Result<(), WriteError> {
 }
 
 /// Lists the user names or role names in a directory of the auth data.
-fn names(api: &Permit, directory: &str) -> Vec<String> {
+fn names(api: &Api, directory: &str) -> Vec<String> {
     let found = api.store.v2().get(directory.as_bytes());
     let found = found.ok().and_then(|found| {
         let children = found.node.children()?.keys();

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use store::v2::Code;
 
 use super::{ROOT, Refusal, WriteError, body_about, delete, names, refused, write};
-use crate::pipeline::Permit;
+use crate::api::Api;
+use crate::v2::access;
 use crate::v2::response::to_json;
-use crate::v2::{Call, access};
 
 /// The key patterns that a role may read and write. A pattern that ends with `*` matches a prefix.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +62,7 @@ impl Role {
     }
 }
 
-pub(super) fn list(api: &Permit) -> String {
+pub(super) fn list(api: &Api) -> String {
     let mut names = names(api, "/2/roles");
     names.push(ROOT.to_owned());
     names.sort();
@@ -71,13 +71,14 @@ pub(super) fn list(api: &Permit) -> String {
 }
 
 pub(super) async fn serve(
-    call: &mut Call<'_>,
-    api: &Permit,
+    api: &Api,
+    method: &Method,
+    body: &[u8],
     name: &str,
 ) -> Result<(StatusCode, String), Refusal> {
-    match *call.request.method() {
+    match *method {
         Method::PUT => {
-            let requested = body_about(call, ("Role", name), |role: &Role| &role.role).await?;
+            let requested = body_about(body, ("Role", name), |role: &Role| &role.role)?;
             let (code, role) = change(api, requested).await?;
             Ok((code, to_json(&role) + "\n"))
         }
@@ -102,7 +103,7 @@ fn check_root(name: &str) -> Result<(), Refusal> {
     }
 }
 
-async fn change(api: &Permit, requested: Role) -> Result<(StatusCode, Role), Refusal> {
+async fn change(api: &Api, requested: Role) -> Result<(StatusCode, Role), Refusal> {
     let is_empty = |given: &Option<Permissions>| given.as_ref().is_none_or(Permissions::is_empty);
     if is_empty(&requested.grant) && is_empty(&requested.revoke) {
         check_root(&requested.role)?;
@@ -151,7 +152,7 @@ async fn change(api: &Permit, requested: Role) -> Result<(StatusCode, Role), Ref
     Ok((StatusCode::OK, role))
 }
 
-async fn remove(api: &Permit, name: &str) -> Result<(), Refusal> {
+async fn remove(api: &Api, name: &str) -> Result<(), Refusal> {
     check_root(name)?;
     match delete(api, &format!("/roles/{name}")).await {
         Err(WriteError::Refused(Code::KeyNotFound)) => {

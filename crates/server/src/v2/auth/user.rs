@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use store::v2::Code;
 
 use super::{ROOT, Refusal, Role, WriteError, body_about, delete, names, refused, write};
-use crate::pipeline::Permit;
+use crate::api::Api;
+use crate::v2::access;
 use crate::v2::response::to_json;
-use crate::v2::{Call, access};
 
 /// A v2 user, in the JSON format of both storage and requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +23,9 @@ pub(in crate::v2) struct User {
     grant: Option<Vec<String>>,
     #[serde(skip_serializing)]
     revoke: Option<Vec<String>>,
+    /// The index at which the user was added.
+    #[serde(skip)]
+    pub(in crate::v2) created: u64,
 }
 
 fn list_of(names: &Option<Vec<String>>) -> &[String] {
@@ -44,7 +47,7 @@ struct WithRoles {
     roles: Vec<Role>,
 }
 
-pub(super) fn list(api: &Permit) -> String {
+pub(super) fn list(api: &Api) -> String {
     let with_roles = |user: User| {
         let roles = list_of(&user.roles).iter().filter_map(|name| access::role(api, name));
         WithRoles { roles: roles.collect(), user: user.user }
@@ -57,13 +60,14 @@ pub(super) fn list(api: &Permit) -> String {
 }
 
 pub(super) async fn serve(
-    call: &mut Call<'_>,
-    api: &Permit,
+    api: &Api,
+    method: &Method,
+    body: &[u8],
     name: &str,
 ) -> Result<(StatusCode, String), Refusal> {
-    match *call.request.method() {
+    match *method {
         Method::PUT => {
-            let requested = body_about(call, ("User", name), |user: &User| &user.user).await?;
+            let requested = body_about(body, ("User", name), |user: &User| &user.user)?;
             let (code, user) = change(api, requested).await?;
             // The password hash is stored, but never sent to clients.
             Ok((code, to_json(&User { password: String::new(), ..user }) + "\n"))
@@ -76,7 +80,7 @@ pub(super) async fn serve(
     }
 }
 
-fn show_one(api: &Permit, name: &str) -> Result<(StatusCode, String), Refusal> {
+fn show_one(api: &Api, name: &str) -> Result<(StatusCode, String), Refusal> {
     let missing = |what: &str, name: &str| {
         (StatusCode::NOT_FOUND, format!("auth: {what} {name} does not exist."))
     };
@@ -87,7 +91,7 @@ fn show_one(api: &Permit, name: &str) -> Result<(StatusCode, String), Refusal> {
 }
 
 /// Creates or updates a user, depending on which fields the request sets.
-async fn change(api: &Permit, requested: User) -> Result<(StatusCode, User), Refusal> {
+async fn change(api: &Api, requested: User) -> Result<(StatusCode, User), Refusal> {
     let is_merged = !list_of(&requested.grant).is_empty() || !list_of(&requested.revoke).is_empty();
     let has_roles = !list_of(&requested.roles).is_empty();
     if is_merged && has_roles {
@@ -107,7 +111,7 @@ async fn change(api: &Permit, requested: User) -> Result<(StatusCode, User), Ref
     }
 }
 
-async fn create(api: &Permit, mut user: User) -> Result<User, Refusal> {
+async fn create(api: &Api, mut user: User) -> Result<User, Refusal> {
     if user.user == ROOT && !user.has(ROOT) {
         user.roles.get_or_insert_default().push(ROOT.to_owned());
     }
@@ -126,12 +130,12 @@ async fn create(api: &Permit, mut user: User) -> Result<User, Refusal> {
     }
 }
 
-async fn hash(api: &Permit, clear: String) -> Result<String, Refusal> {
+async fn hash(api: &Api, clear: String) -> Result<String, Refusal> {
     let failed = |_| (StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error".to_owned());
     api.auth.hash_password(clear).await.map_err(failed)
 }
 
-async fn update(api: &Permit, requested: User) -> Result<User, Refusal> {
+async fn update(api: &Api, requested: User) -> Result<User, Refusal> {
     let Some(old) = access::user(api, &requested.user) else {
         return refused(
             StatusCode::NOT_FOUND,
@@ -162,7 +166,7 @@ async fn update(api: &Permit, requested: User) -> Result<User, Refusal> {
     Ok(user)
 }
 
-async fn remove(api: &Permit, name: &str) -> Result<(), Refusal> {
+async fn remove(api: &Api, name: &str) -> Result<(), Refusal> {
     if name == ROOT && access::is_enabled(api) {
         let text = "auth: Cannot delete root user while auth is enabled.";
         return refused(StatusCode::FORBIDDEN, text);

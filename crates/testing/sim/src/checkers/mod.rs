@@ -8,6 +8,7 @@
 //!
 //! *Absent.* Liveness: the world checks progress itself.
 
+pub mod access;
 pub mod backlogs;
 pub mod bounds;
 pub mod identities;

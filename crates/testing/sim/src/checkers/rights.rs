@@ -3,7 +3,7 @@
 //! *Invariants.* The model is written from the meaning of permissions, not from how the store
 //! merges ranges or traverses requests.
 //!
-//! *Absent.* Passwords, tokens, and ranges that end before they begin.
+//! *Absent.* Ranges that end before they begin.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,12 +41,16 @@ pub struct Rights {
     pub revision: u64,
     users: BTreeMap<String, BTreeSet<String>>,
     roles: BTreeMap<String, Vec<Permission>>,
+    /// For each name, the auth revisions that have added a user.
+    pub additions: BTreeSet<(String, u64)>,
+    /// For each name, the auth revisions that have changed a password.
+    pub passwords: BTreeSet<(String, u64)>,
 }
 
 impl Default for Rights {
     fn default() -> Self {
-        let (users, roles) = Default::default();
-        Self { is_enabled: false, revision: 1, users, roles }
+        let (users, roles, additions, passwords) = Default::default();
+        Self { is_enabled: false, revision: 1, users, roles, additions, passwords }
     }
 }
 
@@ -80,6 +84,7 @@ impl Rights {
         request.auth_enable.is_some()
             || request.auth_disable.is_some()
             || request.auth_user_add.is_some()
+            || request.auth_user_change_password.is_some()
             || request.auth_user_delete.is_some()
             || request.auth_user_grant_role.is_some()
             || request.auth_user_revoke_role.is_some()
@@ -102,6 +107,9 @@ impl Rights {
         let mut is_change = true;
         if let Some(add) = &request.auth_user_add {
             self.users.insert(add.name.clone(), BTreeSet::new());
+            self.additions.insert((add.name.clone(), self.revision + 1));
+        } else if let Some(change) = &request.auth_user_change_password {
+            self.passwords.insert((change.name.clone(), self.revision + 1));
         } else if let Some(delete) = &request.auth_user_delete {
             self.users.remove(&delete.name);
         } else if let Some(grant) = &request.auth_user_grant_role {
@@ -138,7 +146,8 @@ impl Rights {
         self.users.contains_key(user)
     }
 
-    fn is_root(&self, user: &str) -> bool {
+    /// Whether the user has the role `root`.
+    pub fn is_root(&self, user: &str) -> bool {
         self.users.get(user).is_some_and(|roles| roles.contains(ROOT))
     }
 
@@ -192,7 +201,7 @@ impl Rights {
 }
 
 /// The keys that a request uses directly or through leases.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Named {
     /// The key ranges that the request uses, with the required right.
     pub keys: Vec<(Right, Bytes, Bytes)>,

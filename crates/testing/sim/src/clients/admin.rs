@@ -1,18 +1,20 @@
-//! A client that grants and revokes permissions while other clients send requests.
+//! A client that changes permissions, passwords and users while other clients send requests.
 
 use base::Rng;
 use bytes::Bytes;
+use node::requests::plan::Entry as _;
+use proto::authpb::Permission;
 use proto::authpb::permission::Type;
-use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest,
-    AuthRoleRevokePermissionRequest, AuthUserAddRequest, AuthUserGrantRoleRequest,
-    AuthUserRevokeRoleRequest, InternalRaftRequest,
+    AuthRoleRevokePermissionRequest, AuthUserAddRequest, AuthUserChangePasswordRequest,
+    AuthUserDeleteRequest, AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest,
+    InternalRaftRequest,
 };
-use store::auth::{Auth, ROOT};
+use store::auth::{Auth, ROOT, password};
 
 /// The user whose permissions change.
-pub(super) const ANN: &str = "ann";
+pub(crate) const ANN: &str = "ann";
 
 /// The role with all permissions, and the role with a few.
 const ALL: &str = "all";
@@ -28,10 +30,25 @@ pub(super) struct Admin {
     keys: u64,
 }
 
-fn user(name: &str) -> InternalRaftRequest {
-    let options = Some(UserAddOptions { no_password: true });
-    let add = AuthUserAddRequest { name: name.into(), options, ..Default::default() };
-    InternalRaftRequest { auth_user_add: Some(add), ..Default::default() }
+/// Stands in for a salted hash, which is never the same twice.
+fn hash(rng: &mut Rng) -> String {
+    password::encode(&rng.below(u64::MAX).to_be_bytes())
+}
+
+pub(crate) fn user(name: &str, rng: &mut Rng) -> InternalRaftRequest {
+    let (name, hashed_password) = (name.into(), hash(rng));
+    AuthUserAddRequest { name, hashed_password, ..Default::default() }.into_entry()
+}
+
+pub(crate) fn new_password(name: &str, rng: &mut Rng) -> InternalRaftRequest {
+    let (name, hashed_password) = (name.into(), hash(rng));
+    AuthUserChangePasswordRequest { name, hashed_password, ..Default::default() }.into_entry()
+}
+
+/// Replaces [`ANN`] by a new user with the same name.
+pub(crate) fn replace_ann(roles: &[&str], rng: &mut Rng) -> Vec<InternalRaftRequest> {
+    let delete = AuthUserDeleteRequest { name: ANN.into() }.into_entry();
+    [delete, user(ANN, rng)].into_iter().chain(roles.iter().map(|role| give(ANN, role))).collect()
 }
 
 fn role(name: &str) -> InternalRaftRequest {
@@ -39,12 +56,12 @@ fn role(name: &str) -> InternalRaftRequest {
     InternalRaftRequest { auth_role_add, ..Default::default() }
 }
 
-fn give(user: &str, role: &str) -> InternalRaftRequest {
+pub(crate) fn give(user: &str, role: &str) -> InternalRaftRequest {
     let grant = AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
     InternalRaftRequest { auth_user_grant_role: Some(grant), ..Default::default() }
 }
 
-fn take(user: &str, role: &str) -> InternalRaftRequest {
+pub(crate) fn take(user: &str, role: &str) -> InternalRaftRequest {
     let revoke = AuthUserRevokeRoleRequest { name: user.into(), role: role.into() };
     InternalRaftRequest { auth_user_revoke_role: Some(revoke), ..Default::default() }
 }
@@ -67,13 +84,13 @@ impl Admin {
         }
         let enable =
             InternalRaftRequest { auth_enable: Some(AuthEnableRequest {}), ..Default::default() };
-        if !auth.is_enabled() && auth.has_user(ANN) {
+        if !auth.is_enabled() && auth.since(ANN).is_some() {
             return vec![enable];
         }
         if !auth.is_enabled() {
             let all = Bytes::from_static(&[0]);
             let permit_all = permit(ALL, Type::Readwrite, all.clone(), all);
-            let (root, ann) = (user(ROOT), user(ANN));
+            let (root, ann) = (user(ROOT, &mut self.rng), user(ANN, &mut self.rng));
             return vec![
                 root,
                 role(ROOT),
@@ -92,7 +109,7 @@ impl Admin {
             true => (one, Bytes::new()),
             false => (one.clone().min(two.clone()), one.max(two)),
         };
-        vec![match self.rng.below(24) {
+        vec![match self.rng.below(28) {
             0 => {
                 let auth_disable = Some(AuthDisableRequest {});
                 InternalRaftRequest { auth_disable, ..Default::default() }
@@ -104,6 +121,9 @@ impl Admin {
                 let auth_role_revoke_permission = Some(revoke);
                 InternalRaftRequest { auth_role_revoke_permission, ..Default::default() }
             }
+            24 => new_password(ROOT, &mut self.rng),
+            25 => new_password(ANN, &mut self.rng),
+            26.. => return replace_ann(&[ALL, SOME], &mut self.rng),
             kind => {
                 let kind = [Type::Read, Type::Write, Type::Readwrite][kind as usize % 3];
                 permit(SOME, kind, key, range_end)

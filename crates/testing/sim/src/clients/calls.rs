@@ -1,28 +1,17 @@
-//! Sends, serves, answers and times out the calls of simulated clients.
-//!
-//! *Contract.* Mirrors the steps that `server::services` takes around `node::requests`.
+//! Sends, answers and times out the calls of simulated clients.
 
 use std::time::Duration;
 
 use base::{MemberId, Moment, RequestId, Revision};
 use node::requests::Rejected;
-use node::requests::plan::{self, Entry, Metadata, Refusal, Request, Standing, Way};
-use node::requests::reclaim::alarm_request;
-use node::{Input, Ticket};
-use prost::Message as _;
-use proto::etcdserverpb::alarm_request::AlarmAction;
-use proto::etcdserverpb::{InternalRaftRequest, RangeRequest, RangeResponse, ResponseHeader};
-use proto::mvccpb::KeyValue;
-use store::auth::{Auth, Identity, Need, ROOT};
-use store::{ApplyError, Counts, ReadError, Response, Shared, read_txn_message};
+use store::auth::ROOT;
+use store::{ApplyError, Response};
 
-use super::workload::TXN_OPS_MAX;
 use super::{CLIENT_DELAY_MAX, Event, OperationId, Waiter, Waits, propose};
 use crate::checkers::model::header_revision;
 use crate::checkers::rights::{Who, is_auth_error};
 use crate::coverage::Mark;
 use crate::history::{Call, ClientId, Operation, Outcome};
-use crate::member::Member;
 use crate::world::{self, Failure, World, within};
 
 /// One in this many responses is lost in transit.
@@ -30,13 +19,6 @@ const ANSWERS_LOST_ONE_IN: u64 = 150;
 
 /// The longest pause before a caller tries another member after a failed call.
 const RETRY_MAX: Duration = Duration::from_millis(60);
-
-/// The immediate result of serving a call.
-enum Served {
-    Done(Outcome),
-    /// The node will answer the call later.
-    Waits(Waits),
-}
 
 impl World {
     /// Schedules the first action of each client.
@@ -129,9 +111,6 @@ impl World {
             self.plan_client(until, Event::Arrive(operation));
             return Ok(());
         }
-        let call = self.history.operations[operation].call.clone();
-        let client = self.history.operations[operation].client;
-        let (user, auth_at) = self.clients.name_of(client);
         let (mut admin, mut tree_client) =
             (self.clients.admin.take(), self.clients.tree_client.take());
         let now_ms = self.now().as_nanos() / 1_000_000;
@@ -146,7 +125,7 @@ impl World {
             None => Vec::new(),
         };
         for change in auth_request {
-            let who = who_is(member, ROOT, None);
+            let who = Who { user: ROOT.to_owned(), revision: 0 };
             propose(member, change, who);
         }
         if let Some(tree_client) = &mut tree_client
@@ -154,33 +133,13 @@ impl World {
         {
             propose(member, change, Who::default());
         }
-        let who = who_is(member, user, auth_at);
-        let is_alone =
-            member.status().is_alone && matches!(&call, Call::Range(range) if !range.serializable);
-        let served = serve(member, &call, &who);
         (self.clients.admin, self.clients.tree_client) = (admin, tree_client);
-        if let Some(caller) = self.clients.callers.get_mut(&client) {
-            caller.auth_at = Some(who.revision).filter(|revision| *revision > 0);
-        }
-        self.coverage.add_if(is_alone, Mark::ReadAlone);
-        match served {
-            Err(line) => {
-                self.unreadable(to, line)?;
-                self.answer(operation, Outcome::Refused);
-            }
-            Ok(Served::Done(outcome)) => self.answer(operation, outcome),
-            Ok(Served::Waits(waits)) => {
-                if let Waits::Request(id) = waits {
-                    self.history.operations[operation].request = Some(id);
-                }
-                self.clients.waiting.insert((to, waits), Waiter::Call(operation));
-            }
-        }
+        self.serve(operation)?;
         self.after(to)
     }
 
     /// Sends an answer to its client.
-    fn answer(&mut self, operation: OperationId, outcome: Outcome) {
+    pub(super) fn answer(&mut self, operation: OperationId, outcome: Outcome) {
         if self.rng.one_in(ANSWERS_LOST_ONE_IN) && !self.clients.is_over {
             return;
         }
@@ -215,7 +174,7 @@ impl World {
                 caller.member = None;
             }
             if is_bad {
-                caller.auth_at = None;
+                self.clients.credentials.remove(&client);
             }
             self.plan_act(client, think);
         } else if self.clients.keepers.contains_key(&client) {
@@ -273,38 +232,9 @@ impl World {
         match self.clients.waiting.remove(&(member, waits)) {
             Some(Waiter::Call(operation)) => self.answer(operation, outcome),
             Some(Waiter::Renewal(renewal)) => self.plan_renewal(renewal, Duration::ZERO),
-            None => {}
+            Some(Waiter::Login(client)) => self.clients.logged_in(client, outcome),
+            Some(Waiter::Serving(_)) | None => {}
         }
-    }
-
-    pub(crate) fn client_ready(
-        &mut self,
-        id: MemberId,
-        ticket: Ticket,
-        is_ready: bool,
-    ) -> Result<(), Failure> {
-        let waiter = self.clients.waiting.remove(&(id, Waits::Ticket(ticket)));
-        let operation = match waiter {
-            Some(Waiter::Call(operation)) => operation,
-            Some(Waiter::Renewal(_)) | None => return Ok(()),
-        };
-        let call = self.history.operations[operation].call.clone();
-        let (user, auth_at) = self.clients.name_of(self.history.operations[operation].client);
-        let outcome = match (self.member(id), is_ready) {
-            (Some(member), true) if !may(member, &who_is(member, user, auth_at), &call) => {
-                Outcome::Refused
-            }
-            (Some(member), true) => match read(&member.shared(), &call) {
-                Ok(outcome) => outcome,
-                Err(line) => {
-                    self.unreadable(id, line)?;
-                    Outcome::Refused
-                }
-            },
-            _ => Outcome::Refused,
-        };
-        self.answer(operation, outcome);
-        Ok(())
     }
 
     /// Fails the pending calls and watches of a member that has exited.
@@ -313,10 +243,13 @@ impl World {
         let lost: Vec<Waiter> = lost.map(|(_, waiter)| waiter).collect();
         self.clients.changes.retain(|(of, _), _| *of != member);
         for waiter in lost {
-            if let Waiter::Call(operation) = waiter {
-                let at = self.now() + within(&mut self.rng, CLIENT_DELAY_MAX);
-                self.plan_client(at, Event::Answer(operation, Box::new(Outcome::Unknown)));
-            }
+            let operation = match waiter {
+                Waiter::Call(operation) => operation,
+                Waiter::Serving(serving) => serving.operation,
+                Waiter::Login(_) | Waiter::Renewal(_) => continue,
+            };
+            let at = self.now() + within(&mut self.rng, CLIENT_DELAY_MAX);
+            self.plan_client(at, Event::Answer(operation, Box::new(Outcome::Unknown)));
         }
         self.disconnect_watchers(member);
     }
@@ -325,142 +258,6 @@ impl World {
 /// The revision in the header of a response, or 0 if it has no header.
 pub(super) fn revision_of(response: &Response) -> i64 {
     header_revision(response).map_or(0, Revision::get)
-}
-
-/// Serves a request as a server does. An error means that the state could not be read.
-fn serve(member: &mut Member, call: &Call, who: &Who) -> Result<Served, String> {
-    match call {
-        // A range is never proposed, so it needs no log entry.
-        Call::Range(range) => execute(member, call, who, range, InternalRaftRequest::default),
-        Call::Put(put) => enter(member, call, who, put),
-        Call::DeleteRange(delete) => enter(member, call, who, delete),
-        Call::Txn(txn) => enter(member, call, who, txn),
-        Call::Compact(at) => enter(member, call, who, at),
-        Call::LeaseGrant(grant) => enter(member, call, who, grant),
-        Call::LeaseRevoke(revoke) => enter(member, call, who, revoke),
-    }
-}
-
-fn enter<E: Entry>(
-    member: &mut Member,
-    call: &Call,
-    who: &Who,
-    request: &E,
-) -> Result<Served, String> {
-    execute(member, call, who, request, || request.clone().into_entry())
-}
-
-/// Executes a request in the way that `node::requests::plan` chooses.
-fn execute(
-    member: &mut Member,
-    call: &Call,
-    who: &Who,
-    request: &dyn Request,
-    entry: impl FnOnce() -> InternalRaftRequest,
-) -> Result<Served, String> {
-    let refused = Ok(Served::Done(Outcome::Refused));
-    let (is_learner, metadata) = (member.status().is_learner, Metadata::default());
-    if plan::admit(request.is_for_learners(), &metadata, is_learner, || true).is_err() {
-        return refused;
-    }
-    let store = member.shared();
-    let way = plan::plan(request, &Standing { store: &store, txn_ops_max: TXN_OPS_MAX });
-    // Proposals are checked when they are applied, because members of other releases may not check
-    // them earlier.
-    if !matches!(way, Ok(Way::Propose)) && !may(member, who, call) {
-        return refused;
-    }
-    match way {
-        Err(Refusal::NoSpace) => {
-            propose(member, alarm_request(AlarmAction::Activate, member.id), Who::default());
-            refused
-        }
-        Err(Refusal::Because(_)) => refused,
-        Ok(Way::View) => read_now(member, call),
-        // While this is the only member, its view contains every acknowledged write.
-        Ok(Way::ConfirmedView) if member.status().is_alone => read_now(member, call),
-        Ok(Way::ConfirmedView) => Ok(Served::Waits(ask_index(member))),
-        Ok(Way::Propose) => {
-            Ok(Served::Waits(Waits::Request(propose(member, entry(), who.clone()))))
-        }
-        Ok(Way::AskLeader | Way::Here) => Err("a client call has an unexpected plan".to_owned()),
-    }
-}
-
-/// The client's identity on this member. It is empty if authentication is off.
-fn who_is(member: &Member, user: &str, auth_at: Option<u64>) -> Who {
-    let shared = member.shared();
-    if !shared.auth().is_enabled() {
-        return Who::default();
-    }
-    let revision = auth_at.unwrap_or_else(|| shared.auth().read(Auth::revision));
-    Who { user: user.to_owned(), revision }
-}
-
-/// Whether the member's auth state permits this call.
-fn may(member: &Member, who: &Who, call: &Call) -> bool {
-    let (shared, who) = (member.shared(), Identity { user: &who.user, revision: who.revision });
-    let lessor = shared.lessor();
-    let judged = shared.auth().read(|auth| {
-        let mut judge = |need: Need<'_>| auth.judge(who, need, lessor);
-        match call {
-            Call::Range(range) => plan::rights(range, &mut judge),
-            Call::Put(put) => plan::rights(put, &mut judge),
-            Call::DeleteRange(delete) => plan::rights(delete, &mut judge),
-            Call::Txn(txn) => plan::rights(txn, &mut judge),
-            Call::Compact(at) => plan::rights(at, &mut judge),
-            Call::LeaseGrant(grant) => plan::rights(grant, &mut judge),
-            Call::LeaseRevoke(revoke) => plan::rights(revoke, &mut judge),
-        }
-    });
-    judged.is_ok()
-}
-
-fn ask_index(member: &mut Member) -> Waits {
-    let ticket = member.ticket();
-    member.inbox.push_back(Input::ReadIndex { ticket });
-    Waits::Ticket(ticket)
-}
-
-fn read_now(member: &Member, call: &Call) -> Result<Served, String> {
-    read(&member.shared(), call).map(Served::Done)
-}
-
-/// Answers a read from the newest view.
-fn read(shared: &Shared, call: &Call) -> Result<Outcome, String> {
-    let view = shared.view();
-    let refused = |error: ReadError| match error {
-        ReadError::Compacted => Ok(Outcome::Failed(ApplyError::Compacted)),
-        ReadError::FutureRevision => Ok(Outcome::Failed(ApplyError::FutureRevision)),
-        ReadError::Damaged(damage) => Err(damage.to_string()),
-    };
-    match call {
-        Call::Range(range) => match range_of(&view, range) {
-            Ok(response) => Ok(Outcome::Answered(Response::Range(response))),
-            Err(error) => refused(error),
-        },
-        Call::Txn(txn) => match read_txn_message(&view, txn, &mut Counts::default()) {
-            Ok(response) => Ok(Outcome::Answered(Response::Txn(response))),
-            Err(store::TxnError::Refused(error)) => Ok(Outcome::Failed(error)),
-            Err(store::TxnError::Read(error)) => refused(error),
-        },
-        _ => Err("a write reached the read path".to_owned()),
-    }
-}
-
-fn range_of(view: &store::View, range: &RangeRequest) -> Result<RangeResponse, ReadError> {
-    let mut rows: Vec<Vec<u8>> = Vec::new();
-    let summary = view.range(range, &mut |row| rows.push(row.to_vec()))?;
-    let kvs = rows
-        .iter()
-        .map(|row| KeyValue::decode(&row[..]).expect("a row that a view shows is a KeyValue"));
-    let header = ResponseHeader { revision: view.revision().get(), ..ResponseHeader::default() };
-    Ok(RangeResponse {
-        header: Some(header),
-        kvs: kvs.collect(),
-        more: summary.more,
-        count: summary.count,
-    })
 }
 
 /// Synchronous calls for scenarios.

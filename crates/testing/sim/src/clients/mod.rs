@@ -9,9 +9,11 @@
 //! has only the server's steps around it. 2. A client has one call in flight at a time. 3. A client
 //! assumes that a call had no effect only if the response proves it.
 
-mod admin;
+pub(crate) mod admin;
 mod calls;
+pub(crate) mod credentials;
 mod keepalive;
+mod serve;
 pub(crate) mod steps;
 mod tree;
 mod watch;
@@ -25,8 +27,8 @@ use node::{Input, Ticket};
 use prost::Message as _;
 use proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use proto::raftpb::ConfChange;
-use store::auth::ROOT;
 
+use crate::checkers::access::Credentials;
 use crate::checkers::rights::Who;
 use crate::history::{ClientId, Outcome};
 use crate::member::Member;
@@ -69,9 +71,6 @@ struct Caller {
     member: Option<MemberId>,
     busy: Option<OperationId>,
     timeout: Duration,
-    /// The auth revision at which the caller was authenticated. The caller keeps using it until a
-    /// call fails.
-    auth_at: Option<u64>,
 }
 
 /// Identifies the proposal or ticket whose completion a client waits for.
@@ -84,7 +83,11 @@ enum Waits {
 /// A call or renewal that waits for a member.
 #[derive(Debug)]
 enum Waiter {
+    /// A call that was proposed.
     Call(OperationId),
+    /// A call that waits for a read index.
+    Serving(Box<serve::Serving>),
+    Login(ClientId),
     Renewal(Box<Renewal>),
 }
 
@@ -94,6 +97,8 @@ pub(crate) struct Clients {
     watchers: Vec<Watcher>,
     keepers: BTreeMap<ClientId, Keeper>,
     workload: Workload,
+    /// The credentials of the clients that do not use a certificate.
+    pub(crate) credentials: BTreeMap<ClientId, Credentials>,
     /// The number of calls that remain to be sent.
     pub(crate) calls_left: u64,
     /// Whether the run is ending: keepers stop renewing, and no more responses are lost.
@@ -117,12 +122,7 @@ impl Clients {
         let load = plan.load;
         let caller = |rng: &mut Rng| {
             let millis = *rng.pick(&[700, 3_000, 7_000]);
-            Caller {
-                member: None,
-                busy: None,
-                timeout: Duration::from_millis(millis),
-                auth_at: None,
-            }
+            Caller { member: None, busy: None, timeout: Duration::from_millis(millis) }
         };
         let callers = (0..load.clients).map(|at| (ClientId(at), caller(rng))).collect();
         let first = load.clients;
@@ -135,6 +135,7 @@ impl Clients {
             watchers: watchers.collect(),
             keepers,
             workload: Workload::new(load.keys),
+            credentials: BTreeMap::new(),
             calls_left: load.calls,
             is_over: false,
             newest: 0,
@@ -144,15 +145,6 @@ impl Clients {
             admin: load.has_users.then(|| Admin::new(plan.seed, load.keys)),
             tree_client: load.has_tree.then(|| TreeClient::new(plan.seed)),
             changes: BTreeMap::new(),
-        }
-    }
-
-    /// Returns a client's user name and auth revision. Every second caller has limited permissions.
-    fn name_of(&self, client: ClientId) -> (&'static str, Option<u64>) {
-        match self.callers.get(&client) {
-            Some(caller) if client.0 % 2 == 1 => (admin::ANN, caller.auth_at),
-            Some(caller) => (ROOT, caller.auth_at),
-            None => (ROOT, None),
         }
     }
 

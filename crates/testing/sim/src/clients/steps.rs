@@ -37,7 +37,7 @@ pub struct Watching {
     pub member: MemberId,
     /// The responses, in order.
     pub responses: Vec<WatchResponse>,
-    session: WatchStream,
+    pub(crate) session: WatchStream,
     /// The stream's index in the history, if it is recorded there.
     stream: Option<usize>,
 }

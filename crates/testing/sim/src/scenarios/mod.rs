@@ -15,6 +15,7 @@ mod leaders;
 mod leases;
 mod links;
 mod membership;
+mod permissions;
 mod priority;
 mod quota;
 mod reach;
@@ -70,6 +71,7 @@ pub const ALL: &[&[Scenario]] = &[
     priority::ALL,
     joining::ALL,
     transfers::ALL,
+    permissions::ALL,
 ];
 
 /// Iterates over all scenarios.

@@ -9,7 +9,7 @@ use proto::etcdserverpb::{PutRequest, RangeRequest};
 use proto::raftpb::EntryType;
 
 use super::{Absence, Failure, Slot, World};
-use crate::checkers::{leases, linearizable, model, revisions, state, watch};
+use crate::checkers::{access, leases, linearizable, model, revisions, state, watch};
 use crate::coverage::Mark;
 use crate::history::{Call, Outcome};
 use crate::plan::{Faults, Network};
@@ -326,6 +326,7 @@ impl World {
     pub(super) fn check_history(&self) -> Result<model::Truth, Failure> {
         let history = &self.history;
         let truth = model::Truth::of(&history.log)?;
+        access::check(&history.accesses, &truth)?;
         revisions::check_with(history, &truth)?;
         linearizable::check(history)?;
         watch::check_with(history, &truth)?;

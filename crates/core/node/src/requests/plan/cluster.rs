@@ -7,6 +7,7 @@ use proto::etcdserverpb::{
     MemberUpdateRequest, MoveLeaderRequest, SnapshotRequest, StatusRequest,
 };
 use proto::health::{HealthCheckRequest, HealthListRequest};
+use proto::raftpb::ConfChange;
 use store::auth::Need;
 use store::auth::need::Judge;
 use store::{ApplyError, Shared};
@@ -60,44 +61,17 @@ impl Request for AlarmRequest {
         judge(if self.action == AlarmAction::Get as i32 { Need::User } else { Need::Root })
     }
 
+    fn tolerates_lag(&self, _: bool) -> bool {
+        self.action == AlarmAction::Get as i32
+    }
+
     fn subject(&self) -> Subject<'_> {
         Subject::member(self.member_id)
     }
 }
 
-impl Request for StatusRequest {
-    fn is_for_learners(&self) -> bool {
-        true
-    }
-
-    fn way(&self) -> Way {
-        Way::Here
-    }
-
-    fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
-        judge(Need::User)
-    }
-
-    fn rate_class(&self, _: &Shared) -> RateClass {
-        RateClass::Status
-    }
-}
-
-impl Request for SnapshotRequest {
-    fn is_for_learners(&self) -> bool {
-        true
-    }
-
-    fn way(&self) -> Way {
-        Way::Here
-    }
-
-    fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
-        judge(Need::Root)
-    }
-}
-
 simple_plans! {
+    ConfChange: Propose, |_| Need::Root;
     MemberRemoveRequest: Propose, |_| Need::Root, |it| Subject::member(it.id);
     MemberUpdateRequest: Propose, |_| Need::Root, |it| Subject::member(it.id);
     MemberPromoteRequest: AskLeader, |_| Need::Root, |it| Subject::member(it.id);
@@ -106,32 +80,8 @@ simple_plans! {
     HashKvRequest: Here, |_| Need::Root;
     MoveLeaderRequest: Here, |_| Need::Root, |it| Subject::member(it.target_id);
     DowngradeRequest: ConfirmedView, |_| Need::Root;
+    StatusRequest: Here [Status] + is_for_learners, |_| Need::User;
+    SnapshotRequest: Here + is_for_learners, |_| Need::Root;
+    HealthCheckRequest: Here [Exempt] + is_for_learners + ignores_credentials, |_| Need::Nothing;
+    HealthListRequest: Here [Exempt] + is_for_learners + ignores_credentials, |_| Need::Nothing;
 }
-
-macro_rules! health {
-    ($($request:ident)*) => {
-        $(impl Request for $request {
-            fn is_for_learners(&self) -> bool {
-                true
-            }
-
-            fn way(&self) -> Way {
-                Way::Here
-            }
-
-            fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
-                judge(Need::Nothing)
-            }
-
-            fn ignores_credentials(&self) -> bool {
-                true
-            }
-
-            fn rate_class(&self, _: &Shared) -> RateClass {
-                RateClass::Exempt
-            }
-        })*
-    };
-}
-
-health! { HealthCheckRequest HealthListRequest }

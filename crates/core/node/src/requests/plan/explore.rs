@@ -7,12 +7,12 @@ use base::key::prefix_end;
 use proto::quorate::v1::{
     FindRequest, HistoryRequest, ListRequest, OverviewRequest, TopRequest, UsageRequest,
 };
+use store::ApplyError;
 use store::auth::Need;
 use store::auth::need::Judge;
-use store::{ApplyError, Shared};
 
 use super::keys::read_way;
-use super::{RateClass, Request, Standing, Way, read};
+use super::{Request, Standing, Way, read, simple_plans};
 use crate::requests::Rejected;
 
 /// Reports a read of all keys with `prefix`, so that the audit policy's rules for prefixes apply.
@@ -80,20 +80,6 @@ impl Request for TopRequest {
     }
 }
 
-impl Request for OverviewRequest {
-    fn is_for_learners(&self) -> bool {
-        true
-    }
-
-    fn way(&self) -> Way {
-        Way::Here
-    }
-
-    fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
-        judge(Need::User)
-    }
-
-    fn rate_class(&self, _: &Shared) -> RateClass {
-        RateClass::Status
-    }
+simple_plans! {
+    OverviewRequest: Here [Status] + is_for_learners, |_| Need::User;
 }

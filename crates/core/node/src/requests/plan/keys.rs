@@ -1,6 +1,8 @@
 //! Plans for key-value, lease and watch requests.
 
 use base::LeaseId;
+use base::mutant::{Mutant, is_on};
+use bytes::Bytes;
 use proto::etcdserverpb::compare::CompareTarget;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request as Op;
@@ -121,6 +123,10 @@ impl Request for PutRequest {
         need::put(self, judge)
     }
 
+    fn tolerates_lag(&self, _: bool) -> bool {
+        true
+    }
+
     fn stores(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {
         visit(&self.key, &self.value);
     }
@@ -137,6 +143,10 @@ impl Request for DeleteRangeRequest {
 
     fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
         need::delete(self, judge)
+    }
+
+    fn tolerates_lag(&self, _: bool) -> bool {
+        true
     }
 
     fn rate_class(&self, store: &Shared) -> RateClass {
@@ -160,6 +170,10 @@ impl Request for TxnRequest {
 
     fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
         need::txn(self, judge)
+    }
+
+    fn tolerates_lag(&self, _: bool) -> bool {
+        true
     }
 
     fn weight(&self) -> usize {
@@ -260,6 +274,10 @@ impl Request for LeaseGrantRequest {
         judge(Need::User)
     }
 
+    fn tolerates_lag(&self, _: bool) -> bool {
+        true
+    }
+
     fn subject(&self) -> Subject<'_> {
         Subject::lease(self.id)
     }
@@ -277,6 +295,11 @@ impl Request for LeaseRevokeRequest {
     fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
         judge(Need::User)?;
         judge(Need::Leased(Right::Write, LeaseId(self.id)))
+    }
+
+    /// Applying checks the lease's keys, but accepts an administrator by name alone.
+    fn tolerates_lag(&self, has_user: bool) -> bool {
+        !has_user
     }
 
     fn subject(&self) -> Subject<'_> {
@@ -306,7 +329,7 @@ impl Request for LeaseKeepAliveRequest {
 
     /// A renewal accesses no key, and a password change must not end the user's sessions at once.
     fn accepts_earlier_password(&self) -> bool {
-        true
+        !is_on(Mutant::PasswordEndsRenewals)
     }
 
     fn subject(&self) -> Subject<'_> {
@@ -330,6 +353,20 @@ impl Request for LeaseTimeToLiveRequest {
 
     fn subject(&self) -> Subject<'_> {
         Subject::lease(self.id)
+    }
+}
+
+/// The keys of a lease as the leader has listed them, which may be newer than this member's state.
+pub struct ListedKeys<'a>(pub &'a [Bytes]);
+
+impl Request for ListedKeys<'_> {
+    fn way(&self) -> Way {
+        read_way(self.0.is_empty())
+    }
+
+    fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
+        let keys = if is_on(Mutant::ListUncheckedKeys) { &[] } else { self.0 };
+        keys.iter().try_for_each(|key| judge(read(key, &[])))
     }
 }
 

@@ -33,7 +33,7 @@ use store::{ApplyError, Shared};
 
 use super::Rejected;
 pub use entry::Entry;
-pub use keys::{Streamed, WatchedKeys};
+pub use keys::{ListedKeys, Streamed, WatchedKeys};
 pub use recipes::line_of;
 
 /// How a request is answered.
@@ -97,6 +97,12 @@ pub trait Request: Sync {
 
     /// Calls `judge` with each permission that the caller needs.
     fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError>;
+
+    /// Whether a member that may lag can allow the request's change. For a log entry, that is safe
+    /// if applying checks its keys, or if it needs neither keys nor a role.
+    fn tolerates_lag(&self, _has_user: bool) -> bool {
+        matches!(self.way(), Way::Here | Way::AskLeader) || self.ignores_credentials()
+    }
 
     /// Whether the request is served even if the caller's token is invalid.
     fn ignores_credentials(&self) -> bool {
@@ -259,13 +265,19 @@ fn write<'a>(key: &'a [u8], range_end: &'a [u8]) -> Need<'a> {
 }
 
 /// Implements [`Request`] for request types that need no validation. Each row is
-/// `Type: Way [RateClass], permission, subject`; the rate class and the subject are optional.
+/// `Type: Way [RateClass] + flag, permission, subject`, where a flag is a method that returns true.
+/// The rate class, the flags and the subject are optional.
 macro_rules! simple_plans {
-    ($($request:ident: $way:ident $([$class:ident])?, $need:expr $(, $about:expr)?;)*) => {
+    ($($request:ident: $way:ident $([$class:ident])? $(+ $flag:ident)*,
+        $need:expr $(, $about:expr)?;)*) => {
         $(impl super::Request for $request {
             fn way(&self) -> super::Way {
                 super::Way::$way
             }
+
+            $(fn $flag(&self) -> bool {
+                true
+            })*
 
             $(fn subject(&self) -> super::Subject<'_> {
                 let about: fn(&Self) -> super::Subject<'_> = $about;

@@ -10,44 +10,18 @@ use proto::etcdserverpb::{
     AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest, AuthenticateRequest,
 };
 use store::auth::Need;
-use store::auth::need::Judge;
-use store::{ApplyError, Shared};
 
-use super::{RateClass, Request, Subject, Way, simple_plans};
+use super::{Subject, simple_plans};
 
 fn membership<'a>(user: &'a str, role: &'a str) -> Subject<'a> {
     Subject { user, role, ..Subject::default() }
 }
 
-impl Request for AuthenticateRequest {
-    /// Unlike in etcd, because a client logs in at the member whose status it asks for.
-    fn is_for_learners(&self) -> bool {
-        true
-    }
-
-    fn way(&self) -> Way {
-        Way::Propose
-    }
-
-    fn needs(&self, judge: &mut Judge<'_>) -> Result<(), ApplyError> {
-        judge(Need::Nothing)
-    }
-
-    /// Clients send their outdated token along when they log in again.
-    fn ignores_credentials(&self) -> bool {
-        true
-    }
-
-    fn subject(&self) -> Subject<'_> {
-        Subject::user(&self.name)
-    }
-
-    fn rate_class(&self, _: &Shared) -> RateClass {
-        RateClass::Login
-    }
-}
-
 simple_plans! {
+    // Unlike in etcd, learners serve logins, because a client logs in at the member whose status it
+    // asks for. Clients send their outdated token along when they log in again.
+    AuthenticateRequest: Propose [Login] + is_for_learners + ignores_credentials,
+        |_| Need::Nothing, |it| Subject::user(&it.name);
     AuthEnableRequest: Propose, |_| Need::Root;
     AuthDisableRequest: Propose, |_| Need::Root;
     AuthStatusRequest: ConfirmedView, |_| Need::Nothing;

@@ -12,6 +12,7 @@ use store::{ApplyError, Response};
 
 use super::{Change, Keys, Model, agrees};
 use crate::checkers::Violation;
+use crate::checkers::access::AuthVersion;
 use crate::checkers::rights::{Rights, Who, is_auth_error};
 use crate::history::{Call, Log};
 
@@ -126,6 +127,8 @@ pub struct Truth {
     states: Vec<Model>,
     newest: Model,
     rights: Rights,
+    /// Every state that users and roles have had.
+    pub all_rights: BTreeMap<AuthVersion, Rights>,
     /// The members whose `NOSPACE` alarm is active.
     full_members: BTreeSet<u64>,
 }
@@ -144,6 +147,7 @@ impl Truth {
             states,
             newest,
             rights: Rights::default(),
+            all_rights: [((1, false), Rights::default())].into(),
             full_members: BTreeSet::new(),
         };
         let all = logged(log)?;
@@ -162,6 +166,8 @@ impl Truth {
                 && matches!(log.outcomes.get(&entry.request), Some(Ok(_)))
             {
                 truth.rights.follow(auth_request);
+                let rights = truth.rights.clone();
+                truth.all_rights.insert((rights.revision, rights.is_enabled), rights);
             }
         }
         let ids: BTreeSet<RequestId> = all.iter().map(|entry| entry.request).collect();

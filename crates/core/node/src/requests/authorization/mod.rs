@@ -1,0 +1,120 @@
+//! Decides whether a principal may make a request. Servers and the simulator only carry out the
+//! decision.
+//!
+//! *Invariants.* Data leaves a member, or a change is proposed, only after [`decide`] has accepted
+//! its principal against users and roles that are at least as new as that data. A read index
+//! precedes a denial that lag could explain, and a change that does not tolerate lag.
+
+mod principal;
+
+use base::mutant::{Mutant, is_on};
+use proto::etcdserverpb::RequestHeader;
+use store::Shared;
+
+use super::Rejected;
+use super::plan::{self, Request};
+pub use principal::Principal;
+
+/// What the member will do if the request is allowed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// Admit the request, or send data that has already been read.
+    Serve,
+    /// Make the request's change.
+    Change,
+}
+
+/// The result of [`decide`].
+#[derive(Debug)]
+pub enum Decision {
+    /// The request is allowed.
+    Allow(Grant),
+    /// The request fails. The text names the missing permission for the log, if there is one.
+    Deny(Rejected, Option<String>),
+    /// Wait for a read index, verify the credentials again, and ask again.
+    CatchUp,
+}
+
+/// The record of an allowed request. The default allows nothing.
+#[derive(Debug, Clone, Default)]
+pub struct Grant {
+    /// The caller, who is anonymous while authentication is off.
+    pub principal: Principal,
+    /// The auth revision at which the caller acts.
+    revision: u64,
+    /// The count of auth changes, read before the decision.
+    changes: Option<u64>,
+}
+
+impl Grant {
+    /// The grant for any request, if authentication is off. It takes no lock.
+    #[inline]
+    pub fn while_disabled(store: &Shared) -> Option<Self> {
+        let changes = Some(store.auth().changes());
+        (!store.auth().is_enabled()).then(|| Self { changes, ..Self::default() })
+    }
+
+    /// Whether the request that got this grant needs no new decision for `purpose`.
+    #[inline]
+    pub fn holds(&self, store: &Shared, request: &dyn Request, purpose: Purpose) -> bool {
+        (self.changes == Some(store.auth().changes()) || is_on(Mutant::RespondWithoutRecheck))
+            && (purpose == Purpose::Serve || self.tolerates_lag(request))
+    }
+
+    fn tolerates_lag(&self, request: &dyn Request) -> bool {
+        match self.principal {
+            Principal::Anonymous => {
+                request.tolerates_lag(false) || is_on(Mutant::ProposeBeforeAuthEnable)
+            }
+            _ => request.tolerates_lag(true) || is_on(Mutant::ProposeForRevokedToken),
+        }
+    }
+
+    /// Binds a streaming or waiting call to its user, because it outlives its token, as in etcd.
+    /// Each step of that call needs a new decision.
+    pub fn for_long_call(&self) -> Self {
+        let user = self.principal.user().cloned();
+        let principal = user.map(|user| Principal::User(user, self.revision)).unwrap_or_default();
+        Self { principal, revision: self.revision, changes: None }
+    }
+
+    /// The header of a log entry, by which applying checks the permissions again.
+    pub fn header(&self) -> Option<RequestHeader> {
+        let username = self.principal.user()?.to_string();
+        Some(RequestHeader { id: 0, username, auth_revision: self.revision })
+    }
+}
+
+/// Decides about a request. `read_index` is the result of the wait after [`Decision::CatchUp`].
+pub fn decide(
+    store: &Shared,
+    principal: Principal,
+    request: &dyn Request,
+    purpose: Purpose,
+    read_index: Option<&Result<(), Rejected>>,
+) -> Decision {
+    let (changes, mut missing) = (Some(store.auth().changes()), None);
+    let is_unapplied = matches!(principal, Principal::Unapplied);
+    let judged = store.auth().read(|auth| {
+        if !auth.is_enabled() || request.ignores_credentials() {
+            return Ok(Grant { changes, ..Grant::default() });
+        }
+        let who = principal.identity(auth, request)?;
+        plan::rights(request, &mut |need| {
+            auth.judge(who, need, store.lessor()).inspect_err(|_| missing = Some(need.to_string()))
+        })?;
+        Ok(Grant { revision: who.revision, principal, changes })
+    });
+    match (judged, read_index) {
+        (Ok(grant), _) if purpose == Purpose::Serve || grant.tolerates_lag(request) => {
+            Decision::Allow(grant)
+        }
+        (Err(reason @ Rejected::InvalidAuthToken), _) if !is_unapplied => {
+            Decision::Deny(reason, None)
+        }
+        (_, None) => Decision::CatchUp,
+        (Ok(grant), Some(Ok(()))) => Decision::Allow(grant),
+        (Ok(_), Some(Err(failure))) => Decision::Deny(failure.clone(), None),
+        (Err(reason), Some(_)) => Decision::Deny(reason, missing),
+    }
+}

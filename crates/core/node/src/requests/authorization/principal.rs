@@ -1,0 +1,90 @@
+//! The caller of a request, whatever its credentials were.
+//!
+//! *Invariants.* A principal is revoked if its user's password, or the user, is newer than it.
+
+use std::sync::Arc;
+
+use base::mutant::{Mutant, is_on};
+use base::{LogIndex, Moment};
+use store::Shared;
+use store::auth::{Auth, Identity};
+
+use crate::requests::Rejected;
+use crate::requests::plan::Request;
+
+/// Verified credentials. Each number is the auth revision at which they were issued.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Principal {
+    /// A caller without credentials.
+    #[default]
+    Anonymous,
+    /// A token that is forged or expired.
+    Invalid,
+    /// A simple token from a log entry that this member has not applied yet.
+    Unapplied,
+    /// A simple token, which ends with its user's password.
+    Token(Arc<str>, u64),
+    /// A JWT, which ends with its user's password. It acts at its own revision, as in etcd.
+    Signed(Arc<str>, u64),
+    /// A certificate or a running call, which ends when its user is replaced.
+    User(Arc<str>, u64),
+}
+
+impl Principal {
+    /// The principal of a simple token, which ends with the log index before its login.
+    pub fn of_token(
+        store: &Shared,
+        token: &str,
+        now: Moment,
+        applied: &dyn Fn() -> LogIndex,
+    ) -> Self {
+        let known = || store.tokens().login(token, now).map(|(user, at)| Self::Token(user, at));
+        known().unwrap_or_else(|| match token.split_once('.').map(|(_, index)| index.parse()) {
+            Some(Ok(index)) if LogIndex(index) >= applied() => Self::Unapplied,
+            // The login may have been applied since the first lookup.
+            _ => known().unwrap_or(Self::Invalid),
+        })
+    }
+
+    /// The user who has this name now.
+    pub fn named(store: &Shared, user: Arc<str>) -> Self {
+        Self::User(user, store.auth().read(Auth::revision))
+    }
+
+    /// The name of the user.
+    pub fn user(&self) -> Option<&Arc<str>> {
+        match self {
+            Self::Anonymous | Self::Invalid | Self::Unapplied => None,
+            Self::Token(user, _) | Self::Signed(user, _) | Self::User(user, _) => Some(user),
+        }
+    }
+
+    /// Whether the credentials are invalid or revoked.
+    pub fn has_ended(&self, auth: &Auth) -> bool {
+        match self {
+            Self::Anonymous => false,
+            Self::Invalid | Self::Unapplied => true,
+            Self::Signed(..) if is_on(Mutant::TokenOutlivesPassword) => false,
+            Self::User(..) if is_on(Mutant::CallPassesToNewUser) => false,
+            Self::Token(user, at) => auth.since(user).is_none_or(|since| since.password > *at),
+            // As in etcd, these may name a user who does not exist, and who has no permissions.
+            Self::Signed(user, at) => auth.since(user).is_some_and(|since| since.password > *at),
+            Self::User(user, at) => auth.since(user).is_some_and(|since| since.user > *at),
+        }
+    }
+
+    /// The name and the revision by which etcd's rules judge a request of this principal.
+    pub fn identity(&self, auth: &Auth, request: &dyn Request) -> Result<Identity<'_>, Rejected> {
+        match (self, self.has_ended(auth)) {
+            (Self::Signed(..), true) if !request.accepts_earlier_password() => {
+                Err(Rejected::AuthOldRevision)
+            }
+            (Self::Signed(user, at), _) => Ok(Identity { user, revision: *at }),
+            (Self::Token(user, _) | Self::User(user, _), false) => {
+                Ok(Identity { user, revision: auth.revision() })
+            }
+            (Self::Anonymous, _) => Ok(Identity::default()),
+            _ => Err(Rejected::InvalidAuthToken),
+        }
+    }
+}
