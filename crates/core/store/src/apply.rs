@@ -197,7 +197,9 @@ impl Store {
             EntryType::EntryNormal => legacy::translated(&data),
             _ => None,
         };
-        let legacy = legacy.transpose().map_err(|what| fatal(index, what))?;
+        // Borrowed, because moving so large a type would cost every entry a copy.
+        let legacy = legacy.as_ref().map(Result::as_ref).transpose();
+        let legacy = legacy.map_err(|what| fatal(index, what))?;
         // etcd 3.7 panics on a v2 entry after the last snapshot, so cover it with a new snapshot.
         applied.force_snapshot = legacy.is_some();
         if entry.r#type() == EntryType::EntryConfChange {
@@ -212,7 +214,7 @@ impl Store {
         match EntryType::try_from(entry.r#type.unwrap_or_default()) {
             Ok(EntryType::EntryNormal) if data.is_empty() => applied.is_empty = true,
             Ok(EntryType::EntryNormal) => match legacy {
-                Some(request) => self.apply_cluster(&request, &mut applied).unwrap_or(Ok(()))?,
+                Some(request) => self.apply_cluster(request, &mut applied).unwrap_or(Ok(()))?,
                 None => self.apply_normal(decoded, &mut applied, now)?,
             },
             Ok(EntryType::EntryConfChange) => self.apply_conf_change(data, &mut applied)?,
