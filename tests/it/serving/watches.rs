@@ -1,5 +1,7 @@
 //! Tests watch streams whose client is not reading.
 
+use std::time::Duration;
+
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, WatchCreateRequest, WatchRequest,
@@ -74,6 +76,33 @@ async fn a_blocked_stream_postpones_requests_until_its_client_reads() {
     }
     while finishes(responses.message()).await.unwrap().unwrap().watch_id < CREATES {}
     member.wait_for_metric("etcd_debugging_mvcc_watcher_total 1001").await;
+}
+
+#[tokio::test]
+async fn a_stream_that_stalls_with_too_many_references_is_ended() {
+    let capacities = Capacities {
+        budget_bytes_max: 8,
+        free_selection_bytes: 0,
+        contended_stall_max: Duration::from_millis(10),
+        ..Capacities::default()
+    };
+    let member = Member::start(capacities, 1 << 30);
+    let client = member.connect().await;
+    for _ in 0..50 {
+        client.put("a", vec![b'x'; 3_000]).await;
+    }
+    let endpoint = Channel::from_shared(format!("http://{}", member.address())).unwrap();
+    let channel = endpoint.initial_stream_window_size(65_535).connect().await.unwrap();
+    let watching = rpc::Client::new(channel);
+    let create = WatchCreateRequest { key: "a".into(), start_revision: 1, ..<_>::default() };
+    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let opened = watching.streaming(&rpc::watch::WATCH, tokio_stream::once(request));
+    let mut responses = opened.await.unwrap();
+    assert!(finishes(responses.message()).await.unwrap().unwrap().created);
+    member.wait_for_metric("etcd_debugging_mvcc_watch_stream_total 0").await;
+    member.wait_for_metric("quorate_memory_budget_used_bytes 0").await;
+    let status = finishes(responses.message()).await.unwrap_err();
+    assert!(format!("{status:?}").contains("REFUSED_STREAM"), "Unavailable as a reset: {status:?}");
 }
 
 /// Encodes a short, final websocket frame with an all-zero mask.

@@ -363,9 +363,10 @@ fn a_deletion_of_many_keys_reaches_every_kind_of_watcher_unchanged() {
     };
     let written = events(&drain(&mut watch(2, false))[1]);
     let (mut complete, mut fragmented) = (watch(0, false), watch(0, true));
+    let before = shared.hub().memory().bytes();
     // The put makes the revision a mix of packed and ordinary rows.
     member.txn(vec![delete("k", "k2"), put("other", ""), delete("k2", "l")]);
-    assert!(shared.hub().memory().bytes() < 640 << 10);
+    assert!(shared.hub().memory().bytes() - before < 512 << 10);
     let mut all = vec![drain(&mut complete), drain(&mut fragmented), drain(&mut watch(3, false))];
     member.commit();
     all.push(drain(&mut watch(3, true)));

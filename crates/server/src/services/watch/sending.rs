@@ -15,7 +15,7 @@ use node::requests::watch::{Event, Header, Response};
 use prost::Message as _;
 use store::ReadError;
 use store::watch::Position;
-use tokio::task::consume_budget;
+use tokio::task::{consume_budget, yield_now};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Watch;
@@ -105,7 +105,7 @@ impl Watch<'_> {
                 break;
             } else if compresses {
                 pieces.push_back(std::mem::take(&mut self.block).into());
-                consume_budget().await;
+                yield_now().await;
             }
             self.flush().await?;
             match long {
