@@ -16,7 +16,7 @@ const SLICE_REVISIONS_MAX: usize = 1000;
 /// within a revision.
 const SLICE_BYTES_MAX: usize = 1 << 20;
 /// Reading a row costs at least as much as this many bytes.
-const ROW_BYTES_MIN: usize = 256;
+const ROW_BYTES_MIN: usize = 1024;
 /// The most slices that are scanned between two searches.
 const SCANS_BETWEEN_SEARCHES_MAX: u32 = 256;
 
