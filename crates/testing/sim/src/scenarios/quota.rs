@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{MemberId, Revision};
-use node::requests::reclaim::{INTERVAL, QuotaAlarm, Reclaimer};
+use base::{MemberId, Revision, Rng};
+use node::requests::reclaim::{INTERVAL, QuotaAlarm, Reclaimer, alarm_request};
+use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest};
 
 use super::{Scenario, each, ensure};
@@ -29,6 +30,12 @@ pub(super) const ALL: &[Scenario] = &[
                 until an operator compacts, and then be cleared.",
         issue: None,
         run: history_retained,
+    },
+    Scenario {
+        name: "members with different quotas store the same data",
+        about: "Two of three members draw a quota after each restart, and the writes exceed it.",
+        issue: None,
+        run: unequal,
     },
 ];
 
@@ -197,6 +204,41 @@ fn history_retained(seed: u64) -> Report {
             }))?;
             reclaimers.disrupt(world, *disruption)?;
             reclaimers.await_room(world)?;
+            world.finish()
+        },
+    )
+}
+
+fn unequal(seed: u64) -> Report {
+    each(
+        seed,
+        [3],
+        |members| Plan::quiet(seed, *members),
+        |world, _| {
+            let (mut rng, value) = (Rng::new(seed), "v".repeat(VALUE_BYTES));
+            for unlimited in world.ids() {
+                world.settle()?;
+                for member in world.running().filter(|it| it.id != unlimited) {
+                    let store = member.shared();
+                    store.set_quota(Some(store.used_bytes() + rng.below(4 * VALUE_BYTES as u64)));
+                }
+                for _ in 0..8 {
+                    world.ask(unlimited, put("key", &value))?;
+                }
+                world.until("an alarm", |world| {
+                    world.running().any(|it| it.shared().has_space_alarm(it.id))
+                })?;
+                world.restart_all()?;
+                world.settle()?;
+                for id in world.ids() {
+                    if let Some(member) = world.member(id) {
+                        propose(member, alarm_request(AlarmAction::Deactivate, id), Who::default());
+                    }
+                    world.after(id)?;
+                }
+                world.run_for(INTERVAL)?;
+                world.put("key", "small")?;
+            }
             world.finish()
         },
     )

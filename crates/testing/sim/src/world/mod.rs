@@ -447,9 +447,18 @@ impl World {
         Ok(())
     }
 
+    /// Whether the member has a quota although the plan sets none.
+    fn has_own_quota(&self, id: MemberId) -> bool {
+        self.plan.settings[0].quota_bytes.is_none()
+            && self.member_ref(id).is_some_and(|it| it.shared().quota().is_some())
+    }
+
     fn notified(&mut self, id: MemberId, notification: Notification) -> Result<(), Failure> {
         self.notify_machines(id, &notification);
         match notification {
+            // Such a member applies a write beyond its quota too, and only its answer differs.
+            Notification::Applied(_, Err(store::ApplyError::NoSpace)) if self.has_own_quota(id) => {
+            }
             Notification::Applied(request, result) => {
                 self.observer.answers(request, &result, &mut self.history.log)?;
                 self.client_applied(id, request, result);
