@@ -20,7 +20,7 @@ const WARNING: &str = "a client watches from a revision that the cluster has not
 const CAUSE: &str = "the cluster was probably restored without a revision bump; the client misses \
                      all changes before its start revision";
 const REMEDY: &str = "restart the clients that were running before the restore, or restore again \
-                      with --bump-revision 1000000000 --mark-compacted";
+                      with --mark-compacted and a --bump-revision above this start revision";
 
 /// The bounds on the checks and on their warnings.
 pub(crate) struct FutureWatches {

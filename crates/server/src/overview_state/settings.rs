@@ -55,7 +55,7 @@ impl Settings {
             setting("peer-client-cert-auth", config.peer_tls.client_cert_auth),
             setting("client-cert-allowed-hostname", list(&config.client_tls.allowed_hostnames)),
             setting("cipher-suites", list(&config.cipher_suites)),
-            setting("tls-min-version", &config.tls_min_version),
+            setting("tls-min-version", config.tls_min_version.as_str().max("TLS1.2")),
             setting("client-crl-file", presence(&config.client_tls.crl_file)),
             setting("peer-crl-file", presence(&config.peer_tls.crl_file)),
         ];

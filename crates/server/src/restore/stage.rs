@@ -69,7 +69,7 @@ fn build(config: &Config, staging: &Staging, monitor: &mut Monitor<'_>) -> Resul
     };
     let raised = raised
         .ok_or("the bump leaves no room for later revisions; lower --restore-bump-revision")?;
-    let content = Content { revision: revision.0, checksum };
+    let content = Content { revision: revision.0, bump: flags.bump, checksum };
     let record = staging.seal(database, content, raised)?;
     let (member, timeline) =
         (staging.dir.member(), backup::record::Record { parent, ..Default::default() });

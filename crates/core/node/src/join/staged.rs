@@ -11,14 +11,17 @@ use super::Fingerprint;
 pub struct Content {
     /// The revision in the source.
     pub revision: i64,
+    /// The value of `--restore-bump-revision`.
+    pub bump: Option<u64>,
     /// The beginning of a snapshot's SHA-256 digest, or the digest of a state from a backup.
     pub checksum: u64,
 }
 
 impl fmt::Display for Content {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { revision, checksum } = self;
-        write!(f, "revision {revision} (checksum {checksum:016x})")
+        let Self { revision, bump, checksum } = self;
+        let bump = bump.map(|bump| format!(", bump {bump}")).unwrap_or_default();
+        write!(f, "revision {revision} (checksum {checksum:016x}{bump})")
     }
 }
 

@@ -206,22 +206,25 @@ fn proves_committed(source: &Source, entry: &Entry) -> bool {
         || source.log.agreed(at.index) && has()
 }
 
-impl Choice<'_> {
-    /// Whether `source` is known to have the chosen history. Its IDs do not prove that: a member
-    /// that starts empty gets them again, with the same entries of the first term.
-    pub(super) fn overlaps(&self, source: &Source) -> bool {
-        let term = |it: &Source, index| {
-            let stored = it.bases.iter().find(|base| base.at.index == index);
-            known_term(it, index).or(stored.map(|base| base.at.term))
-        };
-        let ends = |it: &Source| [it.committed(), it.log_end().index];
-        self.base.map(|(it, _)| it).into_iter().chain(self.log).any(|chosen| {
-            let is_shared =
-                |at| term(source, at) > Some(FIRST_TERM) && term(source, at) == term(chosen, at);
-            std::ptr::eq(source, chosen)
-                || ends(source).into_iter().chain(ends(chosen)).any(is_shared)
-        })
+/// The directories that no chain of overlaps links to the chosen history. Their IDs prove nothing:
+/// a member that starts empty gets them again, with the same entries of the first term.
+pub(super) fn unrelated<'a>(choice: &Choice<'a>, sources: &'a [Source]) -> Vec<&'a Source> {
+    let mut linked = Vec::from_iter(choice.base.map(|(it, _)| it).into_iter().chain(choice.log));
+    let mut rest = Vec::from_iter(sources);
+    while let Some(known) = linked.pop() {
+        linked.extend(rest.extract_if(.., |it| std::ptr::eq(*it, known) || overlap(it, known)));
     }
+    rest
+}
+
+/// Whether one directory has the entry with which the other ends, and a leader has written it.
+fn overlap(one: &Source, other: &Source) -> bool {
+    let term = |it: &Source, index| {
+        let stored = it.bases.iter().find(|base| base.at.index == index);
+        known_term(it, index).or(stored.map(|base| base.at.term))
+    };
+    let mut ends = [one, other].into_iter().flat_map(|it| [it.committed(), it.log_end().index]);
+    ends.any(|at| term(one, at) > Some(FIRST_TERM) && term(one, at) == term(other, at))
 }
 
 /// Returns the number of voters among these directories, and the most advanced end of their logs.

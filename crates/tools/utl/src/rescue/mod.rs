@@ -247,7 +247,9 @@ fn read_logs_and_backup(call: &Call, sources: &mut Vec<Source>) -> Outcome<Optio
 fn report_end(chosen: &mut Chosen, end: &End, choice: &Choice<'_>, sources: &[Source]) {
     let intact = Vec::from_iter(sources.iter().filter(|it| it.log_is_complete()));
     let (complete, farthest) = choose::complete_voters(&intact, &end.members);
-    let (related, unrelated): (Vec<_>, Vec<_>) = intact.iter().partition(|it| choice.overlaps(it));
+    let apart = choose::unrelated(choice, sources);
+    let is_apart = |source: &&&Source| apart.iter().any(|it| std::ptr::eq(*it, **source));
+    let (unrelated, related): (Vec<_>, Vec<_>) = intact.iter().partition(is_apart);
     let (proven, _) = choose::complete_voters(&related, &end.members);
     let voters = end.members.iter().filter(|member| !member.is_learner).count();
     (chosen.revision, chosen.certain_revision) = (end.revision, end.certain);

@@ -56,7 +56,8 @@ does. A restore sets the revision back to that of the snapshot, so watch caches 
 serving newer objects that no longer exist, and controllers would miss changes. With these
 flags, every new revision is higher than any that a client has seen, and older watches are told
 to list again. 1000000000 covers 1000 writes a second for 11 days; it must exceed the writes
-since the snapshot.";
+since the snapshot.
+If another restore has followed the snapshot, that bump is too small; see docs/tasks/backup.md.";
 
 // These flags are shared with `etcdctl snapshot restore` of etcd 3.4.
 pub(crate) const DATA_DIR: Flag =

@@ -75,7 +75,7 @@ fn stage(staging: &Staging, snapshot: &Snapshot, skew: i64) -> Result<Record, St
         Database::open(disk, &path, bolt::Options { sync: false, ..staging.files.database })?;
     let revision = revision_of(&database.view())?.0;
     let raised = Revision(revision + REVISION_MARGIN.cast_signed() + skew);
-    staging.seal(database, Content { revision, checksum: 0 }, raised)
+    staging.seal(database, Content { revision, bump: None, checksum: 0 }, raised)
 }
 
 impl World {
