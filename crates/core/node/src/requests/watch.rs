@@ -10,7 +10,7 @@
 //! 1. Each watcher has one cursor: all its events before that revision, and no others, were handed
 //!    to the connection. Events beyond it are a cache, which is charged to the budget and may be
 //!    dropped.
-//! 2. Every watcher is either subscribed to the hub or listed in `behind`.
+//! 2. Between calls, every watcher is either subscribed to the hub or listed in `behind`.
 //! 3. A watcher's `created` comes before its events; nothing comes after its `canceled`.
 //! 4. No watcher has the ID -1, so a response with that ID concerns the entire stream.
 //!
@@ -215,11 +215,7 @@ impl WatchStream {
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create),
             Some(RequestUnion::CancelRequest(cancel)) => self.expel(WatchId(cancel.watch_id), ""),
-            Some(RequestUnion::ProgressRequest(_)) => {
-                self.early.new_requests += 1;
-                self.progress.requests += 1;
-                self.progress.not_before = self.shared.revision();
-            }
+            Some(RequestUnion::ProgressRequest(_)) => self.request_progress(),
             None => {}
         }
     }
@@ -272,7 +268,9 @@ impl WatchStream {
             self.starts.insert((start, id));
         }
         self.replies.push_back(Response { created: true, ..Response::new(id, current) });
-        self.subscribe(id, from, current);
+        if from <= current || !self.subscribe(id, from) {
+            self.fall_behind(id);
+        }
     }
 
     /// The id that the client asked for, or the next free one.
@@ -283,22 +281,17 @@ impl WatchStream {
         while self.watchers.contains_key(&WatchId(self.next_id)) {
             self.next_id += 1;
         }
-        let id = WatchId(self.next_id);
         self.next_id += 1;
-        id
+        WatchId(self.next_id - 1)
     }
 
-    /// Subscribes a watcher from revision `from`, or lets it wait for a pass over the history.
-    fn subscribe(&mut self, id: WatchId, from: Revision, current: Revision) {
-        if let Some(watcher) = self.watchers.get_mut(&id).filter(|_| from > current) {
-            let from = if is_on(Mutant::WatchSubscribesLate) { from.next() } else { from };
-            if let Ok(new) = self.shared.hub().subscribe(&self.queue, id, &watcher.watched, from) {
-                watcher.subscription = Some(new);
-                self.behind.remove(&(watcher.turn, id));
-                return;
-            }
-        }
-        self.fall_behind(id);
+    /// Subscribes a watcher from revision `from`. Returns false if the hub has passed it.
+    fn subscribe(&mut self, id: WatchId, from: Revision) -> bool {
+        let Some(watcher) = self.watchers.get_mut(&id) else { return false };
+        let from = if is_on(Mutant::WatchSubscribesLate) { from.next() } else { from };
+        let subscribed = self.shared.hub().subscribe(&self.queue, id, &watcher.watched, from);
+        watcher.subscription = subscribed.ok();
+        subscribed.is_ok()
     }
 
     /// The watcher that has this subscription, unless it has ended since.
@@ -315,13 +308,13 @@ impl WatchStream {
         self.behind.insert((watcher.turn, id));
     }
 
-    /// Takes a watcher out of the hub, or out of the history.
+    /// Takes a watcher out of the hub and out of the history.
     fn detach(&mut self, id: WatchId) {
         let Some(watcher) = self.watchers.get_mut(&id) else { return };
-        match watcher.subscription.take() {
-            Some(subscription) => self.shared.hub().unsubscribe(subscription),
-            None => self.behind.remove(&(watcher.turn, id)),
-        };
+        self.behind.remove(&(watcher.turn, id));
+        if let Some(subscription) = watcher.subscription.take() {
+            self.shared.hub().unsubscribe(subscription);
+        }
     }
 }
 

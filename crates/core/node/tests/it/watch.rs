@@ -625,8 +625,8 @@ fn new_watchers_do_not_starve_one_that_catches_up() {
     }
     let mut session = session(&member.shared());
     let mut received = 0;
-    // The first watcher needs five slices.
-    for _ in 0..5 {
+    // The first watcher needs four passes, which it shares with the new ones.
+    for _ in 0..15 {
         session.handle(watch_prefix("all", 1));
         let responses = slice(&mut session);
         let own = responses.iter().filter(|response| response.watch.get() == 0);
@@ -699,7 +699,7 @@ fn neither_a_cursor_nor_progress_passes_events_without_permission() {
     assert_eq!(next(Access::Unknown), Poll::Ready(String::new()));
     assert_eq!(next(Access::Denied), Poll::Ready("1 @2  c0 e0 ".into()));
     assert_eq!(next(Access::Denied), Poll::Pending);
-    assert_eq!(show(&drain(&mut session)), ["0 @2  c0 e1 "]);
+    assert_eq!(show(&drain(&mut session)), ["0 @2  c0 e1 ", "-1 @2  c0 e0 "]);
 }
 
 #[test]
@@ -746,7 +746,11 @@ fn overlapping_watchers_of_a_large_revision_take_turns() {
         session.handle(create(WatchCreateRequest { key, range_end, ..<_>::default() }));
     }
     drain(&mut session);
+    // The lists of the revision make memory scarce.
+    shared.hub().memory().set_limit(128 << 20);
+    let ballast = shared.hub().memory().hold(vec![0; 62 << 20].into());
     member.txn((0..KEYS).map(|number| put(&format!("k{number}"), "")).collect());
+    drop(ballast);
     let turns = std::iter::from_fn(|| {
         let responses = slice(&mut session);
         assert!(responses.iter().all(|response| response.events.len() == KEYS));
@@ -761,8 +765,8 @@ fn overlapping_watchers_of_a_large_revision_take_turns() {
 fn more_watchers_than_a_pass_holds_all_catch_up() {
     let mut member = Member::new();
     let mut session = session(&member.shared());
-    (0..5_000).for_each(|_| session.handle(watch_prefix("all", 0)));
     (0..2).for_each(|_| member.txn(vec![put("all/", "")]));
+    (0..5_000).for_each(|_| session.handle(watch_prefix("all", 1)));
     let received = revisions_by_watcher(&drain(&mut session));
     assert!(received.len() == 5_000 && received.values().all(|it| *it == [2, 3]));
 }
@@ -798,4 +802,77 @@ fn unsent_events_keep_few_compacted_views_for_a_limited_time() {
     assert!(!is_lost(2));
     release(10);
     assert!(is_lost(1) && !is_lost(2));
+}
+
+#[test]
+fn live_watchers_survive_a_compaction_however_many_share_a_revision() {
+    for (watchers, keys) in [(20, 20_000), (2_000, 1)] {
+        let mut member = Member::new();
+        let mut session = session(&member.shared());
+        for number in 0..watchers {
+            let (key, range_end) = ("k".into(), format!("l{}", number % 20).into());
+            session.handle(create(WatchCreateRequest { key, range_end, ..<_>::default() }));
+        }
+        drain(&mut session);
+        member.txn((0..keys).map(|number| put(&format!("k{number}"), "")).collect());
+        member.txn(vec![put("k", "")]);
+        member.txn(vec![put("other", "")]);
+        member.compact(4);
+        let received: usize = drain(&mut session).iter().map(|it| it.events.len()).sum();
+        assert_eq!(received, watchers * (keys + 1));
+    }
+}
+
+#[test]
+fn a_progress_request_is_answered_after_the_history_of_a_later_watcher() {
+    let mut member = Member::new();
+    member.txn(vec![put("old/", "")]);
+    let mut session = session(&member.shared());
+    session.handle(watch_prefix("idle", 0));
+    session.handle(progress());
+    session.handle(watch_prefix("old", 1));
+    session.handle(watch_prefix("next", 3));
+    assert_eq!(show(&drain(&mut session))[3..], ["1 @2  c0 e1 ", "-1 @2  c0 e0 "]);
+}
+
+#[test]
+fn watchers_rejoin_the_hub_although_every_view_is_outdated() {
+    // 200 writes overflow the queue during the last slice, and 1100 exceed that slice.
+    for (watchers, writes) in [(5_000, 1), (1, 200), (1, 1_100)] {
+        let mut member = Member::new();
+        let mut session = session(&member.shared());
+        (0..watchers).for_each(|_| session.handle(watch_prefix("all", 1)));
+        let (mut responses, mut bursts) = (Vec::new(), [1, writes, 1, 1].into_iter());
+        for _ in 0..2 {
+            let outdated = |shared: &Shared| {
+                (0..bursts.next().unwrap()).for_each(|_| member.txn(vec![put("all/", "")]));
+                let view = shared.view_with_pin();
+                member.txn(vec![put("all/", "")]);
+                view
+            };
+            session.read_history_from(1, outdated).unwrap();
+            responses.extend(session.take_responses(Waker::noop()));
+        }
+        assert!(!session.is_behind());
+        let (received, all) =
+            (revisions_by_watcher(&responses), Vec::from_iter(2..=member.revision().0));
+        assert!(received.len() == watchers && received.values().all(|it| *it == all));
+    }
+}
+
+#[test]
+fn a_long_history_does_not_hold_up_other_lagging_watchers() {
+    let mut member = Member::new();
+    (0..6_000).for_each(|_| member.txn(vec![put("long/", "")]));
+    member.txn(vec![put("short/", "")]);
+    for (head_start, start) in [(0, 1), (0, 6_002), (1, 1), (1, 6_002)] {
+        let mut session = session(&member.shared());
+        session.handle(watch_prefix("long", 1));
+        session.read_history(head_start).unwrap();
+        session.handle(watch_prefix("short", start));
+        let responses = drain(&mut session);
+        let sizes = Vec::from_iter(responses[2..].iter().map(|it| it.events.len()));
+        assert!(sizes.len() == 7 && sizes[..3].contains(&1), "{sizes:?}");
+        assert_eq!(revisions_by_watcher(&responses)[&0], Vec::from_iter(2..=6_001));
+    }
 }

@@ -34,10 +34,13 @@ use crate::{ReadError, Shared};
 /// streams share counts fully for each of them.
 const SCARCE_QUEUE_BYTES_MAX: usize = 4 << 20;
 
-/// Once the changes of a revision have matched groups this often, each further change goes to at
-/// most [`OVERLAPS_MAX`] groups. The other groups read the revision from history.
+/// While memory is scarce, a revision that has matched groups this often gives each further change
+/// to at most [`OVERLAPS_MAX`] groups. The other groups read the revision from history.
 const MATCHES_MAX: usize = 1 << 18;
 const OVERLAPS_MAX: usize = 8;
+
+/// A growing list is charged again after this many events.
+const EVENTS_PER_CHARGE: usize = 64;
 
 /// The parameters of a subscription.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -298,7 +301,7 @@ impl Hub {
             groups.extend(state.exact.get(&change.key).copied());
             state.ranges.stab(&change.key, &mut |group| groups.push(group));
             matches += groups.len();
-            if matches > MATCHES_MAX && groups.len() > OVERLAPS_MAX {
+            if matches > MATCHES_MAX && groups.len() > OVERLAPS_MAX && self.memory.is_scarce() {
                 let surplus = groups.drain(OVERLAPS_MAX..).map(|it| &state.groups[&it].members);
                 let ids = surplus.flat_map(BTreeMap::keys).copied().collect();
                 state.evict(ids, change.at.main);
@@ -317,6 +320,9 @@ impl Hub {
                             none => none.insert(self.event(view, change, *prev_kv, pin)?),
                         };
                         events.push(event.borrowed());
+                        if events.len().is_multiple_of(EVENTS_PER_CHARGE) {
+                            events.charge(&self.memory);
+                        }
                     }
                 }
             }
@@ -345,7 +351,8 @@ impl Hub {
             state.events_total += events.len() as u64;
             let (watch, events) = (member.watch, Arc::clone(events));
             let batch = Batch { watch, subscription, revision, events };
-            if !member.queue.push(batch, bytes_max) && !is_on(Mutant::WatchDropsWhenFull) {
+            let is_queued = member.queue.push(batch, bytes_max, &self.memory);
+            if !is_queued && !is_on(Mutant::WatchDropsWhenFull) {
                 lagging.push(subscription);
             }
         }
@@ -466,9 +473,7 @@ impl State {
         }
         let group = GroupId(self.fresh_id());
         match &scope {
-            Scope::Key(key) => {
-                self.exact.insert(key.clone(), group);
-            }
+            Scope::Key(key) => _ = self.exact.insert(key.clone(), group),
             Scope::Range(interval) => self.ranges.insert(interval.clone(), group),
         }
         self.by_scope.insert(scope.clone(), group);
@@ -484,9 +489,7 @@ impl State {
             && let Some(group) = self.groups.remove(&at)
         {
             match &group.scope {
-                Scope::Key(key) => {
-                    self.exact.remove(key);
-                }
+                Scope::Key(key) => _ = self.exact.remove(key),
                 Scope::Range(interval) => self.ranges.remove(interval),
             }
             self.by_scope.remove(&group.scope);

@@ -1,7 +1,7 @@
 //! The queue of one watch stream: event batches from the hub, and watchers that fell behind.
 //!
-//! *Invariants.* `batches <= BATCHES_MAX`, and an empty queue accepts any batch. `lagging` lists a
-//! watcher at most once, because the hub unsubscribes the watchers that it adds there.
+//! *Invariants.* `revisions <= REVISIONS_MAX`, and an empty queue accepts any batch. `lagging`
+//! lists a subscription at most once, because the hub ends those that it adds there.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,10 +12,11 @@ use base::{Revision, WatchId};
 
 use super::events::Events;
 use super::hub::SubscriptionId;
+use super::memory::{Charged, EventMemory};
 use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, gap};
 
-/// The most batches that may be queued for a stream (etcd's `chanBufLen`).
-const BATCHES_MAX: usize = 128;
+/// The most revisions that may be queued for a stream. etcd's `chanBufLen` counts batches.
+const REVISIONS_MAX: usize = 128;
 
 /// The events of one revision for one watcher.
 #[derive(Debug, Clone)]
@@ -48,11 +49,14 @@ pub struct Drained {
     pub batches: VecDeque<Batch>,
     /// The watchers that must catch up from history.
     pub lagging: Vec<Lagging>,
+    /// The memory of `batches`, once they are more than a single watcher can have.
+    charge: Option<Charged<()>>,
 }
 
 #[derive(Default)]
 struct State {
     drained: Drained,
+    revisions: usize,
     bytes: usize,
     events: u64,
     waker: Option<Waker>,
@@ -60,7 +64,7 @@ struct State {
 
 impl State {
     fn take(&mut self, waiting: &Waiting) -> Drained {
-        self.bytes = 0;
+        (self.revisions, self.bytes) = (0, 0);
         waiting.fetch_sub(std::mem::take(&mut self.events), Ordering::Relaxed);
         std::mem::take(&mut self.drained)
     }
@@ -101,18 +105,25 @@ impl Queue {
     }
 
     /// Adds a batch, or returns false when the queue is full or would exceed `bytes_max`.
-    pub(super) fn push(&self, batch: Batch, bytes_max: usize) -> bool {
+    pub(super) fn push(&self, batch: Batch, bytes_max: usize, memory: &Arc<EventMemory>) -> bool {
         let bytes = batch.events.encoded_len();
         let mut state = self.state.lock();
-        let waiting = state.drained.batches.len();
-        if waiting > 0 && (waiting >= BATCHES_MAX || state.bytes + bytes > bytes_max) {
+        let newest = state.drained.batches.back().map(|it| it.revision);
+        let revisions = state.revisions + usize::from(newest != Some(batch.revision));
+        if newest.is_some() && (revisions > REVISIONS_MAX || state.bytes + bytes > bytes_max) {
             return false;
         }
+        state.revisions = revisions;
         state.bytes += bytes;
         let events = batch.events.len() as u64;
         state.events += events;
         self.waiting.fetch_add(events, Ordering::Relaxed);
-        state.drained.batches.push_back(batch);
+        let Drained { batches, charge, .. } = &mut state.drained;
+        let covered = batches.capacity().max(REVISIONS_MAX);
+        batches.push_back(batch);
+        if batches.len() > covered {
+            *charge = Some(memory.charge(batches.capacity() * size_of::<Batch>(), ()));
+        }
         wake(state);
         true
     }
@@ -185,17 +196,21 @@ mod tests {
         }
     }
 
+    fn push(queue: &Queue, bytes: usize) -> bool {
+        queue.push(batch(bytes), BYTES_MAX, &EventMemory::new())
+    }
+
     #[test]
     fn the_last_waker_is_called_once() {
         let (queue, calls) = (Queue::default(), Arc::new(Calls::default()));
         let waker = Waker::from(Arc::clone(&calls));
         let called = || calls.0.load(Ordering::Relaxed);
         queue.drain(&waker);
-        assert!(queue.push(batch(1), BYTES_MAX) && queue.push(batch(1), BYTES_MAX));
+        assert!(push(&queue, 1) && push(&queue, 1));
         assert_eq!(called(), 1);
         assert_eq!(queue.drain(&waker).batches.len(), 2);
         assert_eq!(queue.take().batches.len(), 0);
-        queue.push(batch(1), BYTES_MAX);
+        push(&queue, 1);
         assert_eq!(called(), 2, "also after a drain that found something");
     }
 
@@ -204,11 +219,7 @@ mod tests {
         let waiting = Waiting::default();
         let waits = || waiting.load(Ordering::Relaxed);
         let (one, other) = (Queue::new(Arc::clone(&waiting)), Queue::new(Arc::clone(&waiting)));
-        assert!(
-            one.push(batch(1), BYTES_MAX)
-                && one.push(batch(1), BYTES_MAX)
-                && other.push(batch(1), BYTES_MAX)
-        );
+        assert!(push(&one, 1) && push(&one, 1) && push(&other, 1));
         assert_eq!(waits(), 3);
         one.take();
         assert_eq!(waits(), 1);
@@ -219,10 +230,17 @@ mod tests {
     #[test]
     fn number_and_bytes_are_bounded_but_one_always_fits() {
         let queue = Queue::default();
-        assert!(queue.push(batch(2 * BYTES_MAX), BYTES_MAX));
-        assert!(!queue.push(batch(0), BYTES_MAX));
+        assert!(push(&queue, 2 * BYTES_MAX));
+        assert!(!push(&queue, 0));
         queue.take();
-        assert!((0..BATCHES_MAX).all(|_| queue.push(batch(1), BYTES_MAX)));
-        assert!(!queue.push(batch(1), BYTES_MAX));
+        let memory = EventMemory::new();
+        let push = |at: usize| {
+            queue.push(Batch { revision: Revision(at as i64), ..batch(1) }, BYTES_MAX, &memory)
+        };
+        assert!((0..REVISIONS_MAX).all(|at| push(at) && push(at)));
+        assert!(!push(REVISIONS_MAX));
+        assert!(memory.bytes() >= 2 * REVISIONS_MAX * size_of::<Batch>());
+        queue.take();
+        assert_eq!(memory.bytes(), 0);
     }
 }

@@ -49,7 +49,8 @@ impl WatchStream {
                 }
             } else if let Some(Lagging { watch, subscription, from }) = self.live.lagging.pop() {
                 if let Some(watcher) = self.subscriber(watch, subscription) {
-                    (watcher.cursor, watcher.was_live, watcher.subscription) = (from, true, None);
+                    watcher.cursor = watcher.cursor.max(from);
+                    (watcher.was_live, watcher.subscription) = (true, None);
                     self.fall_behind(watch);
                 }
                 None
@@ -79,10 +80,10 @@ impl WatchStream {
     pub fn drop_cache(&mut self) {
         let queued = self.queue.take();
         self.live.batches.extend(queued.batches);
-        self.live.lagging.extend(queued.lagging);
         while self.next_with_events().is_some() {
             self.take_events(Access::Denied);
         }
+        self.live.lagging = [std::mem::take(&mut self.live).lagging, queued.lagging].concat();
         self.pass = None;
     }
 
@@ -121,7 +122,9 @@ impl WatchStream {
             let Batch { watch, subscription, revision, events } = self.live.batches.pop_front()?;
             let is_lost = is_on(Mutant::WatchDropsAtCompaction)
                 && revision <= self.shared.view().compact_revision();
-            let watcher = self.subscriber(watch, subscription).filter(|_| !is_lost)?;
+            // The last slice of a pass overlaps with the subscription.
+            let is_new = |cursor| cursor <= revision && !is_lost || is_on(Mutant::WatchBeforeStart);
+            let watcher = self.subscriber(watch, subscription).filter(|it| is_new(it.cursor))?;
             // The revisions since the watcher's last batch had no events for it.
             (watcher.cursor, watcher.was_live) = (revision, true);
             Some((Response::with_events(watch, revision, events), revision..revision.next()))

@@ -1,17 +1,19 @@
 //! Catches up lagging watchers. A *pass* reads the history once, in slices, for the watchers that
-//! have waited longest.
+//! have waited longest. As in etcd, they take turns: one that got a response leaves the pass.
 //!
 //! *Invariants.* A pass moves no cursor, so it can be dropped at any time. Events are grouped into
 //! responses as in etcd. Only a watcher that was once up to date gets smaller responses.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem::take;
 use std::ops::Range;
 use std::sync::Arc;
 
 use base::mutant::{Mutant, is_on};
 use base::{Revision, WatchId};
+use bytes::Bytes;
 use store::watch::{EVENT_OVERHEAD_BYTES, Event, EventMemory, Events, Matcher, Pin, Watched};
-use store::{Change, ReadError, RevKey, View};
+use store::{Change, ReadError, RevKey, Shared, View};
 
 use super::reader::Reader;
 use super::{Response, STEPS_MAX, WatchStream};
@@ -62,6 +64,8 @@ struct Collector {
     newest: Option<(Revision, Events)>,
     /// The memory of the events that were encoded for this response.
     held_bytes: usize,
+    /// Whether the current slice has ended a response.
+    is_served: bool,
 }
 
 impl Collector {
@@ -77,13 +81,20 @@ impl Collector {
     }
 
     fn end_response(&mut self, stream: &mut WatchStream, end: Revision, current: Revision) {
-        let events = std::mem::take(&mut self.events).share(stream.shared.hub().memory());
+        let events = take(&mut self.events).share(stream.shared.hub().memory());
         self.watchers.retain(|place| stream.behind.contains(place));
         for (_, id) in &self.watchers {
             let response = Response::with_events(*id, current, Arc::clone(&events));
             stream.read.push_back((response, self.from..end));
         }
-        (self.from, self.revisions, self.held_bytes) = (end, 0, 0);
+        (self.from, self.revisions, self.held_bytes, self.is_served) = (end, 0, 0, true);
+    }
+
+    /// Ends the last response before revision `end`, which may have been read in part.
+    fn finish(&mut self, stream: &mut WatchStream, end: Revision, current: Revision) {
+        self.newest.take_if(|(revision, _)| *revision == end);
+        self.close_revision(stream, current);
+        self.end_response(stream, self.from.max(end), current);
     }
 
     fn charge(&mut self, memory: &Arc<EventMemory>) -> usize {
@@ -93,6 +104,10 @@ impl Collector {
 
 fn matcher(collectors: &[Collector]) -> Matcher<usize> {
     Matcher::new(collectors.iter().map(|it| &it.watched).zip(0..))
+}
+
+fn ranges(collectors: &[Collector]) -> BTreeSet<(Bytes, Bytes)> {
+    collectors.iter().map(|it| (it.watched.key.clone(), it.watched.range_end.clone())).collect()
 }
 
 impl WatchStream {
@@ -111,21 +126,35 @@ impl WatchStream {
 
     /// Reads up to `slices_max` slices of history, but none while responses from history wait.
     pub fn read_history(&mut self, slices_max: usize) -> Result<(), ReadError> {
+        self.read_history_from(slices_max, Shared::view_with_pin)
+    }
+
+    /// Like [`Self::read_history`], with a source of views that lets tests interleave writes.
+    pub fn read_history_from(
+        &mut self,
+        slices_max: usize,
+        mut newest: impl FnMut(&Shared) -> (Arc<View>, Arc<Pin>),
+    ) -> Result<(), ReadError> {
         for _ in 0..slices_max {
             if !self.read.is_empty() || !self.is_behind() {
                 break;
             }
-            let (view, pin) = self.shared.view_with_pin();
+            let (view, pin) = newest(&self.shared);
             let Some(mut pass) = self.pass.take().or_else(|| self.begin_pass(&view)) else { break };
-            let is_compacted = pass.next.main < view.compact_revision();
-            if !is_compacted && pass.next.main <= view.revision() {
+            self.read_slice(&mut pass, &view, &pin)?;
+            if pass.next.main > pass.until || pass.next.main < view.compact_revision() {
+                // Subscribing before the last slice ends the race with writes, however many join.
+                for place in pass.collectors.iter().flat_map(|it| &it.watchers) {
+                    if pass.next.main > view.revision() && self.behind.contains(place) {
+                        let next = self.shared.view().revision().next();
+                        self.subscribe(place.1, next.max(self.watchers[&place.1].cursor));
+                    }
+                }
+                let (view, pin) = newest(&self.shared);
                 self.read_slice(&mut pass, &view, &pin)?;
-            }
-            let mut watchers = pass.collectors.iter().flat_map(|it| &it.watchers);
-            if is_compacted || pass.next.main > pass.until && pass.next.sub == 0 {
                 self.end_pass(pass, view.revision());
-            } else if watchers.any(|place| self.behind.contains(place)) {
-                self.pass = Some(pass);
+            } else {
+                self.pass = self.narrow_pass(pass, view.revision());
             }
         }
         Ok(())
@@ -153,8 +182,7 @@ impl WatchStream {
             collectors[number].watchers.push((turn, id));
         }
         let next = RevKey::first_of(collectors.iter().map(|it| it.from).min()?);
-        let (matcher, reader) =
-            (matcher(&collectors), Reader::new(numbers.into_keys().map(|it| it.0)));
+        let (matcher, reader) = (matcher(&collectors), Reader::new(ranges(&collectors)));
         Some(Pass { collectors, matcher, reader, next, until: view.revision() })
     }
 
@@ -164,6 +192,9 @@ impl WatchStream {
         view: &View,
         pin: &Arc<Pin>,
     ) -> Result<(), ReadError> {
+        if !(view.compact_revision()..=view.revision()).contains(&pass.next.main) {
+            return Ok(());
+        }
         let (shared, collectors, mut found) =
             (Arc::clone(&self.shared), &mut pass.collectors, Vec::new());
         let (hub, memory) = (shared.hub(), shared.hub().memory());
@@ -197,22 +228,43 @@ impl WatchStream {
             }
             Ok(matches * size_of::<Event>() + held_bytes - held_before)
         })?;
-        if collectors.iter_mut().map(|it| it.charge(memory)).sum::<usize>() > LISTS_BYTES_MAX {
-            collectors.truncate(collectors.len().div_ceil(2));
-            pass.matcher = matcher(collectors);
-        }
         Ok(())
     }
 
-    /// Ends the last responses. Each watcher then subscribes, or waits for another pass.
+    /// Leaves watchers to a later pass: those just served if others wait, and those beyond memory.
+    fn narrow_pass(&mut self, mut pass: Pass, current: Revision) -> Option<Pass> {
+        let (before, collectors) = (pass.collectors.len(), &mut pass.collectors);
+        let served = collectors.iter().filter(|it| it.is_served).map(|it| it.watchers.len());
+        let others_wait = served.sum::<usize>() < self.behind.len();
+        for mut served in collectors.extract_if(.., |it| take(&mut it.is_served) && others_wait) {
+            // Other watchers read their incomplete response again, to get etcd's batches.
+            if served.was_live {
+                served.finish(self, pass.next.main, current);
+            }
+            served.watchers.iter().for_each(|(_, id)| self.fall_behind(*id));
+        }
+        let memory = self.shared.hub().memory();
+        if collectors.iter_mut().map(|it| it.charge(memory)).sum::<usize>() > LISTS_BYTES_MAX {
+            collectors.truncate(collectors.len().div_ceil(2));
+        }
+        if collectors.len() < before {
+            (pass.matcher, pass.reader.ranges) = (matcher(collectors), ranges(collectors));
+            pass.next = pass.next.max(RevKey::first_of(collectors.iter().map(|it| it.from).min()?));
+        }
+        let mut watchers = collectors.iter().flat_map(|it| &it.watchers);
+        watchers.any(|place| self.behind.contains(place)).then_some(pass)
+    }
+
+    /// Ends the last responses. A watcher stays subscribed only if no history is left.
     fn end_pass(&mut self, pass: Pass, current: Revision) {
         for mut collector in pass.collectors {
-            // A compaction may have ended the pass within a revision.
-            collector.newest.take_if(|(revision, _)| *revision == pass.next.main);
-            collector.close_revision(self, current);
-            collector.end_response(self, collector.from.max(pass.next.main), current);
-            for (_, id) in collector.watchers {
-                self.subscribe(id, collector.from, current);
+            collector.finish(self, pass.next.main, current);
+            for (turn, id) in collector.watchers {
+                if pass.next.main > current && self.watchers[&id].subscription.is_some() {
+                    self.behind.remove(&(turn, id));
+                } else {
+                    self.fall_behind(id);
+                }
             }
         }
     }

@@ -52,6 +52,22 @@ impl Progress {
 }
 
 impl WatchStream {
+    /// As in etcd, a request is ignored while a watcher reads history or has not started.
+    pub(super) fn request_progress(&mut self) {
+        let revision = self.shared.revision();
+        self.early.new_requests += 1;
+        self.progress.requests += usize::from(self.are_all_fed() && self.all_start_by(revision));
+        self.progress.not_before = revision;
+    }
+
+    fn are_all_fed(&self) -> bool {
+        !self.is_behind() || is_on(Mutant::WatchProgressEarly)
+    }
+
+    fn all_start_by(&self, revision: Revision) -> bool {
+        !self.watchers.is_empty() && self.starts.last().is_none_or(|(start, _)| *start <= revision)
+    }
+
     /// Asks for a notification of the watchers with `progress_notify`.
     pub fn notify(&mut self, when: Notify) {
         self.progress.want(self.notified.iter().copied(), when, self.shared.revision());
@@ -62,9 +78,9 @@ impl WatchStream {
         self.progress.want(self.watchers.keys().copied(), when, self.shared.revision());
     }
 
-    /// Whether a notification has been asked for, and is neither sent nor ruled out yet.
+    /// Whether a notification is owed, other than an answer that waits for history to be read.
     pub fn wants_progress(&self) -> bool {
-        self.progress.requests > 0 || !self.progress.wanted.is_empty()
+        self.progress.requests > 0 && self.are_all_fed() || !self.progress.wanted.is_empty()
     }
 
     /// Whether progress is wanted, and the subscribed watchers stand exactly at `settled`.
@@ -76,14 +92,13 @@ impl WatchStream {
             && (is_sent || is_on(Mutant::WatchProgressSkipsQueue))
     }
 
-    /// Decides on one wanted notification. As in etcd, there is none that would cover a watcher
-    /// that reads history or has not started.
+    /// Decides on one wanted notification. None covers a watcher that reads history.
     pub(super) fn report_progress(&mut self) -> Option<Response> {
-        let (settled, ignores_lag) = (self.settled, is_on(Mutant::WatchProgressEarly));
-        if self.progress.requests > 0 {
+        let settled = self.settled;
+        if self.progress.requests > 0 && self.are_all_fed() {
             self.progress.requests -= 1;
-            let have_started = self.starts.last().is_none_or(|(start, _)| *start <= settled);
-            if self.watchers.is_empty() || !have_started || self.is_behind() && !ignores_lag {
+            // A watcher that was created after the request must not resume before its start.
+            if !self.all_start_by(settled.next()) {
                 return None;
             }
             self.progress.resumes_at = settled.next();
@@ -101,7 +116,7 @@ impl WatchStream {
             Notify::Never => false,
             Notify::Always => true,
         };
-        let is_fed = watcher.subscription.is_some() || ignores_lag;
+        let is_fed = watcher.subscription.is_some() || is_on(Mutant::WatchProgressEarly);
         (is_wanted && is_fed && watcher.start <= settled).then(|| {
             watcher.resumes_at = settled.next();
             Response::new(id, settled)

@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use store::watch::Watched;
 use store::{Change, ReadError, RevKey, View};
 
 /// The maximum number of revisions in a scanned slice, and of changes in a searched slice.
@@ -23,7 +22,7 @@ const SCANS_BETWEEN_SEARCHES_MAX: u32 = 256;
 /// Reads the history of some keys, and estimates the cost.
 pub(super) struct Reader {
     /// Each watched key with its `range_end`.
-    ranges: BTreeSet<(Bytes, Bytes)>,
+    pub(super) ranges: BTreeSet<(Bytes, Bytes)>,
     /// Slices to scan before the next search.
     scans_left: u32,
     /// Slices to scan if the next search fails.
@@ -35,8 +34,7 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(watched: impl Iterator<Item = Watched>) -> Self {
-        let ranges = watched.map(|it| (it.key, it.range_end)).collect();
+    pub(super) fn new(ranges: BTreeSet<(Bytes, Bytes)>) -> Self {
         let changes_per_slice = SLICE_REVISIONS_MAX;
         Self { ranges, scans_left: 0, backoff: 1, rows_per_revision: 1, changes_per_slice }
     }

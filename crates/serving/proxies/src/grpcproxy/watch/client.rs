@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::follower::{Follower, Watched};
 use super::group::{Group, Slot};
@@ -30,7 +30,7 @@ use crate::grpcproxy::caller::Caller;
 use crate::grpcproxy::sender::{self, Disconnected, MessageSender, Permit};
 use crate::grpcproxy::{Proxy, forward, leader};
 
-/// The pause before a progress request is tried again, while a watcher is behind.
+/// The first pause before a progress request is tried again, while a watcher is behind.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
 
 /// After this wait for the member, a progress request is answered with what the proxy knows. A
@@ -317,13 +317,16 @@ impl Client {
     async fn serve_progress(&self) -> Disconnected {
         loop {
             self.progress.notified().await;
+            let mut pause = PROGRESS_PAUSE;
             loop {
                 let _has_timed_out = timeout(PROGRESS_WAIT_MAX, self.ask_progress()).await;
                 let Ok(permit) = self.sender.reserve_short().await else { return Disconnected };
                 if self.send_progress(permit) {
                     break;
                 }
-                sleep(PROGRESS_PAUSE).await;
+                let is_asked_again = timeout(pause, self.progress.notified()).await.is_ok();
+                pause =
+                    if is_asked_again { PROGRESS_PAUSE } else { PROGRESS_WAIT_MAX.min(2 * pause) };
             }
         }
     }

@@ -23,11 +23,8 @@ pub(super) async fn resume(proxy: Arc<Proxy>, slot: Arc<Slot>, watcher: Arc<Watc
     sleep(SHARING_WAIT).await;
     let is_first = |_: &_, all: &mut Vec<_>| Arc::ptr_eq(&all[0], &watcher);
     if let Some((_, watchers)) = slot.resuming.lock().extract_if(start..=start, is_first).next() {
-        start_with(
-            &slot,
-            watchers,
-            Box::new(Follower::at(&proxy, &slot.watched, Position::at(start))),
-        );
+        let follower = Follower::at(&proxy, &slot.watched, Position::at(start));
+        start_with(&slot, watchers, Box::new(follower));
     }
 }
 
