@@ -9,6 +9,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -42,7 +43,10 @@ var entryPoints = map[string]func(*testbed) []cell{
 	"gRPC proxy": func(f *testbed) []cell {
 		p := fixture.StartProxy(f.t, fixture.ServerBinaries(f.t)[1], []string{f.member.Endpoint()})
 		f.isProbed = true
-		return f.grpcCells(p.Address, false)
+		// The proxy answers MemberList itself, as the only member.
+		return slices.DeleteFunc(f.grpcCells(p.Address, false), func(c cell) bool {
+			return strings.HasSuffix(c.method, "/MemberList")
+		})
 	},
 	"HTTP proxy": func(f *testbed) []cell {
 		p := fixture.StartHTTPProxy(f.t, harness.Ours, "--initial-cluster=m="+f.member.PeerURL())

@@ -17,7 +17,6 @@ use bytes::Bytes;
 use grpc::method::Method;
 use grpc::{Source, Status, wire};
 use http::{HeaderMap, Response};
-use parking_lot::Mutex;
 use proto::etcdserverpb as pb;
 use proto::mvccpb::event::EventType;
 use proto::mvccpb::{Event, KeyValue};
@@ -72,8 +71,7 @@ struct Meta {
 }
 
 /// The registered proxies, indexed by their registration keys.
-#[derive(Default)]
-pub(super) struct Registered(Mutex<BTreeMap<Bytes, pb::Member>>);
+pub(super) type Registered = BTreeMap<Bytes, pb::Member>;
 
 /// Serves `MemberList`. With an advertised address, it lists the proxies instead of the members.
 pub(super) async fn list(
@@ -86,10 +84,7 @@ pub(super) async fn list(
     }
     let message = forward::messages(&mut headers, body)?.only().await?;
     let _any: pb::MemberListRequest = wire::decode(&message)?;
-    let mut members: Vec<_> = proxy.registered.0.lock().values().cloned().collect();
-    // Only a member can judge the caller. It needs no quorum for its own list.
-    let (headers, request) = (Caller::of(&headers).headers(), pb::MemberListRequest::default());
-    proxy.upstream.ask::<pb::MemberListResponse>(Method::MemberList, &headers, &request).await?;
+    let mut members: Vec<_> = proxy.registered.lock().values().cloned().collect();
     if members.is_empty() {
         members = vec![member(&platform::host_name(), &proxy.advertised)];
     }
@@ -194,11 +189,11 @@ async fn read_registered(proxy: &Arc<Proxy>, prefix: &str) -> Result<(), Status>
     let headers = upstream::headers();
     let mut found: pb::RangeResponse = proxy.upstream.ask(Method::Range, &headers, &read).await?;
     found.leave(&proxy.namespace);
-    *proxy.registered.0.lock() = found.kvs.iter().filter_map(entry).collect();
+    *proxy.registered.lock() = found.kvs.iter().filter_map(entry).collect();
     let next = found.header.unwrap_or_default().revision + 1;
     let mut watch = follow(proxy, (read.key, read.range_end), &Caller::default(), next);
     while let Some(events) = watch.next().await? {
-        let mut registered = proxy.registered.0.lock();
+        let mut registered = proxy.registered.lock();
         for Event { r#type, kv, .. } in events {
             let Some(row) = kv else { continue };
             if r#type == EventType::Delete as i32 {

@@ -40,6 +40,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use net::{Listener, Url};
+use parking_lot::Mutex;
 use process::{descriptors, notify};
 
 use crate::accept::{acceptor, listen};
@@ -74,7 +75,7 @@ struct Proxy {
     keepers: Keepers,
     /// The address that member lists report. If it is empty, they report the real members.
     advertised: String,
-    registered: Registered,
+    registered: Mutex<Registered>,
     /// False while no member knows a leader.
     has_leader: tokio::sync::watch::Sender<bool>,
     counts: Counts,
@@ -175,7 +176,7 @@ async fn connect(settings: &Settings, secured: Option<&Secured>) -> Result<Proxy
         watches: Watches::default(),
         keepers: Keepers::default(),
         advertised: advertised.clone(),
-        registered: Registered::default(),
+        registered: Mutex::default(),
         has_leader: tokio::sync::watch::Sender::new(true),
         counts: Counts::default(),
         logs_requests: settings.logs_requests,
