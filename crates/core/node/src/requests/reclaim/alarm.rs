@@ -74,7 +74,8 @@ impl QuotaAlarm {
             false => self.measure(store, &view, raised_at).map_err(report).unwrap_or(0),
         };
         let (used_bytes, quota_bytes) = (store.used_bytes(), store.quota());
-        Some(Space { used_bytes, quota_bytes, revision: view.revision(), deleted_bytes })
+        let (revision, compacted) = (view.revision(), view.compact_revision());
+        Some(Space { used_bytes, quota_bytes, revision, compacted, deleted_bytes })
     }
 
     /// The bytes that a compaction would free by removing the keys deleted since the alarm.

@@ -4,9 +4,9 @@
 //! The caller invokes [`Reclaimer::tick`] every [`INTERVAL`], and proposes the returned step.
 //!
 //! *Invariants.*
-//! 1. An alarm is disarmed at most once per `DISARM_INTERVAL`, and only below `ROOM_PERCENT` of the
-//!    quota. etcd members measure the file size and so raise alarms at other times; this limit
-//!    avoids fighting them.
+//! 1. An alarm is disarmed only below `ROOM_PERCENT` of the quota, and at most once per compaction
+//!    or `DISARM_INTERVAL`. etcd members measure the file size and so raise alarms at other times;
+//!    this limit avoids fighting them.
 //! 2. History is compacted only if no retention is configured, and only if the keys that clients
 //!    have deleted since the alarm are enough to make room.
 //!
@@ -42,6 +42,8 @@ pub struct Space {
     pub quota_bytes: Option<u64>,
     /// The newest revision.
     pub revision: Revision,
+    /// The revision of the last compaction.
+    pub compacted: Revision,
     /// The size of the history of the keys deleted since the alarm and the last compaction; 0 if a
     /// retention is configured.
     pub deleted_bytes: u64,
@@ -92,6 +94,8 @@ pub struct Reclaimer {
     /// When disarming the active alarm was last proposed.
     requested: Option<Moment>,
     disarmed: Option<Moment>,
+    /// The compaction revision when disarming was last proposed.
+    disarmed_after: Revision,
     compacted: Option<(Moment, Revision)>,
 }
 
@@ -106,10 +110,11 @@ impl Reclaimer {
         };
         if space.has_room_without(0) {
             self.had_room = true;
+            self.disarmed.take_if(|_| space.compacted > self.disarmed_after);
             let is_due = self.disarmed.is_none_or(|at| now.since(at) >= DISARM_INTERVAL)
                 && self.requested.is_none_or(|at| now.since(at) >= RETRY_INTERVAL);
             return (had_room && is_due).then(|| {
-                self.requested = Some(now);
+                (self.requested, self.disarmed_after) = (Some(now), space.compacted);
                 Step::Disarm
             });
         }
@@ -132,6 +137,7 @@ mod tests {
         used_bytes: 1_000,
         quota_bytes: Some(1_000),
         revision: Revision(5),
+        compacted: Revision(1),
         deleted_bytes: 0,
     };
     const ROOMY: Space = Space { used_bytes: 899, ..FULL };
@@ -148,11 +154,13 @@ mod tests {
     }
 
     #[test]
-    fn alarms_are_disarmed_at_most_once_a_minute() {
+    fn alarms_are_disarmed_at_most_once_a_minute_or_compaction() {
         let begin = [Some(FULL), Some(ROOMY), Some(FULL), Some(ROOMY), Some(ROOMY), None];
         let rest = std::iter::repeat_n(Some(ROOMY), 125);
         let found = steps(begin.into_iter().chain(rest));
         assert_eq!(found, [(4, Step::Disarm), (124, Step::Disarm)]);
+        let compacted = [Some(Space { compacted: Revision(3), ..ROOMY }); 2];
+        assert_eq!(steps(begin.into_iter().chain(compacted))[1], (7, Step::Disarm));
     }
 
     #[test]
