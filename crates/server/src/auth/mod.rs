@@ -155,7 +155,7 @@ impl Authenticator {
                 other => other.to_string(),
             };
             let line = logging::warn("invalid auth token").text("remote-addr", caller.address());
-            self.log_throttled(line, &host);
+            self.log_throttled(line.field("user-name", user), &host);
         }
     }
 }

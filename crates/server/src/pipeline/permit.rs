@@ -82,13 +82,18 @@ impl Permit {
         work: impl FnOnce(&'a Arc<Api>) -> F,
     ) -> Result<T, Status> {
         let (mut rights, mut work) = (self.pipeline.0.rights.clone(), pin!(work(&self.pipeline.0)));
+        let mut permit = self.clone();
         loop {
             let result = tokio::select! {
                 biased;
                 Ok(()) = rights.changed() => None,
                 result = &mut work => Some(result?),
             };
-            self.authorize(request, Purpose::Serve).await?;
+            let grant = permit.authorize(request, Purpose::Serve).await?;
+            // A call from before `auth enable` gets its user here.
+            if permit.user_name().is_empty() {
+                permit.grant = grant.for_long_call();
+            }
             if let Some(result) = result {
                 return Ok(result);
             }
@@ -172,7 +177,10 @@ impl Permit {
     pub(super) fn presented_user(&self) -> Arc<str> {
         let auth = self.pipeline.0.store.auth();
         let principal = auth.is_enabled().then(|| self.principal());
-        let valid = principal.filter(|it| !auth.read(|auth| it.has_ended(auth)));
+        // The signature of an outdated JWT still proves who has sent it.
+        let valid = principal.filter(|it| {
+            matches!(it, Principal::Signed(..)) || !auth.read(|auth| it.has_ended(auth))
+        });
         valid.and_then(|it| it.user().cloned()).unwrap_or_default()
     }
 }
@@ -215,6 +223,23 @@ mod tests {
                 });
                 assert_eq!(read.await, Err(Rejected::UserEmpty));
             }
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_refusal_names_the_user_of_an_old_jwt_and_spares_a_token_that_may_be_valid() {
+        with_member(<_>::default(), async |api| {
+            enable_auth(api).await;
+            let mut permit = Permit::of(api, "");
+            permit.grant.principal = Principal::Signed("root".into(), 1);
+            assert_eq!(&*permit.presented_user(), "root");
+            permit.grant.principal = Principal::Unapplied;
+            let refusal = |read_index| {
+                permit.decide(&SnapshotRequest {}, Purpose::Serve, Some(&read_index))?.err()
+            };
+            assert_eq!(refusal(Err(Rejected::Timeout)), Some(Rejected::Timeout));
+            assert_eq!(refusal(Ok(())), Some(Rejected::InvalidAuthToken));
         })
         .await;
     }

@@ -114,7 +114,9 @@ pub fn decide(
         }
         (_, None) => Decision::CatchUp,
         (Ok(grant), Some(Ok(()))) => Decision::Allow(grant),
-        (Ok(_), Some(Err(failure))) => Decision::Deny(failure.clone(), None),
+        (Ok(_) | Err(Rejected::InvalidAuthToken), Some(Err(failure))) => {
+            Decision::Deny(failure.clone(), None)
+        }
         (Err(reason), Some(_)) => Decision::Deny(reason, missing),
     }
 }
