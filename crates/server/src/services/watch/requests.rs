@@ -175,18 +175,18 @@ impl Requests {
         let waits_for_outage = call.is_go_client();
         let mut admission = Box::pin(async move {
             loop {
-                let attempt = operation.sibling();
-                match attempt.subscribe(&WatchedKeys::of(&create), &message).await {
+                match operation.sibling().subscribe(&WatchedKeys::of(&create), &message).await {
                     // A strict audit log is stuck. The Go client never retries a refused watcher,
                     // and closing the stream would interrupt the others, so the request waits.
                     Err(Rejected::Other(Code::Unavailable, _)) if waits_for_outage => {}
+                    // The member could not catch up with the login. etcd waits too.
+                    Err(Rejected::Timeout | Rejected::NoLeader | Rejected::LeaderChanged) => {}
                     admitted => return (request, admitted),
                 }
                 sleep(ADMISSION_PAUSE).await;
             }
         });
-        // Admission usually needs no waiting, so poll it once here. A no-op waker is enough: if the
-        // future is pending, `next` polls it again and registers the task's real waker.
+        // Admission usually needs no waiting. Otherwise `next` polls again, with a real waker.
         match admission.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(decided) => self.create(call, session, decided)?,
             Poll::Pending => self.admission = Some(admission),
