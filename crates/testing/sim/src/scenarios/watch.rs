@@ -208,7 +208,7 @@ fn overtaken(seed: u64) -> Report {
             world.read_all(&mut watching)?;
             // Write more events than the stream's queue can hold.
             let size = if *variant == 3 { 30_000 } else { 10 };
-            let mut last = world.put_many(120, &"v".repeat(size))?;
+            let mut last = world.put_many(140, &"v".repeat(size))?;
             if *variant >= 1 {
                 world.read_some(&mut watching)?;
                 last = world.put_many(60, "after")?;
