@@ -16,6 +16,20 @@ pub(crate) fn poll_once<T>(future: Pin<&mut impl Future<Output = T>>) -> Poll<T>
     pin!(tokio::task::unconstrained(future)).poll(&mut Context::from_waker(Waker::noop()))
 }
 
+/// Occupies the only thread of the pool, after its queued jobs, until the result is dropped.
+pub(crate) async fn pause_pool(api: &Api) -> impl Sized + use<> {
+    // Every other kind of job has a turn between two jobs of one kind.
+    for _ in 0..2 {
+        api.pool.run(|| ()).await.unwrap();
+    }
+    let (paused, resumed) = std::sync::mpsc::channel::<()>();
+    let (started, has_started) = tokio::sync::oneshot::channel();
+    let mut job = pin!(api.pool.run(move || (started.send(()), resumed.recv())));
+    assert!(poll_once(job.as_mut()).is_pending());
+    has_started.await.unwrap();
+    paused
+}
+
 /// Applies a request as root.
 pub(crate) async fn apply(api: &Api, request: impl Entry) {
     let mut entry = request.into_entry();

@@ -75,37 +75,27 @@ pub(in crate::services) async fn leader(
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
-    use std::sync::Arc;
     use std::task::{Context, Waker};
 
     use node::requests::Rejected;
-    use tokio::sync::RwLock;
 
     use super::*;
     use crate::pipeline::Permit;
-    use crate::tests::{enable_auth, put, with_member};
+    use crate::tests::{enable_auth, pause_pool, put, with_member};
 
     #[tokio::test]
     async fn the_leader_is_not_shown_if_the_permission_ends_while_the_read_is_queued() {
-        with_member(<_>::default(), async |api| {
+        with_member(crate::Capacities { read_threads: 1, ..<_>::default() }, async |api| {
             let (permit, mut context) = (Permit::of(api, ""), Context::from_waker(Waker::noop()));
             permit.write(put("e/1")).await.unwrap();
-            let gate = Arc::new(RwLock::new(()));
-            let closed = gate.write().await;
-            let mut blockers = Vec::new();
-            for _ in 0..api.options.capacities.read_threads {
-                let gate = Arc::clone(&gate);
-                let mut blocker = Box::pin(api.pool.run(move || drop(gate.blocking_read())));
-                assert!(blocker.as_mut().poll(&mut context).is_pending());
-                blockers.push(blocker);
-            }
+            let paused = pause_pool(api).await;
             let mut call = pin!(leader((&permit, LeaderRequest { name: "e".into() })));
             assert!(call.as_mut().poll(&mut context).is_pending());
             // The call's own read index is answered no later than this one.
             api.read_index().await.unwrap();
             assert!(call.as_mut().poll(&mut context).is_pending());
             enable_auth(api).await;
-            drop(closed);
+            drop(paused);
             assert_eq!(call.await, Err(Rejected::UserEmpty.into()));
         })
         .await;

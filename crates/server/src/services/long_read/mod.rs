@@ -302,7 +302,7 @@ mod tests {
     use proto::etcdserverpb::PutRequest;
 
     use super::*;
-    use crate::tests::{apply, poll_once, put, with_member};
+    use crate::tests::{apply, pause_pool, poll_once, put, with_member};
 
     #[tokio::test]
     async fn a_long_read_fails_only_while_its_range_keeps_growing() {
@@ -325,9 +325,7 @@ mod tests {
             let (mut reading, mut keys) = (pin!(list()), 0);
             let result = loop {
                 // The pool's only thread waits until the range has grown by half.
-                let (grown, growing) = std::sync::mpsc::channel::<()>();
-                let mut pause = pin!(api.pool.run(move || growing.recv()));
-                assert!(poll_once(pause.as_mut()).is_pending());
+                let _paused = pause_pool(api).await;
                 if let Poll::Ready(result) = poll_once(reading.as_mut()) {
                     break result;
                 }
@@ -336,8 +334,6 @@ mod tests {
                     keys += 1;
                     apply(api, put(&format!("k{keys:04}"))).await;
                 }
-                drop(grown);
-                api.pool.run(|| ()).await.unwrap();
                 assert!(keys < 1_000, "the read is retried without bound");
             };
             assert!(result.err().unwrap().message.contains("keeps growing"));
