@@ -203,6 +203,12 @@ impl Observed {
         })
     }
 
+    /// Whether the member runs a Quorate before 1.1. Only root learns its release, so this goes by
+    /// a metric that every later release has.
+    pub(crate) fn is_quorate_1_0(&self) -> bool {
+        self.is_quorate && self.metrics.number("quorate_restore_flag_set").is_none()
+    }
+
     pub(crate) fn contents(&self) -> Result<Contents, NotChecked> {
         self.answer()?;
         self.contents.clone().ok_or(ONLY_DOCTOR)?

@@ -36,7 +36,7 @@ pub(crate) fn compare(
 }
 
 /// A reading of `a` and one of `b`, such that `a` had applied at least the entries of `b`.
-pub(crate) fn ordered_readings<'a>(
+fn ordered_readings<'a>(
     a: &'a Observed,
     b: &'a Observed,
 ) -> Result<(&'a Page, &'a Page), NotChecked> {
@@ -62,9 +62,25 @@ pub(crate) fn missed_changes(a: &Observed, b: &Observed) -> Vec<String> {
             format!("{a} has applied the log of {b}, but its {what} is {own} instead of {other}.")
         })
     };
-    // Quorate 1.0, which lacks this metric, reports the revision of users only after a delay.
-    let lags = a.is_quorate && a.metrics.number("quorate_restore_flag_set").is_none();
-    REVISIONS.into_iter().filter(|it| !lags || it.0 != AUTH_REVISION).filter_map(describe).collect()
+    let is_current = |it: &(&str, &str)| it.0 != AUTH_REVISION || current_auth_revision(a).is_ok();
+    REVISIONS.into_iter().filter(is_current).filter_map(describe).collect()
+}
+
+/// Fails if the member's metric of the auth revision may lag behind its log.
+fn current_auth_revision(member: &Observed) -> Result<(), NotChecked> {
+    match member.is_quorate_1_0() {
+        true => Err("Quorate 1.0 reports its revision of users with a delay; try again".into()),
+        false => Ok(()),
+    }
+}
+
+/// Fails unless [`missed_changes`] would find every revision in which `a` is behind `b`.
+pub(crate) fn require_revisions(a: &Observed, b: &Observed) -> Result<(), NotChecked> {
+    let (later, earlier) = ordered_readings(a, b)?;
+    match later.number(AUTH_REVISION) < earlier.number(AUTH_REVISION) {
+        true => current_auth_revision(a),
+        false => Ok(()),
+    }
 }
 
 /// Whether the data of two members is known to differ.

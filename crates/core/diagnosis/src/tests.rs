@@ -5,11 +5,11 @@ use std::time::Duration;
 use proto::etcdserverpb as pb;
 use proto::quorate::v1::{Diagnosis, MemberState, NewConnection, OverviewResponse, Readings};
 
-use crate::metrics;
 use crate::{
     Contents, Inspection, Observed, Observer, PeerCertificate, PeerPort, Recheck, Silence, Summary,
     clock_offset, diagnose,
 };
+use crate::{metrics, record};
 
 const NOW: Duration = Duration::from_secs(1_000_000);
 
@@ -175,6 +175,18 @@ fn a_lower_revision_is_lag_unless_the_member_has_applied_the_log() {
         assert!(!differs(at(3, 8, 4)) && !differs(at(3, 10, 6)) && !differs(rechecked(6)));
         assert!(differs(at(3, 9, 4)) && differs(at(3, 8, 6)) && differs(rechecked(4)));
     }
+}
+
+#[test]
+fn a_lower_auth_revision_on_quorate_1_0_is_not_checked() {
+    let at = |id, value| {
+        let it = member(id, &format!("etcd_debugging_auth_revision {value}"));
+        let recheck = Some(Recheck { metrics: it.metrics.clone(), members: Vec::new() });
+        Observed { recheck, is_quorate: true, ..it }
+    };
+    assert!(!record::data_differs(&at(1, 4), &at(2, 5)));
+    assert!(record::require_revisions(&at(1, 4), &at(2, 5)).is_err());
+    assert!(record::require_revisions(&at(1, 5), &at(2, 5)).is_ok());
 }
 
 #[test]

@@ -7,7 +7,7 @@
 use crate::action::Action;
 use crate::check::Severity::Critical;
 use crate::check::{NotChecked, Outcome, fail, pass_if_all};
-use crate::record::{missed_changes, ordered_readings};
+use crate::record::{missed_changes, require_revisions};
 use crate::remedy::{Majority, Remedy};
 use crate::text::{names, safe};
 use crate::{Contents, Observed, Summary};
@@ -35,7 +35,7 @@ pub(super) fn equal(cluster: &Summary) -> Outcome {
     } else {
         return pass_if_all(cluster, |member| {
             require_hash(cluster, member)?;
-            cluster.answering().iter().try_for_each(|it| ordered_readings(member, it).map(drop))
+            cluster.answering().iter().try_for_each(|it| require_revisions(member, it))
         });
     };
     let alarms = alarmed.iter().map(|id| format!("Alarm CORRUPT was raised by member {id:x}."));

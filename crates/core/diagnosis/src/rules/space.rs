@@ -56,7 +56,8 @@ pub(super) fn quota(cluster: &Summary) -> Outcome {
                  {IN_THE_FILE}"
             );
             remedy = remedy.run(&text, [Action::ShowUsage.anywhere(cluster)]);
-            if key_count(member).is_some_and(|keys| member.revision() <= keys + 1) {
+            let stored = member.revision() - member.compact_revision().unwrap_or(0);
+            if key_count(member).is_some_and(|keys| stored <= keys + 1) {
                 remedy = remedy.last_resort("Continue only if keys were overwritten or deleted.");
             }
             remedy = remove_history(cluster, remedy);
@@ -70,7 +71,7 @@ pub(super) fn quota(cluster: &Summary) -> Outcome {
     if member.compact_revision() == Some(0) {
         remedy = compact_regularly(cluster, remedy);
     }
-    if member.is_quorate {
+    if cluster.answering().iter().all(|it| it.is_quorate && !it.is_quorate_1_0()) {
         let step = "To keep history from filling the quota, set --auto-compaction-when-full.";
         remedy = remedy.everywhere(cluster, &format!("{step} {IN_THE_FILE}"), []);
     }
