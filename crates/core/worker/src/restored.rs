@@ -28,8 +28,8 @@ pub const REVISION_MARGIN: u64 = 1_000_000_000;
 /// The start of 2026, from which [`first_revision`] counts.
 const CLOCK_START: Duration = Duration::from_secs(1_767_225_600);
 
-/// No cluster sustains more than one write in this time. A smaller unit would soon give revisions
-/// of over 14 digits, which Lua clients round.
+/// A cluster is assumed to average at most one write in this time between two restores. A smaller
+/// unit would soon give revisions of over 14 digits, which Lua clients round.
 const MICROS_PER_REVISION: u128 = 10;
 
 /// The revision at which a cluster begins that is restored at the Unix time `now`. It follows the
