@@ -126,6 +126,12 @@ impl<'a> Plan<'a> {
             || is_above(request.max_create_revision)
     }
 
+    /// Whether the response is the stored row of one key, if that exists.
+    fn is_plain_get(&self) -> bool {
+        self.end == End::Single
+            && !(self.from_index || self.skips_rows || has_filters(self.request))
+    }
+
     pub(super) fn passes(&self, found: &Found) -> bool {
         let (request, modified, create) = (self.request, found.modified.main.0, found.create.0);
         let within = |min: i64, max: i64, revision: i64| {
@@ -278,6 +284,7 @@ impl View {
             return Ok(RangeSummary { count, more: false });
         }
         match plan.order {
+            Order::ByKey if plan.is_plain_get() => self.plain_get(plan, sink),
             Order::ByKey => self.in_key_order(plan, sink),
             Order::Sorted { target, descend, limit_first } => {
                 self.sorted(plan, target, descend, limit_first, sink)
@@ -319,6 +326,17 @@ impl View {
             pages.note(plan.at, next, end, count - rows);
         }
         Ok(count)
+    }
+
+    fn plain_get(&self, plan: &Plan<'_>, sink: &mut Sink<'_>) -> Result<RangeSummary, ReadError> {
+        let mut put = None;
+        self.visit_piece(plan, &plan.request.key, |_, found| {
+            put = Some(found.modified);
+            false
+        })?;
+        let Some(at) = put else { return Ok(RangeSummary::default()) };
+        sink(at, Answer::Stored(self.existing_row(at)?))?;
+        Ok(RangeSummary { count: 1, more: false })
     }
 
     fn in_key_order(

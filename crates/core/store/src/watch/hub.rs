@@ -5,7 +5,7 @@
 //!
 //! *Invariants.*
 //! 1. Every subscription starts after the revisions whose publishing has begun.
-//! 2. Every group has at least one member, and is listed in either `exact` or `ranges`.
+//! 2. Every group has at least one member, and the group of a range is also listed in `ranges`.
 //! 3. A revision leaves the backlog and is published under `publishing`, so any thread may publish.
 //!    Streams never take that lock, and `state` is never held while a row is read.
 
@@ -57,14 +57,12 @@ pub struct Watched {
 
 impl Watched {
     pub(super) fn scope(&self) -> Scope {
-        match End::of(&self.range_end) {
-            End::Single => Scope::Key(self.key.clone()),
-            End::Unbounded => Scope::Range(Interval { start: self.key.clone(), end: None }),
-            End::Before(_) => Scope::Range(Interval {
-                start: self.key.clone(),
-                end: Some(self.range_end.clone()),
-            }),
-        }
+        let end = match End::of(&self.range_end) {
+            End::Single => return Scope::Key(self.key.clone()),
+            End::Unbounded => None,
+            End::Before(_) => Some(self.range_end.clone()),
+        };
+        Scope::Range(Interval { start: self.key.clone(), end })
     }
 }
 
@@ -115,7 +113,6 @@ struct State {
     subscriptions: BTreeMap<SubscriptionId, GroupId>,
     groups: BTreeMap<GroupId, Group>,
     by_scope: BTreeMap<Scope, GroupId>,
-    exact: BTreeMap<Bytes, GroupId>,
     ranges: Intervals<GroupId>,
     /// The streams that the next revision wakes even without an event, by their queue's address.
     awaiting_revision: BTreeMap<usize, Arc<Queue>>,
@@ -298,7 +295,7 @@ impl Hub {
             (Matched::new(), Vec::new(), 0, self.pin());
         let mut add = |change: &Change, is_stored: bool| -> Result<(), ReadError> {
             let mut state = self.state.lock();
-            groups.extend(state.exact.get(&change.key).copied());
+            groups.extend(state.by_scope.get(&Scope::Key(change.key.clone())).copied());
             state.ranges.stab(&change.key, &mut |group| groups.push(group));
             matches += groups.len();
             if matches > MATCHES_MAX && groups.len() > OVERLAPS_MAX && self.memory.is_scarce() {
@@ -472,9 +469,8 @@ impl State {
             return *group;
         }
         let group = GroupId(self.fresh_id());
-        match &scope {
-            Scope::Key(key) => _ = self.exact.insert(key.clone(), group),
-            Scope::Range(interval) => self.ranges.insert(interval.clone(), group),
+        if let Scope::Range(interval) = &scope {
+            self.ranges.insert(interval.clone(), group);
         }
         self.by_scope.insert(scope.clone(), group);
         self.groups.insert(group, Group { scope, members: BTreeMap::from([(id, member)]) });
@@ -488,9 +484,8 @@ impl State {
         if group.members.is_empty()
             && let Some(group) = self.groups.remove(&at)
         {
-            match &group.scope {
-                Scope::Key(key) => _ = self.exact.remove(key),
-                Scope::Range(interval) => self.ranges.remove(interval),
+            if let Scope::Range(interval) = &group.scope {
+                self.ranges.remove(interval);
             }
             self.by_scope.remove(&group.scope);
         }

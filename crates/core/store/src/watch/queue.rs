@@ -119,6 +119,10 @@ impl Queue {
         state.events += events;
         self.waiting.fetch_add(events, Ordering::Relaxed);
         let Drained { batches, charge, .. } = &mut state.drained;
+        if batches.is_empty() {
+            // A stream that keeps up takes each batch before the next.
+            *batches = VecDeque::with_capacity(1);
+        }
         let covered = batches.capacity().max(REVISIONS_MAX);
         batches.push_back(batch);
         if batches.len() > covered {
