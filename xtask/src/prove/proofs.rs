@@ -73,6 +73,15 @@ const GROWTH: &[(&str, &str)] = &[
     ("COMPAT_DELETED_KEYS", "2000000/10000"),
 ];
 
+const SCALE: &[(&str, &str)] =
+    &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_KEYS", "10000000/1000000")];
+
+const LARGE: &[(&str, &str)] = &[
+    ("QUORATE_BIN", "../../target/dist/quorate"),
+    ("COMPAT_KEYS", "28000000/1000000"),
+    ("COMPAT_SECONDS", "1200/20"),
+];
+
 /// The crash tests, which run a complete member in one process on the simulated disk.
 const CRASH_TESTS: &[&str] =
     &["cargo", "test", "--release", "-p", "worker", "--test", "it", "--", "--nocapture", "crash::"];
@@ -427,6 +436,18 @@ pub(super) const PROOFS: &[Proof] = &[
             long!("^(TestGrowthNewMember|TestGrowthOverwrites|TestGrowthDeletion)$", GROWTH),
             compat!("^TestDeletionsStayWithinTheMemoryLimit$", GROWTH),
         ],
+    },
+    Proof {
+        name: "scale",
+        claim: "On an aged database of 10 million keys, a start, a compaction and a new member stay \
+                within their limits on reads and memory. Times are reported beside etcd's.",
+        commands: &[DIST, long!("^TestMeasureChores$", SCALE)],
+    },
+    Proof {
+        name: "large",
+        claim: "A member with 25 GB serves the Kubernetes load for 20 minutes with compactions and \
+                no failed request, and loses nothing when it is killed.",
+        commands: &[DIST, long!("^TestLargeMemberUnderLoad$", LARGE)],
     },
     Proof {
         name: "churn",
