@@ -5,6 +5,9 @@ use std::time::Duration;
 /// Caps the scan threads, because each scan may use a few megabytes outside the memory budget.
 const SCAN_THREADS_MAX: usize = 32;
 
+/// The number of clients' short reads that may wait for the disk at once.
+pub(crate) const COLD_READ_THREADS: usize = 16;
+
 /// The sizes and timeouts of one server. Tests make them tiny to reach every limit quickly.
 #[derive(Debug, Clone)]
 pub struct Capacities {

@@ -142,6 +142,8 @@ pub(crate) struct Core {
     pub(crate) lease_ids: RequestIds,
     /// Runs short jobs of bounded size, so that no job waits long for another.
     pub(crate) pool: Pool,
+    /// Runs short reads while they often wait for the disk.
+    pub(crate) cold_reads: Pool,
     /// Runs sorts and scans over many keys.
     pub(crate) scans: Pool,
     /// Hashes the database, which may take minutes.
@@ -176,6 +178,7 @@ impl Core {
             lease_ids: RequestIds::new(member.id(), started_ms),
             store: member.store_arc(),
             pool: Pool::new("read", options.capacities.read_threads),
+            cold_reads: Pool::new("cold", crate::capacities::COLD_READ_THREADS),
             scans: Pool::new("scan", options.capacities.scan_threads),
             hashes: Pool::new("hash", options.capacities.scan_threads),
             explorers: Pool::new("explore", EXPLORE_THREADS),

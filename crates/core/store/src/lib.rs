@@ -24,6 +24,7 @@ pub mod membership;
 pub mod mvcc;
 mod native;
 mod operation;
+mod prefetch;
 pub mod quota;
 mod refused_learners;
 mod rejected;

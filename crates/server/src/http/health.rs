@@ -125,7 +125,8 @@ async fn read(api: &Arc<Api>) -> Result<(), Unhealthy> {
 
 /// Fails when a pool or an executor has queued work and has made no progress for too long.
 fn progress(api: &Api) -> Result<(), Unhealthy> {
-    let pools = [&api.pool, &api.scans].map(|pool| (pool.name(), pool.stalled_for()));
+    let pools =
+        [&api.pool, &api.cold_reads, &api.scans].map(|pool| (pool.name(), pool.stalled_for()));
     let executors = api.executors.iter().map(|executor| ("connection", executor.stalled_for()));
     first_stalled(pools.into_iter().chain(executors), api.options.capacities.stall_max)
 }

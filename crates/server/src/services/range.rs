@@ -1,7 +1,7 @@
 //! Serves `Range` and `RangeStream`.
 //!
 //! *Invariants.* An executor thread reads at most `SLICE_ROWS` rows and `SLICE_BYTES` bytes for a
-//! request. Longer reads go to `long_read`.
+//! request. Longer reads go to `long_read`, and short ones to a pool while the database is cold.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -78,6 +78,20 @@ async fn read(
     request: &RangeRequest,
     encoding: Encoding,
 ) -> Result<EncodedResponse, Status> {
+    let short = if api.metrics.cold_reads.are_frequent() {
+        let (reading, request) = (Arc::clone(api), request.clone());
+        Box::pin(api.cold_reads.run(move || read_short(&reading, &request))).await??
+    } else {
+        read_short(api, request)?
+    };
+    if let Some(response) = short {
+        return Ok(response);
+    }
+    Ok(Box::pin(long_read::read(api, Query::Range(request.clone()), encoding)).await?.response)
+}
+
+/// Reads the complete response, unless it is one for `long_read`.
+fn read_short(api: &Api, request: &RangeRequest) -> Result<Option<EncodedResponse>, Status> {
     let short = if request.range_end.is_empty() {
         Some(with_newest_view(api, |view| read_all(api, view, request))?)
     } else if in_key_order(request) {
@@ -90,10 +104,7 @@ async fn read(
     let fits = |response: &EncodedResponse| {
         !api.memory.is_limited() || response.message_bytes() <= SHORT_BYTES_MAX_LIMITED
     };
-    if let Some(response) = short.filter(fits) {
-        return Ok(response);
-    }
-    Ok(Box::pin(long_read::read(api, Query::Range(request.clone()), encoding)).await?.response)
+    Ok(short.filter(fits))
 }
 
 /// Reads the complete response into memory.

@@ -188,6 +188,10 @@ pub trait Observer: Send + Sync {
     fn wal_synced(&self, took: Duration);
     /// The database was committed.
     fn database_committed(&self, took: Duration);
+    /// Whether reads of the database often wait for the disk.
+    fn are_reads_cold(&self) -> bool {
+        false
+    }
     /// An entry was applied.
     fn applied(&self, applied: &Applied, entry: &Entry, took: Duration);
     /// A batch of entries or a snapshot was applied. `position` has the index and the term of its

@@ -58,6 +58,10 @@ impl Observer for Reporter {
         self.metrics.committed(took);
     }
 
+    fn are_reads_cold(&self) -> bool {
+        self.metrics.cold_reads.are_frequent()
+    }
+
     fn applied(&self, applied: &Applied, entry: &Entry, took: Duration) {
         self.metrics.applied(applied, took);
         if matches!(applied.result, Ok(Response::Auth(AuthAnswer::Done))) {

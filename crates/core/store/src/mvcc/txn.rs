@@ -319,7 +319,7 @@ fn check_range(view: &View, request: &RangeRequest) -> Result<(), ApplyError> {
 }
 
 /// Whether a put has to read the key's previous version.
-pub(super) fn wants_previous(put: &PutRequest) -> bool {
+pub(crate) fn wants_previous(put: &PutRequest) -> bool {
     put.prev_kv || reuses(put)
 }
 

@@ -227,6 +227,13 @@ impl Hub {
         self.is_watched.load(Ordering::Relaxed)
     }
 
+    /// Whether a watcher of `key` asks for previous values.
+    pub(crate) fn wants_previous(&self, key: &Bytes) -> bool {
+        let (state, mut groups) = (self.state.lock(), Vec::new());
+        state.groups_of(key, &mut groups);
+        groups.iter().flat_map(|it| state.groups[it].members.values()).any(|it| it.variant.1)
+    }
+
     /// Whether [`Self::publish_backlog`] has work.
     pub fn has_backlog(&self) -> bool {
         !self.backlog.lock().is_empty()
@@ -295,8 +302,7 @@ impl Hub {
             (Matched::new(), Vec::new(), 0, self.pin());
         let mut add = |change: &Change, is_stored: bool| -> Result<(), ReadError> {
             let mut state = self.state.lock();
-            groups.extend(state.by_scope.get(&Scope::Key(change.key.clone())).copied());
-            state.ranges.stab(&change.key, &mut |group| groups.push(group));
+            state.groups_of(&change.key, &mut groups);
             matches += groups.len();
             if matches > MATCHES_MAX && groups.len() > OVERLAPS_MAX && self.memory.is_scarce() {
                 let surplus = groups.drain(OVERLAPS_MAX..).map(|it| &state.groups[&it].members);
@@ -430,6 +436,11 @@ impl Hub {
 }
 
 impl State {
+    fn groups_of(&self, key: &Bytes, groups: &mut Vec<GroupId>) {
+        groups.extend(self.by_scope.get(&Scope::Key(key.clone())).copied());
+        self.ranges.stab(key, &mut |group| groups.push(group));
+    }
+
     /// Ends subscriptions, and tells their streams to read history from revision `missed`.
     fn evict(&mut self, ids: Vec<SubscriptionId>, missed: Revision) {
         self.lagging_total += ids.len() as u64;

@@ -11,6 +11,7 @@ mod member;
 mod model;
 mod open;
 mod pages;
+mod prefetch;
 mod replace;
 mod scripts;
 mod settings;

@@ -1,4 +1,4 @@
-//! The five threads of a member, and a temporary thread that helps to load the database.
+//! The five threads of a member, and those that help them to read the database.
 //!
 //! ```text
 //!  Links::inbox ─► pump ─┬─► Queues::log ────► log thread ─────┐
@@ -18,6 +18,7 @@ mod commit;
 mod log;
 pub(super) mod pause;
 mod ports;
+mod prefetch;
 pub(super) mod restore;
 
 use std::io;
@@ -42,6 +43,7 @@ use super::pre_vote_log::PreVoteLog;
 use super::{Links, MemberConfig, Observer};
 use apply::Responder;
 use ports::Ports;
+use prefetch::Prefetcher;
 
 /// The parts that the threads need.
 pub(super) struct Parts {
@@ -134,6 +136,7 @@ pub(super) fn spawn(
         member: node.member,
         heartbeats: Heartbeats::new(node.heartbeat),
         pre_votes: PreVoteLog::default(),
+        prefetcher: Prefetcher::new(Arc::clone(&shared)),
         peers,
         wakes: Wakes::default(),
     };

@@ -10,6 +10,7 @@ use storage::bolt;
 use worker::pump::{Outputs, Report};
 
 use super::Context;
+use super::prefetch::Prefetcher;
 use crate::heartbeats::Heartbeats;
 use crate::network::{PeerSender, count_appends};
 use crate::pre_vote_log::PreVoteLog;
@@ -20,6 +21,7 @@ pub(super) struct Ports {
     pub(super) member: MemberId,
     pub(super) heartbeats: Heartbeats,
     pub(super) pre_votes: PreVoteLog,
+    pub(super) prefetcher: Prefetcher,
     pub(super) peers: PeerSender,
     /// The callers that have a response; they are woken at the end of the pump's turn.
     pub(super) wakes: Wakes,
@@ -54,6 +56,9 @@ impl Outputs for Ports {
     }
 
     fn log(&mut self, effects: Vec<LogEffect>) {
+        if self.context.observer.are_reads_cold() {
+            effects.iter().for_each(|effect| self.prefetcher.offer(effect));
+        }
         self.context.queues.log.push_all(effects);
     }
 

@@ -1,4 +1,4 @@
-//! Wraps the `Disk` trait, through which all files are written, to measure writes and syncs.
+//! Wraps the `Disk` trait, through which all files are accessed, to measure their I/O.
 //!
 //! *Invariants.* The wrapper passes all calls and their results through unchanged.
 
@@ -178,7 +178,12 @@ impl File for MeasuredFile {
     }
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.inner.read_exact_at(buffer, offset)
+        let begun = Instant::now();
+        let read = self.inner.read_exact_at(buffer, offset);
+        if self.kind != FileKind::Log {
+            self.metrics.cold_reads.observe(buffer.len(), begun.elapsed());
+        }
+        read
     }
 
     fn unwritten(&self, offset: u64) -> io::Result<Range<u64>> {

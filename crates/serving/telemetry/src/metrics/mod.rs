@@ -14,6 +14,7 @@
 //! *Contract.* Names, labels and buckets match etcd v3.7. Metrics that only Quorate has begin with
 //! `quorate_`.
 
+mod cold;
 mod declare;
 mod disk;
 pub mod families;
@@ -44,6 +45,7 @@ use declare::declare_metrics;
 use text::Render as _;
 use versions::Versions;
 
+pub use cold::ColdReads;
 pub use disk::Measured;
 pub use number::{Counter, Gauge, Histogram, Outcomes};
 pub use proxy::{Dropped, ProxyMetrics};
@@ -286,6 +288,8 @@ declare_metrics! {
         disk: disk::InFlight,
         /// The nanoseconds spent writing and syncing the database since its last commit.
         database_writes: AtomicU64,
+        /// The reads of the database that wait for the disk.
+        pub cold_reads: ColdReads,
         /// All alarms raised since the start. A cleared alarm is still exported, with the value 0.
         alarms_seen: Mutex<BTreeSet<(MemberId, AlarmType)>>,
         /// The time of the last leader change, in milliseconds since the Unix epoch.
