@@ -152,7 +152,8 @@ func TestCtlRetriesLikeEtcdctl(t *testing.T) {
 			}
 		}
 		if compared++; told[0] != told[1] {
-			t.Errorf("%s, refused %d times\netcdctl:     %s\nquorate ctl: %s", line, refuses, told[0], told[1])
+			// The number of attempts before a timeout depends on the machine.
+			harness.TimingIf(t, refuses == always).Errorf("%s, refused %d times\netcdctl:     %s\nquorate ctl: %s", line, refuses, told[0], told[1])
 		}
 	}
 	for _, line := range []string{

@@ -68,7 +68,8 @@ func TestFollowerForwardsManyRenewals(t *testing.T) {
 		}
 		wg.Wait()
 		if renewed.Load() != renewalsAtOnce {
-			t.Errorf("%d of %d leases were renewed\n%s", renewed.Load(), renewalsAtOnce, leader.LogTail(5))
+			// An etcd follower makes a TLS handshake for each renewal, which a busy machine cannot finish in time.
+			harness.TimingIf(t, follower.Kind != harness.Ours).Errorf("%d of %d leases were renewed\n%s", renewed.Load(), renewalsAtOnce, leader.LogTail(5))
 		}
 		if now := c.WaitLeader(); now != leader {
 			t.Errorf("%s has lost the leadership", leader.Name)

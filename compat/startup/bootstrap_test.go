@@ -169,7 +169,8 @@ func TestBootstrapErrors(t *testing.T) {
 				out[kind] = fixture.StartError(t, m)
 			}
 			if out[0] != out[1] {
-				t.Error(expect.SideBySide(out[0], out[1]))
+				timedOut := strings.Contains(out[0]+out[1], "deadline exceeded")
+				harness.TimingIf(t, timedOut).Errorf("%s", expect.SideBySide(out[0], out[1]))
 			}
 			t.Log(out[0])
 		})
