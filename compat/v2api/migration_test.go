@@ -553,8 +553,7 @@ func TestNativeExitCluster(t *testing.T) {
 	v2Fill(t, c.Members[0])
 	client := c.Client()
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
+	ctx := t.Context()
 	for i := range 100 {
 		if _, err := client.Put(ctx, fmt.Sprintf("k%d", i%30), fmt.Sprint(i)); err != nil {
 			t.Fatal(err)
