@@ -24,7 +24,7 @@ func TestPhysicalCompactionOutlastsRequestTimeout(t *testing.T) {
 		m := harness.Launch(t, kind, "--compaction-batch-limit=100", "--compaction-sleep-interval=1s")
 		client := m.Client()
 		defer client.Close()
-		last := fillRevisions(t, client, 1000)
+		last := fillRevisions(t, client, 2000) // half of them are removed
 		began := time.Now()
 		_, err := client.Compact(t.Context(), last, clientv3.WithCompactPhysical())
 		return fmt.Sprintf("%v, after more than other requests have: %v", err, time.Since(began) > 7*time.Second)

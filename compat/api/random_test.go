@@ -21,7 +21,7 @@ func TestRandomHistoryMatchesEtcd(t *testing.T) {
 	t.Logf("again: COMPAT_SEED=%d COMPAT_OPS=%d go test -run TestRandomHistoryMatchesEtcd ./api", seed, ops)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	l := &workload.Lockstep{T: t, Ctx: ctx, Pair: fixture.LaunchPair(t)}
+	l := &workload.Lockstep{T: t, Ctx: ctx, Pair: fixture.LaunchPair(t, hashCompactions...)}
 	l.Connect()
 	for k := range l.Follow {
 		f, err := workload.Follow(ctx, l.Conns[k], workload.RandomWatchers...)

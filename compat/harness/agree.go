@@ -126,8 +126,7 @@ func (m *Member) describeState(revision int64, n int) (string, error) {
 	defer cancel()
 	kv, maint := pb.NewKVClient(conn), pb.NewMaintenanceClient(conn)
 	var text strings.Builder
-	// Avoid HashKV(0): after a compaction at revision 0, etcd returns a cached hash for it.
-	hash, err := maint.HashKV(ctx, &pb.HashKVRequest{Revision: revision})
+	hash, err := ComparableHash(ctx, conn, revision)
 	if err != nil {
 		return "", err
 	}
@@ -280,4 +279,14 @@ func some(mark string, events []Event) string {
 		fmt.Fprintf(&text, "%s %d %q=%.40q deleted %v lease %d\n", mark, e.Revision, e.Key, e.Value, e.Deleted, e.Lease)
 	}
 	return text.String()
+}
+
+// ComparableHash returns HashKV at a revision. At the revision of the last compaction the hash is 0, because only some
+// members have cached a hash from before that compaction. HashKV(0) is no way out: etcd can have that cached too.
+func ComparableHash(ctx context.Context, conn *grpc.ClientConn, revision int64) (*pb.HashKVResponse, error) {
+	_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, Revision: revision - 1, Serializable: true})
+	if err != nil && strings.Contains(err.Error(), "has been compacted") {
+		return &pb.HashKVResponse{CompactRevision: revision}, nil
+	}
+	return pb.NewMaintenanceClient(conn).HashKV(ctx, &pb.HashKVRequest{Revision: revision})
 }

@@ -43,8 +43,7 @@ func State(t *testing.T, m *harness.Member) string {
 	for _, one := range everything.Kvs {
 		show(normal.Message(one))
 	}
-	// Avoid HashKV(0): after a compaction at revision 0, etcd returns a cached hash for it.
-	hash, err := maint.HashKV(ctx, &pb.HashKVRequest{Revision: h.Revision})
+	hash, err := harness.ComparableHash(ctx, conn, h.Revision)
 	must(err)
 	compacted := hash.CompactRevision
 	show(fmt.Sprintf("hash %d compacted %d", hash.Hash, compacted))

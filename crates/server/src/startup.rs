@@ -148,6 +148,7 @@ pub(crate) fn member(
         quota_bytes: config.quota(),
         request_bytes_max: size(config.max_request_bytes),
         compaction_batch: size(or(config.compaction_batch_limit, COMPACTION_BATCH)),
+        hashes_compactions: config.gate(config::Gate::CompactHashCheck),
         compaction_pause: Some(config.compaction_sleep_interval).filter(|pause| !pause.is_zero()),
         retained: (size(config.max_wals), size(config.max_snapshots)),
         learners_max: size(config.max_learners),

@@ -50,8 +50,11 @@ pub struct StoreOptions {
     pub quota_bytes: Option<u64>,
     /// The minimum lease TTL in seconds; see [`Shared::prepare_request`].
     pub min_lease_ttl: i64,
-    /// The number of rows that one slice of a compaction examines.
+    /// The number of rows that one slice of a compaction removes.
     pub compaction_batch: usize,
+    /// Whether a compaction reads all rows to compute and cache the hash for `CompactHashCheck`.
+    /// Without that hash, [`View::hash_kv`] answers as etcd does after a restart.
+    pub hashes_compactions: bool,
     /// The limit on learners; see [`Shared::prepare_change`].
     pub learners_max: usize,
     /// The major and minor etcd version that this server announces.
@@ -78,6 +81,7 @@ impl Default for StoreOptions {
             quota_bytes: Some(base::limits::QUOTA_DEFAULT_BYTES),
             min_lease_ttl: 2,
             compaction_batch: 1000,
+            hashes_compactions: false,
             learners_max: 1,
             server_version: base::etcd::LINE,
             token_ttl: base::limits::TOKEN_TTL_DEFAULT,
@@ -393,12 +397,12 @@ impl Store {
         if is_on(Mutant::MarkBeforeView) {
             self.core.index.write().set_compacted(at);
         }
-        let previous = std::mem::replace(&mut self.compacted, at);
+        self.compacted = at;
         self.store_compaction(at);
         if self.removing.is_some() {
             self.waiting = Some(at);
         } else {
-            self.removing = Some(Compaction::new(at, previous, previous == self.swept));
+            self.removing = Some(Compaction::new(at, self.swept, self.options.hashes_compactions));
         }
         let before = Arc::clone(&self.view);
         self.renew_view(before.revision());
@@ -428,9 +432,14 @@ impl Store {
         self.swept
     }
 
-    /// The number of rows that a slice of a compaction scans.
+    /// The number of rows that a slice of a compaction removes.
     pub fn slice_rows(&self) -> usize {
         self.options.compaction_batch.max(1)
+    }
+
+    /// The number of rows that the running compaction has found and not yet removed.
+    pub fn rows_to_remove(&self) -> usize {
+        self.removing.as_ref().map_or(0, Compaction::rows_left)
     }
 
     /// The result of the last compaction slice.
@@ -444,13 +453,12 @@ impl Store {
         let batch = self.slice_rows();
         let Some(compaction) = &mut self.removing else { return Ok(false) };
         let (core, tables) = (&self.core, &self.tables);
-        let done = compaction.slice(core, tables, &tables.active, batch)?;
+        let is_done = compaction.slice(core, tables, batch)?;
         self.last_slice = compaction.last;
-        let Some((hash, is_complete)) = done else { return Ok(true) };
-        let at = compaction.at;
-        if is_complete {
-            core.hashes.store(hash);
+        if !is_done {
+            return Ok(true);
         }
+        let at = compaction.at;
         let row = schema::compaction(at);
         tables.active.put(schema::META, schema::name(schema::FINISHED_COMPACT), row);
         self.swept = at;

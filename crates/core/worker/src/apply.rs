@@ -59,6 +59,8 @@ pub trait Listener {
     fn conf_changed(&mut self, _: RequestId, _: ConfChanged) {}
     /// Reports that one slice of a compaction's rows was removed.
     fn slice_swept(&mut self, _swept: Swept, _took: Duration) {}
+    /// Reports the rows that a long compaction has found and not yet removed.
+    fn compaction_continues(&mut self, _at: Revision, _rows_left: usize, _took: Duration) {}
     /// Reports that a compaction has removed all its rows.
     fn compaction_finished(&mut self, _at: Revision, _took: Duration) {}
 }
@@ -291,6 +293,10 @@ impl ApplyWorker {
         let swept = self.clock.now();
         listener.slice_swept(self.store.last_slice(), swept - now);
         let is_reported = sweep.swept(swept, swept - now, self.pause);
+        if sweep.take_progress_report(swept) {
+            let rows_left = self.store.rows_to_remove();
+            listener.compaction_continues(sweep.revision, rows_left, swept - sweep.begun);
+        }
         let finished = self.sweep.take_if(|_| !self.store.is_compacting());
         self.note_swept();
         if is_reported || finished.is_some() {

@@ -22,7 +22,7 @@ const PAUSE_FACTOR: u32 = 3;
 const PENDING_MAX: usize = 3_300;
 
 /// The rows that a compaction scans for each written row. One would not be enough, because a
-/// compaction also scans the rows that it keeps.
+/// compaction also spends slices on the index.
 const ROWS_PER_WRITE: usize = 4;
 
 /// The most rows that one batch of entries has to wait for, even if it deletes a million keys.
@@ -36,6 +36,9 @@ const COMMIT_WAIT: Duration = Duration::from_millis(2);
 
 /// The minimum time between two receipts for slices.
 const RECEIPT_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The time between two reports of a compaction's progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// When a compaction yields to writes. Only the simulator changes these bounds.
 #[derive(Debug, Clone, Copy)]
@@ -61,13 +64,15 @@ pub(crate) struct Sweep {
     pub(crate) next: Moment,
     /// When the node last got a receipt.
     reported: Moment,
+    /// When the progress was last reported.
+    logged: Moment,
     /// The rows that are still to be scanned for the writes since the compaction began.
     debt: usize,
 }
 
 impl Sweep {
     pub(crate) const fn new(revision: Revision, now: Moment) -> Self {
-        Self { revision, begun: now, next: now, reported: now, debt: 0 }
+        Self { revision, begun: now, next: now, reported: now, logged: now, debt: 0 }
     }
 
     pub(crate) fn count_written(&mut self, rows: usize) {
@@ -81,6 +86,15 @@ impl Sweep {
     /// Whether the compaction must no longer yield to writes.
     pub(crate) fn is_behind(&self, bounds: SweepBounds) -> bool {
         self.debt > bounds.debt && !is_on(Mutant::StarveCompaction)
+    }
+
+    /// Returns true once in every [`PROGRESS_INTERVAL`].
+    pub(crate) fn take_progress_report(&mut self, now: Moment) -> bool {
+        let is_due = now - self.logged >= PROGRESS_INTERVAL;
+        if is_due {
+            self.logged = now;
+        }
+        is_due
     }
 
     /// Postpones the next slice, because too many changes wait for a commit.
@@ -117,6 +131,8 @@ mod tests {
         assert!(!sweep.swept(at(119), ms(2), None));
         sweep.wait(at(130));
         assert_eq!(sweep.next, at(132));
+        let reports = [10_099, 10_100, 20_099, 20_100].map(|ms| sweep.take_progress_report(at(ms)));
+        assert_eq!(reports, [false, true, false, true]);
     }
 
     #[test]

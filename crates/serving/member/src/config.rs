@@ -80,6 +80,8 @@ pub struct MemberConfig {
     pub request_bytes_max: usize,
     /// The number of rows that a compaction examines in one batch.
     pub compaction_batch: usize,
+    /// See [`StoreOptions::hashes_compactions`].
+    pub hashes_compactions: bool,
     /// The pause between two compaction batches; with `None` the worker only yields.
     pub compaction_pause: Option<Duration>,
     /// How many old log segments and how many snapshots to keep; 0 means all.
@@ -119,6 +121,7 @@ impl MemberConfig {
             quota_bytes: self.quota_bytes,
             min_lease_ttl: lease::minimum_ttl(self.heartbeat, self.election_ticks),
             compaction_batch: self.compaction_batch,
+            hashes_compactions: self.hashes_compactions,
             learners_max: self.learners_max,
             server_version: SERVER_VERSION,
             token_ttl: self.token_ttl,
@@ -211,6 +214,8 @@ pub trait Observer: Send + Sync {
     fn report(&self, _report: Report) {}
     /// The leader sent `count` heartbeats late, the latest of them by `exceeded`.
     fn heartbeats_late(&self, _count: u64, _exceeded: Duration) {}
+    /// A long compaction has found `rows_left` rows that it has yet to remove.
+    fn compaction_continues(&self, _revision: i64, _rows_left: usize, _took: Duration) {}
     /// A compaction has removed its rows.
     fn compaction_finished(&self, revision: i64, took: Duration);
     /// A torn write was truncated from the end of the log.

@@ -178,6 +178,14 @@ impl Observer for Reporter {
         .emit();
     }
 
+    fn compaction_continues(&self, revision: i64, rows_left: usize, took: Duration) {
+        logging::info("compaction in progress")
+            .field("compact-revision", &revision)
+            .field("rows-to-remove", &rows_left)
+            .duration("took", took)
+            .emit();
+    }
+
     fn compaction_finished(&self, revision: i64, took: Duration) {
         self.metrics.compacted(took);
         logging::info("finished scheduled compaction")

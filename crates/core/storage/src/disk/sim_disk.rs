@@ -73,6 +73,7 @@ struct State {
     unreadable: BTreeSet<(InodeId, u64)>,
     /// The size of the largest read so far.
     largest_read: usize,
+    bytes_read: u64,
     rng: Rng,
 }
 
@@ -135,6 +136,7 @@ impl SimDisk {
             flip_one_read_in: None,
             unreadable: BTreeSet::new(),
             largest_read: 0,
+            bytes_read: 0,
             rng: Rng::new(seed),
         })))
     }

@@ -1,29 +1,36 @@
 //! Removes compacted revisions in small slices, which run between applied entries.
 //!
 //! ```text
-//!  begin ──► Keys: one chunk of the index a step ──► Rows: a batch of rows a step ──► done
-//!              (collects what is retained)             (removes the rest, hashes all)
+//!  List: the rows that ─► Trim: drop them ─► Hash: read all rows, ─► Remove: the listed rows
+//!  the index will drop    from the index     only if requested
 //! ```
 //!
 //! *Invariants.*
 //! 1. The compaction's revision is committed no later than its first removal.
 //! 2. A slice handles a bounded number of keys or rows, so that it never delays an entry for long.
 //! 3. Writes between slices have later revisions, so the compaction ignores them.
+//! 4. Rows are removed oldest first, as in etcd. A crash therefore never leaves a put without the
+//!    delete that followed it, and the index of the remaining rows tells what is left to remove.
 //!
 //! *Contract.* `server/storage/mvcc/kvstore_compaction.go` of etcd v3.7.
 
 use base::Revision;
 use base::mutant::{Mutant, is_on};
 
-use super::hash::{HashKv, Hasher, KeepSet};
-use super::index::Progress;
+use super::chunk::Totals;
+use super::hash::{Hasher, KeepSet};
+use super::index::{End, Index, Progress, VISIT_MAX};
 use super::revision::RevKey;
+use super::row_queue::RowQueue;
 use super::view::Core;
-use crate::backend::{Memtable, Tables};
+use crate::backend::Tables;
 use crate::error::Damage;
 
 /// The number of index chunks that one slice compacts.
 const CHUNKS_PER_SLICE: usize = 4;
+
+/// Listing is cheap, so a slice lists this many times the number of rows that a slice removes.
+const LIST_FACTOR: usize = 8;
 
 /// The result of one slice of a compaction.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -31,9 +38,9 @@ pub enum Swept {
     /// There was nothing to do.
     #[default]
     Nothing,
-    /// The slice compacted keys in the index.
+    /// The slice listed or compacted keys in the index.
     Index,
-    /// The slice scanned database rows.
+    /// The slice hashed or removed database rows.
     Rows {
         /// The number of rows that the slice removed.
         removed: u64,
@@ -46,86 +53,124 @@ pub(crate) struct Compaction {
     pub(crate) at: Revision,
     /// The result of the last slice.
     pub(crate) last: Swept,
-    /// Whether the previous compaction had finished, so that this one's hash is valid.
-    hash_is_complete: bool,
-    hasher: Option<Hasher>,
+    /// The rows that are still to be removed.
+    dropped: RowQueue,
+    /// If etcd's hash of the compaction is wanted: its state, and the rows that remain.
+    hashing: Option<(Hasher, RowQueue)>,
     phase: Phase,
 }
 
 #[derive(Debug)]
 enum Phase {
-    Keys { from: Box<[u8]>, retained: Vec<RevKey> },
-    Rows { from: RevKey, retained: KeepSet },
+    List { key: Box<[u8]>, from: RevKey },
+    Trim { key: Box<[u8]> },
+    Hash { from: RevKey, hasher: Hasher, retained: KeepSet },
+    Remove,
 }
 
 impl Compaction {
-    /// Starts the compaction at revision `at`. `previous` is the revision of the last compaction.
-    pub(crate) fn new(at: Revision, previous: Revision, hash_is_complete: bool) -> Self {
+    /// Starts the compaction at revision `at`. `previous` is the last finished compaction.
+    pub(crate) fn new(at: Revision, previous: Revision, is_hashed: bool) -> Self {
         Self {
             at,
             last: Swept::Nothing,
-            hash_is_complete,
-            hasher: Some(Hasher::new(previous, at)),
-            phase: Phase::Keys { from: Box::default(), retained: Vec::new() },
+            dropped: RowQueue::default(),
+            hashing: is_hashed.then(|| (Hasher::new(previous, at), RowQueue::default())),
+            phase: Phase::List { key: Box::default(), from: RevKey::default() },
         }
     }
 
-    /// Runs one slice. The last slice returns the hash and whether the hash may be cached.
+    /// The number of rows that are listed and not yet removed.
+    pub(crate) fn rows_left(&self) -> usize {
+        self.dropped.len()
+    }
+
+    /// Runs one slice, and returns whether the compaction has finished.
     pub(crate) fn slice(
         &mut self,
         core: &Core,
         tables: &Tables,
-        table: &Memtable,
         batch: usize,
-    ) -> Result<Option<(HashKv, bool)>, Damage> {
+    ) -> Result<bool, Damage> {
         match &mut self.phase {
-            Phase::Keys { from, retained } => {
+            Phase::List { key, from } => {
+                let (key, from) = (std::mem::take(key), *from);
+                let rows = batch.saturating_mul(LIST_FACTOR);
+                self.phase = self.list(&core.index.read(), &key, from, rows);
                 self.last = Swept::Index;
-                for _ in 0..CHUNKS_PER_SLICE {
-                    // Take the lock once per chunk, so that readers can run in between.
-                    let progress = core
-                        .index
-                        .write()
-                        .compact_chunk(from, self.at, |keep| retained.push(keep.at));
-                    match progress {
-                        Progress::More(next) => *from = next,
-                        Progress::Done => {
-                            let empty = retained.is_empty();
-                            let retained = KeepSet::new(std::mem::take(retained), empty);
-                            self.phase = Phase::Rows { from: RevKey::default(), retained };
-                            return Ok(None);
-                        }
-                    }
-                }
-                Ok(None)
             }
-            Phase::Rows { from, retained } => {
-                let Some(hasher) = &mut self.hasher else { return Ok(None) };
-                let (mut rows, mut removed) = (0, 0);
+            Phase::Trim { key } => {
+                let key = std::mem::take(key);
+                self.phase = self.trim(core, key);
+            }
+            Phase::Hash { from, hasher, retained } => {
+                let mut rows = 0;
                 for row in tables.scan(*from, self.at).take(batch) {
                     let row = row?;
-                    rows += 1;
-                    let keep = is_retained(retained, row.at, self.at);
-                    if !keep {
-                        table.remove(row.at, row.tombstone);
-                        removed += 1;
-                    }
-                    hasher.row(&row, keep || retained.is_empty());
-                    *from = row.at.next();
+                    hasher.row(&row, retained.holds(row.at) || retained.is_empty());
+                    (*from, rows) = (row.at.next(), rows + 1);
                 }
-                self.last = Swept::Rows { removed };
-                if rows == batch {
-                    return Ok(None);
+                if rows < batch {
+                    core.hashes.store(hasher.finish());
+                    self.phase = Phase::Remove;
                 }
-                let hasher = self.hasher.take();
-                Ok(hasher.map(|hasher| (hasher.finish(), self.hash_is_complete)))
+                self.last = Swept::Rows { removed: 0 };
+            }
+            Phase::Remove => {
+                let (removed, upto) = (self.rows_left().min(batch), RevKey::last_of(self.at));
+                for (at, tombstone) in std::iter::from_fn(|| self.dropped.pop(upto)).take(batch) {
+                    tables.active.remove(at, tombstone);
+                }
+                self.last = Swept::Rows { removed: removed as u64 };
+                return Ok(self.rows_left() == 0);
             }
         }
+        Ok(false)
     }
-}
 
-/// Whether a compaction at revision `at` keeps the row `row`.
-fn is_retained(retained: &mut KeepSet, row: RevKey, at: Revision) -> bool {
-    let is_lost = is_on(Mutant::CompactionRemovesNewest) && row.main == at;
-    retained.holds(row) && !is_lost
+    /// Lists up to `rows` rows, from change `from` of key `first`. A slice may end within a
+    /// key, because one key can have millions of revisions.
+    fn list(&mut self, index: &Index, first: &[u8], from: RevKey, mut rows: usize) -> Phase {
+        let since = if self.hashing.is_some() { Revision::NEVER } else { index.trimmed() };
+        let is_unchanged = |totals: Totals| totals.newest() < since;
+        let mut unfinished = None;
+        let next = index.slots(first, End::Unbounded, is_unchanged, VISIT_MAX, |key, revisions| {
+            let from = if key == first { from } else { RevKey::default() };
+            let retained = revisions.retained(self.at).map(|retained| retained.at);
+            revisions.changes_from(from.main, |at, tombstone| {
+                if at < from || at.main > self.at {
+                    return at < from;
+                }
+                if rows == 0 {
+                    unfinished = Some(Phase::List { key: key.into(), from: at });
+                    return false;
+                }
+                rows -= 1;
+                let is_lost = is_on(Mutant::CompactionRemovesNewest) && at.main == self.at;
+                if Some(at) != retained || is_lost {
+                    self.dropped.push(at, tombstone);
+                } else if let Some((_, retained)) = &mut self.hashing {
+                    retained.push(at, tombstone);
+                }
+                true
+            });
+            unfinished.is_none()
+        });
+        let next = next.map(|key| Phase::List { key, from: RevKey::default() });
+        unfinished.or(next).unwrap_or(Phase::Trim { key: Box::default() })
+    }
+
+    fn trim(&mut self, core: &Core, mut key: Box<[u8]>) -> Phase {
+        for _ in 0..CHUNKS_PER_SLICE {
+            // Take the lock once per chunk, so that readers can run in between.
+            let Progress::More(next) = core.index.write().compact_chunk(&key, self.at) else {
+                let Some((hasher, retained)) = self.hashing.take() else { return Phase::Remove };
+                let is_empty = retained.len() == 0;
+                let retained = KeepSet::new(retained, is_empty);
+                return Phase::Hash { from: RevKey::default(), hasher, retained };
+            };
+            key = next;
+        }
+        Phase::Trim { key }
+    }
 }

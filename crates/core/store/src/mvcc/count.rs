@@ -190,7 +190,7 @@ mod tests {
                 (Box::default(), Revision(at as i64))
             });
             for _ in 0..chunks {
-                match index.compact_chunk(&from, at, |_| {}) {
+                match index.compact_chunk(&from, at) {
                     Progress::More(next) => from = next,
                     Progress::Done => return,
                 }

@@ -226,15 +226,23 @@ impl Groups {
     /// Compacts the chunk whose key range includes `key` (see [`Chunk::compact`]) and merges it
     /// into its predecessor if both are nearly empty. After a group's last chunk, does the same for
     /// the group. Returns the lower bound of the next chunk.
+    ///
+    /// First skips the group's chunks that have no change from revision `since` onwards.
     pub(super) fn compact(
         &mut self,
         key: &[u8],
+        since: Revision,
         at: Revision,
         compact: impl FnMut(&mut KeyIndex, usize) -> bool,
     ) -> Option<Box<[u8]>> {
         let group_at = position(&self.0, key);
         let group = &mut self.0[group_at].1;
-        let chunk_at = position(&group.chunks, key);
+        let (chunks, last) = (&group.chunks, group.chunks.len() - 1);
+        let has_work = |&at: &usize| {
+            let chunk = &chunks[at].1;
+            chunk.totals().newest() >= since || (at > 0 && chunks[at - 1].1.fits_with(chunk))
+        };
+        let chunk_at = (position(chunks, key)..last).find(has_work).unwrap_or(last);
         group.check();
         group.timeline.compact(at);
         if group.chunks[chunk_at].1.compact(compact) {

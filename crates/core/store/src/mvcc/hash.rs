@@ -14,6 +14,7 @@ use crc32c::crc32c_append;
 use super::index;
 use super::revision::RevKey;
 use super::row::key_of;
+use super::row_queue::RowQueue;
 use super::view::View;
 use crate::backend::Row;
 use crate::error::ReadError;
@@ -34,7 +35,7 @@ pub struct HashKv {
     pub hash_revision: Revision,
 }
 
-/// The hashes of the newest compactions.
+/// The hashes of the newest compactions; see [`crate::StoreOptions::hashes_compactions`].
 #[derive(Debug, Default)]
 pub struct HashCache {
     hashes: Mutex<Vec<HashKv>>,
@@ -62,15 +63,14 @@ impl HashCache {
 /// The revisions that a compaction keeps. They must be queried in ascending order.
 #[derive(Debug)]
 pub(crate) struct KeepSet {
-    sorted: std::iter::Peekable<std::vec::IntoIter<RevKey>>,
+    rows: RowQueue,
     empty: bool,
 }
 
 impl KeepSet {
     /// `empty` means that no revision at all is kept, not even beyond those listed in `retained`.
-    pub(crate) fn new(mut retained: Vec<RevKey>, empty: bool) -> Self {
-        retained.sort_unstable();
-        Self { sorted: retained.into_iter().peekable(), empty }
+    pub(super) fn new(retained: RowQueue, empty: bool) -> Self {
+        Self { rows: retained, empty }
     }
 
     /// Whether no revision of any key is retained.
@@ -79,8 +79,7 @@ impl KeepSet {
     }
 
     pub(crate) fn holds(&mut self, at: RevKey) -> bool {
-        while self.sorted.next_if(|retained| *retained < at).is_some() {}
-        self.sorted.peek() == Some(&at)
+        std::iter::from_fn(|| self.rows.pop(at)).any(|(retained, _)| retained == at)
     }
 }
 
@@ -110,7 +109,7 @@ impl Hasher {
         self.crc = crc32c_append(self.crc, &row.bytes);
     }
 
-    pub(crate) fn finish(self) -> HashKv {
+    pub(crate) fn finish(&self) -> HashKv {
         HashKv { hash: self.crc, compact_revision: self.compacted, hash_revision: self.upto }
     }
 }
@@ -155,13 +154,13 @@ impl View {
     /// Returns two values. The first lists the rows that are a key's current value at revision `at`
     /// and are not newer than the last compaction. The second is true if the store is empty at
     /// `at`.
-    fn live_rows(&self, at: Revision) -> Result<(Vec<RevKey>, bool), ReadError> {
-        let (mut rows, mut empty, compacted) = (Vec::new(), true, self.compact_revision());
+    fn live_rows(&self, at: Revision) -> Result<(RowQueue, bool), ReadError> {
+        let (mut rows, mut empty, compacted) = (RowQueue::default(), true, self.compact_revision());
         index::visit_retained(&self.core.index, at, |keep| {
             if !keep.tombstone {
                 empty = false;
                 if keep.at.main <= compacted {
-                    rows.push(keep.at);
+                    rows.push(keep.at, false);
                 }
             }
         })?;

@@ -50,6 +50,7 @@ pub(crate) struct Index {
     /// The size counters, except `live` and `turnover`, which are computed from the groups.
     size: IndexSize,
     compacted: Revision,
+    trimmed: Revision,
 }
 
 /// The size of the key index, from which its memory use is estimated.
@@ -85,7 +86,7 @@ impl IndexSize {
 impl Default for Index {
     fn default() -> Self {
         let (groups, size) = (Groups::default(), IndexSize::default());
-        Self { groups, size, compacted: Revision::NEVER }
+        Self { groups, size, compacted: Revision::NEVER, trimmed: Revision::NEVER }
     }
 }
 
@@ -239,19 +240,17 @@ impl Index {
         None
     }
 
-    /// Compacts one chunk at revision `at` and calls `keep` with each retained revision. `from` is
-    /// the key that the previous call returned, or empty for the first call.
-    pub(crate) fn compact_chunk(
-        &mut self,
-        from: &[u8],
-        at: Revision,
-        mut keep: impl FnMut(Retained),
-    ) -> Progress {
+    /// The last compaction that has passed over this index. A key whose newest change is older has
+    /// only one put, which no compaction drops.
+    pub(super) fn trimmed(&self) -> Revision {
+        self.trimmed
+    }
+
+    /// Compacts one chunk at revision `at`. `from` is the key that the previous call returned, or
+    /// empty for the first call.
+    pub(crate) fn compact_chunk(&mut self, from: &[u8], at: Revision) -> Progress {
         let size = &mut self.size;
-        let next = self.groups.compact(from, at, |index, key_bytes| {
-            if let Some(retained) = index.retained(at) {
-                keep(retained);
-            }
+        let next = self.groups.compact(from, self.trimmed, at, |index, key_bytes| {
             size.revisions -= index.revisions();
             size.heap_generations -= index.heap_generations();
             if index.compact(at) {
@@ -263,6 +262,9 @@ impl Index {
             size.key_bytes -= key_bytes;
             false
         });
+        if next.is_none() {
+            self.trimmed = at;
+        }
         next.map_or(Progress::Done, Progress::More)
     }
 

@@ -35,6 +35,7 @@ mod pieces;
 mod range;
 mod ranked;
 pub(crate) mod row;
+mod row_queue;
 pub(crate) mod run;
 mod selection;
 mod sort;

@@ -157,8 +157,7 @@ mod tests {
         if compacted > 0 {
             index.set_compacted(Revision(compacted));
             let mut from = Box::default();
-            while let Progress::More(next) = index.compact_chunk(&from, Revision(compacted), |_| {})
-            {
+            while let Progress::More(next) = index.compact_chunk(&from, Revision(compacted)) {
                 from = next;
             }
         }

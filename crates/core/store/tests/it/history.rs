@@ -214,7 +214,8 @@ fn step_without_restart(
         }
         9 => {
             let at = revision(u, model)?;
-            let outcome = model.compact(at, !member.store().is_compacting());
+            let is_hashed = member.options.hashes_compactions && !member.store().is_compacting();
+            let outcome = model.compact(at, is_hashed);
             let compaction = Some(CompactionRequest { revision: at, physical: false });
             let applied = member.apply(InternalRaftRequest { compaction, ..request() });
             assert_eq!(applied.result.map(drop), outcome);
@@ -271,6 +272,9 @@ fn check_all(member: &mut Member, model: &Model) {
     check_changes(&view, model);
     member.sweep();
     check_hashes(member, model);
+    if member.store().bytes_pending() == 0 {
+        assert_eq!(member.committed().scan(store::schema::KEY, b"").count(), model.rows.len());
+    }
 }
 
 /// Compares hashes. No compaction may be in progress, because etcd's hashes depend on its progress.
@@ -326,6 +330,7 @@ fn every_answer_is_the_models() {
     arbtest(|u| {
         let options = StoreOptions {
             compaction_batch: 3,
+            hashes_compactions: u.arbitrary()?,
             member: MemberId(u.int_in_range(0..=1)?),
             omits_foreign_ranges: u.arbitrary()?,
             ..StoreOptions::default()
@@ -353,7 +358,11 @@ fn every_answer_is_the_models() {
 #[test]
 fn a_crash_anywhere_loses_nothing_of_the_log() {
     arbtest(|u| {
-        let options = StoreOptions { compaction_batch: 2, ..StoreOptions::default() };
+        let options = StoreOptions {
+            compaction_batch: 2,
+            hashes_compactions: u.arbitrary()?,
+            ..StoreOptions::default()
+        };
         let (mut member, mut model) = (Member::new(options), Model::new());
         for _ in 0..u.arbitrary_len::<[u8; 12]>()?.min(100) {
             step(u, &mut member, &mut model)?;

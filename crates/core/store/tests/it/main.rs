@@ -1,6 +1,7 @@
 //! Integration tests that drive the store with log entries, on an in-memory disk.
 
 mod auth;
+mod compaction;
 mod digest;
 mod fixtures;
 mod fuzz;

@@ -343,8 +343,8 @@ impl Model {
         Ok((self.hash_with(upto, self.compacted, &keep), self.compacted, upto))
     }
 
-    /// Compacts at `at`. `first` means that no other compaction is in progress.
-    pub(crate) fn compact(&mut self, at: i64, first: bool) -> Result<(), ApplyError> {
+    /// Compacts at `at`. `is_hashed` means that the compaction's hash is cached.
+    pub(crate) fn compact(&mut self, at: i64, is_hashed: bool) -> Result<(), ApplyError> {
         if at <= self.compacted {
             return Err(ApplyError::Compacted);
         }
@@ -356,7 +356,7 @@ impl Model {
             .filter(|(name, tombstone)| !tombstone || name.0 == at)
             .map(|(name, _)| name)
             .collect();
-        if first {
+        if is_hashed {
             let hash = self.hash_with(at, self.compacted, &keep);
             self.hashes.insert(at, (self.compacted, hash));
             while self.hashes.len() > 10 {

@@ -155,6 +155,10 @@ impl Listener for Responder {
         self.context.observer.slice_swept(swept, took);
     }
 
+    fn compaction_continues(&mut self, at: Revision, rows_left: usize, took: Duration) {
+        self.context.observer.compaction_continues(at.get(), rows_left, took);
+    }
+
     fn compaction_finished(&mut self, at: Revision, took: Duration) {
         self.context.observer.compaction_finished(at.get(), took);
     }

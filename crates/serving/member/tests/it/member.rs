@@ -60,6 +60,7 @@ fn config() -> MemberConfig {
         quota_bytes: None,
         request_bytes_max: 4096,
         compaction_batch: 10,
+        hashes_compactions: false,
         compaction_pause: None,
         retained: (5, 5),
         learners_max: 1,

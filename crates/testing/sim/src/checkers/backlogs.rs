@@ -37,7 +37,7 @@ pub fn check(
         Err(error) => Err(Violation::new(NAME, error.to_string())),
     };
 
-    // One compaction runs, and the next waits. Each also scans the rows that it keeps.
+    // One compaction runs, and the next waits. Each also visits the keys that it keeps.
     let unswept = shared.view().compaction_backlog().unsigned_abs();
     let unswept_max = 2 * (writes.entries_per_second() + KEYS + settings.sweep.debt as u64);
 

@@ -15,7 +15,7 @@ use super::TOO_SLOW;
 use crate::client::Client;
 use crate::global::Settings;
 
-/// The number of rounds. Only a compaction during a round causes another.
+/// The number of rounds. Only hashes that begin at different compactions cause another.
 const ROUNDS_MAX: usize = 3;
 
 /// A member's latest revision, and its contents unless the requested revision has been compacted.
@@ -38,9 +38,11 @@ pub(super) async fn read(
     let headers = voters.iter().filter_map(|it| it.status.as_ref()?.header);
     let mut revision = headers.map(|header| header.revision).max().unwrap_or(0);
     let mut answers = Vec::new();
-    for _ in 0..ROUNDS_MAX {
-        answers =
-            join_all(members.iter().map(|it| ask_voter(settings, it, revision, deadline))).await;
+    for round in 0..ROUNDS_MAX {
+        answers = join_all(
+            members.iter().map(|it| ask_voter(settings, it, revision, round > 0, deadline)),
+        )
+        .await;
         let answered = || answers.iter().flatten();
         let mut starts = Vec::from_iter(answered().map(|(_, it)| it.map(|it| it.compacted)));
         starts.dedup();
@@ -57,18 +59,25 @@ async fn ask_voter(
     settings: &Settings,
     member: &Observed,
     revision: i64,
+    is_retry: bool,
     deadline: Instant,
 ) -> Result<Answer, NotChecked> {
     if member.member.is_learner {
         return Err("a learner serves no hash".into());
     }
     member.confirmed.as_ref().ok_or("it is not a healthy voter")?;
-    let asked = ask(settings, member.endpoint.as_slice(), member.member.id, revision);
+    let asked = ask(settings, member.endpoint.as_slice(), member.member.id, revision, is_retry);
     let answer = timeout_at(deadline, asked).await.map_err(|_| TOO_SLOW)?;
     answer.map_err(|failure| NotChecked(safe(failure.reason())))
 }
 
-async fn ask(settings: &Settings, endpoint: &[String], id: u64, revision: i64) -> Outcome<Answer> {
+async fn ask(
+    settings: &Settings,
+    endpoint: &[String],
+    id: u64,
+    revision: i64,
+    is_retry: bool,
+) -> Outcome<Answer> {
     let client = Client::connect_to(settings, endpoint, None).await?;
     // Behind a load balancer, each request may reach another member.
     let own = |header: Option<pb::ResponseHeader>| {
@@ -93,8 +102,10 @@ async fn ask(settings: &Settings, endpoint: &[String], id: u64, revision: i64) -
         serializable: true,
         ..pb::RangeRequest::default()
     };
-    let (hashed, counted) =
-        tokio::join!(hash(&client, revision, latest), client.send(&rpc::kv::RANGE, &count));
+    let (hashed, counted) = tokio::join!(
+        hash(&client, revision, latest, is_retry),
+        client.send(&rpc::kv::RANGE, &count)
+    );
     let Some(hashed) = hashed? else { return Ok((latest, None)) };
     own(hashed.header)?;
     let keys = counted.ok().filter(|it| own(it.header).is_ok()).map(|it| it.count);
@@ -103,10 +114,22 @@ async fn ask(settings: &Settings, endpoint: &[String], id: u64, revision: i64) -
 }
 
 /// `None` if the revision has been compacted.
-async fn hash(client: &Client, revision: i64, latest: i64) -> Outcome<Option<pb::HashKvResponse>> {
+async fn hash(
+    client: &Client,
+    revision: i64,
+    latest: i64,
+    is_retry: bool,
+) -> Outcome<Option<pb::HashKvResponse>> {
     let at = async |revision| {
         client.send(&rpc::maintenance::HASH_KV, &pb::HashKvRequest { revision }).await
     };
+    // At the revision of a compaction, some members answer with a cached hash from before it.
+    if is_retry && revision == latest {
+        let newest = at(0).await?;
+        if newest.header.is_some_and(|it| it.revision == revision) {
+            return Ok(Some(newest));
+        }
+    }
     match at(revision).await {
         Ok(response) => Ok(Some(response)),
         Err(error) if error.message() != COMPACTED => Err(error.into()),

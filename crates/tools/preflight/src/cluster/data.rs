@@ -22,10 +22,10 @@ pub(super) async fn check(session: &Session<'_>, voters: &[&Reached], report: &m
     if voters.len() < 2 {
         return;
     }
-    let mut outcome = compare(session, voters).await;
+    let mut outcome = compare(session, voters, false).await;
     for _ in 1..ATTEMPTS_MAX {
         if matches!(outcome, Err(Failure::Unreachable(_))) {
-            outcome = compare(session, voters).await;
+            outcome = compare(session, voters, true).await;
         }
     }
     match outcome {
@@ -47,7 +47,11 @@ pub(super) async fn check(session: &Session<'_>, voters: &[&Reached], report: &m
 }
 
 /// Describes a difference between the members, if there is one.
-async fn compare(session: &Session<'_>, voters: &[&Reached]) -> Result<Option<String>, Failure> {
+async fn compare(
+    session: &Session<'_>,
+    voters: &[&Reached],
+    is_retry: bool,
+) -> Result<Option<String>, Failure> {
     let first = positions(session, voters).await?;
     // A status is not atomic, so its two numbers belong together only if neither is changing.
     if first == positions(session, voters).await?
@@ -59,9 +63,16 @@ async fn compare(session: &Session<'_>, voters: &[&Reached]) -> Result<Option<St
     // Hashes are comparable only if they begin at the same compaction.
     let mut hashes = BTreeMap::new();
     for voter in voters {
-        let request = pb::HashKvRequest { revision };
-        let hashed =
-            session.within(voter.client.unary(&rpc::maintenance::HASH_KV, &request)).await?;
+        let at = async |revision| {
+            let request = pb::HashKvRequest { revision };
+            session.within(voter.client.unary(&rpc::maintenance::HASH_KV, &request)).await
+        };
+        // At the revision of a compaction, some members answer with a cached hash from before it.
+        let newest = if is_retry { Some(at(0).await?) } else { None };
+        let hashed = match newest {
+            Some(newest) if newest.header.is_some_and(|it| it.revision == revision) => newest,
+            _ => at(revision).await?,
+        };
         if *hashes.entry(hashed.compact_revision).or_insert(hashed.hash) != hashed.hash {
             let id = MemberId(member_id(&voter.status));
             return Ok(Some(format!("member {id} and another differ at revision {revision}")));

@@ -63,6 +63,11 @@ impl SimDisk {
         self.0.lock().largest_read
     }
 
+    /// The total size of all reads so far.
+    pub fn bytes_read(&self) -> u64 {
+        self.0.lock().bytes_read
+    }
+
     /// Permanently XORs the byte at `offset` of a file with `mask`.
     pub fn corrupt(&self, path: &Path, offset: u64, mask: u8) -> io::Result<()> {
         let mut state = self.0.lock();

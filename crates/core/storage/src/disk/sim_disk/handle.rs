@@ -44,6 +44,7 @@ impl File for Handle {
         }
         state.file(self.inode)?.live.read(buffer, offset)?;
         state.largest_read = state.largest_read.max(buffer.len());
+        state.bytes_read += buffer.len() as u64;
         if let Some(reads) = state.flip_one_read_in
             && !buffer.is_empty()
             && state.rng.one_in(reads)

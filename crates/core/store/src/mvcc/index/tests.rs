@@ -45,14 +45,12 @@ fn chunks_split_and_merge_without_losing_order() {
             model.remove(&key);
         }
         main += 1;
-        let (mut from, mut retained) = (Box::default(), 0);
+        let mut from = Box::default();
         index.write().set_compacted(Revision(main));
-        while let Progress::More(next) =
-            index.write().compact_chunk(&from, Revision(main), |_| retained += 1)
-        {
+        while let Progress::More(next) = index.write().compact_chunk(&from, Revision(main)) {
             from = next;
         }
-        assert_eq!(retained, model.len());
+        assert_eq!(index.read().size().revisions, model.len());
         assert_eq!(index.read().size().keys, model.len());
         assert_eq!(all(&index, main), model.into_iter().collect::<Vec<_>>());
         Ok(())
@@ -154,7 +152,7 @@ fn runs_make_the_index_that_their_rows_make_one_by_one() {
         assert_eq!(leased, expected.leased);
         // A compaction that drops nothing still verifies all totals.
         let mut from = Box::default();
-        while let Progress::More(next) = index.compact_chunk(&from, Revision(0), |_| {}) {
+        while let Progress::More(next) = index.compact_chunk(&from, Revision(0)) {
             from = next;
         }
         Ok(())
@@ -262,7 +260,7 @@ fn the_estimate_covers_updated_and_deleted_keys() {
         assert!((85..=120).contains(&estimate), "{estimate} % at revision {main}");
     }
     let mut from = Box::default();
-    while let Progress::More(next) = index.compact_chunk(&from, Revision(5), |_| {}) {
+    while let Progress::More(next) = index.compact_chunk(&from, Revision(5)) {
         from = next;
     }
     assert_eq!(index.size().heap_generations, 0);

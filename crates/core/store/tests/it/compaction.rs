@@ -1,0 +1,80 @@
+//! Tests what a compaction costs, and that it can be interrupted after any slice.
+
+use std::sync::Arc;
+
+use proto::etcdserverpb::{self as pb, InternalRaftRequest as Request};
+use storage::disk::SimDisk;
+use store::{StoreOptions, schema};
+
+use crate::member::Member;
+
+fn put(member: &mut Member, key: usize) {
+    let (key, value) = (format!("{key:05}").into(), vec![0; 700].into());
+    let put = Some(pb::PutRequest { key, value, ..<_>::default() });
+    member.apply(Request { put, ..<_>::default() });
+}
+
+fn compact(member: &mut Member) {
+    let compaction = Some(pb::CompactionRequest { revision: member.revision().0, physical: false });
+    member.apply(Request { compaction, ..<_>::default() });
+}
+
+fn rows(member: &Member) -> Vec<bytes::Bytes> {
+    member.committed().scan(schema::KEY, b"").map(|row| row.expect("readable").0).collect()
+}
+
+#[test]
+fn a_compaction_reads_only_what_it_removes() {
+    const KEYS: usize = 20_000;
+    let disk = Arc::new(SimDisk::new(1));
+    let mut member = Member::on(disk.clone(), <_>::default());
+    (0..KEYS).chain((0..KEYS).step_by(KEYS / 10)).for_each(|key| put(&mut member, key));
+    member.flush();
+    // A restart empties the page cache.
+    member.crash();
+    let before = disk.bytes_read();
+    compact(&mut member);
+    member.sweep();
+    assert_eq!(disk.bytes_read(), before, "the slices read nothing");
+    member.flush();
+    let read = disk.bytes_read() - before;
+    assert!(read < 10 * (32 << 10), "removing 10 rows read {read} bytes");
+    assert_eq!(rows(&member).len(), KEYS);
+
+    // The next compaction also skips the unchanged parts of the index: one slice for each phase.
+    put(&mut member, 7);
+    compact(&mut member);
+    assert_eq!([(); 3].map(|()| member.store().compact_slice().unwrap()), [true, true, false]);
+    member.flush();
+    assert_eq!(rows(&member).len(), KEYS);
+}
+
+#[test]
+fn slices_are_bounded_and_a_crash_after_any_of_them_changes_nothing() {
+    let run = |slices| {
+        let mut member = Member::new(StoreOptions { compaction_batch: 2, ..<_>::default() });
+        for round in 0..30 {
+            put(&mut member, 9);
+            put(&mut member, round % 4);
+            let key = format!("{:05}", round % 3).into();
+            let delete_range = Some(pb::DeleteRangeRequest { key, ..<_>::default() });
+            member.apply(Request { delete_range, ..<_>::default() });
+        }
+        compact(&mut member);
+        for _ in 0..slices {
+            let before = member.store().rows_to_remove();
+            member.store().compact_slice().unwrap();
+            let after = member.store().rows_to_remove();
+            assert!(before <= after + 2 && after <= before + 16);
+        }
+        let is_interrupted = member.store().is_compacting();
+        for step in [Member::flush, Member::crash, Member::sweep, Member::flush] {
+            step(&mut member);
+        }
+        assert_eq!(rows(&member).len(), member.shared().index_size().revisions);
+        (rows(&member), is_interrupted)
+    };
+    let (expected, is_interrupted) = run(60);
+    assert!(!is_interrupted);
+    (0..60).for_each(|slices| assert_eq!(run(slices).0, expected, "after {slices} slices"));
+}
