@@ -332,7 +332,8 @@ func TestPeerPortResponsesMatchEtcd(t *testing.T) {
 }
 
 func peerPort(t *testing.T, l *caseLog, m clusters.Mix) {
-	c := harness.LaunchCluster(t, false, m.Kinds())
+	// Only with this gate does Quorate cache the hash of a compaction.
+	c := harness.LaunchCluster(t, false, m.Kinds(), "--feature-gates=CompactHashCheck=true")
 	leader, followers := roles(c)
 	client := c.Client()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
