@@ -126,6 +126,9 @@ pub enum ReadError {
     /// The requested revision has not been written yet.
     #[error("required revision is a future revision")]
     FutureRevision,
+    /// The key index was released to make room for that of a snapshot.
+    #[error("the member is installing a snapshot; retry, or use another member")]
+    Installing,
     /// The database is unreadable or lacks a row that the index refers to. The process must stop.
     #[error(transparent)]
     Damaged(#[from] Damage),

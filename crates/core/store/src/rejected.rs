@@ -56,6 +56,7 @@ impl From<ReadError> for Rejected {
         match error {
             ReadError::Compacted => Self::Compacted,
             ReadError::FutureRevision => Self::FutureRevision,
+            ReadError::Installing => Self::Other(Code::Unavailable, error.to_string()),
             // `Unavailable` makes the client retry on another member, which has intact data.
             ReadError::Damaged(damage) => Self::Other(Code::Unavailable, damage.to_string()),
         }

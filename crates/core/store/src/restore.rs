@@ -39,8 +39,8 @@ pub fn in_turn(one: &mut (dyn FnMut() + Send), other: &mut dyn FnMut()) {
 const RUN_PART: usize = 3;
 /// The lower bound on the size limit of a run.
 const RUN_BYTES_MIN: usize = if cfg!(test) { 2 << 10 } else { 4 << 20 };
-/// The upper bound on the size limit of a run.
-const RUN_BYTES_MAX: usize = 256 << 20;
+/// The upper bound on the size limit of a run, so that loading fits any advised memory limit.
+const RUN_BYTES_MAX: usize = 32 << 20;
 
 /// The state rebuilt from the rows of bucket `key`.
 pub(crate) struct Restored {

@@ -72,6 +72,8 @@ pub struct StoreOptions {
     pub drops_v2: bool,
     /// How reading the database and building the key index are run: in parallel or in sequence.
     pub join: Join,
+    /// The largest key index that keeps serving reads while [`Store::replace`] builds the next.
+    pub replaced_index_bytes_max: usize,
 }
 
 impl Default for StoreOptions {
@@ -90,6 +92,7 @@ impl Default for StoreOptions {
             serves_v2: false,
             drops_v2: false,
             join: in_turn,
+            replaced_index_bytes_max: 32 << 20,
         }
     }
 }
@@ -237,9 +240,17 @@ impl Store {
     }
 
     /// Replaces the state with that of a database received from the leader. Readers see the new
-    /// state from now on, watchers continue from its history, and existing views are unaffected. If
-    /// the database cannot be served, nothing changes.
+    /// state from now on, and watchers continue from its history.
+    ///
+    /// A large index is released first, so existing views fail [`View::check_index`], and the
+    /// store is of no use after an error.
     pub fn replace(&mut self, view: bolt::View, now: Moment) -> Result<(), OpenError> {
+        if self.shared.index_size().bytes() > self.options.replaced_index_bytes_max {
+            // Events may need the index to find previous values.
+            self.shared.hub.publish_backlog();
+            let keys = self.core.index.write().release();
+            drop(keys);
+        }
         let loaded = Loaded::read(view, self.options.server_version, self.options.join)?;
         let first = Arc::new(loaded.first_view());
         if first.revision() < self.view.revision() || loaded.applied.0 < self.applied.0 {

@@ -114,7 +114,9 @@ async fn read(api: &Arc<Api>) -> Result<(), Unhealthy> {
             ..RangeRequest::default()
         };
         let view = reading.store.view();
-        view.short_range(&request, 1, 1, &mut |_| {}).map(drop)
+        let read = view.short_range(&request, 1, 1, &mut |_| {}).map(drop);
+        // A liveness probe must not restart a member that is installing a snapshot.
+        if view.check_index().is_ok() { read } else { Ok(()) }
     });
     match tokio::time::timeout(api.options.request_timeout, read).await {
         Err(_) => Err(Unhealthy::Rejected(Rejected::Timeout)),

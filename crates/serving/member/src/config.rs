@@ -130,6 +130,7 @@ impl MemberConfig {
             serves_v2: self.serves_v2,
             drops_v2: self.drops_v2,
             join: restore::run_in_parallel,
+            ..StoreOptions::default()
         };
         let role = match (self.force_new_cluster, self.are_peers_confirmed) {
             (true, _) => Role::Leaver,

@@ -234,7 +234,14 @@ impl Member {
         clock: Arc<dyn Clock>,
         observer: Arc<dyn Observer>,
     ) -> Result<Self, StartError> {
-        let opened = config.open(&disk, &*clock, &*observer)?;
+        // The thread that changes and replaces the key index also loads it, because allocators
+        // reuse freed memory only for the threads of the same arena.
+        let apply = threads::Thread::start("apply", &config.dir)?;
+        let opened = apply.call({
+            let (config, disk) = (config.clone(), Arc::clone(&disk));
+            let (clock, observer) = (Arc::clone(&clock), Arc::clone(&observer));
+            move || config.open(&disk, &*clock, &*observer)
+        })?;
         let Identity { member: id, cluster } = opened.identity;
         let ids = Arc::new(RequestIds::new(id, clock.unix_ms()));
         let store = opened.store.handle();
@@ -278,7 +285,7 @@ impl Member {
         let request_timeout = node::node::request_timeout(election);
         let (request_bytes_max, priority) = (config.request_bytes_max, config.priority);
         let parts = threads::Parts { config, node, opened, files, peers, clock, observer };
-        let threads = threads::spawn(parts, Arc::clone(&ids), &links)?;
+        let threads = threads::spawn(parts, apply, Arc::clone(&ids), &links)?;
         Ok(Self(Arc::new(Inner {
             id,
             cluster,

@@ -288,7 +288,16 @@ impl Chunk {
                 added.push(Added { position, key: first.key, index });
             }
         }
-        if added.is_empty() { Vec::new() } else { self.spread(added, keys) }
+        let bytes = self.keys.len() + added.iter().map(|added| added.key.len()).sum::<usize>();
+        let fits = self.slots.len() + added.len() <= CHUNK_MAX && bytes <= CHUNK_KEY_BYTES_MAX;
+        if added.len() > if fits { CHUNK_STEP } else { 0 } {
+            return self.spread(added, keys);
+        }
+        // In a large index, a run has too few keys for each chunk to be worth rebuilding it.
+        for Added { position, key, index } in added.drain(..).rev() {
+            self.insert(position, key, index);
+        }
+        Vec::new()
     }
 
     /// The length of the prefix that all keys of the chunk and of `rows` share.

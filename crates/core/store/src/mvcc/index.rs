@@ -51,6 +51,8 @@ pub(crate) struct Index {
     size: IndexSize,
     compacted: Revision,
     trimmed: Revision,
+    /// The size before [`Self::release`]. It is still reported, because the next index needs it.
+    released: Option<IndexSize>,
 }
 
 /// The size of the key index, from which its memory use is estimated.
@@ -86,7 +88,7 @@ impl IndexSize {
 impl Default for Index {
     fn default() -> Self {
         let (groups, size) = (Groups::default(), IndexSize::default());
-        Self { groups, size, compacted: Revision::NEVER, trimmed: Revision::NEVER }
+        Self { groups, size, compacted: Revision::NEVER, trimmed: Revision::NEVER, released: None }
     }
 }
 
@@ -101,8 +103,22 @@ impl Index {
         self.compacted = at;
     }
 
+    /// Gives up all keys, so that every revision counts as compacted. Drop the result without
+    /// holding the index's lock.
+    pub(crate) fn release(&mut self) -> impl Sized + use<> {
+        (self.released, self.compacted) = (Some(self.size()), Revision(i64::MAX));
+        std::mem::take(&mut self.groups)
+    }
+
+    pub(super) fn is_released(&self) -> bool {
+        self.released.is_some()
+    }
+
     /// The current size of the index.
     pub(crate) fn size(&self) -> IndexSize {
+        if let Some(size) = self.released {
+            return size;
+        }
         IndexSize { live: self.groups.live(), turnover: self.groups.turnover(), ..self.size }
     }
 

@@ -152,6 +152,12 @@ impl View {
         Ok(at)
     }
 
+    /// Fails if a snapshot's installation has released this view's index. Call it after a read,
+    /// which may then have found its revision compacted although the cluster retains it.
+    pub fn check_index(&self) -> Result<(), ReadError> {
+        if self.core.index.read().is_released() { Err(ReadError::Installing) } else { Ok(()) }
+    }
+
     /// The stored `mvccpb.KeyValue` of a put.
     pub fn row(&self, at: RevKey) -> Result<Option<Bytes>, ReadError> {
         Ok(self.tables.reader().row(at)?)

@@ -213,6 +213,9 @@ impl Hub {
             return Stored::new(view, pin, change, prev_kv).map(Event::Stored);
         }
         let before = if prev_kv { previous(view, change) } else { None };
+        if prev_kv && before.is_none() && !change.creates() {
+            view.check_index()?;
+        }
         let row = before.map(|before| view.existing_row(before)).transpose()?;
         Ok(Event::Here(self.memory.hold(encode_event(change, row.as_ref()))))
     }

@@ -149,7 +149,7 @@ fn error(error: ReadError) -> ApplyError {
     match error {
         ReadError::Compacted => ApplyError::Compacted,
         ReadError::FutureRevision => ApplyError::FutureRevision,
-        ReadError::Damaged(damage) => panic!("{damage}"),
+        other => panic!("{other}"),
     }
 }
 

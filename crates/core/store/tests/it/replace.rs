@@ -11,7 +11,7 @@ use proto::etcdserverpb::{
 };
 use proto::membershippb::ClusterVersionSetRequest;
 use proto::raftpb::{ConfChange, ConfChangeType};
-use store::{ApplyError, OpenError, StoreOptions};
+use store::{ApplyError, OpenError, ReadError, RevKey, StoreOptions};
 
 use crate::member::Member;
 
@@ -120,4 +120,34 @@ fn an_older_state_is_refused() {
     assert!(matches!(refused, OpenError::Backwards { .. }), "{refused}");
     assert_eq!(old.revision(), Revision(4));
     old.apply(put("next", 7)).result.unwrap();
+}
+
+#[test]
+fn a_large_index_is_released_before_the_next_is_built() {
+    static OLD: std::sync::OnceLock<Arc<store::View>> = std::sync::OnceLock::new();
+    let join: store::Join = |one, other| {
+        assert!(OLD.get().is_none_or(|old| old.check_index().is_err()), "there are two indexes");
+        one();
+        other();
+    };
+    let options = StoreOptions { replaced_index_bytes_max: 0, join, ..StoreOptions::default() };
+    let (mut old, mut new) = (Member::new(options), Member::new(StoreOptions::default()));
+    for member in [&mut old, &mut new] {
+        common(member);
+        member.apply(put("kept", 0));
+    }
+    new.flush();
+    let shared = old.store().handle();
+    let (before, pin) = shared.view_with_pin();
+    OLD.set(Arc::clone(&before)).unwrap();
+    old.replace(&new).unwrap();
+
+    // The old view reports neither that keys are missing, nor an event without its previous value.
+    let count = |view: &store::View| view.count_keys((b"a", b"z"), Revision(4)).ok();
+    assert_eq!((count(&before), count(&shared.view())), (None, Some(2)));
+    let change = before.changes_from(RevKey::first_of(Revision(4))).next().unwrap().unwrap();
+    for pin in [None, Some(&pin)] {
+        let event = |prev_kv| shared.hub().event(&before, &change, prev_kv, pin);
+        assert!(matches!((event(true), event(false)), (Err(ReadError::Installing), Ok(_))));
+    }
 }

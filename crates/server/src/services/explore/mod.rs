@@ -125,7 +125,11 @@ async fn complete<J: Job>(
         let slice = move || {
             let (_reserved, view, began) = (reserved, store.view(), Instant::now());
             let mut resumed = began;
-            while !job.step(&view)? {
+            let step = |job: &mut J| {
+                let is_done = job.step(&view);
+                view.check_index().and(is_done)
+            };
+            while !step(&mut job)? {
                 if began.elapsed() >= SLICE_TIME {
                     return Ok((job, false));
                 }

@@ -20,11 +20,11 @@ pub(super) mod pause;
 mod ports;
 mod prefetch;
 pub(super) mod restore;
+mod thread;
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use base::{Clock, Moment, RequestIds};
 use net::Wakes;
@@ -44,6 +44,7 @@ use super::{Links, MemberConfig, Observer};
 use apply::Responder;
 use ports::Ports;
 use prefetch::Prefetcher;
+pub(super) use thread::Thread;
 
 /// The parts that the threads need.
 pub(super) struct Parts {
@@ -89,6 +90,7 @@ struct Context {
 /// Starts the threads. They exit after [`Input::Stop`] or after a fatal error.
 pub(super) fn spawn(
     parts: Parts,
+    apply_thread: Thread,
     ids: Arc<RequestIds>,
     links: &Arc<Links>,
 ) -> Result<Vec<JoinHandle<()>>, StartError> {
@@ -144,27 +146,22 @@ pub(super) fn spawn(
     let node = Node::new(node, started, ids, Box::new(shared))?.with_priority(config.priority);
     let core = Pump::new(node, member, exchange);
 
-    let start = |name, run: Run| {
-        start(name, run, context.clone()).map_err(|source| StartError::Directory {
-            path: config.dir.root().to_owned(),
-            action: "start the member's threads for",
-            source,
-        })
-    };
+    let thread = |name| Thread::start(name, &config.dir);
+    let start = |thread, run: Run| start(thread, run, context.clone());
     Ok(vec![
-        start("log", Box::new(move |context| log::run(log, context)))?,
-        start("apply", Box::new(move |context| apply::run(apply, responder, context)))?,
-        start("watch", Box::new(move |context| watch(watched.hub(), context)))?,
-        start("commit", Box::new(move |context| commit::run(commit, context)))?,
-        start("pump", Box::new(move |context| pump(core, ports, context)))?,
+        start(thread("log")?, Box::new(move |context| log::run(log, context))),
+        start(apply_thread, Box::new(move |context| apply::run(apply, responder, context))),
+        start(thread("watch")?, Box::new(move |context| watch(watched.hub(), context))),
+        start(thread("commit")?, Box::new(move |context| commit::run(commit, context))),
+        start(thread("pump")?, Box::new(move |context| pump(core, ports, context))),
     ])
 }
 
 /// The body of a thread.
 type Run = Box<dyn FnOnce(&Context) -> Result<(), Fatal> + Send>;
 
-/// Starts a thread whose failure stops the whole member.
-fn start(name: &str, run: Run, context: Context) -> io::Result<JoinHandle<()>> {
+/// Starts a thread's main loop, whose failure stops the whole member.
+fn start(thread: Thread, run: Run, context: Context) -> JoinHandle<()> {
     let body = move || {
         if let Err(error) = run(&context) {
             let Context { links, queues, .. } = &context;
@@ -181,7 +178,7 @@ fn start(name: &str, run: Run, context: Context) -> io::Result<JoinHandle<()>> {
             links.inbox.close();
         }
     };
-    thread::Builder::new().name(name.to_owned()).spawn(body)
+    thread.finish(body)
 }
 
 /// Publishes applied revisions to their watchers until the queue is closed.

@@ -144,7 +144,7 @@ fn read(shared: &Shared, call: &Call) -> Result<Outcome, String> {
     let refused = |error: ReadError| match error {
         ReadError::Compacted => Ok(Outcome::Failed(ApplyError::Compacted)),
         ReadError::FutureRevision => Ok(Outcome::Failed(ApplyError::FutureRevision)),
-        ReadError::Damaged(damage) => Err(damage.to_string()),
+        other => Err(other.to_string()),
     };
     match call {
         Call::Range(range) => match range_of(&view, range) {
