@@ -37,8 +37,8 @@ const START_AFTER: Duration = Duration::from_millis(500);
 const RELEASE: Duration = Duration::from_secs(31);
 /// How long the snapshot may take.
 const INSTALL_MAX: Duration = Duration::from_secs(60);
-/// Makes members take snapshots often. They retain 5,000 entries before each snapshot.
-const FLAGS: [&str; 1] = ["--snapshot-count=1000"];
+/// Makes members take snapshots often, and retain few entries for the size of this database.
+const FLAGS: [&str; 2] = ["--snapshot-count=1000", "--snapshot-catchup-entries=200"];
 
 /// The results of one round: latencies in milliseconds, without and during a snapshot transfer.
 struct Round {

@@ -32,6 +32,10 @@ const COMPACT_EVERY: u64 = 100;
 /// [`COMPACT_EVERY`] is reached. A hundred can take 150 MB.
 const EXCESS_FRACTION: usize = 16;
 
+/// A silent member may lag by `catchup_entries` for each this many bytes of the database. By
+/// default that is one entry for 3 KB, which take about as long to send as an entry takes to apply.
+const CATCHUP_DATABASE_BYTES: u64 = 16 << 20;
+
 /// The snapshots that this member is installing or sending.
 #[derive(Default)]
 pub(super) struct Snapshots {
@@ -117,11 +121,28 @@ impl Node {
             .filter(|_| self.leads() && !is_on(Mutant::SnapshotLoop))
     }
 
+    /// The index below which a snapshot is the faster way for a silent member to catch up.
+    fn horizon(&self, applied: LogIndex) -> LogIndex {
+        let factor = (self.state.database_bytes() / CATCHUP_DATABASE_BYTES).max(1);
+        let entries = self.config.catchup_entries.saturating_mul(factor);
+        LogIndex(applied.0.saturating_sub(entries).max(1))
+    }
+
+    /// The index after which members within the horizon need entries that only the WAL has.
+    fn silent_floor(&self) -> Option<LogIndex> {
+        let (log, floor) = (self.raft.log(), self.raft.floor());
+        let only_in_wal = self.horizon(log.applied()).next()..log.base().index;
+        // A new leader knows no `matched` of a member that has been silent since the election.
+        let needs = self.raft.tracker().members().map(|(_, it)| it.matched.max(floor));
+        needs.filter(|index| self.leads() && only_in_wal.contains(index)).min()
+    }
+
     pub(super) fn purge_files(&mut self) {
         // If the link is faster than the writes, less than the database size is written during the
         // transfer of a snapshot.
         let bytes_max = self.config.bounds.retained_wal_bytes + 2 * self.state.database_bytes();
-        let mut retained = self.needed_floor().map(|floor| (floor, bytes_max));
+        let floor = self.needed_floor().into_iter().chain(self.silent_floor()).min();
+        let mut retained = floor.map(|floor| (floor, bytes_max));
         if is_on(Mutant::RetainWalForever) && self.leads() {
             retained = Some((LogIndex(0), bytes_max));
         }
@@ -216,8 +237,7 @@ impl Node {
             let count = applied.0.saturating_sub(self.raft.log().base().index.0);
             keep = keep.min(count * share / 100);
         }
-        // Even a silent member may lag by `catchup_entries`, whether or not they fit into memory.
-        let horizon = LogIndex(applied.0.saturating_sub(self.config.catchup_entries).max(1));
+        let horizon = self.horizon(applied);
         let needed = self.raft.tracker().members().map(|(_, it)| it.matched.max(horizon));
         let floor = needed.chain(self.needed_floor()).min();
         self.snapshots.compacted_at = applied;

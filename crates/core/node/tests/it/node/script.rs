@@ -51,6 +51,7 @@ struct ScriptedState(Arc<Mutex<Facts>>, Arc<Lessor>);
 
 #[derive(Default)]
 struct Facts {
+    database_bytes: u64,
     version: Option<String>,
     expired: Vec<LeaseId>,
     /// The lease checkpoints that are due, as lease IDs with their remaining seconds.
@@ -60,7 +61,7 @@ struct Facts {
 
 impl State for ScriptedState {
     fn database_bytes(&self) -> u64 {
-        1_000
+        self.0.lock().database_bytes
     }
 
     fn auth_revision(&self) -> Option<u64> {
@@ -280,6 +281,7 @@ impl Runner {
             damage: None,
             now: Moment::default() + self.now,
         };
+        self.state.0.lock().database_bytes = args.number("database-bytes", 1_000)?;
         let config = NodeConfig {
             member: MemberId(1),
             attributes: Attributes { name: "one".into(), client_urls: Vec::new() },
@@ -291,6 +293,7 @@ impl Runner {
             catchup_entries: args.number("catchup", 5_000)?,
             bounds: ::node::Bounds {
                 unapplied_bytes: args.number("unapplied-bytes", 64 << 20)?.try_into()?,
+                purge_interval: Duration::from_millis(args.number("purge-ms", 30_000)?),
                 ..<_>::default()
             },
             commit_pace: CommitPace::default(),
