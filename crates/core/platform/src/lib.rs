@@ -32,8 +32,8 @@ use linux as system;
 use portable as system;
 pub use system::{
     BlockedSignals, drop_cached, interface_index, is_network_absent, limit_unsent,
-    lock_description, lock_memory, memory_file, minimize_timer_slack, open_descriptors, read_proc,
-    reserve, seek, thread_ids, unix_address, unlock_description,
+    lock_description, lock_memory, memory_file, minimize_timer_slack, open_descriptors, prefetch,
+    read_proc, reserve, seek, thread_ids, unix_address, unlock_description,
 };
 
 /// What [`seek`] looks for in a sparse file.

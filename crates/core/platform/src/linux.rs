@@ -65,6 +65,12 @@ pub fn drop_cached(file: &File, offset: u64, len: u64) -> io::Result<()> {
     Ok(posix_fadvise(file, signed(offset)?, signed(len)?, advice)?)
 }
 
+/// Asks the kernel to start reading this range into its cache.
+pub fn prefetch(file: &File, offset: u64, len: u64) -> io::Result<()> {
+    let advice = PosixFadviseAdvice::POSIX_FADV_WILLNEED;
+    Ok(posix_fadvise(file, signed(offset)?, signed(len)?, advice)?)
+}
+
 fn signed(offset: u64) -> io::Result<i64> {
     i64::try_from(offset).map_err(|_| io::ErrorKind::InvalidInput.into())
 }

@@ -31,6 +31,11 @@ pub fn seek(_file: &File, _offset: u64, _what: Seek) -> io::Result<Option<u64>> 
     Ok(None)
 }
 
+/// Fails with `Unsupported`. Scattered pages are read one at a time.
+pub fn prefetch(_file: &File, _offset: u64, _len: u64) -> io::Result<()> {
+    unsupported()
+}
+
 /// Fails with `Unsupported`. Later reads may come from the kernel's cache.
 pub fn drop_cached(_file: &File, _offset: u64, _len: u64) -> io::Result<()> {
     unsupported()

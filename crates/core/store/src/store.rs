@@ -245,6 +245,16 @@ impl Store {
     /// A large index is released first, so existing views fail [`View::check_index`], and the
     /// store is of no use after an error.
     pub fn replace(&mut self, view: bolt::View, now: Moment) -> Result<(), OpenError> {
+        self.replace_checked(view, now, || Ok(()))
+    }
+
+    /// Like [`Self::replace`], and calls `check` between loading the state and publishing it.
+    pub fn replace_checked(
+        &mut self,
+        view: bolt::View,
+        now: Moment,
+        check: impl FnOnce() -> Result<(), bolt::Error>,
+    ) -> Result<(), OpenError> {
         if self.shared.index_size().bytes() > self.options.replaced_index_bytes_max {
             // Events may need the index to find previous values.
             self.shared.hub.publish_backlog();
@@ -252,6 +262,7 @@ impl Store {
             drop(keys);
         }
         let loaded = Loaded::read(view, self.options.server_version, self.options.join)?;
+        check()?;
         let first = Arc::new(loaded.first_view());
         if first.revision() < self.view.revision() || loaded.applied.0 < self.applied.0 {
             return Err(OpenError::Backwards {

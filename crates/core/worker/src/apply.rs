@@ -32,7 +32,7 @@ use store::{
 use crate::Fatal;
 use crate::alarm::SpaceAlarm;
 use crate::exchange::{Exchange, FrozenState};
-use crate::install::{DataFiles, ReceivedError, put_in_place};
+use crate::install::{DataFiles, put_in_place};
 use crate::job::ApplyJob;
 use crate::old_members;
 use crate::sweep::{Sweep, SweepBounds};
@@ -407,8 +407,7 @@ impl ApplyWorker {
     /// is dropped and the commit worker has taken the new database from the exchange.
     fn install(&mut self, snapshot: &Snapshot, now: Moment) -> Result<ApplyReceipt, Fatal> {
         let index = raft::snapshot_position(snapshot).index;
-        let database = put_in_place(&self.files, index)?;
-        self.store.replace(database.view(), now).map_err(ReceivedError::from)?;
+        let database = put_in_place(&self.files, index, &mut self.store, now)?;
         old_members::correct_installed(&mut self.store, snapshot);
         self.exchange.put_installed(database);
         // Waiting physical compactions now depend on the row removal in the new state.

@@ -24,7 +24,7 @@ use crate::bootstrap::{FileOptions, Identity, StartError, directory};
 
 /// The database that a member starts with.
 pub(crate) enum Found {
-    /// The member's database, with the index of its last entry.
+    /// The member's database, with the index of its last entry. [`Found::load`] validates it.
     Existing(Box<Database>, LogIndex),
     /// There is no database yet; the log has all entries.
     Missing,
@@ -46,7 +46,7 @@ impl Found {
         let path = dir.database();
         let (mut replaces, mut damage) = (LogIndex(0), None);
         if is_nonempty_file(&**disk, &path)? {
-            match open_own(disk, dir, options) {
+            match open_own(disk, dir, options, snapshot) {
                 Ok((database, index)) if index >= snapshot => {
                     return Ok(Self::Existing(Box::new(database), index));
                 }
@@ -82,7 +82,14 @@ impl Found {
         now: Moment,
     ) -> Result<Option<Store>, StartError> {
         let loaded = self.view().map(|view| Store::open(view, options.clone(), now));
-        match loaded.transpose().map_err(StartError::from) {
+        let mut loaded = loaded.transpose().map_err(StartError::from);
+        // Also after a failure, because a damaged tree would be its cause.
+        if let Self::Existing(database, _) = self
+            && let Err(error) = database.validate()
+        {
+            loaded = Err(error.into());
+        }
+        match loaded {
             Err(error) if error.is_damage() && matches!(self, Self::Existing(..)) => {
                 *self = Self::Damaged(Box::new(error));
                 Ok(None)
@@ -157,10 +164,16 @@ fn open_own(
     disk: &Arc<dyn Disk>,
     dir: &DataDir,
     options: &FileOptions,
+    snapshot: LogIndex,
 ) -> Result<(Database, LogIndex), StartError> {
-    let database = Database::open_with_sums(disk, &dir.database(), dir.sums(), options.database)?;
-    let index = Store::consistent_index(&database.view())?;
-    Ok((database, index))
+    let mut database =
+        Database::open_unvalidated(disk, &dir.database(), dir.sums(), options.database)?;
+    let index = Store::consistent_index(&database.view());
+    if !index.as_ref().is_ok_and(|index| *index >= snapshot) {
+        // This database will not be loaded. If damage is the reason, a repair can help.
+        database.validate()?;
+    }
+    Ok((database, index?))
 }
 
 /// Whether the file exists and is not empty. An interrupted creation leaves an empty file.

@@ -19,7 +19,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use base::LogIndex;
+use base::{LogIndex, Moment};
 use storage::bolt::{self, Database, Seal};
 use storage::datadir::DataDir;
 use storage::disk::Disk;
@@ -101,8 +101,13 @@ pub fn verify_received(
 }
 
 /// Durably renames the database received with the snapshot at `index` to the member's database
-/// file, and opens it.
-pub(crate) fn put_in_place(files: &DataFiles, index: LogIndex) -> Result<Database, ReceivedError> {
+/// file, and loads it into `store`.
+pub(crate) fn put_in_place(
+    files: &DataFiles,
+    index: LogIndex,
+    store: &mut Store,
+    now: Moment,
+) -> Result<Database, ReceivedError> {
     let (received, path) = (files.dir.received(index), files.dir.database());
     let failed = |path, action, source| ReceivedError::Move { path, action, source };
     let renamed = files.disk.rename(&received, &path);
@@ -112,10 +117,16 @@ pub(crate) fn put_in_place(files: &DataFiles, index: LogIndex) -> Result<Databas
     let sums = files.dir.sums();
     let forgotten = files.dir.forget_sums(&*files.disk);
     forgotten.map_err(|source| failed(sums.clone(), "remove", source))?;
-    let mut database = Database::open_with_sums(&files.disk, &path, sums, files.database)?;
+    let mut database = Database::open_unvalidated(&files.disk, &path, sums, files.database)?;
     database.set_seal(Some(Seal::RECEIVED));
-    // Saves the checksums now: in an idle cluster the next commit may be far away.
-    database.write_again()?;
     let found = Store::consistent_index(&database.view())?;
-    if found == index { Ok(database) } else { Err(ReceivedError::Index { found, expected: index }) }
+    if found != index {
+        return Err(ReceivedError::Index { found, expected: index });
+    }
+    store.replace_checked(database.view(), now, || {
+        database.validate()?;
+        // Saves the checksums now: in an idle cluster the next commit may be far away.
+        database.write_again()
+    })?;
+    Ok(database)
 }

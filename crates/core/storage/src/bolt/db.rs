@@ -16,11 +16,12 @@ use super::batch::Batch;
 use super::error::Error;
 use super::freelist::{Free, Reclaim};
 use super::journal::{Journal, PageSums, Stamp};
+use super::leaves::Leaves;
 use super::meta::{self, Meta, Seal, Txid};
-use super::open::{choose, create, first_view, known_sums, lock, unreached};
+use super::open::{choose, create, first_view, known_sums, lock, validate};
 use super::page::{Page, PageId};
 use super::pager::Pager;
-use super::reach::{self, Root};
+use super::reach::Root;
 use super::run::{Change, Op};
 use super::shrink::Shrink;
 use super::sums::sum;
@@ -91,6 +92,8 @@ pub struct Database {
     pub(super) stamp: Option<Stamp>,
     /// The first page and length of a freelist written by bbolt. The first commit frees it.
     freelist: Option<(PageId, u64)>,
+    /// Whether [`Self::validate`] has succeeded. Until then, the free pages are unknown.
+    is_validated: bool,
     sync: bool,
     /// Whether this process has written or rewritten the newest meta page.
     is_meta_rewritten: bool,
@@ -115,13 +118,26 @@ impl Database {
     /// Opens the database, creating it if missing. Walks every tree to detect structural damage
     /// early and to find the free pages.
     pub fn open(disk: &dyn Disk, path: &Path, options: Options) -> Result<Self, Error> {
-        Self::open_with(disk, path, options, None)
+        let mut database = Self::open_with(disk, path, options, None)?;
+        database.validate().map(|()| database)
     }
 
     /// Opens a long-lived database with page checksums, which are stored in the file at `sums` by
     /// [`Self::write_again`] and by commits. Stored checksums that do not belong to the opened
     /// state are ignored.
     pub fn open_with_sums(
+        disk: &Arc<dyn Disk>,
+        path: &Path,
+        sums: PathBuf,
+        options: Options,
+    ) -> Result<Self, Error> {
+        let mut database = Self::open_unvalidated(disk, path, sums, options)?;
+        database.validate().map(|()| database)
+    }
+
+    /// Like [`Self::open_with_sums`], for a caller that reads most rows anyway. It must then call
+    /// [`Self::validate`], before it writes or relies on what it has read.
+    pub fn open_unvalidated(
         disk: &Arc<dyn Disk>,
         path: &Path,
         sums: PathBuf,
@@ -167,22 +183,21 @@ impl Database {
             stamp = known.as_ref().map(|known| known.stamp);
             pager.sums = Some(known.map(|known| known.sums).unwrap_or_default());
         }
+        *pager.leaves.get_mut() = Some(Leaves::default());
         let pager = Arc::new(pager);
-        let reached = reach::walk(&pager, &meta)?;
-        let free = unreached(&reached.pages, meta.high_water);
-        free.runs().for_each(|(id, pages)| pager.forget_sums(PageId(id), pages));
-        let view = first_view(&pager, meta, &reached)?;
+        let view = first_view(Arc::clone(&pager), meta)?;
         Ok(Self {
             pager,
             view,
             slot: chosen.slot,
             other_end: chosen.other.as_ref().map_or(0, |meta| meta.high_water),
             len,
-            free,
+            free: Free::default(),
             reclaim: Reclaim::default(),
             journal,
             stamp,
-            freelist: reached.freelist,
+            freelist: None,
+            is_validated: false,
             sync: options.sync,
             is_meta_rewritten: !options.sync,
             damaged: chosen.other.err(),
@@ -191,6 +206,17 @@ impl Database {
             unmovable: 0,
             scrubbed: 0,
         })
+    }
+
+    /// Walks every tree, but reads only the leaves that have not been read since the file was
+    /// opened. Does nothing after its first success.
+    pub fn validate(&mut self) -> Result<(), Error> {
+        if !self.is_validated {
+            let leaves = self.pager.leaves.lock().take().unwrap_or_default();
+            let (free, reached) = validate(&self.view, &leaves)?;
+            (self.free, self.freelist, self.is_validated) = (free, reached.freelist, true);
+        }
+        Ok(())
     }
 
     /// The seal in the newest meta page.
@@ -234,6 +260,7 @@ impl Database {
 
     /// Rewrites and syncs the newest meta page, storing `root_sum` in it unless that is 0.
     fn rewrite_meta(&mut self, root_sum: u32) -> Result<(), Error> {
+        assert!(self.is_validated, "a database is validated before it is written");
         let slot = PageId(self.slot);
         self.poison_on_error(|Self { pager, .. }| {
             let (mut page, offset) = (vec![0; pager.page_size], slot.offset(pager.page_size));
@@ -317,6 +344,7 @@ impl Database {
         if let Some(first) = &self.poisoned {
             return Err(Error::Poisoned { file: self.pager.path.clone(), first: first.clone() });
         }
+        assert!(self.is_validated, "a database is validated before it is written");
         self.release_unreachable();
         let old = *self.view.meta();
         let mut writer = Writer::new(&self.pager, &mut self.free, &mut self.len, old.high_water);

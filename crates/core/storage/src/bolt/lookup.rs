@@ -17,6 +17,7 @@ use bytes::Bytes;
 
 use super::error::Error;
 use super::page::{DEPTH_MAX, Elements, Page, PageId, child_at, compare};
+use super::pager::GAP_PAGES_MAX;
 use super::pager::Pager;
 use super::view::View;
 
@@ -52,7 +53,9 @@ struct Ahead {
 impl Ahead {
     /// Reads the leading pages of `ids` that are close enough for one read, if there are several.
     fn read(&mut self, pager: &Pager, ids: &[PageId]) -> Result<(), Error> {
-        let [first, .., last] = ids[..pager.readable_at_once(ids)] else { return Ok(()) };
+        let [first, .., last] = ids[..pager.readable_at_once(ids, GAP_PAGES_MAX)] else {
+            return Ok(());
+        };
         self.ids = 0..0;
         pager.read_span(first, last, &mut self.buffer)?;
         self.ids = first.0..last.0 + 1;

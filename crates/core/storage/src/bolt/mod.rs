@@ -33,6 +33,7 @@ mod error;
 mod freelist;
 mod image;
 mod journal;
+mod leaves;
 mod lookup;
 mod meta;
 mod open;

@@ -9,6 +9,7 @@ use super::db::Options;
 use super::error::Error;
 use super::freelist::Free;
 use super::journal::{self, Stamp};
+use super::leaves::Leaves;
 use super::meta::{self, Meta, PAGE_SIZE_MAX, PAGE_SIZE_MIN, Txid};
 use super::page::{Builder, FIRST, Kind, PageId};
 use super::pager::Pager;
@@ -70,13 +71,19 @@ pub(super) fn known_sums(
     }))
 }
 
-pub(super) fn first_view(
-    pager: &Arc<Pager>,
-    meta: Meta,
-    reached: &reach::Reached,
-) -> Result<View, Error> {
+/// Creates the view of an opened state, in which all pages count as in use.
+pub(super) fn first_view(pager: Arc<Pager>, meta: Meta) -> Result<View, Error> {
     let root = pager.page(meta.root, meta.high_water)?;
-    Ok(View::new(Arc::clone(pager), meta, reached.pages.count() + FIRST, root))
+    Ok(View::new(pager, meta, meta.high_water, root))
+}
+
+/// Validates all pages of a first view except `leaves`. Returns the free pages and the used ones.
+pub(super) fn validate(view: &View, leaves: &Leaves) -> Result<(Free, reach::Reached), Error> {
+    let reached = reach::walk(view.pager(), view.meta(), leaves)?;
+    let free = unreached(&reached.pages, view.meta().high_water);
+    free.runs().for_each(|(id, pages)| view.pager().forget_sums(PageId(id), pages));
+    view.set_live_pages(reached.pages.count() + FIRST);
+    Ok((free, reached))
 }
 
 impl View {
@@ -95,18 +102,16 @@ impl View {
         cache_bytes: usize,
     ) -> Result<Self, Error> {
         let (pager, meta) = open_to_read(disk, path, of, cache_bytes)?;
-        let reached = reach::walk(&pager, &meta)?;
-        let free = unreached(&reached.pages, meta.high_water);
-        free.runs().for_each(|(id, pages)| pager.forget_sums(PageId(id), pages));
-        first_view(&pager, meta, &reached)
+        let view = first_view(pager, meta)?;
+        validate(&view, &Leaves::default())?;
+        Ok(view)
     }
 
     /// Like [`Self::open`], but skips the full validation, for reading a few rows. Damage is
     /// detected only in the pages that are read, and all pages count as in use.
     pub fn glance(disk: &dyn Disk, path: &Path, cache_bytes: usize) -> Result<Self, Error> {
         let (pager, meta) = open_to_read(disk, path, path, cache_bytes)?;
-        let root = pager.page(meta.root, meta.high_water)?;
-        Ok(Self::new(pager, meta, meta.high_water, root))
+        first_view(pager, meta)
     }
 
     /// The damage found in one of the two meta pages when the database was opened read-only. The
@@ -138,7 +143,7 @@ fn open_to_read(
 }
 
 /// Collects the pages below the high-water mark that are not in `pages`.
-pub(super) fn unreached(pages: &reach::PageSet, high_water: u64) -> Free {
+fn unreached(pages: &reach::PageSet, high_water: u64) -> Free {
     let mut free = Free::default();
     let mut start = FIRST;
     for id in FIRST..=high_water {

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 
 use super::cache::Cache;
 use super::error::Error;
+use super::leaves::Leaves;
 use super::meta::{Seal, Txid};
 use super::page::{FLAG_FREELIST, Fault, HEADER, Header, Page, PageId};
 use super::sums::{Sums, sum};
@@ -33,6 +34,8 @@ pub(super) struct Pager {
     pub(super) damaged_meta: Option<String>,
     /// The seal that commits write.
     pub(super) seal: Mutex<Option<Seal>>,
+    /// The leaves that have been read, until [`super::Database::validate`] takes them.
+    pub(super) leaves: Mutex<Option<Leaves>>,
     /// Live views by txid.
     pins: Mutex<BTreeMap<Txid, Pin>>,
     /// Whether a shrink of the file has been requested and is not finished.
@@ -78,6 +81,7 @@ impl Pager {
             sums: None,
             damaged_meta: None,
             seal: Mutex::default(),
+            leaves: Mutex::default(),
             pins: Mutex::default(),
             shrinks: AtomicBool::new(false),
             shrink_backlog: AtomicU64::new(0),
@@ -136,6 +140,11 @@ impl Pager {
     fn parse(&self, id: PageId, bytes: Bytes, high_water: u64) -> Result<Page, Error> {
         let page = Page::parse(bytes, high_water)
             .map_err(|fault| self.corrupt(id.offset(self.page_size), fault))?;
+        if let Some(leaves) = &mut *self.leaves.lock() {
+            self.check_or_record(id, page.bytes())?;
+            leaves.note(id, page.bytes().len() / self.page_size, page.elements());
+            return Ok(page);
+        }
         self.check(id, page.bytes())?;
         Ok(page)
     }
@@ -225,8 +234,14 @@ impl Pager {
     ) -> Result<(), Error> {
         let mut space = Vec::new();
         let mut rest = ids;
+        let mut unannounced = ids;
         while let Some(&first) = rest.first() {
-            let count = self.readable_at_once(rest);
+            if rest.len() <= unannounced.len() {
+                let (announced, later) = rest.split_at(rest.len().min(ANNOUNCED_PAGES_MAX));
+                self.announce(announced, 1);
+                unannounced = later;
+            }
+            let count = self.readable_at_once(rest, GAP_PAGES_MAX);
             let (group, next) = rest.split_at(count);
             let last = group.last().copied().unwrap_or(first);
             let buffer = self.read_span(first, last, &mut space)?;
@@ -265,14 +280,24 @@ impl Pager {
         Ok(buffer)
     }
 
-    /// How many leading pages of `ids` are ascending and close enough to fetch with one read.
-    pub(super) fn readable_at_once(&self, ids: &[PageId]) -> usize {
+    /// Lets the disk fetch the scattered pages among `ids` in parallel, assuming that each spans
+    /// `pages` pages. The kernel's own read-ahead is better for long sequences.
+    pub(super) fn announce(&self, ids: &[PageId], pages: u64) {
+        for run in ids.chunk_by(|one, next| next.0.wrapping_sub(one.0) <= pages) {
+            let bytes = (run[run.len() - 1].0 - run[0].0 + pages) * self.page_size as u64;
+            if bytes < READ_BYTES_MAX as u64 {
+                self.file.prefetch(run[0].offset(self.page_size), bytes);
+            }
+        }
+    }
+
+    /// How many leading pages of `ids` ascend in steps of at most `step_max`, and fit one read.
+    pub(super) fn readable_at_once(&self, ids: &[PageId], step_max: u64) -> usize {
         let span_max = (READ_BYTES_MAX / self.page_size) as u64;
         let Some(first) = ids.first() else { return 0 };
         let mut previous = first.0;
         let fits = |id: &&PageId| {
-            let near =
-                id.0 >= previous && id.0 - previous <= GAP_PAGES_MAX && id.0 - first.0 < span_max;
+            let near = id.0 >= previous && id.0 - previous <= step_max && id.0 - first.0 < span_max;
             previous = id.0;
             near
         };
@@ -349,4 +374,6 @@ impl Pager {
 /// The most bytes that one call reads when it combines several pages.
 pub(super) const READ_BYTES_MAX: usize = 256 << 10;
 /// The longest gap between two wanted pages that a combined read covers instead of skipping.
-const GAP_PAGES_MAX: u64 = 8;
+pub(super) const GAP_PAGES_MAX: u64 = 8;
+/// The most pages that a walk announces to the disk at once.
+const ANNOUNCED_PAGES_MAX: usize = 256;

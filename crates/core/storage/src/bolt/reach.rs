@@ -1,11 +1,13 @@
 //! Finds and validates every page that is reachable from a meta page.
 //!
 //! The walk visits all trees together, level by level, and each level in file order. Opening a
-//! large database therefore takes only a few nearly sequential passes.
+//! large database therefore takes only a few nearly sequential passes. Leaves that a reader has
+//! already validated are not read again.
 
 use bytes::Bytes;
 
 use super::error::Error;
+use super::leaves::Leaves;
 use super::meta::Meta;
 use super::page::{BUCKET, Elements, FIRST, Fault, Kind, Page, PageId, parse_freelist, u64_at};
 use super::pager::Pager;
@@ -51,19 +53,27 @@ pub(super) struct Reached {
 }
 
 /// Validates all pages that are reachable from `meta` and returns them.
-pub(super) fn walk(pager: &Pager, meta: &Meta) -> Result<Reached, Error> {
+pub(super) fn walk(pager: &Pager, meta: &Meta, leaves: &Leaves) -> Result<Reached, Error> {
     let mut reached = Reached { pages: PageSet::new(meta.high_water), freelist: None };
     let mut level = vec![meta.root];
     // The loop terminates because `mark` rejects a page that is visited twice.
     while !level.is_empty() {
         level.sort_unstable();
-        let mut next = Vec::new();
+        let (mut next, mut found) = (Vec::new(), Vec::new());
         pager.for_each(&level, meta.high_water, |id, bytes| {
             let offset = id.offset(pager.page_size);
             mark(&mut reached.pages, id, (bytes.len() / pager.page_size) as u64)
                 .and_then(|()| Elements::parse(bytes, meta.high_water))
-                .and_then(|elements| children(elements, meta.high_water, &mut next, 0))
-                .map_err(|fault| pager.corrupt(offset, fault))
+                .and_then(|elements| children(elements, meta.high_water, &mut found, 0))
+                .map_err(|fault| pager.corrupt(offset, fault))?;
+            for child in found.drain(..) {
+                match leaves.span(child) {
+                    Some(pages) => mark(&mut reached.pages, child, pages)
+                        .map_err(|fault| pager.corrupt(child.offset(pager.page_size), fault))?,
+                    None => next.push(child),
+                }
+            }
+            Ok(())
         })?;
         level = next;
     }

@@ -13,6 +13,9 @@ use super::view::View;
 /// long scan does not evict the pages of other readers.
 const CACHED_READS: u32 = 4;
 
+/// After this many cache misses, a scan announces the remaining children of each branch.
+const UNANNOUNCED_READS: u32 = 16;
+
 /// A key and a value, borrowed from a scan.
 pub type LentRow<'a> = (&'a [u8], &'a [u8]);
 
@@ -28,6 +31,8 @@ pub struct Scan {
     start: Start,
     /// The number of cache misses so far, which decides how far to read ahead.
     reads: u32,
+    /// The number of pages that the last leaf spans. The next ones are probably alike.
+    leaf_pages: u64,
     /// The reusable buffer for read-ahead.
     buffer: Vec<u8>,
 }
@@ -49,6 +54,14 @@ struct Frame {
     index: usize,
     /// Children of this page that were read ahead, ascending.
     ahead: VecDeque<Page>,
+    /// Whether the disk has been asked to fetch the children.
+    is_announced: bool,
+}
+
+impl Frame {
+    fn new(page: Page) -> Self {
+        Self { page, index: 0, ahead: VecDeque::new(), is_announced: false }
+    }
 }
 
 impl Scan {
@@ -57,13 +70,13 @@ impl Scan {
         let mut frames = Vec::new();
         let start = match first {
             Ok(Some(page)) => {
-                frames.push(Frame { page, index: 0, ahead: VecDeque::new() });
+                frames.push(Frame::new(page));
                 Start::Before { from: Bytes::copy_from_slice(from) }
             }
             Ok(None) => Start::Running,
             Err(error) => Start::Failed(error),
         };
-        Self { view, frames, start, reads: 0, buffer: Vec::new() }
+        Self { view, frames, start, reads: 0, leaf_pages: 1, buffer: Vec::new() }
     }
 
     /// Returns the next row, borrowed until the next call.
@@ -130,6 +143,8 @@ impl Scan {
         while let Some(frame) = self.frames.last_mut() {
             let elements = frame.page.elements();
             if frame.page.is_leaf() {
+                self.leaf_pages =
+                    frame.page.bytes().len().div_ceil(self.view.pager().page_size) as u64;
                 frame.index = from.map_or(0, |key| elements.search(key).unwrap_or_else(|at| at));
                 return Ok(());
             }
@@ -140,7 +155,7 @@ impl Scan {
                 return Err(self.view.pager().malformed_tree(self.frames[0].page.id()));
             }
             let page = self.child()?;
-            self.frames.push(Frame { page, index: 0, ahead: VecDeque::new() });
+            self.frames.push(Frame::new(page));
         }
         Ok(())
     }
@@ -165,11 +180,12 @@ impl Scan {
             return self.view.page(id);
         }
         let count_max = (READ_BYTES_MAX / pager.page_size) >> (8u32.saturating_sub(self.reads));
-        let ids: Vec<PageId> = (frame.index..frame.page.len())
-            .take(count_max.max(1))
-            .map(|index| frame.page.child(index))
-            .collect();
-        frame.ahead = read_ahead(&self.view, &ids, &mut self.buffer)?;
+        let children = (frame.index..frame.page.len()).map(|index| frame.page.child(index));
+        if self.reads > UNANNOUNCED_READS && !std::mem::replace(&mut frame.is_announced, true) {
+            pager.announce(&Vec::from_iter(children.clone()), self.leaf_pages);
+        }
+        let ids = Vec::from_iter(children.take(count_max.max(1)));
+        frame.ahead = read_ahead(&self.view, &ids, self.leaf_pages, &mut self.buffer)?;
         match frame.ahead.pop_front() {
             Some(page) => Ok(page),
             None => pager.read_page(id, self.view.meta().high_water),
@@ -193,15 +209,23 @@ impl Scan {
     }
 }
 
-/// Reads the leading pages of `ids` that one read covers. Pages in the gaps are not parsed, because
-/// the writer may be changing them. A damaged page is reported when the scan reaches it.
-fn read_ahead(view: &View, ids: &[PageId], space: &mut Vec<u8>) -> Result<VecDeque<Page>, Error> {
+/// Reads the leading pages of `ids` that are adjacent if each spans `leaf_pages` pages. Pages in
+/// gaps are not parsed, because the writer may be changing them. A damaged page is reported when
+/// the scan reaches it.
+fn read_ahead(
+    view: &View,
+    ids: &[PageId],
+    leaf_pages: u64,
+    space: &mut Vec<u8>,
+) -> Result<VecDeque<Page>, Error> {
     let pager = view.pager();
     let high_water = view.meta().high_water;
-    let ids = &ids[..pager.readable_at_once(ids)];
+    let ids = &ids[..pager.readable_at_once(ids, leaf_pages)];
     let mut pages = VecDeque::with_capacity(ids.len());
-    let (Some(first), Some(last)) = (ids.first(), ids.last()) else { return Ok(pages) };
-    let buffer = pager.read_span(*first, *last, space)?;
+    let [first, .., last] = ids else { return Ok(pages) };
+    // The end of a long last leaf is unknown, so that leaf is left for the next read.
+    let end = PageId(first.0.max(last.0 - u64::from(leaf_pages > 1)));
+    let buffer = pager.read_span(*first, end, space)?;
     for id in ids {
         let at = (id.0 - first.0) as usize * pager.page_size;
         match pager.parse_buffered(*id, &buffer[at..], high_water) {

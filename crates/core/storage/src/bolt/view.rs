@@ -1,7 +1,7 @@
 //! The database as of one commit.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
@@ -23,7 +23,7 @@ struct Pinned {
     pager: Arc<Pager>,
     meta: Meta,
     /// The number of pages that this state uses, including the meta pages.
-    live_pages: u64,
+    live_pages: AtomicU64,
     /// The root page of the top tree, which lists the buckets.
     root: Page,
 }
@@ -44,7 +44,7 @@ impl View {
     /// Creates a view and pins the pages of its state.
     pub(super) fn new(pager: Arc<Pager>, meta: Meta, live_pages: u64, root: Page) -> Self {
         pager.pin(meta.txid, meta.high_water);
-        Self(Arc::new(Pinned { pager, meta, live_pages, root }))
+        Self(Arc::new(Pinned { pager, meta, live_pages: live_pages.into(), root }))
     }
 
     /// The seal that was passed to [`super::Database::set_seal`].
@@ -120,7 +120,7 @@ impl View {
 
     /// The total size of the pages that this state uses.
     pub fn in_use_bytes(&self) -> u64 {
-        self.0.live_pages * self.0.pager.page_size as u64
+        self.live_pages() * self.0.pager.page_size as u64
     }
 
     /// The memory used by the page cache, which all views share.
@@ -215,6 +215,11 @@ impl View {
     }
 
     pub(super) fn live_pages(&self) -> u64 {
-        self.0.live_pages
+        self.0.live_pages.load(Ordering::Relaxed)
+    }
+
+    /// Corrects the count of an opened state once its trees have been walked.
+    pub(super) fn set_live_pages(&self, pages: u64) {
+        self.0.live_pages.store(pages, Ordering::Relaxed);
     }
 }

@@ -120,6 +120,8 @@ pub trait File: Send + Sync {
     /// Asks the kernel to drop the synced part of this range from its cache, so that the next read
     /// comes from the disk. The kernel may ignore the request.
     fn forget(&self, _offset: u64, _len: u64) {}
+    /// Asks the kernel to start reading this range into its cache. It may ignore the request.
+    fn prefetch(&self, _offset: u64, _len: u64) {}
     /// Takes the lock, or fails with `WouldBlock` if it is held. Dropping the last `Arc` unlocks.
     fn try_lock(&self, lock: Lock) -> io::Result<()>;
 }

@@ -150,6 +150,10 @@ impl File for RealFile {
         let _refused = platform::drop_cached(&self.0, offset, len);
     }
 
+    fn prefetch(&self, offset: u64, len: u64) {
+        let _refused = platform::prefetch(&self.0, offset, len);
+    }
+
     fn try_lock(&self, lock: Lock) -> io::Result<()> {
         match lock {
             Lock::Ofd => lock_or_flock(&self.0, false, lock_description),

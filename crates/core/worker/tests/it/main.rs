@@ -12,6 +12,7 @@ mod durable;
 mod judge;
 mod lives;
 mod oracle;
+mod passes;
 mod received;
 mod space;
 mod untouched;

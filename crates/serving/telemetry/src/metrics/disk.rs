@@ -231,6 +231,10 @@ impl File for MeasuredFile {
         self.inner.forget(offset, len);
     }
 
+    fn prefetch(&self, offset: u64, len: u64) {
+        self.inner.prefetch(offset, len);
+    }
+
     fn try_lock(&self, lock: Lock) -> io::Result<()> {
         self.inner.try_lock(lock)
     }

@@ -39,7 +39,8 @@ fn a_flipped_bit_in_a_page_header_never_gives_wrong_data() {
     let reached: Vec<u64> = {
         let database = open(&disk, 4096).unwrap();
         let view = database.view();
-        let pages = super::super::reach::walk(&database.pager, view.meta()).unwrap().pages;
+        let pages =
+            super::super::reach::walk(&database.pager, view.meta(), &<_>::default()).unwrap().pages;
         (2..view.meta().high_water).filter(|id| pages.contains(*id)).collect()
     };
     let bytes = disk.read(DB.as_ref()).unwrap();
