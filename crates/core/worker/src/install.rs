@@ -77,11 +77,12 @@ pub enum ReceivedError {
 const VERIFY_CACHE_BYTES: usize = 4 << 20;
 
 /// Verifies that the received database at `path` is undamaged, matches the snapshot at `index`, and
-/// can be served by a server of `server_version`. This reads the whole file. Call it before
+/// can be served by a server of `server_version`. `incoming` has seen its bytes. Call it before
 /// renaming the file and sending [`node::Input::SnapshotReceived`], which cannot be undone.
 pub fn verify_received(
     files: &DataFiles,
     path: &Path,
+    incoming: bolt::Incoming,
     index: LogIndex,
     server_version: (u64, u64),
 ) -> Result<(), ReceivedError> {
@@ -92,7 +93,7 @@ pub fn verify_received(
         Err(error) => return Err(failed("find", error)),
     }
     let options = bolt::Options { cache_bytes: VERIFY_CACHE_BYTES, ..files.database };
-    let mut database = Database::open(&*files.disk, path, options)?;
+    let mut database = incoming.open(&*files.disk, path, options)?;
     let found = Store::inspect(&database.view(), server_version)?;
     // Without a seal, a crash during the installation would look like an offline change.
     database.set_seal(Some(Seal::RECEIVED));

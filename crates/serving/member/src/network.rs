@@ -55,15 +55,7 @@ const PIECES_MAX: usize = 4;
 
 /// A received snapshot is synced after this many bytes. A single sync at the end would block the
 /// write-ahead logs on the same disk until the whole database is written.
-const UNSYNCED_MAX: u64 = 1 << 20;
-
-/// The minimum time for receiving [`UNSYNCED_MAX`] bytes, which limits a transfer to 200 MiB/s. A
-/// faster transfer would take CPU and memory from the requests that the leader is serving.
-const UNSYNCED_MIN_TIME: Duration = Duration::from_millis(5);
-
-/// After each sync, the writer pauses for as long as the sync took, up to this limit, so that
-/// write-ahead logs on the same disk can make progress.
-const SYNC_PAUSE_MAX: Duration = Duration::from_millis(20);
+const UNSYNCED_MAX: u64 = 8 << 20;
 
 /// The settings for connections to other members.
 #[derive(Clone)]
@@ -329,11 +321,13 @@ fn write(
     let saved = match fill(disk, &path, arriving) {
         // This snapshot was already received. Keep the earlier file, as etcd does, and do not open
         // it, because it may be about to be installed.
-        Ok(true) if disk.exists(&received).map_err(describe)? => Ok(false),
-        Ok(true) => worker::verify_received(files, &path, index, SERVER_VERSION)
-            .map(|()| true)
-            .map_err(|error| error.to_string()),
-        Ok(false) => Err("the sender disconnected before the snapshot was complete".to_owned()),
+        Ok(Some(_)) if disk.exists(&received).map_err(describe)? => Ok(false),
+        Ok(Some(incoming)) => {
+            worker::verify_received(files, &path, incoming, index, SERVER_VERSION)
+                .map(|()| true)
+                .map_err(|error| error.to_string())
+        }
+        Ok(None) => Err("the sender disconnected before the snapshot was complete".to_owned()),
         Err(error) => Err(describe(error)),
     };
     match saved {
@@ -349,30 +343,37 @@ fn write(
     }
 }
 
-/// Writes the chunks to a file and syncs it. Returns false if the sender disconnects early.
-fn fill(disk: &dyn Disk, path: &Path, mut arriving: mpsc::Receiver<Piece>) -> io::Result<bool> {
-    let file = disk.open(path, Open::Truncate)?;
-    let (mut offset, mut synced, mut begun) = (0, 0, Instant::now());
-    loop {
-        match arriving.blocking_recv() {
-            Some(Piece::Data(bytes)) => {
-                file.write_all_at(&bytes, offset)?;
-                offset += bytes.len() as u64;
-                if offset - synced >= UNSYNCED_MAX {
-                    let written = Instant::now();
-                    file.sync_data()?;
-                    let pause = written.elapsed().min(SYNC_PAUSE_MAX);
-                    let rest = UNSYNCED_MIN_TIME.saturating_sub(begun.elapsed());
-                    std::thread::sleep(pause.max(rest));
-                    (synced, begun) = (offset, Instant::now());
-                }
+/// Writes the chunks to a file and syncs it. Returns `None` if the sender disconnects early.
+fn fill(
+    disk: &dyn Disk,
+    path: &Path,
+    mut arriving: mpsc::Receiver<Piece>,
+) -> io::Result<Option<bolt::Incoming>> {
+    let file = &*disk.open(path, Open::Truncate)?;
+    std::thread::scope(|scope| {
+        // The link stays busy during a sync. It waits only if the next sync is already due.
+        let (sync, due) = std::sync::mpsc::sync_channel(0);
+        let syncs = std::thread::Builder::new()
+            .name("snapshot-sync".into())
+            .spawn_scoped(scope, move || due.iter().try_for_each(|()| file.sync_data()))?;
+        let (mut offset, mut synced, mut incoming) = (0, 0, bolt::Incoming::default());
+        loop {
+            let Some(piece) = arriving.blocking_recv() else { return Ok(None) };
+            let Piece::Data(bytes) = piece else { break };
+            file.write_all_at(&bytes, offset)?;
+            incoming.push(&bytes);
+            offset += bytes.len() as u64;
+            if offset - synced >= UNSYNCED_MAX {
+                // Sending fails only after a failed sync, whose error is returned below.
+                let Ok(()) = sync.send(()) else { break };
+                synced = offset;
             }
-            Some(Piece::End) => break,
-            None => return Ok(false),
         }
-    }
-    file.sync_data()?;
-    Ok(true)
+        drop(sync);
+        syncs.join().expect("a sync does not panic")?;
+        file.sync_data()?;
+        Ok(Some(incoming))
+    })
 }
 
 /// Reads the pages of a database view for an outgoing snapshot.
@@ -454,6 +455,19 @@ mod tests {
         assert!(received.reserve(0), "heartbeats still pass");
         (0..128).for_each(|_| received.taken(&message));
         assert!(received.reserve(2 * MESSAGES_BYTES_MAX), "an empty queue takes any size");
+    }
+
+    #[test]
+    fn each_failed_sync_fails_a_snapshot() {
+        let fails = |successes: &u64| {
+            let (disk, (pieces, arriving)) = (storage::disk::SimDisk::new(1), mpsc::channel(17));
+            let data = Bytes::from(vec![0; UNSYNCED_MAX as usize / 8]);
+            let all = (0..16).map(|_| Piece::Data(data.clone())).chain([Piece::End]);
+            all.for_each(|piece| pieces.try_send(piece).unwrap());
+            disk.fail_sync_after(*successes);
+            fill(&disk, Path::new("/tmp1"), arriving).is_err()
+        };
+        assert_eq!((0..9).take_while(fails).count(), 3, "two syncs on the way, and one at the end");
     }
 
     #[test]

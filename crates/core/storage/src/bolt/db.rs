@@ -147,7 +147,7 @@ impl Database {
         Self::open_with(&**disk, path, options, Some(journal))
     }
 
-    fn open_with(
+    pub(super) fn open_with(
         disk: &dyn Disk,
         path: &Path,
         options: Options,

@@ -6,8 +6,8 @@ use base::{Revision, Rng};
 use bytes::Bytes;
 use prost::Message;
 use proto::mvccpb::KeyValue;
-use storage::bolt::{Batch, Database};
-use storage::disk::{Disk, SimDisk};
+use storage::bolt::{Batch, Database, Incoming};
+use storage::disk::{Disk, Open, SimDisk};
 use store::{RevKey, schema};
 
 use crate::create::{directory, files, open};
@@ -46,4 +46,32 @@ fn a_start_reads_an_aged_database_once() {
         assert!((100..=120).contains(&percent), "{percent} % with values up to {value_bytes_max}");
         assert_eq!(opened.store.handle().db_size_in_use(), in_use);
     }
+}
+
+#[test]
+fn a_snapshot_is_verified_as_it_arrives() {
+    let (disk, database) = aged(6_000);
+    let mut image = database.view().image().read_at(0, usize::MAX).unwrap().to_vec();
+    let (path, options) = (directory().snap().join("tmp"), files().database);
+    let receive = |image: &[u8]| {
+        disk.open(&path, Open::Truncate).unwrap().write_all_at(image, 0).unwrap();
+        let mut incoming = Incoming::default();
+        image.chunks(10_000).for_each(|piece| incoming.push(piece));
+        incoming.open(&disk, &path, options).map(|it| it.view().in_use_bytes()).ok()
+    };
+    let before = disk.bytes_read();
+    assert_eq!(receive(&image), Some(database.view().in_use_bytes()));
+    let percent = (disk.bytes_read() - before) * 100 / image.len() as u64;
+    assert!(percent <= 5, "{percent} % were read again");
+
+    // Damage to a page's ID, count, span or first element has the same result as in a full walk.
+    let mut rejected = 0;
+    for (page, offset) in (500..512).zip([0, 10, 12, 20].into_iter().cycle()) {
+        image[page * 4096 + offset] ^= 2;
+        let is_accepted = receive(&image).is_some();
+        assert_eq!(is_accepted, Database::open(&disk, &path, options).is_ok());
+        rejected += usize::from(!is_accepted);
+        image[page * 4096 + offset] ^= 2;
+    }
+    assert!(rejected > 0);
 }

@@ -44,7 +44,9 @@ fn refused(files: &DataFiles, file: &[u8], at: LogIndex) -> String {
     let open = files.disk.open(&path, Open::Truncate).unwrap();
     open.write_all_at(file, 0).unwrap();
     drop(open);
-    match verify_received(files, &path, at, (3, 7)) {
+    let mut incoming = bolt::Incoming::default();
+    file.chunks(50).for_each(|piece| incoming.push(piece));
+    match verify_received(files, &path, incoming, at, (3, 7)) {
         Ok(()) => String::new(),
         Err(error) => error.to_string(),
     }
@@ -67,7 +69,8 @@ fn only_a_complete_database_of_that_entry_is_accepted() {
     let last = complete.len() - 4096;
     damaged[last..last + 16].fill(0xff);
     assert!(!refused(&files, &damaged, AT).is_empty());
-    let missing = verify_received(&files, Path::new("/d/none"), AT, (3, 7)).unwrap_err();
+    let missing =
+        verify_received(&files, Path::new("/d/none"), <_>::default(), AT, (3, 7)).unwrap_err();
     assert!(missing.to_string().starts_with("received database: cannot find /d/none"), "{missing}");
     assert!(!disk.crashed());
 }

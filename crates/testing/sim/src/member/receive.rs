@@ -23,14 +23,17 @@ impl Member {
         let received = self.files.dir.received(index);
         let describe = |error: io::Error| error.to_string();
         let opened = disk.open(&path, Open::Truncate).map_err(describe)?;
+        let mut incoming = storage::bolt::Incoming::default();
         for (number, piece) in file.chunks(UNSYNCED_MAX).enumerate() {
             opened.write_all_at(piece, (number * UNSYNCED_MAX) as u64).map_err(describe)?;
+            incoming.push(piece);
             opened.sync_data().map_err(describe)?;
         }
         if disk.exists(&received).map_err(describe)? {
             disk.remove(&path).map_err(describe)?;
         } else {
-            let verified = worker::verify_received(&self.files, &path, index, base::etcd::LINE);
+            let verified =
+                worker::verify_received(&self.files, &path, incoming, index, base::etcd::LINE);
             if let Err(error) = verified {
                 disk.remove(&path).map_err(describe)?;
                 return Err(error.to_string());
