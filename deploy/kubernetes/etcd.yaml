@@ -83,7 +83,8 @@ spec:
         initialDelaySeconds: 10
         periodSeconds: 10
         timeoutSeconds: 15
-        failureThreshold: 24
+        # A large database takes long to load, and a restart would only repeat that.
+        failureThreshold: 1000000
       volumeMounts:
         - name: etcd-data
           mountPath: /var/lib/etcd

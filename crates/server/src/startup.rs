@@ -113,6 +113,10 @@ pub(crate) fn files(config: &Config) -> FileOptions {
             cache_bytes: memory::page_cache_bytes(memory::limit(config)),
             sync,
             pause: member::pause,
+            progress: |read, total| {
+                let line = logging::info("loading the database");
+                line.field("read-bytes", &read).field("total-bytes", &total).emit();
+            },
         },
     }
 }

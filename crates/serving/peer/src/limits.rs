@@ -117,7 +117,11 @@ pub const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(30);
 /// How often the progress of a snapshot is checked.
 pub(crate) const SNAPSHOT_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long the receiver may take to save a snapshot after it has received all of it.
+/// How often the progress of a snapshot is logged.
+pub(crate) const SNAPSHOT_REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long the receiver may take to save a snapshot after it has received all of it. It also gets
+/// the duration of the transfer, because it may have to read all that it has written.
 pub const SNAPSHOT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How often each of a member's two probers runs, as in etcd.

@@ -108,7 +108,7 @@ async fn post(
     let mut connection = link.core.caller.connect(&url).await?;
     let call = Call::post("/raft/snapshot", "application/octet-stream", Bytes::new());
     let (request, progress) = open(link.core.add_headers(call, link.id), &message, database);
-    post_result(link, &await_response(&mut connection, request, &progress).await?)
+    post_result(link, &await_response(link, &mut connection, request, &progress).await?)
 }
 
 /// Starts a thread that reads the database, and returns the request whose body it feeds.
@@ -151,24 +151,33 @@ fn open(
 
 /// Waits for the response, and fails if the receiver stops reading or takes too long to save.
 async fn await_response(
+    link: &Link,
     connection: &mut Connection,
     request: Request,
     progress: &Progress,
 ) -> Result<FullResponse, PostError> {
     let mut exchange = std::pin::pin!(connection.request(request, limits::ERROR_BODY_BYTES_MAX));
-    let (mut seen, mut since) = (0, Instant::now());
+    let begun = Instant::now();
+    let (mut seen, mut since, mut reported) = (0, begun, begun);
     loop {
         tokio::select! {
             response = &mut exchange => return Ok(response.map_err(CallError::from)?),
             () = sleep(limits::SNAPSHOT_PROGRESS_INTERVAL) => {}
         }
         let taken = progress.taken.load(Ordering::Relaxed);
+        if reported.elapsed() >= limits::SNAPSHOT_REPORT_INTERVAL {
+            reported = Instant::now();
+            let event =
+                Event::info("snapshot transfer in progress").text("remote-peer-id", link.id);
+            link.event(event.number("sent-bytes", taken).number("total-bytes", progress.size));
+        }
+        let timeout = limits::SNAPSHOT_RESPONSE_TIMEOUT + (since - begun);
         if taken != seen {
             (seen, since) = (taken, Instant::now());
         } else if seen < progress.size && since.elapsed() > limits::SNAPSHOT_STALL_MAX {
             return Err(PostError::Stalled);
-        } else if since.elapsed() > limits::SNAPSHOT_RESPONSE_TIMEOUT {
-            return Err(CallError::Timeout(limits::SNAPSHOT_RESPONSE_TIMEOUT).into());
+        } else if since.elapsed() > timeout {
+            return Err(CallError::Timeout(timeout).into());
         }
     }
 }

@@ -35,8 +35,10 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 const LOG_FACTOR: u64 = 2;
 const LOG_BYTES_MIN: u64 = 1 << 30;
 
-/// The longest time between two hashes while the keys change. A hash reads the whole database.
-const HASH_INTERVAL_MAX: Duration = Duration::from_secs(3600);
+/// The time between two hashes while the keys change. A hash reads the whole database, so a large
+/// one waits longer, for an average of at most [`HASH_BYTES_PER_SECOND`].
+const HASH_INTERVAL: Duration = Duration::from_secs(3600);
+const HASH_BYTES_PER_SECOND: u64 = 1 << 20;
 
 /// How long the object of a writer stays. A member that still runs writes its object again.
 const WRITER_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -340,7 +342,8 @@ impl Upkeep {
 
     fn is_hash_due(&self, timeline: &Timeline, keys: &store::View) -> bool {
         let settings = &self.backup.settings;
-        let interval = settings.verify_interval.unwrap_or(Duration::MAX).min(HASH_INTERVAL_MAX);
+        let interval = hash_interval(keys.database().in_use_bytes());
+        let interval = settings.verify_interval.unwrap_or(Duration::MAX).min(interval);
         timeline.hash_of_newest_base().is_none_or(|hash| {
             hash.revision != keys.revision()
                 && is_due(hash.time_ms, interval, self.backup.time().latest_ms)
@@ -372,5 +375,20 @@ impl Upkeep {
             self.source.event(Event::Pruned(names.len()));
         }
         self.backup.note(&*self.source, Activity::Delete, result.map_err(|error| error.message));
+    }
+}
+
+fn hash_interval(database_bytes: u64) -> Duration {
+    HASH_INTERVAL.max(Duration::from_secs(database_bytes / HASH_BYTES_PER_SECOND))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_database_is_hashed_less_often() {
+        let hours = [0, 3, 10, 100].map(|gib| hash_interval(gib << 30).as_secs() / 3600);
+        assert_eq!(hours, [1, 1, 2, 28]);
     }
 }

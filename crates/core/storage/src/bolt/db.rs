@@ -65,11 +65,20 @@ pub struct Options {
     /// Called between the pages of a commit and after every few changes, so that a server can yield
     /// to other threads.
     pub pause: fn(),
+    /// Called regularly between [`Database::open_unvalidated`] and [`Database::validate`], with the
+    /// bytes read so far and the size of the database, which includes its free pages.
+    pub progress: fn(u64, u64),
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { page_size: 4096, cache_bytes: 64 << 20, sync: true, pause: || () }
+        Self {
+            page_size: 4096,
+            cache_bytes: 64 << 20,
+            sync: true,
+            pause: || (),
+            progress: |_, _| (),
+        }
     }
 }
 
@@ -176,7 +185,7 @@ impl Database {
             file.sync_data().map_err(|source| io("sync", source))?;
         }
         let mut pager = Pager::new(file, path.into(), page_size, options.cache_bytes);
-        pager.pause = options.pause;
+        (pager.pause, pager.progress) = (options.pause, options.progress);
         let mut stamp = None;
         if let Some(journal) = &journal {
             let known = known_sums(disk, &journal.path, &pager, &chosen)?;

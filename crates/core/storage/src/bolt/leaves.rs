@@ -10,6 +10,8 @@ use super::page::{Elements, Kind, PageId};
 pub(super) struct Leaves {
     /// For each page, the number of pages of the leaf that starts there, or 0.
     spans: Vec<u16>,
+    /// The size of the pages that were read to find them.
+    pub(super) bytes_read: u64,
 }
 
 impl Leaves {

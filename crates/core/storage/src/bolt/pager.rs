@@ -44,6 +44,8 @@ pub(super) struct Pager {
     pub(super) shrink_backlog: AtomicU64,
     /// See [`super::Options::pause`].
     pub(super) pause: fn(),
+    /// See [`super::Options::progress`].
+    pub(super) progress: fn(u64, u64),
 }
 
 /// The live views of one state.
@@ -86,6 +88,7 @@ impl Pager {
             shrinks: AtomicBool::new(false),
             shrink_backlog: AtomicU64::new(0),
             pause: || (),
+            progress: |_, _| (),
         }
     }
 
@@ -143,6 +146,11 @@ impl Pager {
         if let Some(leaves) = &mut *self.leaves.lock() {
             self.check_or_record(id, page.bytes())?;
             leaves.note(id, page.bytes().len() / self.page_size, page.elements());
+            let bytes = page.bytes().len() as u64;
+            leaves.bytes_read += bytes;
+            if leaves.bytes_read % PROGRESS_BYTES < bytes {
+                (self.progress)(leaves.bytes_read, high_water * self.page_size as u64);
+            }
             return Ok(page);
         }
         self.check(id, page.bytes())?;
@@ -377,3 +385,5 @@ pub(super) const READ_BYTES_MAX: usize = 256 << 10;
 pub(super) const GAP_PAGES_MAX: u64 = 8;
 /// The most pages that a walk announces to the disk at once.
 const ANNOUNCED_PAGES_MAX: usize = 256;
+/// The bytes read between two calls of [`super::Options::progress`].
+const PROGRESS_BYTES: u64 = if cfg!(test) { 64 << 10 } else { 512 << 20 };

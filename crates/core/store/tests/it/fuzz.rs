@@ -147,8 +147,13 @@ fn database(rows: &Rows) -> Database {
     database_on(&SimDisk::new(1), rows)
 }
 
-const OPTIONS: Options =
-    Options { page_size: 4096, cache_bytes: 1 << 20, sync: false, pause: || () };
+const OPTIONS: Options = Options {
+    page_size: 4096,
+    cache_bytes: 1 << 20,
+    sync: false,
+    pause: || (),
+    progress: |_, _| (),
+};
 
 fn database_on(disk: &SimDisk, rows: &Rows) -> Database {
     let mut database = Database::open(disk, Path::new("db"), OPTIONS).unwrap();

@@ -321,3 +321,21 @@ fn the_checksum_file_is_bounded_and_optional_on_a_full_disk() {
     disk.corrupt(DB.as_ref(), at, 4).unwrap();
     assert_found(&open(&disk, 4096).unwrap_err(), at);
 }
+
+#[test]
+fn only_reads_before_the_validation_report_progress() {
+    static REPORTS: parking_lot::Mutex<Vec<u64>> = parking_lot::Mutex::new(Vec::new());
+    let (disk, mut batch) = (SimDisk::new(1), Batch::default());
+    batch.create_bucket(b"key");
+    (0..200).for_each(|main| batch.put(b"key", revision(main).into(), vec![1; 900].into()));
+    open(&disk, 4096).unwrap().commit(batch).unwrap();
+    let options = Options { progress: |read, _| REPORTS.lock().push(read >> 10), ..options(4096) };
+    let disk = Arc::new(disk) as Arc<dyn Disk>;
+    let mut database =
+        Database::open_unvalidated(&disk, Path::new(DB), SUMS.into(), options).unwrap();
+    for _ in 0..2 {
+        assert_eq!(database.view().scan(b"key", b"").count(), 200);
+        database.validate().unwrap();
+        assert_eq!(*REPORTS.lock(), [64, 128, 192]);
+    }
+}
