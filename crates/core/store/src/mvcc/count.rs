@@ -99,7 +99,7 @@ impl Index {
                 let slots = chunk.within(from, end, is_inside);
                 for slot in slots {
                     if left == 0 || count == keys {
-                        return (count, Some(chunk.key(slot).into()));
+                        return (count, Some(chunk.key(slot)));
                     }
                     count += usize::from(slot.index.get(at).is_some());
                     left -= 1;

@@ -112,6 +112,8 @@ impl Group {
         if at > 0 && self.chunks[at - 1].1.fits_with(&self.chunks[at].1) {
             let (_, chunk) = self.chunks.remove(at);
             self.chunks[at - 1].1.append(chunk);
+            // The merged chunk may have another prefix.
+            self.totals = totals(&self.chunks);
         }
     }
 }
@@ -133,7 +135,7 @@ fn merge_chunks<'run>(
         }
         // Requeue the chunk and its new siblings, because more rows may belong to any of them.
         let others = chunk.merge(own, merger).into_iter().rev();
-        left.extend(others.map(|chunk| (chunk.lowest().into(), chunk)));
+        left.extend(others.map(|chunk| (chunk.lowest(), chunk)));
         left.push((lower, chunk));
     }
     merged
@@ -146,9 +148,9 @@ impl Groups {
         &chunks[position(chunks, key)].1
     }
 
-    /// The number of keys that currently exist.
-    pub(super) fn live(&self) -> usize {
-        Totals::sum(values(&self.0).map(|group| group.totals)).live
+    /// The totals of all keys.
+    pub(super) fn totals(&self) -> Totals {
+        Totals::sum(values(&self.0).map(|group| group.totals))
     }
 
     /// The number of creations and deletions recorded in all timelines.
@@ -214,7 +216,7 @@ impl Groups {
     /// Inserts a chunk that was split off. The group's totals already include its keys.
     fn insert(&mut self, group_at: usize, chunk_at: usize, chunk: Chunk) {
         let group = &mut self.0[group_at].1;
-        group.chunks.insert(chunk_at, (chunk.lowest().into(), chunk));
+        group.chunks.insert(chunk_at, (chunk.lowest(), chunk));
         if group.chunks.len() <= GROUP_MAX {
             return;
         }

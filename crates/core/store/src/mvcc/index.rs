@@ -6,7 +6,7 @@
 //!  chunks:     [k/1 .. k/299]  [k/300 .. pods/6]  [pods/7 ..]    sorted, 128 keys each: `chunk`
 //! ```
 //!
-//! A key costs a 40-byte slot plus its bytes, which share a buffer with the chunk's other keys.
+//! A key costs a 40-byte slot plus its bytes after the prefix that the chunk's keys share.
 //! Chunks grow in small steps, so that little memory is reserved but unused.
 //!
 //! *Invariants.*
@@ -47,7 +47,7 @@ pub(crate) enum Progress {
 #[derive(Debug)]
 pub(crate) struct Index {
     pub(super) groups: Groups,
-    /// The size counters, except `live` and `turnover`, which are computed from the groups.
+    /// The size counters, except those that [`Self::size`] computes from the groups.
     size: IndexSize,
     compacted: Revision,
     trimmed: Revision,
@@ -64,6 +64,8 @@ pub struct IndexSize {
     pub live: usize,
     /// The total length of all keys, including deleted keys.
     pub key_bytes: usize,
+    /// The part of `key_bytes` that takes no memory, because adjacent keys share a prefix.
+    pub shared_bytes: usize,
     /// The number of retained revisions.
     pub revisions: usize,
     /// The number of generations of the keys whose revisions do not fit into their slots.
@@ -81,7 +83,8 @@ impl IndexSize {
         const GENERATION: usize = 72;
         let history =
             (self.revisions - self.keys) * size_of::<RevKey>() + self.heap_generations * GENERATION;
-        self.keys * SLOT + self.key_bytes + history + self.turnover * size_of::<Revision>()
+        let key_bytes = self.key_bytes - self.shared_bytes;
+        self.keys * SLOT + key_bytes + history + self.turnover * size_of::<Revision>()
     }
 }
 
@@ -119,7 +122,8 @@ impl Index {
         if let Some(size) = self.released {
             return size;
         }
-        IndexSize { live: self.groups.live(), turnover: self.groups.turnover(), ..self.size }
+        let Totals { live, shared_bytes, .. } = self.groups.totals();
+        IndexSize { live, shared_bytes, turnover: self.groups.turnover(), ..self.size }
     }
 
     /// The revisions of `key`.
@@ -224,7 +228,7 @@ impl Index {
         if !end.covers(from) {
             return None;
         }
-        let mut left = max;
+        let (mut left, mut key) = (max, Vec::new());
         for (lower, group, _) in overlapping(&self.groups.0, from, end) {
             if left == 0 {
                 return Some(lower.into());
@@ -242,12 +246,16 @@ impl Index {
                     left -= 1;
                     continue;
                 }
+                let prefix = chunk.prefix();
+                prefix.clone_into(&mut key);
                 for slot in slots {
                     if left == 0 {
-                        return Some(chunk.key(slot).into());
+                        return Some(chunk.key(slot));
                     }
                     left -= 1;
-                    if !show(chunk.key(slot), &slot.index) {
+                    key.truncate(prefix.len());
+                    key.extend_from_slice(chunk.suffix(slot));
+                    if !show(&key, &slot.index) {
                         return None;
                     }
                 }

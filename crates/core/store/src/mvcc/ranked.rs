@@ -81,7 +81,7 @@ impl Index {
             parts.push(Part::Group(group));
         }
         let mut left = SEARCH_MAX.checked_sub(parts.len())?;
-        let mut best: BTreeMap<(Reverse<i64>, &[u8]), Found> = BTreeMap::new();
+        let mut best: BTreeMap<(Reverse<i64>, Box<[u8]>), Found> = BTreeMap::new();
         while let Some((possible, part)) = next.pop() {
             let worst = best.last_key_value().map(|((Reverse(rank), _), _)| *rank);
             let needed = worst.filter(|_| best.len() == max).unwrap_or(i64::MIN);
@@ -112,7 +112,7 @@ impl Index {
                 }
             }
         }
-        Some(best.into_iter().map(|((_, key), found)| (key.into(), found)).collect())
+        Some(best.into_iter().map(|((_, key), found)| (key, found)).collect())
     }
 }
 

@@ -86,7 +86,7 @@ impl OneByOne {
             key_bytes: self.keys.keys().map(Vec::len).sum(),
             revisions: self.keys.values().map(KeyIndex::revisions).sum(),
             heap_generations: self.keys.values().map(KeyIndex::heap_generations).sum(),
-            turnover: 0,
+            ..IndexSize::default()
         }
     }
 }
@@ -135,7 +135,7 @@ fn runs_make_the_index_that_their_rows_make_one_by_one() {
                     lease => leased.insert(key.to_vec(), lease),
                 };
             });
-            assert_eq!(index.size(), expected.size());
+            assert_eq!(IndexSize { shared_bytes: 0, ..index.size() }, expected.size());
         }
         let mut keys = Vec::new();
         index.slots(
@@ -200,7 +200,7 @@ fn a_key_with_one_revision_is_cheap() {
     let (mut written, mut read) = (Index::default(), Index::default());
     let (mut rng, mut run) = (base::Rng::new(1), Run::default());
     for main in 2..100_002 {
-        let key = format!("/registry/pods/{:016x}", rng.next_u64());
+        let key = format!("/registry/pods/namespace-{:04}/pod-{:016x}", main % 100, rng.next_u64());
         let (at, create) = (RevKey::first_of(Revision(main)), Revision(main));
         written.put(key.as_bytes(), at, Payload::default());
         let (version, lease) = (1, LeaseId(0));
@@ -214,9 +214,9 @@ fn a_key_with_one_revision_is_cheap() {
     read.build_timelines(crate::restore::in_turn);
     for index in [written, read] {
         let size = index.size();
-        let per_key = (index.heap_bytes() - size.key_bytes) / size.keys;
-        // Ten of these bytes are in the timelines until the next compaction.
-        assert!(per_key <= 66, "{per_key} bytes a key");
+        let per_key = index.heap_bytes() / size.keys;
+        // A key has 50 bytes. Ten of the 80 are in the timelines until the next compaction.
+        assert!(per_key <= 80, "{per_key} bytes a key");
         let estimate = size.bytes() * 100 / index.heap_bytes();
         assert!((90..=110).contains(&estimate), "the estimate is {estimate} % of what is used");
     }
@@ -264,4 +264,32 @@ fn the_estimate_covers_updated_and_deleted_keys() {
         from = next;
     }
     assert_eq!(index.size().heap_generations, 0);
+}
+
+#[test]
+fn keys_are_found_while_prefixes_grow_and_shrink() {
+    let (mut rng, mut model, mut main) = (base::Rng::new(1), BTreeMap::new(), 1);
+    let index = RwLock::new(Index::default());
+    for round in 0..12 {
+        // Later rounds bring shorter keys, which are prefixes of earlier ones or lie beside them.
+        for _ in 0..1_000 {
+            let mut key = vec![1; 12 - round];
+            key.extend((0..rng.below(9)).map(|_| rng.below(3) as u8));
+            main += 1;
+            let before =
+                index.write().put(&key, RevKey::first_of(Revision(main)), Payload::default());
+            assert_eq!(before.map(|it| it.modified.main.0), model.insert(key, main));
+        }
+        model.retain(|key, _| {
+            main += 1;
+            rng.one_in(4) || index.write().delete(key, RevKey::first_of(Revision(main))).is_none()
+        });
+        main += 1;
+        let mut from = Box::default();
+        while let Progress::More(next) = index.write().compact_chunk(&from, Revision(main)) {
+            from = next;
+        }
+        assert_eq!(all(&index, main), Vec::from_iter(model.clone()));
+        assert_eq!(index.read().size().key_bytes, model.keys().map(Vec::len).sum::<usize>());
+    }
 }
