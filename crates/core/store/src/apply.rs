@@ -43,6 +43,7 @@ use crate::error::{ApplyError, ConfChangeError, Fatal};
 use crate::legacy;
 use crate::membership::{Downgrade, InvalidEntry, Member};
 use crate::mvcc::deferred::{DeferredRows, Deferring};
+use crate::mvcc::running::EntryEnd;
 use crate::mvcc::txn::TxnError;
 use crate::mvcc::write::Writer;
 use crate::operation::{Counts, Operation};
@@ -225,6 +226,11 @@ impl Store {
         }
         applied.counts = std::mem::take(&mut self.counts);
         self.applied = (index, term);
+        self.marks.entries.push(EntryEnd {
+            revision: self.view.revision(),
+            compacted: self.compacted,
+            journal_len: self.tables.active.journal_len(),
+        });
         Ok(applied)
     }
 

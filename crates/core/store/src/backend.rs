@@ -23,8 +23,8 @@ use bytes::{Bytes, BytesMut};
 use storage::bolt;
 
 use crate::error::Damage;
-use crate::mvcc::RevKey;
 use crate::mvcc::revision::{PUT_LEN, TOMBSTONE_LEN};
+use crate::mvcc::{RevKey, running};
 use crate::schema;
 use crate::sync::{AtomicI64, AtomicU64, AtomicUsize, Mutex, Ordering, RwLock};
 use crate::tombstones::Tombstones;
@@ -54,6 +54,9 @@ const END: RevKey = RevKey::first_of(Revision(i64::MAX));
 /// The changes to buckets other than `key`, by bucket and row key. `None` deletes the row.
 type OtherBuckets = BTreeMap<(&'static [u8], Bytes), Option<Bytes>>;
 
+/// Every change to the [`running::BUCKETS`], in order.
+type Journal = Vec<((&'static [u8], Bytes), Option<Bytes>)>;
+
 /// A row of bucket `key`, which records one put or delete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Row {
@@ -73,6 +76,8 @@ pub(crate) struct Memtable {
     packed: RwLock<Tombstones>,
     removed: Mutex<Vec<(RevKey, bool)>>,
     other_buckets: Mutex<OtherBuckets>,
+    journal: Mutex<Journal>,
+    journal_len: AtomicUsize,
     /// The revision of the first row, or `i64::MAX` while there is no row.
     first: AtomicI64,
     changes: AtomicUsize,
@@ -89,6 +94,8 @@ impl Default for Memtable {
             packed: RwLock::default(),
             removed: Mutex::default(),
             other_buckets: Mutex::default(),
+            journal: Mutex::default(),
+            journal_len: AtomicUsize::new(0),
             first: AtomicI64::new(i64::MAX),
             changes: AtomicUsize::new(0),
             removals: AtomicUsize::new(0),
@@ -125,6 +132,7 @@ impl Memtable {
     pub(crate) fn put(&self, bucket: &'static [u8], key: Bytes, value: Bytes) {
         let bytes = key.len() + value.len();
         self.count(bytes);
+        self.record(bucket, &key, Some(&value));
         if self.other_buckets.lock().insert((bucket, key), Some(value)).is_none() {
             self.count_row(bytes);
         }
@@ -133,7 +141,43 @@ impl Memtable {
     /// Deletes a row from a bucket other than `key`.
     pub(crate) fn delete(&self, bucket: &'static [u8], key: Bytes) {
         self.count(key.len());
+        self.record(bucket, &key, None);
         self.other_buckets.lock().insert((bucket, key), None);
+    }
+
+    fn record(&self, bucket: &'static [u8], key: &Bytes, value: Option<&Bytes>) {
+        if running::BUCKETS.contains(&bucket) {
+            self.journal.lock().push(((bucket, key.clone()), value.cloned()));
+            self.journal_len.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn journal_len(&self) -> usize {
+        self.journal_len.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn take_journal(&self) -> Journal {
+        std::mem::take(&mut *self.journal.lock())
+    }
+
+    pub(crate) fn removals(&self) -> usize {
+        self.removals.load(Ordering::Relaxed)
+    }
+
+    /// The arguments of all calls of [`Self::remove`], in order.
+    pub(crate) fn removed_rows(&self) -> Vec<(RevKey, bool)> {
+        self.removed.lock().clone()
+    }
+
+    /// Calls `show` with each new row of bucket `key`, in order. The table must be frozen.
+    pub(crate) fn visit_rows(&self, mut show: impl FnMut(&Row)) {
+        let (rows, packed) = (self.rows.read(), self.packed.read());
+        let mut rows = rows.iter().peekable();
+        for delete in packed.rows(RevKey::default(), END) {
+            std::iter::from_fn(|| rows.next_if(|row| row.at < delete.at)).for_each(&mut show);
+            show(&delete);
+        }
+        rows.for_each(show);
     }
 
     /// Copies this table's changes to `bucket`, which must not be `key`, into `other`.
@@ -150,8 +194,7 @@ impl Memtable {
 
     /// The number of changes, with removals weighted by how little they cost a commit.
     pub(crate) fn len(&self) -> usize {
-        let removals = self.removals.load(Ordering::Relaxed);
-        self.changes.load(Ordering::Relaxed) + removals.div_ceil(REMOVALS_PER_CHANGE)
+        self.changes.load(Ordering::Relaxed) + self.removals().div_ceil(REMOVALS_PER_CHANGE)
     }
 
     fn count(&self, bytes: usize) {
@@ -358,12 +401,13 @@ impl Tables {
     /// The rows that compactions have removed but that no commit has deleted yet.
     pub(crate) fn removed(&self) -> BTreeSet<RevKey> {
         let tables = [self.frozen.as_ref(), Some(&self.active)];
-        tables.into_iter().flatten().flat_map(|table| removed_of(table)).collect()
+        tables
+            .into_iter()
+            .flatten()
+            .flat_map(|table| table.removed_rows())
+            .map(|(at, _)| at)
+            .collect()
     }
-}
-
-fn removed_of(table: &Memtable) -> Vec<RevKey> {
-    table.removed.lock().iter().map(|&(at, _)| at).collect()
 }
 
 /// Looks up rows of bucket `key` by revision, remembering its position in the database.

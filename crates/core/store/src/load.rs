@@ -17,6 +17,7 @@ use crate::backend::Tables;
 use crate::error::{Damage, OpenError};
 use crate::lease::Lessor;
 use crate::membership::{Membership, read_version};
+use crate::mvcc::running::{Ledger, Sum};
 use crate::mvcc::{Core, View};
 use crate::restore::{Join, Restored, in_turn, restore};
 use crate::schema;
@@ -51,6 +52,7 @@ pub(crate) struct Loaded {
 /// The key index and revisions, rebuilt from bucket `key` and the compaction rows.
 struct History {
     core: Arc<Core>,
+    puts: Sum,
     leased: BTreeMap<Box<[u8]>, LeaseId>,
     revision: Revision,
     compacted: Revision,
@@ -63,11 +65,11 @@ impl History {
         let finished = read_compaction(tables, schema::FINISHED_COMPACT)?;
         let swept = finished.unwrap_or(Revision::NEVER);
         let compacted = scheduled.unwrap_or(Revision::NEVER).max(swept);
-        let Restored { mut index, last, leased } = restore(&tables.database, join)?;
+        let Restored { mut index, puts, last, leased } = restore(&tables.database, join)?;
         let revision = last.max(compacted);
         index.set_compacted(compacted);
         let core = Arc::new(Core { index: RwLock::new(index), ..Core::default() });
-        Ok(Self { core, leased, revision, compacted, swept })
+        Ok(Self { core, puts, leased, revision, compacted, swept })
     }
 }
 
@@ -99,8 +101,11 @@ impl Loaded {
         let tables = Arc::new(Tables { active: Arc::default(), frozen: None, database: view });
         let (membership, storage_version) = read_versions(&tables, server_version)?;
         let applied = read_applied(&tables)?;
-        let History { core, leased, revision, compacted, swept } = History::read(&tables, join)?;
+        let History { core, puts, leased, revision, compacted, swept } =
+            History::read(&tables, join)?;
         core.index.write().build_timelines(join);
+        let ledger = Ledger::load(&tables.database, &core.index.read(), puts, applied.0, swept)?;
+        *core.ledger.lock() = Some(ledger);
         let existing = tables.database.buckets()?;
         let is_missing = |bucket: &&[u8]| !existing.iter().any(|existing| existing == bucket);
         if tables.get(schema::AUTH, schema::AUTH_REVISION)?.is_none() {

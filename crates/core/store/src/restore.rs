@@ -20,6 +20,7 @@ use storage::bolt;
 use crate::error::Damage;
 use crate::mvcc::index::Index;
 use crate::mvcc::run::{Change, Row, Run};
+use crate::mvcc::running::{Sum, change_hash};
 use crate::mvcc::{Parts, RevKey};
 use crate::schema;
 
@@ -45,6 +46,8 @@ const RUN_BYTES_MAX: usize = 32 << 20;
 /// The state rebuilt from the rows of bucket `key`.
 pub(crate) struct Restored {
     pub(crate) index: Index,
+    /// The share of all puts in the running digest.
+    pub(crate) puts: Sum,
     /// The newest revision.
     pub(crate) last: Revision,
     /// The lease of each key that has one.
@@ -54,8 +57,11 @@ pub(crate) struct Restored {
 /// Rebuilds the index from all rows of bucket `key`.
 pub(crate) fn restore(database: &bolt::View, join: Join) -> Result<Restored, Damage> {
     let first = RevKey::first_of(Revision(1));
-    let mut rows =
-        Rows { scan: database.scan(schema::KEY, first.encode(false).as_ref()), last: None };
+    let mut rows = Rows {
+        scan: database.scan(schema::KEY, first.encode(false).as_ref()),
+        last: None,
+        puts: Sum::default(),
+    };
     let (mut index, mut leased) = (Index::default(), BTreeMap::new());
     let (mut next, mut ready) = (Run::default(), Run::default());
     loop {
@@ -67,7 +73,7 @@ pub(crate) fn restore(database: &bolt::View, join: Join) -> Result<Restored, Dam
         read?;
         if next.is_empty() {
             let last = rows.last.unwrap_or(first).main;
-            return Ok(Restored { index, last, leased });
+            return Ok(Restored { index, puts: rows.puts, last, leased });
         }
         std::mem::swap(&mut next, &mut ready);
     }
@@ -90,6 +96,7 @@ struct Rows {
     scan: bolt::Scan,
     /// The revision of the last row that was read.
     last: Option<RevKey>,
+    puts: Sum,
 }
 
 impl Rows {
@@ -114,6 +121,7 @@ impl Rows {
             let change = if tombstone {
                 Change::Delete
             } else {
+                self.puts += change_hash(at, row);
                 Change::Put { create, version, row_bytes: row.len(), lease }
             };
             run.push(parts.key, Row { at, change });
@@ -170,7 +178,7 @@ mod tests {
         };
         let database = database(700, 5000);
         let read = |join| {
-            let Restored { index, last, leased } = restore(&database.view(), join).unwrap();
+            let Restored { index, last, leased, .. } = restore(&database.view(), join).unwrap();
             let (size, mut keys) = (index.size(), Vec::new());
             visit(&RwLock::new(index), b"", End::Unbounded, last, |key, found| {
                 keys.push((key.to_vec(), found));

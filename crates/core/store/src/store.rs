@@ -31,13 +31,14 @@ use crate::lease::Lessor;
 use crate::load::Loaded;
 use crate::membership::Membership;
 use crate::mvcc::compact::{Compaction, Swept};
+use crate::mvcc::running::{CompactionEnd, Marks, Update};
 use crate::mvcc::{Change, Core, View};
 use crate::operation::Counts;
 use crate::refused_learners::ProposedLearners;
 use crate::restore::{Join, in_turn};
 use crate::schema;
 use crate::shared::{NO_QUOTA, Shared};
-use crate::sync::{AtomicBool, AtomicU64, RwLock};
+use crate::sync::{AtomicBool, AtomicU64, Mutex, RwLock};
 use crate::version::Version;
 use crate::watch::Hub;
 
@@ -105,6 +106,8 @@ pub struct Frozen {
     /// Buckets to remove.
     obsolete_buckets: Vec<&'static [u8]>,
     table: Arc<Memtable>,
+    /// Taken when the first batch is built.
+    digest_update: Mutex<Option<Update>>,
     /// The `meta` rows with the index and term of the last entry.
     applied: Option<[(Bytes, Bytes); 2]>,
     /// The last entry whose changes are included. Before the commit starts, the WAL must have
@@ -115,6 +118,7 @@ pub struct Frozen {
 impl Frozen {
     /// Builds the batch to pass to [`bolt::Database::commit`].
     pub fn batch(&self) -> bolt::Batch {
+        self.update_digest(|| ());
         let mut batch = bolt::Batch::default();
         for part in self.table.packed_batches() {
             for (name, row) in part.rows_of(schema::KEY) {
@@ -128,8 +132,16 @@ impl Frozen {
     /// so that other threads can run. The work is proportional to the changes, so the commit worker
     /// does it instead of the apply worker.
     pub fn parts(&self, pause: fn()) -> impl Iterator<Item = bolt::Batch> {
+        self.update_digest(pause);
         let last = std::iter::once_with(move || self.complete(bolt::Batch::default(), pause));
         self.table.packed_batches().chain(last)
+    }
+
+    fn update_digest(&self, pause: fn()) {
+        let update = self.digest_update.lock().take();
+        if let Some(update) = update {
+            update.run(self.upto, pause);
+        }
     }
 
     /// Adds all changes except the packed deletes.
@@ -166,6 +178,7 @@ pub struct Store {
     pub(crate) applied: (LogIndex, Term),
     /// The operation counts of the entry that is being applied.
     pub(crate) counts: Counts,
+    pub(crate) marks: Marks,
     /// The result of the last compaction slice.
     last_slice: Swept,
     frozen: LogIndex,
@@ -230,6 +243,7 @@ impl Store {
             postpones_events: false,
             proposed_learners: ProposedLearners::default(),
             counts: Counts::default(),
+            marks: Marks::default(),
             last_slice: Swept::Nothing,
         };
         store.begin();
@@ -315,6 +329,7 @@ impl Store {
 
     /// Prepares a state that was just loaded for its first entry.
     fn begin(&mut self) {
+        self.marks = Marks::default();
         self.follow_cluster_version();
         if self.compacted > self.swept {
             self.removing = Some(Compaction::new(self.compacted, self.swept, false));
@@ -355,10 +370,15 @@ impl Store {
         let (index, term) = self.applied;
         let applied = (index > LogIndex(0)).then(|| schema::applied(self.covered(), term));
         self.frozen = index;
+        let digest_update = Mutex::new(Some(Update {
+            core: Arc::clone(&self.core),
+            tables: Arc::clone(&self.tables),
+            marks: std::mem::take(&mut self.marks),
+        }));
         let database = self.tables.database.clone();
         let frozen = Some(Arc::clone(&table));
         self.replace_tables(Tables { active: Arc::default(), frozen, database });
-        Some(Frozen { buckets, obsolete_buckets, table, applied, upto: index })
+        Some(Frozen { buckets, obsolete_buckets, table, digest_update, applied, upto: index })
     }
 
     /// The index that the next commit records as its consistent index.
@@ -480,7 +500,8 @@ impl Store {
         if !is_done {
             return Ok(true);
         }
-        let at = compaction.at;
+        let (at, deletes, removals) = (compaction.at, compaction.deletes, tables.active.removals());
+        self.marks.compactions.push(CompactionEnd { at, removals, deletes });
         let row = schema::compaction(at);
         tables.active.put(schema::META, schema::name(schema::FINISHED_COMPACT), row);
         self.swept = at;

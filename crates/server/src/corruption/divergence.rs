@@ -1,12 +1,13 @@
-//! Compares the members' data whenever a member connects, and at intervals. Every Quorate member
-//! does this, so the leader may be etcd.
+//! Compares the members' data: their digests every [`POLL`] or, if a running member has none, their
+//! hashes whenever a member connects and at intervals. Every Quorate member does this, so the
+//! leader may be etcd.
 //!
 //! *Invariants.*
 //! 1. The comparison only reports. It proposes nothing and stops nothing.
 //! 2. A member is named only by two consecutive rounds, because a peer that restarts in the middle
 //!    of a round answers from an older state.
-//! 3. The pause after a round is [`PAUSE_FACTOR`] times what all members spent on it. The rounds of
-//!    all members together therefore take about 1 % of a core on each.
+//! 3. The pause between rounds of hashes is [`PAUSE_FACTOR`] times what all members spent on one.
+//!    The rounds of all members together therefore take about 1 % of a core on each.
 //!
 //! *Absent.* The evaluation, which is in `node::requests::divergence`.
 
@@ -19,11 +20,11 @@ use discovery::peers::readable;
 use node::requests::divergence::{Data, Own, Round, diverged, revision_to_ask};
 use tokio::time::{sleep, timeout};
 
-use super::{hash, peer_hash, silence};
+use super::{PEER_SLOWDOWN_MAX, digests, hash, peer_hash, silence};
 use crate::core::Core;
 use crate::members::other_members;
 
-/// The time between comparisons while all members agree and stay connected.
+/// The time between rounds of hashes while all members agree and stay connected.
 const INTERVAL: Duration = Duration::from_secs(300);
 
 /// The same with an etcd member, which applies no writes while it hashes.
@@ -34,15 +35,21 @@ const POLL: Duration = Duration::from_secs(2);
 
 const PAUSE_FACTOR: u32 = 100;
 
-/// How many times longer than this member a peer may hash. Any further time counts as a stall.
-const PEER_SLOWDOWN_MAX: u32 = 20;
-
 /// Compares until the member stops.
 pub(super) async fn watch(core: Arc<Core>) {
     core.member.published().await;
     let (mut known, mut due, mut retry) = (Vec::new(), Instant::now(), POLL);
+    let (mut paused_until, mut log_due) = (due, due);
     loop {
         sleep(POLL).await;
+        if let Ok(round) = digests::ask_all(&core).await {
+            let again = async { digests::ask_all(&core).await.ok()? };
+            compare(&core, round, again, &mut log_due).await;
+            continue;
+        }
+        if Instant::now() < paused_until {
+            continue;
+        }
         let others = other_members(&core.member).into_iter();
         let links: Vec<_> = others.map(|(id, _)| (id, connected_since(&core, id))).collect();
         if links != known {
@@ -51,11 +58,13 @@ pub(super) async fn watch(core: Arc<Core>) {
             continue;
         }
         let mut cost = Duration::ZERO;
-        let is_settled = compare(&core, &mut cost).await == Some(true);
+        let round = ask_all(&core, &mut cost).await;
+        let again = ask_all(&core, &mut cost);
+        let is_settled = compare(&core, round, again, &mut log_due).await == Some(true);
         let interval = interval(&core).await;
         due = Instant::now() + if is_settled { interval } else { retry };
         retry = if is_settled { POLL } else { interval.min(retry * 2) };
-        sleep(cost * PAUSE_FACTOR).await;
+        paused_until = Instant::now() + cost * PAUSE_FACTOR;
     }
 }
 
@@ -76,16 +85,23 @@ fn connected_since(core: &Core, id: MemberId) -> Option<Instant> {
 }
 
 /// Updates the report. Returns whether all members agree, or `None` if a round has failed.
-async fn compare(core: &Arc<Core>, cost: &mut Duration) -> Option<bool> {
+/// `again` runs the round that confirms a new difference. A known one is logged from `log_due` on.
+async fn compare(
+    core: &Core,
+    round: Option<Round>,
+    again: impl Future<Output = Option<Round>>,
+    log_due: &mut Instant,
+) -> Option<bool> {
     let reported = core.divergence.reported.lock().clone();
-    let round = ask_all(core, cost).await?;
+    let round = round?;
     let mut found = diverged(&round, &reported);
     if !found.is_subset(&reported) {
         sleep(POLL).await;
-        found = &found & &diverged(&ask_all(core, cost).await?, &reported);
+        found = &found & &diverged(&again.await?, &reported);
     }
     core.divergence.reported.lock().clone_from(&found);
-    if !found.is_empty() {
+    if !found.is_empty() && (found != reported || Instant::now() >= *log_due) {
+        *log_due = Instant::now() + INTERVAL;
         let members = core.store.members().into_iter().filter(|it| found.contains(&it.id));
         logging::error(
             "the members' data differs; replace the named members, or decide which data is right \
@@ -94,7 +110,7 @@ async fn compare(core: &Arc<Core>, cost: &mut Duration) -> Option<bool> {
         .texts("member-ids", &core.divergence.ids())
         .texts("member-names", &members.map(|it| it.name).collect::<Vec<_>>())
         .emit();
-    } else if !reported.is_empty() {
+    } else if found.is_empty() && !reported.is_empty() {
         logging::info("the members' data no longer differs").emit();
     }
     if round.values().all(Option::is_some) {
@@ -103,7 +119,7 @@ async fn compare(core: &Arc<Core>, cost: &mut Duration) -> Option<bool> {
     Some(round.values().all(|data| *data == Some(Data::Equal)))
 }
 
-/// Runs one round, and adds the time that the members spent on hashes to `cost`.
+/// Runs one round of hashes, and adds the time that the members spent on them to `cost`.
 async fn ask_all(core: &Arc<Core>, cost: &mut Duration) -> Option<Round> {
     let (member, within) = (&core.member, core.options.request_timeout);
     let others = other_members(member);

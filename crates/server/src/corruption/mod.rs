@@ -13,11 +13,12 @@
 //!
 //! *Contract.* `server/etcdserver/corrupt.go` of etcd v3.7.
 
+pub(crate) mod digests;
 pub(crate) mod divergence;
 mod findings;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base::{MemberId, Revision};
 use config::Config;
@@ -36,6 +37,10 @@ use crate::newest_view::with_newest_view;
 use crate::periodic::Ticker;
 use crate::start_error::StartError;
 
+/// How many times longer than this member a peer may hash. Any further time counts as a stall. A
+/// peer reports no progress, so this member's own hash is the measure of the work.
+const PEER_SLOWDOWN_MAX: u32 = 20;
+
 /// Starts the default comparison, and the periodic checks that the flags enable.
 pub(crate) fn start(core: &Arc<Core>, config: &Config) {
     net::spawn(divergence::watch(Arc::clone(core)));
@@ -52,7 +57,7 @@ pub(crate) fn start(core: &Arc<Core>, config: &Config) {
 pub(crate) async fn hash(core: &Arc<Core>, at: Revision) -> Result<(HashKv, Revision), Rejected> {
     let reading = Arc::clone(core);
     let hashed = core.hashes.run(move || {
-        let began = std::time::Instant::now();
+        let began = Instant::now();
         let hashed =
             with_newest_view(&reading, |view| view.hash_kv(at).map(|hash| (hash, view.revision())));
         reading.metrics.hash_rev_seconds.observe(began.elapsed());
@@ -64,13 +69,15 @@ pub(crate) async fn hash(core: &Arc<Core>, at: Revision) -> Result<(HashKv, Revi
 }
 
 /// Fetches the hashes of all other members up to revision `at`. As in etcd, members and their URLs
-/// are tried sequentially.
-async fn ask_peers(core: &Core, at: Revision) -> Vec<Peer> {
+/// are tried sequentially. `own_time` is how long this member needed for the same hash.
+async fn ask_peers(core: &Core, at: Revision, own_time: Duration) -> Vec<Peer> {
+    let within = core.options.request_timeout + own_time * PEER_SLOWDOWN_MAX;
     let Some(client) = core.member.peers() else { return Vec::new() };
     let mut peers = Vec::new();
     for (member, urls) in other_members(&core.member) {
         if !urls.is_empty() {
-            let response = ask(core, &client, &readable(&urls).collect::<Vec<_>>(), at).await;
+            let response =
+                ask(core, &client, &readable(&urls).collect::<Vec<_>>(), at, within).await;
             peers.push(Peer { member, answer: response });
         }
     }
@@ -82,8 +89,9 @@ async fn ask(
     client: &peer::Client,
     urls: &[Url],
     at: Revision,
+    within: Duration,
 ) -> Result<PeerHash, Silence> {
-    let (cluster, within) = (core.member.cluster_id(), core.options.request_timeout);
+    let cluster = core.member.cluster_id();
     let mut last = Silence::Failed(String::new());
     for url in urls {
         match client.hashkv(url, cluster, at, within).await {
@@ -123,10 +131,11 @@ pub(crate) async fn check_before_serving(core: &Arc<Core>) -> Result<(), StartEr
         .text("local-member-id", &own)
         .duration("timeout", core.options.request_timeout)
         .emit();
+    let began = Instant::now();
     let (hash, _) = hash(core, Revision(0))
         .await
         .map_err(|error| StartError::DataDir(format!("{own} failed to fetch hash ({error})")))?;
-    let peers = ask_peers(core, hash.hash_revision).await;
+    let peers = ask_peers(core, hash.hash_revision, began.elapsed()).await;
     let (is_corrupt, found) = corrupt::initial(hash, &peers);
     findings::log_all(own, hash, &found);
     if is_corrupt {
@@ -156,8 +165,9 @@ async fn check_periodically(core: Arc<Core>, interval: Duration) {
 }
 
 async fn check_now(core: &Arc<Core>) -> Result<(), Rejected> {
+    let began = Instant::now();
     let (before, _) = hash(core, Revision(0)).await?;
-    let peers = ask_peers(core, before.hash_revision).await;
+    let peers = ask_peers(core, before.hash_revision, began.elapsed()).await;
     // After the read index, the leader's state is at least as new as the followers' responses.
     core.bounded_read_index().await?;
     let (after, revision) = hash(core, Revision(0)).await?;
@@ -188,7 +198,7 @@ async fn check_compactions(core: Arc<Core>, interval: Duration) {
         let mut checked: usize = 0;
         for hash in check.due(core.store.compaction_hashes()) {
             checked += 1;
-            let peers = ask_peers(&core, hash.hash_revision).await;
+            let peers = ask_peers(&core, hash.hash_revision, Duration::ZERO).await;
             if peers.is_empty() {
                 continue;
             }

@@ -3,19 +3,22 @@
 //! *Contract.* `server/etcdserver/api/etcdhttp/peer.go` and `version.go`, and
 //! `DowngradeEnabledHandler` of `server/etcdserver/server.go` of etcd v3.7.
 
-use base::MemberId;
 use base::etcd::VERSION;
+use base::{LogIndex, MemberId};
 use grpc::Body;
 use grpc::plain::response::{self, JSON};
 use http::{HeaderValue, Method, Response, StatusCode};
 use node::requests::Rejected;
 use node::{HealthReport, Priority};
-use peer::client::{BACKUP_STATUS_PATH, KNOWS_V2, MARKED, ORIGIN, STATE_PATH, show_round_trips};
+use peer::client::{
+    BACKUP_STATUS_PATH, DIGESTS_PATH, KNOWS_V2, MARKED, ORIGIN, STATE_PATH, show_round_trips,
+};
 use prost::Message as _;
 
 use crate::api::Api;
 use crate::cluster::members;
 use crate::cluster_header::with_cluster_id;
+use crate::corruption::digests;
 use crate::overview;
 
 pub(super) const PROTOBUF: HeaderValue = HeaderValue::from_static("application/protobuf");
@@ -39,6 +42,10 @@ pub(super) async fn probe(api: &Api, method: &Method, path: &str) -> Option<Resp
         }
         STATE_PATH if method == Method::GET => {
             response::with_type(PROTOBUF, overview::own::state(api).await.encode_to_vec())
+        }
+        _ if method == Method::GET && path.starts_with(DIGESTS_PATH) => {
+            let at = LogIndex(path.strip_prefix(DIGESTS_PATH)?.parse().ok()?);
+            with_cluster_id(cluster, response::with_type(JSON, digests::answer(api, at).await?))
         }
         _ if method == Method::GET => {
             let id = MemberId(path.strip_prefix(PROMOTABLE)?.parse().ok()?);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::go::parse_uint;
-use base::{ClusterId, LeaseId, MemberId, Revision};
+use base::{ClusterId, LeaseId, LogIndex, MemberId, Revision};
 use bytes::Bytes;
 use http::{Method, StatusCode, header};
 use net::Url;
@@ -56,6 +56,9 @@ pub const BACKUP_STATUS_PATH: &str = "/members/backup";
 
 /// The path at which a member reports its status and counters. etcd answers 404.
 pub const STATE_PATH: &str = "/members/state";
+
+/// Followed by a log index, the path of a member's digests. etcd and Quorate 1.0 answer 404.
+pub const DIGESTS_PATH: &str = "/members/digests/";
 
 /// The path at which the leader renews a lease for a follower's client.
 pub const RENEWAL_PATH: &str = "/leases";
@@ -251,6 +254,21 @@ impl Client {
     /// `GET /members/state`: the member's status and counters, as a `quorate.v1.MemberState`.
     pub async fn state(&self, url: &Url, within: Duration) -> Result<FullResponse, ClientError> {
         self.get(url, STATE_PATH, within).await
+    }
+
+    /// `GET /members/digests/INDEX`: the member's digests after that log entry, as JSON.
+    pub async fn digests(
+        &self,
+        url: &Url,
+        cluster: ClusterId,
+        at: LogIndex,
+        within: Duration,
+    ) -> Result<Bytes, ClientError> {
+        let response = self.get(url, &format!("{DIGESTS_PATH}{}", at.get()), within).await?;
+        if response.header(CLUSTER_ID.as_str()) != Some(&cluster.to_string()) {
+            return Err(ClientError::Malformed("cluster ID mismatch".to_owned()));
+        }
+        Ok(response.body)
     }
 
     /// `GET /metrics`. Only client ports serve it, so this client must dial with their TLS.

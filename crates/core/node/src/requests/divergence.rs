@@ -1,4 +1,5 @@
-//! Names the members whose data differs, from one round of hashes.
+//! Names the members whose data differs, from one round of digests or hashes. Digests belong to one
+//! log entry. Hashes do not, so their round has these steps:
 //!
 //! ```text
 //!  own hash ─► each peer: linearizable read, hash ─► own linearizable read ─► own revisions
@@ -12,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::{MemberId, Revision};
-use store::HashKv;
+use store::{Digests, HashKv};
 
 use super::corrupt::{PeerHash, Silence};
 
@@ -29,9 +30,11 @@ pub enum Data {
     OtherCompaction,
     /// The member has this other hash.
     OtherHash(u32),
+    /// The member has this other digest.
+    OtherDigest(u64),
 }
 
-/// This member's side of a round.
+/// This member's side of a round of hashes.
 #[derive(Debug, Clone, Copy)]
 pub struct Own {
     /// The hash at the start.
@@ -81,6 +84,23 @@ impl Own {
 /// The result for every member, this one included. `None` if a member was not compared.
 pub type Round = BTreeMap<MemberId, Option<Data>>;
 
+/// Classifies the peers' digests, which belong to the same entry as `own`. All are compared at one
+/// compaction: the newest of those that most peers have finished.
+pub fn compare_digests(own: &Digests, peers: &[(MemberId, Option<Digests>)]) -> Round {
+    let answers = || peers.iter().filter_map(|(_, digests)| digests.as_ref());
+    let holders = |at| answers().filter(|peer| peer.sums.contains_key(at)).count();
+    let common = own.sums.iter().max_by_key(|(at, _)| holders(*at));
+    let compare = |peer: &Digests| {
+        if peer.compacted != own.compacted {
+            return Some(Data::OtherCompaction);
+        }
+        let (at, expected) = common?;
+        let found = peer.sums.get(at)?;
+        Some(if found == expected { Data::Equal } else { Data::OtherDigest(*found) })
+    };
+    peers.iter().map(|(id, digests)| (*id, digests.as_ref().and_then(compare))).collect()
+}
+
 /// The members that contradict a majority or, without a majority, each other. A member stays in
 /// `reported` until it agrees with a majority or leaves the cluster.
 pub fn diverged(round: &Round, reported: &BTreeSet<MemberId>) -> BTreeSet<MemberId> {
@@ -100,6 +120,22 @@ pub fn diverged(round: &Round, reported: &BTreeSet<MemberId>) -> BTreeSet<Member
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn digests_are_compared_while_a_compaction_runs() {
+        let of =
+            |compacted, sums: &[_]| Digests { compacted, sums: sums.iter().copied().collect() };
+        let own = of(9, &[(3, 30), (5, 50), (9, 90)]);
+        let check = |one, other, expected: [Option<Data>; 2]| {
+            let peers = [(MemberId(1), Some(one)), (MemberId(2), Some(other))];
+            assert_eq!(Vec::from_iter(compare_digests(&own, &peers).into_values()), expected);
+        };
+        let (equal, other) = (Some(Data::Equal), Some(Data::OtherDigest(51)));
+        check(own.clone(), of(9, &[(3, 30)]), [equal, equal]);
+        check(of(9, &[(5, 51), (9, 91)]), of(9, &[(3, 31), (5, 51)]), [other, other]);
+        check(of(9, &[(3, 31), (9, 90)]), of(9, &[]), [equal, None]);
+        check(own.clone(), of(8, &[(8, 80)]), [equal, Some(Data::OtherCompaction)]);
+    }
 
     #[test]
     fn writes_and_compactions_during_a_round_are_no_difference() {

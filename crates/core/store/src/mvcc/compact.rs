@@ -22,6 +22,7 @@ use super::hash::{Hasher, KeepSet};
 use super::index::{End, Index, Progress, VISIT_MAX};
 use super::revision::RevKey;
 use super::row_queue::RowQueue;
+use super::running::{Sum, change_hash};
 use super::view::Core;
 use crate::backend::Tables;
 use crate::error::Damage;
@@ -51,6 +52,9 @@ pub enum Swept {
 #[derive(Debug)]
 pub(crate) struct Compaction {
     pub(crate) at: Revision,
+    previous: Revision,
+    /// The share of the running digest that the deletes after `previous` and up to `at` have.
+    pub(crate) deletes: Sum,
     /// The result of the last slice.
     pub(crate) last: Swept,
     /// The rows that are still to be removed.
@@ -73,6 +77,8 @@ impl Compaction {
     pub(crate) fn new(at: Revision, previous: Revision, is_hashed: bool) -> Self {
         Self {
             at,
+            previous,
+            deletes: Sum::default(),
             last: Swept::Nothing,
             dropped: RowQueue::default(),
             hashing: is_hashed.then(|| (Hasher::new(previous, at), RowQueue::default())),
@@ -146,6 +152,9 @@ impl Compaction {
                     return false;
                 }
                 rows -= 1;
+                if tombstone && at.main > self.previous {
+                    self.deletes += change_hash(at, key);
+                }
                 let is_lost = is_on(Mutant::CompactionRemovesNewest) && at.main == self.at;
                 if Some(at) != retained || is_lost {
                     self.dropped.push(at, tombstone);

@@ -2,12 +2,12 @@
 //! tree. It detects accidental differences, and is no defence against forgery.
 //!
 //! *Invariants.*
-//! 1. The digest is a sum of one hash for each row, so it does not depend on the order of the rows,
-//!    and a change can be accounted for without reading other rows.
+//! 1. The digest is a sum of one hash for each row, so it does not depend on the order of the rows.
 //! 2. It does not depend on the layout of the file, or on how far a compaction has got.
 //! 3. Members store and exchange digests, so the function must never change.
 //!
 //! *Absent.* The members, the versions and the log position, which a restore or a start rewrites.
+//! Updates: this digest compares copies of one file, and [`super::running`] running members.
 
 use crc32c::{crc32c, crc32c_append};
 
@@ -28,10 +28,13 @@ impl Digest {
     }
 }
 
-fn row_hash(bucket: &[u8], name: &[u8], value: &[u8]) -> u64 {
+pub(super) fn row_hash(bucket: &[u8], name: &[u8], value: &[u8]) -> u64 {
     let place = crc32c_append(crc32c(bucket), name);
-    let mut hash = u64::from(place) << 32 | u64::from(crc32c_append(place, value));
-    // A CRC is linear, so the same change in two rows could cancel out without this mixing.
+    mix(u64::from(place) << 32 | u64::from(crc32c_append(place, value)))
+}
+
+/// A CRC is linear, so the same change in two rows could cancel out without this mixing.
+pub(super) fn mix(mut hash: u64) -> u64 {
     hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     hash ^ (hash >> 31)

@@ -16,15 +16,17 @@ use super::key_index::Found;
 use super::pages::Pages;
 use super::revision::RevKey;
 use super::row::{self, Parts};
+use super::running::Ledger;
 use crate::backend::{Reader, Row, Tables};
 use crate::error::{Damage, ReadError};
-use crate::sync::RwLock;
+use crate::sync::{Mutex, RwLock};
 
 /// The key index and the caches, which all views of a store share.
 #[derive(Debug, Default)]
 pub(crate) struct Core {
     pub(crate) index: RwLock<Index>,
     pub(crate) hashes: HashCache,
+    pub(crate) ledger: Mutex<Option<Ledger>>,
     pub(crate) pages: Pages,
 }
 

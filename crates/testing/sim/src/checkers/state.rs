@@ -3,7 +3,8 @@
 //! *Invariants checked.* At every index that two members have applied, they have the same revision,
 //! compaction, leases and attached keys, alarms, members and versions. Periodically they have the
 //! same hash of all rows. At the end they also have the same rows in every bucket, except for rows
-//! that depend on batching (the applied index and the compaction progress).
+//! that depend on batching (the applied index and the compaction progress), and the same running
+//! digest.
 //!
 //! *Absent.* Whether that state is right: see `super::model`.
 
@@ -88,6 +89,12 @@ pub fn compare_all(one: &Shared, other: &Shared) -> Result<(), Violation> {
     let (first, second) = (Fingerprint::of(one, true), Fingerprint::of(other, true));
     if first != second {
         return Err(Violation::new(NAME, format!("{first:?} and {second:?}")));
+    }
+    let at = one.view().digested().min(other.view().digested()).unwrap_or_default();
+    if let (Some(first), Some(second)) = (one.view().digests(at), other.view().digests(at))
+        && first.sums.iter().any(|(at, sum)| second.sums.get(at).is_some_and(|it| it != sum))
+    {
+        return Err(Violation::new(NAME, format!("at entry {at}: {first:?} and {second:?}")));
     }
     let (first, second) = (buckets(one)?, buckets(other)?);
     for (bucket, rows) in &first {

@@ -1,0 +1,67 @@
+package monitoring
+
+import (
+	"strings"
+	"testing"
+
+	bolt "go.etcd.io/bbolt"
+
+	"quorate/compat/harness"
+	"quorate/compat/internal/clusters"
+	"quorate/compat/internal/expect"
+	"quorate/compat/internal/observe"
+)
+
+// TestDigestsFindLostLeaseUnderCompactions removes a lease from a stopped member, which HashKV does not show.
+func TestDigestsFindLostLeaseUnderCompactions(t *testing.T) {
+	harness.Parallel(t)
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	c := harness.LaunchCluster(t, false, clusters.Mix("QQQ").Kinds())
+	client, victim := c.ClientOf(c.Members[0]), c.Members[2]
+	_, err := client.Grant(t.Context(), 3600)
+	must(err)
+	metric := func(m *harness.Member, name string) float64 {
+		return observe.MetricOf(t, m.ClientURL()+"/metrics", name)
+	}
+	compactUntil := func(what string, done func(*harness.Member) bool) {
+		for _, m := range c.Members {
+			expect.Eventually(t, what, func() bool {
+				put, err := client.Put(t.Context(), "key", "value")
+				if err == nil {
+					_, err = client.Compact(t.Context(), put.Header.Revision)
+				}
+				return err == nil && done(m)
+			})
+		}
+	}
+	compactUntil("all are compared", func(m *harness.Member) bool {
+		return metric(m, "quorate_data_comparisons_total") > 0
+	})
+	for _, m := range c.Members {
+		if strings.Contains(m.Log(), harness.DivergenceReport) {
+			t.Fatalf("%s reports a difference between equal members", m.Name)
+		}
+	}
+
+	must(victim.Stop())
+	db, err := bolt.Open(harness.DBFile(victim.Dir), 0o600, nil)
+	must(err)
+	must(db.Update(func(tx *bolt.Tx) error {
+		leases := tx.Bucket([]byte("lease"))
+		id, _ := leases.Cursor().First()
+		return leases.Delete(id)
+	}))
+	must(db.Close())
+	c.Start(victim)
+	compactUntil("m3 is named", func(m *harness.Member) bool { return strings.Contains(m.Log(), `"member-names":["m3"]`) })
+	for _, m := range c.Members {
+		if n := metric(m, "etcd_mvcc_hash_rev_duration_seconds_count"); n != 0 {
+			t.Errorf("%s has hashed its database %v times", m.Name, n)
+		}
+	}
+}
