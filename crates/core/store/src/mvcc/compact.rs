@@ -103,6 +103,10 @@ impl Compaction {
                 let (key, from) = (std::mem::take(key), *from);
                 let rows = batch.saturating_mul(LIST_FACTOR);
                 self.phase = self.list(&core.index.read(), &key, from, rows);
+                // A small index takes one slice, and thus counts as one pause, as in etcd.
+                if let Phase::Trim { .. } = self.phase {
+                    self.phase = self.trim(core, Box::default());
+                }
                 self.last = Swept::Index;
             }
             Phase::Trim { key } => {

@@ -41,10 +41,10 @@ fn a_compaction_reads_only_what_it_removes() {
     assert!(read < 10 * (32 << 10), "removing 10 rows read {read} bytes");
     assert_eq!(rows(&member).len(), KEYS);
 
-    // The next compaction also skips the unchanged parts of the index: one slice for each phase.
+    // The next compaction also skips the unchanged parts of the index, which then takes one slice.
     put(&mut member, 7);
     compact(&mut member);
-    assert_eq!([(); 3].map(|()| member.store().compact_slice().unwrap()), [true, true, false]);
+    assert_eq!([(); 2].map(|()| member.store().compact_slice().unwrap()), [true, false]);
     member.flush();
     assert_eq!(rows(&member).len(), KEYS);
 }
