@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -71,27 +72,28 @@ func (d *database) measureStart(t *testing.T) {
 	d.report(t, "cold start, s", d.start(t).Seconds())
 	d.report(t, "file, GB", d.bytes(t)/1e9)
 	d.report(t, "anonymous memory after the start, MiB", anonymousMiB(t, d.Member))
+	// The process also reads its WAL, up to twice.
 	var log float64
 	for _, segment := range expect.ResultOf(harness.LogFiles(d.Dir))(t) {
 		log += float64(expect.ResultOf(os.Stat(segment))(t).Size())
 	}
-	d.atMost(t, "read by the start, with the WAL / file", bytesRead(t, d.Member)/d.bytes(t), 1.2+log/d.bytes(t))
+	d.atMost(t, "read by the start, with the WAL / file", bytesRead(t, d.Member)/d.bytes(t), 1.2+2*log/d.bytes(t))
 	d.atMost(t, "index, bytes per key", observe.Scrape(d.Member)["quorate_index_bytes"]/float64(d.keys), 80)
 }
 
-// slowestDuring repeats a request while work runs, and returns its longest duration in milliseconds.
-func slowestDuring(t *testing.T, client *clientv3.Client, request clientv3.Op, work func()) (slowest float64) {
+// latenciesDuring repeats a request while work runs, and returns its durations in milliseconds.
+func latenciesDuring(t *testing.T, client *clientv3.Client, request clientv3.Op, work func()) (all []float64) {
 	working, done := context.WithCancel(t.Context())
 	var probe sync.WaitGroup
 	defer probe.Wait()
 	defer done()
 	probe.Go(func() {
-		for ; working.Err() == nil; time.Sleep(5 * time.Millisecond) {
+		for ; working.Err() == nil || len(all) == 0; time.Sleep(20 * time.Millisecond) {
 			begun := time.Now()
 			if _, err := client.Do(t.Context(), request); err != nil {
 				t.Error(err)
 			}
-			slowest = max(slowest, time.Since(begun).Seconds()*1000)
+			all = append(all, time.Since(begun).Seconds()*1000)
 		}
 	})
 	work()
@@ -101,24 +103,29 @@ func slowestDuring(t *testing.T, client *clientv3.Client, request clientv3.Op, w
 func (d *database) measureCompaction(t *testing.T) {
 	d.update(t, 1000)
 	read, begun := bytesRead(t, d.Member), time.Now()
-	slowest := slowestDuring(t, d.client, clientv3.OpPut("probe", ""), func() { d.compact(t) })
+	puts := latenciesDuring(t, d.client, clientv3.OpPut("probe", ""), func() { d.compact(t) })
 	d.report(t, "compacting 1,000 rows, s", time.Since(begun).Seconds())
-	d.report(t, "slowest put meanwhile, ms", slowest)
+	d.report(t, "slowest put meanwhile, ms", slices.Max(puts))
 	d.atMost(t, "read meanwhile, MB", (bytesRead(t, d.Member)-read)/1e6, 50)
 }
 
 func (d *database) measureCatchUp(t *testing.T, limitMiB float64) {
 	revision, read, begun := d.revision(t), bytesRead(t, d.Member), time.Now()
-	learner := d.cluster.Join(d.Kind, true)
-	for ; ; time.Sleep(100 * time.Millisecond) {
-		if status, err := learner.Status(); err == nil && status.Header.Revision >= revision {
-			break
+	var learner *harness.Member
+	// Without further writes, a new etcd member never becomes ready after its snapshot.
+	puts := latenciesDuring(t, d.client, clientv3.OpPut("probe", ""), func() {
+		learner = d.cluster.Join(d.Kind, true)
+		for ; ; time.Sleep(100 * time.Millisecond) {
+			if status, err := learner.Status(); err == nil && status.Header.Revision >= revision {
+				break
+			}
+			if !learner.Running() || time.Since(begun) > hangTimeout {
+				t.Fatal("the new member did not catch up")
+			}
 		}
-		if !learner.Running() || time.Since(begun) > hangTimeout {
-			t.Fatal("the new member did not catch up")
-		}
-	}
+	})
 	d.report(t, "new member, s", time.Since(begun).Seconds())
+	d.report(t, "slowest put meanwhile, ms", slices.Max(puts))
 	if d.Kind == harness.Ours {
 		comparisons := func() float64 { return observe.Scrape(d.Member)["quorate_data_comparisons_total"] }
 		before, joined := comparisons(), time.Now()
@@ -166,13 +173,15 @@ func (d *database) measureListBehindWatchers(t *testing.T) {
 	for i := range events {
 		fixture.MustPut(t, d.client, key(i), value[:256])
 	}
-	resume := func(int) error {
-		conn, err := d.Dial()
-		if err != nil {
-			return err
-		}
+	var opened [streams]pb.Watch_WatchClient
+	for i := range opened {
+		conn := expect.ResultOf(d.Dial())(t)
 		defer conn.Close()
-		stream, err := fixture.WatchFrom(t.Context(), conn, request)
+		opened[i] = expect.ResultOf(pb.NewWatchClient(conn).Watch(t.Context()))(t)
+	}
+	resume := func(i int) error {
+		stream := opened[i-1]
+		err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: request}})
 		for missing := events; err == nil && missing > 0; {
 			var response *pb.WatchResponse
 			if response, err = stream.Recv(); response.GetCanceled() {
@@ -183,6 +192,7 @@ func (d *database) measureListBehindWatchers(t *testing.T) {
 		return err
 	}
 	list := clientv3.OpGet("noise/", clientv3.WithPrefix(), clientv3.WithLimit(500))
-	d.report(t, "slowest list of 500 keys behind 2,000 resuming watchers, ms",
-		slowestDuring(t, d.client, list, func() { measure.Concurrently(t, streams, streams, resume) }))
+	lists := latenciesDuring(t, d.client, list, func() { measure.Concurrently(t, streams, streams, resume) })
+	d.report(t, "median list of 500 keys behind 2,000 resuming watchers, ms", measure.MedianOf(lists))
+	d.report(t, "slowest such list, ms", slices.Max(lists))
 }
