@@ -73,7 +73,7 @@ const GROWTH: &[(&str, &str)] = &[
     ("COMPAT_DELETED_KEYS", "2000000/10000"),
 ];
 
-const SCALE: &[(&str, &str)] =
+const CHORES: &[(&str, &str)] =
     &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_KEYS", "10000000/1000000")];
 
 const LARGE: &[(&str, &str)] = &[
@@ -438,13 +438,13 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
-        name: "scale",
+        name: "chores",
         claim: "On an aged database of 10 million keys, a start, a compaction and a new member stay \
                 within their limits on reads and memory. Times are reported beside etcd's.",
-        commands: &[DIST, long!("^TestMeasureChores$", SCALE)],
+        commands: &[DIST, long!("^TestMeasureChores$", CHORES)],
     },
     Proof {
-        name: "large",
+        name: "large-member",
         claim: "A member with 25 GB serves the Kubernetes load for 20 minutes with compactions and \
                 no failed request, and loses nothing when it is killed.",
         commands: &[DIST, long!("^TestLargeMemberUnderLoad$", LARGE)],
