@@ -205,7 +205,7 @@ func (m *Member) History(to int64) ([]Event, error) {
 func HistoryOver(conn *grpc.ClientConn, to int64) ([]Event, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), ReadMax)
 	defer cancel()
-	hash, err := pb.NewMaintenanceClient(conn).HashKV(ctx, &pb.HashKVRequest{Revision: to})
+	hash, err := ComparableHash(ctx, conn, to)
 	if err != nil {
 		return nil, err
 	}

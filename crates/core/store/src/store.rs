@@ -444,7 +444,10 @@ impl Store {
         if self.removing.is_some() {
             self.waiting = Some(at);
         } else {
-            self.removing = Some(Compaction::new(at, self.swept, self.options.hashes_compactions));
+            // etcd answers `HashKV(0)` from the hash of a compaction at 0, and its periodic check
+            // takes any other answer for corruption. That hash covers no rows.
+            let is_hashed = self.options.hashes_compactions || at == Revision(0);
+            self.removing = Some(Compaction::new(at, self.swept, is_hashed));
         }
         let before = Arc::clone(&self.view);
         self.renew_view(before.revision());

@@ -214,7 +214,8 @@ fn step_without_restart(
         }
         9 => {
             let at = revision(u, model)?;
-            let is_hashed = member.options.hashes_compactions && !member.store().is_compacting();
+            let is_hashed =
+                (member.options.hashes_compactions || at == 0) && !member.store().is_compacting();
             let outcome = model.compact(at, is_hashed);
             let compaction = Some(CompactionRequest { revision: at, physical: false });
             let applied = member.apply(InternalRaftRequest { compaction, ..request() });
