@@ -64,4 +64,18 @@ func TestDigestsFindLostLeaseUnderCompactions(t *testing.T) {
 			t.Errorf("%s has hashed its database %v times", m.Name, n)
 		}
 	}
+
+	// With an etcd member, the others compare hashes, which are equal.
+	first, returning := c.Members[0], c.Members[1]
+	must(returning.Stop())
+	returning.Kind = harness.Real
+	c.Start(returning)
+	expect.Eventually(t, "hashes are compared", func() bool {
+		return metric(victim, "etcd_mvcc_hash_rev_duration_seconds_count") >= 2 &&
+			metric(first, "etcd_mvcc_hash_rev_duration_seconds_count") >= 2
+	})
+	must(first.Stop())
+	if strings.Contains(first.Log()+victim.Log(), "no longer differs") {
+		t.Error("equal hashes have cleared the report")
+	}
 }

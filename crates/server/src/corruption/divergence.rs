@@ -8,9 +8,11 @@
 //!    of a round answers from an older state.
 //! 3. The pause between rounds of hashes is [`PAUSE_FACTOR`] times what all members spent on one.
 //!    The rounds of all members together therefore take about 1 % of a core on each.
+//! 4. Hashes cover less than digests, so they never clear a member that digests have named.
 //!
 //! *Absent.* The evaluation, which is in `node::requests::divergence`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -39,12 +41,15 @@ const PAUSE_FACTOR: u32 = 100;
 pub(super) async fn watch(core: Arc<Core>) {
     core.member.published().await;
     let (mut known, mut due, mut retry) = (Vec::new(), Instant::now(), POLL);
-    let (mut paused_until, mut log_due) = (due, due);
+    let (mut paused_until, mut log_due, mut by_digest) = (due, due, BTreeSet::new());
     loop {
         sleep(POLL).await;
         if let Ok(round) = digests::ask_all(&core).await {
             let again = async { digests::ask_all(&core).await.ok()? };
-            compare(&core, round, again, &mut log_due).await;
+            let differs = round.iter().flatten().any(|(_, data)| *data > Some(Data::Equal));
+            compare(&core, round, again, &BTreeSet::new(), &mut log_due).await;
+            let reported = core.divergence.reported.lock().clone();
+            by_digest = if differs { reported } else { &reported & &by_digest };
             continue;
         }
         if Instant::now() < paused_until {
@@ -60,7 +65,7 @@ pub(super) async fn watch(core: Arc<Core>) {
         let mut cost = Duration::ZERO;
         let round = ask_all(&core, &mut cost).await;
         let again = ask_all(&core, &mut cost);
-        let is_settled = compare(&core, round, again, &mut log_due).await == Some(true);
+        let is_settled = compare(&core, round, again, &by_digest, &mut log_due).await == Some(true);
         let interval = interval(&core).await;
         due = Instant::now() + if is_settled { interval } else { retry };
         retry = if is_settled { POLL } else { interval.min(retry * 2) };
@@ -86,10 +91,12 @@ fn connected_since(core: &Core, id: MemberId) -> Option<Instant> {
 
 /// Updates the report. Returns whether all members agree, or `None` if a round has failed.
 /// `again` runs the round that confirms a new difference. A known one is logged from `log_due` on.
+/// The members in `kept` stay named until they are removed.
 async fn compare(
     core: &Core,
     round: Option<Round>,
     again: impl Future<Output = Option<Round>>,
+    kept: &BTreeSet<MemberId>,
     log_due: &mut Instant,
 ) -> Option<bool> {
     let reported = core.divergence.reported.lock().clone();
@@ -99,6 +106,7 @@ async fn compare(
         sleep(POLL).await;
         found = &found & &diverged(&again.await?, &reported);
     }
+    found.extend(kept.iter().filter(|id| round.contains_key(id)));
     core.divergence.reported.lock().clone_from(&found);
     if !found.is_empty() && (found != reported || Instant::now() >= *log_due) {
         *log_due = Instant::now() + INTERVAL;

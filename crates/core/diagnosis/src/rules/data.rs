@@ -49,7 +49,7 @@ pub(super) fn equal(cluster: &Summary) -> Outcome {
         }
         if !member.diverged.is_empty() {
             let ids = safe(&member.diverged.join(", "));
-            evidence.push(format!("{name} reports different data on {ids}."));
+            evidence.push(format!("{name} reports other keys, leases, users or alarms on {ids}."));
         }
     }
     fail(Critical, kind, summary, evidence, repair(cluster, &alarmed))
