@@ -91,12 +91,12 @@ fn connected_since(core: &Core, id: MemberId) -> Option<Instant> {
 
 /// Updates the report. Returns whether all members agree, or `None` if a round has failed.
 /// `again` runs the round that confirms a new difference. A known one is logged from `log_due` on.
-/// The members in `kept` stay named until they are removed.
+/// The members in `retained` stay named until they are removed.
 async fn compare(
     core: &Core,
     round: Option<Round>,
     again: impl Future<Output = Option<Round>>,
-    kept: &BTreeSet<MemberId>,
+    retained: &BTreeSet<MemberId>,
     log_due: &mut Instant,
 ) -> Option<bool> {
     let reported = core.divergence.reported.lock().clone();
@@ -106,7 +106,7 @@ async fn compare(
         sleep(POLL).await;
         found = &found & &diverged(&again.await?, &reported);
     }
-    found.extend(kept.iter().filter(|id| round.contains_key(id)));
+    found.extend(retained.iter().filter(|id| round.contains_key(id)));
     core.divergence.reported.lock().clone_from(&found);
     if !found.is_empty() && (found != reported || Instant::now() >= *log_due) {
         *log_due = Instant::now() + INTERVAL;
