@@ -117,7 +117,7 @@ func init() {
 			Run: func(c *apicase.C) { c.Put("a=1"); c.Range(&pb.RangeRequest{Key: []byte("a"), Revision: c.Rev(1)}) }},
 	)
 	register("hashkv",
-		apicase.Case{Name: "of zero after a compaction at zero", Own: true, Run: func(c *apicase.C) {
+		apicase.Case{Name: "of zero after a compaction at zero", Flags: hashCompactions, Run: func(c *apicase.C) {
 			c.Put("a=1")
 			c.Compact(0, true)
 			c.Put("a=2")
