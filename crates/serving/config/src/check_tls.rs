@@ -36,19 +36,19 @@ impl Config {
             let reason = "--client-cert-user=uri needs --client-cert-auth; set that flag too";
             return Err(invalid(&["client-cert-user"], reason));
         }
-        for (key, flag, prefix, tls) in [
-            ("client-transport-security.allowed-uri", "client", "", &self.client_tls),
-            ("peer-transport-security.allowed-uri", "peer", "peer-", &self.peer_tls),
+        let (clients, peers) = (&self.client_cert_allowed_uris, &self.peer_cert_allowed_uris);
+        for (key, flag, prefix, tls, uris) in [
+            ("client-transport-security.allowed-uri", "client", "", &self.client_tls, clients),
+            ("peer-transport-security.allowed-uri", "peer", "peer-", &self.peer_tls, peers),
         ] {
             let is_verified = !tls.cert_file.is_empty() && !tls.trusted_ca_file.is_empty();
-            let fault =
-                match tls.allowed_uris.iter().find(|it| !it.contains(':') || it.contains('*')) {
-                    Some(uri) => format!("has {uri:?}; list whole URIs, without wildcards"),
-                    None if is_verified || tls.allowed_uris.is_empty() => continue,
-                    None => {
-                        format!("needs --{prefix}cert-file and --{prefix}trusted-ca-file; set both")
-                    }
-                };
+            let fault = match uris.iter().find(|it| !it.contains(':') || it.contains('*')) {
+                Some(uri) => format!("has {uri:?}; list whole URIs, without wildcards"),
+                None if is_verified || uris.is_empty() => continue,
+                None => {
+                    format!("needs --{prefix}cert-file and --{prefix}trusted-ca-file; set both")
+                }
+            };
             return Err(invalid(&[key], format!("--{flag}-cert-allowed-uri {fault}")));
         }
         Ok(())

@@ -331,7 +331,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Security "client-cert-auth" "false" set!(bool client_tls.client_cert_auth), "Require clients to present a certificate that --trusted-ca-file has signed.";
     Security "client-crl-file" "" set!(text client_tls.crl_file), "Reject the client certificates that this revocation list contains.";
     Security "client-cert-allowed-hostname" "" set!(words client_tls.allowed_hostnames), "Accept only client certificates that are valid for one of these host names.";
-    Security "client-cert-allowed-uri" "" set!(words client_tls.allowed_uris), "Accept only client certificates whose only URI is one of these, or that match another list of allowed names. Not in etcd.";
+    Security "client-cert-allowed-uri" "" set!(words client_cert_allowed_uris), "Accept only client certificates whose only URI is one of these, or that match another list of allowed names. Not in etcd.";
     Security "client-cert-user" "common-name" Effect::Value(Form::Choice("common-name or uri"), set_client_cert_user), "The field of a client certificate that names the user: common-name, or uri for its only URI, as in SPIFFE. Not in etcd.";
     Security "trusted-ca-file" "" set!(text client_tls.trusted_ca_file), "The CA certificates with which to verify clients.";
     Security "auto-tls" "false" set!(bool client_tls.auto_tls), "Generate a self-signed certificate for the client ports.";
@@ -344,7 +344,7 @@ pub(crate) static FLAGS: &[Flag] = flags! {
     Security "peer-crl-file" "" set!(text peer_tls.crl_file), "Reject the peer certificates that this revocation list contains.";
     Security "peer-cert-allowed-cn" "" set!(words peer_tls.allowed_cns), "Accept only peer certificates that have one of these common names.";
     Security "peer-cert-allowed-hostname" "" set!(words peer_tls.allowed_hostnames), "Accept only peer certificates that are valid for one of these host names.";
-    Security "peer-cert-allowed-uri" "" set!(words peer_tls.allowed_uris), "Accept only peer certificates whose only URI is one of these, or that match another list of allowed names. Not in etcd.";
+    Security "peer-cert-allowed-uri" "" set!(words peer_cert_allowed_uris), "Accept only peer certificates whose only URI is one of these, or that match another list of allowed names. Not in etcd.";
     Security "peer-auto-tls" "false" set!(bool peer_tls.auto_tls), "Generate a self-signed certificate for the peer ports.";
     Security "peer-skip-client-san-verification" "false" set!(bool peer_tls.skip_client_san_verification), "Accept a peer certificate even if it does not list the address that the connection comes from.";
     Security "self-signed-cert-validity" "1" set!(u64 self_signed_cert_validity), "For how many years the certificates of --auto-tls and --peer-auto-tls are valid.";

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 /// The TLS settings of the client ports or of the peer ports. A path that is not set is empty.
+// Programs may name every field of the public structs in this file, so new settings go to `Config`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "fields are named as their flags")]
 pub struct Tls {
@@ -16,7 +17,6 @@ pub struct Tls {
     pub crl_file: String,
     pub allowed_cns: Vec<String>,
     pub allowed_hostnames: Vec<String>,
-    pub allowed_uris: Vec<String>,
     pub auto_tls: bool,
     pub skip_client_san_verification: bool,
 }

@@ -148,9 +148,9 @@ fn destination(key: &str) -> Option<Destination> {
             List(|config| &mut config.peer_tls.allowed_hostnames)
         }
         "client-transport-security.allowed-uri" => {
-            List(|config| &mut config.client_tls.allowed_uris)
+            List(|config| &mut config.client_cert_allowed_uris)
         }
-        "peer-transport-security.allowed-uri" => List(|config| &mut config.peer_tls.allowed_uris),
+        "peer-transport-security.allowed-uri" => List(|config| &mut config.peer_cert_allowed_uris),
         "discovery-config.client.endpoints" => List(|config| &mut config.discovery.endpoints),
         "client-transport-security.skip-client-san-verification" => Ignored(Form::Bool),
         "discovery-config.client.max-request-bytes" | "discovery-config.client.max-recv-bytes" => {

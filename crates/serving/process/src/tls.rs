@@ -126,9 +126,7 @@ impl Tls {
         // The certificate of a client port need not have the URI of a client or a peer. A match in
         // any list admits a certificate, so the other lists must not count alone.
         if !settings.allowed_uris.is_empty() {
-            settings.allowed_uris.clear();
-            settings.allowed_cns.clear();
-            settings.allowed_hostnames.clear();
+            settings = settings.without_allow_lists();
         }
         let client = self.new_client(&settings, protocols).map_err(|error| error.to_string())?;
         Ok(Dialer::new(client, None).with_proxies(Proxies::of_environment()))
@@ -196,8 +194,17 @@ pub fn algorithms(suites: &[String], min: &str, max: &str) -> Result<Algorithms,
     Algorithms::new(suites, Version::parse(min)?, Version::parse(max)?)
 }
 
-/// Converts the TLS flags of a port to settings, without regard to auto TLS.
-pub fn settings_of(flags: &config::Tls) -> Settings {
+/// Converts the TLS flags of the client ports to settings, without regard to auto TLS.
+pub fn client_settings(config: &Config) -> Settings {
+    settings_of(&config.client_tls, &config.client_cert_allowed_uris)
+}
+
+/// Converts the TLS flags of the peer ports to settings, without regard to auto TLS.
+pub fn peer_settings(config: &Config) -> Settings {
+    settings_of(&config.peer_tls, &config.peer_cert_allowed_uris)
+}
+
+fn settings_of(flags: &config::Tls, allowed_uris: &[String]) -> Settings {
     Settings {
         cert_file: flags.cert_file.clone(),
         key_file: flags.key_file.clone(),
@@ -208,7 +215,7 @@ pub fn settings_of(flags: &config::Tls) -> Settings {
         crl_file: flags.crl_file.clone(),
         allowed_cns: flags.allowed_cns.clone(),
         allowed_hostnames: flags.allowed_hostnames.clone(),
-        allowed_uris: flags.allowed_uris.clone(),
+        allowed_uris: allowed_uris.to_vec(),
         names_by_uri: false,
         checks_client_address: !flags.skip_client_san_verification,
         server_name: String::new(),
@@ -218,14 +225,18 @@ pub fn settings_of(flags: &config::Tls) -> Settings {
 
 /// Converts TLS flags to settings, and generates a self-signed certificate if auto TLS is on.
 fn settings(config: &Config, endpoint: Endpoint, report: &Report) -> Result<Settings, String> {
-    let (kind, flags, urls): (_, _, Vec<&Url>) = match endpoint {
-        Endpoint::Peer => ("peer", &config.peer_tls, config.listen_peer_urls.iter().collect()),
+    let (kind, flags, mut settings, urls): (_, _, _, Vec<&Url>) = match endpoint {
+        Endpoint::Peer => (
+            "peer",
+            &config.peer_tls,
+            peer_settings(config),
+            config.listen_peer_urls.iter().collect(),
+        ),
         Endpoint::Client => {
             let urls = config.listen_client_urls.iter().chain(&config.listen_client_http_urls);
-            ("client", &config.client_tls, urls.collect())
+            ("client", &config.client_tls, client_settings(config), urls.collect())
         }
     };
-    let mut settings = settings_of(flags);
     if flags.auto_tls && !settings.is_empty() {
         logging::warn(&format!("ignoring {kind} auto TLS since certs given")).emit();
     } else if flags.auto_tls {

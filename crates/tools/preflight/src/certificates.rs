@@ -8,7 +8,7 @@ use std::sync::Arc;
 use config::Config;
 use net::tls::{self, Algorithms, Client, HandshakeError, Server, TlsError, Version};
 use net::{Dialer, RemoteAddress, Stream, Url};
-use process::tls::settings_of;
+use process::tls::{client_settings, peer_settings};
 use rpc::TlsOptions;
 use tokio::net::UnixStream;
 
@@ -87,7 +87,7 @@ async fn check_client_ports(
     if !urls.into_iter().flatten().any(is_tls) || is_generated(&config.client_tls) {
         return;
     }
-    let settings = settings_of(&config.client_tls);
+    let settings = client_settings(config);
     let Some(server) = new_server(&settings, algorithms, "--cert-file", report) else { return };
     if !settings.demands_certificates() {
         return;
@@ -117,18 +117,13 @@ async fn check_peer_port(
     algorithms: &Algorithms,
     report: &mut Report,
 ) -> Option<Dialer> {
-    let mut settings = settings_of(&config.peer_tls);
+    let mut settings = peer_settings(config);
     if is_generated(&config.peer_tls) {
         settings = tls::Settings { trusts_any_server: true, ..tls::Settings::default() };
     } else if config.listen_peer_urls.iter().any(is_tls) {
         // The other members will run the same checks on this certificate once they run Quorate.
         // Their allow lists need not contain this member's own name.
-        let own = tls::Settings {
-            allowed_cns: vec![],
-            allowed_hostnames: vec![],
-            allowed_uris: vec![],
-            ..settings.clone()
-        };
+        let own = settings.clone().without_allow_lists();
         let server = new_server(&own, algorithms, "--peer-cert-file", report)?;
         // After the first start, the cluster's record of the URLs counts, not the flag.
         let urls = member.and_then(Member::peer_urls);

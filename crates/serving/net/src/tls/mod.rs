@@ -151,6 +151,12 @@ impl Settings {
         self.client_cert_auth || !self.trusted_ca_file.is_empty()
     }
 
+    /// The same settings, but a certificate may have any name.
+    #[must_use]
+    pub fn without_allow_lists(self) -> Self {
+        Self { allowed_cns: vec![], allowed_hostnames: vec![], allowed_uris: vec![], ..self }
+    }
+
     /// Rejects incomplete or contradictory settings.
     fn check(&self) -> Result<(), TlsError> {
         if self.cert_file.is_empty() || self.key_file.is_empty() {
