@@ -1,4 +1,4 @@
-//! Reads the hash and the number of keys of each voter, at one revision.
+//! Reads the hash and the number of keys of each voter and replica, at one revision.
 //!
 //! *Invariants.* A member that lacks a revision after applying a later log entry is not slow: its
 //! data differs. It is then read at its latest revision.
@@ -29,18 +29,18 @@ pub(super) async fn read(
     deadline: Instant,
 ) -> Vec<Result<Contents, NotChecked>> {
     let skip = |reason: &str| vec![Err(reason.into()); members.len()];
-    let voters: Vec<_> = members.iter().filter(|it| it.confirmed.is_some()).collect();
-    match voters.len() {
-        0 | 1 => return skip("fewer than two voters are confirmed to be up to date"),
+    let current: Vec<_> = members.iter().filter(|it| it.confirmed.is_some()).collect();
+    match current.len() {
+        0 | 1 => return skip("fewer than two members are confirmed to be up to date"),
         _ if is_skipped => return skip("--skip-hashes is set"),
         _ => {}
     }
-    let headers = voters.iter().filter_map(|it| it.status.as_ref()?.header);
+    let headers = current.iter().filter_map(|it| it.status.as_ref()?.header);
     let mut revision = headers.map(|header| header.revision).max().unwrap_or(0);
     let mut answers = Vec::new();
     for round in 0..ROUNDS_MAX {
         answers = join_all(
-            members.iter().map(|it| ask_voter(settings, it, revision, round > 0, deadline)),
+            members.iter().map(|it| ask_member(settings, it, revision, round > 0, deadline)),
         )
         .await;
         let answered = || answers.iter().flatten();
@@ -55,7 +55,7 @@ pub(super) async fn read(
     answers.into_iter().map(|answer| answer.and_then(contents)).collect()
 }
 
-async fn ask_voter(
+async fn ask_member(
     settings: &Settings,
     member: &Observed,
     revision: i64,
