@@ -96,6 +96,22 @@ func TestServicesDoNotSelectJobs(t *testing.T) {
 	}
 }
 
+func TestHelmTestUsesTheServiceAndIsNotPartOfIt(t *testing.T) {
+	t.Parallel()
+	objects := render(t, ours(append([]string{"service.port=12379"}, everything...)...))
+	pod := objects.named("Pod", "kv-quorate-test")
+	for _, part := range []string{"helm.sh/hook: test", "https://kv-quorate.team.svc.cluster.local:12379", "--password-file"} {
+		if !strings.Contains(asYAML(t, pod), part) {
+			t.Errorf("the pod lacks %q", part)
+		}
+	}
+	for _, service := range objects.all("Service") {
+		if service.selects(pod.Metadata.Labels) {
+			t.Errorf("%s selects the pod", service.Metadata.Name)
+		}
+	}
+}
+
 func TestJobsHaveADeadline(t *testing.T) {
 	t.Parallel()
 	for _, job := range render(t, ours("auth.existingSecret=s", "jobs.wait=1m30s")).all("Job") {

@@ -28,38 +28,45 @@ spec:
   {{- if not .args }}
   completions: 0
   {{- end }}
-  template:
-    metadata:
-      {{- $labels := include "quorate.releaseLabels" $root | fromYaml }}
-      {{- $_ := set $labels "app.kubernetes.io/component" .name }}
-      {{- /* The NetworkPolicy of Bitnami's chart admits pods with this label. */}}
-      {{- $_ := set $labels (print (include "quorate.fullname" $root) "-client") "true" }}
-      labels: {{- merge $labels ($values.jobs.podLabels | default dict) | toYaml | nindent 8 }}
-      {{- with $values.jobs.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
-    spec:
-      restartPolicy: Never
-      {{- include "quorate.pod" $root | nindent 6 }}
-      containers:
-        - name: {{ .name }}
-          {{- include "quorate.container" $root | nindent 10 }}
-          args:
-            - ctl
-            {{- range .args }}
-            - {{ quote . }}
-            {{- end }}
-            - --wait={{ $values.jobs.wait }}
-            {{- if $values.auth.existingSecret }}
-            - --password-file=/etc/quorate/root/password
-            {{- end }}
-          env:
-            - name: ETCDCTL_ENDPOINTS
-              value: {{ join "," $endpoints | quote }}
-            {{- include "quorate.clientEnv" $root | nindent 12 }}
-          resources: {{- toYaml $values.jobs.resources | nindent 12 }}
-          volumeMounts: {{- include "quorate.clientMounts" $root | nindent 12 }}
-      volumes: {{- include "quorate.clientVolumes" $root | nindent 8 }}
+  {{- $args := append (.args | default list) (print "--wait=" $values.jobs.wait) }}
+  template: {{- include "quorate.ctlPod" (dict "root" $root "name" .name "args" $args "endpoints" $endpoints) | nindent 4 }}
+{{- end }}
+
+{{/* The template of a pod that runs `quorate ctl` with root's password.
+The argument has the keys root, name, args and endpoints. */}}
+{{- define "quorate.ctlPod" -}}
+{{- $root := .root }}
+{{- $values := $root.Values -}}
+metadata:
+  {{- $labels := include "quorate.releaseLabels" $root | fromYaml }}
+  {{- $_ := set $labels "app.kubernetes.io/component" .name }}
+  {{- /* The NetworkPolicy of Bitnami's chart admits pods with this label. */}}
+  {{- $_ := set $labels (print (include "quorate.fullname" $root) "-client") "true" }}
+  labels: {{- merge $labels ($values.jobs.podLabels | default dict) | toYaml | nindent 4 }}
+  {{- with $values.jobs.podAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  restartPolicy: Never
+  {{- include "quorate.pod" $root | nindent 2 }}
+  containers:
+    - name: {{ .name }}
+      {{- include "quorate.container" $root | nindent 6 }}
+      args:
+        - ctl
+        {{- range .args }}
+        - {{ quote . }}
+        {{- end }}
+        {{- if $values.auth.existingSecret }}
+        - --password-file=/etc/quorate/root/password
+        {{- end }}
+      env:
+        - name: ETCDCTL_ENDPOINTS
+          value: {{ join "," .endpoints | quote }}
+        {{- include "quorate.clientEnv" $root | nindent 8 }}
+      resources: {{- toYaml $values.jobs.resources | nindent 8 }}
+      volumeMounts: {{- include "quorate.clientMounts" $root | nindent 8 }}
+  volumes: {{- include "quorate.clientVolumes" $root | nindent 4 }}
 {{- end }}
 
 {{/*
