@@ -204,7 +204,7 @@ func (c *cluster) runHooks(objects manifest, event string) (string, error) {
 	return string(all), nil
 }
 
-// helm does what `helm install`, `upgrade` or `rollback` does with --wait.
+// helm does what `helm install` or `upgrade` does with --wait.
 func (c *cluster) helm(action string, chart []string) {
 	c.t.Helper()
 	objects := render(c.t, chart)

@@ -5,5 +5,5 @@
 // namespace. The tests need root, helm and the release archive in the directory QUORATE_ARTIFACTS.
 //
 // The build tag "chart" selects the tests that CI runs. The tags "chart,full" add the long ones, and those that need
-// kube-apiserver.
+// kube-apiserver. Package kubelet runs the chart in a real cluster.
 package chart

@@ -4,7 +4,6 @@ package chart
 
 import (
 	"fmt"
-	"maps"
 	"math/rand"
 	"os"
 	"slices"
@@ -14,29 +13,6 @@ import (
 	"quorate/compat/harness"
 )
 
-// TestWholeLifecycle runs all events on one cluster, with the chart's default pauses.
-func TestWholeLifecycle(t *testing.T) {
-	t.Parallel()
-	for name, values := range map[string][]string{"plain": nil, "secure": secure} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			r := install(t, rand.Perm(3), values...)
-			r.loseVolume(0)
-			r.killAll()
-			r.scale("upgrade", 5)
-			r.loseVolume(3)
-			r.moveLeader(4)
-			r.scale("rollback", 3)
-			r.rollOut()
-			r.deleteClaim(3)
-			r.deleteClaim(4)
-			r.scale("upgrade", 5)
-			r.scale("upgrade", 1)
-			r.killAll()
-		})
-	}
-}
-
 func TestEveryStartOrder(t *testing.T) {
 	t.Parallel()
 	for _, order := range [][]int{{0, 1, 2}, {0, 2, 1}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}} {
@@ -44,9 +20,12 @@ func TestEveryStartOrder(t *testing.T) {
 	}
 }
 
-func TestGrowingFromOneMember(t *testing.T) {
+func TestScalingFromAndToOneMember(t *testing.T) {
 	t.Parallel()
-	install(t, []int{0}).scale("upgrade", 3)
+	r := install(t, []int{0})
+	r.scale(3)
+	r.scale(1)
+	r.killAll()
 }
 
 func TestOtherSettings(t *testing.T) {
@@ -110,34 +89,4 @@ func TestTakeover(t *testing.T) {
 			r.loseVolume(0)
 		})
 	}
-}
-
-// TestRestore follows docs/tasks/recovery.md, with a copy of the snapshot on each volume.
-func TestRestore(t *testing.T) {
-	t.Parallel()
-	r := install(t, rand.Perm(3), quick...)
-	directory := t.TempDir()
-	// Only the writes before the snapshot must survive.
-	r.writer.mu.Lock()
-	saved := maps.Clone(r.writer.acknowledged)
-	r.writer.mu.Unlock()
-	r.writer.checkKeys(r.pods[0], "the first start") // A snapshot has only what its member has applied.
-	run(t, packaged+"/etcdctl", "--endpoints", r.pods[0].address+":2379", "snapshot", "save", directory+"/backup.db")
-	for ordinal := range r.pods {
-		r.deletePod(ordinal, syscall.SIGTERM)
-	}
-	for ordinal := range 3 {
-		run(t, "install", "-m", "0644", directory+"/backup.db", r.claim("data-"+r.podName(ordinal)))
-	}
-	r.writer.mu.Lock()
-	r.writer.acknowledged = saved
-	r.writer.mu.Unlock()
-	r.values = append(r.values, "restore.id=monday")
-	r.helm("upgrade", ours(append(r.values, "restore.from=/data/backup.db")...))
-	r.ids = r.writer.check("a restore")
-	r.helm("upgrade", ours(r.values...))
-	r.check("clearing restore.from", -1)
-	_, err := os.Stat(r.claim("data-"+r.podName(0)) + "/data/member/snap/db")
-	must(t, err)
-	r.loseVolume(1)
 }

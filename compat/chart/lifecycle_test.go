@@ -82,11 +82,11 @@ func (r *release) killAll() {
 	r.check("all pods were killed", -1)
 }
 
-// scale changes the number of members by an upgrade or a rollback, which must not restart the pods that stay.
-func (r *release) scale(action string, replicas int) {
+// scale changes the number of members by an upgrade, which must not restart the pods that stay.
+func (r *release) scale(replicas int) {
 	first := r.pods[0]
 	r.values = append(r.values, fmt.Sprint("replicaCount=", replicas))
-	r.helm(action, ours(r.values...))
+	r.helm("upgrade", ours(r.values...))
 	if r.pods[0] != first {
 		r.t.Fatal("scaling restarted the pods")
 	}
@@ -156,9 +156,9 @@ func TestRecoveryWithTLSAndPassword(t *testing.T) {
 func TestScaling(t *testing.T) {
 	t.Parallel()
 	r := install(t, rand.Perm(3), quick...)
-	r.scale("upgrade", 5)
+	r.scale(5)
 	r.moveLeader(4)
-	r.scale("upgrade", 3)
+	r.scale(3)
 }
 
 func TestShrinkingNeverCostsTheQuorum(t *testing.T) {

@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"quorate/compat/internal/expect"
 )
 
 const (
@@ -117,13 +119,5 @@ func write(t *testing.T, path string, content []byte) {
 // eventually waits until check succeeds. It gives up as soon as another goroutine has failed the test.
 func eventually(t *testing.T, what string, check func() error) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(pollInterval) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if t.Failed() || time.Now().After(deadline) {
-			t.Fatalf("waiting until %s: %v", what, err)
-		}
-	}
+	expect.Retry(t, patience, pollInterval, what, check)
 }

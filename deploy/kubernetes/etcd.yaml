@@ -19,8 +19,8 @@ spec:
       type: RuntimeDefault
   containers:
     - name: etcd
-      # Replace the repository; see docs/getting-started/install.md. The tag must be the etcd
-      # version that the image announces, because `kubeadm upgrade` parses it.
+      # Replace the repository, and use the tag that also names Quorate's version; see
+      # docs/tasks/kubernetes.md.
       image: registry.example/quorate/etcd:3.7.5-0
       imagePullPolicy: IfNotPresent
       # In the image, `etcd` is a link to the Quorate binary.

@@ -18,6 +18,20 @@ func Eventually(t *testing.T, what string, is func() bool) {
 	t.Fatalf("timed out after a minute waiting until: %s", what)
 }
 
+// Retry calls attempt until it succeeds. It fails the test after the limit, or as soon as the test has failed elsewhere.
+func Retry(t *testing.T, limit, interval time.Duration, what string, attempt func() error) {
+	t.Helper()
+	for deadline := time.Now().Add(limit); ; time.Sleep(interval) {
+		err := attempt()
+		if err == nil {
+			return
+		}
+		if t.Failed() || time.Now().After(deadline) {
+			t.Fatalf("waiting until %s: %v", what, err)
+		}
+	}
+}
+
 func ContainsAll(text string, parts []string) bool {
 	for _, part := range parts {
 		if !strings.Contains(text, part) {

@@ -5,10 +5,13 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
+	"strings"
 	"testing"
 
 	"quorate/compat/harness"
+	"quorate/compat/internal/expect"
 	"quorate/compat/internal/fixture"
 )
 
@@ -17,12 +20,8 @@ type Block struct{ Heading, Language, Text string }
 
 // Blocks returns the blocks of a page below docs/. Free ports replace those of the manual's three local members.
 func Blocks(t *testing.T, name string) (blocks []Block) {
-	source, err := os.ReadFile(filepath.Join(harness.Root(), "../docs", name))
-	if err != nil {
-		t.Fatal(err)
-	}
 	ports := map[string]string{}
-	text := regexp.MustCompile(`\b[123]23(79|80)\b`).ReplaceAllStringFunc(string(source), func(port string) string {
+	text := regexp.MustCompile(`\b[123]23(79|80)\b`).ReplaceAllStringFunc(read(t, name), func(port string) string {
 		if ports[port] == "" {
 			ports[port] = strconv.Itoa(harness.FreePort())
 		}
@@ -49,4 +48,32 @@ func Environment(t *testing.T) []string {
 		t.Fatal(err)
 	}
 	return append(harness.CleanEnv(), "PATH="+programs+":"+os.Getenv("PATH"))
+}
+
+// Code returns the first block of a page that contains marker, or else the first such code in backquotes. Each pair
+// of further arguments is a placeholder, which must occur in that code, and its value.
+func Code(t *testing.T, name, marker string, placeholders ...string) string {
+	t.Helper()
+	var candidates []string
+	for _, block := range Blocks(t, name) {
+		candidates = append(candidates, block.Text)
+	}
+	for _, match := range regexp.MustCompile("`([^`\n]+)`").FindAllStringSubmatch(read(t, name), -1) {
+		candidates = append(candidates, match[1])
+	}
+	at := slices.IndexFunc(candidates, func(code string) bool { return strings.Contains(code, marker) })
+	if at < 0 {
+		t.Fatalf("%s has no code with %q", name, marker)
+	}
+	for pair := range slices.Chunk(placeholders, 2) {
+		if !strings.Contains(candidates[at], pair[0]) {
+			t.Fatalf("%q is missing from this code of %s:\n%s", pair[0], name, candidates[at])
+		}
+	}
+	return strings.NewReplacer(placeholders...).Replace(candidates[at])
+}
+
+func read(t *testing.T, name string) string {
+	t.Helper()
+	return string(expect.ResultOf(os.ReadFile(filepath.Join(harness.Root(), "../docs", name)))(t))
 }

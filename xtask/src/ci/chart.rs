@@ -1,6 +1,7 @@
 //! Lints the Helm chart, and runs its pods with the archive that the packaging step has made.
 //!
-//! *Absent.* `kube-apiserver`, the takeover and long life cycles; see `cargo xtask prove chart`.
+//! *Absent.* `kube-apiserver`, the takeover and a real kubelet; see `cargo xtask prove chart` and
+//! `cargo xtask prove kubelet`.
 
 use std::path::Path;
 

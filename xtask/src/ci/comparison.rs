@@ -35,7 +35,7 @@ const SKIP: &str = "-skip=^Test(Measure|NoRequestGrows|Cluster3[45]|PreflightClu
 const GUARANTEES: &str = include_str!("../../../docs/guarantees.md");
 
 /// The build tags of the tests that are not part of the comparison, but are vetted with it.
-const ALL_TAGS: &str = "-tags=chart,emulated,full,packaging,soak";
+const ALL_TAGS: &str = "-tags=chart,emulated,full,kubelet,packaging,soak";
 
 /// The build tags of the tests that later steps run.
 const CI_TAGS: &str = "-tags=chart,packaging";
