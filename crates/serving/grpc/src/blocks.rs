@@ -18,6 +18,7 @@ use crate::status::Status;
 
 /// The size of the blocks of a long message, which is the usual size of an HTTP/2 frame.
 pub const BLOCK_BYTES: usize = 16 * 1024;
+const _: () = assert!(BLOCK_BYTES > http2::SHORT_BYTES_MAX, "short responses must overtake blocks");
 
 #[derive(Debug, Default)]
 struct State {

@@ -26,6 +26,7 @@ pub mod frame;
 mod fuzz;
 pub mod hpack;
 mod output;
+mod pacing;
 mod request;
 mod stream;
 
