@@ -7,7 +7,7 @@
 //! 2. Until that index is applied, only a lease that exists and has no revocation in the log is
 //!    answered. Renewals therefore do not wait for a slow disk or for unrelated entries.
 //!
-//! *Contract.* None; see decision 078.
+//! *Contract.* None; see decision 103.
 
 use std::collections::{BTreeMap, VecDeque};
 
