@@ -25,7 +25,8 @@ use super::metrics::METRICS_ENDPOINTS;
 use super::probe::has_same_members;
 use super::{certificates, records, render, strangers, timeouts};
 use crate::client::Client;
-use crate::global::{self, Settings};
+use crate::global::Settings;
+use crate::unattended::{self, PASSWORD_FILE};
 
 pub(super) static STATUS: Command = Command {
     name: "status",
@@ -39,13 +40,13 @@ pub(super) static STATUS: Command = Command {
            gRPC proxy or without permission), and 2 if the member list cannot be read.",
     example: "{tool} cluster status\n\
               {tool} cluster status -w json",
-    flags: &[METRICS_ENDPOINTS],
+    flags: &[METRICS_ENDPOINTS, PASSWORD_FILE],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
 
 async fn run(call: &mut Call) -> Outcome {
-    let settings = settings(call)?;
+    let settings = for_survey(unattended::settings(call)?, call);
     let render =
         if findings::is_json(call, "cluster status")? { render::json } else { render::table };
     let summary = survey(&settings).await?;
@@ -54,12 +55,11 @@ async fn run(call: &mut Call) -> Outcome {
     if summary.has_committed() { Ok(()) } else { Err(Failure::silent(failure::ERROR)) }
 }
 
-/// The settings for [`survey`].
-pub(crate) fn settings(call: &mut Call) -> Outcome<Rc<Settings>> {
-    let mut settings = global::settings(call)?;
+/// Completes the connection settings for [`survey`].
+pub(crate) fn for_survey(mut settings: Settings, call: &Call) -> Rc<Settings> {
     settings.metrics_endpoints = call.values.words(METRICS_ENDPOINTS.name).to_vec();
     settings.endpoints.iter_mut().chain(&mut settings.metrics_endpoints).for_each(remove_user_info);
-    Ok(Rc::new(settings))
+    Rc::new(settings)
 }
 
 /// A password in a URL has no effect, but would be printed.

@@ -31,7 +31,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::cluster::findings::{self, Invocation};
 use crate::cluster::metrics::METRICS_ENDPOINTS;
 use crate::cluster::{certificates, probe, status};
-use crate::global::Settings;
+use crate::global::{self, Settings};
 
 pub(crate) static DOCTOR: Command = Command {
     name: "doctor",
@@ -64,7 +64,7 @@ const TOO_SLOW: &str = "no result in time; raise --command-timeout";
 
 async fn run(call: &mut Call) -> Outcome {
     let [] = call.exactly("doctor takes no arguments; name members with --endpoints")?;
-    let settings = status::settings(call)?;
+    let settings = status::for_survey(global::settings(call)?, call);
     settings.tls.dialer(&settings.endpoints).map_err(bad_args)?;
     let is_json = findings::is_json(call, "doctor")?;
     let (path, has_key_names) = (call.values.text("bundle"), call.values.bool("bundle-key-names"));
