@@ -31,7 +31,9 @@ fn list(root: &Path) -> Result<Vec<(String, String)>> {
     for directory in std::fs::read_dir(root.join("compat"))? {
         let directory = directory?;
         let package = directory.file_name().to_string_lossy().into_owned();
-        if !directory.path().is_dir() || ["chart", "packaging"].contains(&package.as_str()) {
+        if !directory.path().is_dir()
+            || ["chart", "kubelet", "packaging"].contains(&package.as_str())
+        {
             continue;
         }
         for file in std::fs::read_dir(directory.path())? {

@@ -69,11 +69,11 @@ fn job(root: &Path, line: &Line, options: &Options) -> Result<Job> {
         // Run one package at a time, so that no other test disturbs a measurement.
         job = job.args(vec!["-p=1".to_owned()]).args(go_tests::packages(root, pattern)?);
     }
-    for (variable, value) in line.environment {
-        job = job.env(variable, &options.setting(value));
-    }
     if line.folder == "compat" && !options.is_trial() {
         job = job.env("COMPAT_FULL", "1");
+    }
+    for (variable, value) in line.environment {
+        job = job.env(variable, &options.setting(value));
     }
     Ok(job)
 }

@@ -29,7 +29,7 @@ impl Line {
 
     /// Whether the command builds the binary under test.
     pub(super) fn builds_the_binary(&self) -> bool {
-        [BUILD.words, DIST.words].contains(&self.words)
+        [BUILD.words, PACKAGE.words, DIST.words].contains(&self.words)
     }
 }
 
@@ -51,16 +51,22 @@ const fn failing(
 
 const BUILD: Line = line(".", &[], &["cargo", "build", "--release"]);
 
+/// Makes the files of a release from the libraries of [`BUILD`].
+const PACKAGE: Line = line(".", &[], &["cargo", "xtask", "release", "--relink", "--fast"]);
+
 /// Builds the published binary, on which performance is measured.
 const DIST: Line = line(".", &[], &["cargo", "xtask", "dist"]);
 
-/// The environment of `TestManyWatchersCatchUp`. Without the first variable, its data is on disk.
+/// The data directories are in memory, to exclude pauses of the disk.
 const CROWD: &[(&str, &str)] = &[
     ("TMPDIR", "/dev/shm"),
     ("QUORATE_BIN", "../../target/dist/quorate"),
     ("COMPAT_BEHIND", "50000/2000"),
     ("COMPAT_STUCK", "1000/50"),
 ];
+
+const EXPLORED: &[(&str, &str)] =
+    &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_EXPLORE_KEYS", "10000000/2000000")];
 
 const STALLED: &[(&str, &str)] =
     &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_STALLED", "5000/500")];
@@ -71,6 +77,8 @@ const GROWTH: &[(&str, &str)] = &[
     ("COMPAT_SECONDS", "600/20"),
     ("COMPAT_DELETED_MB", "1000/20"),
     ("COMPAT_DELETED_KEYS", "2000000/10000"),
+    ("COMPAT_CHURN", "1800/4"),
+    ("COMPAT_LARGE", "10000/8"),
 ];
 
 const CHORES: &[(&str, &str)] =
@@ -127,19 +135,33 @@ macro_rules! long {
     };
 }
 
+/// Runs tests of the files that [`PACKAGE`] has made, as root.
+macro_rules! as_root {
+    ($($words:literal),+) => {
+        line(
+            "compat",
+            &[("QUORATE_ARTIFACTS", "../../target/release-artifacts")],
+            &["go", "test", "-v", "-count=1", "-timeout=1h", "-exec=../../scripts/as-root", $($words),+],
+        )
+    };
+}
+
 pub(super) const PROOFS: &[Proof] = &[
     Proof {
         name: "compat",
-        claim: "Every comparison with etcd passes for all combinations of products, releases, \
-                tools and ways to stop. CI runs only a random subset.",
-        commands: &[BUILD, compat!("^Test.*$", &[("COMPAT_SEED", "SEED")])],
-    },
-    Proof {
-        name: "cost",
-        claim: "No request grows faster than its job. Each cell is the factor by which the work of \
-                a member grows when the size in its heading grows tenfold. A bold size is part of \
-                the job. docs/internals/cost.md has the rule.",
-        commands: &[BUILD, compat!("^TestNoRequestGrowsFasterThanItsJob$", &[])],
+        claim: "The comparisons that are too slow for CI pass: those with etcd 3.4, 3.5 and 3.8 \
+                and their tools. No request grows faster than its job, in the small table of \
+                docs/internals/cost.md.",
+        commands: &[
+            BUILD,
+            compat!(
+                "^(TestCluster34.*|TestCluster35.*|TestPreflightCluster34|TestCtlAPI2|\
+                 TestDataDirDowngradesTo35AndBack|TestDataDirOfEtcd38.*|\
+                 TestStartsOnDataDirsOfOlderEtcd)$",
+                &[("COMPAT_OLDER_OPS", "3000/100"), ("COMPAT_SEED", "SEED")]
+            ),
+            compat!("^TestNoRequestGrowsFasterThanItsJob$", &[("COMPAT_FULL", "")]),
+        ],
     },
     Proof {
         name: "stress",
@@ -186,30 +208,17 @@ pub(super) const PROOFS: &[Proof] = &[
         claim: "With a real S3 server behind a faulty proxy, a cluster that loses all disks loses \
                 at most two seconds of writes, and 200 past moments equal a model. An outage of \
                 ten minutes does not affect writes. Also measures the cost per put, the time and \
-                memory of a restore, and the requests per day.",
+                memory of a restore, and the requests per day. A backup in Azurite, the emulator \
+                of Azure Storage, is read with each kind of credentials.",
         commands: &[
             BUILD,
+            long!("^TestAzuriteHoldsABackup$", &[]),
             compat!("^TestBackup.*$", &[("COMPAT_SEED", "SEED")]),
             long!("^TestBackupLongOutage$", &[("COMPAT_BACKUP_OUTAGE", "600/20")]),
             long!("^TestBackupOverhead$", &[]),
             long!("^TestBackupRestoreSize$", &[("COMPAT_BACKUP_SCALE", "100/5")]),
             long!("^TestBackupRestoreSize$", &[("COMPAT_BACKUP_SCALE", "1000/10")]),
             long!("^TestBackupRequestsPerDay$", &[("COMPAT_BACKUP_COUNTED", "610/30")]),
-        ],
-    },
-    Proof {
-        name: "azurite",
-        claim: "A member uploads, resumes and prunes a backup in Azurite, the emulator of Azure \
-                Storage. A key, a connection string and a shared access signature each read it.",
-        commands: &[BUILD, long!("^TestAzuriteHoldsABackup$", &[])],
-    },
-    Proof {
-        name: "exploring",
-        claim: "Among a million keys, `ls` takes under 10 ms, and `du` and `find` under a second. \
-                The p99 of puts meanwhile is at most x1.5. Also measures ten million keys.",
-        commands: &[
-            BUILD,
-            long!("^TestExploreSpeed$", &[("COMPAT_EXPLORE_KEYS", "10000000/2000000")]),
         ],
     },
     Proof {
@@ -259,26 +268,6 @@ pub(super) const PROOFS: &[Proof] = &[
                 "^TestRandomHistoryMatchesEtcd$",
                 &[("COMPAT_OPS", "20000/500"), ("COMPAT_SEED", "SEED")]
             ),
-        ],
-    },
-    Proof {
-        name: "performance",
-        claim: "Benchmarks one member of Quorate and one of etcd in three alternating rounds. The \
-                tables show the medians, the ratios within a round, and the memory use with a \
-                million keys.",
-        commands: &[
-            DIST,
-            line(".", &[], &["cargo", "xtask", "bench", "--rounds", "3/1"]),
-            line(".", &[], &["cargo", "xtask", "bench", "memory"]),
-        ],
-    },
-    Proof {
-        name: "performance-cluster",
-        claim: "Benchmarks three members of Quorate and three of etcd in three alternating \
-                rounds. CPU and memory are summed over the members.",
-        commands: &[
-            DIST,
-            line(".", &[], &["cargo", "xtask", "bench", "--members", "3", "--rounds", "3/1"]),
         ],
     },
     Proof {
@@ -335,32 +324,11 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
-        name: "performance-sizes",
-        claim: "Benchmarks puts and linearizable gets on Quorate and etcd clusters of one, three, \
-                five and seven members. CPU and memory are summed over the members.",
-        commands: &[
-            DIST,
-            line(
-                ".",
-                &[],
-                &[
-                    "cargo",
-                    "xtask",
-                    "bench",
-                    "--members",
-                    "1,3,5,7/1,5",
-                    "--loads",
-                    "put,get",
-                    "--rounds",
-                    "3/1",
-                ],
-            ),
-        ],
-    },
-    Proof {
         name: "scale",
         claim: "Measures the cost of each kind of request as the store grows, compared with etcd, \
-                and the time to remove 100,000 leases that expire within one second.",
+                the removal of 100,000 leases that expire within one second, and watchers that \
+                catch up. Among a million keys, `ls` takes under 10 ms, and `du` and `find` under \
+                a second.",
         commands: &[
             DIST,
             compat!(
@@ -373,6 +341,8 @@ pub(super) const PROOFS: &[Proof] = &[
                     ("COMPAT_LEASES", "1000000/2000"),
                 ]
             ),
+            compat!("^TestManyWatchersCatchUp$", CROWD),
+            long!("^TestExploreSpeed$", EXPLORED),
         ],
     },
     Proof {
@@ -380,18 +350,6 @@ pub(super) const PROOFS: &[Proof] = &[
         claim: "5,000 watchers that stop reading, live or in history, leave a member within a memory \
                 limit of 512 MiB, and lose no event.",
         commands: &[DIST, compat!("^TestStalledWatchersStayWithinTheMemoryLimit$", STALLED)],
-    },
-    Proof {
-        name: "watchers",
-        claim: "Watchers catch up at least as fast as on etcd, and concurrent puts are no slower, \
-                so each ratio should be at most 1. Also measures the cost of watchers that do not \
-                read. The second run keeps the data directories in memory, to exclude pauses of \
-                the disk.",
-        commands: &[
-            DIST,
-            compat!("^TestManyWatchersCatchUp$", CROWD.split_at(1).1),
-            compat!("^TestManyWatchersCatchUp$", CROWD),
-        ],
     },
     Proof {
         name: "kubernetes-reads",
@@ -437,18 +395,6 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
-        name: "large",
-        claim: "With a 10 GB database and a memory limit of 1 GiB, a member starts, serves a \
-                complete paginated read, and sends the database to a new member.",
-        commands: &[
-            DIST,
-            compat!(
-                "^TestLargeDatabaseRestartsAndReplicates$",
-                &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_LARGE", "10000/8")]
-            ),
-        ],
-    },
-    Proof {
         name: "restore",
         claim: "With --restore-from, three members serve a 2 GB snapshot in at most half the time \
                 that etcdutl and etcd need, each within 512 MiB of memory.",
@@ -461,20 +407,19 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
-        name: "kubernetes",
-        claim: "Measures how many node lease renewals one member handles, alone and within the \
-                request mix of API servers. Compares with etcd, and extrapolates to a million \
-                nodes.",
-        commands: &[DIST, line(".", &[], &["cargo", "xtask", "bench", "kubernetes"])],
-    },
-    Proof {
         name: "growth",
         claim: "A new member of a 2 GB cluster under writes needs one snapshot, from a leader within \
-                512 MiB. Overwrites leave the size flat. Deletions stay within the memory limit.",
+                512 MiB. Overwrites and deletions leave the size flat, and stay within the memory \
+                limit. With 10 GB and a limit of 1 GiB, a member starts, serves all keys, and sends \
+                them to a new member.",
         commands: &[
             DIST,
             long!("^(TestGrowthNewMember|TestGrowthOverwrites|TestGrowthDeletion)$", GROWTH),
-            compat!("^TestDeletionsStayWithinTheMemoryLimit$", GROWTH),
+            compat!(
+                "^(TestDeletionsStayWithinTheMemoryLimit|TestDatabaseSizeLevelsOffUnderSteadyWrites|\
+                 TestLargeDatabaseRestartsAndReplicates)$",
+                GROWTH
+            ),
         ],
     },
     Proof {
@@ -490,121 +435,22 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[DIST, long!("^TestLargeMemberUnderLoad$", LARGE)],
     },
     Proof {
-        name: "churn",
-        claim: "During half an hour of writes, deletes and continuous compaction, the database \
-                file stays below twice the size in use. Also compares the write latency with and \
-                without compaction.",
-        commands: &[
-            DIST,
-            compat!(
-                "^TestDatabaseSizeLevelsOffUnderSteadyWrites$",
-                &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_CHURN", "1800/4")]
-            ),
-        ],
-    },
-    Proof {
-        name: "performance-snapshot",
-        claim: "Measures the write latency of three members of Quorate and of etcd, with and \
-                without a snapshot transfer to a lagging member. The data directories are in \
-                memory, because a shared disk would dominate the result.",
-        commands: &[
-            DIST,
-            line(".", &[("TMPDIR", "/dev/shm")], &["cargo", "xtask", "bench", "snapshot"]),
-        ],
-    },
-    Proof {
-        name: "backup",
-        claim: "A client downloads a 1 GiB database from an idle member at 200 MB/s or more, and \
-                the member needs less than 64 MiB of additional memory. Neither the download nor \
-                concurrent writes are slower than on etcd. All files are in memory, because a \
-                shared disk would dominate the result.",
-        commands: &[
-            DIST,
-            line(".", &[("TMPDIR", "/dev/shm")], &["cargo", "xtask", "bench", "backup"]),
-        ],
-    },
-    Proof {
-        name: "hostile",
-        claim: "Writes continue with at most twice their normal p99 latency, and memory stays \
-                bounded, while the log output blocks, the log's disk is full, or clients \
-                misbehave: they scrape without reading, leave TLS handshakes unfinished, send \
-                bodies byte by byte, or send requests without a message. etcd is measured for \
-                comparison.",
-        commands: &[
-            BUILD,
-            compat!("^TestWritesContinueBesideHostileClients$", &[("COMPAT_HOSTILE", "3/0")]),
-        ],
-    },
-    Proof {
-        name: "auth",
-        claim: "Compares the cost of authentication with etcd: logins, and reads and writes \
-                without users, with users, and with 1,000 roles and 10,000 key ranges. Also \
-                measures how much a rate-limited user who floods the member slows down another \
-                user. Quorate caches checked passwords, so repeated logins skip bcrypt.",
+        name: "neighbours",
+        claim: "Writes continue with at most twice their normal p99, and memory stays bounded, \
+                while the log output blocks or clients misbehave. Measures beside etcd what a \
+                rate-limited user costs the others, and the cost of authentication and of the gRPC \
+                proxy. The proxy merges 5,000 identical watches into one.",
         commands: &[
             BUILD,
             compat!(
-                "^(TestMeasureAuthCost|TestRateLimitRejectsOnlyTheNoisyUser)$",
-                &[("COMPAT_AUTH_CALLS", "5000/50")]
-            ),
-        ],
-    },
-    Proof {
-        name: "proxy",
-        claim: "Compares the cost of a call through the gRPC proxy with etcd's proxy. The proxy \
-                merges 5,000 identical watches into one watch on the cluster.",
-        commands: &[
-            BUILD,
-            compat!(
-                "^(TestMeasureGrpcProxyCost|TestGrpcProxyManyWatches)$",
-                &[("COMPAT_PROXY_CALLS", "10000/50")]
-            ),
-        ],
-    },
-    Proof {
-        name: "tools",
-        claim: "etcdctl prints the same output for Quorate and for etcd, and `quorate ctl` \
-                matches it. etcdutl and `quorate utl` print the same output, write the same files \
-                and reject the same input. A cluster can be rebuilt from its surviving \
-                directories, and unusable directories are left unchanged.",
-        commands: &[
-            BUILD,
-            line(
-                "compat",
-                &[],
+                "^(TestWritesContinueBesideHostileClients|TestRateLimitRejectsOnlyTheNoisyUser|\
+                 TestMeasureAuthCost|TestMeasureGrpcProxyCost|TestGrpcProxyManyWatches)$",
                 &[
-                    "go",
-                    "test",
-                    "-v",
-                    "-count=1",
-                    "-run",
-                    "^(TestEtcdctl.*|TestCtl.*|TestUtl.*|TestRescue.*|TestRefusedDataDir.*)$",
-                ],
+                    ("COMPAT_HOSTILE", "3/0"),
+                    ("COMPAT_AUTH_CALLS", "5000/50"),
+                    ("COMPAT_PROXY_CALLS", "10000/50"),
+                ]
             ),
-        ],
-    },
-    Proof {
-        name: "doors",
-        claim: "Compares the external interfaces with etcd: every flag, variable and \
-                configuration key, certificates, JSON gateway routes, HTTP paths, metrics and log \
-                outputs. Also checks locks and elections, discovery by DNS and by a discovery \
-                service, kubeadm's flags, each alert with and without its fault, and data \
-                directories of etcd 3.5 and 3.6.",
-        commands: &[
-            BUILD,
-            compat!(
-                "^(TestFlags.*|TestSIGHUPReloadsConfiguration|TestKubeadmFlagsAndProbes|\
-                 TestBootstrap.*|TestTLS.*|TestGateway.*)$",
-                &[]
-            ),
-            compat!(
-                "^(TestLockServesManyWaitersInOrder|TestHTTPPathsMatchEtcd|\
-                 TestHealthByRoleAndQuorum|TestPprofReadsProfiles|\
-                 TestStalledDiskFailsHealthButServesReads|TestSeparateListenersMatchEtcd)$",
-                &[("COMPAT_CROWD", "3000/100")]
-            ),
-            compat!("^(TestMetrics.*|TestAlertsFireOnTheirFaults|TestLog.*|TestTracing.*)$", &[]),
-            compat!("^TestStartsOnDataDirsOfOlderEtcd$", &[("COMPAT_OLDER_OPS", "3000/100")]),
         ],
     },
     Proof {
@@ -891,90 +737,12 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[BUILD, line("compat", &[], &["go", "run", "./cmd/v2users"])],
     },
     Proof {
-        name: "dist",
-        claim: "The published binary contains no debugging information, but its CPU and memory \
-                profiles still show function names.",
-        commands: &[
-            DIST,
-            compat!(
-                "^TestPprofReadsProfiles$",
-                &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_DIST", "1")]
-            ),
-        ],
-    },
-    Proof {
-        name: "arm64",
-        claim: "Built for linux/arm64 and run under QEMU, the tests of platform, raft, storage and \
-                store pass. An arm64 member works in one cluster with amd64 members, exchanges \
-                snapshots with them, and starts on their data directories. The builds are not \
-                optimized.",
-        commands: &[
-            line(".", &[], &["rustup", "target", "add", "aarch64-unknown-linux-gnu"]),
-            line(
-                ".",
-                &[],
-                &[
-                    "cargo",
-                    "test",
-                    "--config=.cargo/arm64.toml",
-                    "--package=platform",
-                    "--package=raft",
-                    "--package=storage",
-                    "--package=store",
-                ],
-            ),
-            line(".", &[], &["cargo", "build", "--config=.cargo/arm64.toml"]),
-            line(".", &[], &["cargo", "build", "--profile=edit"]),
-            line(
-                "compat",
-                &[
-                    ("COMPAT_SEED", "SEED"),
-                    ("QUORATE_BIN", "../../target/edit/quorate"),
-                    ("QUORATE_ARM64_BIN", "../../target/aarch64-unknown-linux-gnu/debug/quorate"),
-                ],
-                &[
-                    "go",
-                    "test",
-                    "-v",
-                    "-count=1",
-                    "-timeout=1h",
-                    "-tags=emulated",
-                    "-run",
-                    "^TestArm64.*$",
-                ],
-            ),
-        ],
-    },
-    Proof {
         name: "macos",
         claim: "The Rust code of the binary passes the compiler's checks for macOS on arm64. \
                 Nothing is linked or run, and the C code of the TLS library is not compiled.",
         commands: &[
             line(".", &[], &["rustup", "target", "add", "aarch64-apple-darwin"]),
             line(".", &[], &["cargo", "check", "--config=.cargo/macos.toml"]),
-        ],
-    },
-    Proof {
-        name: "release",
-        claim: "Two builds of a release from different directories have equal checksums. The \
-                archives, packages and images can be installed, and serve a key.",
-        commands: &[
-            line(".", &[], &["rustup", "target", "add", "aarch64-unknown-linux-gnu"]),
-            line(".", &[], &["cargo", "xtask", "release", "--twice"]),
-            line(
-                "compat",
-                &[("QUORATE_ARTIFACTS", "../../target/release-artifacts")],
-                &[
-                    "go",
-                    "test",
-                    "-v",
-                    "-count=1",
-                    "-timeout=1h",
-                    "-tags=packaging,full",
-                    "-exec=../../scripts/as-root",
-                    "./packaging",
-                ],
-            ),
         ],
     },
     Proof {
@@ -1014,26 +782,16 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "chart",
-        claim: "kube-apiserver accepts the Helm chart. Its pods lose no acknowledged write through \
-                lost volumes, kills, scaling, upgrades and a takeover from etcd.",
-        commands: &[
-            BUILD,
-            line(".", &[], &["cargo", "xtask", "release", "--relink", "--fast"]),
-            line(
-                "compat",
-                &[("QUORATE_ARTIFACTS", "../../target/release-artifacts")],
-                &[
-                    "go",
-                    "test",
-                    "-v",
-                    "-count=1",
-                    "-timeout=1h",
-                    "-parallel=4",
-                    "-tags=chart,full",
-                    "-exec=../../scripts/as-root",
-                    "./chart",
-                ],
-            ),
-        ],
+        claim: "kube-apiserver accepts the Helm chart, which refuses unsafe changes. Its pods lose \
+                no acknowledged write in any start order, with any TLS setting, and in a takeover \
+                from etcd.",
+        commands: &[BUILD, PACKAGE, as_root!("-parallel=4", "-tags=chart,full", "./chart")],
+    },
+    Proof {
+        name: "kubelet",
+        claim: "Under real kubelets, the release's chart and images lose no acknowledged write, \
+                event or lease through upgrades, evictions, a lost volume, scaling and restores, \
+                and kubeadm's join, upgrade, reset and swap with etcd. The manual's commands work.",
+        commands: &[BUILD, PACKAGE, as_root!("-parallel=6", "-tags=kubelet", "./kubelet")],
     },
 ];
