@@ -41,6 +41,11 @@ const FUZZ_SECONDS: &str = "1";
 /// How long the cluster simulation runs.
 const SIM_TIME: &str = "25s";
 
+/// Builds `target/release/sim`. With the package `quorate`, cargo reuses the dependencies of the
+/// release build.
+pub(crate) const BUILD_SIMULATOR: &[&str] =
+    &["cargo", "build", "--release", "--bin=sim", "-p=quorate", "-p=sim", "--features=sim/mutants"];
+
 /// The cargo arguments for the store build in which tests control the order of locks.
 const INTERLEAVE: [&str; 4] = ["--features", "store/interleave", "--test", "interleave"];
 
@@ -209,9 +214,7 @@ fn fuzz_sockets(root: &Path) -> Result<Outcome> {
 
 /// The job that builds the simulator with its deliberate bugs, which are off by default.
 fn build_simulator() -> Job {
-    // Include the `quorate` package, so that cargo reuses the dependencies of the release build.
-    let packages = ["-p", "quorate", "-p", "sim", "--features", "sim/mutants"];
-    Job::cargo(&[&["build", "--release", "--bin", "sim"], &packages[..]].concat())
+    Job::cargo(&BUILD_SIMULATOR[1..])
 }
 
 /// Tests thread interleavings, which the single-threaded simulator cannot. Then runs random

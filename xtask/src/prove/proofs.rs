@@ -51,6 +51,8 @@ const fn failing(
 
 const BUILD: Line = line(".", &[], &["cargo", "build", "--release"]);
 
+const SIMULATOR: Line = line(".", &[], crate::ci::BUILD_SIMULATOR);
+
 /// Makes the files of a release from the libraries of [`BUILD`].
 const PACKAGE: Line = line(".", &[], &["cargo", "xtask", "release", "--relink", "--fast"]);
 
@@ -109,7 +111,7 @@ const CRASH_TEST: &[&str] = &[
 /// Runs the simulator with these arguments.
 macro_rules! sim {
     ($($words:literal),+) => {
-        line(".", &[], &["cargo", "run", "--release", "-p", "sim", $($words),+])
+        line(".", &[], &["target/release/sim", $($words),+])
     };
 }
 
@@ -648,8 +650,9 @@ pub(super) const PROOFS: &[Proof] = &[
                 once a majority has recovered. The same holds for the scripted scenarios, which \
                 reproduce known bugs of etcd and Quorate.",
         commands: &[
-            sim!("--", "scenario", "all"),
-            sim!("--", "--seeds", "SEED+20000/300", "-j", "2"),
+            SIMULATOR,
+            sim!("scenario", "all"),
+            sim!("--seeds", "SEED+20000/300", "-j", "2"),
         ],
     },
     Proof {
@@ -658,34 +661,34 @@ pub(super) const PROOFS: &[Proof] = &[
                 and lose disks for good, no acknowledged write is lost, no second cluster forms, \
                 and no member ID is used twice. Whenever a quorum of disks survives, the cluster \
                 returns to full strength without an operator.",
-        commands: &[sim!("--", "--auto-join", "--seeds", "SEED+10000/200", "-j", "2")],
+        commands: &[SIMULATOR, sim!("--auto-join", "--seeds", "SEED+10000/200", "-j", "2")],
     },
     Proof {
         name: "backup-sim",
         claim: "In 2,000 simulated clusters with jumping clocks and a backup to a store that \
                 fails, the backup catches up, and restores to random moments equal the true \
                 state. After damage to an object, a restore is right or reports the damage.",
-        commands: &[sim!("--", "--backup", "--seeds", "SEED+2000/40", "-j", "2")],
+        commands: &[SIMULATOR, sim!("--backup", "--seeds", "SEED+2000/40", "-j", "2")],
     },
     Proof {
         name: "restore-sim",
         claim: "In 2,000 simulated clusters that start with --restore-from, with crashes and \
                 partitions at every step, no member founds with other data, and all end with the \
                 snapshot's keys and every acknowledged write.",
-        commands: &[sim!("--", "--restore", "--seeds", "SEED+2000/100", "-j", "2")],
+        commands: &[SIMULATOR, sim!("--restore", "--seeds", "SEED+2000/100", "-j", "2")],
     },
     Proof {
         name: "backlog-sim",
         claim: "In 2,000 simulated clusters with slow links, small bounds and writes that never \
                 pause, every member catches up, and every backlog stays bounded.",
-        commands: &[sim!("--", "--backlog", "--seeds", "SEED+2000/16", "-j", "2")],
+        commands: &[SIMULATOR, sim!("--backlog", "--seeds", "SEED+2000/16", "-j", "2")],
     },
     Proof {
         name: "mutants",
         claim: "The simulator's checkers find every deliberate bug within a bounded number of \
                 runs. Each bug is built into the product behind a switch that exists only in the \
                 simulator.",
-        commands: &[sim!("--features", "mutants", "--", "mutants", "-j", "2")],
+        commands: &[SIMULATOR, sim!("mutants", "-j", "2")],
     },
     Proof {
         name: "fuzz-sockets",
