@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  tests/released/RELEASE/expected.json     what was acknowledged
-//!                         directories.gz    killed/, stopped/ (see `pack`)
+//!                         directories.gz    killed/, stopped/, perhaps backup/ (see `pack`)
 //!  tests/released/offered.txt               see `offered`
 //!  tests/released/backup-format-N.gz        see `backup`
 //! ```
@@ -24,7 +24,10 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tempfile::tempdir;
 
-use crate::process::Server;
+use crate::process::{Server, run};
+
+/// The folders in `tests/released`, named by their commits.
+const RELEASES: [&str; 4] = ["0e567b4", "7863f68", "906c8dc", "8fdf373"];
 
 /// The two ways in which the archived members were stopped.
 const ENDS: [(&str, Signal); 2] = [("killed", Signal::KILL), ("stopped", Signal::TERM)];
@@ -100,23 +103,24 @@ fn directories_of_releases_are_opened_completely() {
     if let Ok(release) = std::env::var("RELEASED_AS") {
         record::release(&releases().join(release));
     }
-    let mut opened = 0;
-    for release in fs::read_dir(releases()).unwrap() {
-        let release = release.unwrap().path();
-        if !release.is_dir() {
-            continue;
-        }
+    for release in RELEASES.map(|name| releases().join(name)) {
         let expected = fs::read(release.join("expected.json")).unwrap();
         let expected: Value = serde_json::from_slice(&expected).unwrap();
         let root = tempdir().unwrap();
         pack::restore(&release.join("directories.gz"), root.path());
+        let check = if expected["root"].is_null() { check } else { users::check };
         for (end, _) in ENDS {
-            let check = if expected["root"].is_null() { check } else { users::check };
             check(&root.path().join(end), &expected);
-            opened += 1;
+        }
+        let (store, restored) = (root.path().join("backup"), root.path().join("restored"));
+        if store.exists() {
+            let from = format!("--backup-from=file://{}", store.display());
+            let data = format!("--data-dir={}", restored.display());
+            let output = run(&["backup", "restore", &from, &data]);
+            assert!(output.status.success(), "{output:?}");
+            check(&restored, &expected);
         }
     }
-    assert!(opened >= 4, "{} lacks a release", releases().display());
 }
 
 /// Opens a directory without users, and compares it with the recorded state.
