@@ -116,7 +116,7 @@ fn directories_of_releases_are_opened_completely() {
         if store.exists() {
             let from = format!("--backup-from=file://{}", store.display());
             let data = format!("--data-dir={}", restored.display());
-            let output = run(&["backup", "restore", &from, &data]);
+            let output = run(&["backup", "restore", &from, &data, "--bump-revision=0"]);
             assert!(output.status.success(), "{output:?}");
             check(&restored, &expected);
         }
