@@ -706,18 +706,10 @@ pub(super) const PROOFS: &[Proof] = &[
             line(
                 ".",
                 &[("FUZZ_SECONDS", "300/2"), ("FUZZ_SEED", "SEED")],
-                &[
-                    "cargo",
-                    "test",
-                    "--workspace",
-                    "fuzz::",
-                    "--",
-                    "--nocapture",
-                    "--test-threads=2",
-                ],
+                &["cargo", "xtask", "test", "fuzz::", "--", "--nocapture", "--test-threads=2"],
             ),
             // Run all other randomized tests with their full number of cases.
-            line(".", &[("FUZZ_ALL", "1")], &["cargo", "test", "--workspace"]),
+            line(".", &[("FUZZ_ALL", "1")], &["cargo", "xtask", "test"]),
         ],
     },
     Proof {
