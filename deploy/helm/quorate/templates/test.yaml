@@ -4,7 +4,9 @@ commits an entry. The hook is a pod, because `helm test --logs` shows no log of 
 */}}
 {{- $fullname := include "quorate.fullname" . }}
 {{- $url := printf "%s://%s.%s.svc.%s:%d" (include "quorate.scheme" .Values.tls.client) $fullname .Release.Namespace .Values.clusterDomain (int .Values.service.port) }}
-{{- $pod := include "quorate.ctlPod" (dict "root" . "name" "test" "args" (list "cluster" "status") "endpoints" (list $url)) | fromYaml -}}
+{{- /* The pod requests little CPU, so on a busy node it could miss the default timeouts. */}}
+{{- $args := list "cluster" "status" "--dial-timeout=30s" "--command-timeout=30s" }}
+{{- $pod := include "quorate.ctlPod" (dict "root" . "name" "test" "args" $args "endpoints" (list $url)) | fromYaml -}}
 apiVersion: v1
 kind: Pod
 metadata:
