@@ -71,7 +71,7 @@ func (r *release) check(after string, voters, learners int, replaced ...string) 
 
 func (r *release) helmTest() {
 	r.t.Helper()
-	requireText(r.t, r.follow(helmPage, "helm test kv"), "Succeeded")
+	requireText(r.t, r.follow(helmPage, "helm test kv"), "Succeeded", "Healthy voters")
 }
 
 // enableAuthentication also checks that the members then reject a client without a password.
