@@ -65,15 +65,18 @@ impl Pacing {
         is_due
     }
 
-    /// Halves the allowance after a late answer, and doubles it otherwise.
+    /// Doubles the allowance after a timely answer, and halves it after a late one. A delay behind
+    /// little data has another cause, and changes nothing.
     pub(crate) fn answered(&mut self, now: Instant) {
         let Some(pinged) = self.pinged.take() else { return };
         let took = now.saturating_duration_since(pinged);
         let usual = self.usual.min(took);
-        self.allowed = match took > 2 * usual + SLACK {
-            true => (self.allowed.min(self.sent) / 2).max(ALLOWED_BYTES_MIN),
-            false => self.allowed.saturating_mul(2),
-        };
+        let half = self.allowed.min(self.sent) / 2;
+        if took <= 2 * usual + SLACK {
+            self.allowed = self.allowed.saturating_mul(2);
+        } else if half >= ALLOWED_BYTES_MIN {
+            self.allowed = half;
+        }
         self.usual = usual + (took - usual) / RISE_DIVISOR;
         self.sent = 0;
     }
@@ -113,6 +116,16 @@ mod tests {
         let busy = rounds(&mut pacing, 30, |bytes| bytes / 20_000);
         assert!(busy.iter().any(|bytes| *bytes <= WINDOW / 8), "{busy:?}");
         assert_eq!(rounds(&mut pacing, 10, |_| 1).last(), Some(&WINDOW));
+    }
+
+    #[test]
+    fn a_stall_during_a_small_response_does_not_slow_the_next() {
+        let (mut pacing, now) = (Pacing::default(), Instant::now());
+        rounds(&mut pacing, 1, |_| 80);
+        pacing.count(PING_BYTES);
+        assert!(pacing.start_ping(|| now));
+        pacing.answered(now + Duration::from_secs(1));
+        assert_eq!(rounds(&mut pacing, 1, |_| 80), [WINDOW]);
     }
 
     #[test]

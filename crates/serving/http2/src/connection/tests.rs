@@ -185,11 +185,13 @@ fn only_long_data_waits_for_a_client_that_answered_late() {
     let settings = [&[0, 4][..], &(1_u32 << 30).to_be_bytes()].concat();
     pair.send(&frame(Kind::Settings, 0, 0, &settings));
     pair.ask(1, flag::END_STREAM);
-    let mut data = Bytes::from(vec![0; 1 << 20]);
+    let mut data = Bytes::from(vec![0; 2 << 20]);
     for delay in [1, 100] {
         assert_eq!(pair.server.send(1, &mut data, true), Sent::ConnectionIsFull);
         pair.server.pace(|| pair.now);
         assert_eq!(pair.read().last().expect("a frame"), "Ping");
+        assert_eq!(pair.server.send(1, &mut data, true), Sent::ConnectionIsFull);
+        pair.read();
         pair.now += Duration::from_millis(delay);
         pair.send(&frame(Kind::Ping, flag::ACK, 0, PACING_PING));
     }
