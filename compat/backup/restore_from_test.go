@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -25,6 +26,22 @@ func TestRecoveryFromOneSurvivor(t *testing.T) {
 	d.servesRestored("last", seen)
 	d.restore(".second", "--restore-from=file://"+file, "--restore-bump-revision=2000000000")
 	d.serves("last", revision+2*margin)
+}
+
+// TestReplicaJoinsARestoredCluster has voters without --auto-join, whose IDs do not prove their token.
+func TestReplicaJoinsARestoredCluster(t *testing.T) {
+	harness.Parallel(t)
+	d := newDrill(t, 1, "--max-learners=2")
+	voter := d.Members[0]
+	file, revision := d.save("right")
+	d.restore(".old", "--restore-from="+file)
+	revision = d.servesRestored("right", revision)
+	d.restart(voter)
+
+	replica := harness.Prepare(t, harness.Ours, slices.Concat(d.Flags, []string{"--replica", "--auto-join"})...)
+	replica.Name, replica.Initial = "replica", voter.Initial+",replica="+replica.PeerURL()
+	d.must(replica.Spawn())
+	d.serves("right", revision, voter, replica)
 }
 
 // TestRescueBesideAnEmptyMember passes the directory of a member that has lost its disk and started again. It has the

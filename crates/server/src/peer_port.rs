@@ -55,7 +55,7 @@ pub(crate) struct PeerPort {
     member: OnceLock<Opened>,
     /// Whether `/version` is served before the member has started.
     reports_version: AtomicBool,
-    /// The response to [`JOIN_STATUS_PATH`]. Only `--auto-join` sets it.
+    /// The response to [`JOIN_STATUS_PATH`]. Only `--auto-join` and restored members set it.
     join_status: Mutex<Option<String>>,
     /// Whether a raft request has arrived before the member has started.
     has_raft_traffic: AtomicBool,

@@ -222,8 +222,7 @@ impl Prepared {
                 restore::run(config, client, &self.peer_port, self.is_initialized).await?;
                 self.is_initialized = true;
             } else if self.is_initialized {
-                worker::staging::forget_source(&Real, &self.directory)
-                    .map_err(|error| open_error(&error, false))?;
+                restore::resume(config, &self.peer_port)?;
             }
             let Some(auto_join) = &mut self.auto_join else {
                 return match bootstrap::bootstrap(config, client, self.is_initialized).await {
