@@ -73,8 +73,8 @@ impl Password {
         if password.is_empty() {
             return Err(format!(
                 "authentication is enabled, so --auto-join needs the role root: put the password \
-                 of user {user} into --auto-join-password-file, or use a client certificate that \
-                 names such a user"
+                 of user {user} into --auto-join-password-file, or give that role to the user that \
+                 this member's certificate names (quorate-member with `quorate cert`)"
             ));
         }
         if Protection::of(url, &self.client_tls) < self.required {
