@@ -46,7 +46,7 @@ pub(super) static STATUS: Command = Command {
 };
 
 async fn run(call: &mut Call) -> Outcome {
-    let settings = for_survey(unattended::settings(call)?, call);
+    let settings = settings(call)?;
     let render =
         if findings::is_json(call, "cluster status")? { render::json } else { render::table };
     let summary = survey(&settings).await?;
@@ -55,11 +55,12 @@ async fn run(call: &mut Call) -> Outcome {
     if summary.has_committed() { Ok(()) } else { Err(Failure::silent(failure::ERROR)) }
 }
 
-/// Completes the connection settings for [`survey`].
-pub(crate) fn for_survey(mut settings: Settings, call: &Call) -> Rc<Settings> {
+/// The settings for [`survey`].
+pub(crate) fn settings(call: &mut Call) -> Outcome<Rc<Settings>> {
+    let mut settings = unattended::settings(call)?;
     settings.metrics_endpoints = call.values.words(METRICS_ENDPOINTS.name).to_vec();
     settings.endpoints.iter_mut().chain(&mut settings.metrics_endpoints).for_each(remove_user_info);
-    Rc::new(settings)
+    Ok(Rc::new(settings))
 }
 
 /// A password in a URL has no effect, but would be printed.

@@ -31,7 +31,8 @@ use tokio::time::{Instant, timeout_at};
 use crate::cluster::findings::{self, Invocation};
 use crate::cluster::metrics::METRICS_ENDPOINTS;
 use crate::cluster::{certificates, probe, status};
-use crate::global::{self, Settings};
+use crate::global::Settings;
+use crate::unattended::PASSWORD_FILE;
 
 pub(crate) static DOCTOR: Command = Command {
     name: "doctor",
@@ -53,6 +54,7 @@ pub(crate) static DOCTOR: Command = Command {
         ),
         Flag::bool("bundle-key-names", "Include the name of the largest prefix in the bundle"),
         METRICS_ENDPOINTS,
+        PASSWORD_FILE,
         Flag::bool("skip-hashes", "Do not compare hashes, for which each member reads all data"),
     ],
     run: Some(|call| Box::pin(run(call))),
@@ -64,7 +66,7 @@ const TOO_SLOW: &str = "no result in time; raise --command-timeout";
 
 async fn run(call: &mut Call) -> Outcome {
     let [] = call.exactly("doctor takes no arguments; name members with --endpoints")?;
-    let settings = status::for_survey(global::settings(call)?, call);
+    let settings = status::settings(call)?;
     settings.tls.dialer(&settings.endpoints).map_err(bad_args)?;
     let is_json = findings::is_json(call, "doctor")?;
     let (path, has_key_names) = (call.values.text("bundle"), call.values.bool("bundle-key-names"));
