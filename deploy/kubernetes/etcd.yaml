@@ -19,9 +19,8 @@ spec:
       type: RuntimeDefault
   containers:
     - name: etcd
-      # Replace the repository, and use the tag that also names Quorate's version; see
-      # docs/tasks/kubernetes.md.
-      image: registry.example/quorate/etcd:3.7.5-0
+      # Replace the repository. docs/tasks/kubernetes.md explains the tag.
+      image: registry.example/quorate/etcd:v3.7.5-quorate.1.1.0
       imagePullPolicy: IfNotPresent
       # In the image, `etcd` is a link to the Quorate binary.
       command:

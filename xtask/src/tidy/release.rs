@@ -41,8 +41,9 @@ pub(super) fn check(files: &[File]) -> Vec<Finding> {
             }
         }
         if file.path == POD {
-            if !file.text.contains(&format!("/etcd:{release}-0\n")) {
-                findings.push(file.finding(1, format!("use the image tag {release}-0")));
+            let tag = format!("v{release}-quorate.{}", env!("CARGO_PKG_VERSION"));
+            if !file.text.contains(&format!("/etcd:{tag}\n")) {
+                findings.push(file.finding(1, format!("use the image tag {tag}")));
             }
             continue;
         }
@@ -84,8 +85,9 @@ mod tests {
                 found.iter().map(|found| (found.file.as_str(), found.line)).collect();
             assert_eq!(positions, [(path, 1), ("a.md", 2)]);
         }
+        let current = concat!("v3.9.5-quorate.", env!("CARGO_PKG_VERSION"));
         let pod = |tag| check(&[home(), file(POD, &format!("image: a/etcd:{tag}\n"))]).len();
-        assert_eq!(["3.9.5-0", "3.9.4-0", "latest"].map(pod), [0, 1, 1]);
+        assert_eq!([current, "v3.9.5-quorate.0.1.0", "3.9.5-0"].map(pod), [0, 1, 1]);
         assert_eq!(check(&[file(HOME, "")]).len(), 1);
     }
 }
