@@ -23,8 +23,8 @@ const _: () = assert!(PING_BYTES <= ALLOWED_BYTES_MIN, "held data needs a ping t
 /// The delay that counts as noise, also on a short link.
 const SLACK: Duration = Duration::from_millis(5);
 
-/// A slower answer raises the usual round trip by the difference divided by this number.
-const RISE_DIVISOR: u32 = 16;
+/// The time constant with which the usual round trip rises towards that of slower answers.
+const RISE_TIME: Duration = Duration::from_secs(4);
 
 /// The allowance of long data on one connection.
 #[derive(Debug)]
@@ -71,13 +71,12 @@ impl Pacing {
         let Some(pinged) = self.pinged.take() else { return };
         let took = now.saturating_duration_since(pinged);
         let usual = self.usual.min(took);
-        let half = self.allowed.min(self.sent) / 2;
         if took <= 2 * usual + SLACK {
             self.allowed = self.allowed.saturating_mul(2);
-        } else if half >= ALLOWED_BYTES_MIN {
-            self.allowed = half;
+        } else if self.is_holding() || self.sent >= 2 * ALLOWED_BYTES_MIN {
+            self.allowed = (self.allowed.min(self.sent) / 2).max(ALLOWED_BYTES_MIN);
         }
-        self.usual = usual + (took - usual) / RISE_DIVISOR;
+        self.usual = usual + (took - usual).mul_f32(took.div_duration_f32(RISE_TIME).min(1.0));
         self.sent = 0;
     }
 }
@@ -141,7 +140,7 @@ mod tests {
     fn pacing_ends_if_it_does_not_shorten_the_delay() {
         let mut pacing = Pacing::default();
         rounds(&mut pacing, 1, |_| 1);
-        let sent = rounds(&mut pacing, 20, |_| 100);
+        let sent = rounds(&mut pacing, 40, |_| 100);
         assert!(sent.contains(&ALLOWED_BYTES_MIN), "{sent:?}");
         assert_eq!(sent.last(), Some(&WINDOW));
     }
