@@ -23,7 +23,7 @@ import (
 func emulated(t *testing.T) string {
 	t.Helper()
 	if runtime.GOARCH != "amd64" || os.Getenv("QUORATE_ARM64_BIN") == "" {
-		t.Fatal("this test needs an amd64 machine and QUORATE_ARM64_BIN; run `cargo xtask prove arm64`")
+		t.Fatal("this test needs an amd64 machine and QUORATE_ARM64_BIN; see docs/internals/releasing.md")
 	}
 	binary, err := filepath.Abs(os.Getenv("QUORATE_ARM64_BIN"))
 	if err != nil {

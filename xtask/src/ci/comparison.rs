@@ -26,8 +26,8 @@ const PARALLEL: [&str; 2] = ["-p=4", "-parallel=12"];
 /// All packages, beginning with those that have a test that waits for a minute.
 const PACKAGES: [&str; 3] = ["./monitoring", "./transport", "./..."];
 
-/// What only `cargo xtask prove compat` runs, every night: measurements without a threshold, the
-/// table of costs, and the slow tests that concern only other releases of etcd.
+/// What only the proofs run: measurements without a threshold, and, every night, the table of costs
+/// and the slow tests that concern only other releases of etcd.
 const SKIP: &str = "-skip=^Test(Measure|NoRequestGrows|Cluster3[45]|PreflightCluster34|\
                     DataDirDowngradesTo35|DataDirOfEtcd38|StartsOnDataDirsOfOlderEtcd|CtlAPI2$)";
 
