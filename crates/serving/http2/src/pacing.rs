@@ -112,7 +112,7 @@ mod tests {
     fn a_busy_client_gets_little_data_at_a_time_until_it_keeps_up() {
         let mut pacing = Pacing::default();
         rounds(&mut pacing, 1, |_| 1);
-        let busy = rounds(&mut pacing, 30, |bytes| bytes / 20_000);
+        let busy = rounds(&mut pacing, 30, |bytes| bytes / 200_000);
         assert!(busy.iter().any(|bytes| *bytes <= WINDOW / 8), "{busy:?}");
         assert_eq!(rounds(&mut pacing, 10, |_| 1).last(), Some(&WINDOW));
     }
