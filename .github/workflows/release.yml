@@ -48,6 +48,9 @@ jobs:
         run: go test -v -timeout=40m -tags=packaging,full ./packaging
       - name: Compare the binary of the archive with etcd
         working-directory: compat
+        env:
+          # The published binary also serves heap profiles.
+          COMPAT_DIST: "1"
         run: |
           tar --extract --strip-components=1 --directory "$RUNNER_TEMP" \
             --file ../target/release-artifacts/etcd-v*-linux-amd64.tar.gz
