@@ -54,6 +54,13 @@ pub(super) const ALL: &[Scenario] = &[
         issue: None,
         run: interrupted_at_start,
     },
+    Scenario {
+        name: "a damaged log is refused, not cut off",
+        about: "Only a database can be replaced. A member that took damage in its log for a torn \
+                write would forget entries that it has acknowledged.",
+        issue: None,
+        run: damaged_log,
+    },
 ];
 
 /// Writes enough data that later writes leave most database pages untouched.
@@ -244,6 +251,20 @@ fn damaged_at_start(seed: u64) -> Report {
             world.finish()
         },
     )
+}
+
+/// Few entries are written, so that the log is one file, and no snapshot refers to its lost part.
+fn damaged_log(seed: u64) -> Report {
+    let plan = |_: &()| with_snapshots(seed, 10_000);
+    each(seed, [()], plan, |world, ()| {
+        world.wait_for_leader()?;
+        world.put_many(4, &"before".repeat(200))?;
+        world.settle()?;
+        let damaged = world.follower()?;
+        kill(world, damaged)?;
+        world.damage_log(damaged);
+        world.until("a refusal", |world| world.coverage.count(Mark::DamageRefused) == 1)
+    })
 }
 
 /// No writes happen meanwhile, so the replacement has the same last entry as the damaged database.

@@ -1,6 +1,6 @@
 //! Schedules and injects faults.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::{MemberId, Moment};
@@ -286,12 +286,23 @@ impl World {
         }
         let path = self.rng.pick(&files).clone();
         let (bit, files) = (self.rng.below(8), self.rng.next_u64());
+        self.flip_in_log(id, &path, 1 << bit, |written| files % written);
+    }
+
+    /// Flips a bit in the middle of a member's first log file.
+    pub fn damage_log(&mut self, id: MemberId) {
+        if let Some(path) = self.log_files(id).first() {
+            self.flip_in_log(id, path, 1, |written| written / 2);
+        }
+    }
+
+    /// Flips bits at the offset that `at` chooses below the number of written bytes.
+    fn flip_in_log(&mut self, id: MemberId, path: &Path, mask: u8, at: impl Fn(u64) -> u64) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
-        let Ok(bytes) = slot.disk.read(&path) else { return };
+        let Ok(bytes) = slot.disk.read(path) else { return };
         // Corrupt only the written part, because the trailing zeros do not matter.
         let Some(end) = bytes.iter().rposition(|byte| *byte != 0) else { return };
-        let offset = files % (end as u64 + 1);
-        if slot.disk.corrupt(&path, offset, 1 << bit).is_ok() {
+        if slot.disk.corrupt(path, at(end as u64 + 1), mask).is_ok() {
             slot.is_damaged = true;
             self.coverage.add(Mark::Damaged);
         }
