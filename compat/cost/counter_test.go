@@ -130,6 +130,15 @@ func (c *counter) read() int {
 	return 0
 }
 
+// awaitMoreThan waits until the member has begun to work. An action that gets no response may end before that.
+func (c *counter) awaitMoreThan(blocks int) {
+	for deadline := time.Now().Add(waitMax); c.blocks() <= blocks; time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			c.t.Fatal("the counter has not advanced")
+		}
+	}
+}
+
 // isIdle reports whether all threads of the member sleep.
 func (c *counter) isIdle() bool {
 	directory := c.process + "/task"

@@ -190,9 +190,6 @@ func (s *session) compact(revision int64) {
 func (s *session) count(action func()) {
 	before := s.counter.read()
 	action()
-	work := s.counter.read() - before
-	if work <= 0 {
-		s.t.Fatal("the counter has not advanced")
-	}
-	s.samples = append(s.samples, work)
+	s.counter.awaitMoreThan(before)
+	s.samples = append(s.samples, s.counter.read()-before)
 }
