@@ -402,7 +402,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 that etcdutl and etcd need, each within 512 MiB of memory.",
         commands: &[
             DIST,
-            compat!(
+            long!(
                 "^TestRestoreTimeAndMemory$",
                 &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_SNAPSHOT_MB", "2000/8")]
             ),
