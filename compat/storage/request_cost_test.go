@@ -8,8 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -206,20 +204,13 @@ var costlies = []measuredRequest{
 }
 
 // TestMeasureRequestCostByStoreSize measures the CPU time of each kind of request as the store grows. COMPAT_GROWTH
-// lists the sizes. The defaults are too small for meaningful figures, and only check that all requests succeed.
+// is the largest size. The defaults are too small for meaningful figures, and only check that all requests succeed.
 // COMPAT_GROWTH_MEMORY names an in-memory directory for an additional run.
 func TestMeasureRequestCostByStoreSize(t *testing.T) {
 	harness.BesideOthers(t)
 	sizes, rounds, most := []int{1000, 3000}, 1, 10
-	if text := os.Getenv("COMPAT_GROWTH"); text != "" {
-		sizes, rounds, most = nil, growthRounds, 1<<30
-		for _, size := range strings.Split(text, ",") {
-			n, err := strconv.Atoi(size)
-			if err != nil {
-				t.Fatal(err)
-			}
-			sizes = append(sizes, n)
-		}
+	if largest := harness.EnvInt(t, "COMPAT_GROWTH", 0); largest > 0 {
+		sizes, rounds, most = []int{largest / 100, largest / 10, largest}, growthRounds, 1<<30
 	}
 	measure := func(name string, kind harness.Kind, directory string) {
 		t.Run(name, func(t *testing.T) {

@@ -68,7 +68,7 @@ const CROWD: &[(&str, &str)] = &[
 ];
 
 const EXPLORED: &[(&str, &str)] =
-    &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_EXPLORE_KEYS", "10000000/2000000")];
+    &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_EXPLORE_KEYS", "10000000/1000000")];
 
 const STALLED: &[(&str, &str)] =
     &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_STALLED", "5000/500")];
@@ -338,7 +338,7 @@ pub(super) const PROOFS: &[Proof] = &[
                  TestMassLeaseExpiry)$",
                 &[
                     ("QUORATE_BIN", "../../target/dist/quorate"),
-                    ("COMPAT_GROWTH", "10000,100000,1000000,10000000/1000,3000"),
+                    ("COMPAT_GROWTH", "10000000/100000"),
                     ("COMPAT_GROWTH_MEMORY", "/dev/shm"),
                     ("COMPAT_LEASES", "1000000/2000"),
                 ]
