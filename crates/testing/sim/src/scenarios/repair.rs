@@ -253,16 +253,18 @@ fn damaged_at_start(seed: u64) -> Report {
     )
 }
 
-/// Few entries are written, so that the log is one file, and no snapshot refers to its lost part.
+/// The damage is in the last entries. If the database had them already, it would reveal their loss.
 fn damaged_log(seed: u64) -> Report {
     let plan = |_: &()| with_snapshots(seed, 10_000);
     each(seed, [()], plan, |world, ()| {
         world.wait_for_leader()?;
-        world.put_many(4, &"before".repeat(200))?;
         world.settle()?;
-        let damaged = world.follower()?;
+        let damaged = world.wait_for_leader()?;
+        for _ in 0..2 {
+            world.ask(damaged, put("last", &"before".repeat(30)))?;
+        }
         kill(world, damaged)?;
-        world.damage_log(damaged);
+        world.damage_log(damaged, 400);
         world.until("a refusal", |world| world.coverage.count(Mark::DamageRefused) == 1)
     })
 }

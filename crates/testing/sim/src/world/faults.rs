@@ -289,10 +289,10 @@ impl World {
         self.flip_in_log(id, &path, 1 << bit, |written| files % written);
     }
 
-    /// Flips a bit in the middle of a member's first log file.
-    pub fn damage_log(&mut self, id: MemberId) {
-        if let Some(path) = self.log_files(id).first() {
-            self.flip_in_log(id, path, 1, |written| written / 2);
+    /// Flips a bit in a member's last log file, this many bytes before the end of its records.
+    pub fn damage_log(&mut self, id: MemberId, before_end: u64) {
+        if let Some(path) = self.log_files(id).iter().max() {
+            self.flip_in_log(id, path, 1, |written| written.saturating_sub(before_end));
         }
     }
 
