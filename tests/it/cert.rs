@@ -156,6 +156,34 @@ fn a_new_member_gets_the_settings_that_the_others_share() {
 }
 
 #[test]
+fn a_replica_needs_a_place_and_stays_out_of_the_voters_list() {
+    let operator = Operator::new();
+    let file = |name: &str| operator.path(&format!("certs/members/{name}/config.yaml"));
+    let read = |name: &str| fs::read_to_string(file(name)).unwrap();
+    let advice = |line: &str| String::from_utf8(operator.output(line).stdout).unwrap();
+    operator.changes("init a=v1");
+    operator.refuses("add-member r1=far1 --replica", "max-learners of at least 2");
+    fs::write(file("a"), read("a") + "max-learners: 2\n").unwrap();
+    let steps = advice("add-member r1=far1 --replica");
+    assert!(steps.contains("Start r1") && !steps.contains("initial-cluster"), "{steps}");
+    for part in ["replica: true", "max-learners: 2", "a=https://v1:2380,r1=https://far1:2380"] {
+        assert!(read("r1").contains(part), "{part}");
+    }
+    operator.refuses("add-member r2=far2 --replica", "max-learners of at least 3");
+
+    let steps = advice("add-member b=v2");
+    assert!(steps.ends_with("\"a=https://v1:2380,b=https://v2:2380\"\n"), "{steps}");
+    assert!(!read("b").contains("replica: "));
+
+    for name in ["a", "b", "r1"] {
+        let text = read(name).replace("auto-join: true", "");
+        fs::write(file(name), text.replace("max-learners: 2", "max-learners: 3")).unwrap();
+    }
+    assert!(advice("add-member r2=far2 --replica").contains("member add r2 --learner"));
+    assert!(read("r2").contains("r1=https://far1:2380"));
+}
+
+#[test]
 fn a_renewal_that_carries_keys_over_to_a_new_ca_warns() {
     let operator = Operator::new();
     operator.changes("init a=x");

@@ -28,6 +28,7 @@ pub(crate) struct Cluster {
     peers: BTreeMap<String, Vec<String>>,
     /// The client and peer URLs that are taken.
     urls: BTreeSet<String>,
+    replicas: u64,
     token: String,
     is_new: bool,
     install_dir: Option<PathBuf>,
@@ -40,7 +41,7 @@ impl Cluster {
     pub(crate) fn read(call: &Call, existing: &[Holder]) -> Outcome<Self> {
         let mut this =
             Self { token: unique_word()?, is_new: existing.is_empty(), ..Self::default() };
-        let mut configs = Vec::new();
+        let mut voters = Vec::new();
         for holder in existing {
             let path = holder.path.join(FILE);
             let config = Config::from_file(&path.to_string_lossy(), &mut Vec::new());
@@ -51,7 +52,11 @@ impl Cluster {
             let peers = &config.initial_advertise_peer_urls;
             let urls = peers.iter().chain(&config.advertise_client_urls);
             this.urls.extend(urls.map(ToString::to_string));
-            this.peers.insert(config.name.clone(), peers.iter().map(ToString::to_string).collect());
+            // Without `auto-join`, a joining member must list all others, including replicas.
+            if !(config.replica && config.auto_join.is_enabled) {
+                let peers = peers.iter().map(ToString::to_string).collect();
+                this.peers.insert(config.name.clone(), peers);
+            }
             this.token.clone_from(&config.initial_cluster_token);
             // A directory that is named after its member does not suit another member.
             let installed = Path::new(&config.peer_tls.cert_file).parent();
@@ -59,13 +64,32 @@ impl Cluster {
             this.install_dir = installed.filter(|it| !it.ends_with(own)).map(Path::to_owned);
             this.data_dir = Some(config.data_dir.clone())
                 .filter(|it| !it.is_empty() && *it != format!("{}.etcd", config.name));
-            configs.push(config);
+            if config.replica {
+                this.replicas += 1;
+            } else {
+                voters.push(config);
+            }
         }
-        this.settings = Settings::of(&configs);
+        this.settings = Settings::of(&voters);
         let given = |flag: &Flag| Some(call.values.text(flag.name)).filter(|it| !it.is_empty());
         this.install_dir = given(&INSTALL_DIR).map(PathBuf::from).or(this.install_dir);
         this.data_dir = given(&DATA_DIR).map(str::to_owned).or(this.data_dir);
         Ok(this)
+    }
+
+    /// Makes the next member a replica, unless the voters' files leave no place for it.
+    pub(crate) fn admit_replica(&mut self) -> Outcome {
+        // The last place is for the learner that replaces a lost voter.
+        let needed = self.replicas + 2;
+        let limit = self.settings.values.get("max-learners").and_then(Value::as_u64);
+        if limit.is_none_or(|limit| limit < needed) {
+            return Err(fail(format!(
+                "this replica needs max-learners of at least {needed}; set the same value in each \
+                 voter's {FILE}, here and on its machine, and restart the voters one at a time"
+            )));
+        }
+        self.settings.values.insert("replica".to_owned(), true.into());
+        Ok(())
     }
 
     /// Adds a member, unless its name or one of its ports is taken.

@@ -18,6 +18,8 @@ use crate::{CA_DAYS, DAYS, arguments, shell_word, validity};
 const NO_COMMON_NAME: Flag =
     Flag::bool("no-common-name", "Identify no user, as a gRPC proxy and etcd's JSON API require");
 
+const REPLICA: Flag = Flag::bool("replica", "Make the member a replica, which does not vote");
+
 pub(crate) static INIT: Command = Command {
     name: "init",
     usage: "NAME=HOST...",
@@ -50,12 +52,14 @@ pub(crate) static ADD_MEMBER: Command = Command {
     long: "\
 Create the certificate and the configuration file of a member that joins the cluster.
 
-Write the member as for init. Its file lists every member that has a directory, so first move
+Write the member as for init. Its file lists the members that have a directory, so first move
 away those of removed members. --install-dir and --data-dir default to those of the other members.
-Settings that all the other files share are copied, and a warning names the rest.",
-    example: "{tool} add-member m4=10.0.0.4,etcd.example.com",
+Settings that all the voters' files share are copied, and a warning names the rest.",
+    example: "\
+{tool} add-member m4=10.0.0.4,etcd.example.com
+{tool} add-member r1=10.0.1.1 --replica",
     args: Args::Exactly(1),
-    flags: &[DAYS, INSTALL_DIR, DATA_DIR],
+    flags: &[DAYS, INSTALL_DIR, DATA_DIR, REPLICA],
     run: Some(|call| Box::pin(async { add_member(call) })),
     ..Command::EMPTY
 };
@@ -110,7 +114,7 @@ fn init(call: &Call) -> Outcome {
 /// The step without which `auto-join` waits once authentication is on.
 fn permission_to_join() -> String {
     format!(
-        "With authentication, allow members to join (once, and only if none of them runs etcd):\n  \
+        "With authentication, allow members to join, unless that is done or one of them runs etcd:\n  \
          quorate ctl user add {MEMBER_NAME} --no-password\n  \
          quorate ctl user grant-role {MEMBER_NAME} root"
     )
@@ -121,23 +125,31 @@ fn add_member(call: &Call) -> Outcome {
     let issuer = Issuer::open(call)?;
     let holder = issuer.directory.new_holder(MEMBER, &member.name)?;
     let mut cluster = Cluster::read(call, &issuer.directory.holders(&[MEMBER])?)?;
+    let is_replica = call.values.bool(REPLICA.name);
+    if is_replica {
+        cluster.admit_replica()?;
+    }
     cluster.add(&member)?;
     let start = issuer.member(&cluster, &member, &holder)?;
     let admission = if cluster.settings.joins_by_itself() {
         permission_to_join()
     } else {
         let (name, url) = (&member.name, shell_word(member.url(member.peer_port)));
+        let role = if is_replica { " --learner" } else { "" };
         format!(
-            "Announce the member to the cluster:\n  quorate ctl member add {name} --peer-urls {url}"
+            "Announce the member to the cluster:\n  \
+             quorate ctl member add {name}{role} --peer-urls {url}"
         )
     };
-    print_line(format!(
-        "Created {}.\n{admission}\n{start}\n\
-         Then set this in the other members' files. They need no restart.\n  \
-         initial-cluster: \"{}\"",
-        holder.path.display(),
-        cluster.list()
-    ))
+    let mut text = format!("Created {}.\n{admission}\n{start}", holder.path.display());
+    if !is_replica {
+        text += &format!(
+            "\nThen set this in the other voters' files. They need no restart.\n  \
+             initial-cluster: \"{}\"",
+            cluster.list()
+        );
+    }
+    print_line(text)
 }
 
 fn add_user(call: &Call) -> Outcome {
