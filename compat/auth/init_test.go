@@ -1,6 +1,8 @@
 package auth
 
 import (
+	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -62,6 +64,19 @@ func TestAuthInitLeavesNoOpenMoment(t *testing.T) {
 	fixture.WaitLogged(t, m, "ignoring --auth-init-password-file")
 	if after, err := c.ClientOf(m).AuthStatus(t.Context()); err != nil || after.Enabled || after.AuthRevision != before.AuthRevision {
 		t.Errorf("before the restart: %v; after it: %v, %v", before, after, err)
+	}
+}
+
+// TestPasswordFileNeedsNoPrompt also names the user, as an operator with ETCDCTL_USER does.
+func TestPasswordFileNeedsNoPrompt(t *testing.T) {
+	harness.Parallel(t)
+	tools, m := fixture.OwnTools(t), harness.Launch(t, harness.Ours, "--bcrypt-cost=4")
+	file := fixture.WriteFile(t, t.TempDir()+"/password", "secret\n")
+	for _, command := range [][]string{{"auth", "init"}, {"cluster", "status"}} {
+		args := slices.Concat([]string{"ctl", "--endpoints=" + m.Endpoint(), "--user=root"}, command, []string{"--password-file=" + file})
+		if out, err := exec.Command(tools.Ours, args...).CombinedOutput(); err != nil || strings.Contains(string(out), "Password:") {
+			t.Fatalf("%v: %v\n%s", command, err, out)
+		}
 	}
 }
 

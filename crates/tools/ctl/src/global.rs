@@ -88,6 +88,14 @@ pub(crate) struct Settings {
 
 /// Applies the environment, validates the global flags and returns the connection settings.
 pub(crate) fn settings(call: &mut Call) -> Outcome<Settings> {
+    settings_with(call, credentials)
+}
+
+/// Like [`settings`], for a command that has its own source of credentials.
+pub(crate) fn settings_with(
+    call: &mut Call,
+    credentials: fn(&Call) -> Outcome<Option<Credentials>>,
+) -> Outcome<Settings> {
     take_environment(call)?;
     if call.values.bool("debug") {
         for (variable, value) in debug_variables(call) {
@@ -215,7 +223,7 @@ pub(super) fn take_environment(call: &mut Call) -> Outcome {
     Ok(())
 }
 
-fn credentials(call: &Call) -> Outcome<Option<Credentials>> {
+pub(crate) fn credentials(call: &Call) -> Outcome<Option<Credentials>> {
     let token = call.values.text("auth-jwt-token");
     if !token.is_empty() {
         return Ok(Some(Credentials::Token(token.to_owned())));

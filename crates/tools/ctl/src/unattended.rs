@@ -69,18 +69,21 @@ async fn reason_to_wait(settings: &Settings, error: &RequestError) -> Outcome<St
 
 /// The connection settings. With `--password-file`, they log in as root.
 pub(crate) fn settings(call: &mut Call) -> Outcome<Settings> {
-    let mut settings = global::settings(call)?;
+    global::settings_with(call, credentials)
+}
+
+fn credentials(call: &Call) -> Outcome<Option<Credentials>> {
     let path = call.values.text(PASSWORD_FILE.name);
-    if !path.is_empty() {
-        let unusable = |reason| bad_args(format!("cannot use --password-file {path}: {reason}"));
-        let password =
-            platform::file::read_password(path).map_err(|error| unusable(error.to_string()))?;
-        if password.is_empty() {
-            return Err(unusable("it is empty".to_owned()));
-        }
-        settings.credentials = Some(Credentials::Password { user: ROOT.to_owned(), password });
+    if path.is_empty() {
+        return global::credentials(call);
     }
-    Ok(settings)
+    let unusable = |reason| bad_args(format!("cannot use --password-file {path}: {reason}"));
+    let password =
+        platform::file::read_password(path).map_err(|error| unusable(error.to_string()))?;
+    if password.is_empty() {
+        return Err(unusable("it is empty".to_owned()));
+    }
+    Ok(Some(Credentials::Password { user: ROOT.to_owned(), password }))
 }
 
 /// Connects to `endpoints` and logs in. The client's deadline is `--command-timeout` from now.
