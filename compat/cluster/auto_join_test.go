@@ -172,6 +172,22 @@ func TestAutoJoinByCertificate(t *testing.T) {
 	requireReplaced(t, c, lost, former)
 }
 
+// TestAutoJoinTokenOutlivesTheFlag requires a founder to report its token after a restart without --auto-join.
+func TestAutoJoinTokenOutlivesTheFlag(t *testing.T) {
+	harness.Parallel(t)
+	fixture.OwnTools(t)
+	c := autoJoinCluster(t, "Q")
+	c.Start(c.Members...)
+	founder := c.Members[0]
+	harness.MustStop(t, founder)
+	founder.Flags = c.Flags
+	harness.MustStart(t, founder)
+
+	stranger := replicaOf(t, c, "stranger", "--initial-cluster-token=other")
+	spawnAll(t, stranger)
+	fixture.WaitLogged(t, stranger, "which has another --initial-cluster-token")
+}
+
 // TestAutoJoinRemovedMember grows a cluster from one member to two, and removes the second. That member stays removed
 // for as long as it has its data.
 func TestAutoJoinRemovedMember(t *testing.T) {

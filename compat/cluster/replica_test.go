@@ -264,6 +264,7 @@ func TestReplicaLeavesRoomToReplaceAVoter(t *testing.T) {
 	expect.Succeeds(t)(nil, forgetful.WaitReady(harness.StartTimeout))
 	spawnAll(t, second)
 	fixture.WaitLogged(t, second, "has --max-learners=2, so this replica would leave no place")
+	fixture.WaitLogged(t, second, `"reason":"member \"m`) // and not a failed request
 	second.Kill()
 
 	harness.MustStop(t, forgetful)

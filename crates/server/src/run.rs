@@ -33,11 +33,12 @@ use telemetry::metrics::{Measured, Metrics};
 use telemetry::observer::Reporter;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use worker::bootstrap::StartError as OpenError;
+use worker::staging::forget_source;
 
 use crate::acceptor::Acceptor;
 use crate::api::{Api, Guards};
 use crate::auth::lasting;
-use crate::auto_join::{AutoJoin, liveness};
+use crate::auto_join::{AutoJoin, file_error, liveness, report_data};
 use crate::capacities::Capacities;
 use crate::connection::Service;
 use crate::core::{Core, Notifications, Options, Phase};
@@ -222,8 +223,9 @@ impl Prepared {
                 restore::run(config, client, &self.peer_port, self.is_initialized).await?;
                 self.is_initialized = true;
             } else if self.is_initialized {
-                restore::resume(config, &self.peer_port)?;
+                forget_source(&Real, &startup::directory(config)).map_err(file_error)?;
             }
+            report_data(config, &self.peer_port);
             let Some(auto_join) = &mut self.auto_join else {
                 return match bootstrap::bootstrap(config, client, self.is_initialized).await {
                     Ok(bootstrapped) => {

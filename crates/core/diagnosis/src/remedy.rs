@@ -206,7 +206,8 @@ impl Saved<'_> {
         self.discard(&text, move_leader(cluster, spare, voters).into_iter().chain(commands)).step(
             &format!(
                 "After these commands, stop {name}, move its data directory aside, and start it \
-                 with an empty one. {JOIN_SETTINGS} Keep the old directory, and check again."
+                 with an empty one. {JOIN_SETTINGS} With --auto-join, it needs neither setting. \
+                 Keep the old directory, and check again."
             ),
         )
     }

@@ -73,11 +73,9 @@ impl AutoJoin {
         is_initialized: bool,
     ) -> Result<Bootstrapped, StartError> {
         let record = join_record::read(&Real, &self.directory).map_err(file_error)?;
-        // As in etcd, a member that has data starts with any list.
-        let settings = settings(config, &listed(config).unwrap_or_default());
+        let settings = settings_with_data(config);
         let mut majority = Majority::Unknown;
         if let Some(cluster) = read_cluster_id(&Real, &self.directory) {
-            self.peer_port.report_join_status(&record.status(&settings, Some(cluster)));
             majority = restart::check(config, client, &settings, cluster).await?;
         }
         self.forces = restart::forces(config, is_initialized, &record, majority);
@@ -119,7 +117,7 @@ impl AutoJoin {
         if self.forces {
             self.record_force_flag(true)?;
         }
-        let settings = settings(config, &listed(config).unwrap_or_default());
+        let settings = settings_with_data(config);
         net::spawn(restart::keep_checking(member.clone(), config.clone(), settings, failed));
         let record = join_record::read(&Real, &self.directory).map_err(file_error)?;
         if !config.replica && !record.is_replica {
@@ -213,7 +211,7 @@ impl AutoJoin {
                 let is_own =
                     |it: &store::Member| it.peer_urls.iter().any(|url| own_urls.contains(url));
                 let room = replica::check_room(config, client, &membership.members, is_own).await;
-                let checked = checked.and(room.map_err(Failure::Other));
+                let checked = checked.and(room.map_err(Failure::Unsuitable));
                 return checked.map_or_else(Outcome::Failed, |()| outcome);
             }
             (Outcome::Done, Request::Remove(id)) => {
@@ -224,6 +222,20 @@ impl AutoJoin {
             _ => {}
         }
         outcome
+    }
+}
+
+/// Tells members that want to join about the data in this member's directory, if it has any.
+///
+/// A recorded token is reported even without `--auto-join`, because the IDs of restored or replaced
+/// members do not prove it.
+pub(crate) fn report_data(config: &Config, port: &PeerPort) {
+    let directory = startup::directory(config);
+    if let Ok(record) = join_record::read(&Real, &directory)
+        && (config.auto_join.is_enabled || record.token.is_some())
+        && let Some(cluster) = read_cluster_id(&Real, &directory)
+    {
+        port.report_join_status(&record.status(&settings_with_data(config), Some(cluster)));
     }
 }
 
@@ -249,6 +261,11 @@ pub(crate) fn settings(config: &Config, listed: &InitialCluster) -> Settings {
         election_timeout: election_timeout(config),
         is_replica: config.replica,
     }
+}
+
+/// As in etcd, a member that has data starts with any list.
+fn settings_with_data(config: &Config) -> Settings {
+    settings(config, &listed(config).unwrap_or_default())
 }
 
 const fn election_timeout(config: &Config) -> Duration {

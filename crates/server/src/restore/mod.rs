@@ -23,9 +23,8 @@ use node::join::{Joiner, Outcome, Record, Step, Survey};
 use storage::disk::Real;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
-use worker::bootstrap::read_cluster_id;
 use worker::join_record;
-use worker::staging::{Staging, forget_source};
+use worker::staging::Staging;
 
 use crate::auto_join::wait_log::WaitLog;
 use crate::auto_join::{file_error, fresh_rng, listed, settings};
@@ -66,27 +65,12 @@ pub(crate) async fn run(
             .field("initial-cluster", &config.initial_cluster)
             .emit();
     }
-    let record = join_record::erase_nonce(&Real, &staging.dir).map_err(file_error)?;
-    let cluster = read_cluster_id(&Real, &staging.dir);
-    port.report_join_status(&record.status(&staging.settings, cluster));
+    join_record::erase_nonce(&Real, &staging.dir).map_err(file_error)?;
     logging::warn(
         "restore: remove --restore-from once all members are healthy; with it, a member that loses \
          its disk cannot rejoin, and the old data returns if all disks are lost",
     )
     .emit();
-    Ok(())
-}
-
-/// Prepares a start with data and without the flag. The IDs of a restored cluster do not prove its
-/// token, so its founders keep reporting it to members that want to join.
-pub(crate) fn resume(config: &Config, port: &PeerPort) -> Result<(), StartError> {
-    let dir = startup::directory(config);
-    forget_source(&Real, &dir).map_err(file_error)?;
-    let record = join_record::read(&Real, &dir).unwrap_or_default();
-    if record.restore.is_some() {
-        let settings = settings(config, &listed(config).unwrap_or_default());
-        port.report_join_status(&record.status(&settings, read_cluster_id(&Real, &dir)));
-    }
     Ok(())
 }
 

@@ -332,6 +332,7 @@ impl Joiner {
         let pause = self.settings.election_timeout / 2 * self.failures.clamp(1, BACKOFF_MAX);
         let waiting = match (request, failure) {
             (Request::List, Failure::Unavailable(_)) if self.is_quorum_lost => Waiting::QuorumLost,
+            (_, Failure::Unsuitable(reason)) => Waiting::Unsuitable(reason),
             (_, failure) => Waiting::Failed { endpoint, request, failure },
         };
         Step::Pause(pause, Some(waiting))

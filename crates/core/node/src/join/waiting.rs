@@ -90,7 +90,8 @@ pub enum Waiting {
     /// The cluster at this URL reports no token, and does not expect this member.
     #[error(
         "{0} belongs to cluster {1}, whose IDs do not match --initial-cluster-token; correct the \
-         token or --initial-cluster, or admit this member with `etcdctl member add --learner`"
+         token or --initial-cluster, or admit this member with `etcdctl member add NAME --learner \
+         --peer-urls URLS`, using its --name and --initial-advertise-peer-urls"
     )]
     UnknownToken(String, ClusterId),
     /// All listed members are empty, but not all have found that out.
@@ -144,6 +145,9 @@ pub enum Waiting {
         /// Its peer URLs.
         urls: Vec<String>,
     },
+    /// See [`Failure::Unsuitable`].
+    #[error("{0}")]
+    Unsuitable(String),
     /// A request to the cluster has failed.
     #[error("cannot {request} through {endpoint}: {failure}")]
     Failed {
@@ -174,6 +178,9 @@ pub enum Failure {
          promoted or removed (see `etcdctl member list`), or the voters' --max-learners is raised"
     )]
     TooManyLearners,
+    /// The cluster has answered, but its versions or settings do not allow this member to join.
+    #[error("{0}")]
+    Unsuitable(String),
     /// The request has failed for another reason, which the text describes.
     #[error("{0}")]
     Other(String),

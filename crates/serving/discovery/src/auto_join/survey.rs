@@ -95,5 +95,5 @@ pub async fn check_versions(
     let versions = peers::ask_versions(client, &members, within, false).await;
     members.retain(|(id, _)| versions.iter().any(|(other, it)| other == id && it.is_some()));
     let is_downgrading = peers::downgrade_enabled(client, &members, within).await;
-    bootstrap::check_versions(&versions, is_downgrading).map_err(Failure::Other)
+    bootstrap::check_versions(&versions, is_downgrading).map_err(Failure::Unsuitable)
 }
