@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"quorate/compat/harness"
+	"quorate/compat/internal/expect"
 )
 
 // waitMax bounds every wait. Only a failure reaches it.
@@ -132,11 +133,12 @@ func (c *counter) read() int {
 
 // awaitMoreThan waits until the member has begun to work. An action that gets no response may end before that.
 func (c *counter) awaitMoreThan(blocks int) {
-	for deadline := time.Now().Add(waitMax); c.blocks() <= blocks; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			c.t.Fatal("the counter has not advanced")
+	expect.Retry(c.t, waitMax, time.Millisecond, "the member works", func() error {
+		if c.blocks() <= blocks {
+			return fmt.Errorf("the counter is still at %d", blocks)
 		}
-	}
+		return nil
+	})
 }
 
 // isIdle reports whether all threads of the member sleep.

@@ -103,6 +103,10 @@ fn directories_of_releases_are_opened_completely() {
     if let Ok(release) = std::env::var("RELEASED_AS") {
         record::release(&releases().join(release));
     }
+    let entries = fs::read_dir(releases()).unwrap().map(|entry| entry.unwrap().path());
+    for folder in entries.filter(|path| path.is_dir()) {
+        assert!(RELEASES.iter().any(|it| folder.ends_with(it)), "RELEASES lacks {folder:?}");
+    }
     for release in RELEASES.map(|name| releases().join(name)) {
         let expected = fs::read(release.join("expected.json")).unwrap();
         let expected: Value = serde_json::from_slice(&expected).unwrap();

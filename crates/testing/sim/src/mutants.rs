@@ -105,7 +105,7 @@ pub const EXPECTED: &[(Mutant, u64)] = &[
     (Mutant::ReportBeforeSync, 20),
     (Mutant::ForgetVote, 20),
     (Mutant::SkipChecksum, 200),
-    (Mutant::CutOffDamage, 200),
+    (Mutant::CutOffDamage, 20),
     (Mutant::ReleaseTooMuch, 400),
     (Mutant::MetaBeforePages, 1_500),
     (Mutant::TrustCacheOfLog, 1_500),

@@ -255,6 +255,8 @@ fn damaged_at_start(seed: u64) -> Report {
 
 /// The damage is in the last entries. If the database had them already, it would reveal their loss.
 fn damaged_log(seed: u64) -> Report {
+    /// Within the records of the two puts, and before the last record, which could be a torn write.
+    const BYTES_BEFORE_END: u64 = 400;
     let plan = |_: &()| with_snapshots(seed, 10_000);
     each(seed, [()], plan, |world, ()| {
         world.wait_for_leader()?;
@@ -264,7 +266,7 @@ fn damaged_log(seed: u64) -> Report {
             world.ask(damaged, put("last", &"before".repeat(30)))?;
         }
         kill(world, damaged)?;
-        world.damage_log(damaged, 400);
+        world.damage_log(damaged, BYTES_BEFORE_END);
         world.until("a refusal", |world| world.coverage.count(Mark::DamageRefused) == 1)
     })
 }
