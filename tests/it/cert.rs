@@ -176,11 +176,21 @@ fn a_replica_needs_a_place_and_stays_out_of_the_voters_list() {
     assert!(!read("b").contains("replica: "));
 
     for name in ["a", "b", "r1"] {
+        operator.refuses("add-member r2=far2 --replica", "every voter and replica");
         let text = read(name).replace("auto-join: true", "");
         fs::write(file(name), text.replace("max-learners: 2", "max-learners: 3")).unwrap();
     }
     assert!(advice("add-member r2=far2 --replica").contains("member add r2 --learner"));
-    assert!(read("r2").contains("r1=https://far1:2380"));
+    let steps = advice("add-member c=v3");
+    assert!(steps.ends_with("c=https://v3:2380\"\n"), "{steps}");
+    assert!(["r2", "c"].iter().all(|name| read(name).contains("r1=https://far1:2380")));
+
+    for name in ["a", "b", "c", "r1", "r2"] {
+        fs::remove_dir_all(file(name).parent().unwrap()).unwrap();
+        if !["a", "b"].contains(&name) {
+            operator.refuses("add-member d=v4", "no voter has a directory");
+        }
+    }
 }
 
 #[test]

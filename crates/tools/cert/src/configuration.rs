@@ -28,7 +28,10 @@ pub(crate) struct Cluster {
     peers: BTreeMap<String, Vec<String>>,
     /// The client and peer URLs that are taken.
     urls: BTreeSet<String>,
-    replicas: u64,
+    /// The names of the existing replicas.
+    replicas: BTreeSet<String>,
+    /// The values of `max-learners` in the existing files.
+    learner_limits: BTreeSet<u64>,
     token: String,
     is_new: bool,
     install_dir: Option<PathBuf>,
@@ -52,11 +55,8 @@ impl Cluster {
             let peers = &config.initial_advertise_peer_urls;
             let urls = peers.iter().chain(&config.advertise_client_urls);
             this.urls.extend(urls.map(ToString::to_string));
-            // Without `auto-join`, a joining member must list all others, including replicas.
-            if !(config.replica && config.auto_join.is_enabled) {
-                let peers = peers.iter().map(ToString::to_string).collect();
-                this.peers.insert(config.name.clone(), peers);
-            }
+            this.peers.insert(config.name.clone(), peers.iter().map(ToString::to_string).collect());
+            this.learner_limits.insert(config.max_learners);
             this.token.clone_from(&config.initial_cluster_token);
             // A directory that is named after its member does not suit another member.
             let installed = Path::new(&config.peer_tls.cert_file).parent();
@@ -65,7 +65,7 @@ impl Cluster {
             this.data_dir = Some(config.data_dir.clone())
                 .filter(|it| !it.is_empty() && *it != format!("{}.etcd", config.name));
             if config.replica {
-                this.replicas += 1;
+                this.replicas.insert(config.name);
             } else {
                 voters.push(config);
             }
@@ -77,19 +77,27 @@ impl Cluster {
         Ok(this)
     }
 
-    /// Makes the next member a replica, unless the voters' files leave no place for it.
+    /// Whether any member is a voter. A member that lists none would found a cluster of its own.
+    pub(crate) fn has_voters(&self) -> bool {
+        self.peers.len() > self.replicas.len()
+    }
+
+    /// Makes the next member a replica, unless the existing files leave no place for it.
     pub(crate) fn admit_replica(&mut self) -> Outcome {
         // The last place is for the learner that replaces a lost voter.
-        let needed = self.replicas + 2;
-        let limit = self.settings.values.get("max-learners").and_then(Value::as_u64);
-        if limit.is_none_or(|limit| limit < needed) {
-            return Err(fail(format!(
-                "this replica needs max-learners of at least {needed}; set the same value in each \
-                 voter's {FILE}, here and on its machine, and restart the voters one at a time"
-            )));
+        let needed = self.replicas.len() as u64 + 2;
+        match Vec::from_iter(&self.learner_limits)[..] {
+            [&limit] if limit >= needed => {
+                let values = [("replica", true.into()), ("max-learners", limit.into())];
+                self.settings.values.extend(values.map(|(key, value)| (key.to_owned(), value)));
+                Ok(())
+            }
+            _ => Err(fail(format!(
+                "this replica needs max-learners of at least {needed}; set the same value in the \
+                 {FILE} of every voter and replica, here and on its machine, and restart them one \
+                 at a time"
+            ))),
         }
-        self.settings.values.insert("replica".to_owned(), true.into());
-        Ok(())
     }
 
     /// Adds a member, unless its name or one of its ports is taken.
@@ -112,9 +120,10 @@ impl Cluster {
         self.install_dir.clone().map_or_else(|| absolute(&holder.path), Ok)
     }
 
-    /// The value of `initial-cluster`.
-    pub(crate) fn list(&self) -> String {
-        let peers = self.peers.iter();
+    /// The value of `initial-cluster`, with or without the existing replicas.
+    pub(crate) fn list(&self, has_replicas: bool) -> String {
+        let peers =
+            self.peers.iter().filter(|(name, _)| has_replicas || !self.replicas.contains(*name));
         let peers =
             peers.flat_map(|(name, urls)| urls.iter().map(move |it| format!("{name}={it}")));
         Vec::from_iter(peers).join(",")
@@ -138,7 +147,8 @@ impl Cluster {
             ("advertise-client-urls", member.url(*client_port)),
             ("listen-peer-urls", member.listen_url(*peer_port)),
             ("initial-advertise-peer-urls", member.url(*peer_port)),
-            ("initial-cluster", self.list()),
+            // Without `auto-join`, a member can join only if it lists all others.
+            ("initial-cluster", self.list(!self.settings.joins_by_itself())),
             ("initial-cluster-state", if self.is_new { "new" } else { "existing" }.to_owned()),
             ("initial-cluster-token", self.token.clone()),
         ] {

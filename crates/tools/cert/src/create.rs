@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cli::command::{Args, Call, Command};
-use cli::failure::{Outcome, bad_args};
+use cli::failure::{Outcome, bad_args, fail};
 use cli::flag::Flag;
 use cli::output::{print_line, report};
 
@@ -125,6 +125,13 @@ fn add_member(call: &Call) -> Outcome {
     let issuer = Issuer::open(call)?;
     let holder = issuer.directory.new_holder(MEMBER, &member.name)?;
     let mut cluster = Cluster::read(call, &issuer.directory.holders(&[MEMBER])?)?;
+    if !cluster.has_voters() {
+        return Err(fail(
+            "no voter has a directory here, so the new member could not find its cluster; bring \
+             the voters' directories back, or remove \"replica: true\" from the files of promoted \
+             replicas",
+        ));
+    }
     let is_replica = call.values.bool(REPLICA.name);
     if is_replica {
         cluster.admit_replica()?;
@@ -144,9 +151,9 @@ fn add_member(call: &Call) -> Outcome {
     let mut text = format!("Created {}.\n{admission}\n{start}", holder.path.display());
     if !is_replica {
         text += &format!(
-            "\nThen set this in the other voters' files. They need no restart.\n  \
+            "\nThen set this in every voter's file. No restart is needed.\n  \
              initial-cluster: \"{}\"",
-            cluster.list()
+            cluster.list(false)
         );
     }
     print_line(text)

@@ -84,7 +84,7 @@ pub enum Waiting {
     /// The member at this URL reports another token.
     #[error(
         "{0} belongs to cluster {1}, which has another --initial-cluster-token; correct \
-         --initial-cluster, or use that cluster's token"
+         --initial-cluster, or use the token with which that cluster was created"
     )]
     OtherToken(String, ClusterId),
     /// The cluster at this URL reports no token, and does not expect this member.
