@@ -14,8 +14,8 @@ use store::{ReadError, View};
 use super::Job;
 use super::walk::{self, Ranges};
 
-/// The entries that one step lists.
-const STEP_ENTRIES: usize = 32;
+/// The entries that one step lists. Counting this many directories takes about one `BURST`.
+const STEP_ENTRIES: usize = 8;
 
 /// The `range_end` of a range without an upper bound.
 const UNBOUNDED: &[u8] = &[0];
