@@ -330,7 +330,7 @@ pub(super) const PROOFS: &[Proof] = &[
         claim: "Measures the cost of each kind of request as the store grows, compared with etcd, \
                 the removal of 100,000 leases that expire within one second, and watchers that \
                 catch up. Among a million keys, `ls` takes under 10 ms, and `du` and `find` under \
-                a second.",
+                a second; none raises the p99 of puts above x1.5.",
         commands: &[
             DIST,
             compat!(
