@@ -173,7 +173,7 @@ fn a_replica_needs_a_place_and_stays_out_of_the_voters_list() {
 
     let steps = advice("add-member b=v2");
     assert!(steps.ends_with("\"a=https://v1:2380,b=https://v2:2380\"\n"), "{steps}");
-    assert!(!read("b").contains("replica: "));
+    assert!(steps.contains("of the voters a.\n") && !read("b").contains("replica: "), "{steps}");
 
     for name in ["a", "b", "r1"] {
         operator.refuses("add-member r2=far2 --replica", "every voter and replica");

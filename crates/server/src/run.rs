@@ -446,7 +446,12 @@ impl Running {
         if let Ended::Removed = end {
             logging::warn("server error").field("error", REMOVED).emit();
             logging::warn("data-dir used by this member must be moved aside")
-                .field("remedy", "keep it until you have checked that the cluster has your data")
+                .field(
+                    "remedy",
+                    "keep it until you have checked that the cluster has your data; before a start \
+                     without it, put the current voters into --initial-cluster, because empty \
+                     members that list only each other found a new cluster",
+                )
                 .emit();
         }
         startup::log_closing(config, "closing etcd server");

@@ -77,9 +77,9 @@ impl Cluster {
         Ok(this)
     }
 
-    /// Whether any member is a voter. A member that lists none would found a cluster of its own.
-    pub(crate) fn has_voters(&self) -> bool {
-        self.peers.len() > self.replicas.len()
+    /// The names of the members that are not existing replicas.
+    pub(crate) fn voters(&self) -> Vec<&str> {
+        self.peers.keys().filter(|it| !self.replicas.contains(*it)).map(String::as_str).collect()
     }
 
     /// Makes the next member a replica, unless the existing files leave no place for it.
@@ -93,9 +93,9 @@ impl Cluster {
                 Ok(())
             }
             _ => Err(fail(format!(
-                "this replica needs max-learners of at least {needed}; set the same value in the \
-                 {FILE} of every voter and replica, here and on its machine, and restart them one \
-                 at a time"
+                "this replica needs max-learners of at least {needed}, and each further one needs \
+                 one more; set the same value in the {FILE} of every voter and replica, here and \
+                 on its machine, and restart them one at a time"
             ))),
         }
     }

@@ -125,7 +125,8 @@ fn add_member(call: &Call) -> Outcome {
     let issuer = Issuer::open(call)?;
     let holder = issuer.directory.new_holder(MEMBER, &member.name)?;
     let mut cluster = Cluster::read(call, &issuer.directory.holders(&[MEMBER])?)?;
-    if !cluster.has_voters() {
+    let voters = cluster.voters().join(", ");
+    if voters.is_empty() {
         return Err(fail(
             "no voter has a directory here, so the new member could not find its cluster; bring \
              the voters' directories back, or remove \"replica: true\" from the files of promoted \
@@ -148,7 +149,12 @@ fn add_member(call: &Call) -> Outcome {
              quorate ctl member add {name}{role} --peer-urls {url}"
         )
     };
-    let mut text = format!("Created {}.\n{admission}\n{start}", holder.path.display());
+    let mut text = format!(
+        "Created {} for the cluster of the voters {voters}.\n\
+         If \"quorate ctl member list\" shows other voters, delete that directory, correct the \
+         other members' directories, and repeat this command.\n{admission}\n{start}",
+        holder.path.display()
+    );
     if !is_replica {
         text += &format!(
             "\nThen set this in every voter's file. No restart is needed.\n  \
