@@ -264,7 +264,8 @@ func TestReplicaLeavesRoomToReplaceAVoter(t *testing.T) {
 	expect.Succeeds(t)(nil, forgetful.WaitReady(harness.StartTimeout))
 	spawnAll(t, second)
 	fixture.WaitLogged(t, second, "has --max-learners=2, so this replica would leave no place")
-	fixture.WaitLogged(t, second, `"reason":"member \"m`) // and not a failed request
+	// The reason begins with the refusal, not with the words for a failed request.
+	fixture.WaitLogged(t, second, `"reason":"member \"m`)
 	second.Kill()
 
 	harness.MustStop(t, forgetful)

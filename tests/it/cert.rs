@@ -187,6 +187,7 @@ fn a_replica_needs_a_place_and_stays_out_of_the_voters_list() {
 
     for name in ["a", "b", "c", "r1", "r2"] {
         fs::remove_dir_all(file(name).parent().unwrap()).unwrap();
+        // `c` is the last voter. After it, only replicas remain, and finally no member.
         if !["a", "b"].contains(&name) {
             operator.refuses("add-member d=v4", "no voter has a directory");
         }

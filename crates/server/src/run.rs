@@ -448,9 +448,9 @@ impl Running {
             logging::warn("data-dir used by this member must be moved aside")
                 .field(
                     "remedy",
-                    "keep it until you have checked that the cluster has your data; before a start \
-                     without it, put the current voters into --initial-cluster, because empty \
-                     members that list only each other found a new cluster",
+                    "keep it until you have checked that the cluster has your data; before you \
+                     start this member empty, put the current voters into --initial-cluster, \
+                     because empty members that list only each other create a new cluster",
                 )
                 .emit();
         }

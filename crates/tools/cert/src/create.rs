@@ -114,7 +114,8 @@ fn init(call: &Call) -> Outcome {
 /// The step without which `auto-join` waits once authentication is on.
 fn permission_to_join() -> String {
     format!(
-        "With authentication, allow members to join, unless that is done or one of them runs etcd:\n  \
+        "With authentication, allow members to join. Skip this if you have done it before, or if a \
+         member runs etcd:\n  \
          quorate ctl user add {MEMBER_NAME} --no-password\n  \
          quorate ctl user grant-role {MEMBER_NAME} root"
     )

@@ -14,7 +14,7 @@ use store::{ReadError, View};
 use super::Job;
 use super::walk::{self, Ranges};
 
-/// The entries that one step lists. Counting this many directories takes about one `BURST`.
+/// The entries that one step lists. A job can pause for writes only between steps, so they are few.
 const STEP_ENTRIES: usize = 8;
 
 /// The `range_end` of a range without an upper bound.
