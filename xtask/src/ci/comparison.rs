@@ -31,8 +31,11 @@ const PACKAGES: [&str; 3] = ["./monitoring", "./transport", "./..."];
 const SKIP: &str = "-skip=^Test(Measure|NoRequestGrows|Cluster3[45]|PreflightCluster34|\
                     DataDirDowngradesTo35|DataDirOfEtcd38|StartsOnDataDirsOfOlderEtcd|CtlAPI2$)";
 
-/// The tests that this page names never get another chance.
-const GUARANTEES: &str = include_str!("../../../docs/guarantees.md");
+/// The tests that these pages name never get another chance.
+const GUARANTEES: &str = concat!(
+    include_str!("../../../docs/guarantees.md"),
+    include_str!("../../../docs/internals/checks.md")
+);
 
 /// The build tags of the tests that are not part of the comparison, but are vetted with it.
 const ALL_TAGS: &str = "-tags=chart,emulated,full,kubelet,packaging,soak";
