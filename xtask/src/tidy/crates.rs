@@ -6,7 +6,7 @@
 use super::{File, Finding};
 
 /// Our crates from the bottom up, each with the crates of ours that it may depend on.
-const ARROWS: [(&str, &[&str]); 44] = [
+const ARROWS: [(&str, &[&str]); 45] = [
     ("base", &[]),
     ("platform", &["base"]),
     ("fuzz-decoders", &["base"]),
@@ -166,6 +166,7 @@ const ARROWS: [(&str, &[&str]); 44] = [
     ("quorate-recipes", &["recipes"]),
     ("quorate-server", &["server"]),
     ("fuzz-sockets", &["config", "logging", "server"]),
+    ("search", &["base", "proto", "raft"]),
     ("sim", &["base", "proto", "raft", "storage", "store", "node", "worker", "backup", "peer"]),
 ];
 

@@ -4,7 +4,7 @@
 //! *Invariants.* Without the `mutants` feature, which no shipped binary has, [`is_on`] is a
 //! constant `false`, so the compiler removes the bugs from the product.
 //!
-//! *Absent.* The tests that must detect each mutant are in `sim::mutants`.
+//! *Absent.* The tests that must detect each mutant are in `sim::mutants` and `search::worlds`.
 
 macro_rules! mutants {
     ($($(#[doc = $doc:literal])* $mutant:ident => $name:literal,)+) => {
@@ -17,6 +17,13 @@ macro_rules! mutants {
         impl Mutant {
             /// All mutants, in the order of their declaration.
             pub const ALL: &'static [Self] = &[$(Self::$mutant),+];
+
+            /// The mutants that the exhaustive searches must detect, and the simulator need not.
+            /// They come just before [`Self::OF_THREADS`].
+            pub const OF_SEARCHES: &'static [Self] =
+                Self::BEFORE_THREADS.split_at(FIRST_OF_SEARCHES as usize).1;
+
+            const BEFORE_THREADS: &'static [Self] = Self::ALL.split_at(FIRST_OF_THREADS as usize).0;
 
             /// The mutants that only show as races between threads, which the single-threaded
             /// simulator cannot detect. They are the last entries of [`Self::ALL`].
@@ -255,6 +262,15 @@ mutants! {
     RetentionAwaitsFuture => "retention-awaits-future",
     /// Retention ignores the store's clock.
     RetentionTrustsOneClock => "retention-trusts-one-clock",
+    // Exhaustive searches.
+    /// A leader commits an entry of an earlier term as soon as a quorum has stored it.
+    CommitEarlierTerm => "commit-earlier-term",
+    /// A follower acknowledges its entire log, also beyond the end of the leader's append.
+    AcknowledgeEntireLog => "acknowledge-entire-log",
+    /// A leader answers any member's read without heartbeats, even if the two are no quorum.
+    ReadWithAnyMember => "read-with-any-member",
+    /// A member accepts the answer to a read from the leader of an earlier term.
+    ReadFromEarlierTerm => "read-from-earlier-term",
     // Threads.
     /// A watcher subscribes although the watch hub has published one revision that the watcher has
     /// not seen.
@@ -272,6 +288,7 @@ mutants! {
     VisitLooksOnce => "visit-looks-once",
 }
 
+const FIRST_OF_SEARCHES: Mutant = Mutant::CommitEarlierTerm;
 const FIRST_OF_THREADS: Mutant = Mutant::SubscribeMissesOne;
 
 /// Returns whether the mutant is enabled. In a build without the `mutants` feature, it never is.

@@ -25,6 +25,7 @@ use crate::progress::ProgressState;
 
 /// What the leader knows about the entries that are only on disk.
 #[derive(Debug, Clone, Default)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub(crate) struct Archive {
     /// The floor, and then the first entry of each later term. Empty if no entries are kept.
     starts: Vec<Position>,

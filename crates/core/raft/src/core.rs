@@ -16,6 +16,7 @@ use crate::tracker::Tracker;
 
 /// The role of a member in the current term.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub enum Role {
     /// Receives entries from a leader, or waits for a leader to be elected.
     #[default]
@@ -51,6 +52,7 @@ pub struct Status {
 
 /// The raft state machine of one member. It performs no I/O.
 #[derive(Debug)]
+#[cfg_attr(feature = "search", derive(Clone))]
 pub struct Raft {
     pub(crate) config: Config,
     pub(crate) term: Term,
@@ -69,7 +71,7 @@ pub struct Raft {
     /// No configuration change may be proposed until this index is applied.
     pub(crate) conf_change_until: LogIndex,
     /// Configuration changes up to this index count as applied; see [`Self::assume_configured`].
-    configured: LogIndex,
+    pub(crate) configured: LogIndex,
     /// Ticks since the leader's last message or, on a leader, since the last quorum check.
     pub(crate) election_elapsed: u32,
     pub(crate) heartbeat_elapsed: u32,
@@ -104,8 +106,8 @@ pub struct Raft {
     /// Consecutive heartbeats whose commit index was past the end of this member's log.
     pub(crate) heartbeats_past_log_end: u32,
     /// The hard and soft state as of the last `Ready`, to detect changes.
-    prev_hard_state: HardState,
-    prev_soft_state: SoftState,
+    pub(crate) prev_hard_state: HardState,
+    pub(crate) prev_soft_state: SoftState,
 }
 
 impl Raft {
@@ -387,7 +389,9 @@ impl Raft {
     /// current term.
     pub(crate) fn maybe_commit(&mut self) -> bool {
         let at = self.tracker.committed();
-        if at <= self.log.committed() || self.log.term(at) != Some(self.term) {
+        let is_of_term =
+            || self.log.term(at) == Some(self.term) || is_on(Mutant::CommitEarlierTerm);
+        if at <= self.log.committed() || !is_of_term() {
             return false;
         }
         self.log.commit_to(at);

@@ -31,6 +31,7 @@ const PROBE: &[u8] = b"leader gone";
 
 /// The state of a follower that believes that its leader's process is gone.
 #[derive(Debug)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Suspicion {
     /// Whether this member wants to become leader itself.
     is_contender: bool,

@@ -6,6 +6,7 @@
 //!
 //! *Contract.* `raft.go` of go.etcd.io/raft v3.7.0.
 
+use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId, Term};
 use proto::raftpb::{Entry, Message, MessageType, Snapshot};
 
@@ -29,6 +30,9 @@ impl Raft {
             return Ok(());
         }
         match self.log.accept(before, message.entries, LogIndex(message.commit.unwrap_or(0))) {
+            Some(_) if is_on(Mutant::AcknowledgeEntireLog) => {
+                self.send(Message { index: Some(self.log.last().index.0), ..answer });
+            }
             Some(last) => self.send(Message { index: Some(last.0), ..answer }),
             None => {
                 let at = before.index.min(self.log.last().index);

@@ -23,6 +23,7 @@ pub fn queued_bytes(entry: &Entry) -> usize {
 
 /// The unacknowledged append messages of one follower.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct Inflights {
     /// The index of the last entry of each message, and the size of the message.
     messages: VecDeque<(LogIndex, usize)>,

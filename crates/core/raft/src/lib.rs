@@ -53,6 +53,8 @@ pub mod quorum;
 mod read;
 mod ready;
 mod replicate;
+#[cfg(feature = "search")]
+mod search;
 mod step;
 mod tracker;
 mod transfer;

@@ -34,6 +34,7 @@ use crate::message::{index, is_conf_change, term};
 
 /// The index and term of a log entry, which together identify it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct Position {
     /// The index of the entry.
     pub index: LogIndex,
@@ -60,6 +61,7 @@ pub fn snapshot_position(snapshot: &Snapshot) -> Position {
 
 /// A snapshot from the leader that is not durable yet.
 #[derive(Debug, Clone)]
+#[cfg_attr(feature = "search", derive(Hash))]
 struct Install {
     snapshot: Snapshot,
     position: Position,
@@ -69,6 +71,7 @@ struct Install {
 
 /// The raft log in memory.
 #[derive(Debug, Clone)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct Log {
     base: Position,
     entries: VecDeque<Entry>,

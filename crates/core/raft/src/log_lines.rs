@@ -39,6 +39,7 @@ pub struct LogLine {
 /// Reports a member whose log lacks entries that it has acknowledged, because its disk was lost or
 /// replaced by an old copy. The other members rely on those entries being stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct Lost {
     /// The member that lost entries.
     pub member: MemberId,

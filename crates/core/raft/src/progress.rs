@@ -20,6 +20,7 @@ use crate::inflights::Inflights;
 
 /// How the leader replicates to a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub enum ProgressState {
     /// The leader sends one append at a time, until it finds where the logs match.
     Probe,
@@ -31,6 +32,7 @@ pub enum ProgressState {
 
 /// The leader's replication state for one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct Progress {
     /// The last index known to be durable on the member and to match the leader's log.
     pub matched: LogIndex,

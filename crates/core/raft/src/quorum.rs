@@ -23,6 +23,7 @@ const VOTERS_USUAL: usize = 9;
 
 /// One set of voters. The empty set agrees to everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct Majority(pub BTreeSet<MemberId>);
 
 impl Majority {
@@ -82,6 +83,7 @@ fn reached_by_majority(count: usize) -> usize {
 
 /// Two sets of voters of which both must agree; outside a joint change the second is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct Joint {
     /// The current voters or, during a joint change, the new voters.
     pub incoming: Majority,

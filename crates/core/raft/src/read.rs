@@ -43,6 +43,7 @@ const UNCONFIRMED_MAX: usize = 64 * 1024;
 
 /// A read request: the member that asked, and the context that identifies the answer.
 #[derive(Debug, Clone)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub(crate) struct ReadRequest {
     from: MemberId,
     context: Bytes,
@@ -50,6 +51,7 @@ pub(crate) struct ReadRequest {
 
 /// The read requests in progress, by stage.
 #[derive(Debug, Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Reads {
     /// Requests that wait for the first commit of the term.
     waiting: Vec<ReadRequest>,
@@ -186,6 +188,9 @@ impl Raft {
     /// later. If it accepts the answer, neither of the two had voted in a later term when the read
     /// began, so no later leader existed.
     fn is_quorum_with(&self, from: MemberId) -> bool {
+        if is_on(Mutant::ReadWithAnyMember) && from != MemberId::NONE {
+            return true;
+        }
         let voters = &self.tracker.configuration().voters;
         let agrees = |id| Some(id == self.config.id || id == from);
         self.config.gather && voters.vote(agrees) == VoteResult::Won

@@ -9,6 +9,7 @@ use crate::log::Position;
 
 /// The leader as known to this member, and this member's role. Neither is persisted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct SoftState {
     /// The leader, or [`MemberId::NONE`].
     pub leader: MemberId,
@@ -18,6 +19,7 @@ pub struct SoftState {
 
 /// The answer to a read index request.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct ReadState {
     /// The read is linearizable once this index is applied.
     pub index: LogIndex,
@@ -44,6 +46,7 @@ pub struct Append {
 
 /// Reports to the core that an [`Append`] was written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct AppendReceipt {
     /// The member's term when the write was handed out. A receipt from an earlier term says nothing
     /// about the entries, because a new leader may have replaced them.

@@ -62,7 +62,9 @@ impl Raft {
             if !self.step_newer_term(&message, kind, term, from) {
                 return Ok(());
             }
-        } else if term < self.term {
+        } else if term < self.term
+            && !(is_on(Mutant::ReadFromEarlierTerm) && kind == MessageType::MsgReadIndexResp)
+        {
             self.step_older_term(kind, from);
             return Ok(());
         }

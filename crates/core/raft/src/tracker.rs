@@ -21,6 +21,7 @@ use crate::quorum::{Joint, Majority, VoteResult};
 
 /// The voters and learners of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct Configuration {
     /// The members whose votes count.
     pub voters: Joint,
@@ -86,6 +87,7 @@ impl Configuration {
 
 /// The configuration with the progress and the votes of its members.
 #[derive(Debug, Clone)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct Tracker {
     pub(crate) configuration: Configuration,
     pub(crate) progress: BTreeMap<MemberId, Progress>,

@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn every_mutant_is_hunted_once() {
         let hunted: Vec<Mutant> = EXPECTED.iter().map(|(mutant, _)| *mutant).collect();
-        assert_eq!([&hunted, Mutant::OF_THREADS].concat(), Mutant::ALL);
+        assert_eq!([&hunted, Mutant::OF_SEARCHES, Mutant::OF_THREADS].concat(), Mutant::ALL);
         assert!(hunted.len() >= 20);
         assert!(EXPECTED.iter().all(|(_, seeds)| (1..=2_000).contains(seeds)));
     }

@@ -1,0 +1,27 @@
+//! The table of searches.
+
+use crate::Search;
+
+/// The searches of each subject.
+const SUBJECTS: &[&[Search]] = &[];
+
+/// All searches.
+pub fn all() -> impl Iterator<Item = &'static Search> {
+    SUBJECTS.iter().copied().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_search_has_its_own_name_and_a_mutant() {
+        let names: BTreeSet<_> = all().map(|search| search.name).collect();
+        assert_eq!(names.len(), all().count());
+        for search in all() {
+            assert!(!search.mutants.is_empty(), "{} cannot show that it can fail", search.name);
+        }
+    }
+}
