@@ -75,6 +75,14 @@ mutants! {
     RemovedKeepsVote => "removed-keeps-vote",
     /// A membership change takes effect although a snapshot without that change has replaced it.
     ChangeAfterSnapshot => "change-after-snapshot",
+    /// A membership change is applied before a commit index that covers it is synced.
+    ApplyChangeBeforeSync => "apply-change-before-sync",
+    /// Vote requests and responses do not carry the commit index.
+    VoteWithoutCommit => "vote-without-commit",
+    /// A membership change is answered as soon as one member has applied it.
+    AnswerChangeAtOnce => "answer-change-at-once",
+    /// A restart trusts the logged commit index, although the log has two changes beyond it.
+    TrustTornCommit => "trust-torn-commit",
     // Reads.
     /// A leader serves a read without confirming that it is still the leader.
     SkipReadRound => "skip-read-round",
@@ -271,6 +279,8 @@ mutants! {
     ReadWithAnyMember => "read-with-any-member",
     /// A member accepts the answer to a read from the leader of an earlier term.
     ReadFromEarlierTerm => "read-from-earlier-term",
+    /// A follower trusts a read index that its leader gave before the first commit of its term.
+    TrustEarlyReadIndex => "trust-early-read-index",
     // Threads.
     /// A watcher subscribes although the watch hub has published one revision that the watcher has
     /// not seen.

@@ -58,8 +58,8 @@ use proposals::Proposals;
 use snapshots::Snapshots;
 use work::{Applying, Logging, Repair, Shutdown};
 
-/// How long a removed member keeps running, so that the others receive the removal (`stopWithDelay`
-/// in etcd).
+/// How long a member that has applied its own removal keeps running at least, so that its clients
+/// get their responses (`stopWithDelay` in etcd).
 const REMOVED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Obsolete files are deleted periodically, and each time the log has grown by this much, so that
@@ -194,6 +194,7 @@ impl Node {
                 disable_conf_change_validation: false,
                 step_down_on_removal: false,
                 gather: true,
+                durable_changes: true,
                 seed: config.seed,
             },
             restored,
@@ -477,7 +478,7 @@ impl Node {
             self.leases.answer(&self.raft, self.state.lessor(), self.now, &mut self.completions);
         }
         self.advance_commits();
-        self.reads.release(self.raft.log().applied(), &mut self.completions);
+        self.reads.release(|index, term| self.raft.is_readable(index, term), &mut self.completions);
         self.cancel_stale_snapshots();
         self.finish_stopping();
         for effect in &self.effects.log {

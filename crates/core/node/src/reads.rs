@@ -23,9 +23,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::mutant::{Mutant, is_on};
-use base::{LogIndex, Moment, RequestIds};
+use base::{LogIndex, Moment, RequestIds, Term};
 use bytes::Bytes;
-use raft::Raft;
+use raft::{Raft, ReadState};
 
 use crate::effect::Completion;
 use crate::input::Ticket;
@@ -84,6 +84,7 @@ struct Asked {
 /// A batch whose read index is known, but not applied yet.
 struct Found {
     index: LogIndex,
+    term: Term,
     tickets: Vec<Ticket>,
     /// When the batch times out if the member cannot apply entries.
     until: Moment,
@@ -168,17 +169,21 @@ impl Reads {
         }
     }
 
-    /// Records the read index that raft returned for the batch with this context.
-    pub(crate) fn found(&mut self, context: &[u8], index: LogIndex) {
-        let Ok(context) = context.try_into().map(u64::from_be_bytes) else { return };
+    /// Records the read index that raft returned for the batch with that context.
+    pub(crate) fn found(&mut self, &ReadState { index, term, ref context }: &ReadState) {
+        let Ok(context) = context[..].try_into().map(u64::from_be_bytes) else { return };
         if let Some(asked) = self.asked.take_if(|asked| asked.contexts.contains(&context)) {
-            self.found.push_back(Found { index, tickets: asked.tickets, until: asked.until });
+            self.found.push_back(Found { index, term, tickets: asked.tickets, until: asked.until });
         }
     }
 
-    /// Completes the reads whose read index is applied.
-    pub(crate) fn release(&mut self, applied: LogIndex, completions: &mut Vec<Completion>) {
-        let is_due = |found: &mut Found| is_readable(found.index, applied);
+    /// Completes the reads that may be served; see [`Raft::is_readable`].
+    pub(crate) fn release(
+        &mut self,
+        is_readable: impl Fn(LogIndex, Term) -> bool,
+        completions: &mut Vec<Completion>,
+    ) {
+        let is_due = |found: &mut Found| is_readable(found.index, found.term);
         while let Some(Found { tickets, .. }) = self.found.pop_front_if(is_due) {
             self.requested_count -= tickets.len();
             completions.extend(tickets.into_iter().map(Completion::ReadReady));
@@ -231,11 +236,6 @@ impl Reads {
     }
 }
 
-/// Whether a read with this read index may be answered from the applied state.
-fn is_readable(index: LogIndex, applied: LogIndex) -> bool {
-    index <= applied || is_on(Mutant::ReadBeforeApplied)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -250,8 +250,8 @@ mod tests {
         };
         let contexts: Vec<_> = (0..=CONTEXTS_MAX).map(retry).collect();
         for (context, is_confirmed) in contexts.iter().zip([false, true]) {
-            reads.found(context, LogIndex(1));
-            reads.release(LogIndex(1), &mut Vec::new());
+            reads.found(&ReadState { index: LogIndex(1), term: Term(1), context: context.clone() });
+            reads.release(|_, _| true, &mut Vec::new());
             assert_eq!(reads.is_empty(), is_confirmed);
         }
     }

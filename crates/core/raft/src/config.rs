@@ -36,6 +36,10 @@ pub struct Config {
     /// appends. Vote requests then wait until the candidate's own vote is on disk. Without batching
     /// each message is sent at once, as in go.etcd.io/raft. The wire protocol is the same.
     pub gather: bool,
+    /// Whether a configuration change is applied only after a commit index that covers it is
+    /// synced, and vote messages carry the commit index. go.etcd.io/raft does neither, so its
+    /// members can forget a change that they have applied.
+    pub durable_changes: bool,
     /// The seed for the randomized election timeouts.
     pub seed: u64,
 }

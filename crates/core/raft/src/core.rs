@@ -9,6 +9,7 @@ use crate::config::{Config, ConfigError, Restored};
 use crate::failover::Suspicion;
 use crate::log::{Log, Position, snapshot_position};
 use crate::log_lines::{LogLine, Lost};
+use crate::membership::proven_commit;
 use crate::message;
 use crate::read::Reads;
 use crate::ready::{Append, AppendReceipt, Ready, SoftState};
@@ -115,7 +116,14 @@ impl Raft {
     pub fn new(config: Config, restored: Restored) -> Result<Self, ConfigError> {
         config.validate()?;
         let hard = restored.hard_state;
-        let log = Log::restore(restored.base, restored.entries, &hard).map_err(ConfigError::Log)?;
+        let proven = proven_commit(LogIndex(hard.commit()), &restored.entries);
+        let mut log =
+            Log::restore(restored.base, restored.entries, &hard).map_err(ConfigError::Log)?;
+        let logged_commit = log.committed();
+        if config.durable_changes {
+            log.hold_changes();
+        }
+        log.commit_to(proven);
         let mut tracker = Tracker::new(config.inflight_messages_max);
         tracker.restore(&restored.conf_state, log.last().index)?;
         let role = Role::Follower;
@@ -154,7 +162,7 @@ impl Raft {
             prev_soft_state: SoftState { leader: MemberId::NONE, role },
         };
         raft.become_follower(raft.term, MemberId::NONE);
-        raft.prev_hard_state = raft.hard_state();
+        raft.prev_hard_state = HardState { commit: Some(logged_commit.0), ..raft.hard_state() };
         Ok(raft)
     }
 
@@ -220,8 +228,8 @@ impl Raft {
 
     // ---- receipts ----
 
-    /// Reports that an [`Append`] and all earlier ones are durable; a write of only the commit
-    /// index need not be. First pass the append's `after` messages for this member to
+    /// Reports that an [`Append`] and all earlier ones are durable; one without
+    /// `must_sync` need not be. First pass the append's `after` messages for this member to
     /// [`Self::step`]. If the append had a snapshot, call [`Self::applied`] once that is installed.
     pub fn appended(&mut self, receipt: &AppendReceipt) {
         assert!(receipt.term <= self.term, "the receipt is from a future term");
@@ -229,6 +237,9 @@ impl Raft {
             && let Some(last) = receipt.last
         {
             self.log.stable_to(last);
+        }
+        if let Some(commit) = receipt.commit {
+            self.log.commit_synced_to(commit);
         }
         if let Some(at) = receipt.snapshot {
             self.log.installed(at);
@@ -295,16 +306,20 @@ impl Raft {
         }
         let ballot = |state: &HardState| (state.term(), state.vote());
         let ballot_changed = ballot(&hard) != ballot(&self.prev_hard_state);
+        let commits_change = self.log.holds_change_after(LogIndex(self.prev_hard_state.commit()));
         self.prev_hard_state = hard;
         let snapshot = self.log.take_snapshot();
         let entries = self.log.take_entries();
+        let must_sync =
+            commits_change || must_sync(ballot_changed, snapshot.is_some(), !entries.is_empty());
         let receipt = AppendReceipt {
             term: self.term,
             last: self.log.has_unstable_entries().then(|| self.log.last()),
             snapshot: snapshot.as_ref().map(|snapshot| snapshot_position(snapshot).index),
+            commit: commits_change.then(|| self.log.committed()),
         };
         Some(Append {
-            must_sync: must_sync(ballot_changed, snapshot.is_some(), !entries.is_empty()),
+            must_sync,
             snapshot,
             entries,
             hard_state: changed.then_some(hard),
@@ -348,6 +363,9 @@ impl Raft {
         let carries_no_term = matches!(kind, MessageType::MsgProp | MessageType::MsgReadIndex);
         if message.term.is_none() && !carries_no_term {
             message.term = Some(self.term.0);
+        }
+        if message::is_about_votes(kind) {
+            self.attach_commit(&mut message);
         }
         if !self.waits_for_disk(&message) {
             assert_ne!(message.to(), self.config.id.0, "a member must not send {kind:?} to itself");

@@ -32,8 +32,9 @@
 //!
 //! *Contract.* go.etcd.io/raft v3.7.0, whose own test scripts are run against this crate. This
 //! crate differs where that library is unsafe or gets stuck: a sole voter answers reads only after
-//! its first commit, a leader that steps down drops its waiting reads, and a configuration change
-//! that could not be applied is replaced by an empty entry.
+//! its first commit, a leader that steps down drops its waiting reads, a configuration change
+//! that could not be applied is replaced by an empty entry, and an applied change survives crashes
+//! (`membership.rs`).
 
 mod archive;
 mod confchange;
@@ -65,6 +66,7 @@ pub use core::{Raft, Role, Status};
 pub use inflights::{Inflights, queued_bytes};
 pub use log::{Log, Position, snapshot_position};
 pub use log_lines::{LogLine, Lost};
+pub use membership::{ChangeQuorum, proven_commit};
 pub use progress::{Progress, ProgressState};
 pub use propose::{ProposeError, conf_change_entry, normal_entry};
 pub use ready::{Append, AppendReceipt, ReadState, Ready, SoftState};

@@ -19,10 +19,13 @@
 //!    snapshot is on disk, and applied when its state is installed.
 //! 2. `entries[i]` has the index base + 1 + i.
 //! 3. Terms never decrease.
+//! 4. With [`Log::hold_changes`], a configuration change is handed out to be applied only after a
+//!    commit index that covers it is synced.
 //!
 //! *Contract.* `log.go`, `log_unstable.go`, `storage.go` of go.etcd.io/raft v3.7.0.
 
 use std::collections::VecDeque;
+use std::collections::vec_deque::Iter;
 
 use base::mutant::{Mutant, is_on};
 use base::{LogIndex, Term};
@@ -69,6 +72,16 @@ struct Install {
     taken: bool,
 }
 
+/// Keeps committed configuration changes from being applied before the commit index is synced.
+#[derive(Debug, Clone, Copy)]
+#[cfg_attr(feature = "search", derive(Hash))]
+struct HeldChanges {
+    /// The index of the newest change that was committed since the start.
+    newest: LogIndex,
+    /// A commit index that is known to be synced.
+    synced_commit: LogIndex,
+}
+
 /// The raft log in memory.
 #[derive(Debug, Clone)]
 #[cfg_attr(feature = "search", derive(Hash))]
@@ -83,6 +96,7 @@ pub struct Log {
     committed: LogIndex,
     applying: LogIndex,
     applied: LogIndex,
+    held: Option<HeldChanges>,
 }
 
 impl Log {
@@ -123,7 +137,15 @@ impl Log {
             committed,
             applying: base.index,
             applied: base.index,
+            held: None,
         })
+    }
+
+    /// Turns invariant 4 on. The present commit index must be on disk.
+    pub(crate) fn hold_changes(&mut self) {
+        if !is_on(Mutant::ApplyChangeBeforeSync) {
+            self.held = Some(HeldChanges { newest: LogIndex(0), synced_commit: self.committed });
+        }
     }
 
     /// The position just before the first entry in memory.
@@ -188,7 +210,7 @@ impl Log {
     }
 
     /// The entries in `(after, upto]`. Both bounds must be within the log.
-    fn slice(&self, after: LogIndex, upto: LogIndex) -> impl Iterator<Item = &Entry> {
+    fn slice(&self, after: LogIndex, upto: LogIndex) -> Iter<'_, Entry> {
         let offset = |at: LogIndex| usize::try_from(at.0 - self.base.index.0).unwrap_or(usize::MAX);
         self.entries.range(offset(after)..offset(upto))
     }
@@ -289,6 +311,10 @@ impl Log {
         if at > self.committed {
             let last = self.last().index;
             assert!(at <= last, "commit index {at} is beyond the last entry {last}: entries lost");
+            let change = self.slice(self.committed, at).rfind(|entry| is_conf_change(entry));
+            if let (Some(change), Some(held)) = (change.map(index), &mut self.held) {
+                held.newest = change;
+            }
             self.committed = at;
         }
     }
@@ -335,11 +361,29 @@ impl Log {
         }
     }
 
+    /// Whether a configuration change is held until a commit index above `commit` is synced.
+    pub(crate) fn holds_change_after(&self, commit: LogIndex) -> bool {
+        self.held.is_some_and(|held| held.newest > commit)
+    }
+
+    /// Records that a hard state with this commit index is synced.
+    pub(crate) fn commit_synced_to(&mut self, commit: LogIndex) {
+        if let Some(held) = &mut self.held {
+            held.synced_commit = held.synced_commit.max(commit);
+        }
+    }
+
     // ---- applying ----
+
+    /// The index of the last entry that may be applied.
+    fn appliable(&self) -> LogIndex {
+        let waiting = self.held.filter(|held| held.newest > held.synced_commit);
+        waiting.map_or(self.committed, |held| held.synced_commit).min(self.stable)
+    }
 
     /// Whether `take_committed` would return something.
     pub fn has_committed(&self) -> bool {
-        self.install.is_none() && self.applying < self.committed.min(self.stable)
+        self.install.is_none() && self.applying < self.appliable()
     }
 
     /// Hands out the next entries that are both committed and durable, up to `max_bytes`. The first
@@ -348,8 +392,7 @@ impl Log {
         if !self.has_committed() {
             return Vec::new();
         }
-        let upto = self.committed.min(self.stable);
-        let entries = prefix_within(self.slice(self.applying, upto), max_bytes as u64);
+        let entries = prefix_within(self.slice(self.applying, self.appliable()), max_bytes as u64);
         if let Some(last) = entries.last() {
             self.applying = index(last);
         }

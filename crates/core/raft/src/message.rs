@@ -24,6 +24,12 @@ pub(crate) fn vote_response(kind: MessageType) -> MessageType {
     }
 }
 
+/// Whether messages of this type request or answer a vote or a pre-vote.
+pub(crate) fn is_about_votes(kind: MessageType) -> bool {
+    use MessageType::{MsgPreVote, MsgPreVoteResp, MsgVote, MsgVoteResp};
+    matches!(kind, MsgVote | MsgVoteResp | MsgPreVote | MsgPreVoteResp)
+}
+
 /// Whether a message of this type promises something that must be on disk before it is sent.
 pub(crate) fn waits_for_disk(kind: MessageType) -> bool {
     matches!(kind, MessageType::MsgAppResp | MessageType::MsgVoteResp | MessageType::MsgPreVoteResp)

@@ -16,6 +16,8 @@
 //! 1. A leader answers only after an entry of its own term is committed. Until then it does not
 //!    know what earlier leaders committed.
 //! 2. The index of a request is the commit index at the time it is queued, so indexes ascend.
+//! 3. A read is served only after an entry of the answering leader's term is applied. Reads
+//!    therefore do not rely on a leader of another product to keep invariant 1.
 //!
 //! *Contract.* `read_only.go`, `raft.go` of go.etcd.io/raft v3.7.0. That library lets a sole voter
 //! answer before its first commit. Here a sole voter waits too, because after a restart its commit
@@ -24,7 +26,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use base::mutant::{Mutant, is_on};
-use base::{LogIndex, MemberId};
+use base::{LogIndex, MemberId, Term};
 use bytes::Bytes;
 use proto::raftpb::{Entry, Message, MessageType};
 
@@ -132,6 +134,14 @@ impl Raft {
         self.step_read_request(MemberId::NONE, context);
     }
 
+    /// Whether the applied state may serve a read with the `index` and `term` of a [`ReadState`].
+    pub fn is_readable(&self, index: LogIndex, term: Term) -> bool {
+        let applied = self.log.applied();
+        let has_index = index <= applied || is_on(Mutant::ReadBeforeApplied);
+        let has_term = self.log.term(applied) >= Some(term) || is_on(Mutant::TrustEarlyReadIndex);
+        has_index && has_term
+    }
+
     /// Handles a read request: a leader answers it, and a follower forwards it to the leader.
     pub(crate) fn step_read_request(&mut self, from: MemberId, context: Bytes) {
         match self.role {
@@ -215,7 +225,7 @@ impl Raft {
     fn answer_read(&mut self, request: ReadRequest, index: LogIndex) {
         let ReadRequest { from, context } = request;
         if from == MemberId::NONE || from == self.config.id {
-            self.reads.push_ready(ReadState { index, context });
+            self.reads.push_ready(ReadState { index, term: self.term, context });
             return;
         }
         let answer = message::to(from, MessageType::MsgReadIndexResp);

@@ -21,8 +21,10 @@ pub struct SoftState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "search", derive(Hash))]
 pub struct ReadState {
-    /// The read is linearizable once this index is applied.
+    /// The leader's commit index. [`crate::Raft::is_readable`] tells when the read may be served.
     pub index: LogIndex,
+    /// The term of the leader that answered.
+    pub term: Term,
     /// The context that was passed with the request.
     pub context: Bytes,
 }
@@ -36,7 +38,8 @@ pub struct Append {
     pub entries: Vec<Entry>,
     /// Term, vote and commit index, when they changed.
     pub hard_state: Option<HardState>,
-    /// Whether the write must be synced before its receipt. A new commit index alone need not be.
+    /// Whether the write must be synced before its receipt. A new commit index alone need not be,
+    /// unless it commits a configuration change.
     pub must_sync: bool,
     /// Messages to send only after the write. Those addressed to this member go to `Raft::step`.
     pub after: Vec<Message>,
@@ -55,6 +58,8 @@ pub struct AppendReceipt {
     pub last: Option<Position>,
     /// The index of the snapshot that was written, if any.
     pub snapshot: Option<LogIndex>,
+    /// The commit index that this write makes durable, if it commits a configuration change.
+    pub commit: Option<LogIndex>,
 }
 
 /// The work produced since the last call of [`crate::Raft::ready`].

@@ -46,6 +46,9 @@ impl Raft {
             return Err(StepError::Local(kind));
         }
         self.check_origin(&message, kind, from)?;
+        if message::is_about_votes(kind) {
+            self.adopt_commit(&message);
+        }
         if message::is_response(kind) && self.tracker.progress(from).is_none() {
             return Err(StepError::UnknownMember(from));
         }
@@ -143,7 +146,7 @@ impl Raft {
             }
             (Role::Follower, MessageType::MsgReadIndexResp) => {
                 let (index, context) = (LogIndex(message.index()), read_context(&message)?);
-                self.reads.push_ready(ReadState { index, context });
+                self.reads.push_ready(ReadState { index, term: self.term, context });
             }
             _ => {}
         }

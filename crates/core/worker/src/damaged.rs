@@ -8,6 +8,7 @@
 //!
 //! *Absent.* The repair itself (crate `node`).
 
+use base::LogIndex;
 use proto::raftpb::{ConfState, EntryType};
 use storage::wal::Locked;
 use store::membership::Membership;
@@ -53,7 +54,7 @@ fn rebuild_members(
     log: &Locked,
     learners_max: usize,
 ) -> Option<(Membership, ConfStateRow)> {
-    let commit = log.hard_state().commit();
+    let commit = raft::proven_commit(LogIndex(log.hard_state().commit()), log.entries()).get();
     let mut committed = log.entries().iter().take_while(|entry| entry.index() <= commit);
     let recorded = files.at.conf_state.as_ref().map(row_of);
     let in_file = files.read().ok().map(|old| old.membership().clone()).filter(|members| {

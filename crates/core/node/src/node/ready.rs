@@ -43,7 +43,7 @@ impl Node {
         for read in ready.reads {
             self.pause.note_read(&read.context);
             self.leases.confirm(&read.context, read.index);
-            self.reads.found(&read.context, read.index);
+            self.reads.found(&read);
         }
         let Some(append) = ready.append else { return };
         let snapshot = append.snapshot.map(Box::new);

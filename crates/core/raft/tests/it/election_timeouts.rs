@@ -21,6 +21,7 @@ fn follower(id: u64, seed: u64) -> Raft {
         disable_conf_change_validation: false,
         step_down_on_removal: false,
         gather: true,
+        durable_changes: true,
         seed,
     };
     let restored = Restored {

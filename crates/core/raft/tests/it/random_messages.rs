@@ -95,6 +95,7 @@ fn member(rng: &mut Rng) -> Raft {
         disable_conf_change_validation: false,
         step_down_on_removal: rng.one_in(2),
         gather: rng.one_in(2),
+        durable_changes: true,
         seed: rng.next_u64(),
     };
     let restored = Restored {

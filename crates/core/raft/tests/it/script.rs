@@ -180,6 +180,7 @@ impl Runner {
             disable_conf_change_validation: false,
             step_down_on_removal: true,
             gather: args.text("gather") != Some("false"),
+            durable_changes: true,
             seed: 1,
         });
         self.restart()

@@ -26,6 +26,7 @@ fn member(id: u64) -> Raft {
         disable_conf_change_validation: false,
         step_down_on_removal: false,
         gather: true,
+        durable_changes: true,
         seed: 1,
     };
     let restored = Restored {

@@ -101,6 +101,7 @@ fn config(rng: &mut Rng, id: u64) -> Config {
         disable_conf_change_validation: false,
         step_down_on_removal: rng.one_in(2),
         gather: rng.one_in(2),
+        durable_changes: true,
         seed: rng.next_u64(),
     }
 }

@@ -389,6 +389,7 @@ fn config_of(directive: &Directive, id: MemberId) -> Config {
         disable_conf_change_validation: directive.flag("disable-conf-change-validation"),
         step_down_on_removal: directive.flag("step-down-on-removal"),
         gather: false,
+        durable_changes: false,
         seed: id.0,
     }
 }
@@ -401,7 +402,12 @@ fn step(raft: &mut Raft, message: Message) -> Result<(), String> {
             let snapshot = message.snapshot.as_ref().and_then(|it| it.metadata.as_ref());
             let snapshot = snapshot.map(|metadata| LogIndex(metadata.index()));
             let last = (index.0 > 0).then_some(Position { index, term });
-            raft.appended(&AppendReceipt { term: Term(message.term()), last, snapshot });
+            raft.appended(&AppendReceipt {
+                term: Term(message.term()),
+                last,
+                snapshot,
+                commit: None,
+            });
             // In these scripts a snapshot counts as installed as soon as it is written.
             if let Some(at) = snapshot {
                 raft.applied(at);

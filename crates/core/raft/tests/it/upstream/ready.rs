@@ -273,7 +273,7 @@ impl Member {
         }
         let state = append.hard_state.unwrap_or_default();
         let mut responses = append.after.clone();
-        let AppendReceipt { term, last, snapshot } = append.receipt;
+        let AppendReceipt { term, last, snapshot, .. } = append.receipt;
         if last.is_some() || snapshot.is_some() {
             responses.push(Message {
                 r#type: Some(MessageType::MsgStorageAppendResp.into()),
