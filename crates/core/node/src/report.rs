@@ -62,12 +62,19 @@ pub struct Sent {
     pub next: LogIndex,
     /// The replication mode: probing, streaming or sending a snapshot.
     pub state: ProgressState,
+    /// Whether the member has responded since the last check of the quorum.
+    pub is_active: bool,
 }
 
 impl Progress {
     /// The matched index of the member `id`; `None` if there is no such member.
     pub fn of(&self, id: MemberId) -> Option<LogIndex> {
         self.members.iter().find(|(member, _)| *member == id).map(|(_, sent)| sent.matched)
+    }
+
+    /// Whether the member `id` responds to the leader, and has synced the log up to `index`.
+    pub fn has_reached(&self, id: MemberId, index: LogIndex) -> bool {
+        self.members.iter().any(|(it, sent)| *it == id && sent.is_active && sent.matched >= index)
     }
 }
 

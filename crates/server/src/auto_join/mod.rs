@@ -25,9 +25,7 @@ use discovery::bootstrap::{self, Bootstrapped};
 use discovery::replica;
 use member::{Beginning, Member};
 use net::Url;
-use node::join::{
-    Failure, Founders, Joiner, Majority, Outcome, Record, Request, Settings, Step, Survey,
-};
+use node::join::{Founders, Joiner, Majority, Outcome, Record, Request, Settings, Step, Survey};
 use process::tls::Tls;
 use storage::datadir::DataDir;
 use storage::disk::{Disk, Real};
@@ -205,23 +203,26 @@ impl AutoJoin {
         own_urls: &[String],
     ) -> Outcome {
         let outcome = self.admin.send(endpoint, request, own_urls).await;
-        match (&outcome, request) {
-            (Outcome::Listed(membership), _) => {
-                let checked = check_versions(client, membership, config.peer_dial_timeout()).await;
-                let is_own =
-                    |it: &store::Member| it.peer_urls.iter().any(|url| own_urls.contains(url));
-                let room = replica::check_room(config, client, &membership.members, is_own).await;
-                let checked = checked.and(room.map_err(Failure::Unsuitable));
-                return checked.map_or_else(Outcome::Failed, |()| outcome);
-            }
-            (Outcome::Done, Request::Remove(id)) => {
-                logging::warn("auto-join: removed the former member with this member's peer URLs")
-                    .text("removed-member-id", &id)
-                    .emit();
-            }
-            _ => {}
+        if let (Outcome::Done, Request::Remove(id)) = (&outcome, request) {
+            logging::warn("auto-join: removed the former member with this member's peer URLs")
+                .text("removed-member-id", &id)
+                .emit();
         }
-        outcome
+        if let Outcome::Listed(membership) = &outcome
+            && let Err(failure) =
+                check_versions(client, membership, config.peer_dial_timeout()).await
+        {
+            return Outcome::Failed(failure);
+        }
+        // Another replica may have been added between the list and the addition.
+        let (Outcome::Listed(membership) | Outcome::Added(_, membership)) = &outcome else {
+            return outcome;
+        };
+        let is_own = |it: &store::Member| it.peer_urls.iter().any(|url| own_urls.contains(url));
+        match replica::check_room(config, client, &membership.members, is_own).await {
+            Ok(()) => outcome,
+            Err(reason) => Outcome::NoRoom(membership.clone(), reason),
+        }
     }
 }
 

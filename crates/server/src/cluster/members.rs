@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use base::MemberId;
+use base::{LogIndex, MemberId};
 use node::requests::Rejected;
 use node::requests::membership::{self, Sight};
 use proto::raftpb::ConfChange;
@@ -167,7 +167,32 @@ pub(crate) async fn check_promotion(core: &Core, id: MemberId) -> Result<(), Rej
             .emit();
     }
     ready?;
-    log_refused(core, "promote", id, check(core, membership::may_promote))
+    log_refused(core, "promote", id, check(core, membership::may_promote))?;
+    if core.options.strict_reconfig_check {
+        log_refused(core, "promote", id, await_new_quorum(core, id, leader).await)?;
+    }
+    Ok(())
+}
+
+/// Waits for at most an election timeout until enough members for a quorum after the promotion of
+/// `id` have been heard from anew, and have synced the log up to `index`. An open connection is no
+/// such proof: it outlasts a pause, a silent link or a stalled disk.
+async fn await_new_quorum(core: &Core, id: MemberId, index: LogIndex) -> Result<(), Rejected> {
+    let asked = Instant::now();
+    let has_responded = |id| {
+        let last = core.member.transport().and_then(|transport| transport.last_contact(id));
+        last.is_some_and(|last| last > asked.into_std())
+    };
+    loop {
+        let progress = core.member.progress().await?.ok_or(Rejected::NotLeader)?;
+        let keeps_up =
+            |id| id == progress.leader || (has_responded(id) && progress.has_reached(id, index));
+        let checked = membership::keeps_quorum(&core.store.members(), id, keeps_up);
+        if checked.is_ok() || asked.elapsed() >= core.options.election_timeout {
+            return checked;
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
 }
 
 async fn promote_there(permit: &Permit, id: MemberId) -> Changed {

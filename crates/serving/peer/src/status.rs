@@ -259,6 +259,10 @@ impl Link {
         self.contact.lock().map(|contact| contact.first)
     }
 
+    pub(crate) fn last_contact(&self) -> Option<Instant> {
+        self.contact.lock().map(|contact| contact.last)
+    }
+
     pub(crate) fn is_active(&self) -> bool {
         self.contact.lock().is_some()
     }

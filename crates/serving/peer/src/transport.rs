@@ -236,6 +236,11 @@ impl Transport {
         self.peer(id)?.link.since()
     }
 
+    /// When the peer was last heard from; `None` while it is unreachable.
+    pub fn last_contact(&self, id: MemberId) -> Option<Instant> {
+        self.peer(id)?.link.last_contact()
+    }
+
     /// How many peers are active.
     pub fn active_peers(&self) -> usize {
         self.0.table.read().peers.values().filter(|peer| peer.link.is_active()).count()

@@ -22,6 +22,8 @@
 //! 6. A nonce stands for one [`Content`] of `--restore-from`, or for none. Founders have the same
 //!    content, and a member that has any never joins.
 //! 7. A replica never agrees to a founding, and never removes a voter.
+//! 8. A replica starts only if the response to its own addition shows room for another learner.
+//!    Without that room it removes its entry, so replicas that join together leave the place free.
 //!
 //! *Absent.* I/O and clocks. `worker::join_record` stores the [`Record`], and `discovery` talks to
 //! the other members.
@@ -141,7 +143,8 @@ pub enum Step {
     /// Ask all of [`Settings::urls`]. Yields [`Outcome::Surveyed`].
     Survey,
     /// Send the request to this client URL, at most once. Yields [`Outcome::Listed`],
-    /// [`Outcome::Done`] for a removal, [`Outcome::Added`], or [`Outcome::Failed`].
+    /// [`Outcome::Done`] for a removal, [`Outcome::Added`], [`Outcome::NoRoom`] or
+    /// [`Outcome::Failed`].
     Send(String, Request),
     /// Wait, for the given reason if there is an obstacle. Yields [`Outcome::Done`].
     Pause(Duration, Option<Waiting>),
@@ -163,6 +166,8 @@ pub enum Outcome {
     Listed(Membership),
     /// The ID of the new learner, and the members including that learner.
     Added(MemberId, Membership),
+    /// The members after a list or an addition, and why they leave no room for this replica.
+    NoRoom(Membership, String),
     /// The request has failed or timed out.
     Failed(Failure),
 }
@@ -242,18 +247,21 @@ impl Joiner {
         let step = match outcome {
             Outcome::Done => self.queued.take().unwrap_or(Step::Survey),
             Outcome::Surveyed(survey) => self.surveyed(&survey),
-            Outcome::Listed(it) | Outcome::Added(_, it) if it.cluster != self.cluster => {
+            Outcome::Listed(it) | Outcome::Added(_, it) | Outcome::NoRoom(it, _)
+                if it.cluster != self.cluster =>
+            {
                 let text = format!("it belongs to cluster {}, not {}", it.cluster, self.cluster);
                 self.failed(Failure::Other(text))
             }
             Outcome::Listed(membership) => self.listed(membership),
             Outcome::Added(id, membership) => Step::Join(id, membership),
+            Outcome::NoRoom(membership, reason) => self.make_room(&membership, reason),
             Outcome::Failed(failure) => self.failed(failure),
         };
         if let Step::Send(endpoint, request) = &step {
             self.sent = (endpoint.clone(), *request);
             if let Request::Remove(_) = request {
-                self.queued = Some(Step::Send(endpoint.clone(), Request::AddLearner));
+                self.queued.get_or_insert(Step::Send(endpoint.clone(), Request::AddLearner));
             }
         }
         step
@@ -318,6 +326,17 @@ impl Joiner {
         (self.nonce, self.is_nonce_replaced) = (Nonce(self.rng.next_u64()), true);
         (self.record.nonce, self.record.joining) = (Some(self.nonce), Some(self.cluster.get()));
         self.store_before(change)
+    }
+
+    /// Removes this replica's entry, if it has one, and then waits. A later list repeats a removal
+    /// that has failed, and finds an addition whose response was lost.
+    fn make_room(&mut self, membership: &Membership, reason: String) -> Step {
+        let pause = self.failed(Failure::Unsuitable(reason));
+        let own: BTreeSet<_> = self.settings.own_urls().iter().collect();
+        let is_own = |it: &&Member| it.is_learner && BTreeSet::from_iter(&it.peer_urls) == own;
+        let Some(entry) = membership.members.iter().find(is_own) else { return pause };
+        self.queued = Some(pause);
+        Step::Send(self.sent.0.clone(), Request::Remove(entry.id))
     }
 
     fn store_before(&mut self, next: Step) -> Step {

@@ -250,3 +250,35 @@ fn a_replica_neither_founds_a_cluster_nor_replaces_a_voter() {
     assert!(matches!(joiner.next(Outcome::Listed(members)), Step::Store(_)));
     assert_eq!(joiner.next(Outcome::Done), to_b(Request::Remove(former)));
 }
+
+#[test]
+fn a_replica_without_room_removes_its_own_entry_and_waits() {
+    let mut joiner = joiner();
+    joiner.settings.is_replica = true;
+    let (voters, mut members) = (membership(&["b", "c"]), membership(&["a", "b", "c"]));
+    members.members[0].is_learner = true;
+    let removal = to_b(Request::Remove(members.members[0].id));
+    let no_room = |members: &Membership| Outcome::NoRoom(members.clone(), "no room".to_owned());
+    let list = |joiner: &mut Joiner| {
+        let other = running(Some(founders([7, 2, 3])), membership(&["a", "b"]));
+        let own = empty(joiner.nonce.0);
+        assert_eq!(surveyed(joiner, [own, other, down()]), to_b(Request::List));
+    };
+
+    list(&mut joiner);
+    assert_eq!(reason(joiner.next(no_room(&voters))), "no room");
+    list(&mut joiner);
+    assert!(matches!(joiner.next(Outcome::Listed(voters.clone())), Step::Store(_)));
+    assert_eq!(joiner.next(Outcome::Done), to_b(Request::AddLearner));
+    assert_eq!(joiner.next(no_room(&members)), removal);
+
+    // The next list repeats a removal that has failed.
+    joiner.next(Outcome::Failed(Failure::Other("lost".to_owned())));
+    list(&mut joiner);
+    assert_eq!(joiner.next(no_room(&members)), removal);
+    assert_eq!(reason(joiner.next(Outcome::Done)), "no room");
+
+    // Nothing is removed from another cluster.
+    members.cluster = ClusterId(10);
+    assert!(reason(joiner.next(no_room(&members))).contains("it belongs to cluster"));
+}

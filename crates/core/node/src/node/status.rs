@@ -58,6 +58,7 @@ impl Node {
             matched: progress.matched,
             next: progress.next,
             state: progress.state,
+            is_active: progress.recent_active,
         };
         (status.role == Role::Leader).then(|| Progress {
             leader: self.config.member,

@@ -10,6 +10,8 @@
 //!    could still be applied consistently. The validation in `store` keeps the members consistent.
 //! 2. A change that etcd members cannot apply never enters the log ([`check`]), because they would
 //!    crash on it, and again at every restart.
+//! 3. After a promotion, the members that keep up with the leader are a quorum ([`keeps_quorum`]).
+//!    etcd has no such check.
 //!
 //! *Absent.* Computing a new member's ID, which needs the wall clock. The caller does that.
 //!
@@ -120,6 +122,29 @@ pub fn may_promote(sight: &Sight<'_>) -> Result<(), Rejected> {
 pub fn is_learner_ready(leader: LogIndex, learner: Option<LogIndex>) -> Result<(), Rejected> {
     let learner = learner.ok_or(Rejected::MemberNotFound)?;
     if u128::from(learner.0) * 10 < u128::from(leader.0) * READY_TENTHS {
+        return Err(Rejected::LearnerNotReady);
+    }
+    Ok(())
+}
+
+/// The strict check that the voters for which `keeps_up` holds are still a quorum once `id` votes.
+/// Whether `id` is a learner is checked when the change is applied.
+pub fn keeps_quorum(
+    members: &[Member],
+    id: MemberId,
+    keeps_up: impl Fn(MemberId) -> bool,
+) -> Result<(), Rejected> {
+    if !members.iter().any(|member| member.id == id && member.is_learner) {
+        return Ok(());
+    }
+    // Other promotions may have passed this check and not be applied yet. Only those of learners
+    // that do not keep up can cost the quorum, so all such learners count as promoted together.
+    let is_risky = !keeps_up(id);
+    let votes = |member: &&Member| {
+        !member.is_learner || member.id == id || (is_risky && !keeps_up(member.id))
+    };
+    let voters = || members.iter().filter(votes);
+    if voters().filter(|member| keeps_up(member.id)).count() < quorum(voters().count()) {
         return Err(Rejected::LearnerNotReady);
     }
     Ok(())
@@ -311,6 +336,32 @@ mod tests {
             ("uul", Err(Rejected::MemberNotEnoughStarted)),
         ] {
             assert_eq!(check(members, &[], may_promote), expected, "{members}");
+        }
+    }
+
+    #[test]
+    fn a_promotion_needs_a_quorum_of_the_new_voters() {
+        let not_ready = Err(Rejected::LearnerNotReady);
+        for (members, keeping_up, id, expected) in [
+            ("sl", &[1, 2][..], 2, Ok(())),
+            ("sl", &[1], 2, not_ready.clone()),
+            ("ssl", &[1, 2], 3, Ok(())),
+            ("sssl", &[1, 2, 3], 4, Ok(())),
+            ("sssl", &[1, 2, 4], 4, Ok(())),
+            ("sssl", &[1, 2], 4, not_ready.clone()),
+            // Either promotion alone would be safe, but they can be requested at the same time.
+            ("ssll", &[1, 2], 3, not_ready.clone()),
+            ("ssll", &[1, 2, 4], 3, Ok(())),
+            ("sll", &[1, 2], 2, Ok(())),
+            ("sll", &[1, 2], 3, not_ready),
+            // Voters and unknown members are rejected later, with etcd's errors.
+            ("ss", &[1], 2, Ok(())),
+            ("s", &[1], 9, Ok(())),
+        ] {
+            let promoted = check(members, keeping_up, |sight| {
+                keeps_quorum(sight.members, MemberId(id), |id| (sight.connected)(id).is_some())
+            });
+            assert_eq!(promoted, expected, "{members} {keeping_up:?} {id}");
         }
     }
 

@@ -85,13 +85,17 @@ impl World {
         check(&Sight { members: &members, own: by, connected: &connected })
     }
 
-    /// Whether a learner has caught up, in its leader's view.
+    /// Whether a learner has caught up and its promotion keeps the quorum, in its leader's view.
     pub(super) fn is_ready(&self, learner: MemberId) -> Result<(), Rejected> {
         let leader = self.leader().and_then(|leader| self.member_ref(leader));
         let leader = leader.ok_or(Rejected::NoLeader)?;
         let last = leader.node().raft().log().last().index;
         let progress = leader.node().raft().tracker().progress(learner);
-        membership::is_learner_ready(last, progress.map(|progress| progress.matched))
+        membership::is_learner_ready(last, progress.map(|progress| progress.matched))?;
+        // The server also waits for responses, and so refuses some promotions that pass here.
+        let reachable = self.reachable(leader.id);
+        let keeps_up = |id| id == leader.id || reachable.contains(&id);
+        membership::keeps_quorum(&leader.shared().members(), learner, keeps_up)
     }
 
     /// Proposes a change without the strict checks.
