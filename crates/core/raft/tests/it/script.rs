@@ -67,7 +67,8 @@ impl Args {
     }
 }
 
-/// Parses `term/index`, `term/index:data`, `:data`, or `change:data` for a configuration change.
+/// Parses `term/index`, `term/index:data`, `:data`, or a configuration change: `change:data`, or
+/// `term/index:change` for a valid one.
 fn entry(text: &str) -> Result<Entry, Box<dyn Error>> {
     let (at, data) = text.split_once(':').unwrap_or((text, ""));
     let data = Some(Bytes::from(data.to_owned())).filter(|data| !data.is_empty());
@@ -80,6 +81,10 @@ fn entry(text: &str) -> Result<Entry, Box<dyn Error>> {
         _ => {}
     }
     let (term, index) = at.split_once('/').ok_or("an entry is term/index:data")?;
+    if data.as_deref() == Some(b"change") {
+        let change = raft::conf_change_entry(&ConfChange { node_id: Some(9), ..<_>::default() });
+        return Ok(Entry { term: Some(term.parse()?), index: Some(index.parse()?), ..change });
+    }
     Ok(Entry { r#type: None, term: Some(term.parse()?), index: Some(index.parse()?), data })
 }
 
@@ -305,6 +310,7 @@ impl Runner {
             log_term: args.number("log_term")?,
             index: args.number("index")?,
             commit: args.number("commit")?,
+            vote: args.number("vote")?,
             entries: entries?,
             snapshot,
             reject: args.text("reject").map(|text| text == "true"),
@@ -457,6 +463,11 @@ impl Runner {
             "read" => {
                 let context = Bytes::from(args.first()?.to_owned());
                 self.raft()?.read_index(context);
+            }
+            "readable" => {
+                let [index, term] = ["index", "term"].map(|key| args.number(key));
+                let (index, term) = (LogIndex(index?.unwrap_or(0)), Term(term?.unwrap_or(0)));
+                return Ok(format!("{}\n", self.raft()?.is_readable(index, term)));
             }
             "release" => self.raft()?.release_held_reads(),
             "transfer" => {
