@@ -40,6 +40,7 @@ use crate::api::{Api, Guards};
 use crate::auth::lasting;
 use crate::auto_join::{AutoJoin, file_error, liveness, report_data};
 use crate::capacities::Capacities;
+use crate::cluster::confirm::departure;
 use crate::connection::Service;
 use crate::core::{Core, Notifications, Options, Phase};
 use crate::damage::DamageReporter;
@@ -432,7 +433,7 @@ impl Running {
                 line = member.fatal() => break Ended::Fatal(line),
                 Some(line) = self.failures.recv() => break Ended::Fatal(line),
                 Some(damage) = self.damages.recv() => member.report_damage(&damage),
-                () = member.removed() => break Ended::Removed,
+                _ = departure(&self.api) => break Ended::Removed,
                 _ = &mut control.stop => break Ended::Stopped,
             }
         };

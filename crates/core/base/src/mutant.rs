@@ -96,6 +96,8 @@ mutants! {
     /// member acknowledged.
     AloneBeforeApplied => "alone-before-applied",
     // Requests and applying.
+    /// Request IDs count up from the start time, and all clocks show the same time at a start.
+    SameFirstRequestId => "same-first-request-id",
     /// A proposal that waited too long is rejected, but is still proposed.
     RefuseAndPropose => "refuse-and-propose",
     /// After a restart, the last entry that the database contains is applied a second time.

@@ -1,13 +1,17 @@
-//! Generates proposal and lease IDs that are unique across members and restarts, without
-//! coordination.
+//! Generates proposal and lease IDs that differ across members and restarts, without coordination.
+//!
+//! A response is matched to its request by the ID alone. etcd counts from the start time, so two
+//! members whose IDs end in the same 16 bits can use the same numbers at the same time, and so can
+//! two runs of a member whose clock was set back. Here the counter begins at a random one of 2^48
+//! numbers.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::mutant::{Mutant, is_on};
 use crate::{LeaseId, MemberId, RequestId};
 
-/// An ID generator. An ID consists of the low 16 bits of the member ID, 40 bits of the start time
-/// in milliseconds, and an 8-bit counter that overflows into the time bits (etcd v3.7,
-/// `pkg/idutil/id.go`).
+/// An ID generator. An ID consists of the low 16 bits of the member ID and a 48-bit counter
+/// (etcd v3.7, `pkg/idutil/id.go`).
 #[derive(Debug)]
 pub struct RequestIds {
     prefix: u64,
@@ -18,10 +22,10 @@ const SUFFIX_BITS: u32 = 48;
 const SUFFIX_MASK: u64 = (1 << SUFFIX_BITS) - 1;
 
 impl RequestIds {
-    /// Creates the generator of `member`, which started at the wall-clock time `unix_ms`.
-    pub const fn new(member: MemberId, unix_ms: u64) -> Self {
-        let time = unix_ms & ((1 << 40) - 1);
-        Self { prefix: member.0 << SUFFIX_BITS, suffix: AtomicU64::new(time << 8) }
+    /// Creates the generator of `member`, which counts up from the number `random`.
+    pub fn new(member: MemberId, random: u64) -> Self {
+        let first = if is_on(Mutant::SameFirstRequestId) { 0 } else { random };
+        Self { prefix: member.0 << SUFFIX_BITS, suffix: AtomicU64::new(first) }
     }
 
     /// Returns the next proposal ID.
@@ -52,8 +56,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_carry_member_time_and_counter() {
-        let ids = RequestIds::new(MemberId(0x1234_5678_9abc_def0), 0x0001_0203_0405_0607);
+    fn ids_carry_the_member_and_a_counter() {
+        let ids = RequestIds::new(MemberId(0x1234_5678_9abc_def0), 0x0102_0304_0506_0700);
         assert_eq!(ids.next().0, 0xdef0_0304_0506_0701);
         assert_eq!(ids.next().0, 0xdef0_0304_0506_0702);
         assert_eq!(ids.next_lease().0, 0x5ef0_0304_0506_0703);

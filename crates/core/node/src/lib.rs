@@ -20,6 +20,7 @@
 
 mod bounds;
 mod commits;
+pub mod confirmation;
 mod effect;
 mod held;
 mod in_flight;

@@ -21,12 +21,11 @@ use std::time::Duration;
 
 use base::mutant::{Mutant, is_on};
 use base::{Clock, LogIndex, MemberId, Moment, RequestId, RequestIds, Revision, Term};
+use node::confirmation::Confirmation;
 use node::{ApplyEffect, ApplyReceipt, Finder, Input, Pending};
 use proto::raftpb::{ConfState, Entry, Snapshot};
 use storage::snap::Document;
-use store::{
-    Applied, ApplyError, ConfChangeError, Decoded, Member, Response, Shared, Store, Swept,
-};
+use store::{Applied, ApplyError, ConfChangeError, Decoded, Response, Shared, Store, Swept};
 
 use crate::Fatal;
 use crate::alarm::SpaceAlarm;
@@ -64,8 +63,8 @@ pub trait Listener {
     fn compaction_finished(&mut self, _at: Revision, _took: Duration) {}
 }
 
-/// The members after a membership change, or the reason why it was rejected.
-pub type ConfChanged = Result<Vec<Member>, ConfChangeError>;
+/// What the answer to an applied membership change must wait for, or why the change was rejected.
+pub type ConfChanged = Result<Confirmation, ConfChangeError>;
 
 /// The parameters of an apply worker.
 pub struct ApplyOptions {
@@ -96,6 +95,7 @@ struct Physical {
 
 /// Executes the apply effects.
 pub struct ApplyWorker {
+    member: MemberId,
     store: Store,
     exchange: Arc<Exchange>,
     files: DataFiles,
@@ -128,6 +128,7 @@ impl ApplyWorker {
         let ApplyOptions { member, ids, clock, compaction_pause: pause } = options;
         store.postpone_events();
         Self {
+            member,
             store,
             exchange,
             files,
@@ -341,8 +342,9 @@ impl ApplyWorker {
             if let Some(changed) = &applied.conf_change {
                 conf_changes.push(changed.change.clone());
                 if let Some(id) = applied.request {
-                    let members = changed.refused.map_or_else(|| Ok(changed.members.clone()), Err);
-                    self.conf_changed.push((id, members));
+                    let members = changed.members.clone();
+                    let count = Confirmation::new(self.member, &changed.change, index, members);
+                    self.conf_changed.push((id, changed.refused.map_or(Ok(count), Err)));
                 }
             }
             if applied.raise_no_space

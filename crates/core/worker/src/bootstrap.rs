@@ -652,13 +652,20 @@ impl Opened {
     }
 
     /// Makes this member a cluster of its own with all its data (`--force-new-cluster`): drops the
-    /// entries that are not committed, and commits the removal of every other member.
+    /// entries that another voter may have overruled, and commits the removal of every other member.
     pub fn leave_others(&mut self) -> Result<Forced, StartError> {
         let member = self.identity.member;
         let restored = &mut self.restored;
         // This commit index already covers the database's entries; see `restore`.
-        let commit = restored.hard_state.commit();
-        let retained = restored.entries.iter().take_while(|entry| entry.index() <= commit).count();
+        let mut commit = restored.hard_state.commit();
+        let mut retained = restored.entries.partition_point(|entry| entry.index() <= commit);
+        let members =
+            members_after(Some(&self.store), <_>::default(), &restored.entries[..retained])?;
+        // A sole voter acknowledges an entry as soon as it is in the log, before the commit index.
+        if members.iter().filter(|(_, is_learner)| !**is_learner).map(|(id, _)| *id).eq([member]) {
+            retained = restored.entries.len();
+            commit = restored.entries.last().map_or(commit, Entry::index).max(commit);
+        }
         let others = members_to_leave(member, Some(&self.store), &restored.entries[..retained])?;
         let discarded = restored.entries.len() - retained;
         restored.entries.truncate(retained);

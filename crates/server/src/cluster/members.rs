@@ -9,6 +9,7 @@ use proto::raftpb::ConfChange;
 use store::Member;
 use tokio::time::Instant;
 
+use super::confirm::{confirm, departure};
 use super::{RETRY_INTERVAL, client, leader_urls, wait_applied};
 use crate::core::Core;
 use crate::pipeline::Permit;
@@ -69,15 +70,13 @@ async fn propose(
 
 async fn propose_now(core: &Core, change: ConfChange) -> Changed {
     let (kind, id) = (change.r#type().as_str_name(), MemberId(change.node_id()));
-    let changed = core.member.propose_conf_change(change).await;
-    if changed.is_ok() {
-        logging::info("applied a configuration change through raft")
-            .text("local-member-id", &core.member.id())
-            .field("raft-conf-change", kind)
-            .text("raft-conf-change-node-id", &id)
-            .emit();
-    }
-    changed
+    let count = core.member.propose_conf_change(change).await?;
+    logging::info("applied a configuration change through raft")
+        .text("local-member-id", &core.member.id())
+        .field("raft-conf-change", kind)
+        .text("raft-conf-change-node-id", &id)
+        .emit();
+    confirm(core, count, member::CHANGE_WAIT_MAX).await
 }
 
 /// Adds a member. Returns the new member and the new member list.
@@ -109,8 +108,7 @@ pub(crate) async fn remove(permit: &Permit, id: MemberId) -> Changed {
         if id != api.member.id() {
             return std::future::pending().await;
         }
-        api.member.removed().await;
-        Ok(api.store.members().into_iter().filter(|member| member.id != id).collect())
+        departure(api).await
     });
     tokio::select! {
         biased;

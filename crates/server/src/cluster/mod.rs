@@ -12,6 +12,7 @@
 //!
 //! *Contract.* `server/etcdserver/v3_server.go` and `server.go` of etcd v3.7.
 
+pub(crate) mod confirm;
 pub(crate) mod downgrade;
 pub(crate) mod leases;
 pub(crate) mod members;

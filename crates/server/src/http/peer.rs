@@ -11,7 +11,8 @@ use http::{HeaderValue, Method, Response, StatusCode};
 use node::requests::Rejected;
 use node::{HealthReport, Priority};
 use peer::client::{
-    BACKUP_STATUS_PATH, DIGESTS_PATH, KNOWS_V2, MARKED, ORIGIN, STATE_PATH, show_round_trips,
+    APPLIED, BACKUP_STATUS_PATH, DIGESTS_PATH, KNOWS_V2, MARKED, ORIGIN, STATE_PATH,
+    show_round_trips,
 };
 use prost::Message as _;
 
@@ -34,7 +35,7 @@ pub(super) async fn probe(api: &Api, method: &Method, path: &str) -> Option<Resp
         "/members" | "/version" | "/downgrade/enabled" if method != Method::GET => {
             response::method_not_allowed("GET")
         }
-        "/members" => with_cluster_id(cluster, members_with_origin(api)),
+        "/members" => with_cluster_id(cluster, members_with_headers(api)),
         "/version" => version(api),
         "/downgrade/enabled" => with_cluster_id(cluster, downgrade_enabled(api).await),
         BACKUP_STATUS_PATH if method == Method::GET => {
@@ -73,8 +74,14 @@ pub(super) fn member_list(members: &[store::Member]) -> Response<Body> {
     response::with_type(JSON, format!("[{}]\n", members.join(",")))
 }
 
-fn members_with_origin(api: &Api) -> Response<Body> {
+/// The members, with the headers that only Quorate sets.
+fn members_with_headers(api: &Api) -> Response<Body> {
+    // Read the index first, so that the list is at least as new.
+    let applied = format!("{}/{}", api.member.id(), api.member.status().applied);
     let mut response = member_list(&api.store.members());
+    if let Ok(value) = HeaderValue::try_from(applied) {
+        response.headers_mut().insert(APPLIED, value);
+    }
     let json = api.member.origin().and_then(|record| serde_json::to_string(&record).ok());
     if let Some(Ok(value)) = json.map(HeaderValue::try_from) {
         response.headers_mut().insert(ORIGIN, value);

@@ -174,7 +174,12 @@ mod tests {
             name: String::new(),
             client_urls: Vec::new(),
         };
-        Cluster { id: ClusterId(id), members: (1..=3).map(member).collect(), origin: None }
+        Cluster {
+            id: ClusterId(id),
+            members: (1..=3).map(member).collect(),
+            origin: None,
+            applied: None,
+        }
     }
 
     #[test]

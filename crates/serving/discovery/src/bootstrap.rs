@@ -423,7 +423,7 @@ mod tests {
         founder.id = member_id(&founder.peer_urls, "old");
         founder.client_urls = vec!["http://a:2".into()];
         let members = vec![founder, member(2, "http://added:1")];
-        let other = Cluster { id: ClusterId(9), members, origin: None };
+        let other = Cluster { id: ClusterId(9), members, origin: None, applied: None };
         for (id, url, token, founds) in [
             (9, "http://added:1", "old", true),
             (8, "http://elsewhere:1", "old", true),

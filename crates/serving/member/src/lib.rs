@@ -37,6 +37,7 @@ use std::time::{Duration, Instant};
 
 use base::{Clock, ClusterId, LeaseId, MemberId, Moment, RequestId, RequestIds, Revision};
 use bytes::Bytes;
+use node::confirmation::Confirmation;
 use node::requests::Rejected;
 use node::{Finder, HealthReport, Input, LeaseRequest, Priority, Progress, Status, Ticket};
 use parking_lot::Mutex;
@@ -68,7 +69,7 @@ const SERVER_VERSION: (u64, u64) = base::etcd::LINE;
 
 /// How long to wait for a membership change or a leadership transfer if the client sets no earlier
 /// deadline. etcd does not apply the request timeout to either.
-const CHANGE_WAIT_MAX: Duration = Duration::from_secs(600);
+pub const CHANGE_WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// How long after the request timeout a caller still waits for the node to reject a proposal that
 /// has found no leader. The node's timer starts a little later than the caller's.
@@ -127,7 +128,7 @@ struct Inner {
 struct Links {
     inbox: Inbox<Input>,
     proposals: Waiters<Result<AppliedRequest, Rejected>>,
-    conf_changes: Waiters<Result<Vec<store::Member>, Rejected>>,
+    conf_changes: Waiters<Result<Confirmation, Rejected>>,
     tickets: Waiters<Result<(), Rejected>>,
     leases: Waiters<Result<Option<TimeToLive>, Rejected>>,
     progress: Waiters<Option<Progress>>,
@@ -226,6 +227,14 @@ impl Links {
     }
 }
 
+/// Creates a generator of request or lease IDs that begins at a random number.
+pub fn random_ids(member: MemberId) -> RequestIds {
+    let mut first = [0; 8];
+    let filled = platform::fill_random(&mut first);
+    filled.expect("the system provides random bytes through getrandom or /dev/urandom");
+    RequestIds::new(member, u64::from_le_bytes(first))
+}
+
 impl Member {
     /// Opens or creates the data directory, and starts the member's threads.
     pub fn start(
@@ -243,7 +252,7 @@ impl Member {
             move || config.open(&disk, &*clock, &*observer)
         })?;
         let Identity { member: id, cluster } = opened.identity;
-        let ids = Arc::new(RequestIds::new(id, clock.unix_ms()));
+        let ids = Arc::new(random_ids(id));
         let store = opened.store.handle();
         let node = config.node(id, &*clock);
         let links = Arc::new(Links::new(&opened));
@@ -519,11 +528,11 @@ impl Member {
     }
 
     /// Proposes a membership change under a new request ID, waits until this member has applied it,
-    /// and returns the resulting members.
+    /// and returns what its acknowledgement must still wait for.
     pub async fn propose_conf_change(
         &self,
         mut change: ConfChange,
-    ) -> Result<Vec<store::Member>, Rejected> {
+    ) -> Result<Confirmation, Rejected> {
         self.store().prepare_change(&mut change)?;
         let id = self.0.ids.next();
         change.id = Some(id.get());

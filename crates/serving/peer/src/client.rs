@@ -48,6 +48,10 @@ pub const KNOWS_V2: u64 = 2;
 /// Like [`KNOWS_V2`], and the member's data directory is marked so that etcd does not open it.
 pub const MARKED: u64 = 3;
 
+/// The Quorate-only header of `/members` that names the answering member and its applied index, as
+/// `ID/INDEX`.
+pub const APPLIED: header::HeaderName = header::HeaderName::from_static("x-quorate-applied");
+
 /// The path at which a member with `--auto-join` reports whether it has data. etcd answers 404.
 pub const JOIN_STATUS_PATH: &str = "/members/auto-join";
 
@@ -145,6 +149,8 @@ pub struct Cluster {
     pub members: Vec<Member>,
     /// The JSON record of the restore that the cluster began with, if the member has one.
     pub origin: Option<String>,
+    /// The answering member and its applied index. etcd and Quorate before 1.2 do not tell.
+    pub applied: Option<(MemberId, LogIndex)>,
 }
 
 /// The response of `/version`. The versions are strings, because they can also be `not_decided` or
@@ -241,7 +247,11 @@ impl Client {
         let id = response.header(CLUSTER_ID.as_str()).and_then(|id| parse_uint(id, 16).ok());
         let id = id.ok_or_else(|| ClientError::Malformed("no cluster ID".to_owned()))?;
         let origin = response.header(ORIGIN.as_str()).map(str::to_owned);
-        Ok(Cluster { id: ClusterId(id), members, origin })
+        let applied = response.header(APPLIED.as_str()).and_then(|value| {
+            let (member, index) = value.split_once('/')?;
+            Some((MemberId(parse_uint(member, 16).ok()?), LogIndex(index.parse().ok()?)))
+        });
+        Ok(Cluster { id: ClusterId(id), members, origin, applied })
     }
 
     /// `GET /members/auto-join`: the state of the member's data directory, as JSON.

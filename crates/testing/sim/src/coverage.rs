@@ -113,6 +113,12 @@ marks! {
     Changed => "membership changes",
     /// A member was removed and exited.
     Removed => "members removed",
+    /// A removed member exited although too few voters had confirmed its removal.
+    RemovedUnconfirmed => "removed members that gave up waiting",
+    /// An acknowledged removal left a single voter.
+    ShrunkToOne => "removals that left one voter",
+    /// All members crashed after an acknowledged change, and a quorum then served alone.
+    QuorumAfterChange => "quorums that served after a change and a crash",
     /// A compaction succeeded.
     Compacted => "compactions",
     /// A watcher was canceled by a compaction.

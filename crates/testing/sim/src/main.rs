@@ -8,6 +8,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use base::mutant::Mutant;
 use sim::coverage::Coverage;
 use sim::run::{Mode, Report};
 use sim::runner::{self, Seeds};
@@ -24,7 +25,8 @@ const USAGE: &str = "usage: sim SEED [--story]          run one seed; --story pr
        sim --restore ...           as above, with members that found the cluster from a snapshot
        sim scenario NAME|ISSUE|all run scripted scenarios
        sim scenarios               list the scenarios
-       sim mutants [--sample]      check that deliberate bugs are found (needs --features mutants)";
+       sim mutants [--sample]      check that deliberate bugs are found (needs --features mutants)
+       sim mutants NAME...         the same for the named bugs";
 
 /// The command to run.
 enum Command {
@@ -32,7 +34,7 @@ enum Command {
     Many { seeds: Seeds, demands_coverage: bool },
     Scenario(String),
     Scenarios,
-    Mutants { is_sample: bool, jobs: usize },
+    Mutants { is_sample: bool, named: Vec<Mutant>, jobs: usize },
 }
 
 fn main() -> ExitCode {
@@ -56,7 +58,7 @@ fn main() -> ExitCode {
             }
             ExitCode::SUCCESS
         }
-        Command::Mutants { is_sample, jobs } => mutants(is_sample, jobs),
+        Command::Mutants { is_sample, named, jobs } => mutants(is_sample, &named, jobs),
     }
 }
 
@@ -64,7 +66,7 @@ fn parse(words: &[String]) -> Result<Command, String> {
     let mut words = words.iter().map(String::as_str);
     let (mut seed, mut range, mut within, mut with_trace) = (None, None, None, false);
     let (mut jobs, mut is_hunt, mut is_sample) = (1, false, false);
-    let mut mode = Mode::Ordinary;
+    let (mut mode, mut named) = (Mode::Ordinary, Vec::new());
     while let Some(word) = words.next() {
         let mut value = |what: &str| words.next().ok_or(format!("{word} needs {what}"));
         match word {
@@ -80,12 +82,16 @@ fn parse(words: &[String]) -> Result<Command, String> {
             "--backlog" => mode = Mode::Backlog,
             "--restore" => mode = Mode::Restore,
             "--story" => with_trace = true,
+            name if is_hunt => {
+                let mutant = Mutant::ALL.iter().find(|mutant| mutant.name() == name);
+                named.push(*mutant.ok_or(format!("unknown mutant {name:?}"))?);
+            }
             number => seed = Some(number_of(number)?),
         }
     }
     let jobs = usize::try_from(jobs).map_err(|_| "-j is too large".to_owned())?;
     if is_hunt {
-        return Ok(Command::Mutants { is_sample, jobs });
+        return Ok(Command::Mutants { is_sample, named, jobs });
     }
     if let Some(seed) = seed {
         return Ok(Command::One { mode, seed, with_trace });
@@ -228,9 +234,11 @@ fn scenario(name: &str) -> ExitCode {
 const SAMPLE_SEEDS: u64 = 100;
 
 #[cfg(feature = "mutants")]
-fn mutants(is_sample: bool, jobs: usize) -> ExitCode {
+fn mutants(is_sample: bool, named: &[Mutant], jobs: usize) -> ExitCode {
     let seeds_max = if is_sample { SAMPLE_SEEDS } else { u64::MAX };
-    let hunted = sim::mutants::hunt_all(seeds_max, jobs);
+    let is_chosen =
+        |mutant, seeds| seeds <= seeds_max && (named.is_empty() || named.contains(&mutant));
+    let hunted = sim::mutants::hunt_all(is_chosen, jobs);
     println!("evidence: | deliberate bug | found by run | runs allowed | detected as |");
     println!("evidence: |---|---|---|---|");
     for one in &hunted {
@@ -252,11 +260,11 @@ fn mutants(is_sample: bool, jobs: usize) -> ExitCode {
     }
     let found = hunted.iter().filter(|one| one.found.is_some()).count();
     println!("evidence: {found} of {} deliberate bugs found", hunted.len());
-    if found < hunted.len() { ExitCode::from(4) } else { ExitCode::SUCCESS }
+    if found < hunted.len().max(named.len()) { ExitCode::from(4) } else { ExitCode::SUCCESS }
 }
 
 #[cfg(not(feature = "mutants"))]
-fn mutants(_: bool, _: usize) -> ExitCode {
+fn mutants(_: bool, _: &[Mutant], _: usize) -> ExitCode {
     eprintln!("sim: this build has no mutants; build with --features mutants");
     ExitCode::from(2)
 }

@@ -37,11 +37,16 @@ pub const EXPECTED: &[(Mutant, u64)] = &[
     (Mutant::ElectOnSuspicion, 20),
     (Mutant::RemovedKeepsVote, 200),
     (Mutant::ChangeAfterSnapshot, 20),
+    (Mutant::ApplyChangeBeforeSync, 50),
+    (Mutant::VoteWithoutCommit, 20),
+    (Mutant::AnswerChangeAtOnce, 50),
+    (Mutant::TrustTornCommit, 20),
     (Mutant::SkipReadRound, 300),
     (Mutant::ReadBeforeFirstCommit, 250),
     (Mutant::ReadBeforeApplied, 20),
     (Mutant::ReadJoinsAsked, 100),
     (Mutant::AloneBeforeApplied, 20),
+    (Mutant::SameFirstRequestId, 20),
     (Mutant::RefuseAndPropose, 200),
     (Mutant::ApplyTwice, 20),
     (Mutant::IndexLagsBehind, 20),
@@ -137,6 +142,11 @@ const SCENARIOS: &[(Mutant, &str)] = &[
     (Mutant::RenewWithoutQuorum, "a deposed leader answers no lease request"),
     (Mutant::ExpireReusedId, "an expiry does not hit the next lease with the same ID"),
     (Mutant::ChangeAfterSnapshot, "a snapshot's members count, not older changes"),
+    (
+        Mutant::VoteWithoutCommit,
+        "the member with the newest log learns of a removal from a candidate",
+    ),
+    (Mutant::TrustTornCommit, "a torn catch-up does not let a minority elect a leader"),
     (Mutant::AloneBeforeApplied, "a member left alone has what the removed one answered"),
     (Mutant::StopAwaitsElection, "a member alone ends at once when it is told to"),
     (Mutant::RenewalKeepsCheckpoint, "a lease outlives a long loss of the quorum"),
@@ -229,10 +239,11 @@ fn scenario_of(mutant: Mutant) -> Option<fn(u64) -> Report> {
     Some(scenario.unwrap_or_else(|| panic!("there is no scenario {name:?}")).run)
 }
 
-/// Searches for the mutants that are [`EXPECTED`] within `seeds_max` runs, `jobs` at a time. The
-/// results are in the order of that list.
-pub fn hunt_all(seeds_max: u64, jobs: usize) -> Vec<Hunted> {
-    let chosen = Vec::from_iter(EXPECTED.iter().copied().filter(|(_, runs)| *runs <= seeds_max));
+/// Searches for the chosen mutants of [`EXPECTED`], `jobs` at a time. The results are in the order
+/// of that list.
+pub fn hunt_all(is_chosen: impl Fn(Mutant, u64) -> bool, jobs: usize) -> Vec<Hunted> {
+    let chosen = EXPECTED.iter().copied().filter(|(mutant, runs)| is_chosen(*mutant, *runs));
+    let chosen = Vec::from_iter(chosen);
     runner::each(&chosen, jobs, |(mutant, needed)| {
         let found = hunt(mutant, FIRST_SEED..FIRST_SEED + needed);
         Hunted { mutant, seeds_max: needed, found }

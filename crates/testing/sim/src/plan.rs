@@ -13,7 +13,7 @@ use worker::SweepBounds;
 use worker::bootstrap::FileOptions;
 
 /// The initial cluster sizes to choose from. Repeated sizes are more likely.
-const FOUNDERS: [u64; 12] = [1, 2, 3, 3, 3, 3, 3, 3, 3, 5, 5, 7];
+const FOUNDERS: [u64; 16] = [1, 2, 2, 3, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 6, 7];
 
 /// The numbers of founders and of all machines to choose from with `--auto-join`.
 const FLEETS: [(u64, usize); 12] = [
@@ -534,7 +534,7 @@ impl Plan {
             cut: mean(&[0, 3, 8]),
             stop: mean(&[0, 0, 10]),
             pause: mean(&[0, 0, 6]),
-            change: mean(&[0, 2, 5]),
+            change: mean(&[0, 1, 4]),
             transfer: mean(&[0, 3, 8]),
             stall: mean(&[0, 0, 8]),
             full: mean(&[0, 0, 0, 10]),

@@ -116,8 +116,12 @@ fn run_to_end(world: &mut World) -> Result<(), Failure> {
         && world.now() - begun < FAULT_PHASE_TIME_MAX
         && world.events() < FAULT_PHASE_EVENTS_MAX
     {
+        let acknowledged = world.acknowledged();
         if !world.step()? {
             break;
+        }
+        if world.acknowledged() > acknowledged && world.rng.one_in(3) {
+            world.check_quorum_after_crash()?;
         }
     }
     world.finish()

@@ -40,6 +40,8 @@ const PER_THOUSAND_MIN: &[(Mark, u64)] = &[
     (Mark::SnapshotInstalled, 500),
     (Mark::Changed, 700),
     (Mark::Removed, 150),
+    (Mark::ShrunkToOne, 20),
+    (Mark::QuorumAfterChange, 100),
     (Mark::CompactedUnderWatch, 10_000),
     (Mark::WatchCompacted, 3_000),
     (Mark::WatchResumed, 5_000),

@@ -137,6 +137,48 @@ fn a_member_that_is_alone_already_has_nothing_to_leave() {
     assert_eq!(opened.restored.entries.len(), 1);
 }
 
+#[test]
+fn a_sole_voter_keeps_the_entries_beyond_its_commit_index() {
+    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
+    bootstrap::create(&disk, &directory(), "a", &founders()[..1], "t", &files()).unwrap();
+    let mut opened = open(&disk).unwrap();
+    let learner = ConfChange {
+        r#type: Some(ConfChangeType::ConfChangeAddLearnerNode.into()),
+        node_id: Some(7),
+        ..ConfChange::default()
+    };
+    let at = |index, entry| Entry { term: Some(1), index: Some(index), ..entry };
+    let entries = [at(2, raft::conf_change_entry(&learner)), at(3, Entry::default())];
+    opened.wal.append(&entries, None).unwrap();
+    opened.wal.close().unwrap();
+    drop((opened.database, opened.store));
+
+    let mut opened = open(&disk).unwrap();
+    let expected = Forced { commit_in_log: LogIndex(1), commit: LogIndex(4), discarded: 0 };
+    assert_eq!(opened.leave_others().unwrap(), expected);
+    assert_eq!(changes(&opened.restored.entries)[2], (4, ConfChangeType::ConfChangeRemoveNode, 7));
+}
+
+#[test]
+fn leaving_a_cluster_can_be_repeated_after_a_torn_write() {
+    for written in 1..=2 {
+        let disk = found();
+        let mut opened = open(&disk).unwrap();
+        opened.leave_others().unwrap();
+        let removals = opened.restored.entries.split_off(3);
+        // Another directory gets some of the removals, but not the commit index after them.
+        let disk = found();
+        let mut opened = open(&disk).unwrap();
+        opened.wal.append(&removals[..written], None).unwrap();
+        opened.wal.close().unwrap();
+        drop((opened.database, opened.store));
+
+        let mut opened = open(&disk).unwrap();
+        assert_eq!(opened.leave_others().unwrap().commit, LogIndex(5));
+        assert_eq!(opened.restored.entries[3..], removals);
+    }
+}
+
 /// The identity of "b", the second initial member.
 fn identity_of_b() -> Identity {
     let mut ids: Vec<MemberId> =

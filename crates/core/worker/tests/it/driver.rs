@@ -355,7 +355,7 @@ impl Member {
             server_version: (3, 7),
             seed,
         };
-        let ids = Arc::new(RequestIds::new(member, time.unix_ms()));
+        let ids = Arc::new(RequestIds::new(member, time.unix_ms() << 8));
         let exchange = Arc::new(Exchange::default());
         let shared = opened.store.handle();
         let started = Started { restored: opened.restored, database, damage: opened.damage, now };

@@ -27,7 +27,7 @@ use proto::membershippb::Attributes;
 use proto::raftpb::{Entry, Message};
 use storage::datadir::DataDir;
 use storage::disk::{Disk, SimDisk};
-use store::{Applied, ApplyError, ConfChangeError, Response, Shared};
+use store::{Applied, ApplyError, Response, Shared};
 use worker::bootstrap::{self, Opened, Role, StartError};
 use worker::pump::Pump;
 use worker::{
@@ -85,7 +85,7 @@ pub enum Notification {
     /// A request was applied, but its response is sent later, if at all.
     Decided(RequestId, Result<Response, ApplyError>),
     /// A membership change was applied, successfully or not.
-    Changed(RequestId, Result<(), ConfChangeError>),
+    Changed(RequestId, ConfChanged),
     /// A proposal was rejected and will never be in the log.
     Refused(RequestId, Rejected),
     /// The request with this ticket has completed.
@@ -169,7 +169,7 @@ impl Listener for Applier<'_> {
     }
 
     fn conf_changed(&mut self, id: RequestId, result: ConfChanged) {
-        self.notifications.push(Notification::Changed(id, result.map(drop)));
+        self.notifications.push(Notification::Changed(id, result));
     }
 }
 
@@ -230,7 +230,7 @@ impl Member {
             server_version: base::etcd::LINE,
             seed,
         };
-        let ids = Arc::new(RequestIds::new(id, clock.unix_ms()));
+        let ids = Arc::new(RequestIds::new(id, seed));
         let exchange = Arc::new(Exchange::default());
         let shared = opened.store.handle();
         if setup.settings.checkpoints {

@@ -49,6 +49,27 @@ pub(super) const ALL: &[Scenario] = &[
         issue: None,
         run: notified_after_the_others,
     },
+    Scenario {
+        name: "a removed leader stays until the last member knows",
+        about: "The leader of two members removed itself and was cut off. It exited after a \
+                second, and the other member waited for its vote for ever.",
+        issue: None,
+        run: last_member_is_told,
+    },
+    Scenario {
+        name: "a torn catch-up does not let a minority elect a leader",
+        about: "A member died in the write that gave it two promotions, before their commit index. \
+                It then won an election with two of five votes.",
+        issue: Some(7625),
+        run: torn_catch_up,
+    },
+    Scenario {
+        name: "the member with the newest log learns of a removal from a candidate",
+        about: "Two of three voters had no leader. One knew that the fourth voter was removed, but \
+                only the other had the log to win an election.",
+        issue: None,
+        run: told_by_candidate,
+    },
 ];
 
 fn is_learner(world: &World, at: MemberId, id: MemberId) -> Option<bool> {
@@ -245,4 +266,123 @@ fn notified_after_the_others(seed: u64) -> Report {
             world.finish()
         },
     )
+}
+
+/// The follower never hears that the removal is committed. The link returns before the removed
+/// member gives up, or after that, when only its next start can tell the follower.
+fn last_member_is_told(seed: u64) -> Report {
+    each(
+        seed,
+        [(4, 0), (12, 1)],
+        |_| Plan::quiet(seed, 2),
+        |world, (seconds, gave_up)| {
+            world.put("key", "value")?;
+            world.settle()?;
+            let (goes, stays) = (world.wait_for_leader()?, world.follower()?);
+            // A member that is about to stop accepts no transfer, so the leader removes itself.
+            world.announce_stop(stays)?;
+            world.run_for(Duration::from_millis(300))?;
+            let before = world.committed(goes);
+            world.propose_change(goes, membership::remove(goes))?;
+            world.until("the removal", |world| world.committed(goes) > before)?;
+            world.isolate(goes);
+            world.run_for(Duration::from_secs(*seconds))?;
+            let listed = world.members_of(stays).len();
+            ensure(listed == 2, || "the follower has learned of the removal".to_owned())?;
+            let exits = world.coverage.count(Mark::RemovedUnconfirmed);
+            ensure(exits == *gave_up, || format!("the removed member has exited {exits} times"))?;
+            world.restore_links();
+            world.until("the member's exit", |world| world.coverage.count(Mark::Removed) == 1)?;
+            world.progress("the last member")?;
+            world.finish()
+        },
+    )
+}
+
+/// One follower misses two promotions, and is killed at each step of the write that catches it up.
+/// The other follower lacks the last entry. Those two are no quorum of the five voters. If the other
+/// follower told its commit index with its vote, that alone would end the election.
+fn torn_catch_up(seed: u64) -> Report {
+    let mut plan = Plan::quiet(seed, 3);
+    for settings in &mut plan.settings {
+        (settings.learners_max, settings.snapshot_count) = (2, 1_000);
+    }
+    each(
+        seed,
+        [0, 1, 2, 3],
+        |_| plan.clone(),
+        |world, operations| {
+            let leader = world.wait_for_leader()?;
+            let followers = Vec::from_iter(world.ids().into_iter().filter(|id| *id != leader));
+            let (torn, other) = (followers[0], followers[1]);
+            let mut learners = Vec::new();
+            for count in [4, 5] {
+                learners.push(world.add_member(leader, true)?);
+                all_run(world, count)?;
+            }
+            world.isolate(torn);
+            for learner in learners {
+                world.propose_change(leader, membership::promote(learner))?;
+                world.until("a promotion", |world| {
+                    is_learner(world, other, learner) == Some(false)
+                })?;
+            }
+            world.isolate(other);
+            // The log is written in pieces of 128 KiB, and the hard state comes last.
+            let write = world.send_call(leader, put("key", &"x".repeat(200_000)));
+            let outcome = world.outcome_of(write)?;
+            ensure(matches!(outcome, Outcome::Answered(_)), || format!("the write: {outcome:?}"))?;
+            world.restore_links();
+            world.isolate(other);
+            (world.killed, world.votes_like_etcd) = (Some(true), true);
+            world.crash(torn, *operations);
+            world.until("the crash", |world| world.crashes() > 0)?;
+            world.restore_links();
+            for id in world.ids().into_iter().filter(|id| ![torn, other].contains(id)) {
+                world.isolate(id);
+            }
+            let term = |world: &World| world.running().map(|it| it.status().term).max();
+            let before = term(world);
+            world.run_for(Duration::from_secs(10))?;
+            ensure(term(world) == before, || "two of five voters held an election".to_owned())?;
+            world.finish()
+        },
+    )
+}
+
+fn told_by_candidate(seed: u64) -> Report {
+    super::once(seed, 4, |world| {
+        world.put("key", "old")?;
+        world.settle()?;
+        let leader = world.wait_for_leader()?;
+        let followers = Vec::from_iter(world.ids().into_iter().filter(|id| *id != leader));
+        let (longest, knowing, removed) = (followers[0], followers[1], followers[2]);
+        let keep_only = |world: &mut World, open: &[(MemberId, MemberId)]| {
+            world.restore_links();
+            let links = followers.iter().flat_map(|id| [(leader, *id), (*id, leader)]);
+            links
+                .filter(|link| !open.contains(link))
+                .for_each(|(from, to)| world.silence(from, to));
+        };
+        let removal = world.committed(leader).next();
+        keep_only(world, &[(leader, longest), (leader, knowing), (knowing, leader)]);
+        world.propose_change(leader, membership::remove(removed))?;
+        world.until("the removal", |world| world.stable(knowing) == removal)?;
+        keep_only(world, &[(leader, longest), (knowing, leader)]);
+        world.send_call(leader, put("key", "new"));
+        world.until("the write", |world| world.stable(longest) > removal)?;
+        keep_only(world, &[(leader, removed), (removed, leader)]);
+        world.until("the commit", |world| world.committed(leader) == removal)?;
+        // A heartbeat tells the commit index, but carries no entry.
+        keep_only(world, &[]);
+        world.run_for(Duration::from_millis(20))?;
+        keep_only(world, &[(leader, knowing)]);
+        world.until("a heartbeat", |world| world.applied(knowing) == removal)?;
+        let is_prepared = world.stable(knowing) == removal && world.committed(longest) < removal;
+        ensure(is_prepared, || "the followers know too much".to_owned())?;
+        world.isolate(leader);
+        world.isolate(removed);
+        world.until("a new leader", |world| world.leader() == Some(longest))?;
+        world.finish()
+    })
 }

@@ -31,27 +31,46 @@ impl World {
     pub(super) fn change_members(&mut self, by: MemberId) -> Result<(), Failure> {
         let Some(member) = self.member_ref(by) else { return Ok(()) };
         let members = member.shared().members();
+        if members.is_empty() {
+            // The member has not joined yet, and serves no client.
+            return Ok(());
+        }
         let lost = members
             .iter()
             .find(|one| self.slots.get(&one.id).is_some_and(|slot| slot.absence == Absence::Lost));
         let learner = members.iter().find(|one| one.is_learner).map(|one| one.id);
-        let voters: Vec<MemberId> =
-            members.iter().filter(|one| !one.is_learner).map(|one| one.id).collect();
+        let shrinks = members.len() >= self.plan.members_max || self.rng.one_in(3);
         let change = match (lost.map(|lost| lost.id), learner) {
             (Some(lost), _) => membership::remove(lost),
             (_, Some(learner)) if self.rng.one_in(2) => membership::promote(learner),
-            _ if members.len() < self.plan.members_max => {
-                let id = MemberId(self.next_member);
-                self.next_member += 1;
-                let is_learner = !self.rng.one_in(4);
+            _ if shrinks => {
+                let id = self.rng.pick(&members).id;
+                if !self.keeps_quorum_of_disks_without(id) {
+                    return Ok(());
+                }
+                membership::remove(id)
+            }
+            _ => {
+                let (id, is_learner) = (self.new_member_id(), !self.rng.one_in(3));
                 membership::add(&newcomer(id, is_learner))
             }
-            // With fewer voters, a member that has lost its commit index could need the vote of the
-            // removed member, which no longer votes. etcd has the same limitation.
-            _ if voters.len() > 3 => membership::remove(*self.rng.pick(&voters)),
-            _ => return Ok(()),
         };
         self.ask_change(by, change)
+    }
+
+    /// The ID for the next member that an operator adds. Every second one ends in the same 16 bits
+    /// as a founder's, so that their request IDs have the same prefix.
+    fn new_member_id(&mut self) -> MemberId {
+        let number = self.next_member;
+        self.next_member += 1;
+        let (_, founders, _) = super::lifecycle::found(self.plan.founders);
+        let ending = if number % 2 == 1 { founders[0].0 & 0xffff } else { number };
+        MemberId(number << 16 | ending)
+    }
+
+    /// For a member that an operator has added, its position among those members.
+    pub(super) fn number_of_added(&self, id: MemberId) -> Option<u64> {
+        Some(id.0 >> 16).filter(|number| *number < self.next_member)
     }
 
     /// Asks `by` for a change, with the strict checks.
@@ -118,12 +137,12 @@ impl World {
         self.follow(by)
     }
 
-    /// Handles an applied membership change, and starts the member if one was added.
+    /// Handles the answer to a membership change, and starts the member if one was added.
     pub(super) fn client_changed(&mut self, by: MemberId, request: base::RequestId, is_ok: bool) {
         let Some(change) = self.clients.changes.remove(&(by, request)) else { return };
         let id = MemberId(change.node_id());
         let kind = change.r#type();
-        self.trace(|| format!("{by} applies {kind:?} of {id}: {is_ok}"));
+        self.trace(|| format!("{by} answers {kind:?} of {id}: {is_ok}"));
         if !is_ok {
             self.coverage.add(Mark::ChangeRefused);
             return;
@@ -157,8 +176,7 @@ impl World {
 
     /// Adds a voter or a learner, which starts when the change is applied.
     pub fn add_member(&mut self, by: MemberId, is_learner: bool) -> Result<MemberId, Failure> {
-        let id = MemberId(self.next_member);
-        self.next_member += 1;
+        let id = self.new_member_id();
         self.propose_change(by, membership::add(&newcomer(id, is_learner)))?;
         Ok(id)
     }

@@ -108,7 +108,7 @@ impl World {
             return Ok(());
         }
         if let Fault::IsolateLeaderDuringTransfer(id) = fault {
-            if self.faults.cut.is_some() {
+            if self.faults.cut.is_some() && !self.is_calm {
                 self.coverage.add(Mark::LeaderIsolatedDuringTransfer);
                 self.isolate(id);
             }
@@ -120,7 +120,7 @@ impl World {
         }
         self.plan_fault(fault);
         let ids = self.ids();
-        if ids.is_empty() {
+        if ids.is_empty() || self.is_calm {
             return Ok(());
         }
         let id = *self.rng.pick(&ids);

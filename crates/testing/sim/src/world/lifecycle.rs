@@ -63,10 +63,8 @@ impl World {
             election_ticks: self.plan.election_ticks,
             pre_vote: self.plan.pre_vote,
             hands_over: true,
-            // Two of three members that an operator adds. Only they have consecutive IDs.
-            is_replica: self.plan.joining.is_none()
-                && id.0 < self.next_member
-                && !id.0.is_multiple_of(3),
+            // Two of three members that an operator adds.
+            is_replica: self.number_of_added(id).is_some_and(|number| !number.is_multiple_of(3)),
             checkpoints: Checkpoints::Persisted,
             priority: self.plan.priorities[pick(self.plan.priorities.len())],
         };
@@ -233,25 +231,21 @@ impl World {
         Ok(())
     }
 
-    /// Stops a removed member, but only after another member has applied the removal. Otherwise the
-    /// remaining members might still need its vote and lose their quorum, as in etcd.
-    pub(super) fn stop_if_removed(&mut self, id: MemberId) {
-        if !self.slots.get(&id).is_some_and(|slot| slot.is_removed) {
-            return;
-        }
-        let knows = |member: &Member| member.shared().removed_members().contains(&id);
-        if !self.running().any(|member| member.id != id && knows(member)) {
-            return;
-        }
+    /// Ends the process of a removed member. If it could not confirm its removal, the others may
+    /// still need it: guarantee 11 counts it in the quorum, so an operator starts it again.
+    pub(super) fn exit_removed(&mut self, id: MemberId, is_confirmed: bool) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
-        if slot.member.take().is_some() {
-            slot.end_life();
+        slot.end_life();
+        if is_confirmed {
             slot.absence = Absence::Gone;
-            self.coverage.add(Mark::Removed);
-            self.trace(|| format!("{id} was removed"));
-            self.links.reset_all(id);
-            self.disconnect_clients(id);
         }
+        self.coverage.add(if is_confirmed { Mark::Removed } else { Mark::RemovedUnconfirmed });
+        self.trace(|| format!("{id} was removed, and exits; confirmed: {is_confirmed}"));
+        self.refuse_all(id);
+        self.links.reset_all(id);
+        self.disconnect_clients(id);
+        let down = within(&mut self.rng, DOWN_MAX);
+        self.plan_start(id, down);
     }
 
     /// Crashes a member after `operations` more disk operations.
@@ -316,7 +310,7 @@ impl Slot {
             is_damaged: false,
             is_removal_proposed: false,
             corruption: None,
-            is_removed: false,
+            is_leaving: false,
             promises: Promises::default(),
         }
     }
@@ -329,7 +323,7 @@ impl Slot {
     fn begin_life(&mut self) {
         self.life += 1;
         self.planned = [false; 6];
-        self.pump_at = None;
+        (self.pump_at, self.is_leaving) = (None, false);
         let never = Moment::default();
         (self.paused_until, self.stalled_until) = (never, never);
         (self.slow_until, self.held_until) = (never, never);

@@ -15,11 +15,13 @@
 mod backlogs;
 mod backups;
 mod change;
+mod confirm;
 mod corruption;
 mod faults;
 mod joining;
 mod lifecycle;
 mod network;
+mod quorums;
 mod recovery;
 pub mod steps;
 pub(crate) mod tokens;
@@ -104,6 +106,7 @@ enum Event {
     Start { member: MemberId, life: u32 },
     Fault(Fault),
     Housekeeping,
+    Confirm(Box<confirm::Waiting>),
     Client(clients::Event),
     Joining(Box<joining::Event>),
     Backup(backups::Event),
@@ -146,8 +149,8 @@ struct Slot {
     is_removal_proposed: bool,
     /// The corruption of the member's database, if any.
     corruption: Option<Corruption>,
-    /// Whether the member knows that it was removed.
-    is_removed: bool,
+    /// Whether this process knows that its member was removed, and is about to exit.
+    is_leaving: bool,
     promises: Promises,
 }
 
@@ -180,6 +183,10 @@ pub struct World {
     identity: Identity,
     founders: Vec<InitialMember>,
     next_member: u64,
+    /// The log index of the newest change of voters that was acknowledged.
+    acknowledged: LogIndex,
+    /// Whether random faults are suspended, while a quorum must serve alone.
+    is_calm: bool,
     fleet: Fleet,
     /// The object store of a run with `--backup`.
     site: Option<backups::Site>,
@@ -196,6 +203,8 @@ pub struct World {
     pub trace: Option<Vec<String>>,
     /// Whether a crash only kills the process (`true`) or cuts the power. If `None`, it is random.
     pub killed: Option<bool>,
+    /// Whether vote messages arrive without their commit index, as those of etcd members do.
+    pub votes_like_etcd: bool,
 }
 
 /// Returns a random duration of at most `most`.
@@ -236,6 +245,8 @@ impl World {
             identity,
             founders,
             next_member: 1,
+            acknowledged: LogIndex(0),
+            is_calm: false,
             fleet: Fleet::default(),
             site: None,
             observer: Observer::default(),
@@ -246,6 +257,7 @@ impl World {
             at_once: 0,
             trace: None,
             killed: None,
+            votes_like_etcd: false,
             plan,
         };
         if let Some(joining) = world.plan.joining {
@@ -305,6 +317,7 @@ impl World {
             Event::Start { member, life } => self.start(member, life)?,
             Event::Fault(fault) => self.inject(fault)?,
             Event::Housekeeping => self.housekeeping()?,
+            Event::Confirm(waiting) => self.ask_voters(*waiting)?,
             Event::Client(event) => self.client(event)?,
             Event::Joining(event) => self.joining(*event)?,
             Event::Backup(event) => self.backup_event(event)?,
@@ -399,7 +412,6 @@ impl World {
         for notification in notifications {
             self.notified(id, notification)?;
         }
-        self.stop_if_removed(id);
         Ok(())
     }
 
@@ -455,6 +467,13 @@ impl World {
     }
 
     fn notified(&mut self, id: MemberId, notification: Notification) -> Result<(), Failure> {
+        let notification = match notification {
+            Notification::Changed(request, Ok(count)) if !count.is_complete() => {
+                self.await_confirmation(id, Some(request), count);
+                return Ok(());
+            }
+            other => other,
+        };
         self.notify_machines(id, &notification);
         match notification {
             // Such a member applies a write beyond its quota too, and only its answer differs.
@@ -468,7 +487,10 @@ impl World {
                 self.observer.answers(request, &result, &mut self.history.log)?;
             }
             Notification::Changed(request, result) => {
-                self.client_changed(id, request, result.is_ok())
+                if let Ok(count) = &result {
+                    self.note_acknowledged(count.index());
+                }
+                self.client_changed(id, request, result.is_ok());
             }
             Notification::Refused(request, reason) => {
                 self.observer.refuses(request, &self.history.log)?;
@@ -477,11 +499,7 @@ impl World {
             Notification::Ready(ticket) => self.client_ready(id, ticket, true)?,
             Notification::NotReady(ticket) => self.client_ready(id, ticket, false)?,
             Notification::Lease(ticket, answer) => self.lease_answered(id, ticket, answer),
-            Notification::Removed => {
-                if let Some(slot) = self.slots.get_mut(&id) {
-                    slot.is_removed = true;
-                }
-            }
+            Notification::Removed => self.begin_departure(id),
             Notification::Stopped => self.stopped(id)?,
         }
         Ok(())
@@ -495,6 +513,7 @@ impl World {
         }
         for id in self.ids() {
             self.exchange_tokens(id);
+            self.turn_away_if_removed(id);
             let connected = self.reachable(id);
             let version = |other: &MemberId| {
                 Some(base::etcd::VERSION.to_owned()).filter(|_| connected.contains(other))

@@ -49,7 +49,14 @@ impl World {
         }
         let delay = delay + self.transfer_time(from, to, &sent);
         match sent {
-            Sent::Message(message) => self.send_message(from, to, message, delay),
+            Sent::Message(mut message) => {
+                use MessageType::{MsgPreVote, MsgPreVoteResp, MsgVote, MsgVoteResp};
+                let votes = [MsgVote, MsgVoteResp, MsgPreVote, MsgPreVoteResp];
+                if self.votes_like_etcd && votes.contains(&message.r#type()) {
+                    (message.commit, message.vote) = (None, None);
+                }
+                self.send_message(from, to, message, delay);
+            }
             Sent::Snapshot(message, file) => {
                 self.coverage.add(Mark::SnapshotSent);
                 let takes = delay + self.snapshot_delay + within(&mut self.rng, SNAPSHOT_TIME_MAX);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::{LogIndex, MemberId, Moment};
 use proto::etcdserverpb::{PutRequest, RangeRequest};
-use proto::raftpb::EntryType;
+use proto::raftpb::{Entry, EntryType};
 
 use super::{Absence, Failure, Slot, World};
 use crate::checkers::{access, leases, linearizable, model, revisions, state, watch};
@@ -50,7 +50,7 @@ impl World {
         }
     }
 
-    fn heal_one(&mut self, id: MemberId) {
+    pub(super) fn heal_one(&mut self, id: MemberId) {
         let never = Moment::default();
         let Some(slot) = self.slots.get_mut(&id) else { return };
         slot.heal_corruption();
@@ -67,8 +67,8 @@ impl World {
     pub fn finish(&mut self) -> Result<(), Failure> {
         self.stop_faults();
         self.clients.calls_left = 0;
-        if let Some(left_out) = self.choose_left_out() {
-            self.check_majority_progress(&left_out)?;
+        if self.rng.one_in(2) && self.check_quorum_alone()? {
+            self.coverage.add(Mark::MajorityAlone);
         }
         self.heal();
         self.replace_lost()?;
@@ -94,70 +94,34 @@ impl World {
         self.settle()
     }
 
-    /// Sometimes chooses a minority of the voters to stay isolated. Returns `None` while a
-    /// membership change may be pending.
-    fn choose_left_out(&mut self) -> Option<BTreeSet<MemberId>> {
-        let voters = self.voters();
-        let spare = voters.len().saturating_sub(1) / 2;
-        if spare == 0 || self.rng.one_in(2) || self.has_pending_change() {
-            return None;
-        }
-        let lost = |world: &Self, id: MemberId| {
-            world
-                .slots
-                .get(&id)
-                .is_none_or(|slot| slot.absence != Absence::Down && slot.member.is_none())
-        };
-        // A member under repair is left out too, because its repair may need an isolated member.
-        let is_damaged = |id| self.member_ref(id).is_some_and(|it| it.status().is_damaged);
-        let mut left_out: BTreeSet<MemberId> =
-            voters.iter().copied().filter(|id| lost(self, *id) || is_damaged(*id)).collect();
-        while left_out.len() < spare {
-            left_out.insert(*self.rng.pick(&voters));
-        }
-        (left_out.len() == spare).then_some(left_out)
-    }
-
-    /// Whether any member may have a membership change that it has not applied.
+    /// Whether a member of the cluster is down, or has a change that it has not applied.
     fn has_pending_change(&self) -> bool {
-        let is_down = self.ids().into_iter().any(|id| self.member_ref(id).is_none());
-        // A requested change may not have reached any log yet.
-        let is_asked = !self.clients.changes.is_empty();
-        is_down
-            || is_asked
-            || self.running().any(|member| {
+        let is_settled = |id: &MemberId| {
+            self.member_ref(*id).is_some_and(|member| {
                 let log = member.node().raft().log();
-                let first = log.applied().0 + 1;
-                (first..=log.last().index.0).any(|index| {
-                    log.entry(LogIndex(index))
-                        .is_some_and(|entry| entry.r#type() == EntryType::EntryConfChange)
-                })
+                let mut unapplied = (log.applied().0 + 1..=log.last().index.0).map(LogIndex);
+                let is_change = |entry: &Entry| entry.r#type() == EntryType::EntryConfChange;
+                !unapplied.any(|index| log.entry(index).is_some_and(is_change))
             })
-    }
-
-    fn check_majority_progress(&mut self, left_out: &BTreeSet<MemberId>) -> Result<(), Failure> {
-        self.restore_links();
-        self.trace(|| format!("all but {left_out:?} are healed"));
-        for id in self.ids() {
-            if left_out.contains(&id) {
-                self.isolate(id);
-            } else {
-                self.heal_one(id);
-            }
-        }
-        self.progress_without("a healed majority", left_out)?;
-        self.coverage.add(Mark::MajorityAlone);
-        Ok(())
+        };
+        !self.cluster_members().is_some_and(|members| members.iter().all(is_settled))
     }
 
     /// Sometimes breaks links between the voters, except those of one. Every voter must then serve
     /// again. The guarantee assumes pre-votes, and that every voter still reaches a quorum.
     fn check_partial_partition(&mut self) -> Result<(), Failure> {
-        let voters = self.voters();
-        // A member with a damaged disk may fail at any time.
+        // The guarantee assumes that disks keep their data.
         let is_intact = |slot: &Slot| !slot.is_damaged && slot.corruption.is_none();
-        let is_stable = self.slots.values().all(is_intact) && !self.has_pending_change();
-        if self.plan.faults.cut.is_none() || !self.plan.pre_vote || voters.len() < 3 || !is_stable {
+        if self.plan.faults.cut.is_none()
+            || !self.plan.pre_vote
+            || !self.slots.values().all(is_intact)
+        {
+            return Ok(());
+        }
+        // The links are chosen for the final voters, so let requested changes take effect first.
+        self.until("the end of all changes", |world| !world.has_pending_change())?;
+        let voters = self.voters();
+        if voters.len() < 3 {
             return Ok(());
         }
         let bridge = *self.rng.pick(&voters);
@@ -173,8 +137,7 @@ impl World {
         }
         self.trace(|| format!("only the links of {bridge} are sure to work"));
         for id in &voters {
-            let rest = voters.iter().copied().filter(|other| other != id).collect();
-            self.progress_without(&format!("{id} in a partial partition"), &rest)?;
+            self.progress_at(&format!("{id} in a partial partition"), |_| Some(vec![*id]))?;
         }
         self.coverage.add(Mark::PartitionBridged);
         self.heal();
@@ -183,14 +146,16 @@ impl World {
 
     /// Checks that a write and a linearizable read succeed in time.
     pub fn progress(&mut self, who: &str) -> Result<(), Failure> {
-        self.progress_without(who, &BTreeSet::new())
+        self.progress_at(who, |world| Some(world.voters())).map(drop)
     }
 
-    fn progress_without(
+    /// Checks that a write and a read succeed in time at one of the voters that `choose` names
+    /// before each call. Returns false, without a verdict, as soon as it returns `None`.
+    pub(super) fn progress_at(
         &mut self,
         who: &str,
-        left_out: &BTreeSet<MemberId>,
-    ) -> Result<(), Failure> {
+        mut choose: impl FnMut(&mut Self) -> Option<Vec<MemberId>>,
+    ) -> Result<bool, Failure> {
         let until = self.now() + PROGRESS_TIME_MAX;
         let put =
             PutRequest { key: "progress".into(), value: "is made".into(), ..Default::default() };
@@ -203,13 +168,8 @@ impl World {
                     self.describe()
                 )));
             }
-            let voters = self.voters();
-            let up: Vec<MemberId> = self
-                .running()
-                .filter(|member| !member.status().is_learner)
-                .map(|member| member.id)
-                .filter(|id| !left_out.contains(id) && (voters.is_empty() || voters.contains(id)))
-                .collect();
+            let Some(mut up) = choose(self) else { return Ok(false) };
+            up.retain(|id| self.member_ref(*id).is_some_and(|it| !it.status().is_learner));
             if up.is_empty() {
                 self.run_for(LOOK_INTERVAL)?;
                 continue;
@@ -222,7 +182,7 @@ impl World {
                 self.run_for(LOOK_INTERVAL)?;
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     pub(super) fn describe(&self) -> String {

@@ -58,6 +58,11 @@ impl World {
         self.member_ref(id).map_or(LogIndex(0), |member| member.node().status().committed)
     }
 
+    /// The index of the last entry that is durable in a member's log.
+    pub fn stable(&self, id: MemberId) -> LogIndex {
+        self.member_ref(id).map_or(LogIndex(0), |member| member.node().raft().log().stable())
+    }
+
     /// The index up to which a member's log was compacted.
     pub fn base(&self, id: MemberId) -> LogIndex {
         self.member_ref(id).map_or(LogIndex(0), |member| member.node().raft().log().base().index)

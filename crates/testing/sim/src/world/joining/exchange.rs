@@ -231,7 +231,9 @@ impl World {
         let Some(machine) = self.fleet.homes.get(&by).copied() else { return };
         let life = self.slots[&by].life;
         let (request, result) = match notification {
-            Notification::Changed(request, result) => (request, result.map_err(Rejected::from)),
+            Notification::Changed(request, result) => {
+                (request, result.as_ref().map(drop).map_err(|error| Rejected::from(*error)))
+            }
             Notification::Refused(request, reason) => (request, Err(reason.clone())),
             Notification::Ready(ticket) => {
                 self.probe_completed(machine, *ticket);

@@ -24,7 +24,7 @@ mod restoring;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::{LogIndex, MemberId, RequestId};
+use base::{MemberId, RequestId};
 use node::Ticket;
 use node::join::{Answer, Joiner, Outcome, Status, Survey};
 use storage::disk::SimDisk;
@@ -92,8 +92,6 @@ struct Machine {
     identity: Option<Identity>,
     /// The slot that owns the disk.
     member: Option<MemberId>,
-    /// A lower bound of the commit index on the member's disk.
-    durable: LogIndex,
     probing: Option<Probing>,
     /// The answer of a member that runs on an old volume, until the machine gets an empty disk.
     old_answer: Option<Answer>,
@@ -274,7 +272,6 @@ impl Machine {
             survey: Survey::default(),
             identity: None,
             member: None,
-            durable: LogIndex(0),
             probing: None,
             old_answer: None,
         }

@@ -30,8 +30,7 @@ impl World {
     /// Evaluates the previous probe of a learner, and starts the next.
     fn probe(&mut self, machine: usize) -> Result<(), Failure> {
         let Some(member) = self.member_on(machine) else { return Ok(()) };
-        let (id, now, durable) = (member.id, member.now(), member.node().status().database);
-        self.fleet.machines[machine].durable = durable;
+        let (id, now) = (member.id, member.now());
         if self.votes_on(machine) || self.paused_until(id).is_some() {
             return Ok(());
         }

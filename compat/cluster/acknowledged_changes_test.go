@@ -1,0 +1,154 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"quorate/compat/harness"
+	"quorate/compat/internal/expect"
+)
+
+// With these flags no database commit syncs the commit index soon, and a change needs no five stable seconds.
+var changeFlags = []string{"--backend-batch-interval=1h", "--strict-reconfig-check=false"}
+
+func launchOurs(t *testing.T, network bool, count int) *harness.Cluster {
+	return harness.LaunchCluster(t, network, slices.Repeat([]harness.Kind{harness.Ours}, count), changeFlags...)
+}
+
+func killAll(members []*harness.Member) {
+	for _, m := range members {
+		m.Kill()
+	}
+}
+
+func mustPut(t *testing.T, c *harness.Cluster, m *harness.Member) {
+	t.Helper()
+	client := c.ClientOf(m)
+	defer client.Close()
+	expect.Retry(t, harness.AgreeMax, 100*time.Millisecond, "a put", func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		_, err := client.Put(ctx, "key", "value")
+		return err
+	})
+}
+
+// TestAcknowledgedRemovalHoldsOnAnyQuorum kills all members right after the answer, and starts only a quorum of the
+// remaining voters. That quorum leaves out the leader where it can.
+func TestAcknowledgedRemovalHoldsOnAnyQuorum(t *testing.T) {
+	harness.Parallel(t)
+	for _, one := range []struct {
+		name          string
+		voters        int
+		removesLeader bool
+		asksRemoved   bool
+	}{
+		{"two become one", 2, false, false},
+		{"two become one, asked of the removed follower", 2, false, true},
+		{"two become one, asked of the removed leader", 2, true, true},
+		{"four become three", 4, false, false},
+	} {
+		t.Run(one.name, func(t *testing.T) {
+			harness.Parallel(t)
+			c := launchOurs(t, false, one.voters)
+			leader := c.WaitLeader()
+			removed, asked := c.Others(leader)[0], leader
+			if one.removesLeader {
+				removed = leader
+			}
+			if one.asksRemoved {
+				asked = removed
+			}
+			id, client := c.MustID(removed), c.ClientOf(asked)
+			defer client.Close()
+			ctx, cancel := context.WithTimeout(t.Context(), harness.AgreeMax)
+			defer cancel()
+			expect.Succeeds(t)(client.MemberRemove(ctx, id))
+			killAll(c.Members)
+			quorum := c.Others(removed)
+			if len(quorum) > 2 {
+				quorum = c.Others(removed, leader)
+			}
+			c.Start(quorum...)
+			mustPut(t, c, quorum[0])
+		})
+	}
+}
+
+// TestChangeIsAcknowledgedOnlyWhenEnoughVotersConfirm adds a fifth voter through a follower that reaches only the
+// leader. Two of five voters are too few.
+func TestChangeIsAcknowledgedOnlyWhenEnoughVotersConfirm(t *testing.T) {
+	harness.Parallel(t)
+	c := launchOurs(t, true, 4)
+	leader := c.WaitLeader()
+	asked := c.Others(leader)[0]
+	for _, other := range c.Others(leader, asked) {
+		c.Net.Set(asked, other, harness.Link{Cut: true})
+	}
+	client := c.ClientOf(asked)
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), harness.AgreeMax)
+	defer cancel()
+	answer := make(chan error, 1)
+	go func() {
+		_, err := client.MemberAdd(ctx, []string{"http://127.0.0.1:1"})
+		answer <- err
+	}()
+	expect.Eventually(t, "the member has applied the change", func() bool {
+		list, err := client.MemberList(ctx, clientv3.WithSerializable())
+		return err == nil && len(list.Members) == 5
+	})
+	select {
+	case err := <-answer:
+		t.Fatalf("the change was answered before a third voter had confirmed it: %v", err)
+	case <-time.After(time.Second):
+	}
+	c.Net.Heal()
+	if err := <-answer; err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestRemovedMemberExitsWithoutConfirmation removes a member that cannot ask the remaining voters, which are dead.
+func TestRemovedMemberExitsWithoutConfirmation(t *testing.T) {
+	harness.Parallel(t)
+	c := launchOurs(t, false, 3)
+	leader := c.WaitLeader()
+	removed := c.Others(leader)[0]
+	id, client := c.MustID(removed), c.ClientOf(removed)
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), harness.AgreeMax)
+	defer cancel()
+	expect.Succeeds(t)(client.MemberRemove(ctx, id))
+	killAll(c.Others(removed))
+	select {
+	case <-removed.Exited():
+	case <-time.After(harness.AgreeMax):
+		t.Fatalf("the removed member is still running\n%s", removed.LogTail(12))
+	}
+	if code := removed.ExitCode(); code != 0 {
+		t.Errorf("the removed member exited with %d\n%s", code, removed.LogTail(12))
+	}
+}
+
+// TestForcedRestartOfSoleVoterKeepsEveryWrite kills a single member before it has synced the commit index of a write.
+func TestForcedRestartOfSoleVoterKeepsEveryWrite(t *testing.T) {
+	harness.Parallel(t)
+	m := harness.Launch(t, harness.Ours, changeFlags...)
+	client := m.Client()
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), harness.AgreeMax)
+	defer cancel()
+	put := expect.ResultOf(client.Put(ctx, "last", "write"))(t)
+	m.Kill()
+	m.Flags = append(m.Flags, "--force-new-cluster")
+	harness.MustStart(t, m)
+	got := expect.ResultOf(client.Get(ctx, "last"))(t)
+	if len(got.Kvs) != 1 || got.Kvs[0].ModRevision != put.Header.Revision {
+		t.Errorf("the acknowledged write is gone: %v", got.Kvs)
+	}
+}
