@@ -22,9 +22,6 @@ func churn(c *apicase.C) {
 	c.Put("f=1", "c=2")
 }
 
-// hashCompactions makes Quorate cache the hash of each compaction, which etcd always does.
-var hashCompactions = []string{"--feature-gates=CompactHashCheck=true"}
-
 func init() {
 	register("compact",
 		apicase.Case{Name: "zero succeeds once on a fresh store", Own: true, Run: func(c *apicase.C) {
@@ -35,7 +32,7 @@ func init() {
 			c.Compact(1, true)
 			c.Compact(2, true)
 		}},
-		apicase.Case{Name: "all deleted and one put in one transaction", Flags: hashCompactions, Run: func(c *apicase.C) {
+		apicase.Case{Name: "all deleted and one put in one transaction", Own: true, Run: func(c *apicase.C) {
 			c.Put("a=1", "b=2", "c=3", "b=4")
 			c.Compact(c.Rev(4), true)
 			c.Put("d=1")
@@ -117,7 +114,7 @@ func init() {
 			Run: func(c *apicase.C) { c.Put("a=1"); c.Range(&pb.RangeRequest{Key: []byte("a"), Revision: c.Rev(1)}) }},
 	)
 	register("hashkv",
-		apicase.Case{Name: "of zero after a compaction at zero", Flags: hashCompactions, Run: func(c *apicase.C) {
+		apicase.Case{Name: "of zero after a compaction at zero", Own: true, Run: func(c *apicase.C) {
 			c.Put("a=1")
 			c.Compact(0, true)
 			c.Put("a=2")
@@ -138,7 +135,7 @@ func init() {
 			c.HashKV(0)
 			c.HashAll(0, 13)
 		}},
-		apicase.Case{Name: "after compactions", Flags: hashCompactions, Run: func(c *apicase.C) {
+		apicase.Case{Name: "after compactions", Own: true, Run: func(c *apicase.C) {
 			churn(c)
 			for _, at := range []int64{2, 5, 7, 8, 11} {
 				c.Compact(c.Rev(at), true)
@@ -149,15 +146,15 @@ func init() {
 			c.Compact(c.Rev(24), true)
 			c.HashAll(23, 25)
 		}},
-		apicase.Case{Name: "after compactions that are not hashed", Own: true, Run: func(c *apicase.C) {
+		apicase.Case{Name: "after a compaction at every revision", Own: true, Run: func(c *apicase.C) {
 			churn(c)
 			for at := int64(1); at < 12; at++ {
 				c.Compact(c.Rev(at), true)
-				c.HashAll(at+1, 13)
+				c.HashAll(1, 13)
 				c.HashKV(0)
 			}
 		}},
-		apicase.Case{Name: "of a compaction revision is remembered", Flags: hashCompactions, Run: func(c *apicase.C) {
+		apicase.Case{Name: "of a compaction revision is remembered", Own: true, Run: func(c *apicase.C) {
 			churn(c)
 			c.Compact(c.Rev(4), true)
 			c.HashKV(c.Rev(4))
@@ -167,7 +164,7 @@ func init() {
 			c.Put("a=9")
 			c.HashKV(c.Rev(9))
 		}},
-		apicase.Case{Name: "only ten are remembered", Flags: hashCompactions, Run: func(c *apicase.C) {
+		apicase.Case{Name: "only ten are remembered", Own: true, Run: func(c *apicase.C) {
 			for i := range 14 {
 				c.Put(fmt.Sprintf("a=%d", i), fmt.Sprintf("b%d=1", i))
 				c.Compact(c.Rev(int64(2*i+1)), true)
@@ -183,7 +180,7 @@ func init() {
 			c.Revoke(7)
 			c.HashKV(0)
 		}},
-		apicase.Case{Name: "of one transaction with many changes", Flags: hashCompactions, Run: func(c *apicase.C) {
+		apicase.Case{Name: "of one transaction with many changes", Own: true, Run: func(c *apicase.C) {
 			var ops []*pb.RequestOp
 			for i := range 128 {
 				ops = append(ops, kvop.Put(fmt.Sprintf("k%03d", i), "v"))

@@ -147,7 +147,7 @@ func TestGatewayResponsesMatchEtcd(t *testing.T) {
 	routes := httpcall.GatewayRoutes(t)
 	logs := fixture.Both(func(kind harness.Kind) []string {
 		// The low bcrypt cost keeps password hashing within the timeouts of the corpus, even on a busy machine.
-		m := harness.Launch(t, kind, append(hashCompactions, fixture.CheapBcrypt...)...)
+		m := harness.Launch(t, kind, fixture.CheapBcrypt...)
 		apicase.NewCaller(t, m).Settle()
 		g := newGateway(m.ClientURL())
 		for _, q := range gatewayCorpus(routes) {

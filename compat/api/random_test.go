@@ -12,8 +12,8 @@ import (
 )
 
 // TestRandomHistoryMatchesEtcd sends the same random requests to both servers, and compares every response, the watch
-// streams, and HashKV at many revisions. Both servers are then restarted, one after a kill. Finally, each product
-// continues on the other's data directory.
+// streams, and HashKV at many revisions, also at and below compactions. Both servers are then restarted, one after a
+// kill. Finally, each product continues on the other's data directory.
 func TestRandomHistoryMatchesEtcd(t *testing.T) {
 	harness.Parallel(t)
 	seed := harness.Seed(t)
@@ -21,7 +21,7 @@ func TestRandomHistoryMatchesEtcd(t *testing.T) {
 	t.Logf("again: COMPAT_SEED=%d COMPAT_OPS=%d go test -run TestRandomHistoryMatchesEtcd ./api", seed, ops)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	l := &workload.Lockstep{T: t, Ctx: ctx, Pair: fixture.LaunchPair(t, hashCompactions...)}
+	l := &workload.Lockstep{T: t, Ctx: ctx, Pair: fixture.LaunchPair(t)}
 	l.Connect()
 	for k := range l.Follow {
 		f, err := workload.Follow(ctx, l.Conns[k], workload.RandomWatchers...)
@@ -38,8 +38,7 @@ func TestRandomHistoryMatchesEtcd(t *testing.T) {
 			// Let the watchers catch up first, because a watcher that lags behind a compaction may miss a prev_kv.
 			workload.CompareWatchers(t, l.Follow, g.Revision)
 		}
-		p, err := l.Both(q)
-		l.Learn(g, q, p, err)
+		l.Step(g, q)
 		if i%500 == 499 {
 			l.ReplayWatchers(max(1, g.Compacted), g.Revision)
 		}
@@ -51,7 +50,6 @@ func TestRandomHistoryMatchesEtcd(t *testing.T) {
 		return
 	}
 	t.Logf("revision %d, compacted %d; now restarting", g.Revision, g.Compacted)
-	g.Steady = false // the cached hashes of compactions do not survive a restart
 	l.Restart(func(m *harness.Member, k harness.Kind) error {
 		if k == harness.Ours {
 			m.Kill()
@@ -63,8 +61,7 @@ func TestRandomHistoryMatchesEtcd(t *testing.T) {
 	for range ops / 10 {
 		q := g.Request()
 		if _, compacts := q.(*pb.CompactionRequest); !compacts {
-			p, err := l.Both(q)
-			l.Learn(g, q, p, err)
+			l.Step(g, q)
 		}
 	}
 	l.Restart(func(m *harness.Member, _ harness.Kind) error {

@@ -332,8 +332,7 @@ func TestPeerPortResponsesMatchEtcd(t *testing.T) {
 }
 
 func peerPort(t *testing.T, l *caseLog, m clusters.Mix) {
-	// Only with this gate does Quorate cache the hash of a compaction.
-	c := harness.LaunchCluster(t, false, m.Kinds(), "--feature-gates=CompactHashCheck=true")
+	c := harness.LaunchCluster(t, false, m.Kinds())
 	leader, followers := roles(c)
 	client := c.Client()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

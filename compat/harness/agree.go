@@ -38,10 +38,17 @@ func (c *Cluster) Agree(n int) int64 {
 		n = min(n, hashesMax)
 	}
 	var first string
+	var seen []hashKV
 	for i, m := range c.Running() {
-		text, err := m.describeState(revision, n)
+		text, hashes, err := m.describeState(revision, n)
 		if err != nil {
 			c.t.Fatalf("%s %s: %v\n%s", m.Name, m.Kind, err, m.LogTail(12))
+		}
+		for _, hash := range hashes {
+			if at := slices.IndexFunc(seen, hash.differs); at >= 0 {
+				c.t.Errorf("%s (%s) has the hash %+v, and another answer was %+v", m.Name, m.Kind, hash, seen[at])
+			}
+			seen = append(seen, hash)
 		}
 		if i == 0 {
 			first = text
@@ -116,39 +123,44 @@ func firstDifference(a, b string) string {
 	return text.String()
 }
 
-// describeState describes the data of one member, read from its local state.
-func (m *Member) describeState(revision int64, n int) (string, error) {
+// describeState describes the data of one member, read from its local state. It also returns the hashes that may be
+// cached, which are equal only if they are comparable.
+func (m *Member) describeState(revision int64, n int) (string, []hashKV, error) {
 	conn, err := m.shared()
 	if err != nil {
-		return "", err
+		return "", nil, err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), ReadMax)
 	defer cancel()
 	kv, maint := pb.NewKVClient(conn), pb.NewMaintenanceClient(conn)
 	var text strings.Builder
-	hash, err := ComparableHash(ctx, conn, revision)
+	compacted, err := compactRevision(ctx, conn, revision)
 	if err != nil {
-		return "", err
+		return "", nil, err
 	}
-	fmt.Fprintf(&text, "revision %d compacted %d hash %d\n", revision, hash.CompactRevision, hash.Hash)
-	// Skip the compacted revision itself, whose hash may be cached from before the compaction.
-	from := max(1, hash.CompactRevision+1)
+	fmt.Fprintf(&text, "revision %d compacted %d\n", revision, compacted)
+	from := max(1, compacted+1)
 	step := max(1, (revision-from)/int64(max(1, n)))
-	for at := from; at < revision; at += step {
-		if hash, err = maint.HashKV(ctx, &pb.HashKVRequest{Revision: at}); err != nil {
-			return "", fmt.Errorf("HashKV at %d: %w", at, err)
+	for at := revision; at >= from; at -= step {
+		hash, err := maint.HashKV(ctx, &pb.HashKVRequest{Revision: at})
+		if err != nil {
+			return "", nil, fmt.Errorf("HashKV at %d: %w", at, err)
 		}
 		fmt.Fprintf(&text, "hash at %d: %d\n", at, hash.Hash)
 	}
 	everything, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true})
 	if err != nil {
-		return "", err
+		return "", nil, err
 	}
 	normal := &Normal{}
 	for _, one := range everything.Kvs {
 		fmt.Fprintln(&text, normal.Message(one))
 	}
-	return text.String(), nil
+	if compacted <= 0 {
+		return text.String(), nil, nil
+	}
+	hashes, err := hashesAtCompaction(ctx, conn, compacted)
+	return text.String(), hashes, err
 }
 
 // describeRest describes the leases, members and alarms.
@@ -205,11 +217,11 @@ func (m *Member) History(to int64) ([]Event, error) {
 func HistoryOver(conn *grpc.ClientConn, to int64) ([]Event, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), ReadMax)
 	defer cancel()
-	hash, err := ComparableHash(ctx, conn, to)
+	compacted, err := compactRevision(ctx, conn, to)
 	if err != nil {
 		return nil, err
 	}
-	from := max(1, hash.CompactRevision+1)
+	from := max(1, compacted+1)
 	if to < max(2, from) { // revision 1 is the empty store
 		return nil, nil
 	}
@@ -279,14 +291,4 @@ func some(mark string, events []Event) string {
 		fmt.Fprintf(&text, "%s %d %q=%.40q deleted %v lease %d\n", mark, e.Revision, e.Key, e.Value, e.Deleted, e.Lease)
 	}
 	return text.String()
-}
-
-// ComparableHash returns HashKV at a revision. At the revision of the last compaction the hash is 0, because only some
-// members have cached a hash from before that compaction. No history exists then, so comparing the keys covers all rows.
-func ComparableHash(ctx context.Context, conn *grpc.ClientConn, revision int64) (*pb.HashKVResponse, error) {
-	_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, Revision: revision - 1, Serializable: true})
-	if err != nil && strings.Contains(err.Error(), "has been compacted") {
-		return &pb.HashKVResponse{CompactRevision: revision}, nil
-	}
-	return pb.NewMaintenanceClient(conn).HashKV(ctx, &pb.HashKVRequest{Revision: revision})
 }

@@ -16,14 +16,14 @@ import (
 type generator struct {
 	*rand.Rand
 	Revision, Compacted int64   // as of the last response
-	Steady              bool    // the hash of the compacted revision does not depend on timing
-	physical            bool    // the last compaction was physical
+	compactions         []int64 // the revisions of all compactions so far
+	isCompacting        bool    // the last compaction may not have finished
 	leases              []int64 // granted so far, some revoked
 	Next                int64
 }
 
 func NewGenerator(seed int64) *generator {
-	return &generator{Rand: rand.New(rand.NewSource(seed)), Steady: true, physical: true, Next: 1000}
+	return &generator{Rand: rand.New(rand.NewSource(seed)), Next: 1000}
 }
 
 // Chance is true in one of n cases.
@@ -207,13 +207,12 @@ func (g *generator) compaction() *pb.CompactionRequest {
 	return q
 }
 
-// HashAt is a revision whose hash both servers must agree on now.
+// hashAt is a revision to hash, which may be that of any earlier compaction.
 func (g *generator) hashAt() int64 {
-	at := g.past()
-	if at == g.Compacted && !g.Steady {
-		at++
+	if len(g.compactions) > 0 && g.Chance(6) {
+		return g.compactions[g.Intn(len(g.compactions))]
 	}
-	return at
+	return g.past()
 }
 
 // Request draws the next request.

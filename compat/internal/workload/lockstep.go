@@ -269,12 +269,15 @@ func (l *Lockstep) ReplayWatchers(from, to int64) {
 	CompareWatchers(l.T, followers, to)
 }
 
-// Hashes compares HashKV at up to n revisions, and all readable data.
+// Hashes compares HashKV at up to n revisions and at every compaction, and all readable data.
 func (l *Lockstep) Hashes(g *generator, n int64) {
 	l.T.Helper()
 	from := max(1, g.Compacted)
-	if !g.Steady {
-		from++
+	l.finishCompaction(g)
+	for _, at := range g.compactions {
+		// Both compares the refusals too.
+		_, _ = l.Both(&pb.HashKVRequest{Revision: at - 1})
+		_, _ = l.Both(&pb.HashKVRequest{Revision: at})
 	}
 	if !harness.Full() {
 		n = min(n, 50)
@@ -309,9 +312,28 @@ func (l *Lockstep) Learn(g *generator, q, p proto.Message, err error) {
 		g.Revision = max(g.Revision, h.GetHeader().Revision)
 	}
 	if q, ok := q.(*pb.CompactionRequest); ok {
-		// etcd caches the hash of a compaction only if that compaction has finished, and the previous one finished in
-		// time.
-		g.Compacted, g.Steady, g.physical = q.Revision, q.Physical && g.physical, q.Physical
+		g.Compacted, g.compactions, g.isCompacting = q.Revision, append(g.compactions, q.Revision), !q.Physical
+	}
+}
+
+// Step sends a generated request to both servers. A server caches the hash of a compaction when that has finished, and
+// only if the one before had finished when it began. So the requests that depend on that moment wait for it.
+func (l *Lockstep) Step(g *generator, q proto.Message) {
+	l.T.Helper()
+	hash, isHash := q.(*pb.HashKVRequest)
+	if _, compacts := q.(*pb.CompactionRequest); compacts || isHash && hash.Revision <= g.Compacted {
+		l.finishCompaction(g)
+	}
+	p, err := l.Both(q)
+	l.Learn(g, q, p, err)
+}
+
+// finishCompaction repeats the last compaction as a physical one, which is refused once the first has finished.
+func (l *Lockstep) finishCompaction(g *generator) {
+	l.T.Helper()
+	if g.isCompacting {
+		_, _ = l.Both(&pb.CompactionRequest{Revision: g.Compacted, Physical: true})
+		g.isCompacting = false
 	}
 }
 

@@ -43,7 +43,8 @@ func State(t *testing.T, m *harness.Member) string {
 	for _, one := range everything.Kvs {
 		show(normal.Message(one))
 	}
-	hash, err := harness.ComparableHash(ctx, conn, h.Revision)
+	// Avoid HashKV(0): after a compaction at revision 0, it returns a cached hash until a restart.
+	hash, err := maint.HashKV(ctx, &pb.HashKVRequest{Revision: h.Revision})
 	must(err)
 	compacted := hash.CompactRevision
 	show(fmt.Sprintf("hash %d compacted %d", hash.Hash, compacted))

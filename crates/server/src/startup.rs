@@ -153,7 +153,10 @@ pub(crate) fn member(
         quota_bytes: config.quota(),
         request_bytes_max: size(config.max_request_bytes),
         compaction_batch: size(or(config.compaction_batch_limit, COMPACTION_BATCH)),
-        hashes_compactions: config.gate(config::Gate::CompactHashCheck),
+        hashed_bytes_max: match config.gate(config::Gate::CompactHashCheck) {
+            true => u64::MAX,
+            false => store::HASHED_BYTES_MAX,
+        },
         compaction_pause: Some(config.compaction_sleep_interval).filter(|pause| !pause.is_zero()),
         retained: (size(config.max_wals), size(config.max_snapshots)),
         learners_max: size(config.max_learners),

@@ -10,6 +10,7 @@ mod clock;
 pub mod etcd;
 pub mod go;
 pub mod grpc;
+mod hash_kv;
 mod id;
 pub mod key;
 pub mod limits;
@@ -23,6 +24,7 @@ pub mod time;
 pub mod url;
 
 pub use clock::{Clock, Moment};
+pub use hash_kv::{Comparison, HashKv};
 pub use id::{ClusterId, LeaseId, LogIndex, MemberId, RequestId, Revision, Term, WatchId};
 pub use policy::{Priority, Retention};
 pub use request_id::RequestIds;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
+use base::{Comparison, HashKv, Revision};
 use proto::etcdserverpb as pb;
 use proto::quorate::v1::{ClockOffset, NewConnection, NextStart, Readings, Setting};
 
@@ -87,6 +88,19 @@ pub struct Contents {
     pub hash: u32,
     /// The number of keys. `None` if the member rejects reads.
     pub keys: Option<i64>,
+}
+
+impl Contents {
+    /// Compares the hashes of two members. A member that cannot count its keys may have some.
+    pub fn compare(self, other: Self) -> Comparison {
+        let hash = |it: Self| HashKv {
+            hash: it.hash,
+            compact_revision: Revision(it.compacted),
+            hash_revision: Revision(it.revision),
+            has_keys: it.keys != Some(0),
+        };
+        hash(self).compare(hash(other))
+    }
 }
 
 /// What the caller's own connections to a member's peer URLs have shown.

@@ -87,7 +87,7 @@ pub(crate) fn require_revisions(a: &Observed, b: &Observed) -> Result<(), NotChe
 pub(crate) fn data_differs(a: &Observed, b: &Observed) -> bool {
     let contents_differ = a.contents().ok().zip(b.contents().ok()).is_some_and(|(a, b)| {
         a.revision != b.revision
-            || (a.compacted == b.compacted && a.hash != b.hash)
+            || a.compare(b) == base::Comparison::Different
             || a.keys.zip(b.keys).is_some_and(|(a, b)| a != b)
     });
     contents_differ || !missed_changes(a, b).is_empty() || !missed_changes(b, a).is_empty()

@@ -46,12 +46,12 @@ pub use legacy::{is_legacy_entry, is_native, is_of_users, is_publication};
 pub use load::history;
 pub use membership::{Downgrade, Member};
 pub use mvcc::{
-    Allowance, Change, Cursor, DeferredRows, Digest, Digests, HashKv, IndexSize, KeyScan, KeySpace,
+    Allowance, Change, Cursor, DeferredRows, Digest, Digests, IndexSize, KeyScan, KeySpace,
     LiveKey, RangeSummary, RevKey, RowSource, Selection, Swept, TxnError, TxnPart, View,
     is_read_only, read_txn, read_txn_message, select_txn,
 };
 pub use operation::{Counts, Operation};
 pub use restore::{Join, in_turn};
 pub use shared::Shared;
-pub use store::{Frozen, Store, StoreOptions};
+pub use store::{Frozen, HASHED_BYTES_MAX, Store, StoreOptions};
 pub use version::Version;

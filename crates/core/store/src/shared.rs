@@ -7,14 +7,14 @@
 
 use std::sync::Arc;
 
-use base::{MemberId, Revision};
+use base::{HashKv, MemberId, Revision};
 use proto::etcdserverpb::{AlarmMember, AlarmType};
 
 use crate::alarm::Alarms;
 use crate::auth::{AuthState, Tokens};
 use crate::lease::Lessor;
 use crate::membership::{Downgrade, Member, Membership};
-use crate::mvcc::{HashKv, IndexSize, View};
+use crate::mvcc::{IndexSize, View};
 use crate::quota;
 use crate::schema::{self, ConfStateRow};
 use crate::sync::{AtomicBool, AtomicU64, Ordering, RwLock};
@@ -230,7 +230,7 @@ impl Shared {
     }
 
     /// Tells whether another member hashes every compaction, as etcd and Quorate 1.0 do. This
-    /// member then does so too, so that both answer `HashKV` alike.
+    /// member then does so too at any size, so that both answer `HashKV` alike.
     pub fn set_has_hashing_peer(&self, has_hashing_peer: bool) {
         self.has_hashing_peer.store(has_hashing_peer, Ordering::Relaxed);
     }

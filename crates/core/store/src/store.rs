@@ -42,6 +42,9 @@ use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering, RwLock};
 use crate::version::Version;
 use crate::watch::Hub;
 
+/// The default of [`StoreOptions::hashed_bytes_max`]: every database within etcd's default quota.
+pub const HASHED_BYTES_MAX: u64 = 2 << 30;
+
 /// The parameters of a store.
 #[derive(Debug, Clone)]
 pub struct StoreOptions {
@@ -53,9 +56,9 @@ pub struct StoreOptions {
     pub min_lease_ttl: i64,
     /// The number of rows that one slice of a compaction removes.
     pub compaction_batch: usize,
-    /// Whether every compaction reads all rows to compute and cache etcd's hash of them.
-    /// Without that hash, [`View::hash_kv`] answers as etcd does after a restart.
-    pub hashes_compactions: bool,
+    /// The most bytes in use at which a compaction reads all rows, to compute and cache etcd's hash
+    /// of them. After a larger compaction, [`View::hash_kv`] answers as etcd does after a restart.
+    pub hashed_bytes_max: u64,
     /// The limit on learners; see [`Shared::prepare_change`].
     pub learners_max: usize,
     /// The major and minor etcd version that this server announces.
@@ -84,7 +87,7 @@ impl Default for StoreOptions {
             quota_bytes: Some(base::limits::QUOTA_DEFAULT_BYTES),
             min_lease_ttl: 2,
             compaction_batch: 1000,
-            hashes_compactions: false,
+            hashed_bytes_max: HASHED_BYTES_MAX,
             learners_max: 1,
             server_version: base::etcd::LINE,
             token_ttl: base::limits::TOKEN_TTL_DEFAULT,
@@ -442,14 +445,15 @@ impl Store {
         }
         self.compacted = at;
         self.store_compaction(at);
+        let is_hashed = self.tables.database.in_use_bytes() <= self.options.hashed_bytes_max
+            || self.shared.has_hashing_peer.load(Ordering::Relaxed);
+        if !is_hashed {
+            // Only newer hashes evict old ones, so these would stay for ever.
+            self.core.hashes.clear();
+        }
         if self.removing.is_some() {
             self.waiting = Some(at);
         } else {
-            // etcd answers `HashKV(0)` from the hash of a compaction at 0, and its periodic check
-            // takes any other answer for corruption. That hash covers no rows.
-            let is_hashed = self.options.hashes_compactions
-                || self.shared.has_hashing_peer.load(Ordering::Relaxed)
-                || at == Revision(0);
             self.removing = Some(Compaction::new(at, self.swept, is_hashed));
         }
         let before = Arc::clone(&self.view);

@@ -80,7 +80,7 @@ fn hashes(view: &View) -> BTreeMap<i64, u32> {
         .map(|back| newest - back * step)
         // Skip the compaction revision, whose hash depends on when the compaction ran.
         .filter(|at| *at > compacted)
-        .filter_map(|at| Some((at, view.hash_kv(Revision(at)).ok()?.hash)))
+        .filter_map(|at| Some((at, view.hash_rows(Revision(at)).ok()?.hash)))
         .collect()
 }
 

@@ -17,12 +17,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use base::{MemberId, Revision};
+use base::MemberId;
 use discovery::peers::readable;
 use node::requests::divergence::{Data, Own, Round, diverged, revision_to_ask};
 use tokio::time::{sleep, timeout};
 
-use super::{PEER_SLOWDOWN_MAX, digests, hash, peer_hash, silence};
+use super::{PEER_SLOWDOWN_MAX, digests, own_hash, peer_hash, silence};
 use crate::core::Core;
 use crate::members::other_members;
 
@@ -149,10 +149,9 @@ async fn ask_all(core: &Arc<Core>, cost: &mut Duration) -> Option<Round> {
     // A member that has no quorum, catches up or awaits a repair has nothing to compare yet.
     timeout(within, member.read_index()).await.ok()?.ok()?;
     let (client, began) = (member.peers()?, Instant::now());
-    let has_keys = core.store.index_size().live > 0;
-    let hashed = hash(core, Revision(0)).await;
+    let hashed = own_hash(core).await;
     *cost += began.elapsed();
-    let ((hash, _), time_max) = (hashed.ok()?, began.elapsed() * PEER_SLOWDOWN_MAX);
+    let (hash, time_max) = (hashed.ok()?, began.elapsed() * PEER_SLOWDOWN_MAX);
     let mut answers = Vec::new();
     for (id, urls) in others {
         for url in readable(&urls) {
@@ -168,7 +167,7 @@ async fn ask_all(core: &Arc<Core>, cost: &mut Duration) -> Option<Round> {
     }
     timeout(within, member.read_index()).await.ok()?.ok()?;
     let view = core.store.view();
-    let own = Own { hash, has_keys, revision: view.revision(), compacted: view.compact_revision() };
+    let own = Own { hash, revision: view.revision(), compacted: view.compact_revision() };
     round.extend(answers.iter().map(|(id, answer)| (*id, own.compare(answer))));
     Some(round)
 }

@@ -1,9 +1,8 @@
 //! Logs the findings of a hash comparison between members.
 
-use base::MemberId;
+use base::{HashKv, MemberId};
 use logging::Line;
 use node::requests::corrupt::{Finding, PeerHash};
-use store::HashKv;
 
 fn with_own_hash(line: Line, own: MemberId, hash: HashKv, peer: MemberId) -> Line {
     line.text("local-member-id", &own)

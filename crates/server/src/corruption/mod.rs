@@ -21,7 +21,7 @@ mod findings;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::{MemberId, Revision};
+use base::{HashKv, MemberId, Revision};
 use config::Config;
 use discovery::peers::readable;
 use net::Url;
@@ -30,7 +30,7 @@ use node::requests::corrupt::{self, CompactionCheck, Peer, PeerHash, Silence};
 use peer::client::HashError;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
-use store::HashKv;
+use store::{ReadError, View};
 
 use crate::core::Core;
 use crate::members::other_voters;
@@ -53,14 +53,26 @@ pub(crate) fn start(core: &Arc<Core>, config: &Config) {
     }
 }
 
-/// Hashes this member's history up to revision `at` (0 means all of it). Also returns the current
+/// Answers a request for the hash up to revision `at`, as etcd does. Also returns the current
 /// revision.
 pub(crate) async fn hash(core: &Arc<Core>, at: Revision) -> Result<(HashKv, Revision), Rejected> {
+    hash_with(core, move |view| view.hash_kv(at)).await
+}
+
+/// Hashes this member's present history, which a cached hash would not cover.
+async fn own_hash(core: &Arc<Core>) -> Result<HashKv, Rejected> {
+    Ok(hash_with(core, |view| view.hash_rows(Revision(0))).await?.0)
+}
+
+async fn hash_with(
+    core: &Arc<Core>,
+    hash: impl Fn(&View) -> Result<HashKv, ReadError> + Send + 'static,
+) -> Result<(HashKv, Revision), Rejected> {
     let reading = Arc::clone(core);
     let hashed = core.hashes.run(move || {
         let began = Instant::now();
         let hashed =
-            with_newest_view(&reading, |view| view.hash_kv(at).map(|hash| (hash, view.revision())));
+            with_newest_view(&reading, |view| hash(view).map(|hash| (hash, view.revision())));
         reading.metrics.hash_rev_seconds.observe(began.elapsed());
         hashed
     });
@@ -133,7 +145,7 @@ pub(crate) async fn check_before_serving(core: &Arc<Core>) -> Result<(), StartEr
         .duration("timeout", core.options.request_timeout)
         .emit();
     let began = Instant::now();
-    let (hash, _) = hash(core, Revision(0))
+    let hash = own_hash(core)
         .await
         .map_err(|error| StartError::DataDir(format!("{own} failed to fetch hash ({error})")))?;
     let peers = ask_peers(core, hash.hash_revision, began.elapsed()).await;
@@ -167,12 +179,12 @@ async fn check_periodically(core: Arc<Core>, interval: Duration) {
 
 async fn check_now(core: &Arc<Core>) -> Result<(), Rejected> {
     let began = Instant::now();
-    let (before, _) = hash(core, Revision(0)).await?;
+    let before = own_hash(core).await?;
     let peers = ask_peers(core, before.hash_revision, began.elapsed()).await;
     // After the read index, the leader's state is at least as new as the followers' responses.
     core.bounded_read_index().await?;
-    let (after, revision) = hash(core, Revision(0)).await?;
-    let (alarm, found) = corrupt::periodic(core.member.id(), before, &peers, after, revision);
+    let after = own_hash(core).await?;
+    let (alarm, found) = corrupt::periodic(core.member.id(), before, &peers, after);
     findings::log_all(core.member.id(), before, &found);
     if let Some(member) = alarm {
         raise(core, member);

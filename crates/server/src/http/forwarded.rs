@@ -214,6 +214,10 @@ async fn hash_kv(api: Arc<Api>, at: Revision) -> PlainResponse {
             return response::error(StatusCode::BAD_REQUEST, text);
         }
     };
+    if at > Revision(0) && !hash.is_unambiguous() {
+        // The checks of etcd and of Quorate before 1.2 would take another value for corruption.
+        return response::error(StatusCode::BAD_REQUEST, "no key exists at this revision");
+    }
     // Go's JSON encoder omits fields that are zero.
     let mut json = format!(r#"{{"header":{{"revision":{revision}}}"#);
     for (name, number) in [

@@ -92,7 +92,7 @@ fn config(dir: PathBuf, name: &str, members: &[InitialMember], network: Network)
         quota_bytes: None,
         request_bytes_max: 1 << 20,
         compaction_batch: 1_000,
-        hashes_compactions: false,
+        hashed_bytes_max: store::HASHED_BYTES_MAX,
         compaction_pause: None,
         retained: (5, 5),
         learners_max: 1,

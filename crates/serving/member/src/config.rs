@@ -82,8 +82,8 @@ pub struct MemberConfig {
     pub request_bytes_max: usize,
     /// The number of rows that a compaction examines in one batch.
     pub compaction_batch: usize,
-    /// See [`StoreOptions::hashes_compactions`].
-    pub hashes_compactions: bool,
+    /// See [`StoreOptions::hashed_bytes_max`].
+    pub hashed_bytes_max: u64,
     /// The pause between two compaction batches; with `None` the worker only yields.
     pub compaction_pause: Option<Duration>,
     /// How many old log segments and how many snapshots to keep; 0 means all.
@@ -123,7 +123,7 @@ impl MemberConfig {
             quota_bytes: self.quota_bytes,
             min_lease_ttl: lease::minimum_ttl(self.heartbeat, self.election_ticks),
             compaction_batch: self.compaction_batch,
-            hashes_compactions: self.hashes_compactions,
+            hashed_bytes_max: self.hashed_bytes_max,
             learners_max: self.learners_max,
             server_version: SERVER_VERSION,
             token_ttl: self.token_ttl,

@@ -44,6 +44,8 @@ pub struct Settings {
     pub retained: (usize, usize),
     /// The number of rows in one slice of a compaction.
     pub compaction_batch: usize,
+    /// The most bytes in use at which a compaction is hashed.
+    pub hashed_bytes_max: u64,
     /// The size of the page cache.
     pub cache_bytes: usize,
     /// Whether the remaining time of leases is checkpointed in the log.
@@ -69,6 +71,7 @@ impl Settings {
             catchup_entries: 5 + rng.below(50),
             retained: (1 + small(rng, 3), 1 + small(rng, 3)),
             compaction_batch: 3 + small(rng, 60),
+            hashed_bytes_max: *rng.pick(&[64 << 10, 256 << 10, store::HASHED_BYTES_MAX]),
             cache_bytes: *rng.pick(&[1 << 14, 1 << 17, 1 << 20]),
             checkpoints: rng.one_in(4),
             learners_max: 1,
@@ -97,6 +100,7 @@ impl Settings {
             member,
             quota_bytes: self.quota_bytes,
             compaction_batch: self.compaction_batch,
+            hashed_bytes_max: self.hashed_bytes_max,
             learners_max: self.learners_max,
             // Every member computes every response, so that they can be compared.
             omits_foreign_ranges: false,

@@ -5,13 +5,13 @@
 //!
 //! *Contract.* `etcdutl/etcdutl/hashkv_command.go` of etcd v3.7.
 
-use base::Revision;
+use base::{HashKv, Revision};
 use cli::command::{Args, Call, Command};
 use cli::failure::Outcome;
 use cli::flag::Flag;
 use cli::output::{Format, print, unsupported};
 use cli::table::table;
-use store::{HashKv, ReadError, history};
+use store::{ReadError, history};
 
 use crate::files::{check_exists, damage, open_to_read, path};
 use crate::{fail, result_format, spinner};
@@ -50,7 +50,7 @@ fn run(call: &Call) -> Outcome {
 }
 
 fn render(format: Format, found: &HashKv) -> Outcome<String> {
-    let HashKv { hash, compact_revision, hash_revision } = found;
+    let HashKv { hash, compact_revision, hash_revision, .. } = found;
     Ok(match format {
         Format::Simple => format!("{hash}, {hash_revision}, {compact_revision}\n"),
         Format::Json => format!(

@@ -134,7 +134,7 @@ impl Replay {
         let state = (self.revision, keys.compact_revision().max(Revision(0)));
         let is_due = |hash: &mut Listed<Hash>| (hash.parts.revision, hash.parts.compacted) == state;
         for Listed { parts: recorded, object } in self.hashes.extract_if(.., is_due) {
-            let hash = keys.hash_kv(Revision(0)).map_err(RestoreError::local)?.hash;
+            let hash = keys.hash_rows(Revision(0)).map_err(RestoreError::local)?.hash;
             if hash != recorded.hash {
                 let what =
                     format!("HashKV at revision {} is {hash}, not {}", state.0, recorded.hash);

@@ -64,7 +64,7 @@ pub(super) fn upload_base(
 
 /// Computes the hash of `keys`. Returns `None` if a compaction or a snapshot interrupts that.
 pub(super) fn hash_of(backup: &Backup, keys: &store::View) -> Result<Option<Hash>, Failure> {
-    let hash = match keys.hash_kv(Revision(0)) {
+    let hash = match keys.hash_rows(Revision(0)) {
         Err(ReadError::Compacted | ReadError::Installing) => return Ok(None),
         result => result?.hash,
     };

@@ -42,13 +42,10 @@ pub(super) fn check(
     if keys.revision() < recorded.revision || !is_comparable(keys.compact_revision()) {
         return Ok(Continuity::Unknown);
     }
-    // Revision 0 hashes the current keys. If the store was compacted at the current revision,
-    // asking for it by number would return the hash from before the compaction.
-    let at = if keys.revision() == recorded.revision { Revision(0) } else { recorded.revision };
-    match keys.hash_kv(at) {
+    match keys.hash_rows(recorded.revision) {
         Ok(own) if own.hash == recorded.hash => Ok(Continuity::Equal),
-        Ok(own) if is_comparable(own.compact_revision) => Ok(Continuity::Different),
-        Ok(_) | Err(ReadError::Compacted | ReadError::Installing) => Ok(Continuity::Unknown),
+        Ok(_) => Ok(Continuity::Different),
+        Err(ReadError::Compacted | ReadError::Installing) => Ok(Continuity::Unknown),
         Err(error) => Err(error.into()),
     }
 }

@@ -4,6 +4,8 @@
 //! and a corrupt leader raises the alarm for an intact follower. Disarming needs all remaining
 //! voters compared.
 
+use base::Comparison;
+
 use crate::action::Action;
 use crate::check::Severity::Critical;
 use crate::check::{NotChecked, Outcome, fail, pass_if_all};
@@ -59,9 +61,12 @@ pub(super) fn equal(cluster: &Summary) -> Outcome {
 fn require_hash(cluster: &Summary, member: &Observed) -> Result<(), NotChecked> {
     let own = member.contents()?;
     let others = cluster.select(&|it| !cluster.is_diverged(it));
-    match others.iter().flat_map(|it| it.contents()).all(|it| it.compacted == own.compacted) {
+    let mut hashes = others.iter().flat_map(|it| it.contents());
+    match hashes.all(|it| it.compare(own) != Comparison::Incomparable) {
         true => Ok(()),
-        false => Err("the hashes begin at different compactions; try after the next write".into()),
+        false => {
+            Err("the hashes are not comparable after a compaction; try after the next put".into())
+        }
     }
 }
 

@@ -6,8 +6,7 @@
 //!  peers' ────┘
 //! ```
 //!
-//! *Invariants.* Hashes are compared only if they cover the same revisions and follow the same
-//! compaction. Otherwise members with equal data would have different hashes.
+//! *Invariants.* Only [`HashKv::compare`] decides that two hashes differ.
 //!
 //! *Absent.* Asking the members, raising alarms.
 //!
@@ -15,8 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use base::{MemberId, Revision};
-use store::HashKv;
+use base::{Comparison, HashKv, MemberId, Revision};
 use thiserror::Error;
 
 /// The hash that another member reported.
@@ -28,6 +26,18 @@ pub struct PeerHash {
     pub compact_revision: Revision,
     /// The member's newest revision.
     pub revision: Revision,
+}
+
+impl PeerHash {
+    /// This answer to a request for revision `asked`, in the form that can be compared.
+    pub fn at(self, asked: Revision) -> HashKv {
+        HashKv::of_answer(asked, self.hash, self.compact_revision, self.revision)
+    }
+
+    /// Compares this answer with `own`, at whose revision it was requested.
+    fn compare(self, own: HashKv) -> Comparison {
+        own.compare(self.at(own.hash_revision))
+    }
 }
 
 /// The reasons why another member returned no hash.
@@ -91,13 +101,16 @@ pub fn initial(own: HashKv, peers: &[Peer]) -> (bool, Vec<Finding>) {
     let mut findings = Vec::new();
     for peer in peers {
         match &peer.answer {
-            Ok(theirs) if theirs.hash == own.hash => {}
-            Ok(theirs) if theirs.compact_revision == own.compact_revision => {
+            Ok(theirs) if theirs.compare(own) == Comparison::Different => {
                 is_corrupt = true;
                 findings.push(Finding::Different(peer.member, *theirs));
             }
-            Ok(theirs) => findings.push(Finding::DifferentCompaction(peer.member, *theirs)),
-            Err(Silence::Failed(_)) => {}
+            Ok(theirs)
+                if theirs.hash != own.hash && theirs.compact_revision != own.compact_revision =>
+            {
+                findings.push(Finding::DifferentCompaction(peer.member, *theirs));
+            }
+            Ok(_) | Err(Silence::Failed(_)) => {}
             Err(silence) => findings.push(Finding::Silent(peer.member, silence.clone())),
         }
     }
@@ -105,14 +118,13 @@ pub fn initial(own: HashKv, peers: &[Peer]) -> (bool, Vec<Finding>) {
 }
 
 /// The leader's periodic check. `before` is the leader's hash when it asked the members. `after`
-/// and `revision` were taken after a later linearizable read. Returns the first inconsistent
-/// member, which gets the alarm.
+/// is its hash after a later linearizable read. Returns the first inconsistent member, which gets
+/// the alarm.
 pub fn periodic(
     own: MemberId,
     before: HashKv,
     peers: &[Peer],
     after: HashKv,
-    revision: Revision,
 ) -> (Option<MemberId>, Vec<Finding>) {
     let mut alarm = None;
     let mut findings = Vec::new();
@@ -120,20 +132,18 @@ pub fn periodic(
         alarm.get_or_insert(member);
         findings.push(finding);
     };
-    let is_unchanged = after.hash_revision == before.hash_revision
-        && after.compact_revision == before.compact_revision;
-    if is_unchanged && after.hash != before.hash {
+    if before.compare(after) == Comparison::Different {
         accuse(own, Finding::OwnChanged(after));
     }
     for peer in peers {
         let Ok(theirs) = peer.answer else { continue };
-        if theirs.revision > revision {
+        if theirs.revision > after.hash_revision {
             accuse(peer.member, Finding::RevisionAhead(peer.member, theirs));
         }
         if theirs.compact_revision > after.compact_revision {
             accuse(peer.member, Finding::CompactionAhead(peer.member, theirs));
         }
-        if theirs.compact_revision == before.compact_revision && theirs.hash != before.hash {
+        if theirs.compare(before) == Comparison::Different {
             accuse(peer.member, Finding::Mismatch(peer.member, theirs));
         }
     }
@@ -176,11 +186,14 @@ impl CompactionCheck {
                 Err(_) => {
                     findings.push(Finding::Skipped(peer.member, "no response".to_owned()));
                 }
-                Ok(theirs) if theirs.compact_revision != leader.compact_revision => {
-                    let reason = format!(
-                        "the peer's CompactRevision {} doesn't match leader's CompactRevision {}",
-                        theirs.compact_revision, leader.compact_revision
-                    );
+                Ok(theirs) if theirs.compare(leader) == Comparison::Incomparable => {
+                    let reason = match theirs.compact_revision == leader.compact_revision {
+                        true => "no key exists at this revision".to_owned(),
+                        false => format!(
+                            "the peer's CompactRevision {} doesn't match leader's CompactRevision {}",
+                            theirs.compact_revision, leader.compact_revision
+                        ),
+                    };
                     findings.push(Finding::Skipped(peer.member, reason));
                 }
                 Ok(theirs) => {
@@ -226,7 +239,8 @@ mod tests {
     const OWN: MemberId = MemberId(1);
 
     fn hash(hash: u32, compact: i64, at: i64) -> HashKv {
-        HashKv { hash, compact_revision: Revision(compact), hash_revision: Revision(at) }
+        let (compact_revision, hash_revision) = (Revision(compact), Revision(at));
+        HashKv { hash, compact_revision, hash_revision, has_keys: true }
     }
 
     fn hashed(member: u64, hash: u32, compact: i64, revision: i64) -> Peer {
@@ -260,7 +274,7 @@ mod tests {
     #[test]
     fn a_follower_must_not_be_ahead_or_differ() {
         let (before, after) = (hash(7, 3, 10), hash(9, 4, 11));
-        let check = |peers: &[Peer]| periodic(OWN, before, peers, after, Revision(11));
+        let check = |peers: &[Peer]| periodic(OWN, before, peers, after);
         assert_eq!(check(&[hashed(2, 7, 3, 11), hashed(3, 0, 4, 11)]).0, None);
         assert_eq!(check(&[hashed(2, 7, 3, 12)]).0, Some(MemberId(2)));
         assert_eq!(check(&[hashed(2, 7, 5, 10)]).0, Some(MemberId(2)));
@@ -270,10 +284,19 @@ mod tests {
 
     #[test]
     fn the_leader_gets_the_alarm_if_its_own_hash_changes() {
-        let check = |after| periodic(OWN, hash(7, 3, 10), &[], after, Revision(10)).0;
+        let check = |after| periodic(OWN, hash(7, 3, 10), &[], after).0;
         assert_eq!(check(hash(8, 3, 10)), Some(OWN));
         assert_eq!(check(hash(8, 4, 10)), None);
         assert_eq!(check(hash(8, 3, 11)), None);
+    }
+
+    #[test]
+    fn no_check_draws_a_verdict_from_a_store_without_keys() {
+        let own = HashKv { has_keys: false, ..hash(7, 3, 10) };
+        let peers = [hashed(2, 8, 3, 10), hashed(3, 8, 3, 10)];
+        assert_eq!(initial(own, &peers), (false, Vec::new()));
+        assert_eq!(periodic(OWN, own, &peers, own).0, None);
+        assert_eq!(CompactionCheck::default().compare(OWN, own, &peers).alarms, []);
     }
 
     #[test]

@@ -12,8 +12,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{MemberId, Revision};
-use store::{Digests, HashKv};
+use base::{Comparison, HashKv, MemberId, Revision};
+use store::Digests;
 
 use super::corrupt::{PeerHash, Silence};
 
@@ -39,8 +39,6 @@ pub enum Data {
 pub struct Own {
     /// The hash at the start.
     pub hash: HashKv,
-    /// Whether any key existed at the start.
-    pub has_keys: bool,
     /// The revision at the end.
     pub revision: Revision,
     /// The compaction revision at the end.
@@ -48,35 +46,38 @@ pub struct Own {
 }
 
 /// The revision to ask the peers for. At a compaction's revision, a member may answer with its
-/// cached hash from before that compaction. Asking for 0, the newest revision, avoids the cache.
+/// cached hash from before that compaction, and it withholds an ambiguous hash. Asking for 0, the
+/// newest revision, avoids both.
 pub fn revision_to_ask(own: HashKv) -> Revision {
-    if own.hash_revision > own.compact_revision { own.hash_revision } else { Revision(0) }
+    let is_served = own.hash_revision > own.compact_revision && own.is_unambiguous();
+    if is_served { own.hash_revision } else { Revision(0) }
 }
 
 impl Own {
     /// Classifies a peer's answer. Returns `None` if the answer proves nothing.
     pub fn compare(&self, answer: &Result<PeerHash, Silence>) -> Option<Data> {
-        let has_moved = self.revision != self.hash.hash_revision;
-        if self.compacted != self.hash.compact_revision
-            || (has_moved && revision_to_ask(self.hash) == Revision(0))
-        {
+        let (has_moved, asked) =
+            (self.revision != self.hash.hash_revision, revision_to_ask(self.hash));
+        if self.compacted != self.hash.compact_revision || (has_moved && asked == Revision(0)) {
             return None;
         }
-        let compacted = self.compacted.get().max(0);
-        match answer {
-            Err(Silence::Failed(_) | Silence::ClusterIdMismatch) => None,
-            Err(Silence::FutureRevision) => Some(Data::Behind),
-            Err(Silence::Compacted) => Some(Data::OtherCompaction),
-            Ok(peer) if peer.compact_revision.get().max(0) != compacted => {
-                Some(Data::OtherCompaction)
-            }
-            // Without any key, etcd also hashes the rows that its compaction has yet to remove.
-            Ok(peer) if peer.hash != self.hash.hash && (self.has_keys || compacted == 0) => {
-                Some(Data::OtherHash(peer.hash))
-            }
-            Ok(peer) if peer.revision < self.hash.hash_revision => Some(Data::Behind),
-            Ok(peer) if peer.revision > self.revision => Some(Data::Ahead),
-            Ok(peer) => (peer.hash == self.hash.hash).then_some(Data::Equal),
+        let peer = match answer {
+            Err(Silence::Failed(_) | Silence::ClusterIdMismatch) => return None,
+            Err(Silence::FutureRevision) => return Some(Data::Behind),
+            Err(Silence::Compacted) => return Some(Data::OtherCompaction),
+            Ok(peer) => peer,
+        };
+        let theirs = peer.at(asked);
+        // The cached hash of a compaction at 0 does not tell the peer's present compaction.
+        let has_other_compaction = theirs.hash_revision > Revision(0)
+            && theirs.compact_revision.get().max(0) != self.compacted.get().max(0);
+        match self.hash.compare(theirs) {
+            _ if has_other_compaction => Some(Data::OtherCompaction),
+            Comparison::Different => Some(Data::OtherHash(peer.hash)),
+            _ if peer.revision < self.hash.hash_revision => Some(Data::Behind),
+            _ if peer.revision > self.revision => Some(Data::Ahead),
+            Comparison::Equal => Some(Data::Equal),
+            Comparison::Incomparable => None,
         }
     }
 }
@@ -139,8 +140,9 @@ mod tests {
 
     #[test]
     fn writes_and_compactions_during_a_round_are_no_difference() {
-        let hash = HashKv { hash: 7, compact_revision: Revision(3), hash_revision: Revision(10) };
-        let own = Own { hash, has_keys: true, revision: Revision(12), compacted: Revision(3) };
+        let (compact_revision, hash_revision) = (Revision(3), Revision(10));
+        let hash = HashKv { hash: 7, compact_revision, hash_revision, has_keys: true };
+        let own = Own { hash, revision: Revision(12), compacted: Revision(3) };
         let peer = |hash, compacted, at| {
             Ok(PeerHash { hash, compact_revision: Revision(compacted), revision: Revision(at) })
         };
@@ -149,9 +151,16 @@ mod tests {
         assert_eq!(own.compare(&peer(8, 3, 10)), Some(Data::OtherHash(8)));
         assert_eq!(own.compare(&peer(8, 4, 10)), Some(Data::OtherCompaction));
         assert_eq!(Own { compacted: Revision(4), ..own }.compare(&peer(8, 4, 10)), None);
-        assert_eq!(Own { has_keys: false, ..own }.compare(&peer(8, 3, 10)), None);
+        let empty =
+            Own { hash: HashKv { has_keys: false, ..hash }, revision: hash_revision, ..own };
+        assert_eq!(empty.compare(&peer(8, 3, 10)), None);
+        assert_eq!(empty.compare(&peer(7, 3, 10)), Some(Data::Equal));
         let hash = HashKv { hash_revision: Revision(3), ..hash };
         assert_eq!(Own { hash, ..own }.compare(&peer(8, 3, 11)), None);
+        // The peer still has the cached hash of a compaction at 0.
+        let idle = Own { hash, revision: Revision(3), ..own };
+        assert_eq!(idle.compare(&peer(1_084_519_789, -1, 3)), None);
+        assert_eq!(idle.compare(&peer(8, -1, 3)), Some(Data::OtherCompaction));
     }
 
     #[test]

@@ -61,6 +61,8 @@ pub(crate) struct Compaction {
     dropped: RowQueue,
     /// If etcd's hash of the compaction is wanted: its state, and the rows that remain.
     hashing: Option<(Hasher, RowQueue)>,
+    /// Whether a key that exists at `at` has been listed.
+    has_keys: bool,
     phase: Phase,
 }
 
@@ -82,6 +84,7 @@ impl Compaction {
             last: Swept::Nothing,
             dropped: RowQueue::default(),
             hashing: is_hashed.then(|| (Hasher::new(previous, at), RowQueue::default())),
+            has_keys: false,
             phase: Phase::List { key: Box::default(), from: RevKey::default() },
         }
     }
@@ -121,7 +124,7 @@ impl Compaction {
                     (*from, rows) = (row.at.next(), rows + 1);
                 }
                 if rows < batch {
-                    core.hashes.store(hasher.finish());
+                    core.hashes.store(hasher.finish(self.has_keys));
                     self.phase = Phase::Remove;
                 }
                 self.last = Swept::Rows { removed: 0 };
@@ -164,6 +167,7 @@ impl Compaction {
                     self.dropped.push(at, tombstone);
                 } else if let Some((_, retained)) = &mut self.hashing {
                     retained.push(at, tombstone);
+                    self.has_keys |= !tombstone;
                 }
                 true
             });

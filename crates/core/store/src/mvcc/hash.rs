@@ -1,14 +1,16 @@
 //! The hashes that are compared between members to detect corruption.
 //!
-//! *Invariants.* Given the same log, [`View::hash_kv`] is the same on every Quorate and etcd member
-//! at every revision, no matter how far each has got in removing compacted rows.
+//! *Invariants.* Given the same log, [`View::hash_rows`] is the same on every member at every
+//! revision, no matter how far each has got in removing compacted rows.
+//!
+//! *Absent.* Whether two hashes are comparable, which [`HashKv::compare`] decides.
 //!
 //! *Contract.* `server/storage/mvcc/hash.go` of etcd v3.7, including its cache of compaction
 //! hashes, and `Hash` in `server/storage/backend/backend.go`.
 
 use std::collections::BTreeSet;
 
-use base::Revision;
+use base::{HashKv, Revision};
 use crc32c::crc32c_append;
 
 use super::index;
@@ -24,18 +26,7 @@ use crate::sync::Mutex;
 /// The number of compaction hashes that are cached.
 const CACHED_MAX: usize = 10;
 
-/// The hash of the key space up to a revision.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct HashKv {
-    /// The CRC-32C of the hashed rows.
-    pub hash: u32,
-    /// The compaction revision at the time of hashing, or the previous one for a compaction's hash.
-    pub compact_revision: Revision,
-    /// The last revision that the hash covers.
-    pub hash_revision: Revision,
-}
-
-/// The hashes of the newest compactions; see [`crate::StoreOptions::hashes_compactions`].
+/// The hashes of the newest compactions; see [`crate::StoreOptions::hashed_bytes_max`].
 #[derive(Debug, Default)]
 pub struct HashCache {
     hashes: Mutex<Vec<HashKv>>,
@@ -57,6 +48,10 @@ impl HashCache {
         hashes.sort_by_key(|hash| hash.hash_revision);
         let old = hashes.len().saturating_sub(CACHED_MAX);
         hashes.drain(..old);
+    }
+
+    pub(crate) fn clear(&self) {
+        self.hashes.lock().clear();
     }
 }
 
@@ -109,27 +104,33 @@ impl Hasher {
         self.crc = crc32c_append(self.crc, &row.bytes);
     }
 
-    pub(crate) fn finish(&self) -> HashKv {
-        HashKv { hash: self.crc, compact_revision: self.compacted, hash_revision: self.upto }
+    pub(crate) fn finish(&self, has_keys: bool) -> HashKv {
+        let (compact_revision, hash_revision) = (self.compacted, self.upto);
+        HashKv { hash: self.crc, compact_revision, hash_revision, has_keys }
     }
 }
 
 impl View {
+    /// Answers `HashKV`: with the cached hash of a compaction at `at`, or else with
+    /// [`Self::hash_rows`]. As in etcd, a compaction at 0 hides the newest revision while its hash
+    /// is cached, so a member must not use this function to learn its own state.
+    pub fn hash_kv(&self, at: Revision) -> Result<HashKv, ReadError> {
+        self.core.hashes.get(at).map_or_else(|| self.hash_rows(at), Ok)
+    }
+
     /// Hashes all changes up to revision `at`. 0 means the newest; a negative value hashes no rows.
     ///
     /// # Errors
     /// Also returns [`ReadError::Compacted`] if a compaction started meanwhile; retry on a new
     /// view.
-    pub fn hash_kv(&self, at: Revision) -> Result<HashKv, ReadError> {
-        if let Some(cached) = self.core.hashes.get(at) {
-            return Ok(cached);
-        }
+    pub fn hash_rows(&self, at: Revision) -> Result<HashKv, ReadError> {
         let compacted = self.compact_revision();
         if at > Revision(0) {
             self.read_at(at.0)?;
         }
         let upto = if at == Revision(0) { self.revision() } else { at };
         let (mut retained, mut empty) = self.live_rows(upto)?;
+        let has_keys = !empty;
         if empty && self.swept() < compacted {
             // With no live keys, etcd hashes every row that its compaction has not removed yet.
             // Hash the rows that will remain instead, so that members agree during the compaction.
@@ -148,7 +149,7 @@ impl View {
             };
             hasher.row(&row, keep);
         }
-        Ok(hasher.finish())
+        Ok(hasher.finish(has_keys))
     }
 
     /// Returns two values. The first lists the rows that are a key's current value at revision `at`

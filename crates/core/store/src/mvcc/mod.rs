@@ -50,7 +50,7 @@ pub(crate) mod write;
 pub use compact::Swept;
 pub use deferred::DeferredRows;
 pub use digest::Digest;
-pub use hash::{HashCache, HashKv};
+pub use hash::HashCache;
 pub use index::IndexSize;
 pub use inventory::{KeyScan, KeySpace, LiveKey};
 pub use range::RangeSummary;

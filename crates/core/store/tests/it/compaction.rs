@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use base::{Comparison, Revision};
 use proto::etcdserverpb::{self as pb, InternalRaftRequest as Request};
 use storage::disk::SimDisk;
 use store::{StoreOptions, schema};
@@ -23,11 +24,54 @@ fn rows(member: &Member) -> Vec<bytes::Bytes> {
     member.committed().scan(schema::KEY, b"").map(|row| row.expect("readable").0).collect()
 }
 
+fn hashed_up_to(hashed_bytes_max: u64) -> StoreOptions {
+    StoreOptions { hashed_bytes_max, ..<_>::default() }
+}
+
 #[test]
-fn a_compaction_reads_only_what_it_removes() {
+fn hashes_are_cached_until_a_compaction_finds_the_database_too_large() {
+    let mut member = Member::new(hashed_up_to(1 << 20));
+    let compaction = Some(pb::CompactionRequest { revision: 0, physical: false });
+    member.apply(Request { compaction, ..<_>::default() });
+    member.sweep();
+    let mut cached_after = |keys| {
+        (0..keys).for_each(|key| put(&mut member, key));
+        member.flush();
+        compact(&mut member);
+        member.sweep();
+        let view = member.view();
+        assert_eq!(view.hash_rows(Revision(0)).unwrap().hash_revision, view.revision());
+        let hashes = member.shared().compaction_hashes();
+        Vec::from_iter(hashes.iter().map(|hash| hash.hash_revision.0))
+    };
+    assert_eq!(cached_after(10), [0, 11]);
+    assert_eq!(cached_after(2_000), [0; 0]);
+}
+
+#[test]
+fn the_two_hashes_of_an_emptied_store_prove_no_difference() {
+    let mut member = Member::new(<_>::default());
+    let before_and_after = |member: &mut Member| {
+        let before = member.view().hash_kv(member.revision()).unwrap();
+        compact(member);
+        member.sweep();
+        (before, member.view().hash_kv(member.revision()).unwrap())
+    };
+    put(&mut member, 1);
+    let (before, cached) = before_and_after(&mut member);
+    assert!(before == cached && cached.is_unambiguous());
+    let delete_range = Some(pb::DeleteRangeRequest { key: "00001".into(), ..<_>::default() });
+    member.apply(Request { delete_range, ..<_>::default() });
+    let (before, cached) = before_and_after(&mut member);
+    assert_eq!(before.compact_revision, cached.compact_revision);
+    assert_eq!(before.compare(cached), Comparison::Incomparable);
+}
+
+#[test]
+fn the_compaction_of_a_large_database_reads_only_what_it_removes() {
     const KEYS: usize = 20_000;
     let disk = Arc::new(SimDisk::new(1));
-    let mut member = Member::on(disk.clone(), <_>::default());
+    let mut member = Member::on(disk.clone(), hashed_up_to(1 << 20));
     (0..KEYS).chain((0..KEYS).step_by(KEYS / 10)).for_each(|key| put(&mut member, key));
     member.flush();
     // A restart empties the page cache.
@@ -74,7 +118,7 @@ fn slices_are_bounded_and_a_crash_after_any_of_them_changes_nothing() {
         assert_eq!(rows(&member).len(), member.shared().index_size().revisions);
         (rows(&member), is_interrupted)
     };
-    let (expected, is_interrupted) = run(60);
+    let (expected, is_interrupted) = run(120);
     assert!(!is_interrupted);
-    (0..60).for_each(|slices| assert_eq!(run(slices).0, expected, "after {slices} slices"));
+    (0..120).for_each(|slices| assert_eq!(run(slices).0, expected, "after {slices} slices"));
 }

@@ -214,8 +214,7 @@ fn step_without_restart(
         }
         9 => {
             let at = revision(u, model)?;
-            let is_hashed =
-                (member.options.hashes_compactions || at == 0) && !member.store().is_compacting();
+            let is_hashed = member.options.hashed_bytes_max > 0 && !member.store().is_compacting();
             let outcome = model.compact(at, is_hashed);
             let compaction = Some(CompactionRequest { revision: at, physical: false });
             let applied = member.apply(InternalRaftRequest { compaction, ..request() });
@@ -331,7 +330,7 @@ fn every_answer_is_the_models() {
     arbtest(|u| {
         let options = StoreOptions {
             compaction_batch: 3,
-            hashes_compactions: u.arbitrary()?,
+            hashed_bytes_max: *u.choose(&[0, u64::MAX])?,
             member: MemberId(u.int_in_range(0..=1)?),
             omits_foreign_ranges: u.arbitrary()?,
             ..StoreOptions::default()
@@ -361,7 +360,7 @@ fn a_crash_anywhere_loses_nothing_of_the_log() {
     arbtest(|u| {
         let options = StoreOptions {
             compaction_batch: 2,
-            hashes_compactions: u.arbitrary()?,
+            hashed_bytes_max: *u.choose(&[0, u64::MAX])?,
             ..StoreOptions::default()
         };
         let (mut member, mut model) = (Member::new(options), Model::new());

@@ -404,7 +404,6 @@ impl goldenscript::Runner for Script {
                 self.member = Member::new(StoreOptions {
                     quota_bytes: Some(quota).filter(|quota| *quota > 0),
                     compaction_batch: args.number("batch")?.max(1) as usize,
-                    hashes_compactions: true,
                     ..StoreOptions::default()
                 });
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use base::{Clock, LogIndex, MemberId, Moment, RequestId, RequestIds, Revision, Rng};
+use base::{Clock, HashKv, LogIndex, MemberId, Moment, RequestId, RequestIds, Revision, Rng};
 use node::{
     ApplyEffect, CommitEffect, Completion, Input, LogEffect, Node, NodeConfig, Started, Status,
     Ticket,
@@ -19,7 +19,7 @@ use storage::bolt;
 use storage::datadir::DataDir;
 use storage::disk::{Disk, SimDisk};
 use storage::wal;
-use store::{ApplyError, HashKv, Response, Shared, StoreOptions};
+use store::{ApplyError, Response, Shared, StoreOptions};
 use worker::bootstrap::{self, FileOptions, InitialMember, Role, StartError};
 use worker::pump::{Outputs, Pump};
 use worker::{
@@ -564,7 +564,7 @@ impl Member {
         let mut hashes = Vec::new();
         for _ in 0..SETTLE_STEPS_MAX {
             if self.has_replayed() {
-                let hash = self.shared().view().hash_kv(Revision(0));
+                let hash = self.shared().view().hash_rows(Revision(0));
                 hashes.push(hash.map_err(|error| format!("hash: {error}"))?);
                 if !self.apply.is_sweeping() {
                     return Ok(hashes);

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use base::{MemberId, Moment, RequestId, Revision};
+use base::{HashKv, MemberId, Moment, RequestId, Revision};
 use proto::etcdserverpb::{AlarmMember, RangeRequest};
 use proto::raftpb::Entry;
 use storage::bolt::{self, Database};
 use storage::disk::SimDisk;
-use store::{ApplyError, HashKv, Response, Shared, Store, StoreOptions};
+use store::{ApplyError, Response, Shared, Store, StoreOptions};
 
 pub(crate) type Answers = BTreeMap<RequestId, Result<Response, ApplyError>>;
 
@@ -47,7 +47,7 @@ impl Summary {
 pub(crate) fn summary(shared: &Shared) -> Result<Summary, String> {
     let view = shared.view();
     // Hash at revision 0: an explicit revision could return a hash cached by a compaction.
-    let hash = view.hash_kv(Revision(0)).map_err(|error| format!("hash: {error}"))?;
+    let hash = view.hash_rows(Revision(0)).map_err(|error| format!("hash: {error}"))?;
     let everything = RangeRequest {
         key: bytes::Bytes::from_static(b"\0"),
         range_end: bytes::Bytes::from_static(b"\0"),

@@ -61,7 +61,7 @@ fn config() -> MemberConfig {
         quota_bytes: None,
         request_bytes_max: 4096,
         compaction_batch: 10,
-        hashes_compactions: false,
+        hashed_bytes_max: store::HASHED_BYTES_MAX,
         compaction_pause: None,
         retained: (5, 5),
         learners_max: 1,

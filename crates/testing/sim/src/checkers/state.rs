@@ -2,7 +2,9 @@
 //!
 //! *Invariants checked.* At every index that two members have applied, they have the same revision,
 //! compaction, leases and attached keys, alarms, members and versions. Periodically they have the
-//! same hash of all rows. At the end they also have the same rows in every bucket, except for rows
+//! same hash of all rows, and no two answers of `HashKV` differ by the rule of the corruption
+//! checks, also at the compacted revision and for the cached hashes of compactions.
+//! At the end they also have the same rows in every bucket, except for rows
 //! that depend on batching (the applied index and the compaction progress), and the same running
 //! digest.
 //!
@@ -10,10 +12,10 @@
 
 use std::collections::BTreeMap;
 
-use base::{LeaseId, LogIndex, MemberId, Moment, Revision};
+use base::{Comparison, HashKv, LeaseId, LogIndex, MemberId, Moment, Revision};
 use prost::Message as _;
 use proto::etcdserverpb::RangeRequest;
-use store::{HashKv, Shared};
+use store::Shared;
 
 use super::Violation;
 use super::model::Truth;
@@ -45,7 +47,7 @@ impl Fingerprint {
         leases.sort_unstable();
         let ttl = |id| lessor.time_to_live(id, Moment::default()).map(|ttl| ttl.granted);
         let keys = |id: &LeaseId| (id.get(), ttl(*id), lessor.keys(*id).unwrap_or_default());
-        let hash = with_hash.then(|| view.hash_kv(Revision(0)).ok()).flatten();
+        let hash = with_hash.then(|| view.hash_rows(Revision(0)).ok()).flatten();
         let members = shared.members();
         let members = members.iter().map(|one| (one.id, one.is_learner, one.name.clone()));
         let members: Vec<_> = members.collect();
@@ -62,9 +64,14 @@ impl Fingerprint {
     }
 }
 
-/// The first state that any member reached at each log index.
+/// What the members have shown so far.
 #[derive(Debug, Default)]
-pub struct Fingerprints(BTreeMap<LogIndex, (MemberId, Fingerprint)>);
+pub struct Fingerprints {
+    /// The first state that any member reached at each log index.
+    states: BTreeMap<LogIndex, (MemberId, Fingerprint)>,
+    /// The first hash for each compaction revision and hashed revision.
+    hashes: BTreeMap<(Revision, Revision), (MemberId, HashKv)>,
+}
 
 impl Fingerprints {
     /// Compares the state of a member that has applied exactly the entries up to `at`.
@@ -75,12 +82,29 @@ impl Fingerprints {
         shared: &Shared,
     ) -> Result<(), Violation> {
         let found = Fingerprint::of(shared, at.get().is_multiple_of(HASH_EVERY));
-        let (first, known) = self.0.entry(at).or_insert_with(|| (id, found.clone()));
+        if let Some(newest) = found.hash {
+            let view = shared.view();
+            let at_compaction = view.hash_kv(view.compact_revision()).ok();
+            for hash in shared.compaction_hashes().into_iter().chain(at_compaction).chain([newest])
+            {
+                self.compare_hash(id, hash)?;
+            }
+        }
+        let (first, known) = self.states.entry(at).or_insert_with(|| (id, found.clone()));
         if *known == found {
             return Ok(());
         }
         let what = format!("at entry {at} member {first} has {known:?}, member {id} {found:?}");
         Err(Violation::new(NAME, what))
+    }
+
+    fn compare_hash(&mut self, id: MemberId, found: HashKv) -> Result<(), Violation> {
+        let span = (found.compact_revision, found.hash_revision);
+        let (first, known) = self.hashes.entry(span).or_insert((id, found));
+        if known.compare(found) != Comparison::Different {
+            return Ok(());
+        }
+        Err(Violation::new(NAME, format!("member {first} has {known:?}, member {id} {found:?}")))
     }
 }
 

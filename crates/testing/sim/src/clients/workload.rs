@@ -13,10 +13,6 @@ use proto::etcdserverpb::{
 
 use crate::history::Call;
 
-/// A key that is written first and never deleted. If a compaction left no rows, the hash would
-/// depend on the progress of the removal, as it does in etcd.
-const ANCHOR: &[u8] = b"anchor";
-
 /// The maximum number of operations in a transaction (`--max-txn-ops`).
 pub(super) const TXN_OPS_MAX: usize = 128;
 
@@ -45,10 +41,6 @@ impl Workload {
 
     /// Generates the next call. `revision` is the cluster's approximate revision.
     pub(crate) fn next(&mut self, rng: &mut Rng, revision: i64) -> Call {
-        if revision <= 1 {
-            let key = Bytes::from_static(ANCHOR);
-            return Call::Put(PutRequest { key, ..PutRequest::default() });
-        }
         match rng.below(100) {
             0..38 => Call::Put(self.put(rng)),
             38..46 => Call::DeleteRange(self.delete(rng)),
@@ -225,6 +217,6 @@ impl Workload {
             _ => 1 + rng.below(80),
         };
         let revision = revision - i64::try_from(back).unwrap_or(0);
-        CompactionRequest { revision: revision.max(1), physical: rng.one_in(3) }
+        CompactionRequest { revision: revision.max(0), physical: rng.one_in(3) }
     }
 }

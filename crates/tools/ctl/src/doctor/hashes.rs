@@ -3,6 +3,7 @@
 //! *Invariants.* A member that lacks a revision after applying a later log entry is not slow: its
 //! data differs. It is then read at its latest revision.
 
+use base::{Comparison, HashKv, Revision};
 use cli::failure::{self, Outcome};
 use diagnosis::text::safe;
 use diagnosis::{Contents, NotChecked, Observed};
@@ -15,7 +16,7 @@ use super::TOO_SLOW;
 use crate::client::Client;
 use crate::global::Settings;
 
-/// The number of rounds. Only hashes that begin at different compactions cause another.
+/// The number of rounds. Only hashes that are not comparable cause another.
 const ROUNDS_MAX: usize = 3;
 
 /// A member's latest revision, and its contents unless the requested revision has been compacted.
@@ -44,9 +45,13 @@ pub(super) async fn read(
         )
         .await;
         let answered = || answers.iter().flatten();
-        let mut starts = Vec::from_iter(answered().map(|(_, it)| it.map(|it| it.compacted)));
-        starts.dedup();
-        if matches!(starts[..], [] | [Some(_)]) {
+        let is_settled = |(_, one): &Answer| {
+            let Some(one) = one else { return false };
+            let others = answered().filter_map(|(_, it)| *it);
+            let mut others = others.filter(|it| it.revision == one.revision);
+            others.all(|it| it.compare(*one) != Comparison::Incomparable)
+        };
+        if answered().all(is_settled) {
             break;
         }
         revision = answered().map(|(latest, _)| *latest).fold(revision, i64::max);
@@ -123,10 +128,15 @@ async fn hash(
     let at = async |revision| {
         client.send(&rpc::maintenance::HASH_KV, &pb::HashKvRequest { revision }).await
     };
+    let covers_revision = |it: &pb::HashKvResponse| {
+        let (compacted, latest) = (it.compact_revision, it.header.unwrap_or_default().revision);
+        let hash = HashKv::of_answer(Revision(0), it.hash, Revision(compacted), Revision(latest));
+        hash.hash_revision == Revision(revision)
+    };
     // At the revision of a compaction, some members answer with a cached hash from before it.
     if is_retry && revision == latest {
         let newest = at(0).await?;
-        if newest.header.is_some_and(|it| it.revision == revision) {
+        if covers_revision(&newest) {
             return Ok(Some(newest));
         }
     }
@@ -134,9 +144,7 @@ async fn hash(
         Ok(response) => Ok(Some(response)),
         Err(error) if error.message() != COMPACTED => Err(error.into()),
         // Older releases of etcd hash the revision of the last compaction only as "the latest".
-        Err(_) if revision == latest => {
-            Ok(Some(at(0).await?).filter(|it| it.header.is_some_and(|it| it.revision == revision)))
-        }
+        Err(_) if revision == latest => Ok(Some(at(0).await?).filter(covers_revision)),
         Err(_) => Ok(None),
     }
 }

@@ -1,9 +1,7 @@
 //! Checks that the voters have the same data. With the initial corruption check, neither etcd nor
 //! Quorate starts again on a member whose data differs from that of the others.
 
-use std::collections::BTreeMap;
-
-use base::MemberId;
+use base::{Comparison, HashKv, MemberId, Revision};
 use proto::etcdserverpb as pb;
 
 use super::{Failure, LOG_IN_AS_ROOT, Reached, Session, member_id};
@@ -60,28 +58,55 @@ async fn compare(
         return Ok(Some(format!("their revisions differ after log entry {index}")));
     }
     let revision = first.iter().map(|(_, revision)| *revision).min().unwrap_or(0);
-    // Hashes are comparable only if they begin at the same compaction.
-    let mut hashes = BTreeMap::new();
+    let mut hashes: Vec<HashKv> = Vec::new();
     for voter in voters {
-        let at = async |revision| {
-            let request = pb::HashKvRequest { revision };
-            session.within(voter.client.unary(&rpc::maintenance::HASH_KV, &request)).await
-        };
-        // At the revision of a compaction, some members answer with a cached hash from before it.
-        let newest = if is_retry { Some(at(0).await?) } else { None };
-        let hashed = match newest {
-            Some(newest) if newest.header.is_some_and(|it| it.revision == revision) => newest,
-            _ => at(revision).await?,
-        };
-        if *hashes.entry(hashed.compact_revision).or_insert(hashed.hash) != hashed.hash {
+        let mut hash = hash(session, voter, Revision(revision), is_retry).await?;
+        // The keys are counted only if the verdict may depend on them.
+        if !hash.is_unambiguous() && hashes.iter().any(|other| other.hash != hash.hash) {
+            hash.has_keys = has_keys(session, voter, revision).await?;
+        }
+        if hashes.iter().any(|other| other.compare(hash) == Comparison::Different) {
             let id = MemberId(member_id(&voter.status));
             return Ok(Some(format!("member {id} and another differ at revision {revision}")));
         }
+        hashes.push(hash);
     }
-    match hashes.len() {
-        1 => Ok(None),
-        _ => Err(Failure::Unreachable("their hashes begin at different compactions".to_owned())),
+    match hashes.windows(2).all(|pair| pair[0].compare(pair[1]) == Comparison::Equal) {
+        true => Ok(None),
+        false => Err(Failure::Unreachable("a compaction made their hashes incomparable".into())),
     }
+}
+
+async fn hash(
+    session: &Session<'_>,
+    voter: &Reached,
+    revision: Revision,
+    is_retry: bool,
+) -> Result<HashKv, Failure> {
+    let at = async |asked: Revision| -> Result<HashKv, Failure> {
+        let request = pb::HashKvRequest { revision: asked.get() };
+        let it = session.within(voter.client.unary(&rpc::maintenance::HASH_KV, &request)).await?;
+        let latest = Revision(it.header.unwrap_or_default().revision);
+        Ok(HashKv::of_answer(asked, it.hash, Revision(it.compact_revision), latest))
+    };
+    // At the revision of a compaction, some members answer with a cached hash from before it.
+    let newest = if is_retry { Some(at(Revision(0)).await?) } else { None };
+    match newest.filter(|newest| newest.hash_revision == revision) {
+        Some(newest) => Ok(newest),
+        None => at(revision).await,
+    }
+}
+
+async fn has_keys(session: &Session<'_>, voter: &Reached, revision: i64) -> Result<bool, Failure> {
+    let count = pb::RangeRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        revision,
+        count_only: true,
+        serializable: true,
+        ..pb::RangeRequest::default()
+    };
+    Ok(session.within(voter.client.unary(&rpc::kv::RANGE, &count)).await?.count > 0)
 }
 
 async fn positions(session: &Session<'_>, voters: &[&Reached]) -> Result<Vec<Position>, Failure> {
