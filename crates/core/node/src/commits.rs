@@ -327,6 +327,7 @@ impl Commits {
         }
         is_asked
             || self.pending.changes >= self.pace.changes_max
+            || self.pending.is_awaited
             || self.pending.bytes >= COMMIT_BYTES_MAX
             || self.next_commit().is_some_and(|due| now >= due)
             || (self.pending.changes > 0 && self.snapshot_due(applied))

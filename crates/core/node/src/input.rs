@@ -220,6 +220,8 @@ pub struct Pending {
     pub changes: usize,
     /// The memory used by uncommitted changes, including frozen changes.
     pub bytes: usize,
+    /// Whether a compaction waits for the commit of these changes, so that it must begin now.
+    pub is_awaited: bool,
 }
 
 /// Receipts from the apply worker.

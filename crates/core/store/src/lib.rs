@@ -47,7 +47,7 @@ pub use load::history;
 pub use membership::{Downgrade, Member};
 pub use mvcc::{
     Allowance, Change, Cursor, DeferredRows, Digest, Digests, IndexSize, KeyScan, KeySpace,
-    LiveKey, RangeSummary, RevKey, RowSource, Selection, Swept, TxnError, TxnPart, View,
+    LiveKey, RangeSummary, RevKey, RowSource, Selection, SliceWork, Swept, TxnError, TxnPart, View,
     is_read_only, read_txn, read_txn_message, select_txn,
 };
 pub use operation::{Counts, Operation};

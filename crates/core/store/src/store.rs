@@ -30,7 +30,7 @@ use crate::error::{Fatal, OpenError};
 use crate::lease::Lessor;
 use crate::load::Loaded;
 use crate::membership::Membership;
-use crate::mvcc::compact::{Compaction, Swept};
+use crate::mvcc::compact::{Compaction, SLICE_ROWS_MAX, SliceWork, Swept};
 use crate::mvcc::running::{CompactionEnd, Marks, Update};
 use crate::mvcc::{Change, Core, View};
 use crate::operation::Counts;
@@ -54,7 +54,7 @@ pub struct StoreOptions {
     pub quota_bytes: Option<u64>,
     /// The minimum lease TTL in seconds; see [`Shared::prepare_request`].
     pub min_lease_ttl: i64,
-    /// The number of rows that one slice of a compaction removes.
+    /// The number of rows between two pauses of a compaction. No slice has more.
     pub compaction_batch: usize,
     /// The most bytes in use at which a compaction reads all rows, to compute and cache etcd's hash
     /// of them. After a larger compaction, [`View::hash_kv`] answers as etcd does after a restart.
@@ -183,7 +183,7 @@ pub struct Store {
     pub(crate) counts: Counts,
     pub(crate) marks: Marks,
     /// The result of the last compaction slice.
-    last_slice: Swept,
+    last_slice: (Swept, SliceWork),
     frozen: LogIndex,
     /// The buckets that the next commit creates.
     pub(crate) missing_buckets: Vec<&'static [u8]>,
@@ -248,7 +248,7 @@ impl Store {
             proposed_learners: ProposedLearners::default(),
             counts: Counts::default(),
             marks: Marks::default(),
-            last_slice: Swept::Nothing,
+            last_slice: <_>::default(),
         };
         store.begin();
         if is_on(Mutant::ApplyTwice) {
@@ -484,8 +484,8 @@ impl Store {
         self.swept
     }
 
-    /// The number of rows that a slice of a compaction removes.
-    pub fn slice_rows(&self) -> usize {
+    /// The number of rows between two pauses of a compaction.
+    pub fn compaction_batch(&self) -> usize {
         self.options.compaction_batch.max(1)
     }
 
@@ -494,19 +494,19 @@ impl Store {
         self.removing.as_ref().map_or(0, Compaction::rows_left)
     }
 
-    /// The result of the last compaction slice.
-    pub fn last_slice(&self) -> Swept {
+    /// The result and the work of the last compaction slice.
+    pub fn last_slice(&self) -> (Swept, SliceWork) {
         self.last_slice
     }
 
     /// Runs one bounded slice of the pending compaction, and returns whether work remains. The
     /// removals reach the disk with the next commit.
     pub fn compact_slice(&mut self) -> Result<bool, Fatal> {
-        let batch = self.slice_rows();
+        let batch = self.compaction_batch().min(SLICE_ROWS_MAX);
         let Some(compaction) = &mut self.removing else { return Ok(false) };
         let (core, tables) = (&self.core, &self.tables);
         let is_done = compaction.slice(core, tables, batch)?;
-        self.last_slice = compaction.last;
+        self.last_slice = (compaction.last, compaction.work);
         if !is_done {
             return Ok(true);
         }

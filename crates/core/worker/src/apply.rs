@@ -33,7 +33,7 @@ use crate::exchange::{Exchange, FrozenState};
 use crate::install::{DataFiles, put_in_place};
 use crate::job::ApplyJob;
 use crate::old_members;
-use crate::sweep::{Sweep, SweepBounds};
+use crate::sweep::{Flags, Sweep, SweepBounds};
 
 /// Receives the results of applying, on the apply worker's thread. Must not block.
 pub trait Listener {
@@ -256,12 +256,13 @@ impl ApplyWorker {
 
     /// Removes a slice of compacted rows if one is due, and more while the writes are ahead.
     pub fn sweep(&mut self, listener: &mut dyn Listener) -> Result<(), Fatal> {
+        if self.is_halted() || (self.sweep.is_none() && !self.is_sweeping()) {
+            return Ok(());
+        }
         self.sweep_slice(listener)?;
         while !self.is_halted()
-            && let Some(sweep) =
-                self.sweep.as_mut().filter(|sweep| sweep.is_behind(self.sweep_bounds))
+            && self.sweep.as_ref().is_some_and(|sweep| sweep.is_behind(self.sweep_bounds))
         {
-            sweep.next = Moment::default();
             listener.flush();
             self.sweep_slice(listener)?;
         }
@@ -269,19 +270,16 @@ impl ApplyWorker {
     }
 
     fn sweep_slice(&mut self, listener: &mut dyn Listener) -> Result<(), Fatal> {
-        if self.is_halted() || (self.sweep.is_none() && !self.is_sweeping()) {
+        let (now, bounds) = (self.clock.now(), self.sweep_bounds);
+        let sweep = self.sweep.get_or_insert_with(|| {
+            let flags = Flags { batch: self.store.compaction_batch(), pause: self.pause };
+            Sweep::new(self.store.handle().view().compact_revision(), now, flags)
+        });
+        let is_forced = sweep.is_behind(bounds);
+        if !is_forced && now < sweep.next {
             return Ok(());
         }
-        let now = self.clock.now();
-        let revision = || self.store.handle().view().compact_revision();
-        let sweep = self.sweep.get_or_insert_with(|| Sweep::new(revision(), now));
-        if now < sweep.next {
-            return Ok(());
-        }
-        if self.store.changes_pending() > self.sweep_bounds.pending
-            && !sweep.is_behind(self.sweep_bounds)
-        {
-            sweep.wait(now);
+        if !is_forced && sweep.waits_for_commit(now, self.store.changes_pending(), bounds) {
             // Report the pending changes, so that the node schedules a commit.
             listener.input(Input::Applied(self.changed()));
             return Ok(());
@@ -289,10 +287,13 @@ impl ApplyWorker {
         if let Err(error) = self.store.compact_slice() {
             return self.halt(error.into(), Vec::new(), listener);
         }
-        sweep.count_scanned(self.store.slice_rows());
-        let swept = self.clock.now();
-        listener.slice_swept(self.store.last_slice(), swept - now);
-        let is_reported = sweep.swept(swept, swept - now, self.pause);
+        let (swept, (result, work)) = (self.clock.now(), self.store.last_slice());
+        listener.slice_swept(result, swept - now);
+        // A slice that the writes have forced does not postpone the next one.
+        if !is_forced {
+            sweep.schedule(swept, swept - now, work);
+        }
+        let is_reported = sweep.swept(swept, work);
         if sweep.take_progress_report(swept) {
             let rows_left = self.store.rows_to_remove();
             listener.compaction_continues(sweep.revision, rows_left, swept - sweep.begun);
@@ -386,6 +387,9 @@ impl ApplyWorker {
             document: document(&shared, index),
             conf_state: conf_state(&shared),
         });
+        if let Some(sweep) = &mut self.sweep {
+            sweep.needs_commit = false;
+        }
         for physical in &mut self.physical {
             if physical.removal == Removal::Swept {
                 physical.removal = Removal::Frozen;
@@ -432,7 +436,8 @@ impl ApplyWorker {
         // A finished physical compaction needs a commit even if it had no rows to remove.
         let swept = self.physical.iter().any(|physical| physical.removal == Removal::Swept);
         let changes = self.store.changes_pending().max(usize::from(swept));
-        Pending { changes, bytes: self.store.bytes_pending() }
+        let is_awaited = swept || self.sweep.as_ref().is_some_and(|sweep| sweep.needs_commit);
+        Pending { changes, bytes: self.store.bytes_pending(), is_awaited }
     }
 }
 

@@ -33,6 +33,22 @@ const CHUNKS_PER_SLICE: usize = 4;
 /// Listing is cheap, so a slice lists this many times the number of rows that a slice removes.
 const LIST_FACTOR: usize = 8;
 
+/// The most rows in one slice, whatever the batch limit.
+pub(crate) const SLICE_ROWS_MAX: usize = 1000;
+
+/// A slice stops hashing after this many bytes.
+const SLICE_BYTES_MAX: usize = 4 << 20;
+
+/// The work of one slice, by which a compaction is paced.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SliceWork {
+    /// The rows that were hashed or removed, or the like for work on the index. At least 1.
+    pub effort: usize,
+    /// The rows that are done with. etcd passes each row once, so a dropped row counts only when it
+    /// is removed, and not when it is hashed.
+    pub passed: usize,
+}
+
 /// The result of one slice of a compaction.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Swept {
@@ -57,6 +73,7 @@ pub(crate) struct Compaction {
     pub(crate) deletes: Sum,
     /// The result of the last slice.
     pub(crate) last: Swept,
+    pub(crate) work: SliceWork,
     /// The rows that are still to be removed.
     dropped: RowQueue,
     /// If etcd's hash of the compaction is wanted: its state, and the rows that remain.
@@ -82,6 +99,7 @@ impl Compaction {
             previous,
             deletes: Sum::default(),
             last: Swept::Nothing,
+            work: SliceWork::default(),
             dropped: RowQueue::default(),
             hashing: is_hashed.then(|| (Hasher::new(previous, at), RowQueue::default())),
             has_keys: false,
@@ -101,6 +119,7 @@ impl Compaction {
         tables: &Tables,
         batch: usize,
     ) -> Result<bool, Damage> {
+        self.work = SliceWork { effort: batch.div_ceil(LIST_FACTOR), passed: 0 };
         match &mut self.phase {
             Phase::List { key, from } => {
                 let (key, from) = (std::mem::take(key), *from);
@@ -117,16 +136,20 @@ impl Compaction {
                 self.phase = self.trim(core, key);
             }
             Phase::Hash { from, hasher, retained } => {
-                let mut rows = 0;
-                for row in tables.scan(*from, self.at).take(batch) {
-                    let row = row?;
-                    hasher.row(&row, retained.holds(row.at) || retained.is_empty());
-                    (*from, rows) = (row.at.next(), rows + 1);
+                let (mut rows, mut bytes, mut passed) = (0, 0, 0);
+                let mut scan = tables.scan(*from, self.at);
+                while rows < batch && bytes < SLICE_BYTES_MAX {
+                    let Some(row) = scan.next().transpose()? else {
+                        core.hashes.store(hasher.finish(self.has_keys));
+                        self.phase = Phase::Remove;
+                        break;
+                    };
+                    let is_retained = retained.holds(row.at);
+                    hasher.row(&row, is_retained || retained.is_empty());
+                    (*from, rows, bytes) = (row.at.next(), rows + 1, bytes + row.bytes.len());
+                    passed += usize::from(is_retained);
                 }
-                if rows < batch {
-                    core.hashes.store(hasher.finish(self.has_keys));
-                    self.phase = Phase::Remove;
-                }
+                self.work = SliceWork { effort: rows.max(1), passed };
                 self.last = Swept::Rows { removed: 0 };
             }
             Phase::Remove => {
@@ -135,6 +158,7 @@ impl Compaction {
                     tables.active.remove(at, tombstone);
                 }
                 self.last = Swept::Rows { removed: removed as u64 };
+                self.work = SliceWork { effort: removed.max(1), passed: removed };
                 return Ok(self.rows_left() == 0);
             }
         }

@@ -47,7 +47,7 @@ pub(crate) mod txn;
 mod view;
 pub(crate) mod write;
 
-pub use compact::Swept;
+pub use compact::{SliceWork, Swept};
 pub use deferred::DeferredRows;
 pub use digest::Digest;
 pub use hash::HashCache;

@@ -34,6 +34,7 @@ fn hashes_are_cached_until_a_compaction_finds_the_database_too_large() {
     let compaction = Some(pb::CompactionRequest { revision: 0, physical: false });
     member.apply(Request { compaction, ..<_>::default() });
     member.sweep();
+    let shared = member.shared();
     let mut cached_after = |keys| {
         (0..keys).for_each(|key| put(&mut member, key));
         member.flush();
@@ -46,6 +47,8 @@ fn hashes_are_cached_until_a_compaction_finds_the_database_too_large() {
     };
     assert_eq!(cached_after(10), [0, 11]);
     assert_eq!(cached_after(2_000), [0; 0]);
+    shared.set_has_hashing_peer(true);
+    assert_eq!(cached_after(1), [2_012]);
 }
 
 #[test]
@@ -91,6 +94,26 @@ fn the_compaction_of_a_large_database_reads_only_what_it_removes() {
     assert_eq!([(); 2].map(|()| member.store().compact_slice().unwrap()), [true, false]);
     member.flush();
     assert_eq!(rows(&member).len(), KEYS);
+}
+
+#[test]
+fn each_row_is_passed_once_in_slices_that_a_huge_batch_limit_does_not_enlarge() {
+    let mut member = Member::new(StoreOptions { compaction_batch: usize::MAX, ..<_>::default() });
+    (0..2_500).chain(0..2_500).for_each(|key| put(&mut member, key));
+    for _ in 0..10 {
+        let (key, value) = ("large".into(), vec![0; 1 << 20].into());
+        let put = Some(pb::PutRequest { key, value, ..<_>::default() });
+        member.apply(Request { put, ..<_>::default() });
+    }
+    compact(&mut member);
+    let mut slices = Vec::new();
+    while member.store().is_compacting() {
+        member.store().compact_slice().unwrap();
+        slices.push(member.store().last_slice().1);
+    }
+    assert!(slices.iter().all(|work| (1..=1_000).contains(&work.effort)), "{slices:?}");
+    assert_eq!(slices.iter().map(|work| work.passed).sum::<usize>(), 5_010);
+    assert_eq!(slices.iter().filter(|work| work.effort == 4).count(), 2, "4 MiB end a slice");
 }
 
 #[test]
