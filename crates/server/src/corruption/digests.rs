@@ -33,7 +33,9 @@ pub(crate) async fn answer(core: &Core, at: LogIndex) -> Option<String> {
     while core.store.view().digested()? < at && began.elapsed() < COMMIT_WAIT {
         sleep(COMMIT_POLL).await;
     }
-    serde_json::to_string(&core.store.view().digests(at)).ok()
+    let role_order = Some(core.store.auth().role_order());
+    serde_json::to_string(&core.store.view().digests(at).map(|it| Digests { role_order, ..it }))
+        .ok()
 }
 
 /// Compares all members at this member's last commit. Returns `None` if it has nothing to compare.
@@ -52,6 +54,10 @@ pub(super) async fn ask_all(core: &Core) -> Result<Option<Round>, Unsupported> {
         let Ok(answer) = answer else { return Ok(None) };
         answers.push(answer);
     }
+    let orders = answers
+        .iter()
+        .map(|it: &Result<(_, Option<Digests>), _>| it.as_ref().ok()?.1.as_ref()?.role_order);
+    core.store.auth().compare_role_orders(&Vec::from_iter(orders));
     let answers: Vec<_> = answers.into_iter().collect::<Result<_, Unsupported>>()?;
     let mut round = compare_digests(&own, &answers);
     round.insert(core.member.id(), Some(Data::Equal));

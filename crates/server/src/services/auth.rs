@@ -17,7 +17,7 @@ use proto::etcdserverpb::{
 use super::call::Call;
 use crate::api::Api;
 use crate::auth::Caller;
-use crate::pipeline::{Authority, Verdict};
+use crate::pipeline::{Authority, Permit, Verdict};
 
 /// A login request is authorized by its own password.
 impl Authority for AuthenticateRequest {
@@ -60,7 +60,10 @@ pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResp
         Method::UserRevokeRole => call.write::<AuthUserRevokeRoleRequest>(message).await,
         Method::RoleAdd => call.write::<AuthRoleAddRequest>(message).await,
         Method::RoleDelete => call.write::<AuthRoleDeleteRequest>(message).await,
-        Method::RoleGrantPermission => call.write::<AuthRoleGrantPermissionRequest>(message).await,
+        Method::RoleGrantPermission => {
+            let (permit, request) = call.open::<AuthRoleGrantPermissionRequest>(message).await?;
+            grant(&permit, request).await
+        }
         Method::RoleRevokePermission => {
             call.write::<AuthRoleRevokePermissionRequest>(message).await
         }
@@ -71,6 +74,29 @@ pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResp
         Method::RoleList => call.view(message, roles).await,
         other => Err(super::unimplemented(other)),
     }
+}
+
+/// Grants a permission. If the members could apply that differently, it is first revoked.
+async fn grant(
+    permit: &Permit,
+    request: AuthRoleGrantPermissionRequest,
+) -> Result<EncodedResponse, Status> {
+    let revocation = permit.act(&request, |api| {
+        std::future::ready(Ok::<_, Rejected>(api.store.auth().revocation_before(&request)))
+    });
+    let Some(revocation) = revocation.await? else {
+        return Ok(EncodedResponse::of(&permit.write(request).await?));
+    };
+    // A task of its own, so that a client that disconnects does not leave the permission revoked.
+    let permit = permit.clone();
+    let both = tokio::spawn(async move {
+        match permit.write(revocation).await {
+            // The permission is not granted if a concurrent request has just revoked it.
+            Err(status) if status != Rejected::PermissionNotGranted.into() => Err(status),
+            _ => permit.write(request).await,
+        }
+    });
+    Ok(EncodedResponse::of(&both.await.map_err(|_| Rejected::Stopped)??))
 }
 
 fn status(api: &Api, _: &AuthStatusRequest) -> Result<AuthStatusResponse, Rejected> {

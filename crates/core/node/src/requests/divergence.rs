@@ -124,8 +124,11 @@ mod tests {
 
     #[test]
     fn digests_are_compared_while_a_compaction_runs() {
-        let of =
-            |compacted, sums: &[_]| Digests { compacted, sums: sums.iter().copied().collect() };
+        let of = |compacted, sums: &[_]| Digests {
+            compacted,
+            sums: sums.iter().copied().collect(),
+            role_order: None,
+        };
         let own = of(9, &[(3, 30), (5, 50), (9, 90)]);
         let check = |one, other, expected: [Option<Data>; 2]| {
             let peers = [(MemberId(1), Some(one)), (MemberId(2), Some(other))];

@@ -15,7 +15,8 @@ use proto::etcdserverpb::{
     AuthUserChangePasswordRequest, InternalAuthenticateRequest, InternalRaftRequest,
 };
 
-use super::ranges::is_open;
+use super::order::role_hash;
+use super::ranges::is_inverted;
 use super::{Auth, ROOT, Since, password};
 use crate::backend::Memtable;
 use crate::error::ApplyError;
@@ -101,7 +102,9 @@ impl Change<'_> {
             let user = self.auth.users.get_mut(name).expect("the holders of a role exist");
             (user.grants, user.changed_at) = (OnceLock::new(), self.auth.changes);
         }
-        self.auth.roles.insert(row.name.clone(), row);
+        self.auth.role_hashes += role_hash(&row);
+        let old = self.auth.roles.insert(row.name.clone(), row);
+        self.auth.role_hashes -= old.as_ref().map(role_hash).unwrap_or_default();
     }
 
     fn enable(&mut self) -> Changed {
@@ -223,7 +226,8 @@ impl Change<'_> {
             return Err(ApplyError::InvalidAuthManagement);
         }
         let removed = self.auth.roles.remove_entry(name.as_bytes());
-        let (key, _) = removed.ok_or(ApplyError::RoleNotFound)?;
+        let (key, row) = removed.ok_or(ApplyError::RoleNotFound)?;
+        self.auth.role_hashes -= role_hash(&row);
         self.table.delete(schema::AUTH_ROLES, key);
         for holder in self.auth.holders.remove(name).unwrap_or_default() {
             let mut user = self.auth.users[&holder].row.clone();
@@ -240,8 +244,7 @@ impl Change<'_> {
     fn grant(&mut self, request: &AuthRoleGrantPermissionRequest) -> Changed {
         let permission = request.perm.as_ref().ok_or(ApplyError::PermissionNotGiven)?;
         let Permission { key, range_end, perm_type } = permission;
-        let is_valid = range_end.is_empty() || key < range_end || is_open(range_end);
-        if key.is_empty() || !is_valid {
+        if key.is_empty() || is_inverted(key, range_end) {
             return Err(ApplyError::InvalidAuthManagement);
         }
         let mut role = self.role(&request.name)?;
@@ -251,9 +254,8 @@ impl Change<'_> {
             Some(has) if has.key == *key && has.range_end == *range_end => {
                 has.perm_type = *perm_type
             }
-            // Insert after the permissions with the same key. etcd re-sorts the list, which gives
-            // the same order except for roles with 13 to 49 permissions, where its sort is
-            // unstable.
+            // Insert after the permissions with the same key. etcd re-sorts the list, which may
+            // give another order: see `super::order`.
             _ => {
                 let position = permissions.partition_point(|has| has.key <= *key);
                 permissions.insert(position, permission.clone());

@@ -19,6 +19,8 @@ use super::tree::Tree;
 pub(super) struct Grants {
     read: Granted,
     write: Granted,
+    /// Whether etcd may have sorted one of the roles differently on another member.
+    pub(super) has_unstable_order: bool,
 }
 
 #[derive(Debug, Default)]

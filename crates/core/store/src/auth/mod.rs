@@ -19,6 +19,7 @@ mod apply;
 mod change;
 mod grants;
 pub mod need;
+mod order;
 pub mod password;
 mod ranges;
 mod readable;
@@ -27,6 +28,7 @@ mod tokens;
 mod tree;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::Wrapping;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -43,6 +45,7 @@ use crate::sync::RwLock;
 pub use change::AuthAnswer;
 use grants::Grants;
 pub use need::{Need, Right};
+pub use order::RoleOrder;
 pub use readable::Readable;
 pub use table::{TABLE_BYTES_MAX, TokenTable};
 pub use tokens::{TokenDigest, Tokens};
@@ -103,6 +106,8 @@ pub struct Auth {
     /// The users by name, in the same order as in the database.
     users: BTreeMap<Bytes, User>,
     roles: BTreeMap<Bytes, authpb::Role>,
+    /// The sum of the hashes of all roles, for [`RoleOrder`].
+    role_hashes: Wrapping<u32>,
     /// The names of the users that have each role.
     holders: BTreeMap<String, BTreeSet<Bytes>>,
     /// The number of the last change, or of the change in progress. It is local to this member.
@@ -145,6 +150,7 @@ impl Auth {
             was_ever_enabled,
             revision,
             users: BTreeMap::new(),
+            role_hashes: roles.values().map(order::role_hash).sum(),
             roles,
             holders: BTreeMap::new(),
             changes: 0,
@@ -360,7 +366,13 @@ impl Auth {
     }
 
     fn grants<'a>(&'a self, user: &'a User) -> &'a Grants {
-        user.grants.get_or_init(|| Grants::merge(self.granted(user)))
+        user.grants.get_or_init(|| {
+            let mut roles = user.row.roles.iter().filter_map(|it| self.roles.get(it.as_bytes()));
+            let has_unstable_order = roles.any(|role| order::sorts_unstably(&role.key_permission));
+            let mut grants = Grants::merge(self.granted(user));
+            grants.has_unstable_order = has_unstable_order;
+            grants
+        })
     }
 
     /// The permissions of all of a user's roles, in the order in which etcd iterates over them.
@@ -381,12 +393,19 @@ pub struct AuthState {
     // tests would otherwise spend most of their time here.
     is_enabled: AtomicBool,
     changes: AtomicU64,
+    /// See [`Self::compare_role_orders`].
+    peer_has_other_order: AtomicBool,
 }
 
 impl AuthState {
     pub(crate) fn new(auth: Auth) -> Self {
         let is_enabled = AtomicBool::new(auth.is_enabled);
-        Self { auth: RwLock::new(auth), is_enabled, changes: AtomicU64::new(0) }
+        Self {
+            auth: RwLock::new(auth),
+            is_enabled,
+            changes: AtomicU64::new(0),
+            peer_has_other_order: AtomicBool::new(false),
+        }
     }
 
     /// Whether authentication is on.

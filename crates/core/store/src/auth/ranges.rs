@@ -8,6 +8,11 @@ pub(super) fn is_open(range_end: &[u8]) -> bool {
     End::of(range_end) == End::Unbounded
 }
 
+/// Whether a range ends at or before its start, and so holds no key.
+pub(super) fn is_inverted(key: &[u8], range_end: &[u8]) -> bool {
+    !range_end.is_empty() && !is_open(range_end) && range_end <= key
+}
+
 /// Whether `key` is below the range end `end`. An empty `end` is unbounded.
 pub(super) fn is_before(key: &[u8], end: &[u8]) -> bool {
     end.is_empty() || key < end

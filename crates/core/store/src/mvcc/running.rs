@@ -9,7 +9,8 @@
 //! not depend on when a member started or committed, or on how far a later compaction has got.
 //!
 //! *Absent.* Everything that can differ between healthy members that once ran etcd: see
-//! [`other_hash`]. Work on the apply thread, which only marks where each entry ends.
+//! [`other_hash`], and decision 111 for why that splits no cluster. Work on the apply thread,
+//! which only marks where each entry ends.
 //!
 //! *Contract.* Members exchange digests, so other hash functions need another path on the peer
 //! port.
@@ -33,6 +34,7 @@ use super::index::{End, Index};
 use super::revision::RevKey;
 use super::row::key_of;
 use super::view::{Core, View};
+use crate::auth::RoleOrder;
 use crate::backend::Tables;
 use crate::error::Damage;
 use crate::schema::{ALARM, AUTH, AUTH_ROLES, AUTH_USERS, LEASE};
@@ -85,6 +87,10 @@ pub struct Digests {
     pub compacted: i64,
     /// The digest for each recently finished compaction, by its revision. 0 means no compaction.
     pub sums: BTreeMap<i64, u64>,
+    /// The member's present order of permissions, which is no part of the digest. A server adds it
+    /// to its answer, from Quorate 1.2 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role_order: Option<RoleOrder>,
 }
 
 /// The two sums of the digest, with their recent values.
@@ -146,7 +152,7 @@ impl View {
         let age = usize::try_from(last.0.checked_sub(at.0)?).ok()?;
         let (written, compacted) = entries.iter().nth_back(age)?;
         let sums = compactions.iter().map(|(at, removed)| (at.0.max(0), (written - removed).0));
-        Some(Digests { compacted: compacted.0.max(0), sums: sums.collect() })
+        Some(Digests { compacted: compacted.0.max(0), sums: sums.collect(), role_order: None })
     }
 }
 

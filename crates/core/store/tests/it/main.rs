@@ -11,6 +11,7 @@ mod inventory;
 mod member;
 mod model;
 mod open;
+mod order;
 mod pages;
 mod prefetch;
 mod replace;

@@ -9,10 +9,10 @@ mod principal;
 
 use base::mutant::{Mutant, is_on};
 use proto::etcdserverpb::RequestHeader;
-use store::Shared;
+use store::{ApplyError, Shared};
 
 use super::Rejected;
-use super::plan::{self, Request};
+use super::plan::{self, Request, Way};
 pub use principal::Principal;
 
 /// What the member will do if the request is allowed.
@@ -104,7 +104,14 @@ pub fn decide(
         }
         let who = principal.identity(auth, request)?;
         plan::rights(request, &mut |need| {
-            auth.judge(who, need, store.lessor()).inspect_err(|_| missing = Some(need.to_string()))
+            auth.judge(who, need, store.lessor())
+                .inspect_err(|_| missing = Some(need.to_string()))?;
+            // Every member checks an entry again, and all must come to the same result.
+            if store.auth().may_disagree(auth, who.user, need) && request.way() == Way::Propose {
+                missing = Some(format!("a range that ends after its start, not {need}"));
+                return Err(ApplyError::PermissionDenied);
+            }
+            Ok(())
         })?;
         Ok(Grant { revision: who.revision, principal, changes })
     });

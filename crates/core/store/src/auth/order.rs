@@ -1,0 +1,96 @@
+//! Keeps the order of a role's permissions from changing what an entry does.
+//!
+//! etcd sorts permissions by their start key with an unstable sort, and Quorate keeps their order.
+//! Healthy members can therefore list equal start keys differently, and the digest ignores that.
+//! Two things depend on the order, and applying must go on doing them as etcd does:
+//!
+//! - A grant replaces a permission only if that is the first with its start key. Otherwise the
+//!   grant is listed again, and the old rights remain.
+//! - The check of an inverted range depends on the shape of [`super::tree`].
+//!
+//! *Invariant.* While the order may differ between members, the proposer sends only entries whose
+//! result does not depend on it. See decision 111.
+
+use std::num::Wrapping;
+use std::sync::atomic::Ordering;
+
+use crc32c::crc32c;
+use prost::Message;
+use proto::authpb::{Permission, Role};
+use proto::etcdserverpb::{AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest};
+use serde::{Deserialize, Serialize};
+
+use super::ranges::is_inverted;
+use super::{Auth, AuthState, Need};
+
+/// Go sorts up to this many elements by insertion, which keeps their order.
+const SORTED_STABLY: usize = 12;
+
+/// A hash of all roles that depends on the order and the repetitions of their permissions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoleOrder {
+    auth_revision: u64,
+    hash: u32,
+}
+
+/// The share of one role in [`RoleOrder`].
+pub(super) fn role_hash(role: &Role) -> Wrapping<u32> {
+    Wrapping(crc32c(&role.encode_to_vec()))
+}
+
+/// Whether etcd's sort may have given these permissions another order on another member.
+pub(super) fn sorts_unstably(permissions: &[Permission]) -> bool {
+    permissions.len() > SORTED_STABLY && permissions.windows(2).any(|it| it[0].key == it[1].key)
+}
+
+impl AuthState {
+    /// This member's order, for its peers.
+    pub fn role_order(&self) -> RoleOrder {
+        self.read(|auth| RoleOrder { auth_revision: auth.revision, hash: auth.role_hashes.0 })
+    }
+
+    /// Notes the orders of all other members; `None` if a member has not told its order. A
+    /// difference outlives the size of the role that caused it, so only this comparison shows it.
+    pub fn compare_role_orders(&self, peers: &[Option<RoleOrder>]) {
+        let own = self.role_order();
+        let differs = |peer: &RoleOrder| peer.auth_revision == own.auth_revision && *peer != own;
+        if peers.iter().flatten().any(differs) {
+            self.peer_has_other_order.store(true, Ordering::Relaxed);
+        } else if peers.iter().all(|peer| *peer == Some(own)) {
+            self.peer_has_other_order.store(false, Ordering::Relaxed);
+        }
+    }
+
+    /// The revocation to propose before `grant`, if the grant alone could have different results.
+    pub fn revocation_before(
+        &self,
+        grant: &AuthRoleGrantPermissionRequest,
+    ) -> Option<AuthRoleRevokePermissionRequest> {
+        let granted = grant.perm.as_ref()?;
+        let Permission { key, range_end, .. } = granted;
+        // Old releases of etcd stored ranges that cannot be granted again.
+        let is_valid = !key.is_empty() && !is_inverted(key, range_end);
+        let is_needed = |auth: &Auth| {
+            let Some(role) = auth.roles.get(grant.name.as_bytes()) else { return false };
+            let same_start = || role.key_permission.iter().filter(|has| has.key == *key);
+            same_start().any(|has| has.range_end == *range_end)
+                && same_start().any(|has| has != granted)
+                && (self.peer_has_other_order.load(Ordering::Relaxed)
+                    || (role.key_permission.len() > SORTED_STABLY && same_start().count() > 1))
+        };
+        (is_valid && self.read(is_needed)).then(|| {
+            let (key, range_end) = (key.clone(), range_end.clone());
+            AuthRoleRevokePermissionRequest { role: grant.name.clone(), key, range_end }
+        })
+    }
+
+    /// Whether members could disagree on whether `user` meets `need`. `auth` is the locked state.
+    #[inline]
+    pub fn may_disagree(&self, auth: &Auth, user: &str, need: Need<'_>) -> bool {
+        matches!(need, Need::Keys(_, key, range_end) if is_inverted(key, range_end))
+            && auth.user(user).filter(|user| !user.is_root()).is_some_and(|user| {
+                self.peer_has_other_order.load(Ordering::Relaxed)
+                    || auth.grants(user).has_unstable_order
+            })
+    }
+}
