@@ -78,6 +78,11 @@ impl Skewed {
         *piece = Piece { from: now, shown, ..*piece };
     }
 
+    /// How much too fast the clock runs, in parts per million; 0 if it is slow.
+    pub fn gain_ppm(&self) -> u64 {
+        u64::try_from(self.piece.lock().drift_ppm).unwrap_or(0)
+    }
+
     /// Sets the wall clock to the true time plus `error_ms`, and leaves the monotonic clock alone.
     pub fn set_wall(&self, error_ms: i64) {
         *self.wall_error_ms.lock() = Some(error_ms);

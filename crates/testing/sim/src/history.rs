@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{LeaseId, LogIndex, MemberId, Moment, RequestId, Revision};
+use base::{LeaseId, LogIndex, MemberId, Moment, RequestId, Revision, Term};
 use node::requests::plan::Request;
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest,
@@ -156,13 +156,28 @@ pub struct Log {
     pub applied: BTreeMap<(LogIndex, MemberId), Moment>,
 }
 
-/// The bounds of the members' clock errors.
-#[derive(Debug, Clone, Copy, Default)]
+/// A forward jump of a leader's monotonic clock.
+#[derive(Debug, Clone, Copy)]
+pub struct Jump {
+    /// The true time of the jump.
+    pub at: Moment,
+    /// How far the clock jumped.
+    pub ahead: Duration,
+    /// The leader's term.
+    pub term: Term,
+    /// The end of the leader's log at that time.
+    pub last: LogIndex,
+}
+
+/// The errors of the members' clocks.
+#[derive(Debug, Clone, Default)]
 pub struct ClockBounds {
     /// The maximum drift of a member's clock, in parts per million.
     pub drift_ppm: u64,
-    /// The sum of all forward jumps of all members' clocks.
-    pub jumps: Duration,
+    /// How much too fast the clock of each term's leader runs, in parts per million.
+    pub leader_gain_ppm: BTreeMap<Term, u64>,
+    /// The jumps of the clocks of leaders that were timing leases.
+    pub jumps: Vec<Jump>,
 }
 
 /// Everything that is recorded of a run.

@@ -5,9 +5,8 @@
 //! checkpoint of the remaining time. Four rules follow:
 //!
 //! 1. *No early expiry.* A leader proposes a revocation only after a full TTL without a renewal, by
-//!    its own clock, which may be fast because of drift and jumps. So the revocation is first
-//!    applied no earlier than the sending of the grant or of any answered renewal, plus the TTL,
-//!    minus drift and jumps.
+//!    its own clock. So the revocation is first applied no earlier than the sending of the grant or
+//!    of any answered renewal, plus the TTL, minus what that leader's clock gained meanwhile.
 //! 2. *No renewal after revocation.* No member renews or reports a lease whose revocation was
 //!    applied anywhere, or acknowledged, before the request was sent. The response has the granted
 //!    TTL.
@@ -22,7 +21,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::{LeaseId, LogIndex, Moment, RequestId};
+use base::{LeaseId, LogIndex, Moment, RequestId, Term};
+use proto::raftpb::Entry;
 use store::Response;
 
 use super::Violation;
@@ -166,7 +166,7 @@ impl<'a> Known<'a> {
         let Some(end) = life.ended.as_ref().filter(|end| end.is_expiry) else { return Ok(()) };
         let Some(&ended) = self.first.get(&end.index) else { return Ok(()) };
         let (since, why) = self.last_renewal(id, lives, at, ended);
-        if ended + self.history.clocks.jumps >= since + least(life.seconds, self.history.clocks) {
+        if ended + self.gained(life, since, end.index) >= since + nominal(life.seconds) {
             return Ok(());
         }
         let (index, seconds) = (end.index, life.seconds);
@@ -174,6 +174,18 @@ impl<'a> Known<'a> {
             "lease {id} of {seconds} s, {why} sent at {since:?}, was revoked by entry {index} \
              at {ended:?} before its TTL had passed"
         ))
+    }
+
+    /// What the clock of the leader that wrote the revocation at `end` gained while it timed the
+    /// lease, which it did from `since` on. Guarantee 6 assumes that the leader's monotonic clock
+    /// is not faster than the client's. No other clock, and no other time, excuses anything.
+    fn gained(&self, life: &Life, since: Moment, end: LogIndex) -> Duration {
+        let clocks = &self.history.clocks;
+        let term = Term(self.history.log.entries.get(&end).map_or(0, Entry::term));
+        let jumps =
+            clocks.jumps.iter().filter(|it| it.term == term && it.at >= since && it.last < end);
+        let gain_ppm = clocks.leader_gain_ppm.get(&term).copied().unwrap_or(0);
+        jumps.map(|it| it.ahead).sum::<Duration>() + drift(life.seconds, gain_ppm)
     }
 
     /// Returns when the last request that extended a lease was sent: its grant, or a renewal that
@@ -257,7 +269,7 @@ impl<'a> Known<'a> {
             let granted = self.first.get(&life.granted).copied().unwrap_or_default();
             let renewed = self.keep_alives(*id).map(|keep_alive| keep_alive.returned).max();
             let begun = granted.max(fault_free_since).max(renewed.max(elected).unwrap_or_default());
-            let until = begun + most(life.seconds, self.history.clocks) + EXPIRY_GRACE;
+            let until = begun + most(life.seconds, &self.history.clocks) + EXPIRY_GRACE;
             if now > until {
                 let seconds = life.seconds;
                 return Err(format!(
@@ -272,24 +284,20 @@ impl<'a> Known<'a> {
     }
 }
 
-fn drift(seconds: i64, clocks: ClockBounds) -> (Duration, Duration) {
-    let nominal = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
-    // No overflow: 285 years in nanoseconds times a million fits in a `u128`.
-    let nanos = nominal.as_nanos() * u128::from(clocks.drift_ppm) / 1_000_000;
-    (nominal, Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)))
+fn nominal(seconds: i64) -> Duration {
+    Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
 }
 
-/// The shortest real time in which a fast clock counts `seconds`.
-fn least(seconds: i64, clocks: ClockBounds) -> Duration {
-    let (nominal, drift) = drift(seconds, clocks);
-    nominal.saturating_sub(drift)
+fn drift(seconds: i64, ppm: u64) -> Duration {
+    // No overflow: 285 years in nanoseconds times a million fits in a `u128`.
+    let nanos = nominal(seconds).as_nanos() * u128::from(ppm) / 1_000_000;
+    Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
 /// An upper bound on the real time in which a slow clock counts `seconds`. For a drift below one
 /// half, a second is longer by at most twice the drift.
-fn most(seconds: i64, clocks: ClockBounds) -> Duration {
-    let (nominal, drift) = drift(seconds, clocks);
-    nominal + drift * 2
+fn most(seconds: i64, clocks: &ClockBounds) -> Duration {
+    nominal(seconds) + drift(seconds, clocks.drift_ppm) * 2
 }
 
 #[cfg(test)]

@@ -254,7 +254,11 @@ impl World {
         let ahead = within(&mut self.rng, JUMP_MAX);
         let Some(slot) = self.slots.get(&id) else { return };
         slot.setup.clock.jump(ahead);
-        self.history.clocks.jumps += ahead;
+        if let Some(leader) = slot.member.as_ref().filter(|it| it.shared().lessor().is_primary()) {
+            let raft = leader.node().raft();
+            let (at, term, last) = (self.time.now(), raft.status().term, raft.log().last().index);
+            self.history.clocks.jumps.push(crate::history::Jump { at, ahead, term, last });
+        }
         self.coverage.add(Mark::ClockJumped);
     }
 

@@ -221,10 +221,7 @@ impl World {
         time.advance_to(Moment::from_nanos(1_000_000_000));
         let (founders, ids, identity) = lifecycle::found(plan.founders);
         let history = History {
-            clocks: crate::history::ClockBounds {
-                drift_ppm: plan.drift_ppm,
-                jumps: Duration::ZERO,
-            },
+            clocks: crate::history::ClockBounds { drift_ppm: plan.drift_ppm, ..<_>::default() },
             ..History::default()
         };
         let mut world = Self {
@@ -436,6 +433,12 @@ impl World {
                 }
                 let Some(member) = &slot.member else { return Ok(()) };
                 let whose = (id, member.node().raft().status().term);
+                if member.node().raft().is_leader() {
+                    self.history
+                        .clocks
+                        .leader_gain_ppm
+                        .insert(whose.1, slot.setup.clock.gain_ppm());
+                }
                 self.observer.applies(whose, entries, &mut self.history.log)?;
                 // Skip a corrupt database, because the fingerprint would read all of it.
                 if slot.corruption.is_none() {

@@ -4,7 +4,7 @@ use base::Rng;
 
 use super::super::model::fixtures::*;
 use super::*;
-use crate::history::ClientId;
+use crate::history::{ClientId, Jump};
 
 const TTL: i64 = 5;
 
@@ -51,16 +51,33 @@ fn a_lease_lasts_from_the_sending_of_its_grant() {
 }
 
 #[test]
-fn clocks_may_be_fast_within_their_bounds() {
+fn only_the_drift_of_the_revoking_leader_excuses_an_early_expiry() {
     let mut early = expired(ms(5_096));
-    found(&early);
     early.clocks.drift_ppm = 1_000;
-    check(&early).unwrap();
-    early = expired(ms(5_094));
-    early.clocks.drift_ppm = 1_000;
+    early.clocks.leader_gain_ppm.insert(Term(2), 1_000);
     found(&early);
-    early.clocks.jumps = Duration::from_millis(1);
+    early.clocks.leader_gain_ppm.insert(Term(1), 500);
+    found(&early);
+    early.clocks.leader_gain_ppm.insert(Term(1), 1_000);
     check(&early).unwrap();
+}
+
+#[test]
+fn only_a_jump_while_that_leader_timed_the_lease_excuses_an_early_expiry() {
+    let ahead = Duration::from_secs(1);
+    let excuse = Jump { at: ms(2_000), ahead, term: Term(1), last: LogIndex(1) };
+    let mut early = expired(ms(4_100));
+    early.clocks.jumps = vec![excuse];
+    check(&early).unwrap();
+    for jump in [
+        Jump { ahead: ahead / 2, ..excuse },
+        Jump { term: Term(2), ..excuse },
+        Jump { at: ms(99), ..excuse },
+        Jump { last: LogIndex(2), ..excuse },
+    ] {
+        early.clocks.jumps = vec![jump];
+        found(&early);
+    }
 }
 
 #[test]
