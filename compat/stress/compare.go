@@ -41,7 +41,7 @@ func Compare(t *testing.T, seed int64, episodes int, onlyKind string, totals *To
 		t.Logf("episode %d: %s", i+1, outcomes[i])
 	}
 	totals.addRuns(outcomes, quorate, etcd)
-	for _, text := range append(etcd.failures(), etcd.leases.earlyEnds()...) {
+	for _, text := range append(etcd.failures(), etcd.leases.earlyEnds(nil)...) {
 		t.Logf("on etcd, which does not fail the test: %s", text)
 	}
 	quorate.report(t)
@@ -72,9 +72,10 @@ func (r *run) failures() []string {
 	if hang := r.hang.Load(); hang != nil {
 		texts = append(texts, (*hang).Error())
 	}
-	// The guarantee for leases assumes that the confirming leader is Quorate.
-	if isQuorate(r.Members[0].Kind) && !r.settings.mixed {
-		texts = append(texts, r.leases.earlyEnds()...)
+	// docs/guarantees.md, "With etcd members", promises 6, 7 and 9: an etcd leader answers renewals without a quorum.
+	// Only those answers are excused. Grants, deletions and the answers of a Quorate leader count in every cluster.
+	if isQuorate(r.Members[0].Kind) {
+		texts = append(texts, r.leases.earlyEnds(r.etcdAnswered)...)
 	}
 	return texts
 }

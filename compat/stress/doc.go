@@ -13,6 +13,7 @@
 //	leases.go                 the clients that run all the time
 //	measurements.go           what the clients count
 //	ledger.go                 the check that no lease ends before its confirmed TTL
+//	etcdleader.go             when the etcd member of a mixed cluster may have answered renewals
 //	history.go                linearizability and the order of watch events
 //	soak.go, plot.go          one Quorate cluster for hours, and its use of resources
 package stress

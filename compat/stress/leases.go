@@ -154,11 +154,12 @@ func (r *run) renew(s *renewalStream, lease clientv3.LeaseID, timeout time.Durat
 	if err != nil {
 		return err
 	}
+	renewal := &span{sent, r.now()}
 	if response.TTL <= 0 {
-		r.leases.end(lease, r.now(), s.via.name+" did not find it")
+		r.leases.end(lease, renewal.to, s.via.name+" did not find it", renewal)
 		return rpctypes.ErrLeaseNotFound
 	}
-	r.leases.confirm(lease, sent, response.TTL, s.via.name)
+	r.leases.confirm(lease, sent, response.TTL, s.via.name, renewal)
 	return nil
 }
 
@@ -170,7 +171,7 @@ func (r *run) grant(via route, seconds int64) (clientv3.LeaseID, error) {
 	if err != nil {
 		return clientv3.NoLease, err
 	}
-	r.leases.confirm(response.ID, sent, response.TTL, via.name)
+	r.leases.confirm(response.ID, sent, response.TTL, via.name, nil)
 	return response.ID, nil
 }
 

@@ -1,8 +1,10 @@
 package stress
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,12 +22,17 @@ type ledger struct {
 	records map[clientv3.LeaseID]*leaseRecord
 }
 
-type leaseRecord struct {
-	deadline  time.Duration // the latest that was confirmed
-	confirmer string
-	ended     time.Duration // the earliest sign of the end; zero if there is none
-	sign      string
+type leaseRecord struct{ deadlines, ends []claim }
+
+// A claim is a member's statement that a lease lasts until a time, or has ended by then.
+type claim struct {
+	at   time.Duration
+	text string
+	// renewal is the request that got this answer. It is nil for a grant or a deletion, which come from the log.
+	renewal *span
 }
+
+func byTime(a, b claim) int { return cmp.Compare(a.at, b.at) }
 
 // record requires the lock.
 func (l *ledger) record(lease clientv3.LeaseID) *leaseRecord {
@@ -38,26 +45,25 @@ func (l *ledger) record(lease clientv3.LeaseID) *leaseRecord {
 	return l.records[lease]
 }
 
-func (l *ledger) confirm(lease clientv3.LeaseID, sent time.Duration, seconds int64, confirmer string) {
+func (l *ledger) confirm(lease clientv3.LeaseID, sent time.Duration, seconds int64, confirmer string, renewal *span) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if record, deadline := l.record(lease), sent+time.Duration(seconds)*time.Second; deadline > record.deadline {
-		record.deadline, record.confirmer = deadline, confirmer
-	}
+	record := l.record(lease)
+	record.deadlines = append(record.deadlines, claim{sent + time.Duration(seconds)*time.Second, confirmer, renewal})
 }
 
-func (l *ledger) end(lease clientv3.LeaseID, at time.Duration, sign string) {
+func (l *ledger) end(lease clientv3.LeaseID, at time.Duration, sign string, renewal *span) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if record := l.record(lease); record.ended == 0 || at < record.ended {
-		record.ended, record.sign = at, sign
-	}
+	record := l.record(lease)
+	record.ends = append(record.ends, claim{at, sign, renewal})
 }
 
+// deadline returns the latest deadline of a lease that was granted.
 func (l *ledger) deadline(lease clientv3.LeaseID) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.record(lease).deadline
+	return slices.MaxFunc(l.record(lease).deadlines, byTime).at
 }
 
 // ends counts the leases whose end a client has seen.
@@ -65,20 +71,30 @@ func (l *ledger) ends() (count int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, record := range l.records {
-		if record.ended != 0 {
+		if len(record.ends) > 0 {
 			count++
 		}
 	}
 	return count
 }
 
-func (l *ledger) earlyEnds() (texts []string) {
+// earlyEnds describes the leases that ended early. It ignores the answers to renewals that overlap the excused periods.
+func (l *ledger) earlyEnds(excused spans) (texts []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	binding := func(claims []claim) []claim {
+		return slices.DeleteFunc(slices.Clone(claims), func(c claim) bool {
+			return c.renewal != nil && excused.overlap(*c.renewal)
+		})
+	}
 	for lease, record := range l.records {
-		if record.ended != 0 && record.ended < record.deadline {
+		deadlines, ends := binding(record.deadlines), binding(record.ends)
+		if len(deadlines) == 0 || len(ends) == 0 {
+			continue
+		}
+		if deadline, end := slices.MaxFunc(deadlines, byTime), slices.MinFunc(ends, byTime); end.at < deadline.at {
 			texts = append(texts, fmt.Sprintf("lease %x ended %s before the TTL that %s confirmed: %s %.1f s into the run",
-				lease, record.deadline-record.ended, record.confirmer, record.sign, record.ended.Seconds()))
+				lease, deadline.at-end.at, deadline.text, end.text, end.at.Seconds()))
 		}
 	}
 	return texts
@@ -107,7 +123,7 @@ func (r *run) watchLeaseKeys(via route) {
 				var lease clientv3.LeaseID
 				_, err := fmt.Sscanf(string(e.Kv.Key), leaseKeyPrefix+"%x", &lease)
 				r.mustSucceed("parsing the key of a lease", err)
-				r.leases.end(lease, r.now(), via.name+" deleted its key")
+				r.leases.end(lease, r.now(), via.name+" deleted its key", nil)
 			}
 		}
 		watcher.Close()

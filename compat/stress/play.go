@@ -45,6 +45,7 @@ type run struct {
 	writesOverQuota atomic.Int64 // the number of regular writes that the quota has rejected
 	compacted       atomic.Int64 // the highest revision at which a compaction was requested
 	leases          ledger
+	etcdAnswered    spans // empty unless the cluster is mixed; complete when the run has finished
 	roles           roles
 	history         history
 	uniqueWrites    harness.UniqueWrites
@@ -75,6 +76,9 @@ func startRun(t testing.TB, d *deployment) *run {
 	for _, m := range d.Members {
 		addRoute(m.Name, d.urls[m])
 		r.background.Go(func() { r.observeRole(m) })
+	}
+	if d.settings.mixed && isQuorate(d.Members[0].Kind) {
+		r.background.Go(func() { r.observeEtcdLeader(d.Members[clusterSize-1]) })
 	}
 	if d.proxy != nil {
 		addRoute(d.proxy.Name, d.urls[d.proxy])

@@ -119,13 +119,45 @@ func TestLedger(t *testing.T) {
 	} {
 		var l ledger
 		for _, at := range c.ended {
-			l.end(1, at*time.Second, "m1 deleted its key")
+			l.end(1, at*time.Second, "m1 deleted its key", nil)
 		}
 		for _, at := range c.sent {
-			l.confirm(1, at*time.Second, 3, "m2")
+			l.confirm(1, at*time.Second, 3, "m2", nil)
 		}
-		if early := l.earlyEnds(); len(early) != c.early {
+		if early := l.earlyEnds(nil); len(early) != c.early {
 			t.Errorf("%s: %q", name, early)
+		}
+	}
+}
+
+func TestLedgerExcusesOnlyAnswersOfAnEtcdLeader(t *testing.T) {
+	etcdAnswered := spans{{10, 20}}
+	byEtcd, byQuorate := &span{9, 11}, &span{21, 22}
+	for name, c := range map[string]struct {
+		confirmed, ended *span
+		early            int
+	}{
+		"granted, and deleted":            {nil, nil, 1},
+		"renewed by Quorate":              {byQuorate, nil, 1},
+		"renewed by etcd":                 {byEtcd, nil, 0},
+		"granted, and missing at Quorate": {nil, byQuorate, 1},
+		"granted, and missing at etcd":    {nil, byEtcd, 0},
+	} {
+		var l ledger
+		l.confirm(1, 10, 3, "m1", c.confirmed)
+		l.end(1, 15, "m2", c.ended)
+		if early := l.earlyEnds(etcdAnswered); len(early) != c.early {
+			t.Errorf("%s: %q", name, early)
+		}
+	}
+	down, follower, leader := leaderReading{}, leaderReading{started: 5}, leaderReading{started: 5, isLeader: 1}
+	for readings, want := range map[[2]leaderReading]bool{
+		{follower, follower}: false, {down, down}: false, {down, follower}: false,
+		{leader, leader}: true, {leader, follower}: true, {follower, down}: true,
+		{follower, {started: 5, renewed: 1}}: true, {follower, {started: 6}}: true,
+	} {
+		if mayHaveAnswered(readings[0], readings[1]) != want {
+			t.Errorf("%v: want %v", readings, want)
 		}
 	}
 }

@@ -49,7 +49,7 @@ type Totals struct {
 
 type leaseEnds struct{ early, all int }
 
-func (e *leaseEnds) add(l *ledger) { e.early, e.all = e.early+len(l.earlyEnds()), e.all+l.ends() }
+func (e *leaseEnds) add(l *ledger) { e.early, e.all = e.early+len(l.earlyEnds(nil)), e.all+l.ends() }
 
 func (e leaseEnds) String() string { return fmt.Sprintf("%d of %d", e.early, e.all) }
 
