@@ -54,7 +54,7 @@ const INTERLEAVE: [&str; 4] = ["--features", "store/interleave", "--test", "inte
 const PARTS: [(&str, &[&str]); 3] = [
     ("source", &["source"]),
     ("rust", &["build", "test", "fuzz", "sockets", "sim", "count"]),
-    ("etcd", &["npm", "build", "compat", "web", "package", "chart"]),
+    ("etcd", &["npm", "build", "compat", "suites", "web", "package", "chart"]),
 ];
 
 /// Runs the steps of one of the [`PARTS`], or all steps.
@@ -72,7 +72,7 @@ pub(crate) fn run(root: &Path, part: Option<&str>) -> Result<()> {
     if includes("compat") && has_go(root) {
         go_builds.start(root.join("compat"), comparison::preparation(root))?;
     }
-    let steps: [Step<'_>; 13] = [
+    let steps: [Step<'_>; 14] = [
         ("source", &lint::check_source),
         ("npm", &|root| web::prepare(root, &web_builds)),
         ("build", &build),
@@ -82,6 +82,7 @@ pub(crate) fn run(root: &Path, part: Option<&str>) -> Result<()> {
         ("sim", &|root| sim(root, &release_builds)),
         ("count", &count_instructions),
         ("compat", &|root| compat(root, &go_builds, includes("lint").then_some(&lint))),
+        ("suites", &etcd_suites),
         ("web", &|root| web::run(root, &web_builds)),
         ("package", &packaging::run),
         ("chart", &chart::run),
@@ -267,6 +268,18 @@ fn compat(root: &Path, go_builds: &Background, lint: Option<&Background>) -> Res
     }
     go_builds.wait()?;
     Ok(Outcome::Done(comparison::run(root)?))
+}
+
+/// Runs the quick tests of etcd's own suite. They have timeouts of a few seconds that we cannot
+/// change, so they do not run beside the comparisons.
+fn etcd_suites(root: &Path) -> Result<Outcome> {
+    if !has_go(root) {
+        return Ok(Outcome::Skipped("Go is not installed"));
+    }
+    if !crate::fuzz::can_isolate(root) {
+        return Ok(Outcome::Skipped("no network namespace can be created"));
+    }
+    Ok(Outcome::Done(comparison::run_suite(root)?))
 }
 
 #[cfg(test)]

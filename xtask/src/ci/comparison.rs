@@ -27,8 +27,9 @@ const PARALLEL: [&str; 2] = ["-p=4", "-parallel=12"];
 const PACKAGES: [&str; 3] = ["./monitoring", "./transport", "./..."];
 
 /// What only the proofs run: measurements without a threshold, and, every night, the table of costs
-/// and the slow tests that concern only other releases of etcd.
-const SKIP: &str = "-skip=^Test(Measure|NoRequestGrows|Cluster3[45]|PreflightCluster34|\
+/// and the slow tests that concern only other releases of etcd. etcd's suites have their own step,
+/// [`run_suite`].
+const SKIP: &str = "-skip=^Test(Measure|NoRequestGrows|Cluster3[45]|PreflightCluster34|EtcdSuite|\
                     DataDirDowngradesTo35|DataDirOfEtcd38|StartsOnDataDirsOfOlderEtcd|CtlAPI2$)";
 
 /// The tests that these pages name never get another chance.
@@ -118,6 +119,16 @@ pub(super) fn run(root: &Path) -> Result<Counts> {
     // The tests that a missed expectation ended early have passed now.
     counts.passed += std::mem::take(&mut counts.skipped).len();
     Ok(counts)
+}
+
+/// Runs the quick tests of the package `common` of etcd's test module. Every failure is final.
+pub(super) fn run_suite(root: &Path) -> Result<Counts> {
+    const PATTERN: &str = "^TestEtcdSuiteCommon$";
+    Job::new("go", &["test", "-v", "-vet=off", "-count=1", TIMEOUT, "-parallel=4", "-run", PATTERN])
+        .args(go_tests::packages(root, PATTERN)?)
+        .env("QUORATE_BIN", &root.join("target/release/quorate").to_string_lossy())
+        .env("COMPAT_PREPARED", "1")
+        .run(&root.join("compat"))
 }
 
 /// Returns the value of `COMPAT_SEED`, or else a seed derived from the clock.

@@ -726,6 +726,29 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[BUILD, line("compat", &[], &["go", "run", "./cmd/kubestorage"])],
     },
     Proof {
+        name: "etcd-suites",
+        claim: "The packages common and robustness of etcd's own test module pass, unmodified, on \
+                Quorate's server and tools. Only tests that need gofail or Go's internals are left \
+                out. The robustness suite runs three times, because it draws its faults at random.",
+        commands: &[
+            BUILD,
+            line(
+                "compat",
+                &[("COMPAT_ROBUSTNESS_ROUNDS", "3/1")],
+                &[
+                    "go",
+                    "test",
+                    "-v",
+                    "-count=1",
+                    "-timeout=2h",
+                    "-parallel=4",
+                    "-run",
+                    "^TestEtcdSuite.*$",
+                ],
+            ),
+        ],
+    },
+    Proof {
         name: "v2-users",
         claim: "Programs written for the v2 API work with Quorate: python-etcd, and Patroni, \
                 which manages two PostgreSQL servers and fails over when the primary is lost.",
