@@ -46,6 +46,17 @@ const SIM_TIME: &str = "25s";
 pub(crate) const BUILD_SIMULATOR: &[&str] =
     &["cargo", "build", "--release", "--bin=sim", "-p=quorate", "-p=sim", "--features=sim/mutants"];
 
+/// Builds `target/release/search`, on the same dependencies.
+pub(crate) const BUILD_SEARCH: &[&str] = &[
+    "cargo",
+    "build",
+    "--release",
+    "--bin=search",
+    "-p=quorate",
+    "-p=search",
+    "--features=search/mutants",
+];
+
 /// The cargo arguments for the store build in which tests control the order of locks.
 const INTERLEAVE: [&str; 4] = ["--features", "store/interleave", "--test", "interleave"];
 
@@ -53,7 +64,7 @@ const INTERLEAVE: [&str; 4] = ["--features", "store/interleave", "--test", "inte
 /// `cargo xtask lint` they cover all steps.
 const PARTS: [(&str, &[&str]); 3] = [
     ("source", &["source"]),
-    ("rust", &["build", "test", "fuzz", "sockets", "sim", "count"]),
+    ("rust", &["build", "test", "fuzz", "sockets", "sim", "search", "count"]),
     ("etcd", &["npm", "build", "compat", "suites", "web", "package", "chart"]),
 ];
 
@@ -72,7 +83,7 @@ pub(crate) fn run(root: &Path, part: Option<&str>) -> Result<()> {
     if includes("compat") && has_go(root) {
         go_builds.start(root.join("compat"), comparison::preparation(root))?;
     }
-    let steps: [Step<'_>; 14] = [
+    let steps: [Step<'_>; 15] = [
         ("source", &lint::check_source),
         ("npm", &|root| web::prepare(root, &web_builds)),
         ("build", &build),
@@ -80,6 +91,7 @@ pub(crate) fn run(root: &Path, part: Option<&str>) -> Result<()> {
         ("fuzz", &fuzz),
         ("sockets", &fuzz_sockets),
         ("sim", &|root| sim(root, &release_builds)),
+        ("search", &search),
         ("count", &count_instructions),
         ("compat", &|root| compat(root, &go_builds, includes("lint").then_some(&lint))),
         ("suites", &etcd_suites),
@@ -189,6 +201,7 @@ fn tree(root: &Path, words: &[&str]) -> Result<BTreeSet<String>> {
 fn test(root: &Path, release_builds: &Background) -> Result<Outcome> {
     // Cargo runs one build at a time. The first job makes sure that the tests are built first.
     let mut jobs = vec![test_build::cargo(root, "test", &["--no-run"])?, build_simulator()];
+    jobs.push(Job::cargo(&BUILD_SEARCH[1..]));
     if count::obstacle(root)?.is_none() {
         jobs.push(count::build());
     }
@@ -238,6 +251,19 @@ fn sim(root: &Path, release_builds: &Background) -> Result<Outcome> {
     ];
     for words in commands {
         counts.add(&Job::new(&simulator.to_string_lossy(), words).run(root)?);
+    }
+    Ok(Outcome::Done(counts))
+}
+
+/// Replays the recorded counterexamples, searches every small world with the quick bounds, and
+/// checks that each world finds its deliberate bugs.
+fn search(root: &Path) -> Result<Outcome> {
+    let tests =
+        ["test", "--release", "--lib", "-p=quorate", "-p=search", "--features=search/mutants"];
+    let mut counts = Job::cargo(&tests).run(root)?;
+    let program = root.join("target/release/search");
+    for command in ["quick", "mutants"] {
+        counts.add(&Job::new(&program.to_string_lossy(), &[command]).run(root)?);
     }
     Ok(Outcome::Done(counts))
 }

@@ -20,7 +20,7 @@ pub(super) const STEPS: [Step<'static>; 7] = [
 
 /// The cargo arguments for all packages with their optional tools. Steps that use the same
 /// arguments share their compiled dependencies.
-const WORKSPACE: [&str; 2] = ["--features", "xtask/codegen,fuzz-sockets/targets"];
+const WORKSPACE: [&str; 2] = ["--features", "xtask/codegen,fuzz-sockets/targets,search/mutants"];
 
 /// The arguments for clippy itself.
 const CLIPPY_ARGUMENTS: [&str; 2] = ["-D", "warnings"];

@@ -691,6 +691,17 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[SIMULATOR, sim!("mutants", "-j", "2")],
     },
     Proof {
+        name: "exhaustive",
+        claim: "In each small world, no order of events within the stated bounds breaks a check, \
+                and the search of that world finds its deliberate bugs.",
+        commands: &[
+            line(".", &[], crate::ci::BUILD_SEARCH),
+            line(".", &[], &["target/release/search", "quick"]),
+            line(".", &[], &["target/release/search", "mutants"]),
+            line(".", &[], &["target/release/search", "full"]),
+        ],
+    },
+    Proof {
         name: "fuzz-sockets",
         claim: "Coverage-guided fuzzing with libFuzzer finds no input for gRPC, the JSON gateway, \
                 the v2 API or the peer port that makes a member panic, fail or stop responding.",

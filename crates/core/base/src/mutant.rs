@@ -279,8 +279,10 @@ mutants! {
     AcknowledgeEntireLog => "acknowledge-entire-log",
     /// A leader answers any member's read without heartbeats, even if the two are no quorum.
     ReadWithAnyMember => "read-with-any-member",
-    /// A member accepts the answer to a read from the leader of an earlier term.
-    ReadFromEarlierTerm => "read-from-earlier-term",
+    /// A follower keeps its membership when it installs a snapshot.
+    SnapshotKeepsMembers => "snapshot-keeps-members",
+    /// A snapshot replaces a log that continues it, although the later entries are acknowledged.
+    SnapshotReplacesMatchingLog => "snapshot-replaces-matching-log",
     /// A follower trusts a read index that its leader gave before the first commit of its term.
     TrustEarlyReadIndex => "trust-early-read-index",
     // Threads.

@@ -106,13 +106,15 @@ impl Raft {
         if tracker.progress(self.config.id).is_none() {
             return Ok(false);
         }
-        if self.log.has(position) {
+        if self.log.has(position) && !is_on(Mutant::SnapshotReplacesMatchingLog) {
             self.log.commit_to(position.index);
             return Ok(false);
         }
         self.snapshot = Some(snapshot.clone());
         self.log.install(snapshot, position);
-        self.tracker = tracker;
+        if !is_on(Mutant::SnapshotKeepsMembers) {
+            self.tracker = tracker;
+        }
         self.log_configuration();
         Ok(true)
     }

@@ -65,9 +65,7 @@ impl Raft {
             if !self.step_newer_term(&message, kind, term, from) {
                 return Ok(());
             }
-        } else if term < self.term
-            && !(is_on(Mutant::ReadFromEarlierTerm) && kind == MessageType::MsgReadIndexResp)
-        {
+        } else if term < self.term {
             self.step_older_term(kind, from);
             return Ok(());
         }

@@ -102,6 +102,10 @@ fn judge(job: &Job, report: &Report, elapsed: Duration) -> (bool, String) {
     let (is_good, verdict) = match (&report.outcome, job.must_fail) {
         (Outcome::Passed, false) => (true, "passed".to_owned()),
         (Outcome::Violated(_), false) => (false, "FAILED".to_owned()),
+        // A mutant that already breaks the first state shows nothing about the search.
+        (Outcome::Violated(found), true) if found.steps.is_empty() => {
+            (false, "FOUND BEFORE THE SEARCH".to_owned())
+        }
         (Outcome::Violated(_), true) => (true, "found".to_owned()),
         (Outcome::Passed | Outcome::NotReached(_), true) => (false, "NOT FOUND".to_owned()),
         (Outcome::NotReached(situation), false) => (false, format!("NOT REACHED ({situation})")),

@@ -2,7 +2,7 @@
 
 use base::mutant::{self, Mutant};
 
-use crate::{Limits, Report, Violation, World, explore, replay};
+use crate::{Counterexample, Limits, Outcome, Reached, Report, Violation, World, explore, replay};
 
 /// The bounds to search with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,6 +29,25 @@ impl<W: World> Start for W {
 
     fn replay(&self, script: &str) -> Result<(), Violation> {
         replay(self, script).map(drop)
+    }
+}
+
+/// A check has failed while the first state was being prepared.
+impl Start for Violation {
+    fn explore(&self, _: &Limits) -> Report {
+        let found = Counterexample { steps: Vec::new(), violation: self.clone() };
+        Report {
+            outcome: Outcome::Violated(found),
+            bounds: "the preparation of the first state".to_owned(),
+            states: 0,
+            steps: 0,
+            depth: 0,
+            reached: Reached::default(),
+        }
+    }
+
+    fn replay(&self, _: &str) -> Result<(), Violation> {
+        Err(self.clone())
     }
 }
 

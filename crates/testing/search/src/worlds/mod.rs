@@ -1,9 +1,11 @@
 //! The table of searches.
 
+mod consensus;
+
 use crate::Search;
 
 /// The searches of each subject.
-const SUBJECTS: &[&[Search]] = &[];
+const SUBJECTS: &[&[Search]] = &[consensus::SEARCHES];
 
 /// All searches.
 pub fn all() -> impl Iterator<Item = &'static Search> {
@@ -14,6 +16,8 @@ pub fn all() -> impl Iterator<Item = &'static Search> {
 mod tests {
     use std::collections::BTreeSet;
 
+    use base::mutant::Mutant;
+
     use super::*;
 
     #[test]
@@ -22,6 +26,13 @@ mod tests {
         assert_eq!(names.len(), all().count());
         for search in all() {
             assert!(!search.mutants.is_empty(), "{} cannot show that it can fail", search.name);
+        }
+    }
+
+    #[test]
+    fn every_mutant_of_the_searches_is_hunted() {
+        for mutant in Mutant::OF_SEARCHES {
+            assert!(all().any(|search| search.mutants.contains(mutant)), "{mutant:?}");
         }
     }
 }
