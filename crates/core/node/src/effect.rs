@@ -33,7 +33,7 @@ pub enum LogEffect {
     RecordSnapshot(Box<Snapshot>),
     /// Release the log segments that have no entry after this index. Follows the snapshot.
     Release(LogIndex),
-    /// Delete the received database with this index, which will not be installed.
+    /// Delete the received database with this index, if it exists. It will not be installed.
     Discard(LogIndex),
     /// Delete the oldest log and snapshot files that are no longer needed. The snapshot at this
     /// index is recorded. Newer snapshot files may not be, so they do not count as retained.

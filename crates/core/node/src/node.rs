@@ -478,6 +478,7 @@ impl Node {
             self.leases.answer(&self.raft, self.state.lessor(), self.now, &mut self.completions);
         }
         self.advance_commits();
+        self.discard_received();
         self.reads.release(|index, term| self.raft.is_readable(index, term), &mut self.completions);
         self.cancel_stale_snapshots();
         self.finish_stopping();

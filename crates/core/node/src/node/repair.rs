@@ -89,24 +89,17 @@ impl Node {
         }
     }
 
-    /// Accepts a completely received database for the repair, or discards it if it is of no use.
+    /// Accepts a completely received database for the repair, unless it is of no use.
     pub(super) fn lent(&mut self, message: Message) {
         let snapshot = message.snapshot.unwrap_or_default();
         let index = snapshot_position(&snapshot).index;
         let is_wanted = !self.is_replacing_state();
-        match &mut self.repair {
-            Some(repair) if is_wanted && repair.lent.is_none() && index >= repair.least => {
-                repair.lent = Some(snapshot);
-            }
-            repair => {
-                if let Some(repair) = repair {
-                    repair.is_arriving = false;
-                }
-                if !self.is_installing(index) {
-                    self.effects.log.push(LogEffect::Discard(index));
-                }
-            }
+        let Some(repair) = &mut self.repair else { return };
+        if is_wanted && repair.lent.is_none() && index >= repair.least {
+            repair.lent = Some(snapshot);
+            return;
         }
+        repair.is_arriving = false;
     }
 
     /// Handles a damaged member's request: sends it this member's database after the next commit.

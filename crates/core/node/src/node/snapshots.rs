@@ -9,6 +9,8 @@
 //! *Contract.* `createMergedSnapshotMessage`, `applySnapshot`, `compactRaftLog` of
 //! `server/etcdserver` of etcd v3.7.
 
+use std::collections::BTreeSet;
+
 use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId, Term};
 use proto::raftpb::{Entry, Message};
@@ -43,6 +45,8 @@ pub(super) struct Snapshots {
     pub(super) install: Option<Install>,
     /// The index of the snapshot that the apply worker is installing.
     pub(super) installing: Option<LogIndex>,
+    /// The indexes of the received databases that may still be on disk.
+    pub(super) received: BTreeSet<LogIndex>,
     /// The index up to which the log is released once the current installation is done.
     pub(super) release_at: Option<LogIndex>,
     /// The index of the newest snapshot that replaced raft's log. Its configuration is in force,
@@ -59,12 +63,6 @@ impl Node {
     /// Whether a received snapshot is being installed or waits to be.
     pub(super) fn is_replacing_state(&self) -> bool {
         self.snapshots.install.is_some() || self.snapshots.installing.is_some()
-    }
-
-    /// Whether the snapshot at `index` is being installed or waits to be.
-    pub(super) fn is_installing(&self, index: LogIndex) -> bool {
-        self.snapshots.installing == Some(index)
-            || self.snapshots.install.as_ref().is_some_and(|install| install.index == index)
     }
 
     /// Reports raft's snapshots that still wait for a commit as failed.
@@ -87,24 +85,23 @@ impl Node {
         self.effects.cancelled_snapshots.extend(stale.map(|(to, _)| to));
     }
 
-    /// Passes a received snapshot to raft. If raft ignores it, its database may be deleted.
+    /// Passes a received snapshot to the repair or to raft. Either may ignore it.
     pub(super) fn snapshot_received(&mut self, message: Message) {
+        let index = message.snapshot.as_ref().map(snapshot_position).unwrap_or_default().index;
+        self.snapshots.received.insert(index);
         if is_lent(&message) {
             self.lent(message);
-            return;
-        }
-        let index = message.snapshot.as_ref().map(snapshot_position).unwrap_or_default().index;
-        let before = self.raft.log().base().index;
-        if message.to() == self.config.member.0 && !self.ignores_peers() {
+        } else if message.to() == self.config.member.0 && !self.ignores_peers() {
             let _dropped = self.raft.step(message);
         }
-        let base = self.raft.log().base().index;
-        let is_taken = base == index && base > before;
-        // Keep a file that is ahead of the database: the log may have recorded its snapshot without
-        // installing it yet. The next snapshot on disk deletes that file.
-        if !is_taken && !self.is_installing(index) && index <= self.commits.database() {
-            self.effects.log.push(LogEffect::Discard(index));
-        }
+    }
+
+    /// Deletes the received databases that are older than this member's own, which neither raft nor
+    /// a repair accepts. Any other file must stay even if its snapshot was ignored: it is named
+    /// after its index alone, so it may also be the file of an earlier or a later snapshot.
+    pub(super) fn discard_received(&mut self) {
+        let obsolete = self.snapshots.received.extract_if(..self.commits.database(), |_| true);
+        self.effects.log.extend(obsolete.map(LogEffect::Discard));
     }
 
     pub(super) fn snapshot_sent(&mut self, member: MemberId, ok: bool) {
