@@ -166,7 +166,7 @@ const ARROWS: [(&str, &[&str]); 45] = [
     ("quorate-recipes", &["recipes"]),
     ("quorate-server", &["server"]),
     ("fuzz-sockets", &["config", "logging", "server"]),
-    ("search", &["base", "proto", "raft"]),
+    ("search", &["base", "proto", "raft", "store", "node"]),
     ("sim", &["base", "proto", "raft", "storage", "store", "node", "worker", "backup", "peer"]),
 ];
 

@@ -285,6 +285,16 @@ mutants! {
     SnapshotReplacesMatchingLog => "snapshot-replaces-matching-log",
     /// A follower trusts a read index that its leader gave before the first commit of its term.
     TrustEarlyReadIndex => "trust-early-read-index",
+    /// A repair accepts a database that lacks entries which the member has already applied.
+    RepairWithOlderCopy => "repair-with-older-copy",
+    /// A repair installs a database whose last entries are not in the member's log.
+    RepairAheadOfLog => "repair-ahead-of-log",
+    /// A repair does not tell raft about the membership changes that it skips.
+    RepairKeepsMembers => "repair-keeps-members",
+    /// A damaged member asks for a database only once.
+    RepairAsksOnce => "repair-asks-once",
+    /// An unused database is deleted at once, although a needed one may have the same file name.
+    DiscardWantedCopy => "discard-wanted-copy",
     // Threads.
     /// A watcher subscribes although the watch hub has published one revision that the watcher has
     /// not seen.

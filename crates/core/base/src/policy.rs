@@ -16,6 +16,7 @@ pub enum Retention {
 
 /// How much a member is preferred as the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub enum Priority {
     /// The member leads only while no other member can.
     Never,

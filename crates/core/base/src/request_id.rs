@@ -51,6 +51,26 @@ impl RequestIds {
     }
 }
 
+#[cfg(feature = "search")]
+impl RequestIds {
+    /// The state of the generator, for [`Self::rewind`].
+    pub fn position(&self) -> u64 {
+        self.suffix.load(Ordering::Relaxed)
+    }
+
+    /// Returns to an earlier state, so that a search can try another step from there.
+    pub fn rewind(&self, position: u64) {
+        self.suffix.store(position, Ordering::Relaxed);
+    }
+}
+
+#[cfg(feature = "search")]
+impl std::hash::Hash for RequestIds {
+    fn hash<H: std::hash::Hasher>(&self, hasher: &mut H) {
+        (self.prefix, self.position()).hash(hasher);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

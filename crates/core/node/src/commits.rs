@@ -42,6 +42,7 @@ const SNAPSHOT_BYTES_MAX: usize = 128 << 20;
 const TICKETS_MAX: usize = 4096;
 
 #[derive(Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 enum Stage {
     #[default]
     Idle,
@@ -55,6 +56,7 @@ enum Stage {
 
 /// The state machine for database commits and snapshots.
 #[derive(Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Commits {
     stage: Stage,
     /// The index of the last entry in the database.
@@ -89,6 +91,7 @@ pub(crate) struct Commits {
 
 /// The limits that trigger a database commit. A caller or a large batch can trigger one earlier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct CommitPace {
     /// The longest time that a change may stay uncommitted.
     pub interval: Duration,

@@ -11,6 +11,7 @@ use crate::requests::Rejected;
 /// An effect for the log worker. It executes writes in order, and deletes files only when all
 /// earlier effects are done and all earlier snapshot records are durable.
 #[derive(Debug, Clone, PartialEq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub enum LogEffect {
     /// Append to the log; the receipt is [`crate::LogReceipt::Appended`].
     Append {
@@ -47,6 +48,7 @@ pub enum LogEffect {
 
 /// A request for entries that a member needs, and that are no longer in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct LogRead {
     /// The member.
     pub to: MemberId,
@@ -60,6 +62,7 @@ pub struct LogRead {
 
 /// An effect for the apply worker, which executes its effects in order.
 #[derive(Debug, Clone, PartialEq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub enum ApplyEffect {
     /// Apply entries and respond to their callers; the receipt is [`crate::ApplyReceipt::Entries`].
     Entries(Vec<Entry>),
@@ -77,6 +80,7 @@ pub enum ApplyEffect {
 /// An effect for the commit worker: commit the frozen changes, if any; the receipt is
 /// [`crate::CommitReceipt`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct CommitEffect {
     /// The last entry in the commit. The log has synced it, and a hard state that commits it.
     pub upto: LogIndex,
@@ -137,6 +141,7 @@ pub enum Completion {
 
 /// The effects produced since the last call of [`crate::Node::take_effects`].
 #[derive(Debug, Default, PartialEq)]
+#[cfg_attr(feature = "search", derive(Clone))]
 pub struct Effects {
     /// Effects for the log worker.
     pub log: Vec<LogEffect>,

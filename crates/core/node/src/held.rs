@@ -27,6 +27,7 @@ const HELD_BYTES_MAX: usize = 256 << 20;
 
 /// The content of a proposal.
 #[derive(Debug, Clone)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub(crate) enum Proposal {
     /// An encoded request.
     Request(Bytes),
@@ -50,6 +51,7 @@ impl Proposal {
     }
 }
 
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 struct Waiting {
     id: RequestId,
     proposal: Proposal,
@@ -58,6 +60,7 @@ struct Waiting {
 
 /// Messages with the proposals of other members, in order of arrival.
 #[derive(Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Forwarded {
     /// The messages, each with its expiry time.
     waiting: Vec<(Moment, Message)>,
@@ -88,6 +91,7 @@ impl Forwarded {
 
 /// The proposals of this member's clients, in order of arrival.
 #[derive(Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Held {
     waiting: VecDeque<Waiting>,
     bytes: usize,

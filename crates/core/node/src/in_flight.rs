@@ -22,6 +22,7 @@ const IN_FLIGHT_MAX: usize = 65_536;
 /// The maximum total size of the proposals that are tracked.
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 struct Submitted {
     proposal: Proposal,
     term: Term,
@@ -30,6 +31,7 @@ struct Submitted {
 
 /// The submitted proposals, by request ID.
 #[derive(Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct InFlight {
     submitted: BTreeMap<RequestId, Submitted>,
     bytes: usize,

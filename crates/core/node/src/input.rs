@@ -23,6 +23,7 @@ pub const BOUND_PROPOSAL: MessageType = MessageType::MsgBeat;
 
 /// What a member reports about itself as a possible leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct HealthReport {
     /// The member that reports.
     pub from: MemberId,
@@ -37,6 +38,7 @@ pub struct HealthReport {
 
 /// A request about a lease that only the leader can answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub enum LeaseRequest {
     /// Restart the TTL.
     Renew,
@@ -52,6 +54,7 @@ pub struct Ticket(pub u64);
 
 /// The component that found damaged data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub enum Finder {
     /// A reader. It may have read a database that has since been replaced.
     Reader,
@@ -215,6 +218,7 @@ pub enum LogReceipt {
 
 /// The changes that wait for a database commit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct Pending {
     /// The number of rows and other changes that are not frozen yet.
     pub changes: usize,

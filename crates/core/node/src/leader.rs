@@ -71,6 +71,7 @@ const CHECKPOINTS_MAX: usize = 1_000;
 pub const VERSIONS_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The parameters of a member's own proposals.
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct OwnConfig {
     pub(crate) member: MemberId,
     pub(crate) attributes: Attributes,
@@ -82,6 +83,7 @@ pub(crate) struct OwnConfig {
 }
 
 #[derive(Debug, Clone, Copy)]
+#[cfg_attr(feature = "search", derive(Hash))]
 struct Inflight {
     operation: Operation,
     id: RequestId,
@@ -89,6 +91,7 @@ struct Inflight {
 }
 
 /// The member's own proposals in flight, and the timers for the next ones.
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct OwnProposals {
     own: OwnConfig,
     publishing: Publication,

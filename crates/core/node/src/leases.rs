@@ -32,6 +32,7 @@ struct Revocation {
     lease_revoke: Option<LeaseRevokeRequest>,
 }
 
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 struct Waiting {
     ticket: Ticket,
     id: LeaseId,
@@ -43,6 +44,7 @@ struct Waiting {
 
 /// The lease requests that wait at the leader.
 #[derive(Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Leases {
     unconfirmed: VecDeque<Waiting>,
     /// The confirmed requests, each with its read index.

@@ -24,6 +24,8 @@ mod proposals;
 mod ready;
 mod receipts;
 mod repair;
+#[cfg(feature = "search")]
+mod search;
 mod shutdown;
 mod snapshots;
 mod status;
@@ -123,10 +125,11 @@ pub struct Started {
 }
 
 /// The state machine that makes all decisions of one member.
+#[cfg_attr(feature = "search", derive(Clone))]
 pub struct Node {
     config: NodeConfig,
     raft: Raft,
-    state: Box<dyn State>,
+    state: Arc<dyn State>,
     reads: Reads,
     rounds: Rounds,
     commits: Commits,
@@ -212,7 +215,7 @@ impl Node {
             unapplied: (raft.log().bytes(), raft.log().last().index),
             proposed_bytes: 0,
             raft,
-            state,
+            state: state.into(),
             reads: Reads::new(Arc::clone(&ids), request_timeout(election)),
             rounds: Rounds::default(),
             now,

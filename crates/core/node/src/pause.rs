@@ -23,6 +23,7 @@ use raft::{Raft, Role};
 const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The restrictions that apply until the leader is confirmed.
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Pause {
     ids: Arc<RequestIds>,
     election: Duration,

@@ -15,6 +15,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The member's attempts to publish its attributes.
 #[derive(Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Publication {
     is_done: bool,
     /// The proposals in flight, each with its deadline.

@@ -47,6 +47,7 @@ const ROUND_WAIT_MAX: Duration = Duration::from_millis(1);
 
 /// Starts the leader's next heartbeat round for reads early when the current round is slow.
 #[derive(Debug, Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Rounds {
     /// When reads began to wait for the current round to finish.
     waiting: Option<Moment>,
@@ -72,6 +73,7 @@ impl Rounds {
     }
 }
 
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 struct Asked {
     contexts: VecDeque<u64>,
     tickets: Vec<Ticket>,
@@ -82,6 +84,7 @@ struct Asked {
 }
 
 /// A batch whose read index is known, but not applied yet.
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 struct Found {
     index: LogIndex,
     term: Term,
@@ -91,6 +94,7 @@ struct Found {
 }
 
 /// The linearizable reads in progress: waiting, requested from the leader, or confirmed.
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Reads {
     ids: Arc<RequestIds>,
     timeout: Duration,

@@ -18,6 +18,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(16);
 
 #[derive(Clone, Copy)]
+#[cfg_attr(feature = "search", derive(Hash))]
 enum Stage {
     Sending,
     /// The member needs only entries. It was last seen to lag at this time.
@@ -26,6 +27,7 @@ enum Stage {
     Failed(Moment),
 }
 
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 struct Recipient {
     stage: Stage,
     /// The member or its snapshot has at least this entry.
@@ -35,6 +37,7 @@ struct Recipient {
 }
 
 #[derive(Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Recipients(BTreeMap<MemberId, Recipient>);
 
 impl Recipients {

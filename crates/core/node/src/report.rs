@@ -80,6 +80,7 @@ impl Progress {
 
 /// A forwarded membership change that was kept out of the log, because it would crash etcd members.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct DroppedChange {
     /// The member that forwarded the change.
     pub asked_by: MemberId,

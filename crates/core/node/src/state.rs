@@ -8,7 +8,7 @@ use store::lease::{Expired, Lessor};
 
 /// The state from which a leader derives its own proposals. The methods read applied state, and
 /// change nothing that is replicated.
-pub trait State: Send {
+pub trait State: Send + Sync {
     /// The version of the cluster: `major.minor.patch`.
     fn cluster_version(&self) -> Option<String>;
     /// The size of the database.

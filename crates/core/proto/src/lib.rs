@@ -17,6 +17,8 @@ pub mod json;
 mod member;
 pub mod metrics;
 mod rejected;
+#[cfg(feature = "search")]
+mod search;
 mod shape;
 mod wire;
 

@@ -9,6 +9,7 @@ macro_rules! operations {
     ($($(#[$doc:meta])* $name:ident = $field:ident,)+) => {
         /// The kind of a request in the log, named as in etcd.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[cfg_attr(feature = "search", derive(Hash))]
         pub enum Operation {
             $($(#[$doc])* $name,)+
         }

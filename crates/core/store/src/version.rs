@@ -7,6 +7,7 @@ const NATIVE_MAJOR: u64 = 4;
 
 /// A version in etcd's form: three numbers and an optional suffix that starts with `-` or `+`.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub struct Version {
     /// The major version.
     pub major: u64,

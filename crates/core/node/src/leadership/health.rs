@@ -19,6 +19,7 @@ const HEARTBEATS_MISSED_MAX: u32 = 3;
 
 /// What is known about one member.
 #[derive(Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(super) struct Row {
     /// When the member last responded. `None` if its process seems to be gone.
     pub(super) responded_at: Option<Moment>,
@@ -57,6 +58,7 @@ impl Candidate {
 
 /// One row for each member of the cluster.
 #[derive(Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(super) struct Health {
     pub(super) heartbeat: Duration,
     pub(super) election: Duration,

@@ -40,6 +40,7 @@ const BY_OPERATOR: &[u8] = b"operator";
 const AUTOMATIC: &[u8] = b"automatic";
 
 #[derive(Clone, Copy, PartialEq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 enum Stage {
     CatchingUp,
     TargetVotes,
@@ -49,6 +50,7 @@ enum Stage {
 }
 
 #[derive(Clone, Copy)]
+#[cfg_attr(feature = "search", derive(Hash))]
 struct Transfer {
     to: MemberId,
     cause: Cause,
@@ -59,6 +61,7 @@ struct Transfer {
 
 /// The leadership policy of one member.
 #[derive(Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Leadership {
     health: Health,
     /// Whether `--auto-move-leader` is on.

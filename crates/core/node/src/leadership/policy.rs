@@ -20,6 +20,7 @@ const DOUBLINGS_MAX: u32 = 6;
 
 /// Why a leader transfers leadership. The pairs are the leader's value and the successor's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub enum Cause {
     /// An operator has asked for the transfer.
     Operator,

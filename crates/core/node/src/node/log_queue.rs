@@ -10,6 +10,7 @@ use base::LogIndex;
 use super::work::Logging;
 
 #[derive(Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(super) struct LogQueue {
     pub(super) writes: VecDeque<Logging>,
     /// The largest commit index in hard states that the log worker has written.

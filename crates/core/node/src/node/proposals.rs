@@ -27,6 +27,7 @@ const CHANGES_MAX: usize = 64;
 
 /// The proposals that wait at this member, or for which it waits.
 #[derive(Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(super) struct Proposals {
     /// Proposals of this member's clients that wait for a leader.
     pub(super) held: Held,

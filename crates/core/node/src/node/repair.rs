@@ -26,6 +26,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use base::mutant::{Mutant, is_on};
 use base::{LogIndex, MemberId};
 use bytes::Bytes;
 use proto::raftpb::{ConfChange, ConfChangeType, ConfState, Message, MessageType, Snapshot};
@@ -71,9 +72,10 @@ impl Node {
         if !self.is_alone() {
             self.repair_steps.push_back(RepairStep::Found(what.clone()));
         }
+        let committed = self.raft.log().committed();
         self.repair = Some(Repair {
             damage: what,
-            least: self.raft.log().committed(),
+            least: if is_on(Mutant::RepairWithOlderCopy) { LogIndex(0) } else { committed },
             since: self.now,
             next_ask: self.now,
             asked: self.config.member,
@@ -100,6 +102,9 @@ impl Node {
             return;
         }
         repair.is_arriving = false;
+        if is_on(Mutant::DiscardWantedCopy) && is_wanted {
+            self.effects.log.push(LogEffect::Discard(index));
+        }
     }
 
     /// Handles a damaged member's request: sends it this member's database after the next commit.
@@ -139,10 +144,12 @@ impl Node {
     /// saves a snapshot file, which may have the same name.
     fn record_lent(&mut self, snapshot: Snapshot) -> Option<Snapshot> {
         let (log, index) = (self.raft.log(), snapshot_position(&snapshot).index);
-        if index > log.committed() || index > log.stable() || self.commits.is_saving_snapshot() {
+        let awaits_log = !is_on(Mutant::RepairAheadOfLog);
+        let is_ahead = index > log.committed() || index > log.stable();
+        if is_ahead && awaits_log || self.commits.is_saving_snapshot() {
             return Some(snapshot);
         }
-        if index > self.log.synced_commit {
+        if index > self.log.synced_commit && awaits_log {
             self.sync_log();
             return Some(snapshot);
         }
@@ -153,7 +160,9 @@ impl Node {
         let metadata = snapshot.metadata.clone().unwrap_or_default();
         let now = self.raft.tracker().configuration().conf_state();
         let changes = conf_changes_between(&now, &metadata.conf_state.unwrap_or_default());
-        self.change_configuration(&changes);
+        if !is_on(Mutant::RepairKeepsMembers) {
+            self.change_configuration(&changes);
+        }
         // The configuration now includes all changes up to the snapshot's index.
         self.snapshots.restored = index;
         let snapshot = Box::new(snapshot);
@@ -169,6 +178,9 @@ impl Node {
             return;
         }
         let own = self.config.member;
+        if is_on(Mutant::RepairAsksOnce) && repair.asked != own {
+            return;
+        }
         let leader = self.raft.status().leader;
         let known = self.raft.tracker().members().map(|(id, _)| id);
         let others: BTreeSet<MemberId> =

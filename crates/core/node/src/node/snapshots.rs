@@ -40,6 +40,7 @@ const CATCHUP_DATABASE_BYTES: u64 = 16 << 20;
 
 /// The snapshots that this member is installing or sending.
 #[derive(Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(super) struct Snapshots {
     /// The next snapshot to be installed.
     pub(super) install: Option<Install>,

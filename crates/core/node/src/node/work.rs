@@ -7,6 +7,7 @@ use raft::AppendReceipt;
 use crate::input::Ticket;
 
 /// An effect whose receipt from the log worker is outstanding.
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(super) enum Logging {
     Append {
         commit: Option<LogIndex>,
@@ -33,12 +34,14 @@ impl Logging {
 }
 
 /// A batch that the apply worker has not reported yet: its last index, and the size of its data.
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(super) struct Applying {
     pub(super) upto: LogIndex,
     pub(super) bytes: usize,
 }
 
 /// A membership change that waits for the previous change to be applied.
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(super) enum Postponed {
     /// A change requested by a client of this member.
     Own(RequestId, Box<ConfChange>),
@@ -47,6 +50,7 @@ pub(super) enum Postponed {
 }
 
 /// A received snapshot that waits to be installed.
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(super) struct Install {
     pub(super) snapshot: Box<Snapshot>,
     pub(super) index: LogIndex,
@@ -55,6 +59,7 @@ pub(super) struct Install {
 }
 
 /// A repair in progress.
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(super) struct Repair {
     /// The description of the damage, for the operator.
     pub(super) damage: String,
@@ -72,6 +77,7 @@ pub(super) struct Repair {
 
 /// The stages of a shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub(super) enum Shutdown {
     /// The member serves clients.
     None,

@@ -18,6 +18,8 @@
 //! *Contract.* `server/lease/lessor.go` of etcd v3.7.
 
 mod checkpoint;
+#[cfg(feature = "search")]
+mod search;
 mod state;
 
 use std::ops::Bound;
@@ -85,6 +87,7 @@ pub struct Expired {
 
 /// Whether the remaining time of leases is checkpointed in the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "search", derive(Hash))]
 pub enum Checkpoints {
     /// No checkpoints: a new leader restarts every lease with its full TTL.
     #[default]

@@ -20,6 +20,7 @@ use super::{Checkpoints, EXPIRED_RETRY};
 const REVOKES_PER_SECOND: u32 = 10_000;
 
 #[derive(Debug)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(super) struct Lease {
     pub(super) granted: i64,
     /// The remaining seconds recorded by the last checkpoint, or 0 if there is none.
@@ -74,6 +75,7 @@ impl Lease {
 }
 
 #[derive(Default)]
+#[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(super) struct State {
     pub(super) is_primary: bool,
     pub(super) checkpoints: Checkpoints,

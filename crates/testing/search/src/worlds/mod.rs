@@ -1,11 +1,12 @@
 //! The table of searches.
 
 mod consensus;
+mod nodes;
 
 use crate::Search;
 
 /// The searches of each subject.
-const SUBJECTS: &[&[Search]] = &[consensus::SEARCHES];
+const SUBJECTS: &[&[Search]] = &[consensus::SEARCHES, nodes::SEARCHES];
 
 /// All searches.
 pub fn all() -> impl Iterator<Item = &'static Search> {
