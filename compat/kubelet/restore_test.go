@@ -63,8 +63,8 @@ func restoreFromSurvivor(r *release) {
 	r.follow(helmPage, "port-forward")
 	r.run("etcdutl snapshot status backup.db")
 	r.restore("/data/snapshot.db", func() {
-		rescue := page.Code(r.t, recoveryPage, "utl rescue /",
-			"/var/lib/etcd /copy/of/m2", "survivor", "/var/backups/rescued.db", "rescued.db")
+		rescue := page.Code(r.t, recoveryPage, `utl rescue "$DIR"`,
+			`"$DIR" /copy/of/m2`, "survivor", "/var/backups/rescued.db", "rescued.db")
 		for ordinal := range 3 {
 			r.run(`sed -i -e 's|image: .*|image: %s|' -e 's|claimName: [^}]*|claimName: data-kv-quorate-%d|' \
 				deploy/helm/volume-pod.yaml`, toolsImage, ordinal)

@@ -1,4 +1,4 @@
-// Package manual runs the tutorial, and generates the reference pages from the code.
+// Package manual runs the tutorial and the recovery steps, and generates the reference pages from the code.
 package manual
 
 import (
