@@ -189,7 +189,8 @@ fn the_manual_for_operators_names_only_existing_flags() {
     let foreign = ["flag", "chmod", "chown", "delay-updates"];
     let others = Vec::from_iter(words.filter_map(|word| word.strip_prefix("--")).chain(foreign));
     let pages = ["operations", "security", "limits", "monitoring", "backup", "troubleshooting"];
-    let text = pages.map(|page| read(&format!("docs/tasks/{page}.md"))).concat();
+    let mut text = pages.map(|page| read(&format!("docs/tasks/{page}.md"))).concat();
+    text.push_str(&read("docs/reference/findings.md"));
     let mut known = 0;
     for (at, _) in text.match_indices("--") {
         let before = text[..at].chars().next_back().unwrap_or(' ');
