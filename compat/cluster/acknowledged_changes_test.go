@@ -2,13 +2,17 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"quorate/compat/harness"
+	"quorate/compat/internal/clusters"
 	"quorate/compat/internal/expect"
 )
 
@@ -79,12 +83,9 @@ func TestAcknowledgedRemovalHoldsOnAnyQuorum(t *testing.T) {
 	}
 }
 
-// TestChangeIsAcknowledgedOnlyWhenEnoughVotersConfirm adds a fifth voter through a follower that reaches only the
-// leader. Two of five voters are too few.
-func TestChangeIsAcknowledgedOnlyWhenEnoughVotersConfirm(t *testing.T) {
-	harness.Parallel(t)
-	c := launchOurs(t, true, 4)
-	leader := c.WaitLeader()
+// requireAnswerWaits makes a fifth voter through a follower that reaches only the leader. Two of five voters are too
+// few, so the answer must wait until the links are back.
+func requireAnswerWaits(t *testing.T, c *harness.Cluster, leader *harness.Member, change func(context.Context, *clientv3.Client) error) {
 	asked := c.Others(leader)[0]
 	for _, other := range c.Others(leader, asked) {
 		c.Net.Set(asked, other, harness.Link{Cut: true})
@@ -94,22 +95,65 @@ func TestChangeIsAcknowledgedOnlyWhenEnoughVotersConfirm(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), harness.AgreeMax)
 	defer cancel()
 	answer := make(chan error, 1)
-	go func() {
-		_, err := client.MemberAdd(ctx, []string{"http://127.0.0.1:1"})
-		answer <- err
-	}()
-	expect.Eventually(t, "the member has applied the change", func() bool {
-		list, err := client.MemberList(ctx, clientv3.WithSerializable())
-		return err == nil && len(list.Members) == 5
+	go func() { answer <- change(ctx, client) }()
+	expect.Eventually(t, "the member waits for confirmations", func() bool {
+		if len(answer) > 0 {
+			t.Fatalf("the change was answered before a third voter had confirmed it: %v", <-answer)
+		}
+		return awaitsConfirmation(asked)
 	})
-	select {
-	case err := <-answer:
-		t.Fatalf("the change was answered before a third voter had confirmed it: %v", err)
-	case <-time.After(time.Second):
-	}
 	c.Net.Heal()
 	if err := <-answer; err != nil {
 		t.Fatal(err)
+	}
+}
+
+func awaitsConfirmation(m *harness.Member) bool {
+	return strings.Contains(m.LogTail(1000), "waiting for other voters to confirm")
+}
+
+func TestChangeIsAcknowledgedOnlyWhenEnoughVotersConfirm(t *testing.T) {
+	harness.Parallel(t)
+	c := launchOurs(t, true, 4)
+	requireAnswerWaits(t, c, c.WaitLeader(), func(ctx context.Context, client *clientv3.Client) error {
+		_, err := client.MemberAdd(ctx, []string{"http://127.0.0.1:1"})
+		return err
+	})
+}
+
+// TestPromotionByAnEtcdLeaderIsConfirmed forwards a promotion to a leader that waits for no other member.
+func TestPromotionByAnEtcdLeaderIsConfirmed(t *testing.T) {
+	harness.Parallel(t)
+	c := harness.LaunchCluster(t, true, clusters.Mix("EQQQ").Kinds(), "--strict-reconfig-check=false")
+	leader := c.Members[0]
+	c.MoveLeader(leader)
+	id := c.MustID(addReadyLearner(t, c))
+	requireAnswerWaits(t, c, leader, func(ctx context.Context, client *clientv3.Client) error {
+		_, err := client.MemberPromote(ctx, id)
+		return err
+	})
+}
+
+// TestTurnedAwayMembersServeNoClients lets one of three members leave the others with an older log.
+// They still have a quorum, and get no confirmation of their removal.
+func TestTurnedAwayMembersServeNoClients(t *testing.T) {
+	harness.Parallel(t)
+	c := launchOurs(t, false, 3)
+	forced := c.Others(c.WaitLeader())[0]
+	others := c.Others(forced)
+	forced.Kill()
+	for range 20 {
+		mustPut(t, c, others[0])
+	}
+	client := c.ClientOf(others[0])
+	defer client.Close()
+	forced.Flags = append(slices.Clone(forced.Flags), "--force-new-cluster")
+	c.Start(forced)
+	expect.Eventually(t, "the member waits for confirmations", func() bool { return awaitsConfirmation(others[0]) })
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	if _, err := client.Put(ctx, "key", "lost"); err == nil {
+		t.Error("a member that knows of its removal has acknowledged a write")
 	}
 }
 
@@ -136,6 +180,7 @@ func TestRemovedMemberExitsWithoutConfirmation(t *testing.T) {
 }
 
 // TestForcedRestartOfSoleVoterKeepsEveryWrite kills a single member before it has synced the commit index of a write.
+// Its log also has a second voter, whose addition was rejected.
 func TestForcedRestartOfSoleVoterKeepsEveryWrite(t *testing.T) {
 	harness.Parallel(t)
 	m := harness.Launch(t, harness.Ours, changeFlags...)
@@ -143,6 +188,9 @@ func TestForcedRestartOfSoleVoterKeepsEveryWrite(t *testing.T) {
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), harness.AgreeMax)
 	defer cancel()
+	if _, err := client.MemberAdd(ctx, []string{m.PeerURL()}); !errors.Is(err, rpctypes.ErrPeerURLExist) {
+		t.Fatalf("adding a member with the same peer URL: %v", err)
+	}
 	put := expect.ResultOf(client.Put(ctx, "last", "write"))(t)
 	m.Kill()
 	m.Flags = append(m.Flags, "--force-new-cluster")

@@ -433,7 +433,7 @@ impl Running {
                 line = member.fatal() => break Ended::Fatal(line),
                 Some(line) = self.failures.recv() => break Ended::Fatal(line),
                 Some(damage) = self.damages.recv() => member.report_damage(&damage),
-                _ = departure(&self.api) => break Ended::Removed,
+                () = member.removed() => break Ended::Removed,
                 _ = &mut control.stop => break Ended::Stopped,
             }
         };
@@ -459,8 +459,13 @@ impl Running {
         if control.is_abrupt.load(Ordering::Acquire) {
             client_connections.abandon();
         }
+        let released = async {
+            if let Ended::Removed = end {
+                let _unconfirmed = departure(&api).await;
+            }
+        };
         tokio::select! {
-            () = stop::run(&phase, client_connections, &api) => {
+            () = stop::run(&phase, client_connections, &api, released) => {
                 if let Some(auditor) = &api.auditor {
                     auditor.flush();
                 }

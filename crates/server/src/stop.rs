@@ -73,8 +73,23 @@ pub(crate) async fn opening_deadline(mut phase: watch::Receiver<Phase>) {
     tokio::time::sleep(OPENING_WAIT_MAX).await;
 }
 
-/// Transfers leadership, waits for open requests, ends streams, and closes the member's files.
-pub(crate) async fn run(phase: &watch::Sender<Phase>, connections: Connections, api: &Api) {
+/// Stops serving clients, and closes the member's files. The peers are served until `released` has
+/// completed too.
+pub(crate) async fn run(
+    phase: &watch::Sender<Phase>,
+    connections: Connections,
+    api: &Api,
+    released: impl Future<Output = ()>,
+) {
+    tokio::join!(close_clients(phase, connections, api), released);
+    if let Some(lasting) = api.auth.lasting() {
+        lasting.save(&api.core, true).await;
+    }
+    api.member.stop().await;
+}
+
+/// Transfers leadership, waits for open requests, and ends streams.
+async fn close_clients(phase: &watch::Sender<Phase>, connections: Connections, api: &Api) {
     let Connections { mut http1_drained, mut all_drained, mut all_closed } = connections;
     let member = &api.member;
 
@@ -112,8 +127,4 @@ pub(crate) async fn run(phase: &watch::Sender<Phase>, connections: Connections, 
     if timeout(KEY_REMOVAL_MAX, api.guarded_keys.closed()).await.is_err() {
         logging::warn("the keys of some lock waiters remain until their leases expire").emit();
     }
-    if let Some(lasting) = api.auth.lasting() {
-        lasting.save(&api.core, true).await;
-    }
-    member.stop().await;
 }

@@ -82,6 +82,11 @@ impl Shared {
         &self.hub
     }
 
+    /// A copy of the membership, on which entries can be replayed.
+    pub fn membership(&self) -> Membership {
+        self.membership.read().clone()
+    }
+
     /// All members, ordered by ID.
     pub fn members(&self) -> Vec<Member> {
         self.membership.read().members().cloned().collect()

@@ -659,10 +659,12 @@ impl Opened {
         // This commit index already covers the database's entries; see `restore`.
         let mut commit = restored.hard_state.commit();
         let mut retained = restored.entries.partition_point(|entry| entry.index() <= commit);
-        let members =
-            members_after(Some(&self.store), <_>::default(), &restored.entries[..retained])?;
+        let (mut membership, applied) = (self.store.handle().membership(), self.store.applied().0);
+        for entry in restored.entries[..retained].iter().filter(|it| it.index() > applied.get()) {
+            membership.replay(entry, usize::MAX);
+        }
         // A sole voter acknowledges an entry as soon as it is in the log, before the commit index.
-        if members.iter().filter(|(_, is_learner)| !**is_learner).map(|(id, _)| *id).eq([member]) {
+        if membership.members().filter(|it| !it.is_learner).map(|it| it.id).eq([member]) {
             retained = restored.entries.len();
             commit = restored.entries.last().map_or(commit, Entry::index).max(commit);
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::{ClusterId, MemberId};
 use discovery::peers::readable;
 use node::confirmation::{Confirmation, Witness};
-use node::requests::Rejected;
+use node::requests::{Rejected, membership};
 use peer::client::Cluster;
 use store::Member;
 use tokio::task::JoinSet;
@@ -29,8 +29,15 @@ pub(super) async fn confirm(
     within: Duration,
 ) -> Result<Vec<Member>, Rejected> {
     let (begun, mut asked, mut answers) = (Instant::now(), BTreeSet::new(), JoinSet::new());
+    let mut is_logged = false;
     while !count.is_complete() {
         let waited = begun.elapsed();
+        if waited >= core.options.election_timeout && !std::mem::replace(&mut is_logged, true) {
+            logging::warn("waiting for other voters to confirm a change of members")
+                .texts("member-ids", &Vec::from_iter(count.to_ask().map(|it| it.id.to_string())))
+                .field("remedy", "start these members, and check their peer URLs")
+                .emit();
+        }
         let pause = (waited / 2).clamp(FIRST_PAUSE, RETRY_INTERVAL);
         let others = count.to_ask().filter(|member| member.id != core.member.id());
         for member in others.filter(|member| asked.insert(member.id)) {
@@ -53,6 +60,15 @@ pub(super) async fn confirm(
         }
     }
     Ok(count.into_members())
+}
+
+/// Confirms the promotion of `id` that the leader has answered. A leader that runs etcd, or Quorate
+/// before 1.2, has waited for no other member.
+pub(super) async fn confirm_promotion(core: &Core, id: MemberId) -> Result<Vec<Member>, Rejected> {
+    core.member.read_index().await?;
+    let (own, applied) = (core.member.id(), core.member.status().applied);
+    let count = Confirmation::new(own, &membership::promote(id), applied, core.store.members());
+    confirm(core, count, member::CHANGE_WAIT_MAX).await
 }
 
 /// Asks one member for the members, after a pause.

@@ -9,7 +9,7 @@ use proto::raftpb::ConfChange;
 use store::Member;
 use tokio::time::Instant;
 
-use super::confirm::{confirm, departure};
+use super::confirm::{confirm, confirm_promotion, departure};
 use super::{RETRY_INTERVAL, client, leader_urls, wait_applied};
 use crate::core::Core;
 use crate::pipeline::Permit;
@@ -214,7 +214,7 @@ async fn promote_there(permit: &Permit, id: MemberId) -> Changed {
                 Ok::<_, Rejected>(client.promote(&url, id, token, until - Instant::now()).await)
             });
             match forwarded.await? {
-                Ok(members) => return Ok(members),
+                Ok(_) => return permit.read(&change, |api| confirm_promotion(api, id)).await,
                 Err(NotFound) => return Err(Rejected::MemberNotFound),
                 Err(NotLearner) => return Err(Rejected::MemberNotLearner),
                 Err(NotReady) => return Err(Rejected::LearnerNotReady),

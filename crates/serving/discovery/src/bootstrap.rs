@@ -391,6 +391,7 @@ mod tests {
         let mut cluster = Cluster {
             id: ClusterId(9),
             origin: None,
+            applied: None,
             members: vec![
                 member(7, "http://127.0.0.1:2"),
                 member(3, "http://127.0.0.1:1"),
