@@ -16,8 +16,8 @@ import (
 )
 
 // TestOrderOfPermissionsSplitsNoCluster lets etcd's unstable sort swap two permissions on one member, and then lowers
-// the rights of one of them. The large role is changed beside etcd. The other role is small again by the time that
-// etcd is replaced, so only the members' comparison shows its order.
+// the rights of one of them. Two roles are small again by then. One of them is changed beside etcd, which tells no
+// order. The other is changed after etcd's replacement, when only the members' comparison shows its order.
 func TestOrderOfPermissionsSplitsNoCluster(t *testing.T) {
 	harness.Parallel(t)
 	c := harness.LaunchCluster(t, false, clusters.Mix("QQE").Kinds(), fixture.CheapBcrypt...)
@@ -27,7 +27,7 @@ func TestOrderOfPermissionsSplitsNoCluster(t *testing.T) {
 	}
 	read, both := clientv3.PermissionType(clientv3.PermRead), clientv3.PermissionType(clientv3.PermReadWrite)
 	others := strings.Fields("a0 a1 a2 a3 a4 z0 z1 z2 z3 z4 a5")
-	for _, role := range []string{"large", "shrunk"} {
+	for _, role := range []string{"large", "small", "shrunk"} {
 		expect.Succeeds(t)(client.RoleAdd(ctx, role))
 		grant(role, "m", "", both)
 		grant(role, "m", "n", read)
@@ -36,6 +36,7 @@ func TestOrderOfPermissionsSplitsNoCluster(t *testing.T) {
 		}
 	}
 	for _, key := range others {
+		expect.Succeeds(t)(client.RoleRevokePermission(ctx, "small", key, ""))
 		expect.Succeeds(t)(client.RoleRevokePermission(ctx, "shrunk", key, ""))
 	}
 	listed := func(m *harness.Member, role string) (rights []string) {
@@ -58,6 +59,7 @@ func TestOrderOfPermissionsSplitsNoCluster(t *testing.T) {
 		}
 	}
 	lower("large")
+	lower("small")
 
 	harness.MustStop(t, c.Members[2])
 	c.Members[2].Kind = harness.Ours

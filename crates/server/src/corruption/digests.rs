@@ -54,11 +54,14 @@ pub(super) async fn ask_all(core: &Core) -> Result<Option<Round>, Unsupported> {
         let Ok(answer) = answer else { return Ok(None) };
         answers.push(answer);
     }
-    let orders = answers
-        .iter()
-        .map(|it: &Result<(_, Option<Digests>), _>| it.as_ref().ok()?.1.as_ref()?.role_order);
+    let answers: Result<Vec<(_, Option<Digests>)>, Unsupported> = answers.into_iter().collect();
+    let answers = answers.inspect_err(|_| core.store.auth().doubt_role_order())?;
+    // Quorate 1.1 has a digest, but does not tell its order.
+    if answers.iter().flat_map(|(_, it)| it).any(|it| it.role_order.is_none()) {
+        core.store.auth().doubt_role_order();
+    }
+    let orders = answers.iter().map(|(_, it)| it.as_ref()?.role_order);
     core.store.auth().compare_role_orders(&Vec::from_iter(orders));
-    let answers: Vec<_> = answers.into_iter().collect::<Result<_, Unsupported>>()?;
     let mut round = compare_digests(&own, &answers);
     round.insert(core.member.id(), Some(Data::Equal));
     Ok(Some(round))

@@ -40,6 +40,9 @@ const PAUSE_FACTOR: u32 = 100;
 /// Compares until the member stops.
 pub(super) async fn watch(core: Arc<Core>) {
     core.member.published().await;
+    if other_members(&core.member).is_empty() {
+        core.store.auth().compare_role_orders(&[]);
+    }
     let (mut known, mut due, mut retry) = (Vec::new(), Instant::now(), POLL);
     let (mut paused_until, mut log_due, mut by_digest) = (due, due, BTreeSet::new());
     loop {

@@ -393,8 +393,8 @@ pub struct AuthState {
     // tests would otherwise spend most of their time here.
     is_enabled: AtomicBool,
     changes: AtomicU64,
-    /// See [`Self::compare_role_orders`].
-    peer_has_other_order: AtomicBool,
+    /// See [`Self::doubt_role_order`].
+    is_order_in_doubt: AtomicBool,
 }
 
 impl AuthState {
@@ -404,7 +404,7 @@ impl AuthState {
             auth: RwLock::new(auth),
             is_enabled,
             changes: AtomicU64::new(0),
-            peer_has_other_order: AtomicBool::new(false),
+            is_order_in_doubt: AtomicBool::new(false),
         }
     }
 

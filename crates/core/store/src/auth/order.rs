@@ -49,15 +49,20 @@ impl AuthState {
         self.read(|auth| RoleOrder { auth_revision: auth.revision, hash: auth.role_hashes.0 })
     }
 
-    /// Notes the orders of all other members; `None` if a member has not told its order. A
-    /// difference outlives the size of the role that caused it, so only this comparison shows it.
+    /// Puts the order of every role in doubt, until all other members have told an equal one. A
+    /// difference outlives the size of the role that caused it, so only that comparison shows it.
+    pub fn doubt_role_order(&self) {
+        self.is_order_in_doubt.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes the orders of all other members; `None` for a member that has not answered.
     pub fn compare_role_orders(&self, peers: &[Option<RoleOrder>]) {
         let own = self.role_order();
         let differs = |peer: &RoleOrder| peer.auth_revision == own.auth_revision && *peer != own;
         if peers.iter().flatten().any(differs) {
-            self.peer_has_other_order.store(true, Ordering::Relaxed);
+            self.doubt_role_order();
         } else if peers.iter().all(|peer| *peer == Some(own)) {
-            self.peer_has_other_order.store(false, Ordering::Relaxed);
+            self.is_order_in_doubt.store(false, Ordering::Relaxed);
         }
     }
 
@@ -73,9 +78,9 @@ impl AuthState {
         let is_needed = |auth: &Auth| {
             let Some(role) = auth.roles.get(grant.name.as_bytes()) else { return false };
             let same_start = || role.key_permission.iter().filter(|has| has.key == *key);
-            same_start().any(|has| has.range_end == *range_end)
-                && same_start().any(|has| has != granted)
-                && (self.peer_has_other_order.load(Ordering::Relaxed)
+            // A grant of the present rights at most lists them again, which the digest ignores.
+            same_start().any(|has| has.range_end == *range_end && has != granted)
+                && (self.is_order_in_doubt.load(Ordering::Relaxed)
                     || (role.key_permission.len() > SORTED_STABLY && same_start().count() > 1))
         };
         (is_valid && self.read(is_needed)).then(|| {
@@ -89,7 +94,7 @@ impl AuthState {
     pub fn may_disagree(&self, auth: &Auth, user: &str, need: Need<'_>) -> bool {
         matches!(need, Need::Keys(_, key, range_end) if is_inverted(key, range_end))
             && auth.user(user).filter(|user| !user.is_root()).is_some_and(|user| {
-                self.peer_has_other_order.load(Ordering::Relaxed)
+                self.is_order_in_doubt.load(Ordering::Relaxed)
                     || auth.grants(user).has_unstable_order
             })
     }

@@ -80,11 +80,14 @@ fn a_large_role_stays_equal_without_any_comparison() {
 }
 
 #[test]
-fn a_role_that_has_shrunk_stays_equal_once_the_orders_are_compared() {
+fn a_role_that_has_shrunk_stays_equal_whenever_the_orders_are_compared() {
     for seed in 0..20 {
         let (mut members, mut rng) = (members(0), Rng::new(seed));
+        members.iter().for_each(|member| member.shared().auth().doubt_role_order());
         for _ in 0..30 {
-            compare_orders(&members);
+            if rng.one_in(3) {
+                compare_orders(&members);
+            }
             change_at_random(&mut members, &mut rng);
         }
     }
@@ -98,6 +101,7 @@ fn nothing_is_revoked_or_denied_unless_the_order_may_differ() {
             |need| shared.auth().read(|it| shared.auth().may_disagree(it, "ann", need));
         assert!(!may_disagree(Need::Keys(Right::Write, b"m", b"n")));
         assert_eq!(shared.auth().revocation_before(&grant("m", "o", 0)), None);
+        assert_eq!(shared.auth().revocation_before(&grant("m", "n", 2)), None);
         let is_revoked = shared.auth().revocation_before(&grant("m", "n", 0)).is_some();
         assert_eq!(is_revoked, may_disagree(inverted));
         is_revoked
