@@ -59,10 +59,7 @@ func TestRandomHistoryMatchesEtcd(t *testing.T) {
 	})
 	l.Hashes(g, 100)
 	for range ops / 10 {
-		q := g.Request()
-		if _, compacts := q.(*pb.CompactionRequest); !compacts {
-			l.Step(g, q)
-		}
+		l.Step(g, g.Request())
 	}
 	l.Restart(func(m *harness.Member, _ harness.Kind) error {
 		err := m.Stop()

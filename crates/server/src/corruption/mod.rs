@@ -44,6 +44,7 @@ const PEER_SLOWDOWN_MAX: u32 = 20;
 
 /// Starts the default comparison, and the periodic checks that the flags enable.
 pub(crate) fn start(core: &Arc<Core>, config: &Config) {
+    core.store.auth().doubt_role_order();
     net::spawn(divergence::watch(Arc::clone(core)));
     if !config.corrupt_check_time.is_zero() {
         net::spawn(check_periodically(Arc::clone(core), config.corrupt_check_time));
@@ -109,6 +110,7 @@ async fn ask(
     for url in urls {
         match client.hashkv(url, cluster, at, within).await {
             Ok(hash) => return Ok(peer_hash(&hash)),
+            Err(HashError::NoKeys) => return Err(silence(HashError::NoKeys)),
             Err(error) => {
                 logging::warn("failed hash kv request")
                     .text("local-member-id", &core.member.id())
@@ -132,7 +134,7 @@ fn silence(error: HashError) -> Silence {
         HashError::Compacted => Silence::Compacted,
         HashError::Future => Silence::FutureRevision,
         HashError::ClusterMismatch => Silence::ClusterIdMismatch,
-        HashError::Other(error) => Silence::Failed(error.to_string()),
+        HashError::NoKeys | HashError::Other(_) => Silence::Failed(error.to_string()),
     }
 }
 

@@ -216,7 +216,10 @@ async fn hash_kv(api: Arc<Api>, at: Revision) -> PlainResponse {
     };
     if at > Revision(0) && !hash.is_unambiguous() {
         // The checks of etcd and of Quorate before 1.2 would take another value for corruption.
-        return response::error(StatusCode::BAD_REQUEST, "no key exists at this revision");
+        return response::error(
+            StatusCode::BAD_REQUEST,
+            &peer::client::HashError::NoKeys.to_string(),
+        );
     }
     // Go's JSON encoder omits fields that are zero.
     let mut json = format!(r#"{{"header":{{"revision":{revision}}}"#);

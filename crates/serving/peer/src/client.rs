@@ -121,6 +121,9 @@ pub enum HashError {
     /// The member has not reached the revision yet.
     #[error("etcdserver: mvcc: required revision is a future revision")]
     Future,
+    /// The member withholds a hash that can differ between intact members.
+    #[error("no key exists at this revision")]
+    NoKeys,
     /// The member belongs to another cluster.
     #[error("etcdserver: cluster ID mismatch")]
     ClusterMismatch,
@@ -395,6 +398,7 @@ impl Client {
             400 if text.contains("required revision is a future revision") => {
                 return Err(HashError::Future);
             }
+            400 if text.contains(&HashError::NoKeys.to_string()) => return Err(HashError::NoKeys),
             412 if text.contains("cluster ID mismatch") => return Err(HashError::ClusterMismatch),
             _ => {}
         }

@@ -191,7 +191,8 @@ impl Compaction {
                     self.dropped.push(at, tombstone);
                 } else if let Some((_, retained)) = &mut self.hashing {
                     retained.push(at, tombstone);
-                    self.has_keys |= !tombstone;
+                    self.has_keys |=
+                        revisions.retained_by_hash(self.at).is_some_and(|it| !it.tombstone);
                 }
                 true
             });

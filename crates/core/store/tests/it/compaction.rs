@@ -71,6 +71,25 @@ fn the_two_hashes_of_an_emptied_store_prove_no_difference() {
 }
 
 #[test]
+fn both_hashes_agree_on_whether_a_recreated_key_counts() {
+    use pb::request_op::Request::{RequestDeleteRange, RequestPut};
+    let mut member = Member::new(<_>::default());
+    put(&mut member, 1);
+    let delete = pb::DeleteRangeRequest { key: "00001".into(), ..<_>::default() };
+    let again = pb::PutRequest { key: "00001".into(), ..<_>::default() };
+    let success = [RequestDeleteRange(delete), RequestPut(again)];
+    let success = success.map(|it| pb::RequestOp { request: Some(it) }).into();
+    member.apply(Request {
+        txn: Some(pb::TxnRequest { success, ..<_>::default() }),
+        ..<_>::default()
+    });
+    let before = member.view().hash_kv(member.revision()).unwrap();
+    compact(&mut member);
+    member.sweep();
+    assert_eq!(member.view().hash_kv(member.revision()).unwrap().has_keys, before.has_keys);
+}
+
+#[test]
 fn the_compaction_of_a_large_database_reads_only_what_it_removes() {
     const KEYS: usize = 20_000;
     let disk = Arc::new(SimDisk::new(1));
