@@ -288,6 +288,10 @@ impl World {
     /// Reads everything from an up-to-date member, and marks the stream as complete for the
     /// checker.
     pub fn complete(&mut self, watching: &mut Watching) -> Result<(), Failure> {
+        // A write is answered before its events are published.
+        self.until("the publication of all events", |world| {
+            !world.running().any(|it| it.id == watching.member && it.shared().hub().has_backlog())
+        })?;
         self.read_all(watching)?;
         let revision = self.revision(watching.member);
         if let Some(stream) = watching.stream

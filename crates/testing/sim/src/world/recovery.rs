@@ -12,6 +12,7 @@ use super::{Absence, Failure, Slot, World};
 use crate::checkers::{access, leases, linearizable, model, revisions, state, watch};
 use crate::coverage::Mark;
 use crate::history::{Call, Outcome};
+use crate::member::Task;
 use crate::plan::{Faults, Network};
 
 /// The time within which a healed majority must serve a write and a read, elections included.
@@ -51,8 +52,15 @@ impl World {
     }
 
     pub(super) fn heal_one(&mut self, id: MemberId) {
-        let never = Moment::default();
+        let (never, now) = (Moment::default(), self.now());
         let Some(slot) = self.slots.get_mut(&id) else { return };
+        // Work that waits for the end of a stall goes on now.
+        if slot.stalled_until > now {
+            for task in [Task::Log, Task::Commit] {
+                slot.planned[task as usize] = false;
+                slot.plan_at(&mut self.agenda, task, now);
+            }
+        }
         slot.heal_corruption();
         slot.disk.set_capacity(None);
         slot.disk.crash_at(u64::MAX);
