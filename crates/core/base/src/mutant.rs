@@ -285,6 +285,10 @@ mutants! {
     SnapshotReplacesMatchingLog => "snapshot-replaces-matching-log",
     /// A follower trusts a read index that its leader gave before the first commit of its term.
     TrustEarlyReadIndex => "trust-early-read-index",
+    /// The confirmations of an earlier term's reads count for the reads of a later term.
+    KeepReadConfirmations => "keep-read-confirmations",
+    /// Raft is not told that a snapshot which has to wait is not being sent.
+    ForgetDeferredSnapshot => "forget-deferred-snapshot",
     /// A repair accepts a database that lacks entries which the member has already applied.
     RepairWithOlderCopy => "repair-with-older-copy",
     /// A repair installs a database whose last entries are not in the member's log.

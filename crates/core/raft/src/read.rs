@@ -77,7 +77,9 @@ impl Reads {
         self.unconfirmed.clear();
         self.confirmed = 0;
         self.asked = 0;
-        self.acknowledged.clear();
+        if !is_on(Mutant::KeepReadConfirmations) {
+            self.acknowledged.clear();
+        }
     }
 
     pub(crate) fn has_ready(&self) -> bool {

@@ -192,7 +192,9 @@ impl Node {
         let to = MemberId(message.to());
         let index = message.snapshot.as_ref().map(snapshot_position).unwrap_or_default().index;
         if self.is_stopping() || !self.snapshots.recipients.begin(to, index, self.now) {
-            self.raft.report_snapshot(to, false);
+            if !is_on(Mutant::ForgetDeferredSnapshot) {
+                self.raft.report_snapshot(to, false);
+            }
             return;
         }
         self.commits.want_snapshot(message);

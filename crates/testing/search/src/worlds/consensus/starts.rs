@@ -85,6 +85,19 @@ pub(super) fn divergent(settings: Settings) -> Prepared {
     Ok(cluster)
 }
 
+/// Like [`led`], but in member 1's second term as leader. In its first, all members have confirmed a
+/// read, so that anything which a member keeps across terms is not empty.
+pub(super) fn led_again(voters: Id, settings: Settings) -> Prepared {
+    let (mut cluster, all) = (led(voters, voters, settings)?, Vec::from_iter(1..=voters));
+    cluster.run(1, Event::Put(FIRST_PUT), &all)?;
+    cluster.run(1, Event::Read(0), &all)?;
+    for (from, to) in [(1, 2), (2, 1)] {
+        cluster.run(from, Event::Transfer(to), &all)?;
+        require!(cluster.member(to).member.raft.is_leader(), "{to} does not take over");
+    }
+    Ok(cluster)
+}
+
 /// Member 1 believes that it leads, but the other `voters` have elected member 2.
 pub(super) fn deposed(mut cluster: Cluster, voters: &[Id]) -> Prepared {
     cluster.run(2, Event::Timeout, voters)?;

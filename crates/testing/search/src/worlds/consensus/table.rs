@@ -64,7 +64,7 @@ pub(in crate::worlds) const SEARCHES: &[Search] = &[
     Search {
         name: "raft-reads-among-five",
         start: reads_among_five,
-        mutants: &[Mutant::ReadWithAnyMember],
+        mutants: &[Mutant::ReadWithAnyMember, Mutant::KeepReadConfirmations],
     },
     Search {
         name: "raft-reads-of-a-sole-etcd-voter",
@@ -306,9 +306,9 @@ fn reads_among_five(size: Size) -> Box<dyn Start> {
         situations: &[LEADER_READ, FOLLOWER_READ],
         ..Bounds::NONE
     };
-    let prepared = starts::led(5, 5, Settings::DEFAULT);
+    let prepared = starts::led_again(5, Settings::DEFAULT);
     let prepared = prepared.and_then(|cluster| starts::deposed(cluster, &[2, 3, 4]));
-    world("5 voters, 1 and 5 have missed that 2 leads", prepared, bounds)
+    world("5 voters, 1 has led twice, and 1 and 5 have missed that 2 leads", prepared, bounds)
 }
 
 fn reads_of_a_sole_etcd_voter(size: Size) -> Box<dyn Start> {

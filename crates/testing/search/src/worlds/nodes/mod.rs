@@ -87,6 +87,11 @@ pub(super) const SEARCHES: &[Search] = &[
         mutants: &[Mutant::DiscardWantedCopy],
     },
     Search {
+        name: "repair-lost-snapshots",
+        start: |size| start(lost_snapshots(size)),
+        mutants: &[Mutant::ForgetDeferredSnapshot],
+    },
+    Search {
         name: "repair-leader",
         start: |size| start(repair_leader(size)),
         mutants: &[Mutant::RepairWithOlderCopy],
@@ -286,6 +291,18 @@ fn repair_snapshot(size: Size) -> Plan {
         drops_applied_entries: true,
         situations: vec![REPAIRED, SNAPSHOT],
         ..repairing()
+    }
+}
+
+/// A follower needs a snapshot, and transfers fail until the leader pauses between them.
+fn lost_snapshots(size: Size) -> Plan {
+    Plan {
+        prepare: vec![Do(Put(1)), SettleWithout(3)],
+        budgets: vec![(3, vec![Wait]), (times(size, 2, 3), vec![Lose])],
+        drops_applied_entries: true,
+        recovers: true,
+        situations: vec![SNAPSHOT],
+        ..Plan::default()
     }
 }
 
