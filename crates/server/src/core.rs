@@ -178,7 +178,7 @@ impl Core {
         let Notifications { leaderless, phase, rights } = notifications;
         let started_ms = clock.unix_ms();
         Self {
-            lease_ids: member::random_ids(member.id()),
+            lease_ids: RequestIds::new(member.id(), crate::startup::random_number()),
             store: member.store_arc(),
             pool: Pool::new("read", options.capacities.read_threads),
             cold_reads: Pool::new("cold", crate::capacities::COLD_READ_THREADS),

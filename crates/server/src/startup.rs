@@ -121,6 +121,14 @@ pub(crate) fn files(config: &Config) -> FileOptions {
     }
 }
 
+/// The number from which a generator of request or lease IDs counts up.
+pub(crate) fn random_number() -> u64 {
+    let mut bytes = [0; 8];
+    let filled = platform::fill_random(&mut bytes);
+    filled.expect("the system provides random bytes through getrandom or /dev/urandom");
+    u64::from_le_bytes(bytes)
+}
+
 /// Builds the configuration of the `member` crate from the flags and the bootstrap result.
 pub(crate) fn member(
     config: &Config,
@@ -139,6 +147,7 @@ pub(crate) fn member(
         force_new_cluster: config.force_new_cluster,
         listed_urls: listed_urls(config),
         are_peers_confirmed: false,
+        first_request_id: random_number(),
         network: Some(Network { known: bootstrapped.known, ..network }),
         files: files(config),
         heartbeat: Duration::from_millis(config.heartbeat_interval_ms),

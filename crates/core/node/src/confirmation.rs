@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_does_not_tell_its_index_counts_by_its_list() {
+    fn a_member_that_does_not_report_its_index_counts_by_its_list() {
         let promotion = membership::promote(MemberId(3));
         let mut count = Confirmation::new(OWN, &promotion, INDEX, members(&[1, 2, 3]));
         assert!(!note(&mut count, 2, None, &[1, 2]));

@@ -12,7 +12,7 @@
 //!    applied it ([`ChangeQuorum`]).
 //! 4. That member's vote messages tell the others, so that the one with the newest log can win.
 //!
-//! *Contract.* `raft.go` of go.etcd.io/raft v3.7.0, which has none of these rules; see decision 109.
+//! *Contract.* `raft.go` of go.etcd.io/raft v3.7.0, which lacks these rules; see decision 109.
 
 use std::collections::BTreeSet;
 

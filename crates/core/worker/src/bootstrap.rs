@@ -652,7 +652,7 @@ impl Opened {
     }
 
     /// Makes this member a cluster of its own with all its data (`--force-new-cluster`): drops the
-    /// entries that another voter may have overruled, and commits the removal of every other member.
+    /// entries that another voter may have overruled, and commits the removal of all others.
     pub fn leave_others(&mut self) -> Result<Forced, StartError> {
         let member = self.identity.member;
         let restored = &mut self.restored;

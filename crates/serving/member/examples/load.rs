@@ -75,6 +75,7 @@ fn config(dir: PathBuf, name: &str, members: &[InitialMember], network: Network)
         force_new_cluster: false,
         listed_urls: None,
         are_peers_confirmed: false,
+        first_request_id: 0,
         network: Some(network),
         files: FileOptions {
             wal: wal::Options { segment_bytes: 64 << 20, sync: true },

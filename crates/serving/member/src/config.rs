@@ -54,6 +54,8 @@ pub struct MemberConfig {
     /// Whether all other members are known to be newer than etcd 3.4. If not, the data directory of
     /// an older cluster is rejected with [`StartError::PeersUnconfirmed`].
     pub are_peers_confirmed: bool,
+    /// The number from which request IDs count up. It must be random: see [`base::RequestIds`].
+    pub first_request_id: u64,
     /// The settings for connecting to other members; `None` for a member without a network.
     pub network: Option<Network>,
     /// The options for the write-ahead log and the database.

@@ -227,14 +227,6 @@ impl Links {
     }
 }
 
-/// Creates a generator of request or lease IDs that begins at a random number.
-pub fn random_ids(member: MemberId) -> RequestIds {
-    let mut first = [0; 8];
-    let filled = platform::fill_random(&mut first);
-    filled.expect("the system provides random bytes through getrandom or /dev/urandom");
-    RequestIds::new(member, u64::from_le_bytes(first))
-}
-
 impl Member {
     /// Opens or creates the data directory, and starts the member's threads.
     pub fn start(
@@ -252,7 +244,7 @@ impl Member {
             move || config.open(&disk, &*clock, &*observer)
         })?;
         let Identity { member: id, cluster } = opened.identity;
-        let ids = Arc::new(random_ids(id));
+        let ids = Arc::new(RequestIds::new(id, config.first_request_id));
         let store = opened.store.handle();
         let node = config.node(id, &*clock);
         let links = Arc::new(Links::new(&opened));

@@ -44,6 +44,7 @@ fn config() -> MemberConfig {
         force_new_cluster: false,
         listed_urls: None,
         are_peers_confirmed: false,
+        first_request_id: 0,
         network: None,
         files: FileOptions {
             wal: wal::Options { segment_bytes: 1 << 16, sync: true },

@@ -54,7 +54,7 @@ pub(super) const ALL: &[Scenario] = &[
         about: "The leader of two members removed itself and was cut off. It exited after a \
                 second, and the other member waited for its vote for ever.",
         issue: None,
-        run: last_member_is_told,
+        run: last_member_learns_of_removal,
     },
     Scenario {
         name: "a torn catch-up does not let a minority elect a leader",
@@ -68,7 +68,7 @@ pub(super) const ALL: &[Scenario] = &[
         about: "Two of three voters had no leader. One knew that the fourth voter was removed, but \
                 only the other had the log to win an election.",
         issue: None,
-        run: told_by_candidate,
+        run: learns_from_candidate,
     },
 ];
 
@@ -270,7 +270,7 @@ fn notified_after_the_others(seed: u64) -> Report {
 
 /// The follower never hears that the removal is committed. The link returns before the removed
 /// member gives up, or after that, when only its next start can tell the follower.
-fn last_member_is_told(seed: u64) -> Report {
+fn last_member_learns_of_removal(seed: u64) -> Report {
     each(
         seed,
         [(4, 0), (12, 1)],
@@ -300,8 +300,8 @@ fn last_member_is_told(seed: u64) -> Report {
 }
 
 /// One follower misses two promotions, and is killed at each step of the write that catches it up.
-/// The other follower lacks the last entry. Those two are no quorum of the five voters. If the other
-/// follower told its commit index with its vote, that alone would end the election.
+/// The other follower lacks the last entry. Those two are no quorum of the five voters. If the
+/// other follower sent its commit index with its vote, that alone would end the election.
 fn torn_catch_up(seed: u64) -> Report {
     let mut plan = Plan::quiet(seed, 3);
     for settings in &mut plan.settings {
@@ -350,7 +350,7 @@ fn torn_catch_up(seed: u64) -> Report {
     )
 }
 
-fn told_by_candidate(seed: u64) -> Report {
+fn learns_from_candidate(seed: u64) -> Report {
     super::once(seed, 4, |world| {
         world.put("key", "old")?;
         world.settle()?;

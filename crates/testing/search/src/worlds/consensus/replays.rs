@@ -8,7 +8,7 @@ use crate::Size;
 
 #[track_caller]
 fn check(world: &str, mutant: Mutant, script: &str, violation: &str) {
-    let search = SEARCHES.iter().find(|search| search.name == world).unwrap();
+    let search = SEARCHES.iter().find(|search| search.name == world).expect("a known world");
     let found = search.replay(Size::Quick, Some(mutant), script).unwrap_err();
     assert!(found.0.ends_with(violation), "{found}");
     assert_eq!(search.replay(Size::Quick, None, script), Ok(()));

@@ -85,7 +85,7 @@ pub(super) fn divergent(settings: Settings) -> Prepared {
     Ok(cluster)
 }
 
-/// Like [`led`], but in member 1's second term as leader. In its first, all members have confirmed a
+/// Like [`led`], but in member 1's second term as leader. In its first, all have confirmed a
 /// read, so that anything which a member keeps across terms is not empty.
 pub(super) fn led_again(voters: Id, settings: Settings) -> Prepared {
     let (mut cluster, all) = (led(voters, voters, settings)?, Vec::from_iter(1..=voters));

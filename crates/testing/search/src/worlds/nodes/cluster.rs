@@ -248,8 +248,8 @@ impl Cluster {
         self.handle(at, &event, reached).map(|()| true)
     }
 
-    /// Holds an entire election, if `voter` grants its vote. The election begins as in a transfer of
-    /// leadership, so it can happen at any time, whatever the clocks say.
+    /// Holds an entire election, if `voter` grants its vote. The election begins as in a transfer
+    /// of leadership, so it can happen at any time, whatever the clocks say.
     fn elect(
         &mut self,
         candidate: u64,

@@ -57,7 +57,7 @@ pub(super) struct Judge {
     history: Vec<Applied>,
     /// The writes that were refused, and so must never be applied.
     refused: Vec<RequestId>,
-    /// The writes that a member has sent to a leader, each with the first term that it was bound to.
+    /// The writes that a member has sent to a leader, each with the first term it was bound to.
     bound: Vec<(RequestId, u64)>,
     requests: Vec<Request>,
     /// When the last grant was sent. A world has one unapplied grant at most.
@@ -164,8 +164,8 @@ impl Judge {
         require!(request.was_live, "a revoked lease is reported as live");
         if request.kind == LeaseRequest::Renew {
             let until = request.sent + TTL;
-            let is_kept = self.expired.is_none_or(|expired| expired >= until);
-            require!(is_kept, "a renewal is confirmed for a lease that has expired meanwhile");
+            let has_lasted = self.expired.is_none_or(|expired| expired >= until);
+            require!(has_lasted, "a renewal is confirmed for a lease that has expired meanwhile");
             self.promised = self.promised.map(|promised| promised.max(until));
             reached.note(RENEWED);
         }

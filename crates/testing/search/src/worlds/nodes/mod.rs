@@ -2,8 +2,8 @@
 //! forwarded writes (decision 074), leases across a change of leader (103), and repair (104).
 //!
 //! Each member runs the code of `node`, `raft` and `store::lease`. Its workers and files are a
-//! model (`workers.rs`). Messages and the effects of slow workers interleave freely with the actions
-//! of a world's plan, which can each happen at any moment, up to their budget.
+//! model (`workers.rs`). Messages and the effects of slow workers interleave freely with the
+//! actions of a world's plan, which can each happen at any moment, up to their budget.
 //!
 //! *Absent.* What the worlds of `raft` search: elections that fail or overlap, raft's messages out
 //! of order, and torn writes. Also etcd members, clocks that drift, and inputs that reach a node
