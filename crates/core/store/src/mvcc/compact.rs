@@ -57,7 +57,9 @@ pub enum Swept {
     Nothing,
     /// The slice listed or compacted keys in the index.
     Index,
-    /// The slice hashed or removed database rows.
+    /// The slice hashed database rows.
+    Hash,
+    /// The slice removed database rows.
     Rows {
         /// The number of rows that the slice removed.
         removed: u64,
@@ -150,7 +152,7 @@ impl Compaction {
                     passed += usize::from(is_retained);
                 }
                 self.work = SliceWork { effort: rows.max(1), passed };
-                self.last = Swept::Rows { removed: 0 };
+                self.last = Swept::Hash;
             }
             Phase::Remove => {
                 let (removed, upto) = (self.rows_left().min(batch), RevKey::last_of(self.at));

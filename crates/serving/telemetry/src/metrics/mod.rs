@@ -362,7 +362,7 @@ impl Metrics {
     pub fn slice_swept(&self, swept: Swept, took: Duration) {
         let millis = took.as_millis() as f64;
         match swept {
-            Swept::Nothing => {}
+            Swept::Nothing | Swept::Hash => {}
             Swept::Index => self.index_slice_millis.observe_value(millis),
             Swept::Rows { removed } => {
                 self.row_slice_millis.observe_value(millis);
