@@ -127,8 +127,11 @@ impl World {
             return Ok(());
         }
         // The links are chosen for the final voters, so let requested changes take effect first.
-        self.until("the end of all changes", |world| !world.has_pending_change())?;
-        let voters = self.voters();
+        self.until("a leader without pending changes", |world| {
+            world.leader().is_some() && !world.has_pending_change()
+        })?;
+        let applied = |world: &Self| world.memberships_in_force().0.pop();
+        let (voters, before) = (self.voters(), applied(self));
         if voters.len() < 3 {
             return Ok(());
         }
@@ -145,7 +148,13 @@ impl World {
         }
         self.trace(|| format!("only the links of {bridge} are sure to work"));
         for id in &voters {
-            self.progress_at(&format!("{id} in a partial partition"), |_| Some(vec![*id]))?;
+            let who = format!("{id} in a partial partition");
+            let asked = |world: &mut Self| (applied(world) == before).then(|| vec![*id]);
+            if !self.progress_at(&who, asked)? {
+                // A change that was in no log yet has taken effect. Check the new voters instead.
+                self.heal();
+                return self.check_partial_partition();
+            }
         }
         self.coverage.add(Mark::PartitionBridged);
         self.heal();
