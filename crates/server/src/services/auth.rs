@@ -62,7 +62,7 @@ pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResp
         Method::RoleDelete => call.write::<AuthRoleDeleteRequest>(message).await,
         Method::RoleGrantPermission => {
             let (permit, request) = call.open::<AuthRoleGrantPermissionRequest>(message).await?;
-            grant(&permit, request).await
+            grant(permit, request).await
         }
         Method::RoleRevokePermission => {
             call.write::<AuthRoleRevokePermissionRequest>(message).await

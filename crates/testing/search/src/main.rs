@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::io::Write as _;
+use std::num::NonZeroU32;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -32,15 +33,22 @@ struct Job {
 
 struct Plan {
     jobs: Vec<Job>,
-    threads: usize,
+    threads: u32,
     limits: Limits,
 }
 
 fn main() -> ExitCode {
-    let Some(Plan { jobs, threads, limits }) = plan(std::env::args().skip(1)) else {
-        let names: Vec<_> = worlds::all().map(|search| search.name).collect();
-        print(&format!("{USAGE}\n\nworlds: {}", names.join(" ")));
-        return ExitCode::from(2);
+    let Plan { jobs, threads, limits } = match plan(std::env::args().skip(1)) {
+        Ok(plan) => plan,
+        Err(problem) => {
+            let list = worlds::all().map(|search| {
+                let mutants = Vec::from_iter(search.mutants.iter().map(|mutant| mutant.name()));
+                format!("  {}: {}\n", search.name, mutants.join(" "))
+            });
+            let list = String::from_iter(list);
+            print(&format!("{USAGE}\n\nworlds and their mutants:\n{list}\nsearch: {problem}"));
+            return ExitCode::from(2);
+        }
     };
     let (next, good) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let work = || {
@@ -62,26 +70,31 @@ fn main() -> ExitCode {
     if good == jobs.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn plan(mut arguments: impl Iterator<Item = String>) -> Option<Plan> {
-    let (size, must_fail) = match arguments.next()?.as_str() {
-        "quick" => (Size::Quick, false),
-        "full" => (Size::Full, false),
-        "mutants" => (Size::Quick, true),
-        _ => return None,
+fn plan(mut arguments: impl Iterator<Item = String>) -> Result<Plan, String> {
+    let (size, must_fail) = match arguments.next().as_deref() {
+        Some("quick") => (Size::Quick, false),
+        Some("full") => (Size::Full, false),
+        Some("mutants") => (Size::Quick, true),
+        _ => return Err("begin with quick, full or mutants".to_owned()),
     };
     let mut plan = Plan { jobs: Vec::new(), threads: 2, limits: Limits::default() };
     let (mut mutant, mut prefixes) = (None, Vec::new());
     while let Some(argument) = arguments.next() {
+        let mut number = || {
+            let number = arguments.next().and_then(|it| it.parse::<NonZeroU32>().ok());
+            number.map(NonZeroU32::get).ok_or(format!("{argument} needs a number above 0"))
+        };
         match argument.as_str() {
+            "--jobs" => plan.threads = number()?,
+            "--states" => plan.limits.states = number()?,
+            "--seconds" => plan.limits.time = Duration::from_secs(number()?.into()),
             "--mutant" if !must_fail => {
-                let name = arguments.next()?;
-                mutant = Some(*Mutant::ALL.iter().find(|mutant| mutant.name() == name)?);
+                let name = arguments.next().unwrap_or_default();
+                let found = Mutant::ALL.iter().find(|mutant| mutant.name() == name);
+                mutant = Some(*found.ok_or(format!("unknown mutant {name:?}"))?);
             }
-            "--jobs" => plan.threads = arguments.next()?.parse().ok()?,
-            "--states" => plan.limits.states = arguments.next()?.parse().ok()?,
-            "--seconds" => plan.limits.time = Duration::from_secs(arguments.next()?.parse().ok()?),
             _ if worlds::all().any(|it| it.name.starts_with(&argument)) => prefixes.push(argument),
-            _ => return None,
+            _ => return Err(format!("unknown world or option {argument:?}")),
         }
     }
     let is_chosen = |search: &&Search| {
@@ -94,7 +107,7 @@ fn plan(mut arguments: impl Iterator<Item = String>) -> Option<Plan> {
             false => plan.jobs.push(job(mutant)),
         }
     }
-    Some(plan)
+    Ok(plan)
 }
 
 /// Returns whether the search has ended as required, and its lines of output.

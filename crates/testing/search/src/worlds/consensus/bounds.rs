@@ -82,6 +82,8 @@ pub(super) struct Bounds {
     pub(super) cut: &'static [(Id, Id)],
     /// The members that get no messages. They take part only in [`super::recovery`].
     pub(super) away: &'static [Id],
+    /// Whether a crash loses all messages to and from the member, instead of none.
+    pub(super) crash_loses_messages: bool,
     /// The situations that the search must reach.
     pub(super) situations: &'static [&'static str],
 }
@@ -95,6 +97,7 @@ impl Bounds {
         fragile: &[],
         cut: &[],
         away: &[],
+        crash_loses_messages: false,
         situations: &[],
     };
 
@@ -132,6 +135,7 @@ impl Bounds {
         parts.extend(settings.etcd.iter().map(|id| format!("{id} acts as etcd")));
         let notes = [
             (!settings.pre_vote, "no pre-vote"),
+            (self.crash_loses_messages, "a crash loses the member's messages"),
             (settings.puts == Puts::Medium, "puts are too large for a probe"),
             (settings.puts == Puts::Large, "one entry in an append"),
         ];

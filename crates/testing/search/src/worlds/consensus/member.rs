@@ -5,7 +5,7 @@
 //! 2. Entries are applied in order, and only when the disk has them.
 //! 3. Raft's configuration is that of the applied entries, and only its voters campaign. They do
 //!    so only after they have applied all changes that they know to be committed.
-//! 4. Raft rejects no message of another member as malformed, and reports no lost entries.
+//! 4. Raft rejects no message of another member as malformed.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -237,7 +237,6 @@ impl Member {
         }
         let (used, expected) = (self.raft.tracker().configuration(), self.membership());
         require!(used.conf_state() == expected.conf_state(), "has the wrong members: {used:?}");
-        require!(self.raft.take_lost().is_none(), "reports lost entries");
         self.raft.take_log_lines();
         self.raft.rewind_timers();
         Ok(output)

@@ -13,10 +13,12 @@
 //!
 //! *Bounds.* Besides the numbers of events, there are two. Links deliver in order, except for a
 //! number of message faults. A member completes its writes and applies its entries before its next
-//! input, except for a number of stalls.
+//! input, except for a number of stalls. A crash loses no messages, unless the bounds say so.
 //!
 //! *Absent.* Joint changes, which the product never proposes; entries that are sent from the WAL;
-//! a full window of appends; and a database that is ahead of the snapshot at a restart.
+//! a full window of appends; a database that is ahead of the snapshot at a restart; and what needs
+//! time to pass in parts: a leader in doubt of its quorum, a follower that ignores a candidate,
+//! and the detection of a log that has lost entries.
 
 mod bounds;
 mod cache;

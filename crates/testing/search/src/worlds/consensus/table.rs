@@ -35,6 +35,12 @@ pub(in crate::worlds) const SEARCHES: &[Search] = &[
         start: replication,
         mutants: &[Mutant::CommitWithoutQuorum, Mutant::ForwardTwice],
     },
+    Search { name: "raft-two-faults", start: two_faults, mutants: &[Mutant::CommitWithoutQuorum] },
+    Search {
+        name: "raft-lossy-restart",
+        start: lossy_restart,
+        mutants: &[Mutant::VoteForOlderLog],
+    },
     Search { name: "raft-failover", start: failover, mutants: &[Mutant::VoteForOlderLog] },
     Search { name: "raft-suspicion", start: suspicion, mutants: &[Mutant::VoteForOlderLog] },
     Search { name: "raft-figure-8", start: figure_8, mutants: &[Mutant::CommitEarlierTerm] },
@@ -157,6 +163,31 @@ fn replication(size: Size) -> Box<dyn Start> {
         ..Bounds::NONE
     };
     world("3 voters, 1 leads", starts::led(3, 3, Settings::DEFAULT), bounds)
+}
+
+/// Two faults can repeat a message after a later one.
+fn two_faults(size: Size) -> Box<dyn Start> {
+    let quick = Budget { puts: 2, faults: 2, ..NONE };
+    let bounds = Bounds {
+        budget: choose(size, quick, Budget { heartbeats: 1, ..quick }),
+        serving: &[1],
+        situations: &[COMMITTED],
+        ..Bounds::NONE
+    };
+    world("3 voters, 1 leads", starts::led(3, 3, Settings::DEFAULT), bounds)
+}
+
+fn lossy_restart(size: Size) -> Box<dyn Start> {
+    let quick = Budget { timeouts: 1, crashes: 1, ..NONE };
+    let bounds = Bounds {
+        budget: choose(size, quick, Budget { stalls: 1, ..quick }),
+        impatient: &[1, 2, 3],
+        fragile: &[1, 2, 3],
+        crash_loses_messages: true,
+        situations: &[ELECTED, COMMITTED, REPLACED, RECOVERED],
+        ..Bounds::NONE
+    };
+    world("3 voters, 1 leads and has sent a put", starts::put_in_flight(Settings::DEFAULT), bounds)
 }
 
 fn failover(size: Size) -> Box<dyn Start> {

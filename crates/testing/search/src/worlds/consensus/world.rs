@@ -199,6 +199,10 @@ impl World for Consensus {
         }
         if let Input::Local(event) = reaction.input {
             self.spend(event);
+            if matches!(event, Event::Crash(_)) && self.shared.bounds.crash_loses_messages {
+                let id = reaction.after.id;
+                self.cluster.network.retain(|packet| packet.from != id && packet.to != id);
+            }
         }
         self.left.stalls -= u8::from(reaction.stall.is_some());
         let promises = |world: &Self| {

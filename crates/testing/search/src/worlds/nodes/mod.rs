@@ -6,8 +6,8 @@
 //! actions of a world's plan, which can each happen at any moment, up to their budget.
 //!
 //! *Absent.* What the worlds of `raft` search: elections that fail or overlap, raft's messages out
-//! of order, and torn writes. Also etcd members, clocks that drift, and inputs that reach a node
-//! in one batch.
+//! of order or of an earlier term, reads, and torn writes. Also etcd members, clocks that drift,
+//! publications, the timers of healthy followers, and inputs that reach a node in one batch.
 
 mod cluster;
 mod command;
@@ -23,7 +23,7 @@ use std::time::Duration;
 use base::mutant::Mutant;
 use node::Finder;
 
-use crate::{Reached, Search, Size, Start, Violation, World};
+use crate::{Search, Size, Start};
 use cluster::{Cluster, REPAIRED, SNAPSHOT};
 use judge::{CHECKPOINTED, EXPIRED, MISSING, RENEWED, REPEATED};
 use plan::Action::{
@@ -101,31 +101,7 @@ pub(super) const SEARCHES: &[Search] = &[
 fn start(plan: Plan) -> Box<dyn Start> {
     match Cluster::new(plan) {
         Ok(cluster) => Box::new(cluster),
-        Err(Violation(text)) => Box::new(Unprepared(text)),
-    }
-}
-
-/// A world whose preparation has already failed a check. Its only step reports that.
-#[derive(Clone, Hash)]
-struct Unprepared(String);
-
-impl World for Unprepared {
-    type Step = &'static str;
-
-    fn bounds(&self) -> String {
-        "the preparation alone".to_owned()
-    }
-
-    fn situations(&self) -> Vec<&'static str> {
-        Vec::new()
-    }
-
-    fn steps(&self) -> Vec<Self::Step> {
-        vec!["prepare"]
-    }
-
-    fn take(&mut self, _: &Self::Step, _: &mut Reached) -> Result<(), Violation> {
-        Err(Violation(self.0.clone()))
+        Err(violation) => Box::new(violation),
     }
 }
 
