@@ -33,12 +33,15 @@ const SETTLE_STEPS_MAX: usize = 1_000;
 pub(super) const REPAIRED: &str = "a repair ends";
 pub(super) const SNAPSHOT: &str = "a leader's snapshot arrives";
 
+/// A member after an event, and what it has done.
+type Transition = (Shared<Member>, Rc<Output>);
+
 /// What all states of one search share.
 struct Context {
     plan: Plan,
     /// The results of events, by the fingerprint of the member, the time and the event. Most steps
     /// repeat an event that the same member has handled beside other states of the other members.
-    transitions: RefCell<Fingerprinted<u128, (Shared<Member>, Rc<Output>)>>,
+    transitions: RefCell<Fingerprinted<u128, Transition>>,
 }
 
 /// One state of a world of nodes.
@@ -350,11 +353,7 @@ impl Cluster {
         !is_replication(message) || message.term() >= self.member(to).node.raft().status().term.0
     }
 
-    fn transition(
-        &self,
-        at: u64,
-        event: &Event,
-    ) -> Result<(Shared<Member>, Rc<Output>), Violation> {
+    fn transition(&self, at: u64, event: &Event) -> Result<Transition, Violation> {
         let before = &self.members[at as usize - 1];
         let key = fingerprint(&(before, self.now, event));
         let mut transitions = self.context.transitions.borrow_mut();
