@@ -45,7 +45,7 @@ fn compare_orders([one, other]: &[Member; 2]) {
 }
 
 fn permissions(member: &Member) -> BTreeSet<(bytes::Bytes, bytes::Bytes, i32)> {
-    let listed = member.shared().auth().read(|auth| auth.permissions_of(ROLE)).unwrap();
+    let listed = member.shared().auth().read(|auth| auth.permissions_of(ROLE)).expect("exists");
     listed.into_iter().map(|it| (it.key, it.range_end, it.perm_type)).collect()
 }
 
@@ -55,7 +55,7 @@ fn change_at_random(members: &mut [Member; 2], rng: &mut Rng) {
     let grant = grant("m", end, rights);
     let mut entries = Vec::new();
     if rng.one_in(4) {
-        let Permission { key, range_end, .. } = grant.perm.unwrap();
+        let Permission { key, range_end, .. } = grant.perm.expect("is set");
         let revoke = pb::AuthRoleRevokePermissionRequest { role: ROLE.into(), key, range_end };
         entries.push(Request { auth_role_revoke_permission: Some(revoke), ..<_>::default() });
     } else {
