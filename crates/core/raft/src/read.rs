@@ -140,7 +140,9 @@ impl Raft {
     pub fn is_readable(&self, index: LogIndex, term: Term) -> bool {
         let applied = self.log.applied();
         let has_index = index <= applied || is_on(Mutant::ReadBeforeApplied);
-        let has_term = self.log.term(applied) >= Some(term) || is_on(Mutant::TrustEarlyReadIndex);
+        let has_term = self.log.term(applied) >= Some(term)
+            || is_on(Mutant::TrustEarlyReadIndex)
+            || is_on(Mutant::ReadBeforeFirstCommit);
         has_index && has_term
     }
 
