@@ -1,8 +1,8 @@
 //! Checks every order of events in small worlds, up to stated bounds.
 //!
-//! A [`World`] is a state, the steps that are possible in it, and the checks that each step makes.
-//! [`explore`] visits all states breadth first, so a counterexample is a shortest one. [`replay`]
-//! repeats a counterexample from its text. [`worlds::all`] lists the searches, each with its bounds
+//! A `World` is a state, the steps that are possible in it, and the checks that each step makes.
+//! `explore` visits all states breadth first, so a counterexample is a shortest one. `replay`
+//! repeats a counterexample from its text. `worlds::all` lists the searches, each with its bounds
 //! and the mutants that it must find.
 //!
 //! ```text
