@@ -37,6 +37,7 @@ mod reads;
 mod recipients;
 mod report;
 pub mod requests;
+pub mod start;
 mod state;
 
 pub use bounds::Bounds;
