@@ -12,6 +12,7 @@ pub mod go;
 pub mod grpc;
 mod hash_kv;
 mod id;
+pub mod invariant;
 pub mod key;
 pub mod limits;
 pub mod mapped;

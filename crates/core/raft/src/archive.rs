@@ -28,11 +28,11 @@ use crate::progress::ProgressState;
 #[cfg_attr(feature = "search", derive(Hash))]
 pub(crate) struct Archive {
     /// The floor, and then the first entry of each later term. Empty if no entries are kept.
-    starts: Vec<Position>,
+    pub(crate) starts: Vec<Position>,
     /// The members for which a read is outstanding.
-    reading: BTreeSet<MemberId>,
+    pub(crate) reading: BTreeSet<MemberId>,
     /// The reads that the caller has not taken yet.
-    wanted: Vec<(MemberId, LogIndex, usize)>,
+    pub(crate) wanted: Vec<(MemberId, LogIndex, usize)>,
 }
 
 impl Archive {

@@ -26,9 +26,9 @@ pub fn queued_bytes(entry: &Entry) -> usize {
 #[cfg_attr(feature = "search", derive(Hash))]
 pub struct Inflights {
     /// The index of the last entry of each message, and the size of the message.
-    messages: VecDeque<(LogIndex, usize)>,
-    bytes: usize,
-    messages_max: usize,
+    pub(crate) messages: VecDeque<(LogIndex, usize)>,
+    pub(crate) bytes: usize,
+    pub(crate) messages_max: usize,
 }
 
 impl Inflights {

@@ -44,6 +44,7 @@ mod election;
 mod failover;
 mod follow;
 mod inflights;
+mod invariants;
 mod log;
 mod log_lines;
 mod membership;

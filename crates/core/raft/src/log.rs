@@ -65,9 +65,9 @@ pub fn snapshot_position(snapshot: &Snapshot) -> Position {
 /// A snapshot from the leader that is not durable yet.
 #[derive(Debug, Clone)]
 #[cfg_attr(feature = "search", derive(Hash))]
-struct Install {
+pub(crate) struct Install {
     snapshot: Snapshot,
-    position: Position,
+    pub(crate) position: Position,
     /// Whether the snapshot was handed out to be written.
     taken: bool,
 }
@@ -75,11 +75,11 @@ struct Install {
 /// Keeps committed configuration changes from being applied before the commit index is synced.
 #[derive(Debug, Clone, Copy)]
 #[cfg_attr(feature = "search", derive(Hash))]
-struct HeldChanges {
+pub(crate) struct HeldChanges {
     /// The index of the newest change that was committed since the start.
-    newest: LogIndex,
+    pub(crate) newest: LogIndex,
     /// A commit index that is known to be synced.
-    synced_commit: LogIndex,
+    pub(crate) synced_commit: LogIndex,
 }
 
 /// The raft log in memory.
@@ -87,16 +87,16 @@ struct HeldChanges {
 #[cfg_attr(feature = "search", derive(Hash))]
 pub struct Log {
     base: Position,
-    entries: VecDeque<Entry>,
+    pub(crate) entries: VecDeque<Entry>,
     /// The total size of the data in `entries`.
     bytes: usize,
-    install: Option<Install>,
+    pub(crate) install: Option<Install>,
     taken: LogIndex,
     stable: LogIndex,
     committed: LogIndex,
     applying: LogIndex,
     applied: LogIndex,
-    held: Option<HeldChanges>,
+    pub(crate) held: Option<HeldChanges>,
 }
 
 impl Log {
@@ -210,7 +210,7 @@ impl Log {
     }
 
     /// The entries in `(after, upto]`. Both bounds must be within the log.
-    fn slice(&self, after: LogIndex, upto: LogIndex) -> Iter<'_, Entry> {
+    pub(crate) fn slice(&self, after: LogIndex, upto: LogIndex) -> Iter<'_, Entry> {
         let offset = |at: LogIndex| usize::try_from(at.0 - self.base.index.0).unwrap_or(usize::MAX);
         self.entries.range(offset(after)..offset(upto))
     }

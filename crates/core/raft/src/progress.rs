@@ -9,8 +9,9 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. matched < next; the entries between them are in flight.
-//! 2. In `Snapshot(at)`, next = at + 1 = sent_commit + 1, unless an acknowledgement raised next.
+//! 1. matched < next <= the leader's last index + 1. Only a leader has a match for another member.
+//! 2. In `Replicate`, the window ends at next - 1. In the other states it is empty.
+//! 3. `sent_commit`, and the index in `Snapshot(at)`, are at most the commit index.
 //!
 //! *Contract.* `tracker/progress.go` of go.etcd.io/raft v3.7.0.
 

@@ -38,10 +38,10 @@ use crate::ready::ReadState;
 
 /// The maximum number of reads that wait for a new leader's first commit. Further reads are
 /// dropped, as they are without a leader, and the caller retries.
-const WAITING_MAX: usize = 1024;
+pub(crate) const WAITING_MAX: usize = 1024;
 
 /// The maximum number of reads that wait for a quorum. Further reads are dropped.
-const UNCONFIRMED_MAX: usize = 64 * 1024;
+pub(crate) const UNCONFIRMED_MAX: usize = 64 * 1024;
 
 /// A read request: the member that asked, and the context that identifies the answer.
 #[derive(Debug, Clone)]
@@ -56,16 +56,16 @@ pub(crate) struct ReadRequest {
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Reads {
     /// Requests that wait for the first commit of the term.
-    waiting: Vec<ReadRequest>,
+    pub(crate) waiting: Vec<ReadRequest>,
     /// Requests that wait for a quorum to confirm leadership. The first has number `confirmed + 1`.
-    unconfirmed: VecDeque<(ReadRequest, LogIndex)>,
+    pub(crate) unconfirmed: VecDeque<(ReadRequest, LogIndex)>,
     /// How many requests of this term were confirmed.
     confirmed: u64,
     /// The number of the newest request covered by a sent heartbeat. A round is in progress while
     /// this is above `confirmed`.
-    asked: u64,
+    pub(crate) asked: u64,
     /// The highest request number that each member has confirmed.
-    acknowledged: BTreeMap<MemberId, u64>,
+    pub(crate) acknowledged: BTreeMap<MemberId, u64>,
     /// Answers for this member, to be returned in the next `Ready`.
     ready: Vec<ReadState>,
 }
@@ -94,7 +94,7 @@ impl Reads {
         std::mem::take(&mut self.ready)
     }
 
-    fn newest(&self) -> u64 {
+    pub(crate) fn newest(&self) -> u64 {
         self.confirmed + self.unconfirmed.len() as u64
     }
 

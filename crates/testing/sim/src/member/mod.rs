@@ -13,6 +13,7 @@
 //! *Absent.* Timing and faults, which the world controls.
 
 pub(crate) mod backups;
+mod invariants;
 mod outside;
 mod receive;
 mod setup;
@@ -144,6 +145,7 @@ pub struct Member {
     pub(crate) received: u64,
     /// Commits of the database so far.
     commits: u64,
+    checks: invariants::Schedule,
 }
 
 /// Receives the results of applying.
@@ -277,6 +279,7 @@ impl Member {
             stopping: false,
             received: 0,
             commits: 0,
+            checks: invariants::Schedule::default(),
         })
     }
 
@@ -351,6 +354,7 @@ impl Member {
 
     /// Runs one task.
     pub fn work(&mut self, task: Task, rng: &mut Rng) -> Result<(), Fatal> {
+        self.checks.note(task);
         match task {
             Task::Pump => self.pump(rng),
             Task::Log => self.run_log(rng),

@@ -386,6 +386,7 @@ impl World {
         }
         let Some(member) = &mut slot.member else { return Ok(()) };
         bounds::check(member)?;
+        member.check_invariants(&slot.disk, slot.corruption.is_some())?;
         let shown = std::mem::take(&mut member.outside.shown);
         let sent = std::mem::take(&mut member.outside.sent);
         let cancelled = std::mem::take(&mut member.outside.cancelled);
