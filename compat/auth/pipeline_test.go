@@ -55,9 +55,9 @@ func TestPipelineCoversAllRoutes(t *testing.T) {
 	for file, pattern := range map[string]string{
 		"http/forwarded.rs": `"(/[a-z][a-z/]*)"`, "http/peer.rs": `"(/[a-z][a-z/]*)"`, "http/probes.rs": `"(/[a-z][a-z/]*)"`,
 		"v2/mod.rs": `"(/v2/[a-z/]+)"`, "v2/discovery.rs": `NEW: &str = "(.*)"`,
-		"../../serving/grpc/src/json/routes.rs": `\("([a-z/-]+)", "(?:etcdserverpb|v3)`,
+		"../../../serving/grpc/src/json/routes.rs": `\("([a-z/-]+)", "(?:etcdserverpb|v3)`,
 	} {
-		source, err := os.ReadFile(filepath.Join(harness.Root(), "../crates/server/src", file))
+		source, err := os.ReadFile(filepath.Join(harness.Root(), "../crates/server/src/protocols", file))
 		found := regexp.MustCompile(pattern).FindAllStringSubmatch(string(source), -1)
 		if err != nil || len(found) == 0 {
 			t.Errorf("no routes in %s: %v", file, err)

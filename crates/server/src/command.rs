@@ -23,11 +23,12 @@ use proxies::httpproxy;
 use telemetry::{profiles, trace};
 use tokio::sync::{Notify, oneshot};
 
-use crate::capacities::Capacities;
-use crate::notices::log_notices;
-use crate::run::{self, Control, Ended, Stage};
-use crate::start_error::{StartError, classify};
-use crate::startup;
+use crate::settings::capacities::Capacities;
+use crate::settings::data_dir;
+use crate::settings::notices::log_notices;
+use crate::settings::start_error::{StartError, classify};
+use crate::start::run::{self, Control, Ended, Stage};
+use crate::start::startup;
 
 /// The exit code for an unknown flag or an invalid flag value.
 const EXIT_USAGE: u8 = 2;
@@ -192,7 +193,7 @@ fn fail(error: &StartError, config: &Config) -> ExitCode {
 fn remedy(error: &StartError, config: &Config) -> &'static str {
     let newest = Version::parse(&config.tls_max_version).ok().flatten();
     match error {
-        StartError::DataDir(_) if !startup::directory(config).member().exists() => {
+        StartError::DataDir(_) if !data_dir::of(config).member().exists() => {
             "Check the paths in --data-dir and --wal-dir, and their permissions."
         }
         StartError::Discovery(_)

@@ -13,70 +13,36 @@
 //!  SIGHUP ─► reload: reads the configuration file again
 //! ```
 //!
-//! *Invariants.* This crate adds no semantics. `node` and `store` decide what a request does. A
-//! module uses only those before it in `xtask/src/tidy/layers.rs`.
+//! *Invariants.* This crate adds no semantics. `node` and `store` decide what a request does. Each
+//! folder is a layer, and uses only those before it: `settings`, `resources`, `state`, `access`,
+//! `features`, `requests`, `protocols`, `ports`, `tasks`, `start`. The modules within a folder have
+//! an order too, in `xtask/src/tidy/layers.rs`.
 //!
 //! *Absent.* Flags are in `config`. Ports, TLS and signals are in `process`. The log is in
 //! `logging`, and metrics and traces are in `telemetry`.
 
-mod acceptor;
-mod advertised;
-mod api;
-mod audit;
-mod auth;
-mod auto_join;
-mod backup;
-mod capacities;
-mod certificates;
-mod cluster;
-mod cluster_header;
+mod access;
 mod command;
-mod connection;
-mod core;
-mod corruption;
-mod damage;
-mod disk_space;
-mod divergence;
-mod feed;
-mod future_watch;
-mod gateway;
-mod http;
+mod features;
 mod library;
-mod limits;
-mod local_socket;
-mod members;
-mod memory;
-mod native;
-mod newest_view;
-mod notices;
-mod origin;
-mod overview;
-mod overview_state;
-mod peer_port;
-mod periodic;
-mod pipeline;
-mod pool;
-mod reload;
-mod restore;
-mod run;
-mod services;
-mod start_error;
-mod startup;
-mod status;
-mod stop;
+mod ports;
+mod protocols;
+mod requests;
+mod resources;
+mod settings;
+mod start;
+mod state;
 mod tasks;
 #[cfg(test)]
 mod tests;
-mod top;
-mod v2;
 
-pub use auth::check_auth_token;
-pub use capacities::Capacities;
+pub use access::auth::check_auth_token;
 pub use command::main;
 pub use config::{AutoJoin, CertificateUser, ClusterState, Config, Discovery, Tls};
-pub use http::is_probe;
 pub use library::{Handle, ServeError, Server};
 pub use logging::{Level as LogLevel, forward_log, set_level as set_log_level};
 pub use net::Url;
 pub use node::Priority;
-pub use start_error::StartError;
+pub use protocols::http::is_probe;
+pub use settings::capacities::Capacities;
+pub use settings::start_error::StartError;

@@ -15,9 +15,9 @@ use config::Config;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
-use crate::capacities::Capacities;
-use crate::run::{self, Control, Ended, Stage, Started};
-use crate::start_error::{StartError, classify};
+use crate::settings::capacities::Capacities;
+use crate::settings::start_error::{StartError, classify};
+use crate::start::run::{self, Control, Ended, Stage, Started};
 
 /// How long a failed member may take to close its files.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);

@@ -9,8 +9,8 @@ use proto::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest,
 };
 
-use crate::api::Api;
-pub(crate) use crate::run::with_member;
+use crate::requests::api::Api;
+pub(crate) use crate::start::run::with_member;
 
 pub(crate) fn poll_once<T>(future: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
     pin!(tokio::task::unconstrained(future)).poll(&mut Context::from_waker(Waker::noop()))

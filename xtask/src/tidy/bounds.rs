@@ -10,7 +10,7 @@ use super::{File, Finding, source};
 const PAGE: &str = "docs/internals/bounds.md";
 
 /// Every constant and public field in these files is a bound.
-const LIMITS: [&str; 2] = ["base/limits.rs", "server/capacities.rs"];
+const LIMITS: [&str; 2] = ["base/limits.rs", "server/settings/capacities.rs"];
 
 /// Below these paths, a constant is a bound if its name has `_MAX` and it is not a duration.
 const SCOPE: [&str; 17] = [

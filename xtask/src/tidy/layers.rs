@@ -4,38 +4,50 @@ use super::{File, Finding};
 
 const SOURCES: &str = "crates/server/src/";
 
-/// The top-level modules from the bottom up. Each may use only those before it.
-const LAYERS: [&str; 6] = [
-    // Parts that know nothing of a running server.
-    "advertised capacities cluster_header damage divergence members notices periodic pool \
-     start_error",
-    // The member, with its settings and resources.
-    "memory startup origin reload certificates disk_space backup core",
-    // Features that keep state beside the member.
-    "feed future_watch native newest_view status corruption auth audit limits top overview_state",
-    // The shared state, and the way through which requests reach it.
-    "api overview pipeline cluster",
-    // Protocols.
-    "services gateway v2 http",
-    // Ports, and the life of a server.
-    "stop connection acceptor local_socket peer_port tasks auto_join restore run library command",
+/// The folders and their modules, from the bottom up. Each module may use only those before it.
+/// The modules without a folder are at the top of the crate.
+const LAYERS: [(&str, &str); 11] = [
+    ("settings", "capacities data_dir notices start_error reload"),
+    ("resources", "periodic pool memory certificates disk_space"),
+    ("state", "damage divergence members core feed newest_view status"),
+    ("access", "auth audit limits"),
+    ("features", "backup future_watch native corruption top overview_state"),
+    ("requests", "api overview pipeline cluster"),
+    ("protocols", "cluster_header services gateway v2 http"),
+    ("ports", "stop connection acceptor local_socket peer_port"),
+    ("", "tasks"),
+    ("start", "advertised startup origin foreign_cluster auto_join restore run"),
+    ("", "library command"),
 ];
 
+/// Each module with its folder, from the bottom up.
+fn modules() -> impl Iterator<Item = (&'static str, &'static str)> {
+    LAYERS.iter().flat_map(|(folder, names)| names.split(' ').map(move |name| (*folder, name)))
+}
+
 fn rank(module: &str) -> Option<usize> {
-    LAYERS.iter().flat_map(|layer| layer.split(' ')).position(|name| name == module)
+    modules().position(|(_, name)| name == module)
 }
 
 pub(super) fn check(file: &File) -> Vec<Finding> {
     let Some(path) = file.path.strip_prefix(SOURCES) else { return Vec::new() };
-    let module = first_name(path);
-    if module == "lib" || path.ends_with("tests.rs") || path.ends_with("fuzz.rs") {
+    if path == "lib.rs" || path.ends_with("tests.rs") || path.ends_with("fuzz.rs") {
         return Vec::new();
     }
-    let Some(own) = rank(module) else {
+    let is_layer = |(first, _): &(&str, &str)| LAYERS.iter().any(|(folder, _)| folder == first);
+    let (folder, path) = path.split_once('/').filter(is_layer).unwrap_or(("", path));
+    let module = first_name(path);
+    // A folder's `mod.rs` ranks as its lowest module.
+    let own = modules().position(|it| it.0 == folder && (it.1 == module || path == "mod.rs"));
+    let Some(own) = own else {
         return vec![file.finding(1, format!("add `{module}` to xtask/src/tidy/layers.rs"))];
     };
     let lines = file.text.lines().take_while(|line| *line != "mod tests {");
-    let code = Vec::from_iter(lines.filter_map(|line| line.split("//").next())).join("\n");
+    let mut code = Vec::from_iter(lines.filter_map(|line| line.split("//").next())).join("\n");
+    // The names of modules are unique, so their folders do not matter.
+    for (folder, _) in LAYERS {
+        code = code.replace(&format!("crate::{folder}::"), "crate::");
+    }
     let depth = path.trim_end_matches("/mod.rs").split('/').count();
     let mut findings = Vec::new();
     for root in ["crate::", &"super::".repeat(depth)] {
@@ -80,13 +92,16 @@ mod tests {
     #[test]
     fn a_module_uses_only_those_below_it() {
         for (path, text, expected) in [
-            ("api.rs", "use crate::{core::{run, Core}, pool}; // crate::run", 0),
-            ("api.rs", "mod tests {\nuse crate::run;", 0),
-            ("auth/login.rs", "use super::run;", 0),
-            ("auth/login.rs", "use super::super::run;", 1),
-            ("auth/mod.rs", "use super::run;", 1),
-            ("core.rs", "use crate::{\n    api, pool, run,\n};", 2),
-            ("core.rs", "let _ = crate::Server::start;", 1),
+            ("requests/api.rs", "use crate::state::{core::{run, Core}, feed}; // crate::run", 0),
+            ("requests/api.rs", "mod tests {\nuse crate::start::run;", 0),
+            ("access/auth/login.rs", "use super::limits;", 0),
+            ("access/auth/login.rs", "use super::super::limits;", 1),
+            ("access/auth/mod.rs", "use super::limits;", 1),
+            ("access/mod.rs", "use crate::start::run;", 1),
+            ("state/core.rs", "use crate::state::{\n    feed, damage, status,\n};", 2),
+            ("state/core.rs", "let _ = crate::Server::start;", 1),
+            ("tasks/peers.rs", "use crate::start::run;", 1),
+            ("start/core.rs", "", 1),
             ("unlisted.rs", "", 1),
         ] {
             let file = File { path: format!("{SOURCES}{path}"), text: text.to_owned() };

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use node::requests::compactor::Compactor;
 use proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
 
-use crate::core::Core;
-use crate::periodic::Ticker;
+use crate::resources::periodic::Ticker;
+use crate::state::core::Core;
 
 /// Runs automatic compaction, and restarts it whenever the retention setting changes.
 pub(crate) async fn run(core: Arc<Core>) {

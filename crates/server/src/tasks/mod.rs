@@ -3,7 +3,7 @@
 //! The tasks run on the main runtime and end when that runtime shuts down.
 
 pub(crate) mod compaction;
-pub(crate) mod peers;
+mod peers;
 mod reclaim;
 mod when_full;
 
@@ -16,10 +16,11 @@ use member::Member;
 use storage::datadir::DataDir;
 use tokio::sync::watch;
 
-use crate::api::Api;
-use crate::core::Core;
-use crate::periodic::Ticker;
-use crate::{corruption, limits, native};
+use crate::access::limits;
+use crate::features::{corruption, native};
+use crate::requests::api::Api;
+use crate::resources::periodic::Ticker;
+use crate::state::core::Core;
 
 /// The number of election timeouts without a leader after which streams that require a leader are
 /// closed.
@@ -43,7 +44,7 @@ pub(crate) fn start(api: &Api, config: &Config, leaderless: watch::Sender<u64>) 
     if config.auto_compaction_when_full {
         net::spawn(when_full::run(Arc::clone(core)));
     }
-    let directory = crate::startup::directory(config);
+    let directory = crate::settings::data_dir::of(config);
     net::spawn(Arc::clone(&api.disk_space).watch(directory, Arc::clone(&core.store)));
     net::spawn(Arc::clone(&api.certificates).watch());
     corruption::start(core, config);

@@ -10,8 +10,8 @@ use base::Revision;
 use node::requests::Rejected;
 use node::requests::reclaim::{INTERVAL, QuotaAlarm, Reclaimer, Space, Step};
 
-use crate::core::Core;
-use crate::periodic::Ticker;
+use crate::resources::periodic::Ticker;
+use crate::state::core::Core;
 
 /// Monitors the alarm until the process exits. `file` persists the alarm's revision across
 /// restarts.

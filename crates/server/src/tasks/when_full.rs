@@ -11,8 +11,8 @@ use node::requests::when_full::{Due, NearlyFull};
 use proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
 use tokio::time::sleep;
 
-use crate::core::Core;
-use crate::periodic::Ticker;
+use crate::resources::periodic::Ticker;
+use crate::state::core::Core;
 
 /// How often the space in use is read.
 const INTERVAL: Duration = Duration::from_millis(50);

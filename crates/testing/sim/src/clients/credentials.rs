@@ -21,7 +21,7 @@ pub(crate) fn auth_version(store: &Shared) -> AuthVersion {
     store.auth().read(|auth| (auth.revision(), auth.is_enabled()))
 }
 
-/// Verifies credentials as `server::auth` does.
+/// Verifies credentials as `server::access::auth` does.
 pub(crate) fn verify(member: &Member, credentials: &Credentials) -> Principal {
     match credentials {
         Credentials::None => Principal::Anonymous,

@@ -1,7 +1,7 @@
 //! Simulated clients that keep a lease alive for a while, and then let it expire or revoke it.
 //!
-//! *Contract.* Renewals mirror `server::cluster::leases`. The leader's node answers them, and other
-//! members forward them to the leader.
+//! *Contract.* Renewals mirror `server::requests::cluster::leases`. The leader's node answers them,
+//! and other members forward them to the leader.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Serves the calls of simulated clients.
 //!
-//! *Contract.* Mirrors the steps that `server::pipeline` takes around `node::requests`.
+//! *Contract.* Mirrors the steps that `server::requests::pipeline` takes around `node::requests`.
 
 use base::MemberId;
 use node::requests::Rejected;

@@ -1,7 +1,7 @@
 //! Adds, promotes and removes members, as an operator would.
 //!
 //! *Contract.* The member that receives a request runs the checks of `node::requests::membership`,
-//! in the same flow as `server::cluster::members`.
+//! in the same flow as `server::requests::cluster::members`.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Carries the questions with which a member confirms a change of members, or its own removal.
 //!
-//! *Contract.* `server::cluster::confirm`. [`Confirmation`] makes the decisions for both.
+//! *Contract.* `server::requests::cluster::confirm`. [`Confirmation`] makes the decisions for both.
 
 use std::time::Duration;
 

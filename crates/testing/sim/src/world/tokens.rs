@@ -1,7 +1,7 @@
 //! Exchanges and stores the members' tables of tokens, and checks that no idle token returns.
 //!
-//! *Contract.* Mirrors `server::auth::lasting`. A periodic round lasts until the next one, so that
-//! tables arrive late. The world takes the place of the read index.
+//! *Contract.* Mirrors `server::access::auth::lasting`. A periodic round lasts until the next one,
+//! so that tables arrive late. The world takes the place of the read index.
 
 use std::time::Duration;
 

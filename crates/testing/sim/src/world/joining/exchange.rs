@@ -3,7 +3,7 @@
 //! *Invariants.* A request is delivered at most once, but possibly after its sender has given up,
 //! crashed or lost its disk. An answer describes the moment at which its question arrived.
 //!
-//! *Contract.* Mirrors the steps of `server::cluster::members`.
+//! *Contract.* Mirrors the steps of `server::requests::cluster::members`.
 
 use std::time::Duration;
 

@@ -59,7 +59,7 @@ fn rows_of(shared: &Shared) -> Result<BTreeSet<Vec<u8>>, Failure> {
     Ok(rows.into_iter().collect())
 }
 
-/// Mirrors the steps of `server::restore` up to the first survey.
+/// Mirrors the steps of `server::start::restore` up to the first survey.
 fn stage(staging: &Staging, snapshot: &Snapshot, skew: i64) -> Result<Record, StartError> {
     staging.discard()?;
     staging.begin()?;

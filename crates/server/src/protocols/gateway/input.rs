@@ -1,0 +1,65 @@
+//! Reads the body of a gateway request, which is an HTTP body or the messages of a websocket.
+
+use bytes::Bytes;
+use grpc::source::{Reset, Source};
+use proto::json::Values;
+use tokio::time::timeout;
+
+use super::response::Failure;
+use super::{BODY_TIME_MAX, JSON_BYTES_PER_BYTE};
+use crate::requests::pipeline::Pipeline;
+
+/// Reads and discards the rest of the body, for at most [`BODY_TIME_MAX`].
+pub(super) async fn drain(input: &mut Source) {
+    let reading = async { while let Ok(Some(_)) = input.next().await {} };
+    let _late = timeout(BODY_TIME_MAX, reading).await;
+}
+
+/// Reads the whole body and returns its first JSON value, or `None` if the body has no value.
+pub(crate) async fn value(
+    input: &mut Source,
+    pipeline: &Pipeline,
+) -> Result<Option<Bytes>, Failure> {
+    timeout(BODY_TIME_MAX, first(input, pipeline)).await.unwrap_or(Err(Failure::REQUEST_TIMEOUT))
+}
+
+async fn first(input: &mut Source, pipeline: &Pipeline) -> Result<Option<Bytes>, Failure> {
+    let bytes_max = bytes_max(pipeline);
+    let (mut values, mut first, mut is_over) = (Values::new(), None, false);
+    while let Some(bytes) = input.next().await.map_err(|Reset| Failure::GONE)? {
+        if first.is_some() || is_over {
+            // Keep reading, as etcd does, so that the client can finish writing.
+            continue;
+        }
+        values.push(&bytes);
+        first = match values.next_value() {
+            Ok(value) => value.map(Ok),
+            Err(error) => Some(Err(error)),
+        };
+        if values.waiting() > bytes_max {
+            is_over = true;
+            values = Values::new();
+        }
+    }
+    if is_over {
+        return Err(too_long(pipeline));
+    }
+    let value = match first {
+        Some(value) => value.map(Some),
+        None => values.end(),
+    };
+    value.map_err(|error| Failure::invalid(error.to_string()))
+}
+
+/// The maximum size of one JSON value in a request.
+pub(super) fn bytes_max(pipeline: &Pipeline) -> usize {
+    pipeline.options().receive_bytes_max.saturating_mul(JSON_BYTES_PER_BYTE)
+}
+
+/// The error for a JSON value that exceeds [`bytes_max`].
+pub(super) fn too_long(pipeline: &Pipeline) -> Failure {
+    let (json, max) = (bytes_max(pipeline), pipeline.options().receive_bytes_max);
+    Failure::exhausted(format!(
+        "grpc: received message larger than max (more than {json} bytes of JSON vs. {max})"
+    ))
+}

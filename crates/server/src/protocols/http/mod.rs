@@ -1,0 +1,115 @@
+//! Serves plain HTTP on the client, metrics and peer ports.
+//!
+//! The JSON gateway (`/v3/`, in `crate::protocols::gateway`) is behind the same host and CORS
+//! checks.
+//!
+//! *Contract.* `server/etcdserver/api/etcdhttp` and `server/embed/serve.go` of etcd v3.7.
+
+mod console;
+mod forwarded;
+#[cfg(test)]
+mod fuzz;
+pub(crate) mod health;
+mod peer;
+mod probes;
+mod vars;
+
+use ::peer::client::TOKENS_PATH;
+use grpc::plain::{Path, response};
+use grpc::{Body, Source};
+use http::{HeaderValue, Method, Response, StatusCode, Version};
+use hyper::Request;
+use process::Access;
+
+use crate::access::auth::Origin;
+use crate::protocols::{gateway, v2};
+use crate::requests::pipeline::Pipeline;
+
+pub use health::is_probe;
+pub(crate) use probes::Probes;
+
+const JSON_UTF8: HeaderValue = HeaderValue::from_static("application/json; charset=utf-8");
+
+/// The handlers for plain HTTP on client ports.
+pub(crate) struct Site {
+    pub(crate) pipeline: Pipeline,
+    pub(crate) probes: Probes,
+    pub(crate) access: Access,
+}
+
+/// The set of endpoints that a port serves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Offer {
+    /// Everything: `--listen-client-urls`, `--listen-client-http-urls`.
+    Client,
+    /// Metrics and health: `--listen-metrics-urls`.
+    Metrics,
+}
+
+/// Serves one HTTP request of a client.
+pub(crate) async fn serve(
+    Site { pipeline, probes, access }: &Site,
+    offer: Offer,
+    origin: Origin,
+    mut request: Request<Source>,
+) -> Response<Body> {
+    let Some(path) = Path::of(request.uri()) else { return response::bad_path() };
+    if offer == Offer::Metrics {
+        return probes.serve(offer, &path.route, &mut request).await;
+    }
+    // The host whitelist applies only without TLS. With TLS, the certificate proves the host name.
+    if request.extensions().get::<net::RemoteIdentity>().is_none()
+        && let Some(refusal) = access.refuse(request.headers(), request.uri())
+    {
+        return refusal;
+    }
+    if let Some(app) = pipeline.options().console
+        && console::serves(request.uri().path())
+    {
+        return Box::pin(console::serve(pipeline, app, &origin, request)).await;
+    }
+    let headers = request.headers().clone();
+    let mut response = if request.method() == Method::OPTIONS {
+        Response::new(Body::Empty)
+    } else if pipeline.options().enable_grpc_gateway
+        && let Some(target) = gateway::target(request.uri(), &path)
+    {
+        // Boxed, so that this large future does not enlarge the future of every request.
+        Box::pin(gateway::serve(pipeline, target, &origin, request)).await
+    } else if pipeline.options().enable_v2 && v2::serves(&path.bytes) {
+        Box::pin(v2::serve(pipeline, origin, path.bytes, request)).await
+    } else if v2::is_own_path(&path.bytes) {
+        if request.version() == Version::HTTP_2 {
+            request.body_mut().drain().await;
+        }
+        v2::not_enabled()
+    } else {
+        let response = probes.serve(offer, &path.route, &mut request).await;
+        if pipeline.options().console.is_some() && console::is_missed(&headers, response.status()) {
+            webapp::not_found()
+        } else {
+            response
+        }
+    };
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        access.allow(&headers, response.headers_mut());
+    }
+    response
+}
+
+/// Serves a request on the peer port that is not raft traffic.
+pub(crate) async fn serve_peer(
+    pipeline: &Pipeline,
+    probes: &Probes,
+    origin: Origin,
+    request: Request<Source>,
+) -> Response<Body> {
+    let Some(path) = Path::of(request.uri()) else { return response::bad_path() };
+    if path.route == TOKENS_PATH && request.method() == Method::POST {
+        return probes.serve_tokens(request.into_body()).await;
+    }
+    match probes.serve_peer(request.method(), &path.route).await {
+        Some(response) => response,
+        None => forwarded::serve(pipeline, origin, &path.route, request).await,
+    }
+}

@@ -1,0 +1,24 @@
+//! Serves `Overview`.
+
+use grpc::{EncodedResponse, Status};
+use proto::quorate::v1::{OverviewRequest, OverviewResponse};
+
+use super::Admitted;
+use crate::requests::overview;
+
+pub(super) async fn overview(
+    (permit, request): Admitted<'_, OverviewRequest>,
+) -> Result<EncodedResponse, Status> {
+    let read = permit.read(&request, |api| async {
+        let OverviewResponse { members, diagnosis, .. } = overview::members(api).await?;
+        Ok(EncodedResponse::of(&OverviewResponse {
+            header: Some(api.header()),
+            members,
+            diagnosis,
+            alarms: api.store.alarms(),
+            is_auth_enabled: api.store.auth().is_enabled(),
+            user: permit.user_name().to_owned(),
+        }))
+    });
+    read.await
+}

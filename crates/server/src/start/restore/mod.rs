@@ -1,0 +1,170 @@
+//! Founds a cluster from a snapshot or a continuous backup (`--restore-from`).
+//!
+//! ```text
+//!  no listed member has data ─► read the source ─► all have the same ─► publish ─► ordinary start
+//! ```
+//!
+//! *Invariants.* A directory with data is never changed. The future of [`run`] may be dropped at
+//! any point, just as the process may crash.
+//!
+//! *Absent.* Decisions (`node::join`), and the order of writes (`worker::staging`).
+
+mod progress;
+mod source;
+mod stage;
+mod write_behind;
+
+use std::sync::Arc;
+
+use backup::choice::format_time;
+use config::{Config, Restore};
+use discovery::auto_join::ask_all;
+use node::join::{Joiner, Outcome, Record, Step, Survey};
+use storage::disk::Real;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+use worker::join_record;
+use worker::staging::Staging;
+
+use crate::ports::peer_port::PeerPort;
+use crate::settings::data_dir;
+use crate::settings::start_error::{StartError, classify};
+use crate::start::auto_join::wait_log::WaitLog;
+use crate::start::auto_join::{file_error, fresh_rng, listed, settings};
+use crate::start::startup;
+
+const WAITING: &str = "restore: waiting for the other members";
+
+/// Restores the directory, unless an earlier start has. Afterwards the member has a complete WAL.
+pub(crate) async fn run(
+    config: &Config,
+    client: &peer::Client,
+    port: &PeerPort,
+    has_wal: bool,
+) -> Result<(), StartError> {
+    let listed = listed(config)?;
+    let staging = Staging {
+        disk: Arc::new(Real),
+        dir: data_dir::of(config),
+        files: startup::files(config),
+        settings: settings(config, &listed),
+        source: describe(&config.restore),
+    };
+    if has_wal {
+        check_restored(&staging)?;
+    } else {
+        listed.check_founding(config).map_err(classify(StartError::Discovery))?;
+        let record = match staging.agreed().map_err(file_error)? {
+            Some(record) => record,
+            None => read_source(config, client, &staging).await?,
+        };
+        agree(config, client, port, &staging, record).await?;
+        let agreed = staging.clone();
+        let published = tokio::task::spawn_blocking(move || agreed.publish()).await;
+        published.map_err(classify(StartError::System))?.map_err(file_error)?;
+        logging::info("restore: founding a new cluster, because all members have the same data")
+            .field("initial-cluster", &config.initial_cluster)
+            .emit();
+    }
+    join_record::erase_nonce(&Real, &staging.dir).map_err(file_error)?;
+    logging::warn(
+        "restore: remove --restore-from once all members are healthy; with it, a member that loses \
+         its disk cannot rejoin, and the old data returns if all disks are lost",
+    )
+    .emit();
+    Ok(())
+}
+
+/// Identifies the source and the moment. Data directories store this text, so it must not change.
+fn describe(flags: &Restore) -> String {
+    let parts = [
+        Some(flags.from.clone()),
+        flags.at_ms.map(|at| format!(" at {}", format_time(at))),
+        flags.revision.map(|revision| format!(" at revision {revision}")),
+        (!flags.timeline.is_empty()).then(|| format!(" in timeline {}", flags.timeline)),
+        flags.bump.map(|bump| format!(" with bump {bump}")),
+    ];
+    parts.into_iter().flatten().collect()
+}
+
+/// Fails unless the directory's data has come from this source.
+fn check_restored(Staging { dir, source, .. }: &Staging) -> Result<(), StartError> {
+    let from = match join_record::read(&Real, dir).map_err(file_error)?.restore {
+        Some(staged) if staged.source == *source => {
+            logging::warn(
+                "restore: not restoring again, because this directory was restored before; a new \
+                 restore needs empty data directories",
+            )
+            .text("restored", &staged.content)
+            .emit();
+            return Ok(());
+        }
+        Some(staged) if !staged.source.is_empty() => {
+            format!(" that was restored from {}", staged.source)
+        }
+        _ => String::new(),
+    };
+    let member = dir.member();
+    let mut paths = member.display().to_string();
+    if !dir.wal().starts_with(&member) {
+        paths += &format!(" and {}", dir.wal().display());
+    }
+    Err(StartError::DataDir(format!(
+        "--restore-from needs an empty data directory, but this member has data{from}; to restore, \
+         move {paths} aside and keep that copy; to use the data, remove --restore-from"
+    )))
+}
+
+/// Stages the database once no listed member is seen with data, and so none extends the backup.
+async fn read_source(
+    config: &Config,
+    client: &peer::Client,
+    staging: &Staging,
+) -> Result<Record, StartError> {
+    staging.discard().map_err(file_error)?;
+    let (settings, within) = (&staging.settings, config.peer_dial_timeout());
+    let mut wait_log = WaitLog::new(WAITING, settings.election_timeout);
+    while let Err(reason) =
+        ask_all(client, settings, within, |_| false).await.check_no_data(settings)
+    {
+        wait_log.report(&reason);
+        sleep(settings.election_timeout / 2).await;
+    }
+    let (config, staging, (wanted, _while_waiting)) =
+        (config.clone(), staging.clone(), oneshot::channel::<()>());
+    let work =
+        tokio::task::spawn_blocking(move || stage::run(&config, &staging, &|| wanted.is_closed()));
+    work.await.map_err(classify(StartError::System))?
+}
+
+/// Waits until the record names this member as a founder.
+async fn agree(
+    config: &Config,
+    client: &peer::Client,
+    port: &PeerPort,
+    Staging { dir, settings, .. }: &Staging,
+    record: Record,
+) -> Result<(), StartError> {
+    let (mut joiner, mut step) = Joiner::resume(settings.clone(), record, fresh_rng()?);
+    let mut wait_log = WaitLog::new(WAITING, settings.election_timeout);
+    loop {
+        step = joiner.next(match step {
+            Step::Store(record) => {
+                join_record::write(&Real, dir, &record).map_err(file_error)?;
+                port.report_join_status(&record.status(settings, None));
+                Outcome::Done
+            }
+            Step::Survey => {
+                let survey = ask_all(client, settings, config.peer_dial_timeout(), |_| false).await;
+                Outcome::Surveyed(Survey { has_raft_traffic: port.take_raft_traffic(), ..survey })
+            }
+            Step::Pause(pause, waiting) => {
+                waiting.iter().for_each(|reason| wait_log.report(reason));
+                sleep(pause).await;
+                Outcome::Done
+            }
+            Step::Found => return Ok(()),
+            Step::Send(..) | Step::Join(..) => unreachable!("a member that restores never joins"),
+        });
+    }
+}

@@ -1,0 +1,555 @@
+//! Starts a member, serves until it is asked to stop or fails, and then shuts it down gracefully.
+//!
+//! ```text
+//!  config ─► data directory ─► listeners bound ─► members found (bootstrap) ─► Member::start
+//!         ─► peer port served ─► published ─► client ports served ─► ready ─► … ─► stop requested
+//!         ─► leadership transferred, requests finished ─► streams ended ─► Member::stop
+//! ```
+//!
+//! *Invariants.* A client connection is accepted only when the member can serve it.
+//!
+//! *Absent.* Everything process-wide (signals, exit codes, systemd): see `command`.
+//!
+//! *Contract.* `server/embed/etcd.go` of etcd v3.7.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use base::Clock;
+use config::Config;
+use discovery::bootstrap::Bootstrapped;
+use discovery::{NotJoined, bootstrap, old_peers};
+use member::{Member, MemberConfig, Network};
+use net::{Executors, Gate, Gates, Listener};
+use platform::clock::SystemClock;
+use process::directory;
+use process::ports::{self, Bound, Port, PortError};
+use process::tls::{Endpoint, Tls};
+use storage::datadir::DataDir;
+use storage::disk::Real;
+use telemetry::metrics::{Measured, Metrics};
+use telemetry::observer::Reporter;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use worker::bootstrap::StartError as OpenError;
+use worker::staging::forget_source;
+
+use crate::access::auth::lasting;
+use crate::features::{backup, corruption};
+use crate::ports::acceptor::Acceptor;
+use crate::ports::connection::Service;
+use crate::ports::local_socket::LocalSocket;
+use crate::ports::peer_port::{self, PeerPort};
+use crate::ports::stop;
+use crate::requests::api::{Api, Guards};
+use crate::requests::cluster;
+use crate::requests::cluster::confirm::departure;
+use crate::resources::memory;
+use crate::settings::capacities::Capacities;
+use crate::settings::data_dir;
+use crate::settings::reload::{self, Live};
+use crate::settings::start_error::{StartError, classify, open_error};
+use crate::start::auto_join::{AutoJoin, file_error, liveness, report_data};
+use crate::start::{foreign_cluster, origin, restore, startup};
+use crate::state::core::{Core, Notifications, Options, Phase};
+use crate::state::damage::DamageReporter;
+use crate::tasks;
+
+/// How long a member may take to close its files after a failed start.
+const CLOSE_MAX: Duration = Duration::from_secs(1);
+
+/// How often a starting member checks whether it is ready for clients.
+const READY_POLL: Duration = Duration::from_millis(1);
+
+/// How long a starting member waits for the cluster version to be decided.
+const VERSION_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// etcd's error for a member that has been removed from its cluster.
+const REMOVED: &str = "the member has been permanently removed from the cluster";
+
+/// How the caller of [`serve`] controls and observes the member.
+pub(crate) struct Control<'a> {
+    /// The member stops when the sender is dropped.
+    pub(crate) stop: oneshot::Receiver<Infallible>,
+    /// If this is set when the member stops, it does not wait for clients to close connections.
+    pub(crate) is_abrupt: Arc<AtomicBool>,
+    /// A notification makes the member reload its configuration file.
+    pub(crate) reload: Arc<Notify>,
+    /// Called when the member reaches a stage of its start.
+    pub(crate) report: &'a mut dyn FnMut(Stage),
+}
+
+/// The stages of a member's start, in order.
+pub(crate) enum Stage {
+    /// The member knows which cluster it belongs to.
+    Bootstrapped,
+    /// The data directory is open and the member's threads are running.
+    Started(Started),
+    /// The member serves clients.
+    Ready,
+}
+
+/// A started member, its addresses, and the executors that must be stopped after it.
+pub(crate) struct Started {
+    pub(crate) member: Member,
+    /// The executors of client connections and of peer connections.
+    pub(crate) executors: [Arc<Executors>; 2],
+    pub(crate) client_addresses: Vec<String>,
+    pub(crate) peer_addresses: Vec<String>,
+}
+
+/// Why [`serve`] has returned.
+pub(crate) enum Ended {
+    /// The caller asked the member to stop.
+    Stopped,
+    /// The member was removed from the cluster.
+    Removed,
+    /// The member cannot continue after this error. It has not been shut down gracefully.
+    Fatal(String),
+    /// The cluster of the discovery URL is full, and `--discovery-fallback` asks for a proxy.
+    Proxy,
+}
+
+/// Runs a member until it stops. Fails only if the member cannot start.
+pub(crate) async fn serve(
+    config: &mut Config,
+    capacities: Capacities,
+    mut control: Control<'_>,
+) -> Result<Ended, StartError> {
+    let mut prepared = tokio::select! {
+        prepared = Prepared::prepare(config) => prepared?,
+        _ = &mut control.stop => return Ok(Ended::Stopped),
+    };
+    let config = &*config;
+    let client = peer::Client::new(Arc::clone(&prepared.network.dial), config.peer_dial_timeout());
+    let bootstrapped = tokio::select! {
+        bootstrapped = prepared.bootstrap(config, &client) => bootstrapped?,
+        _ = &mut control.stop => return Ok(Ended::Stopped),
+    };
+    let Some(bootstrapped) = bootstrapped else { return Ok(Ended::Proxy) };
+    (control.report)(Stage::Bootstrapped);
+    let live = Arc::clone(&prepared.live);
+    let mut effective = config.clone();
+    effective.force_new_cluster &= prepared.auto_join.as_ref().is_none_or(|it| it.forces);
+    let starting =
+        prepared.start(&effective, &capacities, bootstrapped, &client, &mut control.stop);
+    let Some(running) = starting.await? else { return Ok(Ended::Stopped) };
+    let store = Arc::clone(&running.api.store);
+    net::spawn(reload::follow(Arc::clone(&control.reload), config.clone(), live, store));
+    (control.report)(Stage::Started(running.started()));
+    Ok(running.run(config, control).await)
+}
+
+/// The resources that are set up before the member starts, such as its directory and ports.
+struct Prepared {
+    directory: DataDir,
+    is_initialized: bool,
+    auto_join: Option<AutoJoin>,
+    live: Arc<Live>,
+    guards: Guards,
+    /// Limits the number of client connections.
+    gate: Gate,
+    clients: Vec<(Listener, Port)>,
+    peer_port: Arc<PeerPort>,
+    peer_addresses: Vec<String>,
+    /// The executors that serve connections from other members.
+    peer_executors: Arc<Executors>,
+    network: Network,
+    tls: Tls,
+    failed: mpsc::Sender<String>,
+    failures: mpsc::Receiver<String>,
+}
+
+impl Prepared {
+    /// Checks the data directory, binds all ports, resolves SRV records, and starts accepting
+    /// connections from other members.
+    async fn prepare(config: &mut Config) -> Result<Self, StartError> {
+        let directory = data_dir::of(config);
+        let live = Arc::new(Live::of(config)?);
+        directory::check(&directory).map_err(StartError::DataDir)?;
+        let gates = Gates::from_descriptor_limit().map_err(classify(StartError::System))?;
+        let tls = Tls::prepare(config, &gates).map_err(StartError::Tls)?;
+        let Bound { peers, clients } = ports::all(config, &tls).map_err(|error| match error {
+            PortError::Bind(_) | PortError::ListedTwice(_) => StartError::Listen(error.to_string()),
+            _ => StartError::Tls(error.to_string()),
+        })?;
+        crate::start::advertised::use_bound_ports(
+            config,
+            clients.iter().map(|(port, _)| port.address()),
+        );
+        let is_initialized = startup::is_initialized(&directory)?;
+        if !is_initialized && config.restore.from.is_empty() {
+            // Reject an unusable directory before other members learn of this one.
+            worker::bootstrap::check_new(&Real, &directory, &startup::files(config))
+                .and_then(|()| worker::origin::forget(&Real, &directory))
+                .map_err(|error| open_error(&error, config.force_new_cluster))?;
+        }
+        let guards = Guards::new(config)?;
+        discovery::prepare(config, is_initialized, directory.wal())
+            .await
+            .map_err(classify(StartError::Discovery))?;
+        startup::log_start(config, &directory, is_initialized);
+        let (failed, failures) = mpsc::channel(1);
+        let peer_executors =
+            Arc::new(Executors::start_named("peer", 1).map_err(classify(StartError::System))?);
+        let peer_port = Arc::new(PeerPort::new(gates.clone(), startup::peer_timeouts(config)));
+        let peer_addresses = peers.iter().map(|peer| peer.address().to_owned()).collect();
+        let executors = Arc::clone(&peer_executors);
+        let acceptor = process::Acceptor { gate: gates.peers, executors, endpoint: Endpoint::Peer };
+        for listener in peers {
+            peer_port.accept(listener, acceptor.clone(), failed.clone());
+        }
+        let dial = tls.dial(config).map_err(StartError::Tls)?;
+        let network = startup::network(config, dial, peer_executors.next().handle().clone());
+        Ok(Self {
+            directory,
+            is_initialized,
+            auto_join: AutoJoin::new(config, &tls, &peer_port)?,
+            live,
+            guards,
+            gate: gates.clients,
+            clients,
+            peer_port,
+            peer_addresses,
+            peer_executors,
+            network,
+            tls,
+            failed,
+            failures,
+        })
+    }
+
+    /// Finds the member's cluster. Returns `None` if the process must run as a proxy instead.
+    async fn bootstrap(
+        &mut self,
+        config: &Config,
+        client: &peer::Client,
+    ) -> Result<Option<Bootstrapped>, StartError> {
+        let restores = !config.restore.from.is_empty();
+        let may_wait = restores || self.auto_join.is_some();
+        let finding = async {
+            if restores {
+                restore::run(config, client, &self.peer_port, self.is_initialized).await?;
+                self.is_initialized = true;
+            } else if self.is_initialized {
+                forget_source(&Real, &data_dir::of(config)).map_err(file_error)?;
+            }
+            report_data(config, &self.peer_port);
+            let Some(auto_join) = &mut self.auto_join else {
+                return match bootstrap::bootstrap(config, client, self.is_initialized).await {
+                    Ok(bootstrapped) => {
+                        origin::inherit(config, client, bootstrapped).await.map(Some)
+                    }
+                    Err(NotJoined::Full(_)) if config.discovery_fallback == "proxy" => Ok(None),
+                    Err(NotJoined::Full(reason) | NotJoined::Failed(reason)) => {
+                        Err(StartError::Discovery(reason))
+                    }
+                };
+            };
+            auto_join.bootstrap(config, client, self.is_initialized).await.map(Some)
+        };
+        if !may_wait {
+            return finding.await;
+        }
+        let (gate, executors) = (self.gate.clone(), Arc::clone(&self.peer_executors));
+        let acceptor = process::Acceptor { gate, executors, endpoint: Endpoint::Client };
+        tokio::select! {
+            // A member that need not wait leaves all probes to its real handlers.
+            biased;
+            result = finding => result,
+            error = liveness::serve(config, &self.clients, &acceptor) => {
+                Err(StartError::Listen(format!("accept on a metrics port: {error}")))
+            }
+            Some(line) = self.failures.recv() => Err(StartError::Listen(line)),
+        }
+    }
+
+    /// Starts the member and its background tasks. Returns `None` if a stop was requested first.
+    async fn start(
+        self,
+        config: &Config,
+        capacities: &Capacities,
+        bootstrapped: Bootstrapped,
+        client: &peer::Client,
+        stop: &mut oneshot::Receiver<Infallible>,
+    ) -> Result<Option<Running>, StartError> {
+        let executors =
+            Executors::start(capacities.executors).map_err(classify(StartError::System))?;
+        let directory = self.directory.clone();
+        let plan = startup::member(config, self.directory, bootstrapped, self.network);
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
+        let metrics = Arc::new(Metrics::default());
+        let thresholds = Arc::clone(&self.live.thresholds);
+        let (changed, rights) = watch::channel(());
+        let auditor = self.guards.auditor.clone();
+        let backup = backup::prepare(config, &directory, &clock)?;
+        let observer = Arc::new(Reporter {
+            metrics: Arc::clone(&metrics),
+            thresholds,
+            rights: changed,
+            on_lease_expiry: Box::new(move |lease| {
+                auditor.iter().for_each(|it| it.lease_expired(lease))
+            }),
+            on_batch_applied: backup::on_batch_applied(backup.as_ref()),
+        });
+        let disk = Arc::new(Measured::new(Arc::new(Real), &directory, Arc::clone(&metrics)));
+        let start = |plan| Member::start(plan, disk.clone(), clock.clone(), observer.clone());
+        let member = tokio::select! {
+            // Only the wait for other members can be interrupted.
+            biased;
+            member = start_member(plan, start, client, &self.peer_port) => member?,
+            _ = stop => return Ok(None),
+        };
+        startup::log_started(config, &member);
+        let backup = backup.map(|backup| backup.start(&member, config, Arc::clone(&clock)));
+
+        let (phase, phases) = watch::channel(Phase::Serving);
+        let (leaderless, lost) = watch::channel(0);
+        let options = Options::of(config, capacities.clone(), self.live);
+
+        let notifications = Notifications { leaderless: lost, phase: phases, rights };
+        let (damage, damages) = DamageReporter::new();
+        let core =
+            Arc::new(Core::new(member.clone(), clock, metrics, options, notifications, damage));
+        let api = Arc::new(Api::new(
+            Arc::clone(&core),
+            self.guards,
+            backup,
+            memory::limit(config),
+            executors.all(),
+            self.tls,
+            config,
+        ));
+        let service = Arc::new(Service::new(Arc::clone(&api), config));
+        cluster::start(&core, config);
+        tasks::start(&api, config, leaderless);
+        let has_data = self.is_initialized && !member.status().is_damaged;
+        if has_data
+            && config.gate(config::Gate::InitialCorruptCheck)
+            && let Err(reason) = corruption::check_before_serving(&core).await
+        {
+            // Close the files, because a program that embeds the server keeps running.
+            let _timed_out = tokio::time::timeout(CLOSE_MAX, member.stop()).await;
+            return Err(reason);
+        }
+        if let Some(auto_join) = self.auto_join
+            && let Err(error) = auto_join.started(&member, config, self.failed.clone())
+        {
+            let _timed_out = tokio::time::timeout(CLOSE_MAX, member.stop()).await;
+            return Err(error);
+        }
+        if self.is_initialized {
+            let failed = self.failed.clone();
+            net::spawn(foreign_cluster::detect(member, config.clone(), failed));
+        }
+        let (guards, client_connections) = stop::track_connections();
+        let (gate, executors) = (self.gate, Arc::new(executors));
+        let connections = process::Acceptor { gate, executors, endpoint: Endpoint::Client };
+        let acceptor = Acceptor { service, connections, guards, failed: self.failed };
+        self.peer_port.open(Arc::clone(&api));
+        peer_port::log_serving(&self.peer_addresses);
+        Ok(Some(Running {
+            api,
+            acceptor,
+            clients: self.clients,
+            failures: self.failures,
+            phase,
+            client_connections,
+            damages,
+            peer_addresses: self.peer_addresses,
+            peer_executors: self.peer_executors,
+        }))
+    }
+}
+
+/// Starts the member. If the data directory comes from etcd 3.4 or older, first waits until all
+/// other members report a newer version.
+async fn start_member(
+    plan: MemberConfig,
+    start: impl Fn(MemberConfig) -> Result<Member, OpenError>,
+    client: &peer::Client,
+    peer_port: &PeerPort,
+) -> Result<Member, StartError> {
+    let is_forced = plan.force_new_cluster;
+    let failed = |error| open_error(&error, is_forced);
+    let others = match start(plan.clone()) {
+        Err(OpenError::PeersUnconfirmed(others)) => others,
+        result => return result.map_err(failed),
+    };
+    let others: Vec<_> = others.into_iter().map(|other| (other.id, other.peer_urls)).collect();
+    peer_port.report_version();
+    old_peers::confirm(client, &others).await.map_err(classify(StartError::Discovery))?;
+    start(MemberConfig { are_peers_confirmed: true, ..plan }).map_err(failed)
+}
+
+/// A member that has started.
+struct Running {
+    api: Arc<Api>,
+    acceptor: Acceptor,
+    clients: Vec<(Listener, Port)>,
+    failures: mpsc::Receiver<String>,
+    phase: watch::Sender<Phase>,
+    /// What a stop uses to wait for the clients.
+    client_connections: stop::Connections,
+    /// Reports of database corruption that requests have found.
+    damages: mpsc::Receiver<String>,
+    peer_addresses: Vec<String>,
+    peer_executors: Arc<Executors>,
+}
+
+impl Running {
+    fn started(&self) -> Started {
+        let clients = self.clients.iter().map(|(listener, _)| listener.address().to_owned());
+        Started {
+            member: self.api.member.clone(),
+            executors: [&self.acceptor.connections.executors, &self.peer_executors].map(Arc::clone),
+            client_addresses: clients.collect(),
+            peer_addresses: self.peer_addresses.clone(),
+        }
+    }
+
+    /// Serves until the member has to stop, and then shuts it down gracefully.
+    async fn run(mut self, config: &Config, mut control: Control<'_>) -> Ended {
+        let member = self.api.member.clone();
+        // Metrics and health checks are served even while the member waits for a quorum.
+        let is_metrics = |(_, port): &(Listener, Port)| *port == Port::Metrics;
+        let (metrics, clients): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.clients).into_iter().partition(is_metrics);
+        for (listener, port) in metrics {
+            self.acceptor.accept(listener, port);
+        }
+        self.clients = clients;
+        let is_ready = Arc::new(AtomicBool::new(false));
+        let local_socket = LocalSocket {
+            member: member.clone(),
+            service: Arc::clone(&self.acceptor.service),
+            connections: self.acceptor.connections.clone(),
+            is_ready: Arc::clone(&is_ready),
+        };
+        local_socket.spawn(config);
+        let end = loop {
+            let is_waiting = !is_ready.load(Ordering::Relaxed);
+            tokio::select! {
+                prepared = prepare_for_clients(&self.api, config), if is_waiting => {
+                    if let Err(error) = prepared {
+                        break Ended::Fatal(error.to_string());
+                    }
+                    is_ready.store(true, Ordering::Relaxed);
+                    self.open(config);
+                    (control.report)(Stage::Ready);
+                }
+                line = member.fatal() => break Ended::Fatal(line),
+                Some(line) = self.failures.recv() => break Ended::Fatal(line),
+                Some(damage) = self.damages.recv() => member.report_damage(&damage),
+                () = member.removed() => break Ended::Removed,
+                _ = &mut control.stop => break Ended::Stopped,
+            }
+        };
+        let Self { api, acceptor, phase, mut client_connections, .. } = self;
+        // Keep the executors alive, because requests in progress still run on them.
+        let _executors = Arc::clone(&acceptor.connections.executors);
+        drop(acceptor);
+        if let Ended::Fatal(_) = end {
+            return end;
+        }
+        if let Ended::Removed = end {
+            logging::warn("server error").field("error", REMOVED).emit();
+            logging::warn("data-dir used by this member must be moved aside")
+                .field(
+                    "remedy",
+                    "keep it until you have checked that the cluster has your data; before you \
+                     start this member empty, put the current voters into --initial-cluster, \
+                     because empty members that list only each other create a new cluster",
+                )
+                .emit();
+        }
+        startup::log_closing(config, "closing etcd server");
+        if control.is_abrupt.load(Ordering::Acquire) {
+            client_connections.abandon();
+        }
+        let released = async {
+            if let Ended::Removed = end {
+                let _unconfirmed = departure(&api).await;
+            }
+        };
+        tokio::select! {
+            () = stop::run(&phase, client_connections, &api, released) => {
+                if let Some(auditor) = &api.auditor {
+                    auditor.flush();
+                }
+                if let Some(backup) = &api.backup {
+                    backup.finish().await;
+                }
+                startup::log_closing(config, "closed etcd server");
+            }
+            // A worker that fails during the shutdown never reports that it has stopped.
+            line = member.fatal() => return Ended::Fatal(line),
+        }
+        end
+    }
+
+    /// Opens the client ports.
+    fn open(&mut self, config: &Config) {
+        startup::log_published(config, &self.api.member);
+        if config.enable_v2 {
+            crate::protocols::v2::warn_if_open(&self.api);
+        }
+        logging::info("ready to serve client requests").emit();
+        for (listener, port) in self.clients.drain(..) {
+            startup::log_serving(&listener, port);
+            self.acceptor.accept(listener, port);
+        }
+        net::spawn(tasks::compaction::run(Arc::clone(&self.api.core)));
+        if self.api.auth.lasting().is_some() {
+            net::spawn(lasting::exchange(Arc::clone(&self.api.core)));
+        }
+    }
+}
+
+/// Waits until the client ports may be opened.
+async fn prepare_for_clients(api: &Api, config: &Config) -> Result<(), StartError> {
+    wait_published(&api.member).await;
+    if api.auth.lasting().is_some() {
+        lasting::quick_round(&api.core, Vec::new()).await;
+    }
+    api.auth.init(api, &config.auth_init_password_file).await
+}
+
+/// Waits until the cluster knows this member's name and URLs. Also waits briefly for the cluster
+/// version, so that the first client sees the same version as later clients.
+async fn wait_published(member: &Member) {
+    member.published().await;
+    // During a repair, `published` returns as soon as the new database is installed. The member
+    // still rejects requests until the node has ended the repair, a moment later.
+    while member.status().is_damaged {
+        tokio::time::sleep(READY_POLL).await;
+    }
+    let version = async {
+        while member.store().cluster_version().is_none() {
+            tokio::time::sleep(READY_POLL).await;
+        }
+    };
+    // Like etcd, serve clients even if the version is still undecided.
+    let _undecided = tokio::time::timeout(VERSION_WAIT_MAX, version).await;
+}
+
+/// Runs `test` on a new member that accepts no clients.
+#[cfg(test)]
+pub(crate) async fn with_member(capacities: Capacities, test: impl AsyncFnOnce(&Arc<Api>)) {
+    logging::set_level(logging::Level::Error);
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = Config::loopback(directory.path().join("data"));
+    (config.unsafe_no_fsync, config.bcrypt_cost, config.memory_limit) = (true, 4, 1 << 30);
+    config.derive();
+    let mut prepared = Prepared::prepare(&mut config).await.unwrap();
+    let client = peer::Client::new(Arc::clone(&prepared.network.dial), config.peer_dial_timeout());
+    let cluster = prepared.bootstrap(&config, &client).await.unwrap().unwrap();
+    let (_running, mut stop) = oneshot::channel();
+    let starting = prepared.start(&config, &capacities, cluster, &client, &mut stop);
+    let running = starting.await.unwrap().unwrap();
+    running.api.member.published().await;
+    test(&running.api).await;
+    running.api.member.stop().await;
+    running.started().executors.iter().for_each(|executors| executors.stop());
+}
