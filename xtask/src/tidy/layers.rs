@@ -9,7 +9,7 @@ const SOURCES: &str = "crates/server/src/";
 const LAYERS: [(&str, &str); 11] = [
     ("settings", "capacities data_dir notices start_error reload"),
     ("resources", "periodic pool memory certificates disk_space"),
-    ("state", "damage divergence members core feed newest_view status"),
+    ("state", "damage diverged members core feed newest_view status"),
     ("access", "auth audit limits"),
     ("features", "backup future_watch native corruption top overview_state"),
     ("requests", "api overview pipeline cluster"),

@@ -33,7 +33,7 @@ use crate::exchange::{Exchange, FrozenState};
 use crate::install::{DataFiles, put_in_place};
 use crate::job::ApplyJob;
 use crate::old_members;
-use crate::sweep::{Flags, Sweep, SweepBounds};
+use crate::sweep_pace::{Flags, Sweep, SweepBounds};
 
 /// Receives the results of applying, on the apply worker's thread. Must not block.
 pub trait Listener {

@@ -38,7 +38,7 @@ pub mod restored;
 mod seal;
 mod snapshot_file;
 pub mod staging;
-mod sweep;
+mod sweep_pace;
 pub mod token_file;
 mod v2_migration;
 
@@ -53,7 +53,7 @@ pub use job::ApplyJob;
 pub use log::{LogWorker, Logged};
 pub use old_members::check_snapshot;
 pub use snapshot_file::Saved;
-pub use sweep::SweepBounds;
+pub use sweep_pace::SweepBounds;
 
 /// A disk failure or corrupt data: the process must log the error and exit. Each message is a
 /// single line.

@@ -20,7 +20,7 @@ use crate::resources::pool::Pool;
 use crate::settings::capacities::Capacities;
 use crate::settings::reload::Live;
 use crate::state::damage::DamageReporter;
-use crate::state::divergence::Divergence;
+use crate::state::diverged::Divergence;
 
 /// Few threads explore keys, so that they leave the other cores to the cluster's clients. There are
 /// two, so that one slow search does not block all others.

@@ -5,7 +5,7 @@
 
 pub(crate) mod core;
 pub(crate) mod damage;
-pub(crate) mod divergence;
+pub(crate) mod diverged;
 pub(crate) mod feed;
 pub(crate) mod members;
 pub(crate) mod newest_view;

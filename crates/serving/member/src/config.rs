@@ -16,7 +16,7 @@ use worker::Saved;
 use worker::bootstrap::{self, FileOptions, Forced, Identity, InitialMember, Role, StartError};
 use worker::pump::Report;
 
-use super::threads::restore;
+use super::threads::index_build;
 use super::{Network, SERVER_VERSION};
 
 /// How a new member gets its cluster. Ignored if the data directory already has a log.
@@ -133,7 +133,7 @@ impl MemberConfig {
             defers_long_rows: true,
             serves_v2: self.serves_v2,
             drops_v2: self.drops_v2,
-            join: restore::run_in_parallel,
+            join: index_build::run_in_parallel,
             ..StoreOptions::default()
         };
         let role = match (self.force_new_cluster, self.are_peers_confirmed) {

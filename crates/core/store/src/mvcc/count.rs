@@ -213,7 +213,7 @@ mod tests {
                 index.merge(&run, &mut |_, _| {});
             }
             index.set_compacted(Revision(self.compacted as i64));
-            index.build_timelines(crate::restore::in_turn);
+            index.build_timelines(crate::index_build::in_turn);
             (self.index, self.sweep) = (RwLock::new(index), None);
         }
 

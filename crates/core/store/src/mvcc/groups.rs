@@ -19,7 +19,7 @@ use super::key_index::KeyIndex;
 use super::merge::{self, Merger};
 use super::run::Sorted;
 use super::timeline::Timeline;
-use crate::restore::Join;
+use crate::index_build::Join;
 
 /// The most chunks in a group. Small in tests, so that they exercise many groups.
 const GROUP_MAX: usize = if cfg!(test) { 4 } else { 256 };

@@ -28,7 +28,7 @@ use super::merge::Merger;
 use super::revision::RevKey;
 use super::run::Run;
 use super::stamp::Payload;
-use crate::restore::Join;
+use crate::index_build::Join;
 use crate::sync::RwLock;
 
 /// The most keys that a reader visits before it releases the index lock.

@@ -1,5 +1,5 @@
 //! Corruption checks, which compare this member's data with that of the other members: once before
-//! serving, and periodically on the leader. Only [`divergence`] runs by default.
+//! serving, and periodically on the leader. Only [`comparison`] runs by default.
 //!
 //! ```text
 //!  own hash ──────────────────────────┐
@@ -8,15 +8,15 @@
 //!
 //! *Invariants.* Only hashes of the same history are compared. A member that does not respond or
 //! that lags behind is never reported as corrupt. A learner's data raises no alarm and keeps no
-//! other member from starting; only [`divergence`] reports it.
+//! other member from starting; only [`comparison`] reports it.
 //!
 //! *Absent.* `node::requests::corrupt` evaluates the hashes. `crate::protocols::http` serves them
 //! to peers.
 //!
 //! *Contract.* `server/etcdserver/corrupt.go` of etcd v3.7.
 
+pub(crate) mod comparison;
 pub(crate) mod digests;
-pub(crate) mod divergence;
 mod findings;
 
 use std::sync::Arc;
@@ -46,7 +46,7 @@ const PEER_SLOWDOWN_MAX: u32 = 20;
 /// Starts the default comparison, and the periodic checks that the flags enable.
 pub(crate) fn start(core: &Arc<Core>, config: &Config) {
     core.store.auth().doubt_role_order();
-    net::spawn(divergence::watch(Arc::clone(core)));
+    net::spawn(comparison::watch(Arc::clone(core)));
     if !config.corrupt_check_time.is_zero() {
         net::spawn(check_periodically(Arc::clone(core), config.corrupt_check_time));
     }

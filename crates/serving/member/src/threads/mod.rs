@@ -15,11 +15,11 @@
 
 mod apply;
 mod commit;
+pub(super) mod index_build;
 mod log;
 pub(super) mod pause;
 mod ports;
 mod prefetch;
-pub(super) mod restore;
 mod thread;
 
 use std::sync::Arc;

@@ -211,7 +211,7 @@ fn a_key_with_one_revision_is_cheap() {
             read.merge(&std::mem::take(&mut run), &mut |_, _| {});
         }
     }
-    read.build_timelines(crate::restore::in_turn);
+    read.build_timelines(crate::index_build::in_turn);
     for index in [written, read] {
         let size = index.size();
         let per_key = index.heap_bytes() / size.keys;

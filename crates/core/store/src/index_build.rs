@@ -44,7 +44,7 @@ const RUN_BYTES_MIN: usize = if cfg!(test) { 2 << 10 } else { 4 << 20 };
 const RUN_BYTES_MAX: usize = 32 << 20;
 
 /// The state rebuilt from the rows of bucket `key`.
-pub(crate) struct Restored {
+pub(crate) struct BuiltIndex {
     pub(crate) index: Index,
     /// The share of all puts in the running digest.
     pub(crate) puts: Sum,
@@ -55,7 +55,7 @@ pub(crate) struct Restored {
 }
 
 /// Rebuilds the index from all rows of bucket `key`.
-pub(crate) fn restore(database: &bolt::View, join: Join) -> Result<Restored, Damage> {
+pub(crate) fn build_index(database: &bolt::View, join: Join) -> Result<BuiltIndex, Damage> {
     let first = RevKey::first_of(Revision(1));
     let mut rows = Rows {
         scan: database.scan(schema::KEY, first.encode(false).as_ref()),
@@ -73,7 +73,7 @@ pub(crate) fn restore(database: &bolt::View, join: Join) -> Result<Restored, Dam
         read?;
         if next.is_empty() {
             let last = rows.last.unwrap_or(first).main;
-            return Ok(Restored { index, puts: rows.puts, last, leased });
+            return Ok(BuiltIndex { index, puts: rows.puts, last, leased });
         }
         std::mem::swap(&mut next, &mut ready);
     }
@@ -178,7 +178,8 @@ mod tests {
         };
         let database = database(700, 5000);
         let read = |join| {
-            let Restored { index, last, leased, .. } = restore(&database.view(), join).unwrap();
+            let BuiltIndex { index, last, leased, .. } =
+                build_index(&database.view(), join).unwrap();
             let (size, mut keys) = (index.size(), Vec::new());
             visit(&RwLock::new(index), b"", End::Unbounded, last, |key, found| {
                 keys.push((key.to_vec(), found));

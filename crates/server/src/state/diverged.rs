@@ -1,4 +1,4 @@
-//! What the comparisons of the members' data have found. `corruption::divergence` runs them.
+//! What the comparisons of the members' data have found. `corruption::comparison` runs them.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
