@@ -67,7 +67,7 @@ fn main() -> ExitCode {
         Product::Ctl => ctl::main(words.into_iter()),
         Product::Utl => utl::main(words.into_iter()),
         Product::Console => console_command::main(words.into_iter()),
-        Product::Backup => recovery::main(words.into_iter()),
+        Product::Backup => backup_command::main(words.into_iter()),
         Product::Cert => cert::main(words.into_iter()),
         Product::Bench => bench::main(words.into_iter()),
         Product::Preflight => preflight::main(words.into_iter()),

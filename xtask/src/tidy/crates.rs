@@ -140,7 +140,7 @@ const ARROWS: [(&str, &[&str]); 45] = [
         ],
     ),
     (
-        "recovery",
+        "backup-command",
         &["base", "proto", "storage", "store", "backup", "logging", "rpc", "cli", "utl", "ctl"],
     ),
     (
