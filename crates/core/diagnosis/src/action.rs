@@ -1,14 +1,14 @@
 //! Every command that a remedy can have.
 //!
 //! *Invariants.*
-//! 1. An action that discards data needs a [`Permit`], which only `remedy` can make.
+//! 1. An action that discards data needs a [`DiscardPermit`], which only `remedy` can make.
 //! 2. A command goes to the endpoint at which a member was examined, if there is one. The caller's
 //!    other endpoints may belong to another cluster.
 
 use proto::etcdserverpb::Member;
 use proto::quorate::v1::RemedyCommand;
 
-use crate::remedy::Permit;
+use crate::remedy::DiscardPermit;
 use crate::text::shell_word;
 use crate::{Observed, Summary};
 
@@ -26,8 +26,8 @@ pub(crate) enum Action<'a> {
     Add(&'a Member),
     /// Saves to a new file, whose name begins with this text.
     Save(String),
-    Compact(i64, Permit),
-    Remove(&'a Member, Permit),
+    Compact(i64, DiscardPermit),
+    Remove(&'a Member, DiscardPermit),
 }
 
 /// An action with its target.

@@ -44,7 +44,7 @@ pub(crate) struct Saved<'a> {
 }
 
 /// Shows that this module has checked the preconditions of an action that discards data.
-pub(crate) struct Permit(());
+pub(crate) struct DiscardPermit(());
 
 /// A member, and a quorum of healthy voters that can do without it.
 pub(crate) struct Majority<'a> {
@@ -141,7 +141,7 @@ impl Remedy {
         if !member.name.is_empty() || !member.client_ur_ls.is_empty() {
             return self;
         }
-        let remove = Action::Remove(member, Permit(())).on(cluster, majority.voters[0]);
+        let remove = Action::Remove(member, DiscardPermit(())).on(cluster, majority.voters[0]);
         Self { is_last_resort: true, ..self }
             .run("If it was added by mistake, remove it instead.", [remove])
     }
@@ -183,7 +183,7 @@ impl Saved<'_> {
     pub(crate) fn compact(self, members: &[&Observed]) -> Remedy {
         let cluster = self.cluster;
         let revision = cluster.members.iter().map(Observed::revision).max().unwrap_or(0);
-        let compact = || Action::Compact(revision, Permit(()));
+        let compact = || Action::Compact(revision, DiscardPermit(()));
         let mut commands = Vec::from_iter(members.iter().map(|it| compact().on(cluster, it)));
         if commands.is_empty() {
             commands.push(compact().anywhere(cluster));
@@ -196,7 +196,7 @@ impl Saved<'_> {
     pub(crate) fn replace(mut self, majority: &Majority<'_>, disarms: bool) -> Remedy {
         let (cluster, Majority { spare, voters }) = (self.cluster, majority);
         let mut actions =
-            vec![Action::Remove(&spare.member, Permit(())), Action::Add(&spare.member)];
+            vec![Action::Remove(&spare.member, DiscardPermit(())), Action::Add(&spare.member)];
         actions.extend(disarms.then_some(Action::Disarm));
         let commands = actions.into_iter().map(|it| it.on(cluster, voters[0]));
         let (name, others) = (spare.name(), names(voters));

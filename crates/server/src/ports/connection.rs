@@ -11,7 +11,7 @@ use net::{RemoteAddress, RemoteIdentity, Stream};
 use process::Access;
 use process::ports::{self, Port};
 
-use crate::access::auth::Origin;
+use crate::access::auth::CallOrigin;
 use crate::ports::stop::{self, ConnectionGuards};
 use crate::protocols::gateway::Sockets;
 use crate::protocols::http::{self as plain, Offer, Probes, Site};
@@ -58,7 +58,7 @@ impl Service {
                 () = stop::opening_deadline(phase.clone()) => return,
             },
         };
-        let (origin, sockets) = (Origin::new(peer, identity.as_ref()), Sockets::default());
+        let (origin, sockets) = (CallOrigin::new(peer, identity.as_ref()), Sockets::default());
         let (http1_guard, closes_at) = match opened {
             Ok(Opened::Http2(..)) if is_shared_without_tls => {
                 drop(http1_guard);
@@ -109,7 +109,7 @@ impl Service {
     pub(crate) async fn serve_local(&self, stream: Stream, stopping: impl Future) {
         let Ok(Opened::Http2(stream, first)) = connection::open(stream).await else { return };
         let service = |request| {
-            crate::protocols::services::serve(self.pipeline.clone(), Origin::local(), request)
+            crate::protocols::services::serve(self.pipeline.clone(), CallOrigin::local(), request)
         };
         http2::serve(stream, &first, &self.limits, service, stopping).await;
     }
@@ -118,7 +118,7 @@ impl Service {
     async fn respond(
         &self,
         request: Request,
-        origin: &Origin,
+        origin: &CallOrigin,
         identity: &Option<RemoteIdentity>,
         port: Port,
     ) -> Response<Body> {
@@ -141,7 +141,7 @@ impl Service {
 async fn respond_plain(
     site: Arc<Site>,
     mut request: http::Request<Source>,
-    origin: Origin,
+    origin: CallOrigin,
     identity: Option<RemoteIdentity>,
     port: Port,
 ) -> Response<Body> {

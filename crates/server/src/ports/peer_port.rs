@@ -38,7 +38,7 @@ use peer::{BoxFuture, ConnectionTimeouts, Transport};
 use process::Acceptor;
 use tokio::sync::{Notify, oneshot};
 
-use crate::access::auth::Origin;
+use crate::access::auth::CallOrigin;
 use crate::protocols::http as plain;
 use crate::requests::api::Api;
 use crate::requests::pipeline::Pipeline;
@@ -198,7 +198,8 @@ impl PeerPort {
                 // The prefix also matches `/leases/internal`, which queries a TTL.
                 let is_lease_request = request.uri().path().starts_with(RENEWAL_PATH);
                 // A peer's certificate must not authenticate a user.
-                let (origin, request) = (Origin::new(peer, None), request.map(grpc::Source::from));
+                let (origin, request) =
+                    (CallOrigin::new(peer, None), request.map(grpc::Source::from));
                 let response = plain::serve_peer(pipeline, probes, origin, request);
                 if self.may_stay_open(permit) {
                     return response.await.map(Either::Right);

@@ -17,6 +17,7 @@
 //!
 //! *Absent.* Decisions, which `node` makes, and protocols, which the request handlers implement.
 
+mod activity_timeline;
 mod burst;
 mod busy;
 mod config;
@@ -26,7 +27,6 @@ mod network;
 mod origin;
 mod pre_vote_log;
 mod threads;
-mod timeline;
 mod waiters;
 
 use std::collections::BTreeSet;
@@ -53,6 +53,8 @@ use tokio::sync::watch;
 use worker::DataFiles;
 use worker::bootstrap::{self, Identity, StartError};
 
+use activity_timeline::ActivityTimeline;
+pub use activity_timeline::{Spent, Steps};
 use busy::Busy;
 pub use config::{Beginning, MemberConfig, Observer};
 use inbox::Inbox;
@@ -60,8 +62,6 @@ pub use network::Network;
 use network::{Mailbox, PeerSender, Received};
 use origin::OwnOrigin;
 pub use threads::pause::pause;
-use timeline::Timeline;
-pub use timeline::{Spent, Steps};
 use waiters::{Gone, Waiters, Waiting};
 
 /// The major and minor etcd version that this server announces.
@@ -152,7 +152,7 @@ struct Links {
     received: Received,
     /// The number of append messages sent to other members.
     appends_sent: AtomicU64,
-    timeline: Timeline,
+    timeline: ActivityTimeline,
     /// When this member last became the leader.
     elected: Mutex<Option<Instant>>,
     /// Signals that `status` has another leader.
@@ -205,7 +205,7 @@ impl Links {
             needed_segments: Mutex::default(),
             received: Received::default(),
             appends_sent: AtomicU64::default(),
-            timeline: Timeline::default(),
+            timeline: ActivityTimeline::default(),
             elected: Mutex::default(),
             leader_changed: watch::Sender::new(()),
             published: watch::Sender::new(false),

@@ -345,10 +345,14 @@ impl Backup {
         source: &dyn Source,
         position: Position,
         earlier: Option<LogReader>,
-    ) -> Result<Origin, Failure> {
+    ) -> Result<ObjectOrigin, Failure> {
         let Some(applied) = self.applied_from(position.index) else {
             let is_foreign = source.committed().is_some_and(|it| it < position.index);
-            return Ok(if is_foreign { Origin::Foreign } else { Origin::NotAppliedYet });
+            return Ok(if is_foreign {
+                ObjectOrigin::Foreign
+            } else {
+                ObjectOrigin::NotAppliedYet
+            });
         };
         let mut reader = match earlier {
             Some(reader) => reader.skip_to(position.index, applied),
@@ -357,12 +361,12 @@ impl Backup {
             }
         }?;
         let is_foreign = reader.position().conflicts_with(position);
-        Ok(if is_foreign { Origin::Foreign } else { Origin::Own(Box::new(reader)) })
+        Ok(if is_foreign { ObjectOrigin::Foreign } else { ObjectOrigin::Own(Box::new(reader)) })
     }
 }
 
 /// The result of [`Backup::compare`].
-pub(super) enum Origin {
+pub(super) enum ObjectOrigin {
     /// Nothing contradicts the object. The reader is at its end.
     Own(Box<LogReader>),
     /// The object has entries that this cluster has not committed.

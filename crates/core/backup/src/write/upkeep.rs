@@ -14,7 +14,7 @@ use super::clocks::is_due;
 use super::continuity::{self, Continuity};
 use super::destination::Destination;
 use super::retention::{Ages, Review};
-use super::state::{Activity, Backup, Origin, Restorable, Streaming};
+use super::state::{Activity, Backup, ObjectOrigin, Restorable, Streaming};
 use super::{Event, Failure, Source, keys, millis, tail};
 use crate::bucket::{Cause, Object};
 use crate::name::{Base, Note, Segment, TimelineId, WRITERS, parse_writer};
@@ -312,9 +312,9 @@ impl Upkeep {
                 continue;
             }
             match self.backup.compare(&*self.source, segment.to, None)? {
-                Origin::Foreign => return Ok(true),
-                Origin::Own(_) => self.compared.extend([segment]),
-                Origin::NotAppliedYet => {}
+                ObjectOrigin::Foreign => return Ok(true),
+                ObjectOrigin::Own(_) => self.compared.extend([segment]),
+                ObjectOrigin::NotAppliedYet => {}
             }
         }
         Ok(false)

@@ -24,7 +24,7 @@ use super::destination::Destination;
 use super::duty::{Report, Roster};
 use super::keys;
 use super::log_reader::LogReader;
-use super::state::{Activity, Backup, Origin, Restorable, Streaming};
+use super::state::{Activity, Backup, ObjectOrigin, Restorable, Streaming};
 use super::stream::{Step, Stream};
 use super::{Event, Failure, Source, tail};
 use crate::name::{TimelineId, WRITERS, writer_name};
@@ -354,9 +354,9 @@ impl Uploader {
         let overtaken = self.overtaken_log(&timeline, end.at.index)?;
         let earlier = overtaken.as_ref().map(|(reader, _)| reader.clone());
         let mut reader = match self.backup.compare(&*self.source, end.at, earlier)? {
-            Origin::Own(reader) => *reader,
-            Origin::NotAppliedYet => return Ok(()),
-            Origin::Foreign => return self.leave_timeline(),
+            ObjectOrigin::Own(reader) => *reader,
+            ObjectOrigin::NotAppliedYet => return Ok(()),
+            ObjectOrigin::Foreign => return self.leave_timeline(),
         };
         reader.assume(end.at);
         // The first review of the new stream checks the log that was not listed.

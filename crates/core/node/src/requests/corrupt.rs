@@ -42,7 +42,7 @@ impl PeerHash {
 
 /// The reasons why another member returned no hash.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum Silence {
+pub enum NoHash {
     /// The member has not reached the requested revision yet.
     #[error("etcdserver: mvcc: required revision is a future revision")]
     FutureRevision,
@@ -63,7 +63,7 @@ pub struct Peer {
     /// The member that was asked.
     pub member: MemberId,
     /// The member's hash, or the reason why it returned none.
-    pub answer: Result<PeerHash, Silence>,
+    pub answer: Result<PeerHash, NoHash>,
 }
 
 /// A result of a corruption check, to be logged.
@@ -74,7 +74,7 @@ pub enum Finding {
     /// At startup: a member has a different hash, but also a different compaction revision.
     DifferentCompaction(MemberId, PeerHash),
     /// At startup: a member returned no hash.
-    Silent(MemberId, Silence),
+    Silent(MemberId, NoHash),
     /// This member's own hash of unchanged data has changed.
     OwnChanged(HashKv),
     /// A follower has a higher revision than the leader.
@@ -110,8 +110,8 @@ pub fn initial(own: HashKv, peers: &[Peer]) -> (bool, Vec<Finding>) {
             {
                 findings.push(Finding::DifferentCompaction(peer.member, *theirs));
             }
-            Ok(_) | Err(Silence::Failed(_)) => {}
-            Err(silence) => findings.push(Finding::Silent(peer.member, silence.clone())),
+            Ok(_) | Err(NoHash::Failed(_)) => {}
+            Err(no_hash) => findings.push(Finding::Silent(peer.member, no_hash.clone())),
         }
     }
     (is_corrupt, findings)
@@ -248,8 +248,8 @@ mod tests {
         Peer { member: MemberId(member), answer: Ok(PeerHash { hash, compact_revision, revision }) }
     }
 
-    fn silent(member: u64, silence: Silence) -> Peer {
-        Peer { member: MemberId(member), answer: Err(silence) }
+    fn silent(member: u64, no_hash: NoHash) -> Peer {
+        Peer { member: MemberId(member), answer: Err(no_hash) }
     }
 
     #[test]
@@ -260,8 +260,8 @@ mod tests {
             &[
                 hashed(2, 7, 3, 12),
                 hashed(3, 8, 2, 12),
-                silent(4, Silence::FutureRevision),
-                silent(5, Silence::Failed("refused".into())),
+                silent(4, NoHash::FutureRevision),
+                silent(5, NoHash::Failed("refused".into())),
             ],
         );
         assert!(!is_corrupt);
@@ -279,7 +279,7 @@ mod tests {
         assert_eq!(check(&[hashed(2, 7, 3, 12)]).0, Some(MemberId(2)));
         assert_eq!(check(&[hashed(2, 7, 5, 10)]).0, Some(MemberId(2)));
         assert_eq!(check(&[hashed(3, 8, 3, 10), hashed(2, 8, 3, 10)]).0, Some(MemberId(3)));
-        assert_eq!(check(&[silent(2, Silence::Compacted)]).0, None);
+        assert_eq!(check(&[silent(2, NoHash::Compacted)]).0, None);
     }
 
     #[test]
@@ -309,7 +309,7 @@ mod tests {
         assert_eq!(alarms(&[hashed(2, 8, 3, 10)]), [MemberId::NONE]);
         assert_eq!(alarms(&[hashed(2, 8, 3, 10), hashed(3, 9, 3, 10)]), [MemberId::NONE]);
         // A member that could not be compared still counts for the quorum.
-        let absent = silent(4, Silence::FutureRevision);
+        let absent = silent(4, NoHash::FutureRevision);
         let four = [hashed(2, 7, 3, 10), hashed(3, 8, 3, 10), absent];
         assert_eq!(alarms(&four), [MemberId::NONE]);
         let five = [&four[..], &[hashed(5, 7, 3, 10)]].concat();
@@ -325,7 +325,7 @@ mod tests {
         };
         assert_eq!(at(check.due(hashes.clone())), [12, 9, 5]);
         // A member has not reached the newest compaction yet, so the previous one is compared.
-        let verdict = check.compare(OWN, hashes[2], &[silent(2, Silence::FutureRevision)]);
+        let verdict = check.compare(OWN, hashes[2], &[silent(2, NoHash::FutureRevision)]);
         assert!(!verdict.is_final && verdict.alarms.is_empty());
         let verdict = check.compare(OWN, hashes[1], &[hashed(2, 2, 5, 12)]);
         assert!(verdict.is_final && verdict.alarms.is_empty());

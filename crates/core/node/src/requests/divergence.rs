@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::{Comparison, HashKv, MemberId, Revision};
 use store::Digests;
 
-use super::corrupt::{PeerHash, Silence};
+use super::corrupt::{NoHash, PeerHash};
 
 /// How a member's data relates to this member's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,16 +55,16 @@ pub fn revision_to_ask(own: HashKv) -> Revision {
 
 impl Own {
     /// Classifies a peer's answer. Returns `None` if the answer proves nothing.
-    pub fn compare(&self, answer: &Result<PeerHash, Silence>) -> Option<Data> {
+    pub fn compare(&self, answer: &Result<PeerHash, NoHash>) -> Option<Data> {
         let (has_moved, asked) =
             (self.revision != self.hash.hash_revision, revision_to_ask(self.hash));
         if self.compacted != self.hash.compact_revision || (has_moved && asked == Revision(0)) {
             return None;
         }
         let peer = match answer {
-            Err(Silence::Failed(_) | Silence::ClusterIdMismatch) => return None,
-            Err(Silence::FutureRevision) => return Some(Data::Behind),
-            Err(Silence::Compacted) => return Some(Data::OtherCompaction),
+            Err(NoHash::Failed(_) | NoHash::ClusterIdMismatch) => return None,
+            Err(NoHash::FutureRevision) => return Some(Data::Behind),
+            Err(NoHash::Compacted) => return Some(Data::OtherCompaction),
             Ok(peer) => peer,
         };
         let theirs = peer.at(asked);

@@ -6,9 +6,9 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. A group knows its count at every revision (`timeline`), so only the two groups at the ends of
-//!    the range are opened. A chunk's total is used if no key in it was created or deleted after
-//!    the revision; other chunks are counted key by key.
+//! 1. A group knows its count at every revision (`count_timeline`), so only the two groups at the
+//!    ends of the range are opened. A chunk's total is used if no key in it was created or deleted
+//!    after the revision; other chunks are counted key by key.
 //! 2. The lock is held for at most [`VISIT_MAX`] groups, chunks or keys, which takes microseconds.
 
 use base::Revision;

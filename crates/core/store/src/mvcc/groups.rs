@@ -14,11 +14,11 @@
 use base::Revision;
 
 use super::chunk::{Chunk, Totals};
+use super::count_timeline::CountTimeline;
 use super::index::End;
 use super::key_index::KeyIndex;
 use super::merge::{self, Merger};
 use super::run::Sorted;
-use super::timeline::Timeline;
 use crate::index_build::Join;
 
 /// The most chunks in a group. Small in tests, so that they exercise many groups.
@@ -34,7 +34,7 @@ type Parts<T> = Vec<(Box<[u8]>, T)>;
 pub(super) struct Group {
     pub(super) chunks: Parts<Chunk>,
     pub(super) totals: Totals,
-    timeline: Timeline,
+    timeline: CountTimeline,
 }
 
 #[derive(Debug)]
@@ -83,7 +83,7 @@ impl Group {
     /// Creates a group whose timeline starts at its newest change.
     fn new(chunks: Parts<Chunk>) -> Self {
         let totals = totals(&chunks);
-        let timeline = Timeline::of(std::iter::empty(), totals.newest());
+        let timeline = CountTimeline::of(std::iter::empty(), totals.newest());
         Self { chunks, totals, timeline }
     }
 
@@ -95,7 +95,7 @@ impl Group {
     /// Splits off the chunks from position `cut` onwards as a new group.
     fn split(&mut self, cut: usize) -> Self {
         let mut right = Self::new(self.chunks.split_off(cut));
-        right.timeline = Timeline::of(values(&right.chunks), self.timeline.since());
+        right.timeline = CountTimeline::of(values(&right.chunks), self.timeline.since());
         self.timeline.subtract(&right.timeline);
         self.totals = totals(&self.chunks);
         self.chunks.shrink_to_fit();
@@ -162,7 +162,7 @@ impl Groups {
     pub(super) fn build_timelines(&mut self, since: Revision, join: Join) {
         let build = |groups: &mut [(_, Group)]| {
             for (_, group) in groups {
-                group.timeline = Timeline::of(values(&group.chunks), since);
+                group.timeline = CountTimeline::of(values(&group.chunks), since);
             }
         };
         let middle = self.0.len() / 2;

@@ -12,7 +12,7 @@ const BEARER: &str = "Bearer ";
 
 /// The connection that a call arrived on.
 #[derive(Debug, Clone)]
-pub(crate) struct Origin(Arc<Connection>);
+pub(crate) struct CallOrigin(Arc<Connection>);
 
 #[derive(Debug, Clone)]
 struct Connection {
@@ -25,7 +25,7 @@ struct Connection {
     is_local: bool,
 }
 
-impl Origin {
+impl CallOrigin {
     pub(crate) fn new(address: RemoteAddress, identity: Option<&RemoteIdentity>) -> Self {
         let certificate = identity.and_then(|identity| identity.name.clone());
         Self(Arc::new(Connection {
@@ -89,20 +89,20 @@ impl Origin {
 /// The connection and the credentials of a call.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
-    origin: Origin,
+    origin: CallOrigin,
     token: Option<HeaderValue>,
     is_by_other_gateway: bool,
 }
 
 impl Caller {
-    pub(crate) fn new(origin: Origin, metadata: &HeaderMap) -> Self {
+    pub(crate) fn new(origin: CallOrigin, metadata: &HeaderMap) -> Self {
         let origin = if metadata.contains_key(BY_PROXY) { origin.by_proxy() } else { origin };
         let is_by_other_gateway = !origin.0.is_own_gateway && metadata.contains_key(BY_GATEWAY);
         let token = metadata.get(TOKEN).or_else(|| metadata.get(header::AUTHORIZATION)).cloned();
         Self { origin, token, is_by_other_gateway }
     }
 
-    pub(crate) fn origin(&self) -> &Origin {
+    pub(crate) fn origin(&self) -> &CallOrigin {
         &self.origin
     }
 
@@ -128,7 +128,7 @@ mod tests {
 
     fn caller(is_own_gateway: bool, metadata: &[(HeaderName, &'static str)]) -> Caller {
         let identity = RemoteIdentity { name: Some("ann".into()) };
-        let origin = Origin::new(RemoteAddress::Unix, Some(&identity));
+        let origin = CallOrigin::new(RemoteAddress::Unix, Some(&identity));
         let origin = if is_own_gateway { origin.by_gateway() } else { origin };
         let metadata: HeaderMap = metadata
             .iter()

@@ -41,7 +41,7 @@ use learner::LearnerLogins;
 use passwords::Passwords;
 use signed::Signed;
 
-pub(crate) use caller::{Caller, Origin};
+pub(crate) use caller::{CallOrigin, Caller};
 pub(crate) use passwords::random;
 
 /// The token type that `--auth-token` selects.

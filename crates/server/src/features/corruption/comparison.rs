@@ -22,7 +22,7 @@ use discovery::peers::readable;
 use node::requests::divergence::{Data, Own, Round, diverged, revision_to_ask};
 use tokio::time::{sleep, timeout};
 
-use super::{PEER_SLOWDOWN_MAX, digests, own_hash, peer_hash, silence};
+use super::{PEER_SLOWDOWN_MAX, digests, no_hash, own_hash, peer_hash};
 use crate::state::core::Core;
 use crate::state::members::other_members;
 
@@ -163,7 +163,7 @@ async fn ask_all(core: &Arc<Core>, cost: &mut Duration) -> Option<Round> {
                 let (at, began) = (revision_to_ask(hash), Instant::now());
                 let answer = client.hashkv(&url, member.cluster_id(), at, within + time_max).await;
                 *cost += began.elapsed().min(time_max);
-                answers.push((id, answer.map(|it| peer_hash(&it)).map_err(silence)));
+                answers.push((id, answer.map(|it| peer_hash(&it)).map_err(no_hash)));
                 break;
             }
         }

@@ -36,9 +36,9 @@ fn line(own: MemberId, hash: HashKv, finding: &Finding) -> Line {
             let msg = "found different compact revision values from remote peer";
             with_both(warn(msg), *peer, peer_hash)
         }
-        Finding::Silent(peer, silence) => {
+        Finding::Silent(peer, no_hash) => {
             with_own_hash(warn("cannot fetch hash from remote peer"), own, hash, *peer)
-                .text("error", silence)
+                .text("error", no_hash)
         }
         Finding::OwnChanged(after) => warn("found hash mismatch")
             .field("revision-1", &hash.hash_revision.get())

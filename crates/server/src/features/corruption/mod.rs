@@ -27,7 +27,7 @@ use config::Config;
 use discovery::peers::readable;
 use net::Url;
 use node::requests::Rejected;
-use node::requests::corrupt::{self, CompactionCheck, Peer, PeerHash, Silence};
+use node::requests::corrupt::{self, CompactionCheck, NoHash, Peer, PeerHash};
 use peer::client::HashError;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
@@ -105,13 +105,13 @@ async fn ask(
     urls: &[Url],
     at: Revision,
     within: Duration,
-) -> Result<PeerHash, Silence> {
+) -> Result<PeerHash, NoHash> {
     let cluster = core.member.cluster_id();
-    let mut last = Silence::Failed(String::new());
+    let mut last = NoHash::Failed(String::new());
     for url in urls {
         match client.hashkv(url, cluster, at, within).await {
             Ok(hash) => return Ok(peer_hash(&hash)),
-            Err(HashError::NoKeys) => return Err(silence(HashError::NoKeys)),
+            Err(HashError::NoKeys) => return Err(no_hash(HashError::NoKeys)),
             Err(error) => {
                 logging::warn("failed hash kv request")
                     .text("local-member-id", &core.member.id())
@@ -119,7 +119,7 @@ async fn ask(
                     .text("remote-peer-endpoint", url)
                     .text("error", &error)
                     .emit();
-                last = silence(error);
+                last = no_hash(error);
             }
         }
     }
@@ -130,12 +130,12 @@ fn peer_hash(hash: &peer::client::HashKv) -> PeerHash {
     PeerHash { hash: hash.hash, compact_revision: hash.compact_revision, revision: hash.revision }
 }
 
-fn silence(error: HashError) -> Silence {
+fn no_hash(error: HashError) -> NoHash {
     match error {
-        HashError::Compacted => Silence::Compacted,
-        HashError::Future => Silence::FutureRevision,
-        HashError::ClusterMismatch => Silence::ClusterIdMismatch,
-        HashError::NoKeys | HashError::Other(_) => Silence::Failed(error.to_string()),
+        HashError::Compacted => NoHash::Compacted,
+        HashError::Future => NoHash::FutureRevision,
+        HashError::ClusterMismatch => NoHash::ClusterIdMismatch,
+        HashError::NoKeys | HashError::Other(_) => NoHash::Failed(error.to_string()),
     }
 }
 

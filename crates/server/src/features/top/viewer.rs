@@ -197,14 +197,14 @@ mod tests {
     use proto::quorate::v1::TopRequest;
 
     use super::*;
-    use crate::access::auth::{Caller, Origin};
+    use crate::access::auth::{CallOrigin, Caller};
 
     #[test]
     fn the_slowest_requests_are_listed_with_the_name_in_the_certificate() {
         let request = TopRequest { limit: 3, ..TopRequest::default() };
         let viewer = Viewer::new(Grouping::of(&request), Scope::Root);
         let identity = RemoteIdentity { name: Some("€".repeat(200).into()) };
-        let origin = Origin::new(RemoteAddress::Unix, Some(&identity));
+        let origin = CallOrigin::new(RemoteAddress::Unix, Some(&identity));
         let client = Client { user: None, caller: &Caller::new(origin, &HeaderMap::new()) };
         for micros in [5, 1, 9, 2, 7, 3] {
             let (method, took) = (Method::Status, Duration::from_micros(micros));

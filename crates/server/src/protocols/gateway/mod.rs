@@ -39,7 +39,7 @@ use grpc::plain::response::redirect;
 use grpc::{Body, Source};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version, header};
 
-use crate::access::auth::Origin;
+use crate::access::auth::CallOrigin;
 use crate::requests::pipeline::Pipeline;
 use response::Failure;
 
@@ -68,14 +68,14 @@ struct RequestHead {
     path: String,
     headers: HeaderMap,
     host: Option<String>,
-    origin: Origin,
+    origin: CallOrigin,
 }
 
 /// Serves a request for which [`target`] returned a target.
 pub(crate) async fn serve(
     pipeline: &Pipeline,
     target: Target,
-    origin: &Origin,
+    origin: &CallOrigin,
     request: Request<Source>,
 ) -> Response<Body> {
     let path = match target {

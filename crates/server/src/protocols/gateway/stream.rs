@@ -18,7 +18,7 @@ use super::lines::Lines;
 use super::response::{self, Messages};
 use super::unary::{grpc_request, request, with_deadline};
 use super::{PIECES_AHEAD, input};
-use crate::access::auth::Origin;
+use crate::access::auth::CallOrigin;
 use crate::requests::pipeline::Pipeline;
 
 /// The number of client messages that may be queued for the call.
@@ -29,7 +29,7 @@ pub(super) async fn serve(
     pipeline: &Pipeline,
     method: &'static Method,
     call: Call,
-    origin: Origin,
+    origin: CallOrigin,
     input: Source,
 ) -> Response<Body> {
     let Call { metadata, deadline, takes_trailers } = call;

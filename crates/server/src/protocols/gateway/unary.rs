@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::headers::Call;
 use super::response::{self, Failure, Messages, Part};
 use super::{PIECE_BYTES, PIECES_AHEAD, convert, input};
-use crate::access::auth::Origin;
+use crate::access::auth::CallOrigin;
 use crate::requests::pipeline::Pipeline;
 use crate::resources::pool::Pool;
 
@@ -23,7 +23,7 @@ pub(super) async fn serve(
     pipeline: &Pipeline,
     method: &'static Method,
     call: Call,
-    origin: Origin,
+    origin: CallOrigin,
     input: Source,
 ) -> Response<Body> {
     let Call { metadata, deadline, takes_trailers } = call;

@@ -12,7 +12,7 @@ use grpc::{Body, Source};
 use http::{HeaderMap, Request, Response, StatusCode, header, request};
 use webapp::{App, read_only};
 
-use crate::access::auth::Origin;
+use crate::access::auth::CallOrigin;
 use crate::protocols::gateway::{self, Sockets, Target};
 use crate::requests::pipeline::Pipeline;
 
@@ -34,7 +34,7 @@ pub(super) fn is_missed(request: &HeaderMap, status: StatusCode) -> bool {
 pub(super) async fn serve(
     pipeline: &Pipeline,
     app: App,
-    origin: &Origin,
+    origin: &CallOrigin,
     request: Request<Source>,
 ) -> Response<Body> {
     let (mut head, mut body) = request.into_parts();

@@ -24,7 +24,7 @@ use store::{ApplyError, Shared};
 
 use super::peer::{PROTOBUF, member_list, refused_promotion};
 use crate::access::audit::{self, Name, Outcome};
-use crate::access::auth::{Caller, Origin};
+use crate::access::auth::{CallOrigin, Caller};
 use crate::protocols::cluster_header::{CLUSTER_ID, with_cluster_id};
 use crate::requests::api::Api;
 use crate::requests::cluster::{leases, members};
@@ -102,7 +102,7 @@ impl Call<'_> {
 /// Serves a peer request other than the read-only probes in `super::peer`.
 pub(super) async fn serve(
     pipeline: &Pipeline,
-    origin: Origin,
+    origin: CallOrigin,
     path: &str,
     request: Request<Source>,
 ) -> PlainResponse {

@@ -21,7 +21,7 @@ use http::{HeaderValue, Method, Response, StatusCode, Version};
 use hyper::Request;
 use process::Access;
 
-use crate::access::auth::Origin;
+use crate::access::auth::CallOrigin;
 use crate::protocols::{gateway, v2};
 use crate::requests::pipeline::Pipeline;
 
@@ -50,7 +50,7 @@ pub(crate) enum Offer {
 pub(crate) async fn serve(
     Site { pipeline, probes, access }: &Site,
     offer: Offer,
-    origin: Origin,
+    origin: CallOrigin,
     mut request: Request<Source>,
 ) -> Response<Body> {
     let Some(path) = Path::of(request.uri()) else { return response::bad_path() };
@@ -101,7 +101,7 @@ pub(crate) async fn serve(
 pub(crate) async fn serve_peer(
     pipeline: &Pipeline,
     probes: &Probes,
-    origin: Origin,
+    origin: CallOrigin,
     request: Request<Source>,
 ) -> Response<Body> {
     let Some(path) = Path::of(request.uri()) else { return response::bad_path() };

@@ -16,7 +16,7 @@ use telemetry::trace::timing::Timing;
 
 use super::stats;
 use crate::access::audit::{Name, Outcome, Source};
-use crate::access::auth::{Caller, Origin};
+use crate::access::auth::{CallOrigin, Caller};
 use crate::requests::api::Api;
 use crate::requests::pipeline::{Operation, Permit, Pipeline, answer};
 
@@ -40,7 +40,7 @@ impl Call {
     pub(super) fn new(
         pipeline: Pipeline,
         method: Method,
-        origin: Origin,
+        origin: CallOrigin,
         headers: &HeaderMap,
         timeout: Option<Duration>,
     ) -> Self {

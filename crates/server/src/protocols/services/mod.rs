@@ -54,7 +54,7 @@ use telemetry::trace::span::{self, SampledCall};
 use telemetry::trace::timing::{self, Timing};
 
 use crate::access::audit::Outcome;
-use crate::access::auth::Origin;
+use crate::access::auth::CallOrigin;
 use crate::requests::pipeline::{Permit, Pipeline};
 use crate::state::status::own_status;
 use call::Call;
@@ -64,7 +64,11 @@ use stream::Stream;
 pub(crate) use watch::is_sent_twice;
 
 /// Serves one gRPC request, which comes from an HTTP/2 connection or from the gateway.
-pub(crate) async fn serve(pipeline: Pipeline, origin: Origin, request: Request) -> Response<Body> {
+pub(crate) async fn serve(
+    pipeline: Pipeline,
+    origin: CallOrigin,
+    request: Request,
+) -> Response<Body> {
     let Request { head, mut body } = request;
     let early::Head { timeout, content_type } = match early::check(&head) {
         Ok(head) => head,

@@ -16,7 +16,7 @@ use store::v2::{Node, V2};
 
 use super::Demand;
 use super::auth::{GUEST, ROOT, Role, User};
-use crate::access::auth::{Caller, Origin};
+use crate::access::auth::{CallOrigin, Caller};
 use crate::requests::api::Api;
 use crate::requests::pipeline::{Authority, V2Check, Verdict};
 
@@ -80,7 +80,7 @@ pub(crate) fn warn_if_open(api: &Api) {
 
 /// Builds the v3 caller from the request's token or certificate. v2 basic authentication is not
 /// treated as a token.
-pub(super) fn v3_caller(origin: Origin, headers: &HeaderMap) -> Caller {
+pub(super) fn v3_caller(origin: CallOrigin, headers: &HeaderMap) -> Caller {
     let mut metadata = HeaderMap::new();
     if let Some(given) = headers.get(header::AUTHORIZATION)
         && credentials(given.as_bytes()).is_none()

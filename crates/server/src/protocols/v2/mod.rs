@@ -33,7 +33,7 @@ use http::{Response, StatusCode};
 use hyper::Request;
 use store::v2::clean_path;
 
-use crate::access::auth::Origin;
+use crate::access::auth::CallOrigin;
 use crate::requests::api::Api;
 use crate::requests::pipeline::Pipeline;
 use call::{Call, Demand};
@@ -63,7 +63,7 @@ pub(crate) fn not_enabled() -> Response<Body> {
 /// Serves a v2 request. `path` is already decoded.
 pub(crate) async fn serve(
     pipeline: &Pipeline,
-    origin: Origin,
+    origin: CallOrigin,
     path: Vec<u8>,
     request: Request<Source>,
 ) -> Response<Body> {

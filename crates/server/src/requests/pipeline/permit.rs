@@ -218,13 +218,13 @@ mod tests {
     };
 
     use super::*;
-    use crate::access::auth::Origin;
+    use crate::access::auth::CallOrigin;
     use crate::tests::{apply, enable_auth, poll_once, put, with_member};
 
     impl Permit {
         /// A permit for a long call of `user`, who is anonymous if the name is empty.
         pub(crate) fn of(api: &Arc<Api>, user: &str) -> Self {
-            let origin = Origin::new(net::RemoteAddress::Unix, None);
+            let origin = CallOrigin::new(net::RemoteAddress::Unix, None);
             let (caller, mut grant) = (Caller::new(origin, &<_>::default()), Grant::default());
             if !user.is_empty() {
                 grant.principal = Principal::named(&api.store, user.into());

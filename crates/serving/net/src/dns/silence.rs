@@ -19,11 +19,11 @@ const WAIT_MIN: Duration = Duration::from_millis(300);
 /// The table is cleared at this size, which only changes of `resolv.conf` can reach.
 const ENTRIES_MAX: usize = 256;
 
-type Table = BTreeMap<(SocketAddr, RecordType), Silence>;
+type Table = BTreeMap<(SocketAddr, RecordType), SilentServer>;
 
 static SILENT: Mutex<Table> = Mutex::new(BTreeMap::new());
 
-struct Silence {
+struct SilentServer {
     /// The time of the first query since the last response.
     since: Instant,
     /// Alive while a query runs that its lookup cannot cancel.
@@ -54,7 +54,7 @@ fn record_query(silent: &mut Table, key: (SocketAddr, RecordType)) -> Option<Arc
         silent.clear();
     }
     let silence =
-        silent.entry(key).or_insert(Silence { since: Instant::now(), detached: Weak::new() });
+        silent.entry(key).or_insert(SilentServer { since: Instant::now(), detached: Weak::new() });
     let permit = (silence.detached.strong_count() == 0).then(Arc::default)?;
     silence.detached = Arc::downgrade(&permit);
     Some(permit)

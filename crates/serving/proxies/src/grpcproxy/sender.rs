@@ -93,39 +93,47 @@ pub(super) fn queue() -> (MessageSender, Queue) {
 }
 
 /// Reserved queue capacity for one message.
-pub(super) struct Permit(OwnedSemaphorePermit);
+pub(super) struct QueuePermit(OwnedSemaphorePermit);
 
 impl MessageSender {
     /// Reserves capacity for a message without waiting.
-    pub(super) fn try_reserve(&self, message: &Framed) -> Result<Permit, Refused> {
+    pub(super) fn try_reserve(&self, message: &Framed) -> Result<QueuePermit, Refused> {
         match Arc::clone(&self.capacity).try_acquire_many_owned(message.cost()) {
-            Ok(permit) => Ok(Permit(permit)),
+            Ok(permit) => Ok(QueuePermit(permit)),
             Err(_) if self.items.is_closed() => Err(Refused::Disconnected),
             Err(_) => Err(Refused::Full),
         }
     }
 
     /// Waits for capacity for a message.
-    pub(super) async fn reserve(&self, message: &Framed) -> Result<Permit, Disconnected> {
+    pub(super) async fn reserve(&self, message: &Framed) -> Result<QueuePermit, Disconnected> {
         self.acquire(&self.capacity, message.cost()).await
     }
 
     /// Waits for capacity for a short response to a request. Events do not use this capacity.
-    pub(super) async fn reserve_short(&self) -> Result<Permit, Disconnected> {
+    pub(super) async fn reserve_short(&self) -> Result<QueuePermit, Disconnected> {
         self.acquire(&self.short_capacity, 1).await
     }
 
-    async fn acquire(&self, capacity: &Arc<Semaphore>, cost: u32) -> Result<Permit, Disconnected> {
+    async fn acquire(
+        &self,
+        capacity: &Arc<Semaphore>,
+        cost: u32,
+    ) -> Result<QueuePermit, Disconnected> {
         tokio::select! {
             permit = Arc::clone(capacity).acquire_many_owned(cost) => {
-                permit.map(Permit).map_err(|_| Disconnected)
+                permit.map(QueuePermit).map_err(|_| Disconnected)
             }
             () = self.items.closed() => Err(Disconnected),
         }
     }
 
     /// Queues a message.
-    pub(super) fn put(&self, message: Framed, Permit(permit): Permit) -> Result<(), Disconnected> {
+    pub(super) fn put(
+        &self,
+        message: Framed,
+        QueuePermit(permit): QueuePermit,
+    ) -> Result<(), Disconnected> {
         self.items.send(Item::Message(message, permit)).map_err(|_| Disconnected)
     }
 

@@ -27,7 +27,7 @@ use super::{cancellation, unsynced};
 use crate::grpcproxy::body::Body;
 use crate::grpcproxy::cache::Range;
 use crate::grpcproxy::caller::Caller;
-use crate::grpcproxy::sender::{self, Disconnected, MessageSender, Permit};
+use crate::grpcproxy::sender::{self, Disconnected, MessageSender, QueuePermit};
 use crate::grpcproxy::{Proxy, forward, leader};
 
 /// The first pause before a progress request is tried again, while a watcher is behind.
@@ -141,7 +141,7 @@ impl Client {
     }
 
     /// Reserves queue capacity for a reply. Replies do not compete with events for capacity.
-    async fn reserve(&self) -> Result<Permit, Status> {
+    async fn reserve(&self) -> Result<QueuePermit, Status> {
         self.sender.reserve_short().await.map_err(|Disconnected| Rejected::WatchCanceled.into())
     }
 
@@ -350,7 +350,7 @@ impl Client {
     ///
     /// The notification covers every watcher that the client has when it arrives. No watcher can be
     /// created in between, because the same task handles requests and this function never waits.
-    fn send_progress(&self, permit: Permit) -> bool {
+    fn send_progress(&self, permit: QueuePermit) -> bool {
         let entries = self.entries();
         let delivered: Option<Vec<_>> = entries.iter().map(Entry::delivered).collect();
         let Some(delivered) = delivered else { return false };

@@ -11,7 +11,7 @@ use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, k
 use proto::etcdserverpb::WatchResponse;
 use tokio::sync::{Notify, watch};
 
-use crate::grpcproxy::sender::{Disconnected, Framed, MessageSender, Permit, Refused};
+use crate::grpcproxy::sender::{Disconnected, Framed, MessageSender, QueuePermit, Refused};
 
 /// The protobuf field number of `WatchResponse.watch_id`.
 const WATCH_ID: u32 = 2;
@@ -150,7 +150,11 @@ impl Watcher {
     }
 
     /// Queues a response whose capacity is reserved already.
-    pub(super) fn put(&self, response: WatchResponse, permit: Permit) -> Result<(), Disconnected> {
+    pub(super) fn put(
+        &self,
+        response: WatchResponse,
+        permit: QueuePermit,
+    ) -> Result<(), Disconnected> {
         let response = Shared::of(response);
         self.put_framed(response.framed(self.id), response.revision, permit)
     }
@@ -159,7 +163,7 @@ impl Watcher {
         &self,
         message: Framed,
         revision: i64,
-        permit: Permit,
+        permit: QueuePermit,
     ) -> Result<(), Disconnected> {
         let is_over = self.is_over.lock();
         if *is_over {

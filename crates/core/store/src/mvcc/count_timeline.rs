@@ -14,13 +14,13 @@ use base::Revision;
 use super::chunk::Chunk;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Timeline {
+pub(super) struct CountTimeline {
     since: Revision,
     created: Vec<Revision>,
     deleted: Vec<Revision>,
 }
 
-impl Timeline {
+impl CountTimeline {
     /// Builds the timeline of the keys in `chunks` after `since`, which must not be compacted.
     pub(super) fn of<'a>(chunks: impl Iterator<Item = &'a Chunk>, since: Revision) -> Self {
         let (mut created, mut deleted) = (Vec::new(), Vec::new());

@@ -50,12 +50,12 @@ pub struct Spent {
 
 /// The periods in which the pump and the log thread were active.
 #[derive(Default)]
-pub(super) struct Timeline {
+pub(super) struct ActivityTimeline {
     taken: Spans,
     logged: Spans,
 }
 
-impl Timeline {
+impl ActivityTimeline {
     /// Records that the pump has emptied its inbox.
     pub(super) fn note_taken(&self, now: Moment) {
         let now = now.as_nanos();
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn the_steps_of_a_slow_request_add_up() {
-        let timeline = Timeline::default();
+        let timeline = ActivityTimeline::default();
         let steps =
             |committed, applied| Some(Steps { committed: ms(committed), applied: ms(applied) });
         timeline.note_taken(ms(10));
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_busy_pump_takes_at_once() {
-        let timeline = Timeline::default();
+        let timeline = ActivityTimeline::default();
         for at in 0..3_000 {
             timeline.note_taken(Moment::from_nanos(5_000_000 + at * 500_000));
         }
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn forgotten_spans_are_not_reported() {
-        let timeline = Timeline::default();
+        let timeline = ActivityTimeline::default();
         for at in 0..2 * SPANS_MAX as u64 {
             timeline.note_taken(ms(10 + 2 * at));
         }
