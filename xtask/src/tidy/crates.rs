@@ -106,6 +106,7 @@ const ARROWS: [(&str, &[&str]); 45] = [
             "proto",
             "storage",
             "store",
+            "node",
             "worker",
             "encryption",
             "backup",

@@ -299,6 +299,14 @@ mutants! {
     RepairAsksOnce => "repair-asks-once",
     /// An unused database is deleted at once, although a needed one may have the same file name.
     DiscardWantedCopy => "discard-wanted-copy",
+    /// Members with different stamps of one founder accept each other.
+    StampsIgnored => "stamps-ignored",
+    /// A founder that has lost its data votes before it has caught up.
+    SuccessorVotes => "successor-votes",
+    /// An empty member founds a cluster beside a listed member that has the same token.
+    FoundBesideCluster => "found-beside-cluster",
+    /// A removed member founds its cluster again.
+    RemovalForgotten => "removal-forgotten",
     // Threads.
     /// A watcher subscribes although the watch hub has published one revision that the watcher has
     /// not seen.

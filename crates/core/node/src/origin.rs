@@ -1,24 +1,21 @@
-//! Decides whether two members may exchange raft messages, by the data that each began with.
+//! The record of a restore, from which [`crate::start::History`] takes the data a member began with.
 //!
 //! Raft assumes that an equal index and term mean an equal state. A restore breaks that assumption,
 //! because it gives any data the same IDs, index and term.
 //!
-//! *Invariants.*
-//! 1. A member with an origin talks only to members with the same origin, and to members without
-//!    one that its own history has admitted, and that have never shown one.
-//! 2. [`Claim::check`] gives the same verdict on both sides.
+//! *Invariants.* A member with an origin talks only to members with the same origin, and to members
+//! without one that its own history has admitted, and that have never shown one.
 //!
-//! *Absent.* etcd and Quorate 1.0 make no claim, so nothing is checked with them.
+//! *Absent.* etcd and Quorate 1.0 show no origin, so nothing is checked with them.
 
 use std::fmt;
 
 use base::MemberId;
 use serde::{Deserialize, Serialize};
-use store::{Member, Shared};
-use thiserror::Error;
+use store::Member;
 
 /// Identifies the data of a restore, whichever tool has restored it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Origin {
     /// The revision after the restore, including any bump.
     pub revision: i64,
@@ -33,7 +30,7 @@ impl fmt::Display for Origin {
 }
 
 /// What a member of a restored cluster stores about the restore.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Record {
     /// The data that the cluster began with.
     pub origin: Origin,
@@ -53,8 +50,8 @@ impl Record {
     }
 
     /// Remembers a founder that shows the origin. Returns whether the record has changed.
-    pub fn note(&mut self, peer: MemberId, claim: Claim) -> bool {
-        let is_new = claim.origin == Some(self.origin)
+    pub fn note(&mut self, peer: MemberId, shown: Option<Origin>) -> bool {
+        let is_new = shown == Some(self.origin)
             && self.founders.contains(&peer.get())
             && !self.shown.contains(&peer.get());
         self.shown.extend(is_new.then_some(peer.get()));
@@ -74,79 +71,11 @@ impl Record {
     }
 }
 
-/// What a member tells a peer about its data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claim {
-    /// `None` if the member knows of no restore.
-    pub origin: Option<Origin>,
-    /// Whether the peer must have an origin too.
-    pub is_required: bool,
-    /// The member's current revision, which only appears in messages.
-    pub revision: i64,
-}
-
-impl Claim {
-    /// The claim towards `peer` of a member with this record and this state.
-    pub fn new(record: Option<&Record>, state: &Shared, peer: MemberId) -> Self {
-        // A removed member must get far enough to be told of its removal.
-        let is_required = record.is_some_and(|record| {
-            record.is_required_of(peer, state.member(peer).as_ref()) && !state.is_removed(peer)
-        });
-        Self { origin: record.map(|it| it.origin), is_required, revision: state.revision().get() }
-    }
-
-    /// Compares this member's claim towards a peer with that peer's claim towards this member.
-    pub fn check(self, peer: Self) -> Result<(), Mismatch> {
-        let is_accepted = match (self.origin, peer.origin) {
-            (Some(own), Some(other)) => own == other,
-            _ => !self.is_required && !peer.is_required,
-        };
-        if is_accepted { Ok(()) } else { Err(Mismatch { own: self, peer }) }
-    }
-}
-
-impl fmt::Display for Claim {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "is at revision {} and ", self.revision)?;
-        match self.origin {
-            Some(origin) => write!(f, "began with a restore of {origin}"),
-            None => f.write_str("has no record of a restore"),
-        }
-    }
-}
-
-/// Two members began with different data. A majority does not prove which data is right.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error(
-    "this member {own}, but the peer {peer}; keep both data directories, decide which data is \
-     right, and restore it on all members with the same flags, or replace the other member"
-)]
-pub struct Mismatch {
-    own: Claim,
-    peer: Claim,
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const ORIGIN: Origin = Origin { revision: 7, digest: 1 };
-
-    #[test]
-    fn both_sides_reach_the_same_verdict() {
-        let claim = |origin, is_required| Claim { origin, is_required, revision: 9 };
-        let (none, other) = (claim(None, false), Origin { digest: 2, ..ORIGIN });
-        for (one, other, is_accepted) in [
-            (none, none, true),
-            (claim(Some(ORIGIN), true), claim(Some(ORIGIN), true), true),
-            (claim(Some(ORIGIN), false), claim(Some(other), false), false),
-            (claim(Some(ORIGIN), true), none, false),
-            (claim(Some(ORIGIN), false), none, true),
-        ] {
-            let verdicts = [one.check(other).is_ok(), other.check(one).is_ok()];
-            assert_eq!(verdicts, [is_accepted; 2], "{one:?} {other:?}");
-        }
-    }
 
     #[test]
     fn only_members_of_this_history_need_no_origin() {

@@ -42,8 +42,8 @@ use store::{Member, Store, StoreOptions};
 use thiserror::Error;
 
 use crate::damaged::{self, Damaged};
-pub use crate::inspect::check_new;
 use crate::inspect::{Found, check_database, check_log, last_entry};
+pub use crate::inspect::{check_new, read_cluster_id, read_identity, read_members};
 use crate::old_members::OldMembers;
 use crate::v2_migration::{Inspection, LastSnapshot, V2Data};
 use crate::{origin, staging};
@@ -336,12 +336,6 @@ pub fn create(
     options: &FileOptions,
 ) -> Result<(), StartError> {
     create_with_id(disk, dir, name, members, token, None, options)
-}
-
-/// The cluster that the directory belongs to, if it has a readable log. Changes nothing.
-pub fn read_cluster_id(disk: &dyn Disk, dir: &DataDir) -> Option<ClusterId> {
-    let metadata: Metadata = proto::decode(wal::metadata(disk, dir.wal())?).ok()?;
-    Some(ClusterId(metadata.cluster_id()))
 }
 
 /// Like [`create`], but `cluster` replaces the ID that follows from the members and the token.

@@ -18,7 +18,7 @@ use storage::bolt::{self, Database};
 use storage::datadir::{self, DataDir};
 use storage::disk::{Disk, Open};
 use storage::wal::{self, Locked};
-use store::{Store, StoreOptions};
+use store::{Member, Store, StoreOptions, schema};
 
 use crate::bootstrap::{FileOptions, Identity, StartError, directory};
 
@@ -262,6 +262,27 @@ pub(crate) fn last_entry(
     }
     let view = bolt::View::glance(disk, &database, options.database.cache_bytes)?;
     Ok(Some(Store::consistent_index(&view)?))
+}
+
+/// The IDs of the directory's member, if it has a readable log.
+pub fn read_identity(disk: &dyn Disk, dir: &DataDir) -> Option<Identity> {
+    let metadata: Metadata = proto::decode(wal::metadata(disk, dir.wal())?).ok()?;
+    Some(Identity {
+        member: MemberId(metadata.node_id()),
+        cluster: ClusterId(metadata.cluster_id()),
+    })
+}
+
+/// The cluster that the directory belongs to, if it has a readable log.
+pub fn read_cluster_id(disk: &dyn Disk, dir: &DataDir) -> Option<ClusterId> {
+    read_identity(disk, dir).map(|it| it.cluster)
+}
+
+/// The members as of the last commit of the database, or none if it cannot be read.
+pub fn read_members(disk: &dyn Disk, dir: &DataDir, options: &FileOptions) -> Vec<Member> {
+    let view = bolt::View::glance(disk, &dir.database(), options.database.cache_bytes);
+    let rows = view.iter().flat_map(|view| view.scan(schema::MEMBERS, &[]).map_while(Result::ok));
+    rows.filter_map(|(_, row)| Member::from_json(&row).ok()).collect()
 }
 
 /// Fails if the directory has data of a member whose log is lost or elsewhere. A new log would

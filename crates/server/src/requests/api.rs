@@ -7,6 +7,8 @@ use std::sync::Arc;
 use base::limits::SNAPSHOTS_SERVED_MAX;
 use config::Config;
 use net::Executor;
+use node::start::Report;
+use parking_lot::Mutex;
 use process::tls::Tls;
 use telemetry::metrics::{Gauge, Kind, Page, Scraped};
 use tokio::sync::Semaphore;
@@ -81,6 +83,8 @@ pub(crate) struct Api {
     pub(crate) top: Top,
     /// The recent state of all members.
     pub(crate) overview: Overview,
+    /// What the witnesses know of other histories. It never changes the member's health.
+    pub(crate) reports: Arc<Mutex<Vec<Report>>>,
     pub(crate) future_watches: Arc<FutureWatches>,
 }
 
@@ -144,6 +148,7 @@ impl Api {
             executors: executors.to_vec(),
             top: Top::default(),
             overview: Overview::new(tls, config),
+            reports: Arc::default(),
             future_watches: Arc::default(),
         }
     }

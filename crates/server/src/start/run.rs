@@ -23,6 +23,7 @@ use discovery::bootstrap::Bootstrapped;
 use discovery::{NotJoined, bootstrap, old_peers};
 use member::{Member, MemberConfig, Network};
 use net::{Executors, Gate, Gates, Listener};
+use node::start::Record;
 use platform::clock::SystemClock;
 use process::directory;
 use process::ports::{self, Bound, Port, PortError};
@@ -51,7 +52,7 @@ use crate::settings::data_dir;
 use crate::settings::reload::{self, Live};
 use crate::settings::start_error::{StartError, classify, open_error};
 use crate::start::auto_join::{AutoJoin, file_error, liveness, report_data};
-use crate::start::{foreign_cluster, origin, restore, startup};
+use crate::start::{origin, removal, restore, startup, witnesses};
 use crate::state::core::{Core, Notifications, Options, Phase};
 use crate::state::damage::DamageReporter;
 use crate::tasks;
@@ -64,9 +65,6 @@ const READY_POLL: Duration = Duration::from_millis(1);
 
 /// How long a starting member waits for the cluster version to be decided.
 const VERSION_WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// etcd's error for a member that has been removed from its cluster.
-const REMOVED: &str = "the member has been permanently removed from the cluster";
 
 /// How the caller of [`serve`] controls and observes the member.
 pub(crate) struct Control<'a> {
@@ -237,7 +235,13 @@ impl Prepared {
             }
             report_data(config, &self.peer_port);
             let Some(auto_join) = &mut self.auto_join else {
-                return match bootstrap::bootstrap(config, client, self.is_initialized).await {
+                let mut empty = None;
+                if !self.is_initialized {
+                    let removal = worker::removal::read(&Real, &self.directory);
+                    empty =
+                        Some(Record { removal: removal.map_err(file_error)?, ..Record::default() });
+                }
+                return match bootstrap::bootstrap(config, client, empty.as_ref()).await {
                     Ok(bootstrapped) => {
                         origin::inherit(config, client, bootstrapped).await.map(Some)
                     }
@@ -334,15 +338,12 @@ impl Prepared {
             return Err(reason);
         }
         if let Some(auto_join) = self.auto_join
-            && let Err(error) = auto_join.started(&member, config, self.failed.clone())
+            && let Err(error) = auto_join.started(&member, config)
         {
             let _timed_out = tokio::time::timeout(CLOSE_MAX, member.stop()).await;
             return Err(error);
         }
-        if self.is_initialized {
-            let failed = self.failed.clone();
-            net::spawn(foreign_cluster::detect(member, config.clone(), failed));
-        }
+        net::spawn(witnesses::follow(Arc::clone(&api), config.clone(), self.failed.clone()));
         let (guards, client_connections) = stop::track_connections();
         let (gate, executors) = (self.gate, Arc::new(executors));
         let connections = process::Acceptor { gate, executors, endpoint: Endpoint::Client };
@@ -454,15 +455,7 @@ impl Running {
             return end;
         }
         if let Ended::Removed = end {
-            logging::warn("server error").field("error", REMOVED).emit();
-            logging::warn("data-dir used by this member must be moved aside")
-                .field(
-                    "remedy",
-                    "keep it until you have checked that the cluster has your data; before you \
-                     start this member empty, put the current voters into --initial-cluster, \
-                     because empty members that list only each other create a new cluster",
-                )
-                .emit();
+            removal::announce(config, &member);
         }
         startup::log_closing(config, "closing etcd server");
         if control.is_abrupt.load(Ordering::Acquire) {
@@ -510,6 +503,9 @@ impl Running {
 /// Waits until the client ports may be opened.
 async fn prepare_for_clients(api: &Api, config: &Config) -> Result<(), StartError> {
     wait_published(&api.member).await;
+    witnesses::before_serving(api, config).await?;
+    // A member that has reached its cluster is no longer the one that was removed.
+    worker::removal::forget(&Real, &data_dir::of(config)).map_err(file_error)?;
     if api.auth.lasting().is_some() {
         lasting::quick_round(&api.core, Vec::new()).await;
     }

@@ -10,6 +10,7 @@ use base::{Clock, MemberId, Moment, RequestIds, Revision, Rng};
 use config::{Config, Gate};
 use member::Member;
 use node::requests::{Rejected, watch};
+use node::start::TokenHash;
 use proto::etcdserverpb::{InternalRaftRequest, ResponseHeader};
 use store::{Operation, Response, Shared};
 use telemetry::metrics::Metrics;
@@ -53,6 +54,8 @@ pub(crate) struct Options {
     pub(crate) has_restore_flag: bool,
     /// Whether `--replica` is set. It has no effect on a voter.
     pub(crate) has_replica_flag: bool,
+    /// The hash of `--initial-cluster-token`.
+    pub(crate) token: TokenHash,
     /// The feature gates, each with its name, its stage and whether it is enabled.
     pub(crate) gates: Vec<(&'static str, &'static str, bool)>,
     /// Whether the profiling endpoints are served.
@@ -87,6 +90,7 @@ impl Options {
             enable_v2: config.enable_v2,
             has_restore_flag: !config.restore.from.is_empty(),
             has_replica_flag: config.replica,
+            token: TokenHash::of(&config.initial_cluster_token),
             are_calls_timed: config.times_calls(),
             gates: Gate::ALL
                 .iter()

@@ -1,7 +1,7 @@
-//! Decides how a member without a WAL starts: it founds a new cluster or joins a running one.
+//! Founds or joins a cluster as etcd does, for a member without a WAL and without `--auto-join`.
 //!
 //! ```text
-//!  new:      --initial-cluster ─► checked ─► do others know this member as started? ─► Found
+//!  new:      --initial-cluster ─► checked ─► a survey, judged by `node::start` ─► Found
 //!  existing: --initial-cluster ─► GET /members of the others ─► same URLs, their ids ─► Join
 //!                                 GET /version, /downgrade/enabled ─► compatible?
 //! ```
@@ -17,17 +17,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{ClusterId, MemberId};
+use base::MemberId;
 use config::{ClusterState, Config, InitialCluster};
 use member::Beginning;
 use net::Url;
+use node::start::{Decision, Directory, Record, decide};
 use peer::client::{self, Cluster, Versions};
 use peer::{Client, Version};
-use worker::bootstrap::{Identity, InitialMember, cluster_id, member_id};
+use worker::bootstrap::{Identity, InitialMember, member_id};
 
-use crate::auto_join::find_restoring;
 use crate::peers::{self, Address};
-use crate::{Joined, NotJoined, old_peers, origin, replica};
+use crate::{Joined, NotJoined, old_peers, replica, survey};
 
 /// The timeout for asking other members whether this founding member has started before.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -41,15 +41,15 @@ pub struct Bootstrapped {
     pub known: Vec<Address>,
 }
 
-/// Decides how a member starts, asking other members where necessary. A member that has a WAL
-/// (`is_initialized`) asks nobody, because the WAL holds its identity.
+/// Finds the identity of a member whose empty `directory` has this record. Without a record the
+/// member has a WAL, which holds its identity, and so it asks nobody.
 pub async fn bootstrap(
     config: &Config,
     client: &Client,
-    is_initialized: bool,
+    directory: Option<&Record>,
 ) -> Result<Bootstrapped, NotJoined> {
     let parsed = InitialCluster::parse(&config.initial_cluster);
-    if is_initialized {
+    let Some(record) = directory else {
         let beginning = match config.initial_cluster_state {
             ClusterState::Existing => Beginning::Resume,
             // If the first start left an incomplete WAL, the flags complete it. A discovery service
@@ -57,18 +57,18 @@ pub async fn bootstrap(
             ClusterState::New => found(config, &parsed.unwrap_or_default()),
         };
         return Ok(Bootstrapped { beginning, known: Vec::new() });
-    }
+    };
     let cluster = parsed.map_err(|error| config.locate("initial-cluster", &error.to_string()))?;
     match config.initial_cluster_state {
         ClusterState::New => {
             cluster.check_founding(config).map_err(|error| error.to_string())?;
-            if refuse_second_start(config, client, &cluster).await? {
+            if check_founding(config, client, &cluster, record).await? {
                 // Some founding members run already, so their versions can be checked.
                 old_peers::check_founding(client, &other_founders(config, &cluster)).await?;
             }
             let Joined { cluster, is_late } = crate::join(config, cluster).await?;
             if is_late {
-                refuse_unconfirmed_start(config, client, &cluster).await?;
+                refuse_unconfirmed_start(config, client, &cluster, record).await?;
             }
             Ok(as_founder(config, &cluster))
         }
@@ -112,73 +112,22 @@ fn other_founders(config: &Config, cluster: &InitialCluster) -> Vec<Address> {
     named.filter(|((name, _), _)| *name != config.name).map(|(_, address)| address).collect()
 }
 
-/// Fails if another member has seen this member start before. It has then lost its data, and a
-/// fresh start would break its earlier votes and acknowledgements. Also fails if another member
-/// has or is restoring a cluster that this member cannot found. Returns whether any member confirms
-/// that this member has not started.
-async fn refuse_second_start(
+/// Asks the other listed members, and fails if `node::start` refuses a founding beside them.
+/// Returns whether any member confirms that this member has not started.
+async fn check_founding(
     config: &Config,
     client: &Client,
     cluster: &InitialCluster,
+    record: &Record,
 ) -> Result<bool, String> {
-    let others = cluster.urls_of_others(&config.name);
-    let own = cluster.members().find(|(name, _)| *name == config.name);
-    let urls: Vec<String> =
-        own.map(|(_, urls)| urls.iter().map(Url::to_string).collect()).unwrap_or_default();
-    let own = member_id(&urls, &config.initial_cluster_token);
-    let mut is_confirmed = false;
-    let (running, restoring) = tokio::join!(
-        peers::clusters(client, &others, FOUNDING_TIMEOUT, false),
-        find_restoring(client, &others, FOUNDING_TIMEOUT)
-    );
-    if let Some((url, content)) = restoring {
-        return Err(format!(
-            "refusing to found an empty cluster: the member at {url} is restoring {content}; give \
-             this member the same --restore-from"
-        ));
+    let settings = survey::settings(config, cluster);
+    let others = cluster.urls_of_others(&config.name).iter().map(Url::to_string).collect();
+    let survey = survey::ask_all(client, others, FOUNDING_TIMEOUT, |_| false).await;
+    if let Decision::Refuse(refusal) = decide(Directory::Empty(record), &settings, &survey) {
+        return Err(refusal.to_string());
     }
-    for cluster in &running {
-        let known = cluster.members.iter().find(|member| member.id == own);
-        if known.is_some_and(|member| !member.client_urls.is_empty()) {
-            return Err(format!("member {own} has already been bootstrapped"));
-        }
-        is_confirmed |= known.is_some();
-    }
-    let ids: Vec<MemberId> = founders(config, cluster).into_iter().map(|(id, _)| id).collect();
-    for other in &running {
-        refuse_second_cluster(other, cluster_id(&ids), &urls, &config.initial_cluster_token)?;
-    }
-    Ok(is_confirmed)
-}
-
-/// Fails if founding the cluster `own` at `urls` would put an empty cluster beside `other`.
-fn refuse_second_cluster(
-    other: &Cluster,
-    own: ClusterId,
-    urls: &[String],
-    token: &str,
-) -> Result<(), String> {
-    // As in etcd, a new token lets a new cluster take over the addresses of started members.
-    let is_same_token = other.members.iter().any(|it| it.id == member_id(&it.peer_urls, token));
-    let expected = other.members.iter().filter(|it| is_same_token || it.client_urls.is_empty());
-    let mut listed = expected.flat_map(|member| &member.peer_urls);
-    let (cause, remedy) = match (origin::reported(other), listed.find(|url| urls.contains(url))) {
-        (Some(record), _) => (
-            format!("began with a restore of {}", record.origin),
-            "restore the same data for this member",
-        ),
-        (None, Some(url)) if other.id != own => (
-            format!("lists {url} and differs from cluster {own} of this member's flags"),
-            "give all founders the same --initial-cluster and --initial-cluster-token",
-        ),
-        (None, _) => return Ok(()),
-    };
-    Err(format!(
-        "refusing to found an empty cluster: a member of --initial-cluster belongs to cluster {}, \
-         which {cause}; {remedy}, or join that cluster with `member add` and \
-         --initial-cluster-state=existing",
-        other.id
-    ))
+    let own = member_id(settings.own_urls(), &settings.token);
+    Ok(survey.memberships().any(|(_, found)| found.lists(own)))
 }
 
 /// Fails unless another member confirms that this already registered member never started. Only the
@@ -187,8 +136,9 @@ async fn refuse_unconfirmed_start(
     config: &Config,
     client: &Client,
     cluster: &InitialCluster,
+    record: &Record,
 ) -> Result<(), String> {
-    if refuse_second_start(config, client, cluster).await? {
+    if check_founding(config, client, cluster, record).await? {
         return Ok(());
     }
     Err(format!(
@@ -367,6 +317,8 @@ fn show_cluster(cluster: &Cluster) -> String {
 
 #[cfg(test)]
 mod tests {
+    use base::ClusterId;
+
     use super::*;
 
     fn member(id: u64, url: &str) -> client::Member {
@@ -391,6 +343,7 @@ mod tests {
         let mut cluster = Cluster {
             id: ClusterId(9),
             origin: None,
+            testimony: None,
             applied: None,
             members: vec![
                 member(7, "http://127.0.0.1:2"),
@@ -416,25 +369,6 @@ mod tests {
         let shown = "{ClusterID:9 Members:[&{ID:7 RaftAttributes:{PeerURLs:[http://127.0.0.9:2] \
                      IsLearner:false} Attributes:{Name:m7 ClientURLs:[]}}] RemovedMemberIDs:[]}";
         assert_eq!(show_cluster(&cluster), shown);
-    }
-
-    #[test]
-    fn no_cluster_is_founded_at_an_address_of_another() {
-        let mut founder = member(1, "http://a:1");
-        founder.id = member_id(&founder.peer_urls, "old");
-        founder.client_urls = vec!["http://a:2".into()];
-        let members = vec![founder, member(2, "http://added:1")];
-        let other = Cluster { id: ClusterId(9), members, origin: None, applied: None };
-        for (id, url, token, founds) in [
-            (9, "http://added:1", "old", true),
-            (8, "http://elsewhere:1", "old", true),
-            (8, "http://a:1", "old", false),
-            (8, "http://a:1", "new", true),
-            (8, "http://added:1", "new", false),
-        ] {
-            let result = refuse_second_cluster(&other, ClusterId(id), &[url.into()], token);
-            assert_eq!(result.is_ok(), founds, "{id} {url} {token}");
-        }
     }
 
     #[test]

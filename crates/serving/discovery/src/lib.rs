@@ -11,7 +11,7 @@
 //! *Invariants.* 1. A member that has a WAL skips discovery, because the WAL holds its identity. 2.
 //! Every wait is logged.
 //!
-//! *Absent.* Deciding whether to found or join the discovered cluster, which `bootstrap` does.
+//! *Absent.* Deciding whether to found or join the discovered cluster, which `node::start` does.
 //! The requests of `--auto-join` are in `auto_join`.
 //!
 //! *Contract.* `PeerURLsMapAndToken` in `server/embed/config.go` of etcd v3.7, and of v3.4 for
@@ -27,6 +27,7 @@ mod registry;
 pub mod replica;
 mod service;
 mod srv;
+pub mod survey;
 mod url;
 
 use std::path::Path;

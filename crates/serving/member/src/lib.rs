@@ -22,9 +22,9 @@ mod burst;
 mod busy;
 mod config;
 mod heartbeats;
+mod history;
 mod inbox;
 mod network;
-mod origin;
 mod pre_vote_log;
 mod threads;
 mod waiters;
@@ -39,6 +39,7 @@ use base::{Clock, ClusterId, LeaseId, MemberId, Moment, RequestId, RequestIds, R
 use bytes::Bytes;
 use node::confirmation::Confirmation;
 use node::requests::Rejected;
+use node::start::{Caller, History, Stamp};
 use node::{Finder, HealthReport, Input, LeaseRequest, Priority, Progress, Status, Ticket};
 use parking_lot::Mutex;
 use peer::{Transport, TransportConfig};
@@ -57,10 +58,10 @@ use activity_timeline::ActivityTimeline;
 pub use activity_timeline::{Spent, Steps};
 use busy::Busy;
 pub use config::{Beginning, MemberConfig, Observer};
+use history::OwnHistory;
 use inbox::Inbox;
 pub use network::Network;
 use network::{Mailbox, PeerSender, Received};
-use origin::OwnOrigin;
 pub use threads::pause::pause;
 use waiters::{Gone, Waiters, Waiting};
 
@@ -111,7 +112,7 @@ pub struct Member(Arc<Inner>);
 struct Inner {
     id: MemberId,
     cluster: ClusterId,
-    origin: Arc<OwnOrigin>,
+    history: Arc<OwnHistory>,
     store: Arc<Shared>,
     transport: Option<Transport>,
     ids: Arc<RequestIds>,
@@ -253,14 +254,20 @@ impl Member {
             dir: config.dir.clone(),
             database: config.files.database,
         };
-        let record = Mutex::new(opened.origin.clone());
-        let origin =
-            Arc::new(OwnOrigin { record, store: Arc::clone(&store), files: files.clone() });
+        let (is_forced, fresh) = (config.force_new_cluster, Stamp(config.first_request_id));
+        let stamps = worker::stamps::establish(&*disk, &config.dir, &opened, is_forced, fresh)?;
+        let history = Arc::new(OwnHistory::new(
+            cluster,
+            (opened.origin.clone(), stamps),
+            Arc::clone(&store),
+            files.clone(),
+            Arc::clone(&observer),
+        ));
         let transport = config.network.clone().map(|network| {
             let mailbox = Mailbox {
                 links: Arc::clone(&links),
                 store: Arc::clone(&store),
-                origin: Arc::clone(&origin),
+                history: Arc::clone(&history),
                 files: files.clone(),
                 observer: Arc::clone(&observer),
                 receiving: Arc::default(),
@@ -280,7 +287,8 @@ impl Member {
             Transport::new(transport, Arc::new(mailbox))
         });
         let known = config.network.as_ref().map_or_else(Vec::new, |network| network.known.clone());
-        let peers = PeerSender { transport: transport.clone(), known };
+        let peers =
+            PeerSender { transport: transport.clone(), history: Arc::clone(&history), known };
         peers.set_members(&store);
         let election = config.election();
         let request_timeout = node::node::request_timeout(election);
@@ -290,7 +298,7 @@ impl Member {
         Ok(Self(Arc::new(Inner {
             id,
             cluster,
-            origin,
+            history,
             store,
             transport,
             ids,
@@ -316,7 +324,17 @@ impl Member {
 
     /// The record of the restore that this member's cluster began with.
     pub fn origin(&self) -> Option<node::origin::Record> {
-        self.0.origin.record.lock().clone()
+        self.0.history.restore()
+    }
+
+    /// The history of this member's data.
+    pub fn history(&self) -> History {
+        self.0.history.shown_to(None)
+    }
+
+    /// The members of other histories that have recently sent raft requests.
+    pub fn callers(&self) -> Vec<Caller> {
+        self.0.history.callers()
     }
 
     /// The replicated state, for readers.
@@ -661,6 +679,11 @@ impl Member {
         let mut published = self.0.links.published.subscribe();
         // This fails only if the threads have exited, which `fatal` or `stop` reports.
         let _ended = published.wait_for(|published| *published).await;
+    }
+
+    /// Whether [`Self::published`] would return at once.
+    pub fn is_published(&self) -> bool {
+        *self.0.links.published.borrow()
     }
 
     /// Waits for an error after which the process must exit, and returns its message.

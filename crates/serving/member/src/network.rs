@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use base::{LogIndex, MemberId};
+use base::{ClusterId, LogIndex, MemberId};
 use bytes::Bytes;
 use net::Url;
 use node::Input;
@@ -36,8 +36,8 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use worker::DataFiles;
 
+use super::history::OwnHistory;
 use super::inbox::Offered;
-use super::origin::OwnOrigin;
 use super::{INBOX_MAX, Links, Observer, SERVER_VERSION};
 
 /// The inbox capacity for messages from other members, in addition to the capacity for client
@@ -84,7 +84,7 @@ impl std::fmt::Debug for Network {
 pub(super) struct Mailbox {
     pub(super) links: Arc<Links>,
     pub(super) store: Arc<Shared>,
-    pub(super) origin: Arc<OwnOrigin>,
+    pub(super) history: Arc<OwnHistory>,
     pub(super) files: DataFiles,
     pub(super) observer: Arc<dyn Observer>,
     /// A counter that gives each incoming snapshot a unique temporary file name.
@@ -192,19 +192,19 @@ impl Handler for Mailbox {
         self.store.is_removed(member)
     }
 
-    fn origin_claim(&self, to: MemberId) -> Option<String> {
-        serde_json::to_string(&self.origin.claim(to)).ok()
+    fn history(&self, to: MemberId) -> Option<String> {
+        serde_json::to_string(&self.history.shown_to(Some(to))).ok()
     }
 
-    fn check_origin(&self, from: MemberId, claim: &[u8]) -> Result<(), String> {
-        let claim =
-            serde_json::from_slice(claim).map_err(|error| format!("bad header: {error}"))?;
-        self.origin.claim(from).check(claim).map_err(|mismatch| mismatch.to_string())?;
-        if let Err(error) = self.origin.note(from, claim) {
-            let event = Event::warn("failed to record a peer's origin");
-            self.event(event.text("remote-peer-id", from).text("error", error));
-        }
-        Ok(())
+    fn check_history(&self, from: MemberId, shown: &[u8]) -> Result<bool, String> {
+        let shown =
+            serde_json::from_slice(shown).map_err(|error| format!("bad header: {error}"))?;
+        self.history.admit(from, &shown)
+    }
+
+    fn refused_caller(&self, caller: (ClusterId, MemberId), urls: &str, shown: Option<&[u8]>) {
+        let shown = shown.and_then(|json| serde_json::from_slice(json).ok());
+        self.history.note_refused(caller, urls, shown.unwrap_or_default());
     }
 
     fn receive_snapshot(
@@ -402,13 +402,17 @@ impl peer::SnapshotReader for Pages {
 #[derive(Clone)]
 pub(super) struct PeerSender {
     pub(super) transport: Option<Transport>,
+    pub(super) history: Arc<OwnHistory>,
     pub(super) known: Vec<(MemberId, Vec<String>)>,
 }
 
 impl PeerSender {
     /// Sends raft messages; does nothing on a member without a network.
-    pub(super) fn send(&self, messages: Vec<Message>) {
+    pub(super) fn send(&self, mut messages: Vec<Message>, links: &Links) {
         if let Some(transport) = &self.transport {
+            if self.history.filter(&mut messages, || *links.published.borrow()) {
+                transport.renew_streams();
+            }
             transport.send(messages);
         }
     }

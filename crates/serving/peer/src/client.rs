@@ -52,6 +52,9 @@ pub const MARKED: u64 = 3;
 /// `ID/INDEX`.
 pub const APPLIED: header::HeaderName = header::HeaderName::from_static("x-quorate-applied");
 
+/// The Quorate-only header of `/members` that describes the history of the answering member.
+pub const TESTIMONY: header::HeaderName = header::HeaderName::from_static("x-quorate-history");
+
 /// The path at which a member with `--auto-join` reports whether it has data. etcd answers 404.
 pub const JOIN_STATUS_PATH: &str = "/members/auto-join";
 
@@ -152,6 +155,8 @@ pub struct Cluster {
     pub members: Vec<Member>,
     /// The JSON record of the restore that the cluster began with, if the member has one.
     pub origin: Option<String>,
+    /// What the member says of its history, as JSON. etcd and Quorate before 1.2 say nothing.
+    pub testimony: Option<String>,
     /// The answering member and its applied index. etcd and Quorate before 1.2 do not tell.
     pub applied: Option<(MemberId, LogIndex)>,
 }
@@ -254,7 +259,8 @@ impl Client {
             let (member, index) = value.split_once('/')?;
             Some((MemberId(parse_uint(member, 16).ok()?), LogIndex(index.parse().ok()?)))
         });
-        Ok(Cluster { id: ClusterId(id), members, origin, applied })
+        let testimony = response.header(TESTIMONY.as_str()).map(str::to_owned);
+        Ok(Cluster { id: ClusterId(id), members, origin, testimony, applied })
     }
 
     /// `GET /members/auto-join`: the state of the member's data directory, as JSON.

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use base::MemberId;
-use http::HeaderMap;
+use base::go::parse_uint;
+use base::{ClusterId, MemberId};
+use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use proto::raftpb::{Message, MessageType};
 use tokio::runtime::Handle;
@@ -14,7 +16,7 @@ use crate::call::{Call, Caller};
 use crate::event::{Event, Level};
 use crate::handler::Handler;
 use crate::limits;
-use crate::local::{Local, ORIGIN, ORIGIN_MISMATCH, PEER_URLS, sender, text};
+use crate::local::{CLUSTER_ID, Local, ORIGIN, ORIGIN_MISMATCH, PEER_URLS, sender, text};
 use crate::timeouts::ConnectionTimeouts;
 
 /// This member's identity, its client for other members, and its handler.
@@ -24,6 +26,9 @@ pub(crate) struct Core {
     pub(crate) caller: Caller,
     pub(crate) timeouts: ConnectionTimeouts,
     pub(crate) runtime: Handle,
+    /// How often the history that this member shows has changed. A stream takes new messages only
+    /// while this is what it was at the stream's start.
+    pub(crate) history_changes: AtomicU64,
     throttle: Mutex<BTreeMap<EventKey, LastReport>>,
 }
 
@@ -59,31 +64,49 @@ impl Core {
         timeouts: ConnectionTimeouts,
         runtime: Handle,
     ) -> Self {
-        Self { local, handler, caller, timeouts, runtime, throttle: Mutex::default() }
+        let (history_changes, throttle) = (AtomicU64::new(0), Mutex::default());
+        Self { local, handler, caller, timeouts, runtime, history_changes, throttle }
     }
 
     /// Adds the headers of a raft request to the member `to`.
     pub(crate) fn add_headers(&self, call: Call, to: MemberId) -> Call {
         let call = self.local.add_identity(call);
-        match self.handler.origin_claim(to) {
-            Some(claim) => call.header(ORIGIN, &claim),
+        match self.handler.history(to) {
+            Some(history) => call.header(ORIGIN, &history),
             None => call,
         }
     }
 
     /// Checks the headers of a raft request. On failure, returns the error text and an event.
     pub(crate) fn check(&self, headers: &HeaderMap) -> Result<(), Box<(&'static str, Event)>> {
-        self.local.check(headers)?;
-        let Some(claim) = headers.get(ORIGIN) else { return Ok(()) };
         let from = sender(headers).unwrap_or(MemberId::NONE);
-        self.handler.check_origin(from, claim.as_bytes()).map_err(|reason| {
+        let checked = self.local.check(headers).and_then(|()| self.check_history(from, headers));
+        let cluster = text(headers, &CLUSTER_ID).and_then(|id| parse_uint(id, 16).ok());
+        if let (Err(_), Some(cluster)) = (&checked, cluster) {
+            let urls = text(headers, &PEER_URLS).unwrap_or_default();
+            let shown = headers.get(ORIGIN).map(HeaderValue::as_bytes);
+            self.handler.refused_caller((ClusterId(cluster), from), urls, shown);
+        }
+        checked
+    }
+
+    /// Checks the history in the headers of a request or a stream, if the member shows one.
+    pub(crate) fn check_history(
+        &self,
+        from: MemberId,
+        headers: &HeaderMap,
+    ) -> Result<(), Box<(&'static str, Event)>> {
+        let Some(shown) = headers.get(ORIGIN) else { return Ok(()) };
+        let is_changed = self.handler.check_history(from, shown.as_bytes()).map_err(|reason| {
             let event = Event::new(Level::Error, "refused a peer that began with different data")
                 .text("local-member-id", self.local.id)
                 .text("remote-peer-id", from)
                 .text("remote-peer-urls", text(headers, &PEER_URLS).unwrap_or_default())
                 .text("error", reason);
             Box::new((ORIGIN_MISMATCH, event))
-        })
+        })?;
+        self.history_changes.fetch_add(u64::from(is_changed), Ordering::Release);
+        Ok(())
     }
 
     pub(crate) fn event(&self, event: Event) {

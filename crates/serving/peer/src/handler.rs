@@ -2,7 +2,7 @@
 
 use std::io;
 
-use base::MemberId;
+use base::{ClusterId, MemberId};
 use bytes::Bytes;
 use proto::raftpb::Message;
 use thiserror::Error;
@@ -33,15 +33,19 @@ pub trait Handler: Send + Sync + 'static {
     /// Whether a member was removed from the cluster.
     fn is_removed(&self, member: MemberId) -> bool;
 
-    /// Describes the data that this member began with, for each raft request to a member.
-    fn origin_claim(&self, _to: MemberId) -> Option<String> {
+    /// Describes this member's history, for each raft request and each stream to a member.
+    fn history(&self, _to: MemberId) -> Option<String> {
         None
     }
 
-    /// Checks the [`Self::origin_claim`] of a request's sender. An error refuses the request.
-    fn check_origin(&self, _from: MemberId, _claim: &[u8]) -> Result<(), String> {
-        Ok(())
+    /// Checks the [`Self::history`] of another member, before any of its messages is read. An error
+    /// refuses the connection. `true` has the effect of [`crate::Transport::renew_streams`].
+    fn check_history(&self, _from: MemberId, _shown: &[u8]) -> Result<bool, String> {
+        Ok(false)
     }
+
+    /// Reports a request that was refused for its cluster ID or its history.
+    fn refused_caller(&self, _caller: (ClusterId, MemberId), _urls: &str, _shown: Option<&[u8]>) {}
 
     /// Writes, syncs and renames the database of a snapshot, and then passes the message to raft.
     /// The sender gets its response when the future completes.

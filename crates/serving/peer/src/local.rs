@@ -18,7 +18,7 @@ pub(crate) const SERVER_VERSION: HeaderName = HeaderName::from_static("x-server-
 pub(crate) const MIN_CLUSTER_VERSION: HeaderName = HeaderName::from_static("x-min-cluster-version");
 pub(crate) const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 pub(crate) const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
-/// The Quorate-only header that describes the data which a member began with.
+/// The Quorate-only header that describes the history of a member's data.
 pub const ORIGIN: HeaderName = HeaderName::from_static("x-quorate-origin");
 
 pub(crate) const INCOMPATIBLE_VERSION: &str = "incompatible version";

@@ -188,6 +188,11 @@ impl Reader {
             return Err(DialError::Unsupported);
         }
         if response.status() == 200 {
+            let core = &self.link.core;
+            core.check_history(self.link.id, response.headers()).map_err(|refusal| {
+                core.event_throttled(self.link.id, refusal.1);
+                DialError::Precondition(refusal.0.to_owned())
+            })?;
             return Ok((connection, response.into_body()));
         }
         let read =

@@ -23,7 +23,7 @@ use crate::core::{Core, Rejection, kind_name};
 use crate::event::Event;
 use crate::handler::ReceiveError;
 use crate::limits;
-use crate::local::{CLUSTER_ID, PEER_URLS, RAFT_TO, SERVER_VERSION, sender, text, value};
+use crate::local::{CLUSTER_ID, ORIGIN, PEER_URLS, RAFT_TO, SERVER_VERSION, sender, text, value};
 use crate::probing;
 use crate::snapshot::{SnapshotBody, next_data};
 use crate::status::{Inflight, Link, count};
@@ -118,7 +118,7 @@ impl Transport {
         response
     }
 
-    /// Serves a request that has passed the checks of its version, cluster ID and origin.
+    /// Serves a request that has passed the checks of its version, cluster ID and history.
     async fn serve_member(&self, request: Request<Incoming>) -> Response<Body> {
         let (head, body) = request.into_parts();
         match head.uri.path() {
@@ -281,7 +281,12 @@ impl Transport {
             core.event_throttled(from, event);
             return error(StatusCode::PRECONDITION_FAILED, "to field mismatch");
         }
-        Response::new(Either::Right(peer.attach(kind)))
+        let mut response = Response::new(Either::Right(peer.attach(kind)));
+        // Read the history after attaching, because only a later change ends the stream.
+        if let Some(history) = core.handler.history(from) {
+            response.headers_mut().insert(ORIGIN, value(&history));
+        }
+        response
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use base::{ClusterId, MemberId};
@@ -222,6 +222,12 @@ impl Transport {
             Some(peer) => peer.send_snapshot(message, database),
             None => self.0.core.handler.snapshot_sent(to, false),
         }
+    }
+
+    /// Ends each stream before its next message, so that the member which reads it dials again and
+    /// sees the new [`Handler::history`]. Meanwhile, messages travel in requests, which show it too.
+    pub fn renew_streams(&self) {
+        self.0.core.history_changes.fetch_add(1, Ordering::Release);
     }
 
     /// Ends the snapshot transfer to a member, which is then reported as failed.

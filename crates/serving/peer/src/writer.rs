@@ -6,6 +6,7 @@
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
@@ -78,6 +79,8 @@ struct State {
     stream_queue: StreamQueue,
     /// When the newest connection was attached.
     attached: Option<Instant>,
+    /// The number of changes of this member's history at that time.
+    history_changes: u64,
     /// The waker of the response body, while it waits for a message.
     waker: Option<TaskWaker>,
     /// Tells the owner of the newest connection that the stream has been given up as dead.
@@ -94,8 +97,11 @@ impl Writer {
     pub(crate) fn push(&self, message: Message, wakes: &mut Wakes) -> Option<Message> {
         let kind = kind_name(&message);
         let mut state = self.state.lock();
-        let pushed = state.stream_queue.push(message);
-        let waker = if pushed == Pushed::Queued { state.waker.take() } else { None };
+        let pushed = match self.is_outdated(&state) {
+            true => Pushed::Detached(message),
+            false => state.stream_queue.push(message),
+        };
+        let waker = if pushed == Pushed::Full { None } else { state.waker.take() };
         drop(state);
         if let Some(waker) = waker {
             wakes.push(waker);
@@ -110,6 +116,11 @@ impl Writer {
         }
     }
 
+    /// Whether the history that the connection began with has changed.
+    fn is_outdated(&self, state: &State) -> bool {
+        state.history_changes != self.link.core.history_changes.load(Ordering::Acquire)
+    }
+
     /// Whether another member reads the stream.
     pub(crate) fn is_attached(&self) -> bool {
         self.state.lock().stream_queue.is_attached()
@@ -120,6 +131,7 @@ impl Writer {
         let mut state = self.state.lock();
         let (generation, lost) = state.stream_queue.attach();
         (state.attached, state.abandoned) = (Some(Instant::now()), None);
+        state.history_changes = self.link.core.history_changes.load(Ordering::Acquire);
         let waker = state.waker.take();
         drop(state);
         let event = Event::info("set message encoder")
@@ -257,6 +269,11 @@ impl http_body::Body for StreamBody {
             return Poll::Ready(None);
         }
         state.stream_queue.take(this.generation, &mut this.batch);
+        if this.batch.is_empty() && this.writer.is_outdated(&state) {
+            // All queued messages have been sent, so the member loses none by dialing again.
+            state.stream_queue.close();
+            return Poll::Ready(None);
+        }
         if this.batch.is_empty() {
             state.waker = Some(TaskWaker::current(context));
         }

@@ -1,4 +1,4 @@
-//! Decides how a member with an empty data directory founds or joins a cluster (`--auto-join`).
+//! Orders the steps by which an empty member founds or joins a cluster (`--auto-join`).
 //!
 //! ```text
 //!  store a nonce ─► survey ─┬─ all empty twice, or own nonce among the founders ─► store ─► Found
@@ -25,114 +25,30 @@
 //! 8. A replica starts only if the response to its own addition shows room for another learner.
 //!    Without that room it removes its entry, so replicas that join together leave the place free.
 //!
-//! *Absent.* I/O and clocks. `worker::join_record` stores the [`Record`], and `discovery` talks to
-//! the other members.
+//! *Absent.* I/O and clocks. [`decide`] judges each survey, `worker::join_record` stores the
+//! [`Record`], and `discovery` talks to the other members.
 
-mod majority;
 mod promotion;
-mod record;
-mod staged;
-mod survey;
 #[cfg(test)]
-mod tests;
-mod waiting;
+pub(crate) mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use base::mutant::{self, Mutant};
 use base::{ClusterId, MemberId, Rng};
 use store::Member;
-use store::identity::{cluster_id, member_id};
 
-pub use majority::Majority;
 pub use promotion::Promotion;
-pub use record::{Fingerprint, Founders, Nonce, Record, Status, TokenHash};
-pub use staged::{Content, Staged};
-use survey::Verdict;
-pub use survey::{Answer, Membership, Survey};
-pub use waiting::{Failure, Waiting};
+
+pub use crate::start::{
+    Answer, Content, Failure, Fingerprint, Founders, Membership, Nonce, Record, Request, Settings,
+    Staged, Status, Survey, TokenHash, Waiting,
+};
+use crate::start::{Decision, Directory, Mode, decide};
 
 /// The longest pause after a failed request, in halves of an election timeout.
 const BACKOFF_MAX: u32 = 4;
-
-/// The configuration of a member.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Settings {
-    /// The name of this member.
-    pub name: String,
-    /// The peer URLs of all intended members by name, this member included.
-    pub members: BTreeMap<String, Vec<String>>,
-    /// The cluster token.
-    pub token: String,
-    /// The election timeout, from which all pauses are derived.
-    pub election_timeout: Duration,
-    /// Whether this member must stay a learner.
-    pub is_replica: bool,
-}
-
-impl Settings {
-    /// The fingerprint of the members and the token.
-    pub fn fingerprint(&self) -> Fingerprint {
-        let mut ids: Vec<_> = self.members.values().map(|it| member_id(it, &self.token)).collect();
-        ids.sort();
-        Fingerprint(cluster_id(&ids).get())
-    }
-
-    /// The peer URLs of all intended members. A survey asks each of them.
-    pub fn urls(&self) -> impl Iterator<Item = &String> {
-        self.members.values().flatten()
-    }
-
-    /// The peer URLs of this member.
-    pub fn own_urls(&self) -> &[String] {
-        self.members.get(&self.name).map_or(&[], Vec::as_slice)
-    }
-
-    fn token_hash(&self) -> TokenHash {
-        TokenHash(member_id(&[], &self.token).get())
-    }
-
-    /// The text from which the founders' IDs derive. After a restore they are as unique as the
-    /// cluster ID, so that no database is accepted beside the log of another history.
-    pub fn founding_token(&self, founders: &Founders, record: &Record) -> String {
-        match record.restore {
-            Some(_) => founders.cluster_id().to_string(),
-            None => self.token.clone(),
-        }
-    }
-
-    /// The ID that the member with this record has among these founders.
-    pub fn founder_id(&self, founders: &Founders, record: &Record) -> MemberId {
-        member_id(self.own_urls(), &self.founding_token(founders, record))
-    }
-
-    fn has_own_url(&self, member: &Member) -> bool {
-        member.peer_urls.iter().any(|url| self.own_urls().contains(url))
-    }
-}
-
-/// One of etcd's membership requests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Request {
-    /// A linearizable `MemberList`.
-    List,
-    /// `MemberRemove`.
-    Remove(MemberId),
-    /// `MemberAdd` of a learner with [`Settings::own_urls`].
-    AddLearner,
-}
-
-impl fmt::Display for Request {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::List => f.write_str("list the members"),
-            Self::Remove(id) => write!(f, "remove the former member {id}"),
-            Self::AddLearner => f.write_str("add this member as a learner"),
-        }
-    }
-}
 
 /// What the caller must do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -177,7 +93,6 @@ pub enum Outcome {
 pub struct Joiner {
     settings: Settings,
     rng: Rng,
-    nonce: Nonce,
     /// The record that was stored last.
     record: Record,
     /// Whether the nonce has been replaced for invariant 4.
@@ -201,7 +116,7 @@ impl Joiner {
     /// first step is always [`Step::Store`], because the record may not have been synced.
     pub fn new(settings: Settings, record: Record, rng: Rng) -> (Self, Step) {
         let record = match record.restore {
-            Some(_) => Record::default(),
+            Some(_) => Record { removal: record.removal, ..Record::default() },
             None => Record { seen: None, ..record },
         };
         Self::resume(settings, record, rng)
@@ -227,9 +142,9 @@ impl Joiner {
             ..record
         };
         let joiner = Self {
-            settings,
+            // A source of `--restore-from` has been read by now.
+            settings: Settings { mode: Mode::AutoJoin, ..settings },
             rng,
-            nonce,
             is_nonce_replaced: false,
             record: record.clone(),
             is_quorum_lost: false,
@@ -269,8 +184,8 @@ impl Joiner {
 
     fn surveyed(&mut self, survey: &Survey) -> Step {
         let previous = self.all_empty.take();
-        match survey.evaluate(&self.settings, self.nonce, &self.record) {
-            Ok(Verdict::AllEmpty(founders))
+        match decide(Directory::Empty(&self.record), &self.settings, survey) {
+            Decision::Agree(founders)
                 if (previous.as_ref() != Some(&founders) || !survey.is_agreed(&founders))
                     && !mutant::is_on(Mutant::FoundAfterOneRound) =>
             {
@@ -284,16 +199,19 @@ impl Joiner {
                 self.record.seen = seen;
                 self.store_before(pause)
             }
-            Ok(Verdict::AllEmpty(founders) | Verdict::Founded(founders)) => {
+            Decision::Agree(founders) | Decision::Found(founders) => {
                 self.record.founders = Some(founders);
                 self.store_before(Step::Found)
             }
-            Ok(Verdict::Exists(cluster, mut endpoints)) => {
+            Decision::Join(cluster, mut endpoints) => {
                 (self.cluster, self.is_quorum_lost) = (cluster, survey.is_quorum_lost(cluster));
                 let endpoint = endpoints.swap_remove(self.failures as usize % endpoints.len());
                 Step::Send(endpoint, Request::List)
             }
-            Err(waiting) => Step::Pause(self.settings.election_timeout / 2, Some(waiting)),
+            Decision::Wait(waiting) => {
+                Step::Pause(self.settings.election_timeout / 2, Some(waiting))
+            }
+            other => unreachable!("{other:?} is not for an empty member that agrees with others"),
         }
     }
 
@@ -323,8 +241,8 @@ impl Joiner {
         }
         // The list has shown that the cluster has a quorum without this member, so giving up a
         // possible place among the founders is harmless.
-        (self.nonce, self.is_nonce_replaced) = (Nonce(self.rng.next_u64()), true);
-        (self.record.nonce, self.record.joining) = (Some(self.nonce), Some(self.cluster.get()));
+        (self.record.nonce, self.is_nonce_replaced) = (Some(Nonce(self.rng.next_u64())), true);
+        self.record.joining = Some(self.cluster.get());
         self.store_before(change)
     }
 

@@ -1,25 +1,29 @@
 //! Tests of the decisions of an empty member. The simulator tests entire clusters.
 
+use store::identity::member_id;
+
 use super::*;
+use crate::start::{Mode, Testimony};
 
-const CLUSTER: ClusterId = ClusterId(9);
+pub(crate) const CLUSTER: ClusterId = ClusterId(9);
 
-fn url(name: &str) -> String {
+pub(crate) fn url(name: &str) -> String {
     format!("http://{name}:2380")
 }
 
 /// The settings of member `a` in a cluster of three.
-fn settings() -> Settings {
+pub(crate) fn settings() -> Settings {
     Settings {
         name: "a".to_owned(),
         members: ["a", "b", "c"].map(|name| (name.to_owned(), vec![url(name)])).into(),
         token: "token".to_owned(),
         election_timeout: Duration::from_secs(1),
         is_replica: false,
+        mode: Mode::AutoJoin,
     }
 }
 
-fn other_token() -> Settings {
+pub(crate) fn other_token() -> Settings {
     Settings { token: "other".to_owned(), ..settings() }
 }
 
@@ -37,14 +41,14 @@ fn record(nonce: u64) -> Record {
 }
 
 /// An empty member of the first release.
-fn empty(nonce: u64) -> Answer {
+pub(crate) fn empty(nonce: u64) -> Answer {
     let (nonce, fingerprint) = (Nonce(nonce), settings().fingerprint());
     let status =
         Status::Empty { nonce, fingerprint, token: None, seen: None, restore: None, raised: None };
     Answer::Reached { status, membership: None }
 }
 
-fn down() -> Answer {
+pub(crate) fn down() -> Answer {
     Answer::Unreachable("refused".to_owned())
 }
 
@@ -57,7 +61,7 @@ fn founders(nonces: [u64; 3]) -> Founders {
     }
 }
 
-fn membership(names: &[&str]) -> Membership {
+pub(crate) fn membership(names: &[&str]) -> Membership {
     let member = |name: &&str| Member {
         id: member_id(&[url(name)], "token"),
         peer_urls: vec![url(name)],
@@ -65,17 +69,21 @@ fn membership(names: &[&str]) -> Membership {
         client_urls: vec![format!("http://{name}:2379")],
         is_learner: false,
     };
-    Membership { cluster: CLUSTER, members: names.iter().map(member).collect() }
+    Membership {
+        cluster: CLUSTER,
+        members: names.iter().map(member).collect(),
+        testimony: Testimony::default(),
+    }
 }
 
-fn running(founders: Option<Founders>, membership: Membership) -> Answer {
+pub(crate) fn running(founders: Option<Founders>, membership: Membership) -> Answer {
     let status = Status::HasData { founders, token: None, cluster: None };
     Answer::Reached { status, membership: Some(membership) }
 }
 
 fn survey(answers: [Answer; 3]) -> Survey {
     let answers = ["a", "b", "c"].map(url).into_iter().zip(answers).collect();
-    Survey { answers, has_raft_traffic: false }
+    Survey { answers, ..Survey::default() }
 }
 
 fn surveyed(joiner: &mut Joiner, answers: [Answer; 3]) -> Step {
@@ -220,18 +228,6 @@ fn a_rescue_is_advised_only_if_the_voters_have_lost_their_data() {
         let text = reason(joiner.next(Outcome::Failed(Failure::Unavailable(String::new()))));
         assert_eq!(text.contains("utl rescue"), is_advised, "{text}");
     }
-}
-
-#[test]
-fn only_a_majority_that_expects_this_member_refuses_its_data() {
-    let judge = |own, b, c| survey([down(), b, c]).majority(&settings(), ClusterId(own));
-    let related = || running(None, membership(&["a", "b", "c"]));
-    let unrelated = || running(None, membership(&["b", "c"]));
-    assert_eq!(judge(8, related(), related()), Majority::Other(CLUSTER));
-    assert_eq!(judge(8, related(), down()), Majority::Unknown);
-    assert_eq!(judge(8, unrelated(), unrelated()), Majority::Unknown);
-    assert_eq!(judge(9, related(), down()), Majority::Own);
-    assert_eq!(judge(9, empty(2), empty(3)), Majority::Absent);
 }
 
 #[test]

@@ -69,6 +69,9 @@ const BUFFER_BYTES_MAX: usize = 128 * 1024;
 /// and the database each grow by about two segments between two purges.
 const FREE_SEGMENTS_MIN: usize = 6;
 
+/// The name of a file of Quorate's own among the segments. It belongs to `worker::stamps`.
+pub const STAMPS: &str = "stamps";
+
 /// Options for writing a WAL.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {

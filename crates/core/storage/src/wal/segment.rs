@@ -62,9 +62,9 @@ pub(super) fn list(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<Name>> {
     Ok(names)
 }
 
-/// Finds a file in `dir` that an interrupted WAL creation cannot have left: anything but a segment
-/// or a spare. The copy of a torn segment counts too, because it proves that a WAL existed. If
-/// `dir` is not a directory, returns `dir` itself.
+/// Finds a file in `dir` that an interrupted WAL creation cannot have left: anything but a segment,
+/// a spare or the stamps. The copy of a torn segment counts too, because it proves that a WAL
+/// existed. If `dir` is not a directory, returns `dir` itself.
 pub(crate) fn foreign_file(disk: &dyn Disk, dir: &Path) -> io::Result<Option<PathBuf>> {
     if !disk.exists(dir)? {
         return Ok(None);
@@ -74,7 +74,8 @@ pub(crate) fn foreign_file(disk: &dyn Disk, dir: &Path) -> io::Result<Option<Pat
         names => names?,
     };
     let is_spare = |name: &Path| SPARES.iter().any(|spare| name == Path::new(spare));
-    let is_own = |name: &PathBuf| Name::parse(name).is_some() || is_spare(name);
+    let is_stamps = |name: &Path| name.file_stem().is_some_and(|stem| stem == super::STAMPS);
+    let is_own = |name: &PathBuf| Name::parse(name).is_some() || is_spare(name) || is_stamps(name);
     Ok(names.into_iter().find(|name| !is_own(name)).map(|name| dir.join(name)))
 }
 

@@ -9,9 +9,10 @@ use grpc::Body;
 use grpc::plain::response::{self, JSON};
 use http::{HeaderValue, Method, Response, StatusCode};
 use node::requests::Rejected;
+use node::start::Testimony;
 use node::{HealthReport, Priority};
 use peer::client::{
-    APPLIED, BACKUP_STATUS_PATH, DIGESTS_PATH, KNOWS_V2, MARKED, ORIGIN, STATE_PATH,
+    APPLIED, BACKUP_STATUS_PATH, DIGESTS_PATH, KNOWS_V2, MARKED, ORIGIN, STATE_PATH, TESTIMONY,
     show_round_trips,
 };
 use prost::Message as _;
@@ -85,6 +86,10 @@ fn members_with_headers(api: &Api) -> Response<Body> {
     let json = api.member.origin().and_then(|record| serde_json::to_string(&record).ok());
     if let Some(Ok(value)) = json.map(HeaderValue::try_from) {
         response.headers_mut().insert(ORIGIN, value);
+    }
+    let testimony = Testimony { history: api.member.history(), token: Some(api.options.token) };
+    if let Ok(Ok(value)) = serde_json::to_string(&testimony).map(HeaderValue::try_from) {
+        response.headers_mut().insert(TESTIMONY, value);
     }
     response
 }

@@ -12,7 +12,6 @@
 
 pub(crate) mod liveness;
 mod promotion;
-mod restart;
 pub(crate) mod wait_log;
 
 use std::sync::Arc;
@@ -20,23 +19,22 @@ use std::time::Duration;
 
 use base::Rng;
 use config::{Config, InitialCluster};
-use discovery::auto_join::{Admin, ask_all, check_versions};
+use discovery::auto_join::Admin;
 use discovery::bootstrap::{self, Bootstrapped};
 use discovery::replica;
+use discovery::survey::{self, ask_all, check_versions};
 use member::{Beginning, Member};
-use net::Url;
-use node::join::{Founders, Joiner, Majority, Outcome, Record, Request, Settings, Step, Survey};
+use node::join::{Founders, Joiner, Outcome, Record, Request, Settings, Step, Survey};
 use process::tls::Tls;
 use storage::datadir::DataDir;
 use storage::disk::{Disk, Real};
-use tokio::sync::mpsc;
 use worker::bootstrap::{Identity, StartError as OpenError, create_with_id, read_cluster_id};
 use worker::join_record;
 
 use crate::ports::peer_port::PeerPort;
 use crate::settings::data_dir;
 use crate::settings::start_error::{StartError, classify, open_error};
-use crate::start::startup;
+use crate::start::{startup, witnesses};
 use wait_log::WaitLog;
 
 /// The resources of `--auto-join`.
@@ -72,12 +70,8 @@ impl AutoJoin {
         is_initialized: bool,
     ) -> Result<Bootstrapped, StartError> {
         let record = join_record::read(&Real, &self.directory).map_err(file_error)?;
-        let settings = settings_with_data(config);
-        let mut majority = Majority::Unknown;
-        if let Some(cluster) = read_cluster_id(&Real, &self.directory) {
-            majority = restart::check(config, client, &settings, cluster).await?;
-        }
-        self.forces = restart::forces(config, is_initialized, &record, majority);
+        let has_majority = witnesses::before_opening(config, client).await?;
+        self.forces = forces(config, is_initialized, &record, has_majority);
         let Bootstrapped { beginning, known } = match is_initialized {
             false => self.decide(config, client, record).await?,
             true if record.is_founding() => bootstrap::as_founder(config, &listed(config)?),
@@ -100,24 +94,17 @@ impl AutoJoin {
             self.record_force_flag(config.force_new_cluster)?;
         }
         let record = join_record::erase_nonce(&Real, directory).map_err(file_error)?;
-        let status = record.status(&settings, read_cluster_id(&Real, directory));
+        let status = record.status(&witnesses::settings(config), read_cluster_id(&Real, directory));
         self.peer_port.report_join_status(&status);
         Ok(Bootstrapped { beginning: Beginning::Resume, known })
     }
 
     /// Starts the tasks of a member that has opened its directory. Call this before the ports open,
     /// so that no member can join a forced cluster before the flag is recorded.
-    pub(crate) fn started(
-        self,
-        member: &Member,
-        config: &Config,
-        failed: mpsc::Sender<String>,
-    ) -> Result<(), StartError> {
+    pub(crate) fn started(self, member: &Member, config: &Config) -> Result<(), StartError> {
         if self.forces {
             self.record_force_flag(true)?;
         }
-        let settings = settings_with_data(config);
-        net::spawn(restart::keep_checking(member.clone(), config.clone(), settings, failed));
         let record = join_record::read(&Real, &self.directory).map_err(file_error)?;
         if !config.replica && !record.is_replica {
             net::spawn(promotion::run(member.clone(), self.admin, election_timeout(config)));
@@ -142,7 +129,9 @@ impl AutoJoin {
     ) -> Result<Bootstrapped, StartError> {
         let listed = listed(config)?;
         listed.check_founding(config).map_err(classify(StartError::Discovery))?;
-        let settings = settings(config, &listed);
+        let settings = survey::settings(config, &listed);
+        let removal = worker::removal::read(&Real, &self.directory).map_err(file_error)?;
+        let record = Record { removal, ..record };
         let (mut joiner, mut step) = Joiner::new(settings.clone(), record, fresh_rng()?);
         let mut wait_log = WaitLog::new(
             "auto-join: waiting to found or join the cluster",
@@ -158,10 +147,7 @@ impl AutoJoin {
                     Outcome::Done
                 }
                 Step::Survey => {
-                    let survey =
-                        ask_all(client, &settings, config.peer_dial_timeout(), |_| false).await;
-                    let has_raft_traffic = self.peer_port.take_raft_traffic();
-                    Outcome::Surveyed(Survey { has_raft_traffic, ..survey })
+                    Outcome::Surveyed(ask_listed(config, client, &self.peer_port, &settings).await)
                 }
                 Step::Send(endpoint, request) => {
                     self.send(config, client, &endpoint, request, settings.own_urls()).await
@@ -237,7 +223,7 @@ pub(crate) fn report_data(config: &Config, port: &PeerPort) {
         && (config.auto_join.is_enabled || record.token.is_some())
         && let Some(cluster) = read_cluster_id(&Real, &directory)
     {
-        port.report_join_status(&record.status(&settings_with_data(config), Some(cluster)));
+        port.report_join_status(&record.status(&witnesses::settings(config), Some(cluster)));
     }
 }
 
@@ -254,20 +240,40 @@ pub(crate) fn listed(config: &Config) -> Result<InitialCluster, StartError> {
     })
 }
 
-pub(crate) fn settings(config: &Config, listed: &InitialCluster) -> Settings {
-    let texts = |urls: &[Url]| urls.iter().map(Url::to_string).collect();
-    Settings {
-        name: config.name.clone(),
-        members: listed.members().map(|(name, urls)| (name.to_owned(), texts(urls))).collect(),
-        token: config.initial_cluster_token.clone(),
-        election_timeout: election_timeout(config),
-        is_replica: config.replica,
-    }
+/// Asks all listed members, for a member that waits with an empty directory.
+pub(crate) async fn ask_listed(
+    config: &Config,
+    client: &peer::Client,
+    port: &PeerPort,
+    settings: &Settings,
+) -> Survey {
+    let urls = settings.urls().cloned().collect();
+    let survey = ask_all(client, urls, config.peer_dial_timeout(), |_| false).await;
+    Survey { has_raft_traffic: port.take_raft_traffic(), ..survey }
 }
 
-/// As in etcd, a member that has data starts with any list.
-fn settings_with_data(config: &Config) -> Settings {
-    settings(config, &listed(config).unwrap_or_default())
+/// Whether `--force-new-cluster` takes effect. The others rejoin without an operator, so nothing
+/// prompts the operator to remove the flag.
+fn forces(config: &Config, has_wal: bool, record: &Record, has_majority: bool) -> bool {
+    if !config.force_new_cluster {
+        return false;
+    }
+    let reason = if !has_wal || record.nonce.is_some() {
+        "this member has no data"
+    } else if record.had_force_flag {
+        "the previous start had the flag too"
+    } else if has_majority {
+        "most members are running and have their data"
+    } else {
+        return true;
+    };
+    logging::warn(
+        "auto-join: ignoring --force-new-cluster; remove the flag, or start once without \
+         --auto-join if the quorum is lost for good",
+    )
+    .field("reason", reason)
+    .emit();
+    false
 }
 
 const fn election_timeout(config: &Config) -> Duration {

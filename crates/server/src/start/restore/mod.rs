@@ -18,8 +18,9 @@ use std::sync::Arc;
 
 use backup::choice::format_time;
 use config::{Config, Restore};
-use discovery::auto_join::ask_all;
-use node::join::{Joiner, Outcome, Record, Step, Survey};
+use discovery::survey::settings;
+use node::join::{Joiner, Outcome, Record, Step};
+use node::start::{Decision, Directory, decide};
 use storage::disk::Real;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -30,7 +31,7 @@ use crate::ports::peer_port::PeerPort;
 use crate::settings::data_dir;
 use crate::settings::start_error::{StartError, classify};
 use crate::start::auto_join::wait_log::WaitLog;
-use crate::start::auto_join::{file_error, fresh_rng, listed, settings};
+use crate::start::auto_join::{ask_listed, file_error, fresh_rng, listed};
 use crate::start::startup;
 
 const WAITING: &str = "restore: waiting for the other members";
@@ -56,7 +57,7 @@ pub(crate) async fn run(
         listed.check_founding(config).map_err(classify(StartError::Discovery))?;
         let record = match staging.agreed().map_err(file_error)? {
             Some(record) => record,
-            None => read_source(config, client, &staging).await?,
+            None => read_source(config, client, port, &staging).await?,
         };
         agree(config, client, port, &staging, record).await?;
         let agreed = staging.clone();
@@ -119,14 +120,17 @@ fn check_restored(Staging { dir, source, .. }: &Staging) -> Result<(), StartErro
 async fn read_source(
     config: &Config,
     client: &peer::Client,
+    port: &PeerPort,
     staging: &Staging,
 ) -> Result<Record, StartError> {
     staging.discard().map_err(file_error)?;
-    let (settings, within) = (&staging.settings, config.peer_dial_timeout());
+    let (settings, unstaged) = (&staging.settings, Record::default());
     let mut wait_log = WaitLog::new(WAITING, settings.election_timeout);
-    while let Err(reason) =
-        ask_all(client, settings, within, |_| false).await.check_no_data(settings)
-    {
+    while let Decision::Wait(reason) = decide(
+        Directory::Empty(&unstaged),
+        settings,
+        &ask_listed(config, client, port, settings).await,
+    ) {
         wait_log.report(&reason);
         sleep(settings.election_timeout / 2).await;
     }
@@ -154,10 +158,7 @@ async fn agree(
                 port.report_join_status(&record.status(settings, None));
                 Outcome::Done
             }
-            Step::Survey => {
-                let survey = ask_all(client, settings, config.peer_dial_timeout(), |_| false).await;
-                Outcome::Surveyed(Survey { has_raft_traffic: port.take_raft_traffic(), ..survey })
-            }
+            Step::Survey => Outcome::Surveyed(ask_listed(config, client, port, settings).await),
             Step::Pause(pause, waiting) => {
                 waiting.iter().for_each(|reason| wait_log.report(reason));
                 sleep(pause).await;

@@ -14,6 +14,7 @@ use config::Config;
 use net::{Dialer, Url};
 use node::join::{Failure, Membership, Outcome, Request};
 use node::requests::Rejected;
+use node::start::Testimony;
 use proto::etcdserverpb as pb;
 use rpc::{Client, Connection, Login, Method, Target, Unary, cluster};
 use store::Member;
@@ -166,5 +167,9 @@ fn membership(header: Option<pb::ResponseHeader>, members: Vec<pb::Member>) -> M
         client_urls: member.client_ur_ls,
     };
     let cluster = ClusterId(header.unwrap_or_default().cluster_id);
-    Membership { cluster, members: members.into_iter().map(convert).collect() }
+    Membership {
+        cluster,
+        members: members.into_iter().map(convert).collect(),
+        testimony: Testimony::default(),
+    }
 }

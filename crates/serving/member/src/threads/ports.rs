@@ -39,7 +39,7 @@ impl Outputs for Ports {
             observer.heartbeats_late(late, exceeded);
         }
         count_appends(&links.appends_sent, &messages);
-        self.peers.send(messages);
+        self.peers.send(messages, links);
     }
 
     fn send_snapshot(&mut self, message: Message, view: Option<bolt::View>) {

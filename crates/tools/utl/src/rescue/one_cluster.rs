@@ -1,9 +1,10 @@
-//! Checks that all logs and databases of a rescue belong to one cluster, and to one restore of it.
+//! Checks that all logs and databases of a rescue belong to one history of one cluster.
 
 use std::collections::BTreeSet;
 
-use base::{LogIndex, MemberId};
+use base::{LogIndex, MemberId, Term};
 use cli::failure::Outcome;
+use node::start::{Difference, Founding, History, Stamps};
 use proto::raftpb::Entry;
 use storage::disk::Real;
 use store::identity::FIRST_TERM;
@@ -16,10 +17,16 @@ use crate::fail;
 
 /// Rejects files whose log positions cannot be compared.
 pub(super) fn check(sources: &[Source]) -> Outcome {
-    check_cluster(sources)?;
+    check_identified(sources)?;
     sources.iter().try_for_each(check_own_log)?;
     // After `--restore-from`, equal IDs already prove an equal origin.
-    if sources.iter().any(has_unique_ids) { Ok(()) } else { check_origins(sources) }
+    let has_unique_ids = sources.iter().any(has_unique_ids);
+    let origins = sources.iter().map(|it| known_origin(it).filter(|_| !has_unique_ids));
+    let sides = Vec::from_iter(sources.iter().zip(origins));
+    for (at, one) in sides.iter().enumerate() {
+        sides[..at].iter().try_for_each(|other| compare(one, other))?;
+    }
+    Ok(())
 }
 
 fn has_unique_ids(source: &Source) -> bool {
@@ -27,10 +34,9 @@ fn has_unique_ids(source: &Source) -> bool {
     identity.is_some_and(|identity| has_published(&Real, &source.dir, identity))
 }
 
-/// Rejects directories that belong to different clusters.
-fn check_cluster(sources: &[Source]) -> Outcome {
-    let known = |source: &Source| source.identity.map(|(_, cluster)| cluster);
-    let first = sources.iter().find_map(|source| Some((source, known(source)?)));
+/// Rejects a directory without a log, unless its database shows that it is of the same cluster.
+fn check_identified(sources: &[Source]) -> Outcome {
+    let first = sources.iter().find_map(|source| Some((source, source.identity?.1)));
     let Some((first, cluster)) = first else {
         return match sources {
             [_] => Ok(()),
@@ -41,27 +47,16 @@ fn check_cluster(sources: &[Source]) -> Outcome {
             )),
         };
     };
-    for source in sources {
-        let (dir, of) = (source.dir.root().display(), first.dir.root().display());
-        match known(source) {
-            Some(found) if found == cluster => {}
-            Some(found) => {
-                return Err(fail(format!(
-                    "{dir} belongs to cluster {found}, but {of} belongs to cluster {cluster}"
-                )));
-            }
-            // Without a log there is no cluster ID. A shared member ID is good enough evidence,
-            // because two clusters are unlikely to have one in common.
-            None if knows_members_of(source, sources) => {}
-            None => {
-                return Err(fail(format!(
-                    "cannot verify that {dir} belongs to cluster {cluster}, as {of} does: it has \
-                     no readable log, and its database lists no known member"
-                )));
-            }
-        }
+    // A shared member ID is good enough evidence, because two clusters rarely have one in common.
+    match sources.iter().find(|it| it.identity.is_none() && !knows_members_of(it, sources)) {
+        Some(source) => Err(fail(format!(
+            "cannot verify that {} belongs to cluster {cluster}, as {} does: it has no readable \
+             log, and its database lists no known member",
+            source.dir.root().display(),
+            first.dir.root().display()
+        ))),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// Whether the databases of `source` list a member whose log is among `sources`.
@@ -95,34 +90,61 @@ fn is_joining(source: &Source) -> bool {
         && matches!(origin::read(&Real, &source.dir), Ok(None))
 }
 
-/// Rejects directories whose members would refuse each other. An offline restore can keep all IDs.
-fn check_origins(sources: &[Source]) -> Outcome {
-    // A damaged record says nothing, and neither does one that was lost with the database.
-    let known = sources.iter().filter_map(|source| {
-        let record = origin::read(&Real, &source.dir).ok()?;
-        (record.is_some() || !source.bases.is_empty()).then_some((source, record))
-    });
-    let known: Vec<_> = known.collect();
-    for (one, record) in known.iter().filter_map(|(it, record)| Some((it, record.as_ref()?))) {
-        for (other, theirs) in &known {
-            let holds = match theirs.as_ref().map(|it| it.origin).or_else(|| stored_origin(other)) {
-                Some(it) if it != record.origin => format!("began with {it}"),
-                None if !admits(one, record, other) && !share_a_request(one, other) => {
-                    "has no record of that restore (if it was last used after that restore, copy \
-                     member/origin into it)"
-                        .to_owned()
-                }
-                _ => continue,
-            };
-            let (one, other) = (one.dir.root().display(), other.dir.root().display());
-            return Err(fail(format!(
-                "{one} began with a restore of {}, but {other} {holds}; keep both, compare their \
-                 revisions with `quorate utl inspect`, and pass the directories of one side",
-                record.origin
-            )));
-        }
+/// A directory with its record of a restore and its origin, unless those are unknown.
+type Side<'a> = (&'a Source, Option<(Option<Record>, Option<Origin>)>);
+
+/// A damaged record says nothing, and neither does one that was lost with the database.
+fn known_origin(source: &Source) -> Option<(Option<Record>, Option<Origin>)> {
+    let record = origin::read(&Real, &source.dir).ok()?;
+    let origin = record.as_ref().map(|it| it.origin).or_else(|| stored_origin(source));
+    (record.is_some() || !source.bases.is_empty()).then_some((record, origin))
+}
+
+/// Rejects two directories whose members would refuse each other.
+fn compare(one: &Side<'_>, other: &Side<'_>) -> Outcome {
+    let (ours, theirs) = (history(one, other), history(other, one));
+    let Err(difference) = ours.compare(&theirs) else { return Ok(()) };
+    let describe = |(source, _): &Side<'_>, history: &History| {
+        let holds = match (difference, history.origin) {
+            (Difference::Origin, None) => "has no record of that restore (if it was last used \
+                                           after that restore, copy member/origin into it)"
+                .to_owned(),
+            _ => history.holds(difference),
+        };
+        format!("{} {holds}", source.dir.root().display())
+    };
+    let mut sides = [describe(one, &ours), describe(other, &theirs)];
+    if difference == Difference::Origin && ours.origin.is_none() {
+        sides.reverse();
     }
-    Ok(())
+    Err(fail(format!(
+        "{}, so they are not one cluster; keep both, compare their revisions with `quorate utl \
+         inspect`, and pass the directories of one side",
+        sides.join(", but ")
+    )))
+}
+
+/// What the member of one directory would show to the member of another.
+fn history((source, restore): &Side<'_>, (other, theirs): &Side<'_>) -> History {
+    let (record, origin) = restore.as_ref().map_or((None, None), |it| (it.0.as_ref(), it.1));
+    let is_related = share_a_request(source, other);
+    let is_required = record.is_some_and(|it| theirs.is_some() && !admits(source, it, other));
+    History {
+        cluster: source.identity.map(|(_, cluster)| cluster.get()),
+        origin,
+        is_required: is_required && !is_related,
+        revision: 0,
+        founding: founding(source).filter(|_| !is_related),
+    }
+}
+
+/// The stamps of a directory. A blank one has no data, and so no history to compare.
+fn founding(source: &Source) -> Option<Founding> {
+    let (member, _) = source.identity?;
+    let record = worker::stamps::read(&Real, &source.dir).ok()?;
+    let members = source.bases.first().map_or(&[][..], |it| &it.members);
+    let is_blank = Stamps::is_due(Term(source.log.survey.hard_state.term()));
+    (!is_blank).then(|| Stamps::resume(member, record).founding(members))
 }
 
 /// Whether the member of `one` accepts that of `other` without an origin.

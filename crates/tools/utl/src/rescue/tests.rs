@@ -425,7 +425,7 @@ fn directories_that_do_not_belong_together_are_refused() {
     let other = fixture.make("b", &Remains { cluster: ClusterId(0xc2), member: 2, ..COMPLETE });
     let error = fixture.refused(&[a.clone(), other], &[]);
     assert!(
-        error.contains("/b belongs to cluster c2, but ") && error.ends_with("to cluster c1"),
+        error.contains("/b belongs to cluster c2, but ") && error.contains("to cluster c1, so"),
         "{error}"
     );
     // The directories belong to the same cluster but disagree about committed entries.

@@ -131,7 +131,8 @@ impl World {
 
     fn membership_of(&self, machine: usize) -> Option<Membership> {
         let members = self.member_on(machine)?.shared().members();
-        Some(Membership { cluster: self.fleet.machines[machine].identity?.cluster, members })
+        let cluster = self.fleet.machines[machine].identity?.cluster;
+        Some(Membership { cluster, members, testimony: node::start::Testimony::default() })
     }
 
     pub(super) fn take_answer(

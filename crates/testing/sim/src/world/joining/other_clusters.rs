@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use node::join::{Answer, Majority, Survey};
+use node::start::{Answer, Data, Decision, Directory, History, Phase, Survey, decide};
 use storage::datadir::DataDir;
 use storage::disk::SimDisk;
-use worker::bootstrap;
+use worker::bootstrap::{self, Identity};
 
 use super::peer_url;
 use crate::checkers::{Violation, identities};
@@ -87,7 +87,8 @@ impl World {
     /// Starts a machine on its volume of the earlier founding, until it gets an empty disk.
     pub(super) fn start_on_old_volume(&mut self, machine: usize) -> Result<(), Failure> {
         let Some(old) = self.fleet.others.earlier.get(machine) else { return Ok(()) };
-        let cluster = bootstrap::read_cluster_id(&old.disk, &DataDir::new(ROOT))
+        let dir = DataDir::new(ROOT);
+        let Identity { member, cluster } = bootstrap::read_identity(&old.disk, &dir)
             .ok_or_else(|| wrong(machine, "cannot read its old volume"))?;
         self.fleet.identities.returns(machine, cluster)?;
         let listed = self.fleet.machines[machine].listed;
@@ -100,9 +101,18 @@ impl World {
             }
             survey.answers.insert(peer_url(other), answer);
         }
-        if let Majority::Other(_) = survey.majority(&self.join_settings(machine), cluster) {
+        let data = Data {
+            path: ROOT.to_owned(),
+            member,
+            history: History::of_cluster(cluster),
+            members: bootstrap::read_members(&old.disk, &dir, &self.files_of(machine)),
+            phase: Phase::Starting,
+        };
+        let decision = decide(Directory::Data(&data), &self.join_settings(machine), &survey);
+        // The only voter of the earlier founding has its quorum, whatever the others say.
+        if let Decision::Refuse(_) = decision {
             self.coverage.add(Mark::OldVolumeRefused);
-        } else if 2 * expecting > listed {
+        } else if 2 * expecting > listed && self.fleet.others.earlier.len() > 1 {
             return Err(wrong(machine, "opens an old volume although a majority has answered"));
         } else {
             self.coverage.add(Mark::OldVolumeStarted);

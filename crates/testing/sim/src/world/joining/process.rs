@@ -52,6 +52,7 @@ impl World {
             token: self.fleet.token.unwrap_or(TOKEN).to_owned(),
             election_timeout: self.election_timeout(),
             is_replica: false,
+            mode: node::start::Mode::AutoJoin,
         }
     }
 

@@ -1,9 +1,11 @@
 //! The reasons why an empty member waits. Each text names the cause and the remedy.
 
+use std::fmt;
+
 use base::{ClusterId, MemberId};
 use thiserror::Error;
 
-use super::{Content, Request};
+use super::{Content, Removal};
 
 /// Why a member neither founds nor joins a cluster now.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -24,11 +26,11 @@ pub enum Waiting {
     NotStaged(Vec<String>),
     /// This member has `--restore-from`, but the named member has data.
     #[error(
-        "member {0} already belongs to a cluster; to restore, stop it, move its data aside, and \
-         start it with the same --restore-from and --initial-cluster; to join its cluster instead, \
-         remove --restore-from from this member"
+        "member {0} already belongs to a cluster ({1}); to restore, stop it, move its data aside, \
+         and start it with the same --restore-from and --initial-cluster; to join its cluster \
+         instead, remove --restore-from from this member"
     )]
-    RestoreBesideCluster(String),
+    RestoreBesideCluster(String, String),
     /// A listed member would found the cluster with other data.
     #[error(
         "member {name} has {}, but this member has {}; give all members the same source and \
@@ -75,6 +77,9 @@ pub enum Waiting {
          --initial-cluster, rescue a replica's data, or stop a member that is obsolete"
     )]
     UnlistedCluster,
+    /// All listed members are empty, but this one was removed from a cluster that may still run.
+    #[error("all members of --initial-cluster are empty, but {0}")]
+    Removed(Removal),
     /// The member at this URL belongs to a cluster without any listed member.
     #[error(
         "{0} belongs to cluster {1}, which has none of the peer URLs in --initial-cluster; \
@@ -165,6 +170,27 @@ fn describe(content: Option<Content>) -> String {
 }
 
 const NEEDS_QUORUM: &str = "joining needs a quorum of the other voters, so start or reconnect them";
+
+/// One of etcd's membership requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Request {
+    /// A linearizable `MemberList`.
+    List,
+    /// `MemberRemove`.
+    Remove(MemberId),
+    /// `MemberAdd` of a learner with [`super::Settings::own_urls`].
+    AddLearner,
+}
+
+impl fmt::Display for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::List => f.write_str("list the members"),
+            Self::Remove(id) => write!(f, "remove the former member {id}"),
+            Self::AddLearner => f.write_str("add this member as a learner"),
+        }
+    }
+}
 
 /// Why a request to the cluster has failed. A change may have taken effect all the same.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Fingerprint;
 
 /// The data that founders compare.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Content {
     /// The revision in the source.
     pub revision: i64,
@@ -26,7 +26,7 @@ impl fmt::Display for Content {
 }
 
 /// A complete and durable database.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Staged {
     /// The flags that have named the source. Empty once the member has started without them.
     pub source: String,

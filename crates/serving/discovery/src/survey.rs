@@ -2,24 +2,46 @@
 
 use std::time::Duration;
 
+use config::{ClusterState, Config, InitialCluster};
 use net::Url;
-use node::join::{Answer, Content, Failure, Membership, Settings, Status, Survey};
+use node::start::{
+    Answer, Failure, History, Membership, Mode, Settings, Status, Survey, Testimony,
+};
 use peer::Client;
-use peer::client::{CallError, ClientError};
+use peer::client::{CallError, ClientError, Cluster};
 use tokio::task::JoinSet;
 
-use crate::{bootstrap, peers};
+use crate::{bootstrap, origin, peers};
 
-/// Asks all listed peer URLs in parallel, until all have answered or `is_enough` holds. Each
-/// request has the timeout `within`.
+/// The settings with which a member decides, if `listed` is its `--initial-cluster`.
+pub fn settings(config: &Config, listed: &InitialCluster) -> Settings {
+    let texts = |urls: &[Url]| urls.iter().map(Url::to_string).collect();
+    let mode = match config.initial_cluster_state {
+        _ if !config.restore.from.is_empty() => Mode::Restore,
+        _ if config.auto_join.is_enabled => Mode::AutoJoin,
+        ClusterState::New => Mode::New,
+        ClusterState::Existing => Mode::Existing,
+    };
+    Settings {
+        name: config.name.clone(),
+        members: listed.members().map(|(name, urls)| (name.to_owned(), texts(urls))).collect(),
+        token: config.initial_cluster_token.clone(),
+        election_timeout: Duration::from_millis(config.election_timeout_ms),
+        is_replica: config.replica,
+        mode,
+    }
+}
+
+/// Asks the peer `urls` in parallel, until all have answered or `is_enough` holds. Each request
+/// has the timeout `within`.
 pub async fn ask_all(
     client: &Client,
-    settings: &Settings,
+    urls: Vec<String>,
     within: Duration,
     is_enough: impl Fn(&Survey) -> bool,
 ) -> Survey {
     let mut asked = JoinSet::new();
-    for url in settings.urls().cloned() {
+    for url in urls {
         let client = client.clone();
         asked.spawn(async move {
             let answer = ask(&client, &url, within).await;
@@ -37,10 +59,7 @@ pub async fn ask_all(
 
 async fn ask(client: &Client, url: &str, within: Duration) -> Result<Answer, String> {
     let url = Url::parse(url).map_err(|error| error.to_string())?;
-    let members = || async {
-        let cluster = client.members(&url, within).await.ok()?;
-        Some(Membership { cluster: cluster.id, members: cluster.members })
-    };
+    let members = || async { client.members(&url, within).await.ok().map(membership) };
     let status = match client.join_status(&url, within).await {
         Ok(body) => {
             serde_json::from_slice(&body).map_err(|error| format!("invalid response: {error}"))?
@@ -64,23 +83,14 @@ async fn ask(client: &Client, url: &str, within: Duration) -> Result<Answer, Str
     Ok(Answer::Reached { status, membership })
 }
 
-/// Finds a member at `urls` that has read its `--restore-from`, and waits for the other founders.
-pub(crate) async fn find_restoring(
-    client: &Client,
-    urls: &[Url],
-    within: Duration,
-) -> Option<(Url, Content)> {
-    let mut asked = JoinSet::new();
-    for url in urls {
-        let (client, url) = (client.clone(), url.clone());
-        asked.spawn(async move {
-            match serde_json::from_slice(&client.join_status(&url, within).await.ok()?).ok()? {
-                Status::Empty { restore, .. } => Some((url, restore?)),
-                Status::HasData { .. } => None,
-            }
-        });
-    }
-    asked.join_all().await.into_iter().flatten().next()
+fn membership(cluster: Cluster) -> Membership {
+    let testimony = cluster.testimony.as_ref().and_then(|json| serde_json::from_str(json).ok());
+    let testimony = testimony.unwrap_or_else(|| {
+        // Quorate 1.1 shows only the record of a restore.
+        let origin = origin::reported(&cluster).map(|record| record.origin);
+        Testimony { history: History { origin, ..History::default() }, token: None }
+    });
+    Membership { cluster: cluster.id, members: cluster.members, testimony }
 }
 
 /// Fails if this member cannot work with the versions of the other members. The check precedes the

@@ -8,25 +8,36 @@
 //! *Invariants.* The nonce is erased before the member first takes part in raft. A member that
 //! later loses only its WAL therefore cannot be mistaken for the founder that it once was.
 
+use std::fmt;
+
 use base::ClusterId;
+use base::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
+use store::identity::member_id;
 
 use super::{Content, Settings, Staged};
 
 /// A random number that identifies one empty data directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Nonce(pub u64);
 
 /// Identifies a list of members and a cluster token. etcd uses it as the cluster ID.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Fingerprint(pub u64);
 
 /// The hash of a cluster token.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TokenHash(pub u64);
 
+impl TokenHash {
+    /// The hash of `token`.
+    pub fn of(token: &str) -> Self {
+        Self(member_id(&[], token).get())
+    }
+}
+
 /// The data directories that were all empty at one instant, and may therefore found a cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Founders {
     /// The configuration that all founders had.
     pub fingerprint: Fingerprint,
@@ -47,7 +58,7 @@ impl Founders {
 }
 
 /// What a member stores in its data directory. The default stands for a missing file.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Record {
     /// Set until the member starts for the first time.
     pub nonce: Option<Nonce>,
@@ -69,6 +80,34 @@ pub struct Record {
     /// Set if the data comes from `--restore-from`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore: Option<Staged>,
+    /// The note that a removed member has left. It has its own file, which outlives the others.
+    #[serde(skip)]
+    pub removal: Option<Removal>,
+}
+
+/// What a member with `--auto-join` leaves in its data directory when it is removed. The remaining
+/// members no longer call it, so nothing else would keep it from founding their cluster again.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Removal {
+    /// The cluster that the member has left.
+    pub cluster: u64,
+    /// The member's token at that time.
+    pub token: TokenHash,
+    /// The remaining voters, in the syntax of `--initial-cluster`.
+    pub voters: String,
+}
+
+impl fmt::Display for Removal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "this member was removed from cluster {}, which went on with {}; to join it again, add \
+             its voters to --initial-cluster and use --auto-join; to found another cluster, use a \
+             new --initial-cluster-token, or delete the file \"removed\" in the data directory",
+            ClusterId(self.cluster),
+            self.voters
+        )
+    }
 }
 
 impl Record {
@@ -76,6 +115,12 @@ impl Record {
     /// that WAL may be incomplete.
     pub const fn is_founding(&self) -> bool {
         self.nonce.is_some() && self.founders.is_some()
+    }
+
+    /// The removal, unless a new token or a restore shows that another cluster is wanted.
+    pub(super) fn removal(&self, settings: &Settings) -> Option<&Removal> {
+        let applies = |it: &&Removal| it.token == settings.token_hash() && self.restore.is_none();
+        self.removal.as_ref().filter(applies).filter(|_| !mutant::is_on(Mutant::RemovalForgotten))
     }
 
     pub(super) fn content(&self) -> Option<Content> {
@@ -101,7 +146,7 @@ impl Record {
 }
 
 /// What a member reports about its data directory.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "kebab-case")]
 pub enum Status {
     /// The member belongs to no cluster.

@@ -1,0 +1,141 @@
+//! The one comparison that decides whether two data directories belong to the same history.
+//!
+//! Peers apply it to each raft connection, [`super::decide`] to each witness, and `utl rescue` to
+//! the directories that it is given.
+//!
+//! *Invariants.* [`History::compare`] gives the same verdict on both sides.
+
+use std::fmt;
+
+use base::{ClusterId, MemberId};
+use serde::{Deserialize, Serialize};
+use store::Shared;
+use thiserror::Error;
+
+use super::{Founding, Stamps};
+use crate::origin::{Origin, Record};
+
+/// What is known about the history of one data directory. etcd shows only its cluster ID, and
+/// Quorate 1.1 no stamps.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct History {
+    /// The cluster ID.
+    pub cluster: Option<u64>,
+    /// `None` if the member knows of no restore.
+    pub origin: Option<Origin>,
+    /// Whether the other side must have an origin too.
+    pub is_required: bool,
+    /// The current revision, or 0 if it is unknown. It only appears in messages.
+    pub revision: i64,
+    /// The stamps of the founders.
+    pub founding: Option<Founding>,
+}
+
+impl History {
+    /// The history of a directory of which only the cluster ID is known.
+    pub fn of_cluster(cluster: ClusterId) -> Self {
+        Self { cluster: Some(cluster.get()), ..Self::default() }
+    }
+
+    /// What a running member shows to the member `peer`, or to anyone who asks.
+    pub fn new(
+        cluster: ClusterId,
+        restore: Option<&Record>,
+        stamps: &Stamps,
+        state: &Shared,
+        peer: Option<MemberId>,
+    ) -> Self {
+        // A removed member must get far enough to be told of its removal.
+        let is_required = restore.zip(peer).is_some_and(|(record, peer)| {
+            record.is_required_of(peer, state.member(peer).as_ref()) && !state.is_removed(peer)
+        });
+        Self {
+            cluster: Some(cluster.get()),
+            origin: restore.map(|it| it.origin),
+            is_required,
+            revision: state.revision().get(),
+            founding: Some(stamps.founding(&state.members())),
+        }
+    }
+
+    /// Fails if the two are known to be different histories.
+    pub fn compare(&self, other: &Self) -> Result<(), Difference> {
+        if self.cluster.zip(other.cluster).is_some_and(|(own, other)| own != other) {
+            return Err(Difference::Cluster);
+        }
+        let has_same_origin = match (self.origin, other.origin) {
+            (Some(own), Some(other)) => own == other,
+            _ => !self.is_required && !other.is_required,
+        };
+        if !has_same_origin {
+            return Err(Difference::Origin);
+        }
+        let foundings = self.founding.as_ref().zip(other.founding.as_ref());
+        match foundings.and_then(|(own, other)| own.conflict(other)) {
+            Some(founder) => Err(Difference::Founding(founder)),
+            None => Ok(()),
+        }
+    }
+
+    /// Like [`Self::compare`], with an error for the log of a member that refuses a connection.
+    pub fn admit(&self, peer: &Self) -> Result<(), Box<Mismatch>> {
+        let mismatch = |difference| Mismatch { difference, own: self.clone(), peer: peer.clone() };
+        self.compare(peer).map_err(|difference| Box::new(mismatch(difference)))
+    }
+
+    /// Says what this side holds, as the predicate of a sentence.
+    pub fn holds(&self, difference: Difference) -> String {
+        let revision = (self.revision > 0).then(|| format!("is at revision {}", self.revision));
+        let beginning = match (difference, self.origin) {
+            (Difference::Origin, Some(origin)) => Some(format!("began with a restore of {origin}")),
+            (Difference::Origin, None) => Some("has no record of a restore".to_owned()),
+            (Difference::Cluster, _) => {
+                self.cluster.map(|id| format!("belongs to cluster {}", ClusterId(id)))
+            }
+            (Difference::Founding(founder), _) => {
+                let stamp = self.founding.as_ref().and_then(|it| it.stamps.get(&founder.get()));
+                Some(match stamp {
+                    Some(stamp) => format!("knows founder {founder} by the stamp {:x}", stamp.0),
+                    None => format!("knows founder {founder} without a stamp"),
+                })
+            }
+        };
+        Vec::from_iter(revision.into_iter().chain(beginning)).join(" and ")
+    }
+}
+
+/// The evidence that two directories have different histories.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Difference {
+    /// Their cluster IDs differ.
+    Cluster,
+    /// They have the same IDs, but did not begin with the same restore.
+    Origin,
+    /// They have the same IDs, but this founder has had a different directory in each.
+    Founding(MemberId),
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Cluster => "another cluster",
+            Self::Origin => "a cluster that has the same IDs, but began with other data",
+            Self::Founding(_) => "a cluster that has the same IDs, but was founded separately",
+        })
+    }
+}
+
+/// Why a member refuses a connection. A majority does not prove which data is right.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error(
+    "this member {}, but the peer {}, so the peer is in {difference}; keep both data directories, \
+     decide which data is right, and restore it on all members with the same flags, or replace \
+     the other member",
+    own.holds(*difference),
+    peer.holds(*difference)
+)]
+pub struct Mismatch {
+    difference: Difference,
+    own: History,
+    peer: History,
+}

@@ -1,0 +1,40 @@
+//! What a member says and leaves behind when it has been removed from its cluster.
+
+use config::Config;
+use member::Member;
+use node::start::{Removal, TokenHash};
+use storage::disk::Real;
+
+use crate::settings::data_dir;
+
+/// etcd's error for a member that has been removed from its cluster.
+const REMOVED: &str = "the member has been permanently removed from the cluster";
+
+/// Logs the removal. With `--auto-join`, also leaves the note that prevents a second founding.
+/// Without that flag, tools such as Talos expect an empty directory once `member` is gone.
+pub(super) fn announce(config: &Config, member: &Member) {
+    logging::warn("server error").field("error", REMOVED).emit();
+    logging::warn("data-dir used by this member must be moved aside")
+        .field(
+            "remedy",
+            "move only its subdirectory \"member\", and keep that until you have checked that the \
+             cluster has your data; before you start this member empty, put the current voters \
+             into --initial-cluster, because empty members that list only each other may create a \
+             new cluster",
+        )
+        .emit();
+    if !config.auto_join.is_enabled {
+        return;
+    }
+    let members = member.store().members();
+    let voters = members.iter().filter(|it| it.id != member.id() && !it.is_learner);
+    let voters = voters.flat_map(|it| it.peer_urls.iter().map(|url| format!("{}={url}", it.name)));
+    let removal = Removal {
+        cluster: member.cluster_id().get(),
+        token: TokenHash::of(&config.initial_cluster_token),
+        voters: Vec::from_iter(voters).join(","),
+    };
+    if let Err(error) = worker::removal::write(&Real, &data_dir::of(config), &removal) {
+        logging::warn("failed to record the removal").text("error", &error).emit();
+    }
+}

@@ -1,0 +1,164 @@
+//! Holds what a running member knows of its history, and applies it to its peers' connections.
+//!
+//! *Invariants.* A peer's stamps are durable before its connection is accepted.
+//!
+//! *Absent.* The rules, which are in `node::start`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use base::{ClusterId, MemberId};
+use node::origin::Record;
+use node::start::{Caller, History, Stamps};
+use parking_lot::Mutex;
+use peer::Event;
+use proto::raftpb::Message;
+use store::Shared;
+use worker::DataFiles;
+
+use super::Observer;
+
+/// The number of refused callers that are remembered. Further ones appear only in the log.
+const CALLERS_MAX: usize = 32;
+
+/// How long a refused caller is remembered. It calls several times a second while it runs.
+const CALLER_MEMORY: Duration = Duration::from_secs(10);
+
+/// The number of characters that are retained of a caller's peer URLs.
+const URLS_CHARS_MAX: usize = 1_024;
+
+/// The history of this member.
+pub(super) struct OwnHistory {
+    cluster: ClusterId,
+    records: Mutex<Records>,
+    /// A copy of [`Stamps::is_settled`], so that sending needs no lock.
+    is_settled: AtomicBool,
+    /// The refused callers, with the time of their last call.
+    callers: Mutex<BTreeMap<(ClusterId, MemberId), (Caller, Instant)>>,
+    store: Arc<Shared>,
+    files: DataFiles,
+    observer: Arc<dyn Observer>,
+}
+
+struct Records {
+    restore: Option<Record>,
+    stamps: Stamps,
+}
+
+impl OwnHistory {
+    pub(super) fn new(
+        cluster: ClusterId,
+        (restore, stamps): (Option<Record>, Stamps),
+        store: Arc<Shared>,
+        files: DataFiles,
+        observer: Arc<dyn Observer>,
+    ) -> Self {
+        let is_settled = AtomicBool::new(stamps.is_settled());
+        let (records, callers) = (Mutex::new(Records { restore, stamps }), Mutex::default());
+        Self { cluster, records, is_settled, callers, store, files, observer }
+    }
+
+    pub(super) fn restore(&self) -> Option<Record> {
+        self.records.lock().restore.clone()
+    }
+
+    pub(super) fn shown_to(&self, peer: Option<MemberId>) -> History {
+        self.history(&self.records.lock(), peer)
+    }
+
+    fn history(&self, records: &Records, peer: Option<MemberId>) -> History {
+        History::new(self.cluster, records.restore.as_ref(), &records.stamps, &self.store, peer)
+    }
+
+    /// Accepts or refuses a connection, and returns whether this member's stamps have changed. This
+    /// blocks on the disk about once for each founder.
+    pub(super) fn admit(&self, peer: MemberId, shown: &History) -> Result<bool, String> {
+        let mut records = self.records.lock();
+        self.history(&records, Some(peer)).admit(shown).map_err(|error| error.to_string())?;
+        self.callers.lock().remove(&(self.cluster, peer));
+        if let Some(record) = &mut records.restore
+            && record.note(peer, shown.origin)
+            && let Err(error) = worker::origin::write(&*self.files.disk, &self.files.dir, record)
+        {
+            let event = Event::warn("failed to record a peer's origin");
+            self.observer.peer_event(&event.text("remote-peer-id", peer).text("error", error));
+        }
+        let mut stamps = records.stamps.clone();
+        shown.founding.iter().for_each(|founding| stamps.meet(founding));
+        let is_successor = stamps.record().is_successor && !records.stamps.record().is_successor;
+        let is_changed = self.replace(&mut records, stamps)?;
+        if is_successor {
+            let event = Event::warn(
+                "this member has run before on another data directory, so it does not vote until \
+                 it has caught up; correct --data-dir if that directory exists, and rescue the \
+                 other members' data if they have no quorum",
+            );
+            self.observer.peer_event(&event.text("remote-peer-id", peer));
+        }
+        Ok(is_changed)
+    }
+
+    /// Removes the messages that this member may not send, and returns whether its stamps have
+    /// changed. `has_caught_up` is asked only until they are settled.
+    pub(super) fn filter(
+        &self,
+        messages: &mut Vec<Message>,
+        has_caught_up: impl FnOnce() -> bool,
+    ) -> bool {
+        if self.is_settled.load(Ordering::Acquire) {
+            return false;
+        }
+        let mut records = self.records.lock();
+        let mut stamps = records.stamps.clone();
+        if has_caught_up() {
+            stamps.caught_up();
+        }
+        messages.retain(|message| stamps.send(message.r#type()));
+        self.replace(&mut records, stamps).unwrap_or_else(|error| {
+            // Raft repeats its messages, and so this attempt.
+            messages.clear();
+            let event = Event::warn("failed to record that this member has caught up");
+            self.observer.peer_event(&event.text("error", error));
+            false
+        })
+    }
+
+    fn replace(&self, records: &mut Records, stamps: Stamps) -> Result<bool, String> {
+        if stamps.record() != records.stamps.record() {
+            worker::stamps::write(&*self.files.disk, &self.files.dir, stamps.record())
+                .map_err(|error| error.to_string())?;
+        }
+        let is_changed = stamps != records.stamps;
+        self.is_settled.store(stamps.is_settled(), Ordering::Release);
+        records.stamps = stamps;
+        Ok(is_changed)
+    }
+
+    /// Remembers a caller, if it was refused for its history.
+    pub(super) fn note_refused(
+        &self,
+        (cluster, id): (ClusterId, MemberId),
+        urls: &str,
+        shown: History,
+    ) {
+        let history = History { cluster: Some(cluster.get()), ..shown };
+        let Err(difference) = self.shown_to(Some(id)).compare(&history) else { return };
+        let urls = match urls {
+            "" => format!("member {id}"),
+            _ => urls.chars().take(URLS_CHARS_MAX).collect(),
+        };
+        let mut callers = self.callers.lock();
+        callers.retain(|key, (_, at)| *key != (cluster, id) && at.elapsed() < CALLER_MEMORY);
+        if callers.len() < CALLERS_MAX {
+            callers.insert((cluster, id), (Caller { urls, history, difference }, Instant::now()));
+        }
+    }
+
+    pub(super) fn callers(&self) -> Vec<Caller> {
+        let callers = self.callers.lock();
+        let recent = callers.values().filter(|(_, at)| at.elapsed() < CALLER_MEMORY);
+        recent.map(|(caller, _)| caller.clone()).collect()
+    }
+}
