@@ -27,8 +27,12 @@ var diskLauncher = sync.OnceValues(func() (string, error) {
 	return launcher, os.Rename(built, launcher)
 })
 
-// Disk controls how long the syncs of one member take, for etcd and Quorate alike.
-type Disk struct{ control string }
+// Disk controls how long the syncs of one member take, and what a power loss discards, for etcd and Quorate alike.
+type Disk struct {
+	control string // the file with the duration of a sync
+	data    string // the member's data directory
+	synced  string // the directory with the synced contents of its files; see TrackSyncs
+}
 
 // AttachDisk makes a member that is not started yet run program on a controlled disk.
 func AttachDisk(m *Member, program string) (*Disk, error) {
@@ -36,9 +40,9 @@ func AttachDisk(m *Member, program string) (*Disk, error) {
 	if err != nil {
 		return nil, err
 	}
-	disk := &Disk{control: m.Dir + ".sync-ms"}
+	disk := &Disk{control: m.Dir + ".sync-ms", data: m.Dir, synced: m.Dir + ".synced"}
 	m.Bin = launcher
-	m.Env = append(m.Env, "SLOW_DISK_PROGRAM="+program, "SLOW_DISK_FILE="+disk.control)
+	m.Env = append(m.Env, "SLOW_DISK_PROGRAM="+program, "SLOW_DISK_FILE="+disk.control, "SLOW_DISK_SYNCED="+disk.synced)
 	return disk, nil
 }
 

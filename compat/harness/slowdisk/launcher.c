@@ -5,7 +5,12 @@
 // filter passes fsync and fdatasync to a child process, which waits and then reports success. The
 // real disk is not synced: that would add the delays of other programs, and a killed process loses
 // nothing without it. Needs Linux 5.19, and no privileges.
+//
+// While the directory in SLOW_DISK_SYNCED exists, a sync also copies its file there, under a lock on
+// that directory. ../power.go uses the copies to discard what was not synced.
 #define _GNU_SOURCE
+#include <errno.h>
+#include <fcntl.h>
 #include <linux/filter.h>
 #include <linux/seccomp.h>
 #include <pthread.h>
@@ -13,14 +18,17 @@
 #include <stddef.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
+#include <sys/file.h>
 #include <sys/ioctl.h>
 #include <sys/prctl.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
 
 // More than the number of syncs that a member has in progress at once.
-enum { SYNCS_MAX = 6, POLL_MICROSECONDS = 20000 };
+enum { SYNCS_MAX = 6, POLL_MICROSECONDS = 20000, BLOCK_BYTES = 64 << 10 };
 
 static int listener;
 
@@ -44,6 +52,59 @@ static long delay_ms(void) {
 	return delay;
 }
 
+// Returns the offset after which a file has only holes, such as the preallocated part of a log.
+static off_t data_end(int file) {
+	off_t end = 0;
+	for (off_t data; (data = lseek(file, end, SEEK_DATA)) >= 0;) {
+		off_t hole = lseek(file, data, SEEK_HOLE);
+		if (hole < 0) break; // the file has just been truncated
+		end = hole;
+	}
+	return end;
+}
+
+static void copy_changes(int file, int copy, off_t size) {
+	// Reading ahead would turn preallocated space into data.
+	posix_fadvise(file, 0, 0, POSIX_FADV_RANDOM);
+	if (ftruncate(copy, size) != 0) fail("slow disk: resizing a copy");
+	off_t end = data_end(file), copy_end = data_end(copy);
+	if (end < copy_end) end = copy_end;
+	if (end > size) end = size;
+	char new[BLOCK_BYTES], old[BLOCK_BYTES];
+	for (off_t at = 0; at < end; at += BLOCK_BYTES) {
+		ssize_t count = pread(file, new, end - at < BLOCK_BYTES ? end - at : BLOCK_BYTES, at);
+		if (count < 0 || pread(copy, old, count, at) != count) fail("slow disk: reading");
+		if (memcmp(new, old, count) != 0 && pwrite(copy, new, count, at) != count) fail("slow disk: copying");
+	}
+}
+
+// Copies the file of a sync into the directory. A name would change with a rename, and an inode
+// number is used again, so the copy is named after the inode and its time of birth.
+static void copy_synced(int directory, struct seccomp_notif *request) {
+	char path[64], name[64];
+	snprintf(path, sizeof path, "/proc/%u/fd/%d", request->pid, (int)request->data.args[0]);
+	struct statx info;
+	int file = -1;
+	if (statx(AT_FDCWD, path, 0, STATX_BASIC_STATS | STATX_BTIME, &info) == 0) {
+		if (!S_ISREG(info.stx_mode)) return;
+		file = open(path, O_RDONLY);
+	}
+	if (file < 0) {
+		if (errno == ENOENT || errno == ESRCH) return; // the caller has been killed
+		if (ioctl(listener, SECCOMP_IOCTL_NOTIF_ID_VALID, &request->id) != 0) return;
+		fail("slow disk: opening a synced file");
+	}
+	snprintf(name, sizeof name, "%llu-%lld-%u", info.stx_ino, info.stx_btime.tv_sec, info.stx_btime.tv_nsec);
+	int copy = openat(directory, name, O_RDWR | O_CREAT, 0600);
+	if (copy >= 0) {
+		copy_changes(file, copy, info.stx_size);
+		close(copy);
+	} else if (errno != ENOENT) { // the directory has just been removed
+		fail("slow disk: creating a copy");
+	}
+	close(file);
+}
+
 static void *serve(void *unused) {
 	for (;;) {
 		struct seccomp_notif request = {0};
@@ -53,6 +114,12 @@ static void *serve(void *unused) {
 			continue;
 		}
 		for (long start = now_ms(); now_ms() - start < delay_ms();) usleep(POLL_MICROSECONDS);
+		int directory = open(getenv("SLOW_DISK_SYNCED"), O_RDONLY | O_DIRECTORY);
+		if (directory >= 0) {
+			if (flock(directory, LOCK_EX) != 0) fail("slow disk: flock");
+			copy_synced(directory, &request);
+			close(directory);
+		}
 		struct seccomp_notif_resp response = {.id = request.id};
 		ioctl(listener, SECCOMP_IOCTL_NOTIF_SEND, &response);
 	}
