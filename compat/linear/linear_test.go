@@ -11,7 +11,8 @@ import (
 func TestRegisterChecks(t *testing.T) {
 	t.Parallel()
 	history := []harness.Event{
-		{Revision: 2, Key: "register/0", Value: "a"}, {Revision: 3, Key: "register/0", Value: "b"},
+		{Revision: 2, Key: "register/0", Value: "a", Version: 1},
+		{Revision: 3, Key: "register/0", Value: "b", Version: 2},
 	}
 	write := func(at int, value string, revision int64) Operation {
 		return Operation{Call: time.Duration(at), Back: time.Duration(at + 1), Key: "register/0", Kind: 'w',
