@@ -33,7 +33,7 @@ func (d *deployment) startBalancer(ctx context.Context, t testing.TB) string {
 	must(t, err)
 	context.AfterFunc(ctx, func() { listener.Close() })
 	var scheme string
-	var backends [clusterSize]backend
+	backends := make([]backend, len(d.Members))
 	for i, m := range d.Members {
 		scheme, backends[i].address, _ = strings.Cut(d.urls[m], "://")
 		go backends[i].check(ctx, m.ClientURL()+"/readyz")
@@ -44,10 +44,10 @@ func (d *deployment) startBalancer(ctx context.Context, t testing.TB) string {
 			if err != nil {
 				return
 			}
-			for last := turn + clusterSize; turn < last && backends[turn%clusterSize].isDown.Load(); {
+			for last := turn + len(backends); turn < last && backends[turn%len(backends)].isDown.Load(); {
 				turn++
 			}
-			go backends[turn%clusterSize].serve(ctx, client)
+			go backends[turn%len(backends)].serve(ctx, client)
 		}
 	}()
 	return scheme + "://" + listener.Addr().String()

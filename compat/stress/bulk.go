@@ -50,7 +50,7 @@ func (r *run) startBulkClients(ctx context.Context) *atomic.Int64 {
 	for client := range bulkClients {
 		r.requests.Go(func() {
 			for ticks := time.Tick(time.Second * bulkClients / bulkOfferedRate); ctx.Err() == nil; <-ticks {
-				if r.requestBulk(r.routes[client%clusterSize]) == nil {
+				if r.requestBulk(r.routes[client%len(r.Members)]) == nil {
 					served.Add(1)
 				}
 			}

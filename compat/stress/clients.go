@@ -6,13 +6,10 @@ import (
 	"fmt"
 	"math/rand"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-
-	"quorate/compat/linear"
 )
 
 // Writers, readers and listers send at a fixed rate without waiting for earlier responses. Both
@@ -25,12 +22,10 @@ const (
 )
 
 const (
-	// Many registers keep the number of concurrent operations on each small enough for the search.
-	registerCount = 48
-	objectPrefix  = "objects/"
-	objectCount   = 128
-	objectBytes   = 2600
-	pageObjects   = 50
+	objectPrefix = "objects/"
+	objectCount  = 128
+	objectBytes  = 2600
+	pageObjects  = 50
 )
 
 // A route is a connection that stays open for an entire run: to one member, to all, or to a proxy or balancer.
@@ -42,13 +37,11 @@ type route struct {
 
 func (r *run) startClients() {
 	for _, via := range r.routes {
-		// The last value seen in each register, for compare-and-swap.
-		known := make([]atomic.Value, registerCount)
 		r.every(writeInterval, "writer", via, failedWrites, func(ctx context.Context) error {
-			return r.write(ctx, via, known)
+			return r.write(ctx, via)
 		})
 		r.every(readInterval, "reader", via, failedReads, func(ctx context.Context) error {
-			return r.read(ctx, via, known)
+			return r.read(ctx, via)
 		})
 		r.every(listInterval, "lister", via, failedReads, func(ctx context.Context) error {
 			return r.list(ctx, via.Client, 0)
@@ -63,7 +56,7 @@ func (r *run) startClients() {
 		r.startLeaseClients(via)
 	}
 	r.startRoamers()
-	shared := r.routes[clusterSize]
+	shared := r.routes[len(r.Members)]
 	r.every(listInterval, "granter of long leases", shared, failedWrites, func(ctx context.Context) error {
 		_, err := shared.Grant(ctx, longLeaseSeconds)
 		return err
@@ -93,60 +86,6 @@ func (r *run) every(interval time.Duration, role string, via route, failures mea
 }
 
 func randomDelay(limit time.Duration) time.Duration { return time.Duration(rand.Int63n(int64(limit))) }
-
-func (r *run) newOperation(via route, kind byte) (linear.Operation, int) {
-	register := rand.Intn(registerCount)
-	key := fmt.Sprint(linear.Prefix, register)
-	return linear.Operation{Client: via.id, Kind: kind, Key: key, Call: r.now()}, register
-}
-
-// write puts a unique value, which starts with the time of the call. Every third write is a
-// compare-and-swap.
-func (r *run) write(ctx context.Context, via route, known []atomic.Value) error {
-	o, register := r.newOperation(via, 'w')
-	o.Value = fmt.Sprintf("%d %d", o.Call, r.writes.Add(1))
-	var err error
-	if expected, _ := known[register].Load().(string); expected != "" && rand.Intn(3) == 0 {
-		o.Kind, o.Expected = 'c', expected
-		var response *clientv3.TxnResponse
-		response, err = via.Txn(ctx).If(clientv3.Compare(clientv3.Value(o.Key), "=", expected)).
-			Then(clientv3.OpPut(o.Key, o.Value)).Commit()
-		if err == nil {
-			o.Revision, o.Swapped = response.Header.Revision, response.Succeeded
-		}
-	} else {
-		var response *clientv3.PutResponse
-		if response, err = via.Put(ctx, o.Key, o.Value); err == nil {
-			o.Revision = response.Header.Revision
-		}
-	}
-	o.Back = linear.Forever
-	if err == nil {
-		o.Back = r.now()
-		known[register].Store(o.Value)
-		r.progress(writeGap)
-	}
-	if errors.Is(err, rpctypes.ErrNoSpace) {
-		r.writesOverQuota.Add(1)
-	}
-	r.history.addOperation(o)
-	return err
-}
-
-func (r *run) read(ctx context.Context, via route, known []atomic.Value) error {
-	o, register := r.newOperation(via, 'r')
-	response, err := via.Get(ctx, o.Key)
-	if err != nil {
-		return err
-	}
-	o.Back, o.Revision = r.now(), response.Header.Revision
-	if len(response.Kvs) > 0 {
-		o.Value = string(response.Kvs[0].Value)
-	}
-	known[register].Store(o.Value)
-	r.history.addOperation(o)
-	return nil
-}
 
 // readOldest reads at the oldest revision that no client has asked to remove.
 func (r *run) readOldest(ctx context.Context, via route) error {

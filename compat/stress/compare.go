@@ -1,6 +1,8 @@
 package stress
 
 import (
+	"math/rand"
+	"slices"
 	"testing"
 	"time"
 
@@ -21,16 +23,50 @@ func CheckSafety(t *testing.T) {
 	r.report(t)
 }
 
+// CheckPowerAndMembers plays a power loss of all members, and then changes of members with power losses, on Quorate
+// alone. It judges no measure. Five members with their clients need more CPU time than a busy machine has.
+func CheckPowerAndMembers(t *testing.T) {
+	random := rand.New(rand.NewSource(harness.Seed(t)))
+	s := schedule{settings: settings{size: pick(random, []int{1, 3}), shortLog: true}, episodes: []episode{
+		{{kind: powerAll, amount: pick(random, powerGaps), seed: random.Int63()}},
+		{{kind: pick(random, []*kind{learnerAddedWithCuts, voterAddedWithCuts}), seed: random.Int63()}},
+	}}
+	t.Log(s.settings, s.episodes)
+	r := startRun(t, deploy(t, harness.Ours, s.settings))
+	playTogether(s.episodes, r)
+	t.Logf("cases: %s", &r.cases)
+	r.report(t)
+}
+
+// Options limit the schedules of a batch.
+type Options struct {
+	Episodes int
+	Kind     string // the only kind of fault to play, unless it is empty
+	Members  int    // the size of all clusters, unless it is 0
+	Alone    bool   // play on Quorate alone, for the safety checks
+}
+
 // Compare plays the schedule of a seed once on Quorate and on etcd, and adds the results to totals. Only a safety check
-// on Quorate fails the test. If onlyKind is not empty, it names the only kind of fault to play.
-func Compare(t *testing.T, seed int64, episodes int, onlyKind string, totals *Totals) {
+// on Quorate fails the test.
+func Compare(t *testing.T, seed int64, options Options, totals *Totals) {
 	var only *kind
-	if onlyKind != "" {
-		only = kindNamed(t, onlyKind)
+	if options.Kind != "" {
+		only = kindNamed(t, options.Kind)
 	}
-	s := drawSchedule(seed, episodes, only)
+	if size := options.Members; size != 0 && (!slices.Contains(sizes, size) || only != nil && !only.fits(size)) {
+		t.Fatalf("cannot play on %d members: a cluster has 1, 3 or 5, and some kinds of fault need more than 1", size)
+	}
+	s := drawSchedule(seed, options.Episodes, only, options.Members)
 	t.Log(s)
 	defer func() { totals.addSeed(s, t.Failed()) }() // also after a fatal error
+	if options.Alone {
+		r := startRun(t, deploy(t, harness.Ours, s.settings))
+		playTogether(s.episodes, r)
+		t.Logf("cases on Quorate: %s", &r.cases)
+		totals.addRuns(nil, r, &run{})
+		r.report(t)
+		return
+	}
 	ours, theirs := deploy(t, harness.Ours, s.settings), deploy(withoutLogs{t}, harness.Real, s.settings)
 	quorate, etcd := startRun(t, ours), startRun(t, theirs)
 	playTogether(s.episodes, quorate, etcd)
@@ -40,6 +76,7 @@ func Compare(t *testing.T, seed int64, episodes int, onlyKind string, totals *To
 		outcomes = append(outcomes, outcome{s.episodes[i], s.settings, quorate.tallies[i], etcd.tallies[i]})
 		t.Logf("episode %d: %s", i+1, outcomes[i])
 	}
+	t.Logf("cases on Quorate: %s", &quorate.cases)
 	totals.addRuns(outcomes, quorate, etcd)
 	for _, text := range append(etcd.failures(), etcd.leases.earlyEnds(nil)...) {
 		t.Logf("on etcd, which does not fail the test: %s", text)

@@ -1,6 +1,7 @@
 package stress
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -22,7 +23,7 @@ import (
 )
 
 const (
-	clusterSize = 3
+	defaultSize = 3
 	quotaBytes  = 24 << 20
 	memoryLimit = "256MiB"
 	appUser     = "app" // also the name of its role
@@ -43,6 +44,7 @@ type deployment struct {
 	tlsConfig *tls.Config
 	certFile  string
 	keyFile   string
+	spare     *harness.Member  // a machine that is a member only while an operator has added it
 	proxy     *harness.Member  // a process only, not a member of the cluster
 	store     *harness.S3Proxy // the store of the backup, if there is one
 
@@ -59,9 +61,10 @@ func deploy(t testing.TB, product harness.Kind, s settings, flags ...string) *de
 	t.Helper()
 	tools, err := harness.LoadTools()
 	must(t, err)
-	products := slices.Repeat([]harness.Kind{product}, clusterSize)
+	s.size = cmp.Or(s.size, defaultSize)
+	products := slices.Repeat([]harness.Kind{product}, s.size+1)
 	if s.mixed {
-		products[clusterSize-1] = harness.Real
+		products[s.size-1] = harness.Real
 	}
 	programs := map[harness.Kind]string{harness.Real: tools.Etcd, harness.Ours: tools.Ours}
 	if product == harness.Released {
@@ -92,10 +95,29 @@ func deploy(t testing.TB, product harness.Kind, s settings, flags ...string) *de
 	if s.tls {
 		d.enableTLS(t)
 	}
+	// The spare machine has got the same settings, but does not found the cluster.
+	d.Members, d.spare = d.Members[:s.size:s.size], d.Members[s.size]
+	d.spare.Initial = initialCluster(d.machines())
 	for _, m := range d.Members {
+		m.Initial = initialCluster(d.Members)
 		must(t, m.Spawn())
 	}
+	t.Cleanup(func() { d.keepLogsIfFailed(t) })
 	return d
+}
+
+// keepLogsIfFailed copies the logs out of the test's directory. A seed does not repeat the timing, so they may be the only
+// evidence of a failure.
+func (d *deployment) keepLogsIfFailed(t testing.TB) {
+	if !t.Failed() {
+		return
+	}
+	directory, err := os.MkdirTemp("", "stress-logs-")
+	must(t, err)
+	for _, m := range d.machines() {
+		must(t, os.WriteFile(filepath.Join(directory, m.Name+".log"), []byte(m.Log()), 0o600))
+	}
+	t.Logf("the logs of the members are in %s", directory)
 }
 
 // complete waits for the members, and then adds the users and the proxy.
@@ -110,6 +132,17 @@ func (d *deployment) complete(t testing.TB) {
 	if d.settings.proxy {
 		d.startProxy(t, d.Members[0].Kind)
 	}
+}
+
+// machines lists the members and the spare machine.
+func (d *deployment) machines() []*harness.Member { return append(slices.Clone(d.Members), d.spare) }
+
+func initialCluster(members []*harness.Member) string {
+	var pairs []string
+	for _, m := range members {
+		pairs = append(pairs, m.Name+"="+m.AdvertisedPeerURL())
+	}
+	return strings.Join(pairs, ",")
 }
 
 func must(t testing.TB, err error) {
@@ -157,17 +190,12 @@ func (d *deployment) enableTLS(t testing.TB) {
 	d.tlsConfig, err = transport.TLSInfo{TrustedCAFile: d.certFile}.ClientConfig()
 	must(t, err)
 	secure := func(url string) string { return strings.Replace(url, "http:", "https:", 1) }
-	var initial []string
 	for _, m := range d.Members {
 		d.urls[m] = fmt.Sprint("https://127.0.0.1:", harness.FreePort())
 		m.Advertise = secure(m.Advertise)
 		m.Flags = append(m.Flags, "--cert-file="+d.certFile, "--key-file="+d.keyFile,
 			"--listen-client-urls="+m.ClientURL()+","+d.urls[m],
 			"--peer-auto-tls", "--listen-peer-urls="+secure(m.PeerURL()))
-		initial = append(initial, m.Name+"="+m.Advertise)
-	}
-	for _, m := range d.Members {
-		m.Initial = strings.Join(initial, ",")
 	}
 }
 
@@ -194,7 +222,7 @@ func (d *deployment) enableUsers(t testing.TB) {
 		_, err := client.AuthEnable(ctx)
 		return ignore(err, rpctypes.ErrUserEmpty) // an earlier attempt has succeeded
 	})
-	for _, m := range d.Members {
+	for _, m := range d.machines() {
 		m.Root = password
 		m.Reconnect()
 	}

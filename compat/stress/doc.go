@@ -9,8 +9,13 @@
 //	play.go, roles.go         the episodes on one cluster, and which member leads
 //	faults.go, pressure.go    conditions that act on members, and conditions that clients cause
 //	stops.go                  stops of the leader during a series of writes
+//	power.go                  power losses, in which unsynced data is lost
+//	membership.go,
+//	operator.go               changes of members, and how an operator makes them
 //	clients.go, watchers.go,
 //	leases.go                 the clients that run all the time
+//	workload.go               the reads, writes and transactions of the history
+//	cases.go                  how often each case has occurred
 //	measurements.go           what the clients count
 //	ledger.go                 the check that no lease ends before its confirmed TTL
 //	etcdleader.go             when the etcd member of a mixed cluster may have answered renewals

@@ -54,7 +54,7 @@ func (r *run) changeLinks(c condition, change func(m, other *harness.Member)) {
 	r.Net.Heal()
 }
 
-// breakLink drops all traffic between the target and a follower. The third member still reaches both.
+// breakLink drops all traffic between the target and a follower. The other members still reach both.
 func breakLink(r *run, c condition) {
 	members := r.byRole()
 	if c.target == onFollower {
@@ -66,12 +66,12 @@ func breakLink(r *run, c condition) {
 	r.Net.Heal()
 }
 
-// refuseFollowers shows one or both followers what they would see if the leader's process had exited. The leader keeps
+// refuseFollowers shows half or all of the followers what they would see if the leader's process had exited. The leader keeps
 // running, and its clients still reach it.
 func refuseFollowers(r *run, c condition) {
 	members := r.byRole()
 	accept := r.Net.Refuse(members[0])
-	for _, follower := range members[1:][:c.amount] {
+	for _, follower := range members[1:][:c.amount*(len(members)-1)/2] {
 		r.Net.Set(follower, members[0], harness.Link{Cut: true})
 	}
 	sleep(r.ctx, c.duration)
@@ -142,11 +142,12 @@ func suspend(remove removal) func(*run, condition) {
 	}
 }
 
-// returnGap is long enough for an election before the second member is back.
+// returnGap is long enough for an election before the other members are back.
 const returnGap = 3500 * time.Millisecond
 
-// loseQuorum takes down the leader, and after a pause the new leader, or any other member if there is none. The first
-// member returns before the second. If it has missed an election, the member that stayed up must win the next one.
+// loseQuorum takes down the leader. After a pause it takes down as many others as end the quorum, beginning with the new
+// leader, if there is one. The first member returns before the others. If it has missed an election, a member that stayed
+// up must win the next one.
 func loseQuorum(remove removal) func(*run, condition) {
 	return func(r *run, c condition) {
 		first := r.byRole()[0]
@@ -154,13 +155,16 @@ func loseQuorum(remove removal) func(*run, condition) {
 		removed := make(chan func(), 1)
 		go func() { removed <- remove(r, first) }()
 		sleep(r.ctx, c.milliseconds())
-		others := slices.DeleteFunc(r.byRole(), func(m *harness.Member) bool { return m == first })
-		restoreSecond := remove(r, others[0])
+		others := without(r.byRole(), first)[:len(r.Members)/2]
+		restoreOthers := make([]func(), len(others))
+		inParallel(len(others), func(i int) { restoreOthers[i] = remove(r, others[i]) })
 		restoreFirst := <-removed
 		sleep(r.ctx, c.duration)
 		restoreFirst()
 		sleep(r.ctx, returnGap)
-		restoreSecond()
+		for _, restore := range restoreOthers {
+			restore()
+		}
 	}
 }
 

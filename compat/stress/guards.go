@@ -56,9 +56,12 @@ func (r *run) startNoise(client *clientv3.Client) {
 // name the user.
 func (r *run) checkAuditLogs(t testing.TB) {
 	t.Helper()
-	for _, path := range r.auditLogs {
+	for i, path := range r.auditLogs {
 		text, err := os.ReadFile(path)
-		must(t, err)
+		isSpare := i == len(r.Members) // it may never have started, or served a put
+		if !isSpare {
+			must(t, err)
+		}
 		writes := 0
 		for line := range bytes.Lines(text) {
 			has := func(part string) bool { return bytes.Contains(line, []byte(part)) }
@@ -71,7 +74,7 @@ func (r *run) checkAuditLogs(t testing.TB) {
 				return
 			}
 		}
-		if writes == 0 {
+		if writes == 0 && !isSpare {
 			t.Errorf("on Quorate: %s has no write", filepath.Base(path))
 		}
 	}

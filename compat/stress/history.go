@@ -1,7 +1,6 @@
 package stress
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"sync"
@@ -11,15 +10,16 @@ import (
 	"quorate/compat/linear"
 )
 
-// A history has everything that clients learned about the registers. The members cannot be asked
+// A history has everything that clients learned about the keys under linear.Prefix. The members cannot be asked
 // for it afterwards because of compactions, so the order of writes is the union of what the watchers
-// received. Each revision changes at most one register.
+// received.
 type history struct {
-	newest atomic.Int64 // the highest revision that any watcher has received
+	newest atomic.Int64 // the highest revision that any watcher has received, as an event or as progress
 
 	mu         sync.Mutex
 	operations []linear.Operation
-	events     map[int64]harness.Event
+	events     map[int64][]harness.Event
+	last       map[string]harness.Event // by key
 	watches    []*watchRecord
 }
 
@@ -44,29 +44,45 @@ func (h *history) addWatch(watcher string, start int64) *watchRecord {
 	return w
 }
 
-func (h *history) addEvent(report linear.Reporter, w *watchRecord, e harness.Event) {
+// addEvents records the events of one response, which never splits a revision.
+func (h *history) addEvents(report linear.Reporter, w *watchRecord, events []harness.Event) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.events == nil {
-		h.events = map[int64]harness.Event{}
+		h.events, h.last = map[int64][]harness.Event{}, map[string]harness.Event{}
 	}
-	if other, ok := h.events[e.Revision]; ok && other != e {
-		report.Errorf("%s received %+v, but another watcher received %+v", w.watcher, e, other)
+	for len(events) > 0 {
+		revision, count := events[0].Revision, 0
+		for ; count < len(events) && events[count].Revision == revision; count++ {
+			if e := events[count]; h.last[e.Key].Revision < revision {
+				h.last[e.Key] = e
+			}
+		}
+		if other, ok := h.events[revision]; ok && !slices.Equal(other, events[:count]) {
+			report.Errorf("%s received %+v, but another watcher received %+v", w.watcher, events[:count], other)
+		}
+		h.events[revision], events = events[:count], events[count:]
+		w.revisions = append(w.revisions, revision)
+		raiseTo(&h.newest, revision)
 	}
-	h.events[e.Revision] = e
-	w.revisions = append(w.revisions, e.Revision)
-	raiseTo(&h.newest, e.Revision)
+}
+
+func (h *history) lastEvent(key string) harness.Event {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.last[key]
 }
 
 // check requires that the operations are linearizable, and that each watch received all events from
 // its start on, in order and once. The watchers must have received the last write.
-func (h *history) check(report linear.Reporter) {
+func (h *history) check(report linear.Reporter, seen *cases) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	events := slices.SortedFunc(maps.Values(h.events), func(a, b harness.Event) int {
-		return cmp.Compare(a.Revision, b.Revision)
-	})
 	revisions := slices.Sorted(maps.Keys(h.events))
+	var events []harness.Event
+	for _, revision := range revisions {
+		events = append(events, h.events[revision]...)
+	}
 	for _, w := range h.watches {
 		first, _ := slices.BinarySearch(revisions, w.start)
 		for i, received := range w.revisions {
@@ -80,4 +96,13 @@ func (h *history) check(report linear.Reporter) {
 	settled := linear.Settle(report, h.operations, events)
 	linear.CheckOrder(report, settled, events)
 	linear.Search(report, settled)
+	unanswered := 0
+	for _, o := range h.operations {
+		if o.Back == linear.Forever {
+			unanswered++
+		}
+	}
+	dropped := len(h.operations) - len(settled)
+	seen.add(unansweredDropped, dropped)
+	seen.add(unansweredApplied, unanswered-dropped)
 }

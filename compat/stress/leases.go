@@ -92,7 +92,7 @@ func (r *run) holdLease(via route, p *probe, offset time.Duration) {
 // startRoamers starts the clients that renew at changing members. One moves on after each renewal. The others take
 // turns at the members, so that a deposed leader always has a client that no other leader hears from.
 func (r *run) startRoamers() {
-	for i, via := range r.routes[:clusterSize] {
+	for i, via := range r.routes[:len(r.Members)] {
 		r.background.Go(func() { r.watchLeaseKeys(via) })
 		r.background.Go(func() { r.roam(func() int { return i + int(r.now()/roamerStay) }) })
 	}
@@ -103,14 +103,14 @@ func (r *run) startRoamers() {
 // roam holds one short lease after another, at the members that next selects. It abandons each lease after a random
 // time, or when the confirmed TTL has passed. Only a lease that expires can show whether it expires too early.
 func (r *run) roam(next func() int) {
-	var streams [clusterSize]renewalStream
+	streams := make([]renewalStream, len(r.Members))
 	for i := range streams {
 		streams[i].via = r.routes[i]
 	}
 	for ; r.ctx.Err() == nil; sleep(r.ctx, retryInterval) {
-		lease, err := r.grantWithKey(r.routes[next()%clusterSize], roamerSeconds)
+		lease, err := r.grantWithKey(r.routes[next()%len(r.Members)], roamerSeconds)
 		for end := r.now() + randomDelay(roamerHoldMax); err == nil && r.now() < end && sleep(r.ctx, roamerInterval); {
-			cause := r.renew(&streams[next()%clusterSize], lease, roamerTimeout)
+			cause := r.renew(&streams[next()%len(r.Members)], lease, roamerTimeout)
 			if cause != nil && r.now() > r.leases.deadline(lease) {
 				r.tally().count(sessionsEnded, fmt.Errorf("at changing members: %w", cause))
 				break

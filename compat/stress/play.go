@@ -31,6 +31,9 @@ type run struct {
 	admin  *clientv3.Client // root, connected to all members
 	// neverRestarted keeps its process, so that a soak can see its leaks.
 	neverRestarted *harness.Member
+	// switchedOff reopens the peer port of a machine. Only the condition that controls the processes uses it.
+	switchedOff map[*harness.Member]func() error
+	membership  sync.Mutex // held while an operator changes the members
 
 	ctx, sending        context.Context // ctx ends the whole run; sending ends only the fixed-rate loops
 	cancel, stopSending context.CancelFunc
@@ -47,7 +50,9 @@ type run struct {
 	leases          ledger
 	etcdAnswered    spans // empty unless the cluster is mixed; complete when the run has finished
 	roles           roles
+	groups          groups
 	history         history
+	cases           cases
 	uniqueWrites    harness.UniqueWrites
 	violations      violations
 	hang            atomic.Pointer[error] // why service was not restored
@@ -60,6 +65,8 @@ func startRun(t testing.TB, d *deployment) *run {
 	d.complete(t)
 	r := &run{deployment: d, start: time.Now(), roles: roles{ledIn: map[*harness.Member]uint64{}},
 		lastProgress: map[measure]*atomic.Int64{writeGap: {}, lockGap: {}, campaignGap: {}}}
+	r.switchedOff = map[*harness.Member]func() error{d.spare: d.Net.Refuse(d.spare)}
+	r.cases.add(clusterOf(len(d.Members)), 1)
 	r.current.Store(newTally())
 	r.ctx, r.cancel = context.WithCancel(t.Context())
 	r.sending, r.stopSending = context.WithCancel(r.ctx)
@@ -75,10 +82,12 @@ func startRun(t testing.TB, d *deployment) *run {
 	}
 	for _, m := range d.Members {
 		addRoute(m.Name, d.urls[m])
+	}
+	for _, m := range d.machines() {
 		r.background.Go(func() { r.observeRole(m) })
 	}
 	if d.settings.mixed && isQuorate(d.Members[0].Kind) {
-		r.background.Go(func() { r.observeEtcdLeader(d.Members[clusterSize-1]) })
+		r.background.Go(func() { r.observeEtcdLeader(d.Members[len(d.Members)-1]) })
 	}
 	if d.proxy != nil {
 		addRoute(d.proxy.Name, d.urls[d.proxy])
@@ -101,10 +110,15 @@ func (r *run) play(e episode) {
 	tally, term := newTally(), r.term()
 	r.current.Store(tally)
 	r.tallies = append(r.tallies, tally)
+	stopTracking := func() {}
+	if slices.ContainsFunc(e, func(c condition) bool { return c.controls&power != 0 }) {
+		stopTracking = r.trackSyncs()
+	}
 	inParallel(len(e), func(i int) {
 		sleep(r.ctx, e[i].delay)
 		e[i].apply(r, e[i])
 	})
+	stopTracking() // it costs CPU time, which must not slow the recovery
 	tally.raise(recovery, r.awaitService(fmt.Sprintf("episode %d", len(r.tallies))).Seconds())
 	tally.raise(elections, float64(r.term()-term))
 	for gap := range r.lastProgress {
@@ -138,12 +152,20 @@ func (r *run) awaitService(after string) time.Duration {
 // checkProcesses reports whether all processes run. No condition may be active.
 func (r *run) checkProcesses() bool {
 	for _, m := range append(slices.Clone(r.Members), r.proxy) {
-		if m != nil && !m.Running() {
-			r.mustSucceed(m.Name+" ended", fmt.Errorf("%s\n%s", m.ExitText(), m.LogTail(5)))
+		if m != nil && !r.checkProcess(m) {
 			return false
 		}
 	}
 	return true
+}
+
+// checkProcess ends the run with a violation unless the process runs.
+func (r *run) checkProcess(m *harness.Member) bool {
+	isRunning := m.Running()
+	if !isRunning {
+		r.mustSucceed(m.Name+" ended", fmt.Errorf("%s\n%s", m.ExitText(), m.LogTail(5)))
+	}
+	return isRunning
 }
 
 // finish stops the clients and checks the history. The members keep running.
@@ -151,14 +173,14 @@ func (r *run) finish() {
 	r.stopSending()
 	r.requests.Wait()
 	r.insist("watching the last write", func(ctx context.Context) error {
-		_, err := r.awaitWatchers(ctx)
+		_, err := r.completeHistory(ctx)
 		return err
 	})
 	r.checkSeries()
 	r.cancel()
 	r.background.Wait()
 	if !r.isBroken() {
-		r.history.check(&r.violations)
+		r.history.check(&r.violations, &r.cases)
 	}
 }
 
@@ -189,7 +211,7 @@ func (r *run) checkAgreement(t testing.TB) {
 // checkNoDivergenceReport searches the logs of all starts of each member. The members agree, so any report is false.
 func (r *run) checkNoDivergenceReport(t testing.TB) {
 	t.Helper()
-	for _, m := range r.Members {
+	for _, m := range r.machines() {
 		for line := range strings.Lines(m.Log()) {
 			if strings.Contains(line, harness.DivergenceReport) {
 				t.Errorf("on Quorate: %s has falsely reported divergence: %s", m.Name, line)
@@ -246,7 +268,13 @@ func (r *run) insist(action string, request func(context.Context) error) {
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, 2*hangTimeout)
 	defer cancel()
-	if err := retry(ctx, request); err != nil {
+	err := retry(ctx, func(ctx context.Context) error {
+		if err := request(ctx); !r.hasFailed.Load() {
+			return err
+		}
+		return nil // the violation is recorded, and waiting would not help
+	})
+	if err != nil {
 		r.giveUp(fmt.Errorf("%s failed for %s: %w", action, 2*hangTimeout, err))
 	}
 }

@@ -13,7 +13,7 @@ const (
 	plotTop, plotHeight = 30, 140
 )
 
-var memberColors = [clusterSize]string{"#0072b2", "#e69f00", "#009e73"}
+var memberColors = [defaultSize]string{"#0072b2", "#e69f00", "#009e73"}
 
 // plot draws the series of all members as an SVG image. The first member is the one never restarted.
 func plot(g gauge, members []series, duration time.Duration) string {

@@ -32,7 +32,7 @@ const (
 
 // compact removes all history that a watcher has recorded.
 func (r *run) compact(ctx context.Context, options ...clientv3.CompactOption) error {
-	revision, err := r.awaitWatchers(ctx)
+	revision, err := r.completeHistory(ctx)
 	if err != nil {
 		return err
 	}
@@ -67,6 +67,8 @@ func (r *run) exceedQuota() {
 func fullQuota(r *run, c condition) {
 	r.exceedQuota()
 	sleep(r.ctx, c.duration)
+	r.membership.Lock() // the procedure needs every machine
+	defer r.membership.Unlock()
 	r.insist("compacting", func(ctx context.Context) error {
 		return r.compact(ctx, clientv3.WithCompactPhysical())
 	})

@@ -13,6 +13,7 @@ import (
 
 // settings apply to a cluster for an entire schedule.
 type settings struct {
+	size        int    // the number of members; defaultSize if 0
 	tokens      string // "simple" or "jwt"; empty without users
 	tls         bool   // for clients and between members
 	memoryLimit bool   // Quorate only; etcd remains unlimited
@@ -42,6 +43,7 @@ const (
 	disks resource = 1 << iota
 	links
 	processes
+	power     // the disks track their syncs during the episode
 	manyLists // two floods of lists at once would only measure the machine
 )
 
@@ -61,7 +63,7 @@ var (
 	oneMember = []target{onLeader, onFollower}
 	// An outage may be shorter or longer than the TTL of the clients' leases.
 	outageSeconds = [2]int{5, 16}
-	// The time between the losses of the first and the second member.
+	// The time between the losses of the first member and the others.
 	outageGaps = []int{0, 500, 2500}
 )
 
@@ -83,7 +85,7 @@ var kinds = []*kind{
 	{"move-leader to a stalled follower", disks | links | processes, nil, [2]int{6, 12},
 		"ms per sync", []int{100, 600}, moveLeaderToStalled},
 	forwardingKill,
-	{"leader refuses its peers", links, nil, [2]int{4, 12}, "of 2", []int{1, 2}, refuseFollowers},
+	{"leader refuses its peers", links, nil, [2]int{4, 12}, "of every 2", []int{1, 2}, refuseFollowers},
 	{"compactions", 0, nil, [2]int{3, 8}, "", nil, compactions},
 	{"full quota", 0, nil, [2]int{4, 7}, "", nil, fullQuota},
 	{"burst of lists", manyLists, oneMember, [2]int{}, "lists", []int{200, 600, 800}, listBurst},
@@ -109,7 +111,45 @@ var storeFaults = []*kind{
 	{"backup store drops responses", 0, nil, outageSeconds, "", nil, failStore(harness.S3Drop)},
 }
 
-var allKinds = slices.Concat(kinds, []*kind{volumeLoss}, storeFaults)
+// The time for which the disks have stopped before the processes do.
+var powerGaps = []int{0, 20, 200}
+
+var (
+	powerOne = &kind{"power loss of one member", processes | power, oneMember, [2]int{1, 4},
+		"ms without syncs", powerGaps, powerLossOfOne}
+	powerSeveral = &kind{"power loss of several members", processes | power, nil, [2]int{1, 4},
+		"ms without syncs", powerGaps, powerLossOfSeveral}
+	powerAll = &kind{"power loss of all members", processes | power, nil, [2]int{1, 4},
+		"ms without syncs", powerGaps, powerLossOfAll}
+
+	learnerAdded, learnerAddedWithCuts = changeKinds("added learner", nil, addLearner)
+	voterAdded, voterAddedWithCuts     = changeKinds("added voter", nil, addVoter)
+	replaced, replacedWithCuts         = changeKinds("replaced member", oneMember, replaceMember)
+	shrunk, shrunkWithCuts             = changeKinds("down to one member and up", nil, shrinkAndGrow)
+)
+
+// changeKinds returns the kinds that run a script without and with a power loss after each answer.
+func changeKinds(name string, targets []target, script func(*operator, condition)) (plain, withCuts *kind) {
+	return &kind{name: name, controls: processes, targets: targets, apply: operate(script, false)},
+		&kind{name: name + " with power losses", controls: processes | power, targets: targets, apply: operate(script, true)}
+}
+
+// The rotation begins the first episode, and every fourth after it. Consecutive seeds take turns, so that a batch has each kind several times.
+// Its length and that of sizes have no common factor with the other periods in drawSchedule.
+var (
+	rotation = []*kind{powerAll, learnerAddedWithCuts, shrunk, powerOne, voterAddedWithCuts, replaced,
+		powerSeveral, replacedWithCuts, learnerAdded, shrunkWithCuts, voterAdded}
+	sizes = []int{3, 5, 3, 1, 3, 5, 3}
+)
+
+var allKinds = slices.Concat(kinds, rotation, []*kind{volumeLoss}, storeFaults)
+
+// fits reports whether the kind makes sense for a cluster of that size. A single member has no links and no followers.
+// It keeps its volume, because docs/guarantees.md assumes that the disks of a quorum survive.
+func (k *kind) fits(size int) bool {
+	needPeers := []*kind{forwardingKill, volumeLoss, powerOne, powerSeveral, shrunk, shrunkWithCuts}
+	return size > 1 || k.controls&links == 0 && !slices.Contains(needPeers, k)
+}
 
 func kindNamed(t testing.TB, name string) *kind {
 	i := slices.IndexFunc(allKinds, func(k *kind) bool { return k.name == name })
@@ -126,6 +166,17 @@ type condition struct {
 	delay    time.Duration // from the start of the episode
 	duration time.Duration
 	amount   int
+	seed     int64 // of the choices that are made while the condition is applied
+}
+
+func (c condition) random() *rand.Rand { return rand.New(rand.NewSource(c.seed)) }
+
+// tear selects the unsynced sectors that survive a power loss. For half of the conditions it is nil, and none survives.
+func (c condition) tear() *rand.Rand {
+	if c.seed%2 == 0 {
+		return nil
+	}
+	return c.random()
 }
 
 // An episode is a set of overlapping conditions. Service must be restored after each episode.
@@ -143,10 +194,16 @@ const (
 )
 
 // drawSchedule returns the same schedule for the same seed. A shorter one is a prefix of a longer one.
-// If only is not nil, each episode consists of one condition of that kind.
-func drawSchedule(seed int64, episodes int, only *kind) schedule {
+// If only is not nil, each episode consists of one condition of that kind. If size is 0, the seed decides it.
+func drawSchedule(seed int64, episodes int, only *kind, size int) schedule {
+	if size == 0 {
+		if size = sizes[uint64(seed)%uint64(len(sizes))]; only != nil && !only.fits(size) {
+			size = defaultSize
+		}
+	}
 	random := rand.New(rand.NewSource(seed))
 	s := schedule{seed: seed, settings: settings{
+		size:   size,
 		tokens: pick(random, []string{"", "simple", "jwt"}),
 		tls:    random.Intn(2) == 0, memoryLimit: random.Intn(3) == 0,
 		proxy: random.Intn(3) == 0, shortLog: random.Intn(2) == 0,
@@ -155,22 +212,30 @@ func drawSchedule(seed int64, episodes int, only *kind) schedule {
 	}}
 	s.settings.balancer = random.Intn(2) == 0 && !s.settings.proxy
 	// The settings that only Quorate has need it on all members.
-	s.settings.mixed = seed%4 == 0 && !s.settings.autoJoin && !s.settings.backup
+	s.settings.mixed = seed%4 == 0 && size > 1 && !s.settings.autoJoin && !s.settings.backup
 	s.settings.memoryLimit = s.settings.memoryLimit && !s.settings.mixed
 	for i := range episodes {
 		var first *kind
-		if s.settings.autoJoin && i%2 == 0 {
+		if s.settings.autoJoin && i%2 == 1 && volumeLoss.fits(size) {
 			first = volumeLoss
 		}
-		if s.settings.mixed && i%2 == 0 {
+		if s.settings.mixed && i%2 == 1 {
 			first = forwardingKill
 		}
-		e := drawEpisode(random, first)
+		for turn := uint64(seed) + uint64(i/4); i%4 == 0 && (first == nil || !first.fits(size)); turn++ {
+			first = rotation[turn%uint64(len(rotation))]
+		}
+		e := drawEpisode(random, size, first)
 		if s.settings.backup {
 			e = append(e, drawCondition(random, pick(random, storeFaults), true))
 		}
 		if only != nil {
 			e = episode{drawCondition(random, only, false)}
+		}
+		for j, c := range e {
+			if size == 1 && c.target == onFollower {
+				e[j].target = onLeader
+			}
 		}
 		s.episodes = append(s.episodes, e)
 	}
@@ -178,13 +243,13 @@ func drawSchedule(seed int64, episodes int, only *kind) schedule {
 }
 
 // drawEpisode begins the episode with a condition of the kind first, unless that is nil.
-func drawEpisode(random *rand.Rand, first *kind) episode {
+func drawEpisode(random *rand.Rand, size int, first *kind) episode {
 	var e episode
 	for range 1 + random.Intn(conditionsMax) {
 		var candidates []*kind
 		for _, k := range kinds {
 			conflicts := func(c condition) bool { return c.kind == k || c.controls&k.controls != 0 }
-			if !slices.ContainsFunc(e, conflicts) {
+			if k.fits(size) && !slices.ContainsFunc(e, conflicts) {
 				candidates = append(candidates, k)
 			}
 		}
@@ -198,7 +263,7 @@ func drawEpisode(random *rand.Rand, first *kind) episode {
 }
 
 func drawCondition(random *rand.Rand, k *kind, isDelayed bool) condition {
-	c := condition{kind: k, target: pick(random, k.targets), amount: pick(random, k.amounts)}
+	c := condition{kind: k, target: pick(random, k.targets), amount: pick(random, k.amounts), seed: random.Int63()}
 	c.duration = time.Duration(k.seconds[0]+random.Intn(k.seconds[1]-k.seconds[0]+1)) * time.Second
 	if isDelayed {
 		c.delay = time.Duration(random.Int63n(int64(delayMax))).Truncate(100 * time.Millisecond)
@@ -222,6 +287,9 @@ func (c condition) String() string {
 	if c.target != "" {
 		text += " on " + string(c.target)
 	}
+	if c.controls&power != 0 && c.tear() != nil {
+		text += " with torn writes"
+	}
 	if c.delay > 0 {
 		text += fmt.Sprintf(" after %s", c.delay)
 	}
@@ -240,9 +308,9 @@ func (e episode) String() string {
 }
 
 func (s settings) String() string {
-	parts := []string{"no users"}
+	parts := []string{string(clusterOf(s.size)), "no users"}
 	if s.tokens != "" {
-		parts[0] = s.tokens + " tokens"
+		parts[1] = s.tokens + " tokens"
 	}
 	add := func(isSet bool, name string) {
 		if isSet {

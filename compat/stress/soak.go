@@ -125,7 +125,7 @@ func Soak(t *testing.T, seed int64, duration time.Duration, plots string) {
 		}
 	})
 	for random := rand.New(rand.NewSource(seed)); ctx.Err() == nil && !r.isBroken(); {
-		e := drawEpisode(random, nil)
+		e := drawEpisode(random, defaultSize, nil)
 		r.play(e)
 		t.Logf("episode %d, until %s: %s", len(r.tallies), r.now().Round(time.Second), e)
 	}
@@ -175,7 +175,7 @@ func (r *run) reportTotals(t *testing.T, duration time.Duration) {
 	for _, tally := range r.tallies {
 		terms, slowest = terms+tally.value(elections), max(slowest, tally.value(recovery))
 	}
-	t.Logf("evidence: %s, %d episodes, %.0f elections, %d operations on registers; "+
+	t.Logf("evidence: %s, %d episodes, %.0f elections, %d operations in the history; "+
 		"at most %.1f %s", duration, len(r.tallies), terms, len(r.history.operations), slowest, recovery)
 }
 

@@ -19,7 +19,7 @@ func plannedStops(r *run, c condition) {
 	var series sync.WaitGroup
 	defer series.Wait()
 	for range c.amount {
-		r.startSeries(&series, r.routes[clusterSize:])
+		r.startSeries(&series, r.routes[len(r.Members):])
 		r.restartGracefully(r.byRole()[0])
 		sleep(r.ctx, 2*statusInterval) // until the new leader has been observed
 	}
@@ -30,7 +30,11 @@ func killWhileForwarding(r *run, c condition) {
 	var series sync.WaitGroup
 	defer series.Wait()
 	members := r.byRole()
-	r.startSeries(&series, []route{r.routeTo(members[1]), r.routeTo(members[2])})
+	var followers []route
+	for _, m := range members[1:] {
+		followers = append(followers, r.routeTo(m))
+	}
+	r.startSeries(&series, followers)
 	restart := kill(r, members[0])
 	sleep(r.ctx, c.duration)
 	restart()

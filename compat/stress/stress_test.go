@@ -19,8 +19,8 @@ import (
 func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 	var all strings.Builder
 	for seed := range int64(40) {
-		s := drawSchedule(seed, 4, nil)
-		if shorter := drawSchedule(seed, 2, nil); !strings.HasPrefix(s.String(), shorter.String()) {
+		s := drawSchedule(seed, 4, nil, 0)
+		if shorter := drawSchedule(seed, 2, nil, 0); !strings.HasPrefix(s.String(), shorter.String()) {
 			t.Errorf("%s\ndoes not begin with\n%s", s, shorter)
 		}
 		for _, e := range s.episodes {
@@ -29,13 +29,16 @@ func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 				if controlled&c.controls != 0 {
 					t.Errorf("conditions conflict: %s", e)
 				}
+				if !c.fits(s.settings.size) {
+					t.Errorf("%s does not fit %s", c, s.settings)
+				}
 				controlled |= c.controls
 			}
 		}
 		all.WriteString(s.String())
 	}
 	expected := []string{"no users", "simple tokens", "jwt tokens", "TLS", "memory limit", "gRPC proxy", "audit log",
-		"one etcd member", "load balancer"}
+		"one etcd member", "load balancer", "cluster of 1", "cluster of 3", "cluster of 5", "torn writes"}
 	for _, k := range allKinds {
 		expected = append(expected, k.name)
 	}
@@ -51,7 +54,7 @@ func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 func equalBatch(random *rand.Rand) *Totals {
 	var totals Totals
 	for range 40 {
-		s := drawSchedule(random.Int63(), 3, nil)
+		s := drawSchedule(random.Int63(), 4, nil, 0)
 		for _, e := range s.episodes {
 			o := outcome{e, s.settings, newTally(), newTally()}
 			for _, m := range slices.Concat(measures...) {
@@ -79,11 +82,15 @@ func TestEqualProductsAreSeldomClearlyWorse(t *testing.T) {
 
 func TestLossUnderOneKindIsClearlyWorse(t *testing.T) {
 	totals := equalBatch(rand.New(rand.NewSource(1)))
-	for _, o := range totals.outcomes {
-		if o.has(kindNamed(t, "broken link")) {
-			o.quorate.values[failedWrites] += 60
-			o.etcd.values[failedReads] += 60 // a win neither raises an alarm nor makes up for the loss
-		}
+	// The row gets a fixed number of episodes, so that the test does not depend on how often the schedules draw its kind.
+	const episodes = 12
+	broken := kindNamed(t, "broken link")
+	totals.outcomes = slices.DeleteFunc(totals.outcomes, func(o outcome) bool { return o.has(broken) })
+	for i := range episodes {
+		o := &totals.outcomes[i]
+		o.episode, o.settings = episode{{kind: broken}}, settings{}
+		o.quorate.values[failedWrites] += 60
+		o.etcd.values[failedReads] += 60 // a win neither raises an alarm nor makes up for the loss
 	}
 	lines, worse := totals.tables()
 	if !slices.Equal(worse, []string{"broken link: failed writes"}) || strings.Count(fmt.Sprint(lines), "**") != 2 {
@@ -166,7 +173,7 @@ func TestHistoryChecks(t *testing.T) {
 	const key = linear.Prefix + "0"
 	for name, c := range map[string]struct {
 		received []int64 // by a second watcher that starts at revision 3
-		written  int64   // an acknowledged write
+		written  int64   // the last acknowledged write
 		isValid  bool
 	}{
 		"complete":     {[]int64{3, 4, 5}, 5, true},
@@ -182,12 +189,14 @@ func TestHistoryChecks(t *testing.T) {
 		for start, revisions := range map[int64][]int64{1: {2, 3, 4, 5}, 3: c.received} {
 			w := h.addWatch("a watcher", start)
 			for _, revision := range revisions {
-				h.addEvent(&found, w, harness.Event{Revision: revision, Key: key, Value: fmt.Sprint(revision)})
+				h.addEvents(&found, w,
+					[]harness.Event{{Revision: revision, Key: key, Value: fmt.Sprint(revision), Version: revision - 1}})
 			}
 		}
-		h.addOperation(linear.Operation{Back: 1, Key: key, Kind: 'w', Value: fmt.Sprint(c.written),
-			Revision: c.written})
-		if h.check(&found); (len(found.list()) == 0) != c.isValid {
+		for revision := int64(2); revision <= c.written; revision++ {
+			h.addOperation(linear.Operation{Back: 1, Key: key, Kind: 'w', Value: fmt.Sprint(revision), Revision: revision})
+		}
+		if h.check(&found, &cases{}); (len(found.list()) == 0) != c.isValid {
 			t.Errorf("%s: %q", name, found.list())
 		}
 	}

@@ -40,11 +40,12 @@ func (o outcome) String() string {
 
 // Totals collects the results of a batch.
 type Totals struct {
-	mu                   sync.Mutex
-	seeds, episodes      int
-	failedSeeds          []int64
-	outcomes             []outcome
-	quorate, mixed, etcd leaseEnds
+	mu                                  sync.Mutex
+	seeds, episodes                     int
+	failedSeeds                         []int64
+	outcomes                            []outcome
+	quorate, mixed, etcd                leaseEnds
+	quorateCases, mixedCases, etcdCases cases
 }
 
 type leaseEnds struct{ early, all int }
@@ -68,10 +69,13 @@ func (totals *Totals) addRuns(outcomes []outcome, quorate, etcd *run) {
 	defer totals.mu.Unlock()
 	totals.outcomes = append(totals.outcomes, outcomes...)
 	totals.etcd.add(&etcd.leases)
+	totals.etcdCases.addAll(&etcd.cases)
 	if quorate.settings.mixed {
 		totals.mixed.add(&quorate.leases)
+		totals.mixedCases.addAll(&quorate.cases)
 	} else {
 		totals.quorate.add(&quorate.leases)
+		totals.quorateCases.addAll(&quorate.cases)
 	}
 }
 
@@ -85,11 +89,23 @@ func (totals *Totals) Report(t testing.TB) {
 	t.Logf("evidence: Expired leases that ended before their confirmed TTL: %s on Quorate, %s with one etcd member, "+
 		"%s on etcd.", totals.quorate, totals.mixed, totals.etcd)
 	t.Log("evidence: A cell has Quorate's total / etcd's total, and (episodes won : lost by Quorate). Less is better.")
+	lines = append(lines, "", "| case | Quorate | with one etcd member | etcd |", "|---|---|---|---|")
+	for _, name := range allCases {
+		lines = append(lines, fmt.Sprintf("| %s | %d | %d | %d |",
+			name, totals.quorateCases.count(name), totals.mixedCases.count(name), totals.etcdCases.count(name)))
+	}
 	for _, line := range lines {
 		t.Log("evidence: " + line)
 	}
 	if len(worse) > 0 {
 		t.Errorf("Quorate is clearly worse than etcd: %s", listOrNone(worse))
+	}
+}
+
+// RequireAllCases fails the test if a case has not occurred on a cluster of Quorate.
+func (totals *Totals) RequireAllCases(t testing.TB) {
+	if missing := totals.quorateCases.missing(requiredCases...); len(missing) > 0 {
+		t.Errorf("these cases did not occur on Quorate: %q", missing)
 	}
 }
 
@@ -120,6 +136,8 @@ func (totals *Totals) rows() (rows []row) {
 		add(k.name, func(o outcome) bool { return o.has(k) })
 	}
 	add("all with a load balancer", func(o outcome) bool { return o.settings.balancer })
+	add("all with one member", func(o outcome) bool { return o.settings.size == 1 })
+	add("all with five members", func(o outcome) bool { return o.settings.size == 5 })
 	add("all episodes", func(outcome) bool { return true })
 	return rows
 }
@@ -127,6 +145,9 @@ func (totals *Totals) rows() (rows []row) {
 // tables returns the lines of the Markdown tables, and the names of the cells in which Quorate is clearly worse.
 func (totals *Totals) tables() (lines, worse []string) {
 	rows := totals.rows()
+	if len(rows) == 0 {
+		return nil, nil
+	}
 	// Bonferroni's correction holds although the cells share episodes.
 	level := falseAlarmRate / float64(len(rows)*len(slices.Concat(measures...)))
 	for _, columns := range measures {

@@ -134,7 +134,7 @@ func (r *run) checkFullStrength(ctx context.Context, m *harness.Member, former u
 	}
 	isListed := slices.ContainsFunc(list.Members, func(entry *pb.Member) bool { return entry.ID == id })
 	hasLearner := status.IsLearner || slices.ContainsFunc(list.Members, (*pb.Member).GetIsLearner)
-	if len(list.Members) != clusterSize || !isListed || hasLearner {
+	if len(list.Members) != len(r.Members) || !isListed || hasLearner {
 		return fmt.Errorf("%s has the ID %x, and the members are %v", m.Name, id, list.Members)
 	}
 	return nil

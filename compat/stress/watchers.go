@@ -1,6 +1,7 @@
 package stress
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,7 +37,7 @@ func (r *run) startWatchers(via route) {
 	})
 }
 
-// watch follows the registers from a revision until ctx ends or the server cancels the watch. It
+// watch follows the keys of the history from a revision until ctx ends or the server cancels the watch. It
 // returns the revision at which to resume. The client library itself resumes after a lost connection.
 func (r *run) watch(ctx context.Context, via route, p *probe, next int64) int64 {
 	ctx, cancel := context.WithCancel(ctx)
@@ -57,10 +58,9 @@ func (r *run) watch(ctx context.Context, via route, p *probe, next int64) int64 
 			cause, next = err, max(next, response.CompactRevision)
 			break
 		}
-		for _, e := range response.Events {
-			event := harness.Event{Revision: e.Kv.ModRevision, Deleted: e.Type == clientv3.EventTypeDelete,
-				Key: string(e.Kv.Key), Value: string(e.Kv.Value), Version: e.Kv.Version}
-			r.history.addEvent(&r.violations, record, event)
+		events := eventsOf(response)
+		r.history.addEvents(&r.violations, record, events)
+		for _, event := range events {
 			next = event.Revision + 1
 			var written time.Duration
 			if _, err := fmt.Sscan(event.Value, &written); err == nil {
@@ -76,17 +76,42 @@ func (r *run) watch(ctx context.Context, via route, p *probe, next int64) int64 
 	return next
 }
 
-// awaitWatchers waits until some watcher has received all writes to registers so far, and returns
-// the current revision.
-func (r *run) awaitWatchers(ctx context.Context) (int64, error) {
-	last, err := r.admin.Get(ctx, linear.Prefix, clientv3.WithLastRev()...)
+func eventsOf(response clientv3.WatchResponse) (events []harness.Event) {
+	for _, e := range response.Events {
+		events = append(events, harness.Event{Revision: e.Kv.ModRevision, Deleted: e.Type == clientv3.EventTypeDelete,
+			Key: string(e.Kv.Key), Value: string(e.Kv.Value), Version: e.Kv.Version})
+	}
+	return events
+}
+
+// completeHistory records all events up to the current revision, and returns that revision. The keys do not show when the
+// last deletion happened, so it watches until an event or a progress notification has reached the revision.
+func (r *run) completeHistory(ctx context.Context) (int64, error) {
+	current, err := r.admin.Get(ctx, objectKey(0), clientv3.WithCountOnly())
 	if err != nil {
 		return 0, err
 	}
-	for len(last.Kvs) > 0 && r.history.newest.Load() < last.Kvs[0].ModRevision {
-		if !sleep(ctx, pollInterval) {
-			return 0, fmt.Errorf("no watcher has received revision %d", last.Kvs[0].ModRevision)
+	revision, next := current.Header.Revision, r.history.newest.Load()+1
+	if next > revision {
+		return revision, nil
+	}
+	watcher := clientv3.NewWatcher(r.admin)
+	defer watcher.Close()
+	record := r.history.addWatch("the watcher that completes the history", next)
+	responses := watcher.Watch(ctx, linear.Prefix, clientv3.WithPrefix(), clientv3.WithRev(next))
+	for ticks := time.Tick(4 * pollInterval); r.history.newest.Load() < revision; {
+		select {
+		case <-ticks:
+			_ = watcher.RequestProgress(ctx) // a watcher that is behind gets no answer, so the request is repeated
+		case response, isOpen := <-responses:
+			if !isOpen || response.Err() != nil {
+				return 0, fmt.Errorf("watching up to revision %d: %w", revision, cmp.Or(response.Err(), errWatchClosed))
+			}
+			r.history.addEvents(&r.violations, record, eventsOf(response))
+			if response.IsProgressNotify() {
+				raiseTo(&r.history.newest, response.Header.Revision)
+			}
 		}
 	}
-	return last.Header.Revision, nil
+	return revision, nil
 }

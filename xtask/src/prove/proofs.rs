@@ -168,8 +168,8 @@ pub(super) const PROOFS: &[Proof] = &[
     Proof {
         name: "stress",
         claim: "Forty random fault schedules run once on Quorate and on etcd. The batch passes if \
-                no safety check fails on Quorate, and no total is clearly worse than etcd's by the \
-                rule in docs/internals/stress.md.",
+                no safety check fails on Quorate, every case occurs, and no total is clearly worse \
+                than etcd's by the rule in docs/internals/stress.md.",
         commands: &[
             BUILD,
             line(
@@ -177,7 +177,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 &[
                     ("COMPAT_STRESS_SEEDS", "SEED"),
                     ("COMPAT_STRESS_COUNT", "40/1"),
-                    ("COMPAT_STRESS_EPISODES", "3/3"),
+                    ("COMPAT_STRESS_EPISODES", "4/4"),
                 ],
                 &[
                     "go",
@@ -185,7 +185,7 @@ pub(super) const PROOFS: &[Proof] = &[
                     "-v",
                     "-count=1",
                     "-timeout=6h",
-                    "-parallel=4",
+                    "-parallel=3",
                     "-run",
                     "^TestStress$",
                 ],
