@@ -187,10 +187,13 @@ func TestBackupRescueDescendants(t *testing.T) {
 		}
 	}
 	child := timelineOf(t, restore(first))
-	expect(child + " (restored) descends from this one, but shows no write")
+	expect("NOT INCLUDED: timeline " + child)
+	expect("(restored) has branched off this history")
+	expect("but shows no write")
 	grandchild := restore(child)
 	awaitRestorable(t, putRevision(t, fixture.Client(t, grandchild), "k", "4"), grandchild)
-	expect(timelineOf(t, grandchild)+" (restored) may descend", "--exclude", child)
+	expect("NOT INCLUDED: timeline "+timelineOf(t, grandchild), "--exclude", child)
+	expect("has gone on separately", "--exclude", child)
 	expect("it has no base", "--exclude", timelineOf(t, grandchild)+"/base/")
 
 	const unproven = "no log proves"

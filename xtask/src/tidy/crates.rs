@@ -20,7 +20,7 @@ const ARROWS: [(&str, &[&str]); 45] = [
     ("node", &["base", "proto", "raft", "store"]),
     ("worker", &["base", "proto", "raft", "storage", "store", "node"]),
     ("encryption", &["base", "platform"]),
-    ("backup", &["base", "proto", "storage", "store", "encryption"]),
+    ("backup", &["base", "proto", "storage", "store", "node", "encryption"]),
     ("net", &["base", "platform"]),
     ("logging", &["base", "platform", "proto", "net"]),
     ("bucket", &["base", "platform", "backup", "net"]),

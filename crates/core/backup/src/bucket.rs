@@ -6,6 +6,7 @@
 //! 2. A listing includes every object whose upload was acknowledged before it began.
 //! 3. A request that failed may still have taken effect, even later.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 
 use bytes::Bytes;
@@ -60,6 +61,13 @@ pub trait Bucket: Send + Sync {
         let mut objects = self.list(directory)?;
         objects.retain(|object| object.name.as_str() > name);
         Ok(objects)
+    }
+
+    /// Lists the directories directly below the location. A store that charges for each page of a
+    /// listing skips their contents.
+    fn folders(&self) -> Result<BTreeSet<String>, BucketError> {
+        let objects = self.list("")?;
+        Ok(objects.iter().filter_map(|it| Some(it.name.split_once('/')?.0.to_owned())).collect())
     }
 
     /// Writes an object that fits in memory.

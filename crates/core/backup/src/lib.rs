@@ -12,7 +12,7 @@
 //!
 //! *Invariants.*
 //! 1. An object is never changed, and its name has everything that a member must know about it. So
-//!    members read no object, and need no key to decrypt.
+//!    members need to read no object, and need no key to decrypt.
 //! 2. Every name has a [`Position`]. A restore joins only objects whose positions agree, so it
 //!    never mixes two histories, whoever has written to the timeline.
 //! 3. No write waits for the backup, and the backup keeps no log entry from being removed.
@@ -35,6 +35,7 @@ mod write;
 pub use bucket::{Bucket, BucketError, Cause, Object};
 pub use memory::MemoryBucket;
 pub use name::{Base, Hash, Position, Segment, Setback, TimelineId, WRITERS};
+pub use node::start::archive as history;
 pub use read::{
     Archive, Candidates, OnProgress, Progress, RestoreError, Restored, Scratch, Target, Verified,
     copy_snapshot,
@@ -42,7 +43,7 @@ pub use read::{
 pub use timeline::{Descriptor, Gap, Listed, Parent, Range, Timeline};
 pub use write::{
     Activity, Backup, Destination, Event, LogReader, Mark, Report, Restorable, Settings, Setup,
-    Source, Status, Upkeep, Uploader, Verifier,
+    Source, Status, Surveyor, Upkeep, Uploader, Verifier,
 };
 
 /// The version of the backup format that this release writes, and the newest that it reads.

@@ -3,6 +3,7 @@
 
 mod clocks;
 mod continuity;
+mod surveyor;
 mod times;
 mod verifier;
 mod writers;

@@ -6,6 +6,7 @@ use base::{LogIndex, Revision};
 use serde::{Deserialize, Serialize};
 
 use crate::bucket::{Bucket, BucketError, Object};
+use crate::history::{self, Branch, Cause};
 use crate::name::{Base, Hash, Position, Segment, Setback, TimelineId};
 
 /// The content of `timeline.json`.
@@ -29,6 +30,23 @@ pub struct Parent {
     /// How the new timeline arose: `restored`, `rescued`, `changed`, `copied` or `diverged`.
     /// Earlier releases also wrote `forced`.
     pub reason: String,
+}
+
+impl Parent {
+    /// The origin of a timeline that leaves `timeline` after `revision`.
+    pub fn new(timeline: TimelineId, revision: Option<i64>, cause: Cause) -> Self {
+        Self { timeline, revision, reason: cause.name().to_owned() }
+    }
+
+    pub(crate) fn cause(&self) -> Cause {
+        Cause::named(&self.reason)
+    }
+}
+
+impl From<&Parent> for Branch {
+    fn from(parent: &Parent) -> Self {
+        Self { timeline: parent.timeline.0, revision: parent.revision, cause: parent.cause() }
+    }
 }
 
 /// An object whose name was recognized.
@@ -163,6 +181,24 @@ impl Timeline {
     /// The time of the object that reaches furthest, in milliseconds since the Unix epoch.
     pub fn last_change_ms(&self) -> u64 {
         self.end().map_or(0, |end| end.time_ms)
+    }
+
+    /// What the comparison of histories needs to know.
+    pub fn summary(&self, descriptor: Option<&Descriptor>) -> history::Timeline {
+        // The store's clock corrects a member's clock that is ahead, and the name corrects the
+        // store's time of an object that was copied.
+        let time_ms = |end: End<'_>| end.time_ms.min(end.object.modified_ms);
+        let last = self.last_revision();
+        let newest = self.ends().filter(|end| end.revision == last);
+        history::Timeline {
+            id: self.id.0,
+            cluster: descriptor.and_then(|it| u64::from_str_radix(&it.cluster, 16).ok()),
+            parent: descriptor.and_then(|it| it.parent.as_ref()).map(Branch::from),
+            first_revision: self.ends().map(|end| end.revision).min().unwrap_or_default().get(),
+            last_revision: self.highest_revision().get(),
+            began_ms: self.ends().map(time_ms).min().unwrap_or_default(),
+            changed_ms: newest.map(time_ms).min().unwrap_or_default(),
+        }
     }
 
     /// The first index at which the names show two histories. They may have parted earlier.

@@ -138,7 +138,8 @@ fn review(
         members: api.store.members(),
         phase: if member.is_published() { Phase::Serving } else { Phase::Starting },
     };
-    let survey = Survey { callers: member.callers(), ..answers };
+    let backup = api.backup.as_ref().and_then(|backup| backup.archive());
+    let survey = Survey { callers: member.callers(), backup, ..answers };
     match decide(Directory::Data(&data), settings, &survey) {
         Decision::Refuse(refusal) => Err(StartError::DataDir(refusal.to_string())),
         Decision::Run { reports, .. } => Ok(reports),

@@ -5,7 +5,8 @@
 //! 2. The result appears complete and durable or not at all, and replaces nothing.
 //! 3. Members form one cluster only if they were restored to the same state and revision.
 
-use backup::{Parent, Restored, Timeline};
+use backup::history::{Cause, Finding};
+use backup::{Parent, Restored, Timeline, TimelineId};
 use base::Revision;
 use cli::cleanup::Cleanup;
 use cli::command::{Call, Command};
@@ -117,10 +118,8 @@ fn to_data_dir(values: &Values, moment: &Moment, bump: Option<u64>) -> Outcome {
     let source = Source::open(values)?;
     let timeline = source.choose()?;
     let restored = moment.restore(&source, timeline, &member.file())?;
-    let plan = Plan::new(&source.timelines, &restored, bump)?;
+    let plan = Plan::new(&source, timeline.id, &restored, bump)?;
     let (id, index) = (timeline.id, restored.position.index);
-    let parent =
-        Parent { timeline: id, revision: Some(plan.restored.0), reason: "restored".to_owned() };
     let (root, members) = (member.root().display().to_string(), member.members);
     drop(restored.store);
     drop(cleanup);
@@ -128,7 +127,7 @@ fn to_data_dir(values: &Values, moment: &Moment, bump: Option<u64>) -> Outcome {
         restored.database,
         plan.bumped(),
         &format!("{id}/{index}/{}", plan.new),
-        parent,
+        plan.parent.clone(),
     )?;
     plan.explain();
     print_line(format!("Restored the data directory {root} at revision {}.", plan.new))?;
@@ -152,10 +151,11 @@ fn to_snapshot_file(values: &Values, moment: &Moment, bump: Option<u64>) -> Outc
     let path = values.text(SNAPSHOT_FILE.name);
     let file = SnapshotFile::begin(path)?;
     let source = Source::open(values)?;
-    let restored = moment.restore(&source, source.choose()?, &file.database())?;
-    let plan = Plan::new(&source.timelines, &restored, bump)?;
+    let timeline = source.choose()?;
+    let restored = moment.restore(&source, timeline, &file.database())?;
+    let plan = Plan::new(&source, timeline.id, &restored, bump)?;
     drop(restored.store);
-    file.finish(restored.database, plan.bumped())?;
+    file.finish(restored.database, plan.bumped(), Some(&plan.parent))?;
     plan.explain();
     print_line(format!("Restored the snapshot file {path} at revision {}.", plan.new))
 }
@@ -170,11 +170,20 @@ struct Plan {
     alarms: Vec<&'static str>,
     /// Whether the state has data of the v2 API, on which etcd does not start.
     is_native: bool,
+    /// The origin of the restored cluster's timeline.
+    parent: Parent,
+    /// The timelines with writes that the result lacks.
+    left_behind: Vec<Finding>,
 }
 
 impl Plan {
-    fn new(timelines: &[Timeline], restored: &Restored, bump: Option<u64>) -> Outcome<Self> {
-        let revisions = timelines.iter().map(Timeline::highest_revision);
+    fn new(
+        source: &Source,
+        timeline: TimelineId,
+        restored: &Restored,
+        bump: Option<u64>,
+    ) -> Outcome<Self> {
+        let revisions = source.timelines.iter().map(Timeline::highest_revision);
         let highest = revisions.fold(restored.revision, Revision::max);
         let new = match bump {
             Some(bump) => bump::add(restored.revision, bump)?,
@@ -185,7 +194,10 @@ impl Plan {
         alarms.sort_unstable();
         alarms.dedup();
         let is_native = restored.store.handle().is_native();
-        Ok(Self { restored: restored.revision, new, highest, alarms, is_native })
+        let restored = restored.revision;
+        let parent = Parent::new(timeline, Some(restored.0), Cause::Restored);
+        let left_behind = source.history()?.left_behind(timeline.0, restored.0);
+        Ok(Self { restored, new, highest, alarms, is_native, parent, left_behind })
     }
 
     fn bumped(&self) -> Option<Revision> {
@@ -193,7 +205,10 @@ impl Plan {
     }
 
     fn explain(&self) {
-        let Self { restored, new, highest, alarms, is_native } = self;
+        let Self { restored, new, highest, alarms, is_native, left_behind, .. } = self;
+        for finding in left_behind {
+            report(format!("Not included: {finding}. That data stays in the backup."));
+        }
         if new > restored {
             report(format!(
                 "Raised the revision from {restored} to {new} and marked the history as compacted, \

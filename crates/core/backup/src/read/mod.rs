@@ -32,10 +32,10 @@ pub use error::RestoreError;
 pub(crate) use note::NOTE_LIFETIME;
 pub use verify::Verified;
 
-use crate::FORMAT;
 use crate::bucket::{Bucket, BucketError, Cause, Object};
 use crate::name::{Note, Position, TimelineId};
 use crate::timeline::{Descriptor, Timeline};
+use crate::{FORMAT, history};
 
 /// The size limit of `timeline.json`, far above its real size.
 const DESCRIPTOR_BYTES_MAX: u64 = 64 << 10;
@@ -170,6 +170,27 @@ impl Archive {
             }
             _ => Ok(serde_json::from_value(document).ok()),
         }
+    }
+
+    /// Like [`Self::descriptor`], but a timeline in a newer format counts as one of unknown origin.
+    pub(crate) fn known_descriptor(
+        &self,
+        timeline: &Timeline,
+    ) -> Result<Option<Descriptor>, RestoreError> {
+        match self.descriptor(timeline) {
+            Err(RestoreError::NewerFormat { .. }) => Ok(None),
+            result => result,
+        }
+    }
+
+    /// Summarizes `timelines`, and reads their descriptors for that.
+    pub fn history(&self, timelines: &[Timeline]) -> Result<history::Archive, RestoreError> {
+        let summary = |it: &Timeline| Ok(it.summary(self.known_descriptor(it)?.as_ref()));
+        Ok(history::Archive {
+            timelines: timelines.iter().map(summary).collect::<Result<_, RestoreError>>()?,
+            listed_ms: self.clock.unix_ms(),
+            ..history::Archive::default()
+        })
     }
 
     /// When the last verification of a timeline ended, and whether it succeeded.

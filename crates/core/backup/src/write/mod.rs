@@ -1,6 +1,6 @@
 //! The side of the backup that runs in a member.
 //!
-//! Three workers share one [`Backup`]. Each has a method `turn`, which blocks while it uses the
+//! Four workers share one [`Backup`]. Each has a method `turn`, which blocks while it uses the
 //! store and returns how long to wait before the next call. They are separate so that a large
 //! upload or a verification never delays the next segment.
 //!
@@ -9,6 +9,7 @@
 //! | [`Uploader`] | decides whether this member uploads, and uploads the log |
 //! | [`Upkeep`] | bases, hashes, merged segments and retention |
 //! | [`Verifier`] | regular trial restores |
+//! | [`Surveyor`] | summaries of the other timelines at the location |
 
 mod base;
 mod clocks;
@@ -21,6 +22,7 @@ mod marks;
 mod retention;
 mod state;
 mod stream;
+mod surveyor;
 mod tail;
 mod upkeep;
 mod uploader;
@@ -38,6 +40,7 @@ pub use duty::Report;
 pub use log_reader::LogReader;
 pub use marks::Mark;
 pub use state::{Activity, Backup, Restorable, Status};
+pub use surveyor::Surveyor;
 pub use upkeep::Upkeep;
 pub use uploader::Uploader;
 pub use verifier::Verifier;

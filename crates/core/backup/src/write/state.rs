@@ -20,6 +20,7 @@ use super::log_reader::LogReader;
 use super::marks::{Mark, Marks};
 use super::stream::Merged;
 use super::{Event, Failure, Settings, Setup, Source, millis};
+use crate::history;
 use crate::name::{Hash, Position, TimelineId};
 use crate::timeline::Range;
 
@@ -132,6 +133,10 @@ pub(super) struct State {
     /// The last argument of [`Backup::learn_verifications`].
     noted_ms: (u64, u64),
     pub(super) is_verifier: bool,
+    /// Whether another member has the duty to upload.
+    pub(super) is_standing_by: bool,
+    /// The result of the last survey.
+    pub(super) history: Option<history::Archive>,
     /// The public keys of the uploader. They do not change during a stream.
     pub(super) recipients: Vec<Recipient>,
     /// A merged segment that waits for the upkeep worker.
@@ -276,6 +281,14 @@ impl Backup {
         status.lag =
             status.lag.max(unconfirmed.filter(|it| *it > UNCONFIRMED_MAX).unwrap_or_default());
         status
+    }
+
+    /// The timelines at the location. `None` before the first survey, and while another member
+    /// uploads and makes the surveys. Never waits for the store.
+    pub fn history(&self) -> Option<history::Archive> {
+        let state = self.state.lock();
+        let own = state.status.timeline.map(|id| id.0);
+        state.history.as_ref().filter(|it| it.own == own && !state.is_standing_by).cloned()
     }
 
     /// Records the result of an attempt, and logs it if it is news.

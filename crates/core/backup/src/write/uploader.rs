@@ -27,9 +27,10 @@ use super::log_reader::LogReader;
 use super::state::{Activity, Backup, ObjectOrigin, Restorable, Streaming};
 use super::stream::{Step, Stream};
 use super::{Event, Failure, Source, tail};
+use crate::history::Cause;
 use crate::name::{TimelineId, WRITERS, writer_name};
 use crate::record::{self, Record};
-use crate::timeline::Timeline;
+use crate::timeline::{Parent, Timeline};
 
 /// The longest pause between two turns without a failure, so that a new leader takes over soon.
 const TURN_INTERVAL: Duration = Duration::from_millis(200);
@@ -164,7 +165,11 @@ impl Uploader {
         let known = reports.iter().find_map(|report| report.timeline);
         self.roster.retain_sharing(&*self.destination.bucket, &mut reports)?;
         let assignment = self.roster.assign(now, self.source.leader(), &own, &reports);
-        self.backup.state.lock().is_verifier = assignment.verifier == Some(MemberId(own.member));
+        {
+            let mut state = self.backup.state.lock();
+            state.is_verifier = assignment.verifier == Some(MemberId(own.member));
+            state.is_standing_by = assignment.uploader != MemberId(own.member);
+        }
         if self.stream.is_none() {
             self.learn(&reports, known.filter(|_| own.timeline.is_none()))?;
         }
@@ -331,9 +336,13 @@ impl Uploader {
 
     /// Starts a stream at the end of the timeline, unless this member must catch up first.
     fn resume(&mut self) -> Result<(), Failure> {
-        let record = self.record()?;
+        let mut record = self.record()?;
         let Some(id) = record.timeline.filter(|_| !record.is_changed()) else {
             self.check_stored_encryption()?;
+            if let Some(parent) = &mut record.parent {
+                let Some(cause) = self.cause_of_branch(parent)? else { return Ok(()) };
+                *parent = Parent::new(parent.timeline, parent.revision, cause);
+            }
             let id = TimelineId(self.rng.next_u64());
             self.set_timeline(id, record)?;
             return self.begin(id);
@@ -370,6 +379,23 @@ impl Uploader {
             self.source.event(Event::Resumed(id, after));
         }
         Ok(())
+    }
+
+    /// Finds out whether a copied or changed directory lacks entries of the timeline that it
+    /// leaves. Later, the WAL no longer shows that. `None` if this member must catch up first.
+    fn cause_of_branch(&self, parent: &Parent) -> Result<Option<Cause>, Failure> {
+        let cause = parent.cause();
+        if !matches!(cause, Cause::Changed | Cause::Copied) {
+            return Ok(Some(cause));
+        }
+        let timeline = self.list_end(parent.timeline)?;
+        let Some(end) = timeline.end() else { return Ok(Some(cause)) };
+        Ok(match self.backup.compare(&*self.source, end.at, None) {
+            Ok(ObjectOrigin::Foreign) => Some(Cause::Diverged),
+            Ok(ObjectOrigin::NotAppliedYet) => None,
+            // The new timeline does not need the old entries, so they may be unreadable.
+            Ok(ObjectOrigin::Own(_)) | Err(_) => Some(cause),
+        })
     }
 
     fn list_end(&self, id: TimelineId) -> Result<Timeline, Failure> {
@@ -420,7 +446,7 @@ impl Uploader {
     /// Chooses a new timeline, because the current one has another log or other data.
     fn leave_timeline(&mut self) -> Result<(), Failure> {
         let (id, record) = (TimelineId(self.rng.next_u64()), self.record()?);
-        self.set_timeline(id, record.branch("diverged"))
+        self.set_timeline(id, record.branch(Cause::Diverged))
     }
 
     fn begin(&mut self, timeline: TimelineId) -> Result<(), Failure> {

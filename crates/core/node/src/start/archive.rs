@@ -64,7 +64,7 @@ impl Cause {
     }
 
     /// Whether an operator has chosen the state, and may have raised its revision.
-    const fn is_restore(self) -> bool {
+    pub const fn is_restore(self) -> bool {
         matches!(self, Self::Restored | Self::Rescued)
     }
 }
@@ -182,6 +182,13 @@ impl Archive {
         self.timelines.iter().filter_map(find).collect()
     }
 
+    /// The findings for a restore or a rescue whose data comes from `timeline`, up to `revision`.
+    pub fn left_behind(&self, timeline: u64, revision: i64) -> Vec<Finding> {
+        let (own, revision) = (Some(timeline), Some(revision));
+        // The descriptors do not show whether a timeline began with the restore of a snapshot.
+        Self { own, revision, is_restored: true, ..self.clone() }.findings()
+    }
+
     /// The timeline with this ID.
     pub fn timeline(&self, id: u64) -> Option<&Timeline> {
         self.timelines.iter().find(|timeline| timeline.id == id)
@@ -255,18 +262,14 @@ impl Archive {
         let is_below = other.last_revision <= first && other.changed_ms <= root.began_ms;
         let is_restored =
             self.is_restored || self.ancestors(own.id).any(|it| it.cause.is_restore());
-        let is_replaced = is_below && (is_restored || may_share_cluster(root, other));
-        (!is_replaced).then_some(is_below || is_restored)
+        // A cluster that began empty may have passed `other` before its first upload.
+        (!(is_below && is_restored)).then_some(is_below || is_restored)
     }
-}
-
-fn may_share_cluster(one: &Timeline, other: &Timeline) -> bool {
-    one.cluster.zip(other.cluster).is_none_or(|(one, other)| one == other)
 }
 
 /// Whether the last writes in `other` may be those of the cluster that has begun `own`.
 fn is_handover(own: &Timeline, other: &Timeline) -> bool {
-    may_share_cluster(own, other)
+    own.cluster.zip(other.cluster).is_none_or(|(own, other)| own == other)
         && other.changed_ms.saturating_sub(own.began_ms) <= HANDOVER_MS
-        && other.parent.is_none_or(|it| other.began_ms <= own.began_ms || !it.cause.is_restore())
+        && other.last_revision <= own.last_revision
 }

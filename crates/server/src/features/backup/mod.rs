@@ -4,6 +4,7 @@
 //!  apply thread ─► marks ─► Backup ◄─ reports ◄─ other members' /members/backup
 //!                             ├─ backup-log: opens the store, then the uploader
 //!                             ├─ backup-upkeep
+//!                             ├─ backup-survey
 //!                             └─ backup-verify
 //! ```
 //!
@@ -55,6 +56,10 @@ pub(crate) struct Service {
     source: Arc<MemberSource>,
     threads: Arc<Threads>,
     verify_interval: Duration,
+    /// Whether the cluster began with a restore.
+    is_restored: bool,
+    /// The revision that `--restore-from` has read, if this member is one of the founders.
+    source_revision: Option<i64>,
 }
 
 /// The backup of a member that is about to start.
@@ -121,12 +126,16 @@ impl Prepared {
     /// Starts the backup of a member that has just started.
     pub(crate) fn start(self, member: &Member, config: &Config, clock: Arc<dyn Clock>) -> Service {
         let Self(backup, dir) = self;
+        // These records only lower the severity of a finding, so an unreadable one is no failure.
+        let is_restored = worker::origin::read(&Real, &dir).is_ok_and(|it| it.is_some());
+        let staged = worker::join_record::read(&Real, &dir).unwrap_or_default().restore;
+        let source_revision = staged.map(|staged| staged.content.revision);
         let source = Arc::new(MemberSource::new(member, dir));
         let threads = Threads::start(&backup, &source, config.backup.clone(), Arc::clone(&clock));
         net::spawn(poll_members(member.clone(), Arc::clone(&backup)));
         net::spawn(confirm(member.clone(), Arc::clone(&backup), clock));
         let verify_interval = config.backup.verify_interval;
-        Service { backup, source, threads, verify_interval }
+        Service { backup, source, threads, verify_interval, is_restored, source_revision }
     }
 }
 
@@ -134,6 +143,13 @@ impl Service {
     /// The response to [`peer::client::BACKUP_STATUS_PATH`].
     pub(crate) fn report(&self) -> String {
         serde_json::to_string(&self.backup.report(&*self.source)).unwrap_or_default()
+    }
+
+    /// What the location shows about other histories. `None` before the first survey, and while
+    /// another member uploads. Never waits for the store.
+    pub(crate) fn archive(&self) -> Option<node::start::Archive> {
+        let Self { is_restored, source_revision, .. } = *self;
+        Some(node::start::Archive { is_restored, source_revision, ..self.backup.history()? })
     }
 
     /// Uploads the last entries of a member that has stopped.

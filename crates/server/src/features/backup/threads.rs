@@ -6,7 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{Activity, Archive, Backup, Destination, Upkeep, Uploader, Verifier};
+use backup::{
+    Activity, Archive, Backup, Bucket, Destination, Surveyor, Upkeep, Uploader, Verifier,
+};
 use base::Clock;
 use bucket::{Access, Location};
 use parking_lot::{Condvar, Mutex};
@@ -115,12 +117,19 @@ impl Threads {
         Ok(Destination { bucket, recipients })
     }
 
+    fn reader(&self, bucket: Arc<dyn Bucket>, identities: Vec<encryption::Identity>) -> Archive {
+        Archive { bucket, identities, excluded: Vec::new(), clock: self.clock.clone() }
+    }
+
     fn upload(self: &Arc<Self>) {
         let Some(destination) = self.set_up(Activity::Upload, || self.destination()) else {
             return;
         };
         let mut upkeep = Upkeep::new(self.backup.clone(), self.source.clone(), destination.clone());
         self.spawn("backup-upkeep", Activity::Base, move |it| while it.sleep(upkeep.turn()) {});
+        let archive = self.reader(Arc::clone(&destination.bucket), Vec::new());
+        let mut surveyor = Surveyor::new(self.backup.clone(), self.source.clone(), archive);
+        self.spawn("backup-survey", Activity::Base, move |it| while it.sleep(surveyor.turn()) {});
         if !self.flags.verify_interval.is_zero() {
             let destination = destination.clone();
             self.spawn("backup-verify", Activity::Verify, |it| it.verify(destination));
@@ -139,8 +148,7 @@ impl Threads {
     fn verify(&self, Destination { bucket, recipients }: Destination) {
         let read = || keys::identities(&self.flags.identity_file, &recipients);
         let Some(identities) = self.set_up(Activity::Verify, read) else { return };
-        let archive =
-            Archive { bucket, identities, excluded: Vec::new(), clock: self.clock.clone() };
+        let archive = self.reader(bucket, identities);
         let mut verifier = Verifier::new(self.backup.clone(), self.source.clone(), archive);
         let mut reloader = keys::Reloader::new(&self.flags.identity_file);
         while self.sleep(verifier.turn()) {

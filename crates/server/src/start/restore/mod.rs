@@ -9,6 +9,7 @@
 //!
 //! *Absent.* Decisions (`node::join`), and the order of writes (`worker::staging`).
 
+mod later;
 mod progress;
 mod source;
 mod stage;
@@ -33,6 +34,7 @@ use crate::settings::start_error::{StartError, classify};
 use crate::start::auto_join::wait_log::WaitLog;
 use crate::start::auto_join::{ask_listed, file_error, fresh_rng, listed};
 use crate::start::startup;
+use later::Rereads;
 
 const WAITING: &str = "restore: waiting for the other members";
 
@@ -55,11 +57,18 @@ pub(crate) async fn run(
         check_restored(&staging)?;
     } else {
         listed.check_founding(config).map_err(classify(StartError::Discovery))?;
-        let record = match staging.agreed().map_err(file_error)? {
-            Some(record) => record,
-            None => read_source(config, client, port, &staging).await?,
-        };
-        agree(config, client, port, &staging, record).await?;
+        let (mut earlier, mut rereads) =
+            (staging.agreed().map_err(file_error)?, Rereads::default());
+        loop {
+            let record = match earlier.take() {
+                Some(record) => record,
+                None => read_source(config, client, port, &staging).await?,
+            };
+            if agree(config, client, port, &staging, record, &mut rereads).await? {
+                break;
+            }
+        }
+        later::warn(&config.restore, &staging.dir).await;
         let agreed = staging.clone();
         let published = tokio::task::spawn_blocking(move || agreed.publish()).await;
         published.map_err(classify(StartError::System))?.map_err(file_error)?;
@@ -141,19 +150,27 @@ async fn read_source(
     work.await.map_err(classify(StartError::System))?
 }
 
-/// Waits until the record names this member as a founder.
+/// Waits until the record names this member as a founder. Returns false if the source must be read
+/// again first.
 async fn agree(
     config: &Config,
     client: &peer::Client,
     port: &PeerPort,
     Staging { dir, settings, .. }: &Staging,
     record: Record,
-) -> Result<(), StartError> {
+    rereads: &mut Rereads,
+) -> Result<bool, StartError> {
+    let promises = |record: &Record| record.seen.is_some() && settings.members.len() > 1;
+    let mut is_promised = promises(&record);
     let (mut joiner, mut step) = Joiner::resume(settings.clone(), record, fresh_rng()?);
     let mut wait_log = WaitLog::new(WAITING, settings.election_timeout);
     loop {
+        if rereads.is_due(&step, is_promised, &config.restore, dir).await {
+            return Ok(false);
+        }
         step = joiner.next(match step {
             Step::Store(record) => {
+                is_promised = promises(&record);
                 join_record::write(&Real, dir, &record).map_err(file_error)?;
                 port.report_join_status(&record.status(settings, None));
                 Outcome::Done
@@ -164,7 +181,7 @@ async fn agree(
                 sleep(pause).await;
                 Outcome::Done
             }
-            Step::Found => return Ok(()),
+            Step::Found => return Ok(true),
             Step::Send(..) | Step::Join(..) => unreachable!("a member that restores never joins"),
         });
     }

@@ -6,11 +6,12 @@ use std::fs;
 use std::io::Read;
 
 use backup::choice::{self, format_time};
+use backup::history::Cause;
 use backup::{Archive, Parent, Progress, RestoreError, Scratch, Target, Timeline};
 use base::Revision;
 use config::{Config, Restore};
 use node::join::{Content, Record};
-use storage::bolt::{self, Database, View};
+use storage::bolt::{self, Batch, Database, View};
 use storage::disk::Real;
 use store::{Version, schema};
 use worker::restored::{bumped, first_revision};
@@ -120,9 +121,14 @@ fn from_snapshot(
     let unusable =
         |error: bolt::Error| format!("{name}: {}; use another snapshot", error.finding());
     let options = bolt::Options { cache_bytes: CACHE_BYTES, sync: false, ..Default::default() };
-    let database = Database::open(scratch.disk, scratch.path, options).map_err(unusable)?;
+    let mut database = Database::open(scratch.disk, scratch.path, options).map_err(unusable)?;
     let revision = revision_of(&database.view()).map_err(unusable)?;
-    Ok(State { database, revision, highest: revision, checksum, parent: None })
+    let mut batch = Batch::default();
+    let parent = backup::record::take_parent(&database.view(), &mut batch).map_err(unusable)?;
+    if parent.is_some() {
+        database.commit(batch)?;
+    }
+    Ok(State { database, revision, highest: revision, checksum, parent })
 }
 
 fn from_backup(
@@ -160,11 +166,7 @@ fn from_backup(
         database: restored.database,
         revision,
         highest: timelines.iter().map(Timeline::highest_revision).fold(revision, Revision::max),
-        parent: Some(Parent {
-            timeline: timeline.id,
-            revision: Some(revision.0),
-            reason: "restored".to_owned(),
-        }),
+        parent: Some(Parent::new(timeline.id, Some(revision.0), Cause::Restored)),
     })
 }
 

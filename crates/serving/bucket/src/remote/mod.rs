@@ -5,6 +5,7 @@ mod download;
 mod prefetch;
 mod upload;
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -111,6 +112,22 @@ impl Remote {
         })
     }
 
+    fn top_directories(&self) -> Result<BTreeSet<String>, Failure> {
+        let path =
+            Path::parse(&self.prefix).map_err(|error| Failure::refused(root_text(&error)))?;
+        let store = Arc::clone(&self.stores.main);
+        let listed = self.runtime.run(async move {
+            let listing = timeout(LISTING_SILENCE_MAX, store.list_with_delimiter(Some(&path)));
+            listing.await.map_err(|_| endless())?.map_err(explain)
+        })?;
+        let directories = listed.common_prefixes.iter().map(|path| format!("{path}/"));
+        // Some servers ignore the delimiter.
+        let paths = directories.chain(listed.objects.iter().map(|meta| meta.location.to_string()));
+        let first =
+            |path: String| Some(path.strip_prefix(&self.prefix)?.split_once('/')?.0.to_owned());
+        Ok(paths.filter_map(first).collect())
+    }
+
     fn download(&self, name: &str) -> Result<Download, Failure> {
         let store = Arc::clone(&self.stores.main);
         Ok(Download::start(&self.runtime, store, self.path(name)?, self.policy))
@@ -152,13 +169,15 @@ impl Remote {
     }
 }
 
+fn endless() -> Failure {
+    Failure::unavailable("the listing does not end").advise("check the store and any proxy")
+}
+
 /// Collects a listing, and fails if its pages never end.
 async fn collect(
     mut listing: BoxStream<'static, object_store::Result<ObjectMeta>>,
     convert: impl Fn(ObjectMeta) -> Option<Object>,
 ) -> Result<Vec<Object>, Failure> {
-    let endless =
-        || Failure::unavailable("the listing does not end").advise("check the store and any proxy");
     let (mut objects, mut count, mut earlier) = (Vec::new(), 0_u64, None);
     loop {
         let next = timeout(LISTING_SILENCE_MAX, listing.try_next()).await.map_err(|_| endless())?;
@@ -226,6 +245,10 @@ impl Bucket for Remote {
     fn list_after(&self, directory: &str, name: &str) -> Result<Vec<Object>, BucketError> {
         let objects = self.objects(directory, Some(name));
         objects.map_err(|failure| self.error(of_bucket(failure), "list", directory))
+    }
+
+    fn folders(&self) -> Result<BTreeSet<String>, BucketError> {
+        self.top_directories().map_err(|failure| self.error(of_bucket(failure), "list", ""))
     }
 
     fn put(&self, name: &str, content: Bytes) -> Result<(), BucketError> {

@@ -58,6 +58,7 @@ fn check_contract(bucket: &dyn Bucket) {
     assert_eq!(names(bucket, "a"), ["a/1", "a/b/2"]);
     assert_eq!(names(bucket, "a/b/"), ["a/b/2"]);
     assert_eq!(bucket.list("none"), Ok(Vec::new()));
+    assert_eq!(Vec::from_iter(bucket.folders().unwrap()), ["a", "ab"]);
     let later = bucket.list_after("a", "a/1").unwrap();
     assert!(later.len() == 1 && later[0].name == "a/b/2", "{later:?}");
     let listed = &bucket.list("ab").unwrap()[0];

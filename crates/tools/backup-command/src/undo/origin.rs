@@ -8,10 +8,10 @@
 
 use std::ops::RangeInclusive;
 
-use backup::TimelineId;
+use backup::{TimelineId, history};
 use base::ClusterId;
 use cli::failure::Outcome;
-use utl::backup_source::{Lineage, Source};
+use utl::backup_source::Source;
 
 const CHECK_FLAGS: &str = "check --endpoints and --backup-from";
 
@@ -39,22 +39,20 @@ pub(super) fn doubt(
     wanted: Wanted,
     cluster: (ClusterId, RangeInclusive<i64>),
 ) -> Outcome<Option<Doubt>> {
-    let ends: Vec<_> = source.timelines.iter().map(|it| (it.id, it.highest_revision().0)).collect();
-    Ok(judge(&Lineage::read(source)?, &ends, wanted, cluster))
+    Ok(judge(&source.history()?, wanted, cluster))
 }
 
-/// Like [`doubt`]. `ends` has the highest revision of each timeline.
 fn judge(
-    lineage: &Lineage,
-    ends: &[(TimelineId, i64)],
+    history: &history::Archive,
     wanted: Wanted,
     (cluster, revisions): (ClusterId, RangeInclusive<i64>),
 ) -> Option<Doubt> {
-    let (id, revision, own) = (wanted.timeline, *revisions.end(), cluster.to_string());
-    let cluster_of = |id| lineage.0.get(&id).map(|descriptor| &descriptor.cluster);
-    let related = ends.iter().filter(|(other, _)| *other == id || lineage.descends(*other, id));
-    let mut possible: Vec<_> = related.filter(|it| cluster_of(it.0) == Some(&own)).collect();
-    let Some(&&(nearest, end)) = possible.iter().min_by_key(|(_, end)| *end) else {
+    let (id, revision, own) = (wanted.timeline, *revisions.end(), cluster);
+    let cluster_of = |id: TimelineId| history.timeline(id.0)?.cluster.map(ClusterId);
+    let ends = history.timelines.iter().map(|it| (TimelineId(it.id), it.last_revision));
+    let related = ends.filter(|(other, _)| *other == id || history.descends(other.0, id.0));
+    let mut possible: Vec<_> = related.filter(|it| cluster_of(it.0) == Some(own)).collect();
+    let Some(&(nearest, end)) = possible.iter().min_by_key(|(_, end)| *end) else {
         return Some(Doubt::Cluster(match cluster_of(id) {
             Some(cluster) => format!(
                 "timeline {id} is of cluster {cluster}, but this is cluster {own}, which has no \
@@ -80,14 +78,15 @@ fn judge(
     }
     let mut descendants = possible.iter().filter(|(other, _)| *other != id);
     behind(nearest, end)
-        .or_else(|| descendants.find_map(|(child, _)| fork(lineage, *child, wanted)))
+        .or_else(|| descendants.find_map(|(child, _)| fork(history, *child, wanted)))
         .or_else(|| behind(id, wanted.revision))
 }
 
 /// The doubt about `wanted` if the cluster writes to `child`, a descendant of that timeline.
-fn fork(lineage: &Lineage, child: TimelineId, wanted: Wanted) -> Option<Doubt> {
+fn fork(history: &history::Archive, child: TimelineId, wanted: Wanted) -> Option<Doubt> {
     let Wanted { timeline, revision, is_time } = wanted;
-    let (at, limit) = match lineage.ancestors(child).find(|it| it.timeline == timeline)?.revision {
+    let branch = history.ancestors(child.0).find(|it| it.timeline == timeline.0)?;
+    let (at, limit) = match branch.revision {
         // A time is before the fork only if a common write follows it.
         Some(last) if revision < last || (revision == last && !is_time) => return None,
         Some(last) => (format!("revision {last}"), format!("up to {last}")),
@@ -102,7 +101,7 @@ fn fork(lineage: &Lineage, child: TimelineId, wanted: Wanted) -> Option<Doubt> {
 
 #[cfg(test)]
 mod tests {
-    use backup::{Descriptor, Parent};
+    use backup::history::{Branch, Cause, Timeline};
 
     use super::*;
 
@@ -119,16 +118,14 @@ mod tests {
         (timeline, moment, is_time): (u64, i64, bool),
         (cluster, revision): (u64, i64),
     ) -> Option<Doubt> {
-        let descriptors = timelines.iter().map(|&(id, cluster, parent, _)| {
-            let parent =
-                Parent { timeline: TimelineId(parent), revision: fork, reason: "restored".into() };
-            let cluster = ClusterId(cluster).to_string();
-            (TimelineId(id), Descriptor { format: 1, cluster, parent: Some(parent) })
-        });
-        let ends: Vec<_> = timelines.iter().map(|&(id, _, _, end)| (TimelineId(id), end)).collect();
+        let summary = |&(id, cluster, parent, last_revision)| {
+            let parent = Some(Branch { timeline: parent, revision: fork, cause: Cause::Restored });
+            Timeline { id, cluster: Some(cluster), parent, last_revision, ..Timeline::default() }
+        };
+        let timelines = timelines.iter().map(summary).collect();
         let wanted = Wanted { timeline: TimelineId(timeline), revision: moment, is_time };
         let cluster = (ClusterId(cluster), revision..=revision);
-        judge(&Lineage(descriptors.collect()), &ends, wanted, cluster)
+        judge(&history::Archive { timelines, ..Default::default() }, wanted, cluster)
     }
 
     fn accepts(timeline: u64, moment: i64, cluster: u64, revision: i64) -> bool {

@@ -4,12 +4,10 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use backup::Parent;
-use backup::record::{self, Record};
 use base::Revision;
 use cli::failure::{Outcome, fail};
 use cli::flag::{Flag, Values};
 use storage::bolt::Database;
-use storage::disk::Real;
 
 use crate::files::{damage, io_failure};
 use crate::snapshot::restore::{
@@ -68,7 +66,7 @@ impl NewMember {
         state: &str,
         parent: Parent,
     ) -> Outcome {
-        let (file, member) = (self.file(), self.unfinished());
+        let file = self.file();
         let cluster = cluster(&self.settings, state)?;
         let mut batch = cluster.batch(&database.view(), &file, 0)?;
         if let Some(revision) = bumped {
@@ -79,8 +77,7 @@ impl NewMember {
         spinner("Writing the database", || File::open(&file)?.sync_all())
             .map_err(io_failure("cannot sync", &file))?;
         cluster.write_log(&self.directory)?;
-        record::write(&Real, &member, &Record { parent: Some(parent), ..Record::default() })
-            .map_err(io_failure("cannot write to", &member))?;
+        self.directory.write_parent(Some(parent))?;
         self.directory.publish()
     }
 }

@@ -2,7 +2,6 @@
 //!
 //! *Invariants.* A timeline is chosen only if the user has named it, or if there is no other.
 
-mod lineage;
 mod member;
 mod scratch;
 #[cfg(test)]
@@ -12,7 +11,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use backup::{Archive, OnProgress, Restored, Scratch, Target, Timeline, choice};
+use backup::{Archive, OnProgress, Restored, Scratch, Target, Timeline, choice, history};
 use bucket::{Access, Location};
 use cli::bar::{Bar, Unit};
 use cli::failure::{Outcome, bad_args, fail};
@@ -22,7 +21,6 @@ use platform::clock::SystemClock;
 use storage::disk::Real;
 
 pub use backup::choice::format_time;
-pub use lineage::Lineage;
 pub use member::NewMember;
 pub use scratch::{SCRATCH_DIR, ScratchDir};
 
@@ -100,11 +98,16 @@ impl Source {
         }
     }
 
+    /// The summaries of the timelines, with their parents.
+    pub fn history(&self) -> Outcome<history::Archive> {
+        self.archive.history(&self.timelines).map_err(fail)
+    }
+
     /// If `--timeline` is omitted, selects the timeline that has replaced all others, if any.
     pub fn default_to_current(&mut self) -> Outcome {
         if self.wanted.is_empty()
             && self.timelines.len() > 1
-            && let Some(current) = lineage::current(&self.timelines, &Lineage::read(self)?)
+            && let Some(current) = current(&self.timelines, &self.history()?)
         {
             self.wanted = current.id.to_string();
             report(format!(
@@ -151,6 +154,20 @@ impl Source {
         }
         Ok(restored)
     }
+}
+
+/// The timeline that has replaced all others: it descends from each or begins above its revisions,
+/// and none has changed since.
+fn current<'a>(all: &'a [Timeline], history: &history::Archive) -> Option<&'a Timeline> {
+    all.iter().find(|timeline| {
+        let Some(first) = timeline.bases.first().map(|base| base.parts) else { return false };
+        all.iter().filter(|other| other.id != timeline.id).all(|other| {
+            other.last_change_ms() < first.time_ms
+                && !history.descends(other.id.0, timeline.id.0)
+                && (history.descends(timeline.id.0, other.id.0)
+                    || other.highest_revision() < first.revision)
+        })
+    })
 }
 
 /// Runs `step`, and shows the progress that it reports as a labelled bar.

@@ -4,7 +4,6 @@ use backup::{Base, Descriptor, Listed, Object, Parent, Position, Segment, Timeli
 use base::{LogIndex, Revision};
 
 use super::choice::{by_prefix, only};
-use super::lineage::current;
 use super::*;
 
 /// A timeline with a base and a segment, in which log indexes, revisions and times are equal.
@@ -47,7 +46,8 @@ fn a_timeline_is_current_if_it_has_replaced_all_others() {
         let parent = Parent { timeline: all[0].id, revision: None, reason: "rescued".to_owned() };
         let parent = is_child.then_some(parent);
         let descriptor = Descriptor { format: 1, cluster: String::new(), parent };
-        current(&all, &Lineage([(all[1].id, descriptor)].into())).map(|it| it.id.0 >> 56)
+        let timelines = vec![all[0].summary(None), all[1].summary(Some(&descriptor))];
+        current(&all, &history::Archive { timelines, ..Default::default() }).map(|it| it.id.0 >> 56)
     };
     assert_eq!([chosen(60, 40, true), chosen(60, 51, false)], [Some(0xa2); 2]);
     assert_eq!(chosen(40, 51, true), None, "the original has gone on beside a trial");

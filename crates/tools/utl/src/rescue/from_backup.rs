@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use backup::record::Record;
+use backup::history::{self, Cause, Relation};
 use backup::{Parent, Position, RestoreError, Restored, Scratch, Target, Timeline};
 use base::LogIndex;
 use cli::command::Call;
@@ -18,20 +18,18 @@ use storage::bolt::Database;
 use storage::disk::Real;
 
 use super::choose::{self, Choice};
-use super::report::{self, State};
+use super::join;
+use super::report::{self, State, Successor};
 use super::source::Source;
-use super::{join, successors};
 use crate::backup_source::{
-    self, BACKUP_FROM, EXCLUDE, IDENTITY, Lineage, SCRATCH_DIR, ScratchDir, TIMELINE, with_progress,
+    self, BACKUP_FROM, EXCLUDE, IDENTITY, SCRATCH_DIR, ScratchDir, TIMELINE, with_progress,
 };
 use crate::fail;
-
-const REASON: &str = "rescued";
 
 /// A timeline of a backup, and the states that were built from it.
 pub(super) struct Candidate {
     source: backup_source::Source,
-    lineage: Lineage,
+    history: history::Archive,
     timeline: Timeline,
     /// The cluster ID in the timeline's descriptor, in hexadecimal.
     cluster: Option<String>,
@@ -74,8 +72,8 @@ impl Candidate {
             successors: Vec::new(),
         };
         let (states, position) = Default::default();
-        let lineage = Lineage::read(&source)?;
-        Ok(Some(Self { source, lineage, timeline, cluster, states, position, report }))
+        let history = source.history()?;
+        Ok(Some(Self { source, history, timeline, cluster, states, position, report }))
     }
 
     /// Restores the newest state from a base. Returns `None` if damage prevents that.
@@ -199,9 +197,14 @@ impl Candidate {
         report::Backup { is_used: used.is_some(), used, ..self.report.clone() }
     }
 
-    /// The descendants of the timeline that have writes which a history up to `revision` lacks.
-    pub(super) fn successors(&self, revision: i64) -> Vec<report::Successor> {
-        successors::find(&self.source.timelines, &self.lineage, &self.timeline, revision)
+    /// The other timelines that have writes which a history up to `revision` lacks.
+    pub(super) fn successors(&self, revision: i64) -> Vec<Successor> {
+        let has_base =
+            |id| self.source.timelines.iter().any(|it| it.id.0 == id && !it.bases.is_empty());
+        let findings = self.history.left_behind(self.timeline.id.0, revision).into_iter();
+        // The report has a line of its own for the lost end of this timeline.
+        let others = findings.filter(|finding| finding.relation != Relation::Ahead);
+        others.map(|it| Successor::of(it, revision, has_base(it.timeline.id))).collect()
     }
 
     /// The last entry that any object names, even one that cannot be restored.
@@ -300,15 +303,14 @@ fn choose_timeline<'a>(
     }
 }
 
-/// The record that makes the new cluster's timeline a child of the old one, if that is known.
-pub(super) fn record(backup: Option<&report::Backup>, directories: &[Source]) -> Option<Record> {
+/// The parent of the new cluster's timeline, if that is known.
+pub(super) fn parent(backup: Option<&report::Backup>, directories: &[Source]) -> Option<Parent> {
     if let Some(backup) = backup {
         let (timeline, revision) = (backup.timeline, backup.newest().map(|it| it.revision));
-        let parent = Parent { timeline, revision, reason: REASON.to_owned() };
-        return Some(Record { parent: Some(parent), ..Record::default() });
+        return Some(Parent::new(timeline, revision, Cause::Rescued));
     }
     let records = || directories.iter().map(|source| &source.record);
     let known = records().find(|record| record.timeline.is_some());
     let known = known.or_else(|| records().find(|record| record.parent.is_some()))?;
-    Some(known.clone().branch(REASON))
+    known.clone().branch(Cause::Rescued).parent
 }

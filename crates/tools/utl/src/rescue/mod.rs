@@ -26,14 +26,13 @@ mod join;
 mod one_cluster;
 mod report;
 mod source;
-mod successors;
 #[cfg(test)]
 pub(super) mod tests;
 
 use std::collections::BTreeSet;
 use std::path::{Path, absolute};
 
-use backup::record::{self, Record};
+use backup::Parent;
 use base::{Revision, go};
 use bytes::Bytes;
 use cli::command::{Call, Command};
@@ -54,7 +53,7 @@ use crate::{bad_args, fail, print_report, spinner, wants_json};
 use apply::{End, apply};
 use choose::{Choice, choose};
 use from_backup::Candidate;
-use report::{Chosen, Made, Report, Saved};
+use report::{Chosen, Made, Report, Saved, Successor};
 use source::{Base, Source};
 
 const LONG: &str = "\
@@ -70,7 +69,7 @@ With --backup-from, the newest state in that continuous backup is one more datab
 log can be replayed. If a base or a part of the backup's log is lost, the rest of that log is
 replayed on the data of the directories. The backup must belong to the same history as the
 directories. It is restored into a file in --scratch-dir first, also in a dry run. The default
-timeline is that of the directories; the report names its descendants that have later writes.
+timeline is that of the directories; the report names other timelines with writes that it lacks.
 
 Keys with their history, leases, alarms, users and roles are preserved. With --snapshot-file, the
 result is a snapshot: start all members with --restore-from and that file. With --output-dir, it
@@ -183,15 +182,15 @@ pub(super) fn rescue(call: &Call) -> Outcome<(Report, Outcome)> {
         |source: &Source| choice.base.is_some_and(|(chosen, _)| std::ptr::eq(chosen, source));
     let used = restored.iter().position(is_chosen);
     report.backup = backup.as_ref().map(|backup| backup.report(used));
-    let record = from_backup::record(report.backup.as_ref(), directories);
-    let work = Work { choice: &choice, sources: &sources, cluster: &cluster, bump, record };
+    let parent = from_backup::parent(report.backup.as_ref(), directories);
+    let work = Work { choice: &choice, sources: &sources, cluster: &cluster, bump, parent };
     let mut chosen = Chosen::of(&choice, &sources);
     if dry {
         report_end(&mut chosen, &work.simulate()?, &choice, &sources);
     } else if let Some((path, snapshot)) = file.zip(snapshot) {
         let (database, end) = work.build(&snapshot.database())?;
         let revision = bump::add(Revision(end.revision), bump)?;
-        snapshot.finish(database, (bump > 0).then_some(revision))?;
+        snapshot.finish(database, (bump > 0).then_some(revision), work.parent.as_ref())?;
         report_end(&mut chosen, &end, &choice, &sources);
         report.saved = Some(Saved { path: path.into(), revision: revision.0 });
     } else {
@@ -213,8 +212,8 @@ pub(super) fn rescue(call: &Call) -> Outcome<(Report, Outcome)> {
         chosen.doubt(directories.iter().all(is_older), "the directories are older than the backup");
         chosen.doubt(revision < found.highest_revision, "the backup names later revisions");
         found.successors = backup.successors(revision);
-        let has_writes = found.successors.iter().any(|it| it.has_writes);
-        chosen.doubt(has_writes, "a descendant timeline has later writes");
+        let has_writes = found.successors.iter().any(Successor::has_later_writes);
+        chosen.doubt(has_writes, "another timeline has later writes");
     }
     report.chosen = Some(chosen);
     Ok((report, Ok(())))
@@ -379,7 +378,7 @@ struct Work<'a> {
     cluster: &'a Cluster,
     bump: u64,
     /// The origin of the new cluster's backup timeline, if that is known.
-    record: Option<Record>,
+    parent: Option<Parent>,
 }
 
 impl Work<'_> {
@@ -434,11 +433,7 @@ impl Work<'_> {
         database.commit(batch).map_err(damage)?;
         drop(database);
         self.cluster.write_log(&directory)?;
-        if let Some(record) = &self.record {
-            let member = directory.member();
-            record::write(&Real, &member, record)
-                .map_err(io_failure("cannot write to", &member))?;
-        }
+        directory.write_parent(self.parent.clone())?;
         directory.publish()?;
         // `Cluster::batch` has already rejected a bump that would overflow.
         let bumped = end.revision.saturating_add_unsigned(self.bump);

@@ -3,6 +3,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
 
+use backup::history::{Finding, Relation};
 use backup::{Restored, TimelineId};
 use serde::Serialize;
 
@@ -68,7 +69,7 @@ pub(super) struct Backup {
     /// The state on which the new cluster is built.
     #[serde(skip)]
     pub(super) used: Option<State>,
-    /// The descendants of the timeline that have writes which the new cluster lacks.
+    /// The other timelines that have writes which the new cluster lacks.
     pub(super) successors: Vec<Successor>,
 }
 
@@ -91,16 +92,18 @@ pub(super) struct Joined {
     pub(super) end: State,
 }
 
-/// A timeline in which a copy or a successor of the cluster has gone on.
+/// Another timeline, usually one in which a copy or a successor of the cluster has gone on.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Successor {
+    #[serde(skip)]
+    finding: Finding,
     pub(super) timeline: TimelineId,
-    /// How the timeline arose, such as `copied`.
-    pub(super) reason: String,
+    /// How the timeline arose, such as `copied`; empty if that is unknown.
+    pub(super) reason: &'static str,
     pub(super) revision: i64,
     /// The time of its last change, in RFC 3339.
     pub(super) time: String,
-    /// False if one of its ancestors was removed, so that its origin is unknown.
+    /// Whether its parents lead to the rescued timeline.
     #[serde(rename = "descentProven")]
     pub(super) is_descent_proven: bool,
     /// False if a restore may have raised its revision without any write.
@@ -261,17 +264,37 @@ impl Display for State {
     }
 }
 
+impl Successor {
+    /// Describes a finding for a history that ends at `revision`.
+    pub(super) fn of(finding: Finding, revision: i64, has_base: bool) -> Self {
+        let Finding { timeline, relation, .. } = finding;
+        let is_copy = timeline.parent.is_some_and(|it| !it.cause.is_restore());
+        Self {
+            finding,
+            timeline: TimelineId(timeline.id),
+            reason: timeline.parent.map_or("", |it| it.cause.name()),
+            revision: timeline.last_revision,
+            time: format_time(timeline.changed_ms),
+            is_descent_proven: relation == Relation::Descendant,
+            has_writes: timeline.has_writes()
+                || relation == Relation::Lost
+                || (is_copy && timeline.last_revision > revision),
+            has_base,
+        }
+    }
+
+    /// Whether its writes may have been acknowledged to the clients of the rescued cluster.
+    pub(super) fn has_later_writes(&self) -> bool {
+        self.has_writes && self.finding.relation != Relation::Earlier
+    }
+}
+
 impl Display for Successor {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        let Self { timeline, reason, revision, time, .. } = self;
-        let origin = match self.is_descent_proven {
-            true => "descends from this one",
-            false => "may descend from this one through a removed timeline",
-        };
-        write!(out, "NOT INCLUDED: timeline {timeline} ({}) {origin}", reason.escape_debug())?;
-        match self.has_writes {
-            true => write!(out, ", and has writes up to revision {revision}, at {time}")?,
-            false => write!(out, ", but shows no write since its oldest object")?,
+        let Self { finding, timeline, .. } = self;
+        write!(out, "NOT INCLUDED: {finding}")?;
+        if !self.has_writes {
+            write!(out, ", but shows no write since its oldest object")?;
         }
         match self.has_base {
             true => write!(

@@ -17,6 +17,8 @@ use std::fs;
 use std::io;
 use std::path::{self, Path, PathBuf};
 
+use backup::Parent;
+use backup::record::{self, Record};
 use base::go;
 use cli::failure::Outcome;
 use storage::datadir::{self, DataDir};
@@ -192,6 +194,13 @@ impl Directory {
             Log::Inside(rest) => self.member().join(rest),
             Log::Elsewhere(wal) => with_suffix(wal, ".restored"),
         }
+    }
+
+    /// Makes the new cluster's backup timeline a child of `parent`, if there is one.
+    pub(crate) fn write_parent(&self, parent: Option<Parent>) -> Outcome {
+        let (member, Some(_)) = (self.member(), &parent) else { return Ok(()) };
+        record::write(&Real, &member, &Record { parent, ..Record::default() })
+            .map_err(io_failure("cannot write to", &member))
     }
 
     /// Renames the temporary directories to their final names. The caller must have synced the

@@ -12,6 +12,7 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use backup::{Parent, record};
 use base::{Revision, go};
 use cli::bar::Bar;
 use cli::failure::{Failure, Outcome, bad_args, fail};
@@ -68,12 +69,23 @@ impl SnapshotFile {
         self.scratch.file()
     }
 
-    /// Raises the revision of `database` to `bumped`, and publishes the file.
-    pub fn finish(self, mut database: Database, bumped: Option<Revision>) -> Outcome {
+    /// Raises the revision of `database` to `bumped`, names the timeline that its data comes from,
+    /// and publishes the file.
+    pub fn finish(
+        self,
+        mut database: Database,
+        bumped: Option<Revision>,
+        parent: Option<&Parent>,
+    ) -> Outcome {
         let _shown = Bar::spinner("Writing the snapshot");
+        let mut batch = Batch::default();
         if let Some(revision) = bumped {
-            let mut batch = Batch::default();
             super::bump::write(&mut batch, revision);
+        }
+        if let Some(parent) = parent {
+            record::embed_parent(&mut batch, parent);
+        }
+        if bumped.is_some() || parent.is_some() {
             database.commit(batch).map_err(|error| fail(error.finding()))?;
         }
         let size = database.view().size_bytes();

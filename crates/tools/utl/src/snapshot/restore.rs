@@ -20,6 +20,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use backup::{Parent, record};
 use base::{Revision, go};
 use cli::bar::{Bar, Unit};
 use cli::command::{Call, Command};
@@ -167,8 +168,9 @@ impl Restore<'_> {
         let database = directory.snap().join("db");
         self.copy(&mut source, &database)?;
         drop(source);
-        self.change_database(&database, bump)?;
+        let parent = self.change_database(&database, bump)?;
         self.cluster.write_log(&directory)?;
+        directory.write_parent(parent)?;
         directory.publish()?;
         self.log("restored snapshot");
         Ok(())
@@ -244,8 +246,9 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Replaces the members in the copied database, and bumps its revision, in one commit.
-    fn change_database(&self, path: &Path, bump: u64) -> Outcome {
+    /// Replaces the members in the copied database, and bumps its revision, in one commit. Returns
+    /// the backup timeline that the snapshot names as its parent.
+    fn change_database(&self, path: &Path, bump: u64) -> Outcome<Option<Parent>> {
         // Errors name the snapshot file, not the temporary copy.
         let view = open_copy(path, &self.file)?;
         if self.call.values.bool("skip-hash-check") {
@@ -263,10 +266,11 @@ impl Restore<'_> {
             )));
         }
         logging::tool(Level::Info, "Trimming membership information from the backend...").emit();
-        let batch = self.cluster.batch(&view, &self.file, bump)?;
+        let mut batch = self.cluster.batch(&view, &self.file, bump)?;
+        let parent = record::take_parent(&view, &mut batch).map_err(damage)?;
         drop(view);
         let write = || Database::open(&Real, path, bolt::Options::default())?.commit(batch);
-        spinner("Writing the database", write).map(drop).map_err(damage)
+        spinner("Writing the database", write).map(|_| parent).map_err(damage)
     }
 }
 

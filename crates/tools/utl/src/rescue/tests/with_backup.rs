@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use backup::record::Record;
 use backup::{
     Backup, Destination, Event, Mark, Settings, Setup, TimelineId, Upkeep, Uploader, record,
 };
@@ -274,7 +275,7 @@ fn descendant_timelines_with_later_writes_are_named() {
         text(&fixture, &all_members(&fixture), &[&flag, &format!("--timeline={timeline}")]);
     let is_named = |id| report.contains(&format!("restore --timeline {}", TimelineId(id)));
     assert_eq!([1, 2, 3, 4].map(is_named), [false, true, true, true], "{report}");
-    assert!(report.contains("revision 245: a descendant timeline has later writes"), "{report}");
+    assert!(report.contains("revision 245: another timeline has later writes"), "{report}");
     assert!(!report.contains("nothing that was acknowledged is lost"), "{report}");
 }
 
