@@ -21,6 +21,7 @@ x-member: &member
     start_period: 30s
 
 x-environment: &environment
+  ETCD_AUTO_JOIN: "true"
   ETCD_DATA_DIR: /data
   ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
   ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380

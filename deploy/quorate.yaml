@@ -19,8 +19,12 @@ initial-advertise-peer-urls: http://10.0.0.1:2380
 ## A separate port for /metrics and the health checks.
 listen-metrics-urls: http://127.0.0.1:2381
 
-## These keys are used only while the data directory is empty. To join a running cluster, run
-## `quorate ctl member add` first and set the state to `existing`.
+## With `auto-join`, an empty member joins the listed members, and founds a cluster only if all of
+## them are empty. With authentication, it needs a login; see docs/tasks/membership.md.
+auto-join: true
+#auto-join-password-file: /etc/quorate/root.password
+
+## List all members, and give each cluster its own token.
 initial-cluster: infra1=http://10.0.0.1:2380,infra2=http://10.0.0.2:2380,infra3=http://10.0.0.3:2380
 initial-cluster-state: new
 initial-cluster-token: etcd-cluster-1

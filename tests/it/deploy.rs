@@ -1,5 +1,5 @@
 //! Tests that the files in `deploy/`, the Procfile and the operator's manual use only flags that
-//! the server has.
+//! the server has, and that they found a cluster of several members only with `--auto-join`.
 //!
 //! *Absent.* Running them: that needs systemd, containers and Kubernetes.
 
@@ -80,6 +80,7 @@ fn the_unit_is_ready_by_notify_and_its_environment_is_understood() {
     let text = read("deploy/systemd/quorate.env");
     let config = understood(&command[1..], &pairs(&text));
     assert_eq!(config.data_dir, format!("/var/lib/{}", of("StateDirectory")));
+    assert!(config.auto_join.is_enabled);
     // The commented-out settings must be valid too.
     let all: Vec<_> = text.lines().map(|line| line.trim_start_matches("#ETCD_")).collect();
     let all: Vec<_> = all
@@ -150,6 +151,7 @@ fn the_containers_are_one_cluster() {
         let (_, urls) =
             cluster.members().find(|(name, _)| *name == config.name).expect("its own name");
         assert_eq!(urls, config.initial_advertise_peer_urls, "{service}");
+        assert!(config.auto_join.is_enabled, "{service}");
         clusters.insert(config.name.clone(), cluster);
     }
     assert_eq!(clusters.len(), 3);
@@ -176,9 +178,31 @@ fn the_members_of_the_procfile_are_one_cluster() {
         assert_eq!(config.name, name);
         let cluster = InitialCluster::parse(&config.initial_cluster).expect("a cluster");
         cluster.check_founding(&config).expect("its own name and URLs");
+        assert_eq!(config.auto_join.is_enabled, name != "infra4", "only infra4 uses `member add`");
         members += 1;
     }
     assert_eq!(members, 4, "three, and a learner to be switched on");
+}
+
+#[test]
+fn the_examples_found_clusters_with_auto_join() {
+    assert_eq!(yaml("deploy/quorate.yaml")["auto-join"], true);
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let folders = ["getting-started", "tasks", "reference"].map(|it| root.join("docs").join(it));
+    let pages = folders.iter().flat_map(|it| it.read_dir().unwrap()).map(|it| it.unwrap().path());
+    let mut checked = 0;
+    for page in pages.filter(|it| it.is_file()).chain([root.join("README.md")]) {
+        let text = String::from_utf8_lossy(&std::fs::read(&page).unwrap()).replace("\\\n", " ");
+        for command in text.lines().filter(|line| line.trim_start().starts_with("quorate --")) {
+            let words = Vec::from_iter(command.split([' ', '=']));
+            let has = |word| words.contains(&word);
+            if has("--initial-cluster") && !has("existing") && !has("--proxy") {
+                assert!(has("--auto-join"), "{}: {command}", page.display());
+                checked += 1;
+            }
+        }
+    }
+    assert!(checked >= 5, "{checked} commands were found");
 }
 
 #[test]

@@ -88,7 +88,7 @@ fn start(root: &Path, directory: &Path, number: u16, initial: &str) -> Result<Me
     let peer = format!("http://127.0.0.1:{}", peer_port(number));
     let mut command = Command::new(root.join("target/release/quorate"));
     command
-        .args(["--name", &name])
+        .args(["--auto-join", "--name", &name])
         .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
         .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
         .args(["--initial-cluster-token", "etcd-cluster-1", "--initial-cluster", initial])
