@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -11,7 +12,7 @@ use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use serde_json::Value;
 use tempfile::{TempDir, tempdir};
 
-use crate::process::quorate;
+use crate::process::{Server, quorate};
 
 /// The working directory of the commands.
 struct Operator(TempDir);
@@ -26,7 +27,11 @@ impl Operator {
     }
 
     fn output(&self, line: &str) -> Output {
-        quorate(&["cert"]).args(line.split(' ')).current_dir(&self.0).output().unwrap()
+        // Only members on loopback belong to the tests, so no other address may be asked.
+        let is_remote = line.starts_with("add-member") && !line.contains("=127.0.0.1:");
+        let mut command = quorate(&["cert"]);
+        command.args(line.split(' ')).args(is_remote.then_some("--offline"));
+        command.env_remove("ETCDCTL_ENDPOINTS").current_dir(&self.0).output().unwrap()
     }
 
     /// Runs a command, and returns the existing files that it has changed or removed.
@@ -192,6 +197,54 @@ fn a_replica_needs_a_place_and_stays_out_of_the_voters_list() {
             operator.refuses("add-member d=v4", "no voter has a directory");
         }
     }
+}
+
+#[test]
+fn the_running_cluster_overrules_outdated_files() {
+    let operator = Operator::new();
+    let directory = |name: &str| operator.path(&format!("certs/members/{name}"));
+    let file = |name: &str| directory(name).join("config.yaml");
+    let read = |name: &str| fs::read_to_string(file(name)).unwrap();
+    let advice = |line: &str| String::from_utf8(operator.output(line).stdout).unwrap();
+    let listeners = [(); 10].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let ports = listeners.map(|it| it.local_addr().unwrap().port());
+    let [a, old, b, c, d] =
+        [0, 2, 4, 6, 8].map(|at| format!("127.0.0.1:{}:{}", ports[at], ports[at + 1]));
+    let [data, etc] = ["data", "etc"].map(|name| operator.path(name).display().to_string());
+    operator.changes(&format!("init a={a} old={old} --data-dir {data} --install-dir {etc}"));
+    fs::create_dir(&etc).unwrap();
+    for (path, text) in files(&directory("a")) {
+        fs::write(Path::new(&etc).join(path.file_name().unwrap()), text).unwrap();
+    }
+    let (add, endpoint) = (format!("add-member b={b}"), format!("127.0.0.1:{}", ports[0]));
+
+    // Before the first start, only an endpoint that was named must answer.
+    operator.refuses(&format!("{add} --endpoints {endpoint}"), "correct --endpoints");
+    assert!(advice(&add).contains("Not checked against the running cluster: no member"));
+    fs::remove_dir_all(directory("b")).unwrap();
+
+    let current = read("a").replace(&format!(",old=https://127.0.0.1:{}", ports[3]), "");
+    fs::write(file("a"), &current).unwrap();
+    let server = Server::begin(&["--config-file", file("a").to_str().unwrap()]);
+    server.line("serving client traffic securely");
+    operator.refuses(&add, "old is no member");
+    assert!(advice(&format!("{add} --offline")).contains("Not checked"));
+    ["old", "b"].map(|name| fs::remove_dir_all(directory(name)).unwrap());
+    for (outdated, words) in [
+        (current.clone() + "replica: true\n", "a is a voter"),
+        (current.replace(&format!(":{}", ports[1]), ":1"), "a has the peer URL"),
+    ] {
+        fs::write(file("a"), outdated).unwrap();
+        operator.refuses(&add, words);
+    }
+    fs::write(file("a"), &current).unwrap();
+    assert!(advice(&add).contains("Checked against the member list"));
+
+    // A member that has yet to start stays in the list, and one without a directory is added.
+    assert!(advice(&format!("add-member c={c}")).contains("That list lacks b."));
+    fs::remove_dir_all(directory("a")).unwrap();
+    let steps = advice(&format!("add-member d={d} --endpoints {endpoint}"));
+    assert!(steps.contains("of the voters a, b, c.") && read("d").contains("\"a=https"), "{steps}");
 }
 
 #[test]

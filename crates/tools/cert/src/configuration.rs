@@ -6,12 +6,14 @@ use std::path::{Path, PathBuf};
 use cli::command::Call;
 use cli::failure::{Outcome, bad_args, fail};
 use cli::flag::Flag;
-use config::Config;
+use config::{ClusterState, Config};
+use proto::etcdserverpb as pb;
 use serde_json::Value;
 
 use crate::authority::unique_word;
-use crate::directory::{CA_CERTIFICATE, Holder, MEMBER, failed};
+use crate::directory::{CA_CERTIFICATE, Holder, MEMBER, check_name, failed};
 use crate::member::Member;
+use crate::running::Answer;
 use crate::settings::Settings;
 
 pub(crate) const FILE: &str = "config.yaml";
@@ -28,6 +30,10 @@ pub(crate) struct Cluster {
     peers: BTreeMap<String, Vec<String>>,
     /// The client and peer URLs that are taken.
     urls: BTreeSet<String>,
+    /// The client URLs in the existing files.
+    pub(crate) client_urls: Vec<String>,
+    /// The names of the members whose files found a cluster. The others may not have joined yet.
+    founders: BTreeSet<String>,
     /// The names of the existing replicas.
     replicas: BTreeSet<String>,
     /// The values of `max-learners` in the existing files.
@@ -56,6 +62,10 @@ impl Cluster {
             let urls = peers.iter().chain(&config.advertise_client_urls);
             this.urls.extend(urls.map(ToString::to_string));
             this.peers.insert(config.name.clone(), peers.iter().map(ToString::to_string).collect());
+            this.client_urls.extend(config.advertise_client_urls.iter().map(ToString::to_string));
+            if config.initial_cluster_state != ClusterState::Existing && !config.replica {
+                this.founders.insert(config.name.clone());
+            }
             this.learner_limits.insert(config.max_learners);
             this.token.clone_from(&config.initial_cluster_token);
             // A directory that is named after its member does not suit another member.
@@ -80,6 +90,55 @@ impl Cluster {
     /// The names of the members that are not existing replicas.
     pub(crate) fn voters(&self) -> Vec<&str> {
         self.peers.keys().filter(|it| !self.replicas.contains(*it)).map(String::as_str).collect()
+    }
+
+    /// Fails if a running member's list contradicts the files. A list may have more members, and
+    /// may lack those that were added here but have not started.
+    pub(crate) fn compare(&self, answer: &Answer) -> Outcome {
+        let mut faults = Vec::new();
+        for (name, urls) in &self.peers {
+            let namesake = answer.members.iter().find(|it| it.name == *name);
+            match (find(&answer.members, urls), namesake) {
+                (Some(listed), _) if !listed.is_learner && self.replicas.contains(name) => faults
+                    .push(format!("{name} is a voter, so remove \"replica: true\" from its file")),
+                (None, Some(listed)) => faults.push(format!(
+                    "{name} has the peer URL {}, so correct its file",
+                    listed.peer_ur_ls.join(",").escape_debug()
+                )),
+                (None, None) if self.founders.contains(name) => {
+                    faults.push(format!("{name} is no member, so move its directory elsewhere"));
+                }
+                _ => {}
+            }
+        }
+        if faults.is_empty() {
+            return Ok(());
+        }
+        Err(fail(format!(
+            "the members' files contradict the member list of {}: {}; if that list is the wrong \
+             one, name a current member in --endpoints, or use --offline",
+            answer.endpoint,
+            faults.join("; ")
+        )))
+    }
+
+    /// The members that have a file, but are in none of the lists.
+    pub(crate) fn unlisted(&self, answers: &[Answer]) -> Vec<&str> {
+        let is_listed = |urls| answers.iter().any(|it| find(&it.members, urls).is_some());
+        self.peers.iter().filter(|(_, urls)| !is_listed(urls)).map(|(name, _)| &**name).collect()
+    }
+
+    /// Adds the listed members that have no file, except one that `new` takes the place of.
+    pub(crate) fn complete(&mut self, answer: &Answer, new: &Member) {
+        for listed in answer.members.iter().filter(|it| check_name(&it.name).is_ok()) {
+            let (name, urls) = (&listed.name, &listed.peer_ur_ls);
+            let is_replaced = *name == new.name || urls.contains(&new.url(new.peer_port));
+            if is_replaced || self.peers.values().flatten().any(|it| urls.contains(it)) {
+                continue;
+            }
+            self.peers.insert(name.clone(), urls.clone());
+            self.replicas.extend(listed.is_learner.then(|| name.clone()));
+        }
     }
 
     /// Makes the next member a replica, unless the existing files leave no place for it.
@@ -175,6 +234,11 @@ impl Cluster {
         }
         Ok((text + &to_yaml(&values), Vec::from_iter(skipped)))
     }
+}
+
+/// The member that has one of these peer URLs.
+fn find<'a>(members: &'a [pb::Member], urls: &[String]) -> Option<&'a pb::Member> {
+    members.iter().find(|member| member.peer_ur_ls.iter().any(|it| urls.contains(it)))
 }
 
 fn to_yaml(values: &BTreeMap<String, Value>) -> String {

@@ -13,6 +13,7 @@ use crate::directory::{
     CA_CERTIFICATE, CA_KEY, Directory, Holder, MEMBER, USER, check_name, write,
 };
 use crate::member::Member;
+use crate::running::{self, ENDPOINTS, OFFLINE};
 use crate::{CA_DAYS, DAYS, arguments, shell_word, validity};
 
 const NO_COMMON_NAME: Flag =
@@ -52,15 +53,18 @@ pub(crate) static ADD_MEMBER: Command = Command {
     long: "\
 Create the certificate and the configuration file of a member that joins the cluster.
 
-Write the member as for init. Its file lists the members that have a directory, so first move
-away those of removed members. --install-dir and --data-dir default to those of the other members.
-Settings that all the voters' files share are copied, and a warning names the rest.",
+Write the member as for init. --install-dir and --data-dir default to those of the other members.
+Settings that all the voters' files share are copied, and a warning names the rest.
+
+The command asks for the member list at ETCDCTL_ENDPOINTS and at the addresses in the members'
+files, and fails if a list contradicts those files. If no member answers, it relies on the files,
+and says so.",
     example: "\
 {tool} add-member m4=10.0.0.4,etcd.example.com
 {tool} add-member r1=10.0.1.1 --replica",
     args: Args::Exactly(1),
-    flags: &[DAYS, INSTALL_DIR, DATA_DIR, REPLICA],
-    run: Some(|call| Box::pin(async { add_member(call) })),
+    flags: &[DAYS, INSTALL_DIR, DATA_DIR, REPLICA, ENDPOINTS, OFFLINE],
+    run: Some(|call| Box::pin(add_member(call))),
     ..Command::EMPTY
 };
 
@@ -121,19 +125,53 @@ fn permission_to_join() -> String {
     )
 }
 
-fn add_member(call: &Call) -> Outcome {
-    let member = Member::parse(&arguments(call)[0])?;
-    let issuer = Issuer::open(call)?;
-    let holder = issuer.directory.new_holder(MEMBER, &member.name)?;
-    let mut cluster = Cluster::read(call, &issuer.directory.holders(&[MEMBER])?)?;
-    let voters = cluster.voters().join(", ");
-    if voters.is_empty() {
+/// Checks the files against the running cluster, and adds the members that have none. Returns a
+/// statement of what was checked.
+async fn check_members(
+    call: &Call,
+    directory: &Directory,
+    cluster: &mut Cluster,
+    new: &Member,
+) -> Outcome<String> {
+    let asked = running::ask(call, directory, &cluster.client_urls).await?;
+    asked.iter().flatten().try_for_each(|answer| cluster.compare(answer))?;
+    // The new member's settings come from the voters' files, so a list cannot replace these.
+    if cluster.voters().is_empty() {
         return Err(fail(
             "no voter has a directory here, so the new member could not find its cluster; bring \
              the voters' directories back, or remove \"replica: true\" from the files of promoted \
              replicas",
         ));
     }
+    let remedy = "delete the new directory, correct the other members' directories, and repeat \
+                  this command";
+    let answers = match asked {
+        Ok(answers) => answers,
+        Err(reason) => {
+            return Ok(format!(
+                "Not checked against the running cluster: {reason}.\n\
+                 If \"quorate ctl member list\" shows other voters, {remedy}."
+            ));
+        }
+    };
+    let mut text = format!("Checked against the member list of {}.", answers[0].endpoint);
+    let unlisted = cluster.unlisted(&answers).join(", ");
+    if !unlisted.is_empty() {
+        text += &format!(
+            "\nThat list lacks {unlisted}. Unless each of them has yet to join, {remedy}."
+        );
+    }
+    answers.iter().for_each(|answer| cluster.complete(answer, new));
+    Ok(text)
+}
+
+async fn add_member(call: &Call) -> Outcome {
+    let member = Member::parse(&arguments(call)[0])?;
+    let issuer = Issuer::open(call)?;
+    let holder = issuer.directory.new_holder(MEMBER, &member.name)?;
+    let mut cluster = Cluster::read(call, &issuer.directory.holders(&[MEMBER])?)?;
+    let checked = check_members(call, &issuer.directory, &mut cluster, &member).await?;
+    let voters = cluster.voters().join(", ");
     let is_replica = call.values.bool(REPLICA.name);
     if is_replica {
         cluster.admit_replica()?;
@@ -151,9 +189,7 @@ fn add_member(call: &Call) -> Outcome {
         )
     };
     let mut text = format!(
-        "Created {} for the cluster of the voters {voters}.\n\
-         If \"quorate ctl member list\" shows other voters, delete that directory, correct the \
-         other members' directories, and repeat this command.\n{admission}\n{start}",
+        "Created {} for the cluster of the voters {voters}.\n{checked}\n{admission}\n{start}",
         holder.path.display()
     );
     if !is_replica {

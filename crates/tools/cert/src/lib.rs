@@ -12,7 +12,7 @@
 //! 3. `init`, `add-member` and `add-user` replace no file. The others replace files atomically, and
 //!    can be repeated after an interruption.
 //!
-//! *Absent.* Connections to a cluster, revocation lists and intermediate CAs.
+//! *Absent.* Requests that change a cluster, revocation lists and intermediate CAs.
 
 mod authority;
 mod configuration;
@@ -22,6 +22,7 @@ mod list;
 mod member;
 mod renew;
 mod replace_ca;
+mod running;
 mod settings;
 
 use std::ffi::OsString;
@@ -48,8 +49,8 @@ static ROOT: Command = Command {
     long: "\
 Create, list and renew the certificates of a Quorate or etcd cluster.
 
-The commands work offline on PEM files. Each member and each user gets a directory with all the
-files that it needs. Keep ca.key off the members: its holder can act as any member or user.",
+The commands work on PEM files, also offline. Each member and each user gets a directory with all
+the files that it needs. Keep ca.key off the members: its holder can act as any member or user.",
     example: "\
 # Create everything for three members, and renew it within a year
 {tool} init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 --install-dir /etc/quorate
