@@ -60,6 +60,13 @@ func TestLocalSocketAnswersWithoutQuorum(t *testing.T) {
 	m.Kill()
 	spawnAll(t, m)
 	ask(tools.Ours, "ctl")
+	// The settings come with the member's readings, as its reports of other histories do.
+	out, _ := exec.Command(tools.Ours, "ctl", "--endpoints=unix:"+socket, "doctor", "-w", "json").Output()
+	for _, want := range []string{`"kind":"no-quorum"`, `"name":"history"`, `"election-timeout":`} {
+		if !strings.Contains(string(out), want) {
+			t.Errorf("doctor: no %s in %s", want, out)
+		}
+	}
 	if strings.Contains(m.LastLog(), "ready to serve client requests") {
 		t.Error("the client ports have opened")
 	}

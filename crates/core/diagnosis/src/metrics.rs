@@ -41,6 +41,7 @@ const SELECTED: &[&str] = &[
     "quorate_certificate_expiry_",
     "quorate_data_diverged",
     "quorate_disk_",
+    HISTORY_REPORTS,
     "quorate_leader_priority",
     REPLICA_FLAG,
     "quorate_restore_flag_set",
@@ -50,6 +51,7 @@ const SELECTED: &[&str] = &[
     LATEST_ROUND_TRIP,
 ];
 
+pub(crate) const HISTORY_REPORTS: &str = "quorate_history_reports";
 const REPLICA_FLAG: &str = "quorate_replica_flag_set";
 pub(crate) const STARTED: &str = "process_start_time_seconds";
 const WAL_SYNC: &str = "etcd_disk_wal_fsync_duration_seconds";

@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use base::{Comparison, HashKv, Revision};
 use proto::etcdserverpb as pb;
-use proto::quorate::v1::{ClockOffset, NewConnection, NextStart, Readings, Setting};
+use proto::quorate::v1::{ClockOffset, HistoryReport, NewConnection, NextStart, Readings, Setting};
 
 use crate::metrics::{self, NO_LEADER, Page, STARTED};
 use crate::text::safe;
@@ -56,6 +56,8 @@ pub struct Observed {
     pub certificates: Vec<Certificate>,
     /// The hexadecimal IDs of the members whose data this member has found to differ.
     pub diverged: Vec<String>,
+    /// What the member's witnesses know of other histories.
+    pub reports: Vec<HistoryReport>,
     /// The settings that the member shows.
     pub settings: Vec<Setting>,
     /// `None` unless the member has applied a further entry after all members were read.
@@ -167,6 +169,7 @@ impl Observed {
         self.is_quorate |= metrics::is_quorate(&self.metrics);
         self.diverged = metrics::diverged(&self.metrics);
         self.clock = readings.clock;
+        self.reports = readings.reports;
         self.next_start = readings.next_start.or(self.next_start.take());
         if !readings.settings.is_empty() {
             self.settings = readings.settings;

@@ -11,10 +11,10 @@ use crate::{
 };
 use crate::{metrics, record};
 
-const NOW: Duration = Duration::from_secs(1_000_000);
+pub(crate) const NOW: Duration = Duration::from_secs(1_000_000);
 
 /// A healthy member of three. `samples` override its metrics in both readings.
-fn member(id: u64, samples: &str) -> Observed {
+pub(crate) fn member(id: u64, samples: &str) -> Observed {
     let link = |to| format!("etcd_network_active_peers{{Local=\"{id}\",Remote=\"{to}\"}} 1\n");
     let page = metrics::select(&format!(
         "etcd_server_id{{server_id=\"{id}\"}} 1\n{samples}\netcd_server_has_leader 1\n\
@@ -42,7 +42,7 @@ fn kinds(third: Observed) -> String {
     findings.iter().map(|it| format!("{} {}", it.severity, it.kind)).collect::<Vec<_>>().join(", ")
 }
 
-fn commands(diagnosis: &Diagnosis) -> Vec<String> {
+pub(crate) fn commands(diagnosis: &Diagnosis) -> Vec<String> {
     let steps = diagnosis.findings.iter().flat_map(|it| &it.remedy);
     steps.flat_map(|it| &it.commands).map(|it| it.arguments.clone()).collect()
 }

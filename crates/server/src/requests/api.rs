@@ -19,7 +19,7 @@ use crate::access::limits::Limits;
 use crate::features::backup;
 use crate::features::future_watch::FutureWatches;
 use crate::features::native::Native;
-use crate::features::overview_state::Overview;
+use crate::features::overview_state::{self, Overview};
 use crate::features::top::Top;
 use crate::resources::certificates::Certificates;
 use crate::resources::disk_space::DiskSpace;
@@ -113,21 +113,27 @@ impl Api {
         let disk_space = Arc::<DiskSpace>::default();
         let tls = Arc::new(tls);
         let certificates = Arc::new(Certificates::new(Arc::clone(&tls)));
+        let others = show_others(
+            Arc::clone(&core),
+            auditor.clone(),
+            limits.clone(),
+            memory.clone(),
+            disk_space.clone(),
+            certificates.clone(),
+            backup.clone(),
+        );
+        let reports = Arc::<Mutex<Vec<Report>>>::default();
+        let counted = Arc::clone(&reports);
         let scraped = Arc::new(Scraped {
             member: core.member.clone(),
             store: Arc::clone(&core.store),
             metrics: Arc::clone(&core.metrics),
             are_calls_timed: core.options.are_calls_timed,
             gates: core.options.gates.clone(),
-            others: show_others(
-                Arc::clone(&core),
-                auditor.clone(),
-                limits.clone(),
-                memory.clone(),
-                disk_space.clone(),
-                certificates.clone(),
-                backup.clone(),
-            ),
+            others: Box::new(move |page| {
+                others(page);
+                overview_state::reports::show(&counted.lock(), page);
+            }),
         });
         Self {
             core,
@@ -148,7 +154,7 @@ impl Api {
             executors: executors.to_vec(),
             top: Top::default(),
             overview: Overview::new(tls, config),
-            reports: Arc::default(),
+            reports,
             future_watches: Arc::default(),
         }
     }

@@ -218,6 +218,15 @@ groups:
           summary: "The data of member {{ $labels.server_id }} of {{ $labels.job }} differs from that of other members."
           description: "Reads depend on the member that answers. Run quorate ctl doctor, and save a snapshot of every member before you replace any."
 
+      - alert: quorateOtherHistory
+        expr: max by (job, witness) (quorate_history_reports{level="warning"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A {{ $labels.witness }} of {{ $labels.job }} has another history, or writes that the cluster lacks."
+          description: "Keep every data directory and the backup, and run quorate ctl doctor."
+
       - alert: etcdDatabaseHighFragmentationRatio
         # Quorate members are excluded: free pages do not count against their quota, and most of
         # that space returns to the file system automatically.

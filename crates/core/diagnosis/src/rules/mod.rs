@@ -10,6 +10,7 @@ mod certificates;
 mod data;
 mod differences;
 mod disks;
+mod history;
 mod load;
 mod members;
 mod network;
@@ -19,8 +20,9 @@ mod space;
 
 use proto::quorate::v1::{Check, Diagnosis, Finding};
 
-use self::Rule::{Cluster, Each};
+use self::Rule::{Cluster, Each, Many};
 use crate::backup::Backup;
+use crate::check::Severity::Advice;
 use crate::check::{NotChecked, Outcome, Problem, Verdict, explain, group};
 use crate::metrics::has_replica_flag;
 use crate::{Observed, Summary, needs_action, record};
@@ -32,6 +34,8 @@ enum Rule {
     Cluster(fn(&Summary) -> Outcome),
     /// It has an outcome for each member.
     Each(fn(&Summary, &Observed) -> Outcome),
+    /// It has at least one outcome.
+    Many(fn(&Summary) -> Vec<Outcome>),
 }
 
 /// Whether the cluster has, or may have, the subject of a check.
@@ -49,6 +53,7 @@ const BACKUP: Applies =
 const CHECKS: &[(&str, Applies, Rule)] = &[
     ("certificate-validity", ALWAYS, Cluster(certificates::expired)),
     ("identity", ALWAYS, Cluster(differences::identity)),
+    ("history", history::is_reported, Many(history::witnesses)),
     ("data", ALWAYS, Cluster(data::equal)),
     ("member-lists", SEVERAL, Cluster(differences::member_lists)),
     ("next-start", ALWAYS, Cluster(restart::files)),
@@ -87,7 +92,8 @@ const CHECKS: &[(&str, Applies, Rule)] = &[
 ];
 
 /// The kinds of findings after which it is unknown which copy of the data is right.
-const DOUBTS: [&str; 4] = ["several-clusters", "corrupt", "diverged", "member-lists"];
+const DOUBTS: [&str; 5] =
+    ["several-clusters", history::OTHER_HISTORY, "corrupt", "diverged", "member-lists"];
 
 /// Runs all checks.
 pub fn diagnose(cluster: &Summary) -> Diagnosis {
@@ -135,6 +141,7 @@ fn run(cluster: &Summary, rule: &Rule) -> (Vec<Problem>, Option<NotChecked>) {
     };
     let gap = match rule {
         Cluster(check) => note(check(cluster)),
+        Many(check) => check(cluster).into_iter().filter_map(note).reduce(|first, _| first),
         Each(check) => {
             let gaps =
                 cluster.members.iter().filter_map(|it| Some((note(check(cluster, it))?, it)));
@@ -146,12 +153,14 @@ fn run(cluster: &Summary, rule: &Rule) -> (Vec<Problem>, Option<NotChecked>) {
 }
 
 fn withhold_commands(cluster: &Summary, problems: &mut [Problem]) {
-    let doubt = DOUBTS.into_iter().find(|kind| problems.iter().any(|it| it.kind == *kind));
+    // Advice concerns no member's address, so no command could reach that other history.
+    let is_found = |kind| problems.iter().any(|it| it.kind == kind && it.severity != Advice);
+    let doubt = DOUBTS.into_iter().find(|kind| is_found(*kind));
     for Problem { kind, remedy, .. } in problems {
         if let Err(NotChecked(error)) = cluster.require_list() {
             remedy.withhold_commands(&format!("First correct this, and check again: {error}."));
-        } else if doubt.is_some_and(|doubt| doubt != *kind) {
-            remedy.withhold_commands("Resolve the findings above first, and then check again.");
+        } else if let Some(doubt) = doubt.filter(|doubt| doubt != kind) {
+            remedy.withhold_commands(&format!("First resolve {doubt}, and then check again."));
         }
     }
 }

@@ -934,6 +934,16 @@ pub static QUORATE_V1_FINDING: Message = Message {
     Field { number: 4, name: "evidence", json_name: "evidence", kind: Kind::String, is_repeated: true, oneof: None },
     Field { number: 5, name: "remedy", json_name: "remedy", kind: Kind::Message(&QUORATE_V1_REMEDYSTEP), is_repeated: true, oneof: None },
 ] };
+/// `quorate.v1.HistoryReport`.
+pub static QUORATE_V1_HISTORYREPORT: Message = Message {
+    name: "quorate.v1.HistoryReport",
+    fields: &[
+    Field { number: 1, name: "witness", json_name: "witness", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 2, name: "subject", json_name: "subject", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 3, name: "is_advice", json_name: "isAdvice", kind: Kind::Bool, is_repeated: false, oneof: None },
+    Field { number: 4, name: "finding", json_name: "finding", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 5, name: "remedy", json_name: "remedy", kind: Kind::String, is_repeated: false, oneof: None },
+] };
 /// `quorate.v1.HistoryRequest`.
 pub static QUORATE_V1_HISTORYREQUEST: Message = Message {
     name: "quorate.v1.HistoryRequest",
@@ -1041,6 +1051,7 @@ pub static QUORATE_V1_READINGS: Message = Message {
     Field { number: 4, name: "endpoint", json_name: "endpoint", kind: Kind::String, is_repeated: false, oneof: None },
     Field { number: 5, name: "settings", json_name: "settings", kind: Kind::Message(&QUORATE_V1_SETTING), is_repeated: true, oneof: None },
     Field { number: 6, name: "next_start", json_name: "nextStart", kind: Kind::Message(&QUORATE_V1_NEXTSTART), is_repeated: false, oneof: None },
+    Field { number: 7, name: "reports", json_name: "reports", kind: Kind::Message(&QUORATE_V1_HISTORYREPORT), is_repeated: true, oneof: None },
 ] };
 /// `quorate.v1.RemedyCommand`.
 pub static QUORATE_V1_REMEDYCOMMAND: Message = Message {

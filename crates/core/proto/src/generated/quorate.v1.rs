@@ -410,6 +410,21 @@ pub struct Readings {
     pub settings: ::prost::alloc::vec::Vec<Setting>,
     #[prost(message, optional, tag = "6")]
     pub next_start: ::core::option::Option<NextStart>,
+    #[prost(message, repeated, tag = "7")]
+    pub reports: ::prost::alloc::vec::Vec<HistoryReport>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryReport {
+    #[prost(string, tag = "1")]
+    pub witness: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_advice: bool,
+    #[prost(string, tag = "4")]
+    pub finding: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub remedy: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NextStart {

@@ -1,6 +1,7 @@
 //! What `overview` keeps between its rounds.
 
 mod next_start;
+pub(crate) mod reports;
 mod settings;
 
 use std::io;

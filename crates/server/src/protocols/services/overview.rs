@@ -10,7 +10,10 @@ pub(super) async fn overview(
     (permit, request): Admitted<'_, OverviewRequest>,
 ) -> Result<EncodedResponse, Status> {
     let read = permit.read(&request, |api| async {
-        let OverviewResponse { members, diagnosis, .. } = overview::members(api).await?;
+        let OverviewResponse { members, diagnosis, .. } = match permit.caller.origin().is_local() {
+            true => overview::alone(api).await,
+            false => overview::members(api).await?,
+        };
         Ok(EncodedResponse::of(&OverviewResponse {
             header: Some(api.header()),
             members,

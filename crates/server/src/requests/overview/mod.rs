@@ -74,6 +74,13 @@ pub(crate) async fn members(api: &Arc<Api>) -> Result<OverviewResponse, Rejected
     round.await.map_err(|_| Rejected::Stopped)
 }
 
+/// The state of only this member, without a diagnosis. It waits for no other member.
+pub(crate) async fn alone(api: &Api) -> OverviewResponse {
+    let member = api.store.member(api.member.id()).map(show_member);
+    let members = vec![MemberState { member, ..own::state(api).await }];
+    OverviewResponse { members, ..OverviewResponse::default() }
+}
+
 /// Asks all members at the same time, so that their log indexes can be compared.
 async fn ask_all(api: &Arc<Api>) -> Vec<MemberState> {
     let members = api.store.members();

@@ -1,8 +1,9 @@
-//! This member's state. It has parts of `Status` and `/metrics`, and some settings.
+//! This member's state. It has parts of `Status` and `/metrics`, some settings, and its reports.
 
 use proto::quorate::v1::{ClockOffset, Counters, MemberState, Readings};
 use telemetry::metrics::Histogram;
 
+use crate::features::overview_state::reports;
 use crate::requests::api::Api;
 use crate::state::status::own_status;
 
@@ -31,7 +32,9 @@ async fn readings(api: &Api) -> Option<Readings> {
     let bytes = std::iter::from_fn(|| text.next_piece()).collect::<Vec<_>>().concat();
     let metrics = diagnosis::metrics::select(&String::from_utf8_lossy(&bytes)).0;
     let settings = api.overview.settings.current(&api.options.live, &api.certificates, &api.auth);
-    Some(Readings { metrics, settings, clock: Some(ClockOffset::default()), ..Readings::default() })
+    let reports = api.reports.lock().iter().map(reports::reading).collect();
+    let clock = Some(ClockOffset::default());
+    Some(Readings { metrics, settings, reports, clock, ..Readings::default() })
 }
 
 fn counters(api: &Api) -> Counters {

@@ -8,15 +8,16 @@ use node::requests::{Code, Rejected};
 
 use super::Pipeline;
 
-const NOT_SERVED: &str = "the local socket serves only `endpoint status`, `endpoint hashkv`, \
-                          `snapshot save`, and `get` and `member list` with --consistency=s";
+const NOT_SERVED: &str = "the local socket serves only `doctor`, `cluster status`, \
+                          `endpoint status`, `endpoint hashkv`, `snapshot save`, and `get` and \
+                          `member list` with --consistency=s";
 
 impl Pipeline {
     /// Fails unless a request of this method, which is answered in this way, can be served now.
     pub(crate) fn check_local(&self, method: Method, way: Way) -> Result<(), Rejected> {
         let refuse = |text: &str| Err(Rejected::Other(Code::FailedPrecondition, text.to_owned()));
         match (method, way) {
-            (Method::Status, _) => return Ok(()),
+            (Method::Status | Method::Overview, _) => return Ok(()),
             (Method::Snapshot | Method::Hash | Method::HashKv, _)
             | (Method::Range | Method::MemberList, Way::View) => {}
             (Method::Authenticate, _) => {

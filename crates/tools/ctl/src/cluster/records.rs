@@ -76,6 +76,7 @@ async fn add_settings(
             own if own == id => {
                 let readings = state.readings.unwrap_or_default();
                 (probed.settings, probed.next_start) = (readings.settings, readings.next_start);
+                probed.reports = readings.reports;
                 probed.quorate_version = state.quorate_version;
             }
             other => attempts.extend(state.new_connection.map(|it| (other, it))),

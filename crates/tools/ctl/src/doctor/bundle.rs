@@ -24,9 +24,9 @@ use crate::cluster::render;
 use crate::global::Settings;
 
 const LABELS: &str = "API From Local Remote To Type action activity alarm_type cluster_version \
-                      code directory grpc_code grpc_method grpc_service grpc_type le name op \
-                      priority quantile server_go_version server_id server_version stage status \
-                      success timeline type version";
+                      code directory grpc_code grpc_method grpc_service grpc_type le level name \
+                      op priority quantile server_go_version server_id server_version stage status \
+                      success timeline type version witness";
 
 fn cannot_write(path: &str, error: &io::Error) -> Failure {
     let cause = go::error_text(error);
