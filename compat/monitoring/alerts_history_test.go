@@ -30,7 +30,7 @@ func alertHistory(t *testing.T) {
 
 	d.allFind("other-history", "another cluster", old.PeerURL())
 	for _, path := range []string{"/health", "/readyz"} {
-		if answer := httpcall.Answer(fresh.ClientURL() + path); !strings.Contains(answer, "200") {
+		if answer := httpcall.Answer(fresh.ClientURL() + path); !strings.HasPrefix(answer, "200 ") {
 			t.Errorf("%s: %s", path, answer)
 		}
 	}

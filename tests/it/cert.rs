@@ -229,7 +229,9 @@ fn the_running_cluster_overrules_outdated_files() {
     server.line("serving client traffic securely");
     operator.refuses(&add, "old is no member");
     assert!(advice(&format!("{add} --offline")).contains("Not checked"));
-    ["old", "b"].map(|name| fs::remove_dir_all(directory(name)).unwrap());
+    for name in ["old", "b"] {
+        fs::remove_dir_all(directory(name)).unwrap();
+    }
     for (outdated, words) in [
         (current.clone() + "replica: true\n", "a is a voter"),
         (current.replace(&format!(":{}", ports[1]), ":1"), "a has the peer URL"),
