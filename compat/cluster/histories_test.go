@@ -62,7 +62,7 @@ func TestSecondFoundingNeverMerges(t *testing.T) {
 				survivor.Dir = old
 				spawnAll(t, survivor)
 				fixture.WaitLogged(t, survivor, "founded separately")
-				awaitWarning(t, lost[0], survivor.PeerURL())
+				awaitWarning(t, lost[0], "keeps contacting this one from "+survivor.PeerURL())
 				requireValue(t, "new", lost...)
 				survivor.Kill()
 			}
@@ -137,7 +137,7 @@ func TestEmptyMembersFoundNothingBesideTheirPeer(t *testing.T) {
 		first.Flags = slices.Concat(first.Flags, flags)
 		c.Start(first)
 		requireValue(t, "first", first)
-		awaitWarning(t, first, added[0].PeerURL())
+		awaitWarning(t, first, "keeps contacting this one from "+added[0].PeerURL())
 	}
 	harness.MustStop(t, first)
 	first.Flags = slices.Concat(first.Flags, []string{"--replica"})
@@ -152,7 +152,8 @@ func TestRemovedMemberFoundsNothing(t *testing.T) {
 	c.Start(c.Members...)
 	stays, removed, all := c.Members[0], c.Members[1], c.Members[0].Initial
 	expect.Succeeds(t)(stays.Etcdctl("put", "key", "value"))
-	expect.Succeeds(t)(stays.Etcdctl("member", "remove", fmt.Sprintf("%x", c.MustID(removed))))
+	former := c.MustID(removed)
+	expect.Succeeds(t)(stays.Etcdctl("member", "remove", fmt.Sprintf("%x", former)))
 	<-removed.Exited()
 	expect.Succeeds(t)(nil, os.RemoveAll(filepath.Join(removed.Dir, "member")))
 	removed.Initial = removed.Name + "=" + removed.PeerURL()
@@ -161,8 +162,8 @@ func TestRemovedMemberFoundsNothing(t *testing.T) {
 
 	removed.Kill()
 	removed.Initial = all
-	c.Start(removed)
-	c.WaitVoter(removed)
+	spawnAll(t, removed)
+	requireReplaced(t, c, removed, former)
 	requireValue(t, "value", removed)
 	if _, err := os.Stat(filepath.Join(removed.Dir, "removed")); !os.IsNotExist(err) {
 		t.Errorf("the note of the removal remains: %v", err)
