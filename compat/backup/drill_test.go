@@ -93,7 +93,7 @@ func (d drill) restore(suffix string, flags ...string) {
 }
 
 // otherCluster is logged by a member whose peers have another cluster ID. It may exit before it logs etcd's line.
-const otherCluster = "cluster ID mismatch|the members at its peers' addresses form cluster"
+const otherCluster = "cluster ID mismatch|most members of --initial-cluster form cluster"
 
 // hasLogged reports whether a member has logged one of the alternatives in text, which "|" separates.
 func hasLogged(m *harness.Member, text string) bool {

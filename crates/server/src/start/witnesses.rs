@@ -9,7 +9,9 @@ use std::time::Duration;
 use config::{Config, InitialCluster};
 use discovery::survey::{self, ask_all};
 use net::Url;
-use node::start::{Data, Decision, Directory, History, Phase, Report, Settings, Survey, decide};
+use node::start::{
+    Data, Decision, Directory, History, Phase, Report, Settings, Stamps, Survey, decide,
+};
 use storage::disk::Real;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -47,11 +49,15 @@ pub(super) async fn before_opening(
 ) -> Result<bool, StartError> {
     let (directory, settings) = (data_dir::of(config), settings(config));
     let Some(identity) = read_identity(&Real, &directory) else { return Ok(false) };
+    let members = read_members(&Real, &directory, &startup::files(config));
+    // Opening the directory reports a damaged file.
+    let stamps = worker::stamps::read(&Real, &directory).ok();
+    let founding = stamps.map(|record| Stamps::resume(identity.member, record).founding(&members));
     let data = Data {
         path: config.data_dir.clone(),
         member: identity.member,
-        history: History::of_cluster(identity.cluster),
-        members: read_members(&Real, &directory, &startup::files(config)),
+        history: History { founding, ..History::of_cluster(identity.cluster) },
+        members,
         phase: Phase::Asking,
     };
     let judge = |survey: &Survey| decide(Directory::Data(&data), &settings, survey);

@@ -21,7 +21,7 @@ use base::MemberId;
 use config::{ClusterState, Config, InitialCluster};
 use member::Beginning;
 use net::Url;
-use node::start::{Decision, Directory, Record, decide};
+use node::start::{Decision, Directory, Record, Refusal, decide};
 use peer::client::{self, Cluster, Versions};
 use peer::{Client, Version};
 use worker::bootstrap::{Identity, InitialMember, member_id};
@@ -123,11 +123,16 @@ async fn check_founding(
     let settings = survey::settings(config, cluster);
     let others = cluster.urls_of_others(&config.name).iter().map(Url::to_string).collect();
     let survey = survey::ask_all(client, others, FOUNDING_TIMEOUT, |_| false).await;
-    if let Decision::Refuse(refusal) = decide(Directory::Empty(record), &settings, &survey) {
-        return Err(refusal.to_string());
-    }
     let own = member_id(settings.own_urls(), &settings.token);
-    Ok(survey.memberships().any(|(_, found)| found.lists(own)))
+    match decide(Directory::Empty(record), &settings, &survey) {
+        Decision::Refuse(refusal @ Refusal::StartedBefore { .. }) => {
+            // The error is exactly etcd's, so the explanation gets its own line.
+            logging::warn("refusing to start an empty member").text("reason", &refusal).emit();
+            Err(format!("member {own} has already been bootstrapped"))
+        }
+        Decision::Refuse(refusal) => Err(refusal.to_string()),
+        _ => Ok(survey.memberships().any(|(_, found)| found.lists(own))),
+    }
 }
 
 /// Fails unless another member confirms that this already registered member never started. Only the

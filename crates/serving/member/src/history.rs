@@ -92,8 +92,9 @@ impl OwnHistory {
         if is_successor {
             let event = Event::warn(
                 "this member has run before on another data directory, so it does not vote until \
-                 it has caught up; correct --data-dir if that directory exists, and rescue the \
-                 other members' data if they have no quorum",
+                 it has caught up; do not go back to that directory afterwards. If the others have \
+                 no quorum, keep their data, and see \"Members that began with different data\" in \
+                 docs/tasks/troubleshooting.md",
             );
             self.observer.peer_event(&event.text("remote-peer-id", peer));
         }
@@ -101,18 +102,14 @@ impl OwnHistory {
     }
 
     /// Removes the messages that this member may not send, and returns whether its stamps have
-    /// changed. `has_caught_up` is asked only until they are settled.
-    pub(super) fn filter(
-        &self,
-        messages: &mut Vec<Message>,
-        has_caught_up: impl FnOnce() -> bool,
-    ) -> bool {
+    /// changed.
+    pub(super) fn filter(&self, messages: &mut Vec<Message>, has_caught_up: bool) -> bool {
         if self.is_settled.load(Ordering::Acquire) {
             return false;
         }
         let mut records = self.records.lock();
         let mut stamps = records.stamps.clone();
-        if has_caught_up() {
+        if has_caught_up {
             stamps.caught_up();
         }
         messages.retain(|message| stamps.send(message.r#type()));
@@ -128,7 +125,7 @@ impl OwnHistory {
     fn replace(&self, records: &mut Records, stamps: Stamps) -> Result<bool, String> {
         if stamps.record() != records.stamps.record() {
             worker::stamps::write(&*self.files.disk, &self.files.dir, stamps.record())
-                .map_err(|error| error.to_string())?;
+                .map_err(|error| format!("failed to record the stamps of the founders: {error}"))?;
         }
         let is_changed = stamps != records.stamps;
         self.is_settled.store(stamps.is_settled(), Ordering::Release);

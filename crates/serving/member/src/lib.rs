@@ -159,6 +159,9 @@ struct Links {
     /// Signals that `status` has another leader.
     leader_changed: watch::Sender<()>,
     published: watch::Sender<bool>,
+    /// Whether this process has applied its own publication. Unlike `published`, this cannot come
+    /// from a snapshot that lists an earlier one.
+    has_caught_up: AtomicBool,
     /// Whether this member has been removed from the cluster.
     removed: watch::Sender<bool>,
     stopped: watch::Sender<bool>,
@@ -210,6 +213,7 @@ impl Links {
             elected: Mutex::default(),
             leader_changed: watch::Sender::new(()),
             published: watch::Sender::new(false),
+            has_caught_up: AtomicBool::new(false),
             removed: watch::Sender::new(false),
             stopped: watch::Sender::new(false),
             fatal: watch::Sender::new(None),

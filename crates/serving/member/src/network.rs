@@ -410,7 +410,7 @@ impl PeerSender {
     /// Sends raft messages; does nothing on a member without a network.
     pub(super) fn send(&self, mut messages: Vec<Message>, links: &Links) {
         if let Some(transport) = &self.transport {
-            if self.history.filter(&mut messages, || *links.published.borrow()) {
+            if self.history.filter(&mut messages, links.has_caught_up.load(Ordering::Acquire)) {
                 transport.renew_streams();
             }
             transport.send(messages);

@@ -12,7 +12,8 @@ use crate::event::{Event, Level};
 use crate::snapshot::SnapshotBody;
 
 /// The callbacks from a transport to its member. They must return at once and must not call the
-/// transport, because they run on the socket tasks and while locks are held.
+/// transport, because they run on the socket tasks and while locks are held. Only
+/// [`Self::check_history`] may wait for the disk, a few times in the life of a cluster.
 pub trait Handler: Send + Sync + 'static {
     /// Delivers a message from another member. It may be dropped if a queue is full; raft retries.
     ///

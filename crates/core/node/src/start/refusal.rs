@@ -16,7 +16,7 @@ const JOIN: &str =
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the texts explain the fields")]
 pub enum Refusal {
-    /// This empty member has started before. The text begins with etcd's.
+    /// This empty member has started before. The text begins with etcd's, up to the colon.
     #[error(
         "member {id} has already been bootstrapped: its data directory is empty, but {peer}, and \
          has seen it start; correct --data-dir, or replace the member with --auto-join, or with \

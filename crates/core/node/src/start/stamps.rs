@@ -63,6 +63,9 @@ impl Founding {
     /// earlier release has founded. A member that has run etcd in this cluster lacks the stamps
     /// too, but it has none of its own here, and this history has seen it start.
     fn unstamped_in(&self, old: &Self) -> Option<u64> {
+        if old.stamps.contains_key(&old.member) {
+            return None;
+        }
         let has_run_here =
             self.started.contains(&old.member) && !self.stamps.contains_key(&old.member);
         let mut unknown = self.stamps.keys().filter(|id| !old.stamps.contains_key(id));

@@ -150,6 +150,8 @@ fn both_sides_compare_stamps_alike() {
     // A member that has run etcd in this cluster, and a late founder of a cluster without stamps.
     assert_verdict(&founded(2, &[(2, 20)], &[1, 2]), &founded(1, &[], &[1, 2]), Ok(()));
     assert_verdict(&founded(2, &[(2, 20)], &[]), &founded(1, &[], &[1, 3]), Ok(()));
+    // Two founders that have each met only an etcd member.
+    assert_verdict(&founded(2, &[(2, 20)], &[2, 3]), &founded(1, &[(1, 10)], &[1, 2, 3]), Ok(()));
     assert_verdict(&new, &History::default(), Ok(()));
 }
 

@@ -1,5 +1,6 @@
 //! Delivers the pump's outputs to the workers' queues, the transport and the callers.
 
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use base::MemberId;
@@ -96,6 +97,7 @@ impl Outputs for Ports {
                 links.progress.respond(ticket.0, progress, wakes);
             }
             Completion::Published => {
+                links.has_caught_up.store(true, Ordering::Release);
                 links.published.send_replace(true);
             }
             Completion::Removed => {

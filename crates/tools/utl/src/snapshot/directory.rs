@@ -78,6 +78,7 @@ pub(crate) fn check_free(flag: &str, dir: &DataDir) -> Outcome {
         let names = root.read_dir().and_then(Iterator::collect::<io::Result<Vec<_>>>);
         match names.as_deref() {
             Ok([]) => {}
+            Ok([one]) if one.file_name() == worker::removal::NAME => {}
             Ok([one]) if one.file_name() == datadir::UNFINISHED => return Ok(()),
             _ => {
                 let root = quoted(root);
