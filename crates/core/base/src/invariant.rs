@@ -36,6 +36,11 @@ macro_rules! invariant {
 }
 
 impl Broken {
+    /// Reports an error that kept a check from reading the state.
+    pub fn of(error: impl std::fmt::Display) -> Self {
+        Self(format!("the state is unreadable: {error}"))
+    }
+
     /// Describes a false condition in one line, for [`invariant!`](crate::invariant!).
     #[cold]
     pub fn new(condition: &str, values: &[(&str, &dyn std::fmt::Debug)]) -> Self {

@@ -272,6 +272,20 @@ mutants! {
     RetentionAwaitsFuture => "retention-awaits-future",
     /// Retention ignores the store's clock.
     RetentionTrustsOneClock => "retention-trusts-one-clock",
+    // The checks of invariants.
+    /// A member keeps the matched indexes of the others when its role changes, and counts them
+    /// when it leads again.
+    KeepOldMatches => "keep-old-matches",
+    /// A received snapshot is installed before the log has synced its record.
+    InstallBeforeLogged => "install-before-logged",
+    /// The key index leaves deletes out of the timeline that counts keys at old revisions.
+    TimelineMissesDeletes => "timeline-misses-deletes",
+    /// A key that is detached from its lease stays in the lease's list of keys.
+    DetachLeavesKey => "detach-leaves-key",
+    /// The search for the watchers of a key ignores that a range below a tree node can end later.
+    RangeHidesLonger => "range-hides-longer",
+    /// A page stays in the cache when it becomes free for other content.
+    FreePageStaysCached => "free-page-stays-cached",
     // Exhaustive searches.
     /// A leader commits an entry of an earlier term as soon as a quorum has stored it.
     CommitEarlierTerm => "commit-earlier-term",
@@ -324,6 +338,7 @@ mutants! {
     VisitLooksOnce => "visit-looks-once",
 }
 
+const FIRST_OF_INVARIANTS: Mutant = Mutant::KeepOldMatches;
 const FIRST_OF_SEARCHES: Mutant = Mutant::CommitEarlierTerm;
 const FIRST_OF_THREADS: Mutant = Mutant::SubscribeMissesOne;
 
@@ -332,6 +347,16 @@ const FIRST_OF_THREADS: Mutant = Mutant::SubscribeMissesOne;
 #[inline(always)]
 pub const fn is_on(_: Mutant) -> bool {
     false
+}
+
+/// Whether the checks of invariants are to run. They are not while any mutant but their own is
+/// enabled, because that mutant tests a checker that would otherwise never get to see it.
+pub fn allows_invariants() -> bool {
+    #[cfg(feature = "mutants")]
+    let enabled = switched::ON.get();
+    #[cfg(not(feature = "mutants"))]
+    let enabled = None::<Mutant>;
+    enabled.is_none_or(|mutant| (FIRST_OF_INVARIANTS..FIRST_OF_SEARCHES).contains(&mutant))
 }
 
 #[cfg(feature = "mutants")]
@@ -344,7 +369,7 @@ mod switched {
     use super::Mutant;
 
     thread_local! {
-        static ON: Cell<Option<Mutant>> = const { Cell::new(None) };
+        pub(super) static ON: Cell<Option<Mutant>> = const { Cell::new(None) };
     }
 
     /// Restores the previously enabled mutant when dropped, even after a panic.

@@ -43,7 +43,7 @@ const TICKETS_MAX: usize = 4096;
 
 #[derive(Default)]
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
-enum Stage {
+pub(crate) enum Stage {
     #[default]
     Idle,
     /// The apply worker is handing its changes to the commit worker.
@@ -58,7 +58,7 @@ enum Stage {
 #[derive(Default)]
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Commits {
-    stage: Stage,
+    pub(crate) stage: Stage,
     /// The index of the last entry in the database.
     database: LogIndex,
     pending: Pending,
@@ -69,13 +69,13 @@ pub(crate) struct Commits {
     /// Callers that wait for the next commit.
     waiting: Vec<Ticket>,
     /// Callers that wait for the commit in progress.
-    committing_tickets: Vec<Ticket>,
+    pub(crate) committing_tickets: Vec<Ticket>,
     /// `MsgSnap` messages that wait for the next commit.
     waiting_snapshots: Vec<Message>,
     /// `MsgSnap` messages that wait for the commit in progress.
-    committing_snapshots: Vec<Message>,
+    pub(crate) committing_snapshots: Vec<Message>,
     /// Whether commits are paused because the database is about to be replaced.
-    is_held: bool,
+    pub(crate) is_held: bool,
     /// Whether a newly installed database has yet to be passed to the commit worker.
     is_replaced: bool,
     /// The index of the last snapshot that was installed, or passed to the log worker.
@@ -86,7 +86,7 @@ pub(crate) struct Commits {
     pace: CommitPace,
     snapshot_forced: bool,
     /// Whether the member is stopping, so that only a final commit is needed.
-    draining: bool,
+    pub(crate) draining: bool,
 }
 
 /// The limits that trigger a database commit. A caller or a large batch can trigger one earlier.

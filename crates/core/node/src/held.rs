@@ -20,10 +20,10 @@ use crate::effect::Completion;
 use crate::requests::Rejected;
 
 /// The maximum number of proposals that wait for a leader.
-const HELD_MAX: usize = 16_384;
+pub(crate) const HELD_MAX: usize = 16_384;
 
 /// The maximum total size of the proposals that wait for a leader.
-const HELD_BYTES_MAX: usize = 256 << 20;
+pub(crate) const HELD_BYTES_MAX: usize = 256 << 20;
 
 /// The content of a proposal.
 #[derive(Debug, Clone)]
@@ -52,10 +52,10 @@ impl Proposal {
 }
 
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
-struct Waiting {
+pub(crate) struct Waiting {
     id: RequestId,
-    proposal: Proposal,
-    until: Moment,
+    pub(crate) proposal: Proposal,
+    pub(crate) until: Moment,
 }
 
 /// Messages with the proposals of other members, in order of arrival.
@@ -63,8 +63,8 @@ struct Waiting {
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Forwarded {
     /// The messages, each with its expiry time.
-    waiting: Vec<(Moment, Message)>,
-    bytes: usize,
+    pub(crate) waiting: Vec<(Moment, Message)>,
+    pub(crate) bytes: usize,
 }
 
 impl Forwarded {
@@ -93,8 +93,8 @@ impl Forwarded {
 #[derive(Default)]
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Held {
-    waiting: VecDeque<Waiting>,
-    bytes: usize,
+    pub(crate) waiting: VecDeque<Waiting>,
+    pub(crate) bytes: usize,
 }
 
 impl Held {

@@ -17,15 +17,15 @@ use base::{Moment, RequestId, Term};
 use crate::held::Proposal;
 
 /// The maximum number of proposals that are tracked.
-const IN_FLIGHT_MAX: usize = 65_536;
+pub(crate) const IN_FLIGHT_MAX: usize = 65_536;
 
 /// The maximum total size of the proposals that are tracked.
-const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
+pub(crate) const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
-struct Submitted {
-    proposal: Proposal,
-    term: Term,
+pub(crate) struct Submitted {
+    pub(crate) proposal: Proposal,
+    pub(crate) term: Term,
     until: Moment,
 }
 
@@ -33,10 +33,10 @@ struct Submitted {
 #[derive(Default)]
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct InFlight {
-    submitted: BTreeMap<RequestId, Submitted>,
-    bytes: usize,
+    pub(crate) submitted: BTreeMap<RequestId, Submitted>,
+    pub(crate) bytes: usize,
     /// The term of the last call to [`Self::take_lost`].
-    checked: Term,
+    pub(crate) checked: Term,
 }
 
 impl InFlight {

@@ -39,7 +39,7 @@ use crate::state::State;
 
 /// The maximum number of lease revocations in flight. It is below the number of unapplied entries
 /// at which clients are rejected.
-const REVOKES_MAX: usize = 4096;
+pub(crate) const REVOKES_MAX: usize = 4096;
 const _: () = assert!((REVOKES_MAX as u64) < limits::APPLY_BACKLOG_MAX);
 
 /// While revocations are less than a second late: how many may be in flight, how many are proposed
@@ -99,7 +99,7 @@ pub(crate) struct OwnProposals {
     /// The members' versions, kept until the next decision on the cluster version.
     member_versions: Option<BTreeMap<MemberId, Option<Version>>>,
     next_version: Moment,
-    revokes: BTreeMap<RequestId, Moment>,
+    pub(crate) revokes: BTreeMap<RequestId, Moment>,
     expired: VecDeque<LeaseId>,
     /// Expired leases whose revocation was proposed, until the caller takes them.
     ended_leases: Vec<LeaseId>,
@@ -109,8 +109,8 @@ pub(crate) struct OwnProposals {
     /// The factor by which revocations are sped up, because they are late.
     speedup: usize,
     /// The ID of the lease checkpoint request in flight.
-    checkpointing: Option<RequestId>,
-    is_primary: bool,
+    pub(crate) checkpointing: Option<RequestId>,
+    pub(crate) is_primary: bool,
     /// The member's own applied requests and their durations, until the caller takes them.
     done: Vec<(Operation, Duration)>,
 }

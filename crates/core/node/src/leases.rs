@@ -16,7 +16,7 @@ use base::{LeaseId, LogIndex, Moment};
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::LeaseRevokeRequest;
-use proto::raftpb::EntryType;
+use proto::raftpb::{Entry, EntryType};
 use raft::Raft;
 use store::lease::{Lessor, RenewError, TimeToLive};
 
@@ -32,31 +32,37 @@ struct Revocation {
     lease_revoke: Option<LeaseRevokeRequest>,
 }
 
+/// The lease that an entry revokes.
+pub(crate) fn revoked_by(entry: &Entry) -> Option<LeaseId> {
+    let data = (entry.r#type() == EntryType::EntryNormal).then(|| entry.data())?;
+    Some(LeaseId(Revocation::decode(data).ok()?.lease_revoke?.id))
+}
+
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
-struct Waiting {
+pub(crate) struct Waiting {
     ticket: Ticket,
     id: LeaseId,
     request: LeaseRequest,
     until: Moment,
     /// The first round that begins after the request has arrived.
-    round: u128,
+    pub(crate) round: u128,
 }
 
 /// The lease requests that wait at the leader.
 #[derive(Default)]
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(crate) struct Leases {
-    unconfirmed: VecDeque<Waiting>,
+    pub(crate) unconfirmed: VecDeque<Waiting>,
     /// The confirmed requests, each with its read index.
-    confirmed: Vec<(Waiting, LogIndex)>,
+    pub(crate) confirmed: Vec<(Waiting, LogIndex)>,
     /// The applied index at which all confirmed requests were last tried.
     tried_at: Option<LogIndex>,
     /// The number of the next round, which is sent as the context of its read index. Ordinary reads
     /// use shorter contexts, so the two cannot be confused.
-    round: u128,
+    pub(crate) round: u128,
     /// The leases with an unapplied revocation in the log up to `examined`, and its index.
-    revocations: BTreeMap<LeaseId, LogIndex>,
-    examined: LogIndex,
+    pub(crate) revocations: BTreeMap<LeaseId, LogIndex>,
+    pub(crate) examined: LogIndex,
 }
 
 impl Leases {
@@ -140,9 +146,7 @@ impl Leases {
             self.revocations.retain(|_, index| *index > applied);
         }
         for index in unexamined.map(LogIndex) {
-            let entry = log.entry(index).filter(|entry| entry.r#type() == EntryType::EntryNormal);
-            let found = entry.and_then(|entry| Revocation::decode(entry.data()).ok()?.lease_revoke);
-            self.revocations.extend(found.map(|revoke| (LeaseId(revoke.id), index)));
+            self.revocations.extend(log.entry(index).and_then(revoked_by).map(|id| (id, index)));
         }
         self.examined = log.last().index;
         self.revocations.get(&id).is_some_and(|index| *index > applied)

@@ -8,7 +8,8 @@
 //!    commit index of at least *i*.
 //! 3. A snapshot record follows the database commit that covers it, and the release of segments
 //!    follows the record.
-//! 4. database <= applied <= committed. Proposals are rejected while more than
+//! 4. database <= committed, and applied <= committed. After a start, applied is at the snapshot,
+//!    which can be below the database. Proposals are rejected while more than
 //!    `limits::APPLY_BACKLOG_MAX` committed entries are not applied.
 //! 5. A received snapshot is installed once the log has synced it, all earlier entries are applied,
 //!    and no database commit is in progress. No later entry is handed out before that.
@@ -18,6 +19,8 @@
 //! *Contract.* `server/etcdserver/raft.go` and `server.go` of etcd v3.7.
 
 mod forwarding;
+#[cfg(not(feature = "no-invariants"))]
+mod invariants;
 mod leases;
 mod log_queue;
 mod proposals;
@@ -146,6 +149,7 @@ pub struct Node {
     /// writes up to this index to its clients.
     changed_at: LogIndex,
     /// The size of the entries given to the log worker but not applied yet, and their last index.
+    /// It can be too low after a received snapshot has overtaken batches of the apply worker.
     unapplied: (usize, LogIndex),
     /// The size of the proposals that this leader has not given to the log worker yet.
     proposed_bytes: usize,

@@ -39,7 +39,7 @@ pub(crate) const WAITING_MAX: usize = 65_536;
 
 /// The number of contexts remembered for one batch. Retries stay below this unless the leader
 /// changes very often; answers to older contexts are then ignored.
-const CONTEXTS_MAX: usize = 32;
+pub(crate) const CONTEXTS_MAX: usize = 32;
 
 /// The longest time that a leader lets new reads wait for the previous heartbeat round. This keeps
 /// distant members from adding a second round trip to a read.
@@ -74,9 +74,9 @@ impl Rounds {
 }
 
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
-struct Asked {
-    contexts: VecDeque<u64>,
-    tickets: Vec<Ticket>,
+pub(crate) struct Asked {
+    pub(crate) contexts: VecDeque<u64>,
+    pub(crate) tickets: Vec<Ticket>,
     /// When the leader was last asked; `None` if it must be asked now.
     at: Option<Moment>,
     /// When the batch times out.
@@ -85,10 +85,10 @@ struct Asked {
 
 /// A batch whose read index is known, but not applied yet.
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
-struct Found {
-    index: LogIndex,
-    term: Term,
-    tickets: Vec<Ticket>,
+pub(crate) struct Found {
+    pub(crate) index: LogIndex,
+    pub(crate) term: Term,
+    pub(crate) tickets: Vec<Ticket>,
     /// When the batch times out if the member cannot apply entries.
     until: Moment,
 }
@@ -98,11 +98,11 @@ struct Found {
 pub(crate) struct Reads {
     ids: Arc<RequestIds>,
     timeout: Duration,
-    waiting: Vec<Ticket>,
-    asked: Option<Asked>,
-    found: VecDeque<Found>,
+    pub(crate) waiting: Vec<Ticket>,
+    pub(crate) asked: Option<Asked>,
+    pub(crate) found: VecDeque<Found>,
     /// The number of reads in `asked` and `found` together.
-    requested_count: usize,
+    pub(crate) requested_count: usize,
 }
 
 impl Reads {

@@ -28,7 +28,7 @@ enum Stage {
 }
 
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
-struct Recipient {
+pub(crate) struct Recipient {
     stage: Stage,
     /// The member or its snapshot has at least this entry.
     index: LogIndex,
@@ -38,7 +38,7 @@ struct Recipient {
 
 #[derive(Default)]
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
-pub(crate) struct Recipients(BTreeMap<MemberId, Recipient>);
+pub(crate) struct Recipients(pub(crate) BTreeMap<MemberId, Recipient>);
 
 impl Recipients {
     pub(crate) fn is_sending(&self, to: MemberId) -> bool {

@@ -44,6 +44,7 @@ mod election;
 mod failover;
 mod follow;
 mod inflights;
+#[cfg(not(feature = "no-invariants"))]
 mod invariants;
 mod log;
 mod log_lines;

@@ -16,6 +16,7 @@
 //! *Contract.* `tracker/progress.go` of go.etcd.io/raft v3.7.0.
 
 use base::LogIndex;
+use base::mutant::{Mutant, is_on};
 
 use crate::inflights::Inflights;
 
@@ -106,7 +107,9 @@ impl Progress {
     /// Resets everything except `is_learner` for a new term. Probing starts at `next`.
     pub(crate) fn reset(&mut self, next: LogIndex) {
         self.enter(ProgressState::Probe);
-        self.matched = LogIndex(0);
+        if !is_on(Mutant::KeepOldMatches) {
+            self.matched = LogIndex(0);
+        }
         self.next = next;
         self.sent_commit = LogIndex(0);
         self.recent_active = false;

@@ -145,6 +145,11 @@ impl CommitWorker {
         }
     }
 
+    /// The database, read-only.
+    pub fn database(&self) -> &Database {
+        &self.database
+    }
+
     /// A view of the last commit.
     pub fn view(&self) -> storage::bolt::View {
         self.database.view()

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::Hash;
 
+use base::invariant::Broken;
+
 /// One state of a small system.
 ///
 /// Two states with the same [`Hash`] count as one. The hash must therefore cover everything that
@@ -28,6 +30,12 @@ pub trait World: Clone + Hash {
 /// A check has failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation(pub String);
+
+impl From<Broken> for Violation {
+    fn from(broken: Broken) -> Self {
+        Self(broken.0)
+    }
+}
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

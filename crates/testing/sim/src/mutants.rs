@@ -2,7 +2,8 @@
 //! bugs (mutants).
 //!
 //! *Invariants.* 1. A mutated run has the same seed, plan and checkers as the normal run; only the
-//! bug differs. 2. The result does not depend on the number of parallel jobs.
+//! bug differs. The checks of invariants run only for their own mutants, so that they do not hide a
+//! weak checker. 2. The result does not depend on the number of parallel jobs.
 //!
 //! *Absent.* The bugs themselves. [`base::mutant`] lists them, and each is in the code that it
 //! breaks. A panic counts as a finding; [`std::panic::set_hook`] can suppress its output.
@@ -128,6 +129,22 @@ pub const EXPECTED: &[(Mutant, u64)] = &[
     (Mutant::RevisionFromLaterBase, 50),
     (Mutant::RetentionAwaitsFuture, 100),
     (Mutant::RetentionTrustsOneClock, 400),
+    (Mutant::KeepOldMatches, 20),
+    (Mutant::InstallBeforeLogged, 20),
+    (Mutant::TimelineMissesDeletes, 20),
+    (Mutant::DetachLeavesKey, 20),
+    (Mutant::RangeHidesLonger, 20),
+    (Mutant::FreePageStaysCached, 20),
+];
+
+/// The mutants that count as found only if this check of invariants reports them.
+const OF_INVARIANTS: &[(Mutant, &str)] = &[
+    (Mutant::KeepOldMatches, "invariants of raft"),
+    (Mutant::InstallBeforeLogged, "invariants of the node"),
+    (Mutant::TimelineMissesDeletes, "invariants of the key index"),
+    (Mutant::DetachLeavesKey, "invariants of the lease table"),
+    (Mutant::RangeHidesLonger, "invariants of the watch hub"),
+    (Mutant::FreePageStaysCached, "invariants of the pager"),
 ];
 
 /// The mutants that random runs find too rarely, each with the scenario that finds it.
@@ -229,7 +246,16 @@ pub fn hunt(mutant: Mutant, seeds: Range<u64>) -> Option<(u64, Failure)> {
     };
     let scenario = scenario_of(mutant);
     let run = |seed| scenario.map_or_else(|| mode.run(seed, false), |scenario| scenario(seed));
-    mutant::with(mutant, || seeds.into_iter().find_map(|seed| Some((seed, run(seed).failure?))))
+    let find = |seed| Some((seed, run(seed).failure.filter(|it| counts_for(mutant, it))?));
+    mutant::with(mutant, || seeds.into_iter().find_map(find))
+}
+
+/// Whether `failure` comes from the check that `mutant` tests. Most mutants test any check.
+fn counts_for(mutant: Mutant, failure: &Failure) -> bool {
+    let Some((_, check)) = OF_INVARIANTS.iter().find(|(own, _)| *own == mutant) else {
+        return true;
+    };
+    matches!(failure, Failure::Safety(violation) if violation.checker == *check)
 }
 
 /// The scenario that is used to find a mutant, or `None` if random runs are used.
@@ -260,6 +286,15 @@ mod tests {
         assert_eq!([&hunted, Mutant::OF_SEARCHES, Mutant::OF_THREADS].concat(), Mutant::ALL);
         assert!(hunted.len() >= 20);
         assert!(EXPECTED.iter().all(|(_, seeds)| (1..=2_000).contains(seeds)));
+    }
+
+    #[test]
+    fn the_checks_of_invariants_run_only_for_their_own_mutants() {
+        for &one in Mutant::ALL {
+            let is_own = OF_INVARIANTS.iter().any(|(own, _)| *own == one);
+            assert_eq!(mutant::with(one, mutant::allows_invariants), is_own, "{one:?}");
+        }
+        assert!(mutant::allows_invariants());
     }
 
     #[test]

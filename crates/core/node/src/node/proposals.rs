@@ -23,7 +23,7 @@ const UNAPPLIED_BYTES_MAX: usize = 256 << 20;
 
 /// The maximum number of membership changes that wait for the previous change to be applied.
 /// Further changes are replaced with empty entries, as in etcd.
-const CHANGES_MAX: usize = 64;
+pub(super) const CHANGES_MAX: usize = 64;
 
 /// The proposals that wait at this member, or for which it waits.
 #[derive(Default)]
@@ -32,17 +32,17 @@ pub(super) struct Proposals {
     /// Proposals of this member's clients that wait for a leader.
     pub(super) held: Held,
     /// Proposals of other members that wait for a leader.
-    forwarded: Forwarded,
+    pub(super) forwarded: Forwarded,
     /// Proposals of other members that wait until the leader is confirmed after a pause, or has
     /// applied more entries.
-    delayed: Forwarded,
+    pub(super) delayed: Forwarded,
     /// The latest publication of each member that has acknowledged no entry yet.
-    publications: Vec<Message>,
+    pub(super) publications: Vec<Message>,
     pub(super) in_flight: InFlight,
     /// The latest term whose leader has announced that it accepts bound proposals.
     pub(super) binding_term: Term,
     /// Membership changes that wait for an earlier change or for a leadership transfer.
-    changes: VecDeque<Postponed>,
+    pub(super) changes: VecDeque<Postponed>,
     /// The last forwarded membership change that was dropped, until the caller takes it.
     pub(super) dropped_change: Option<DroppedChange>,
 }

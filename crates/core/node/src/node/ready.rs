@@ -15,7 +15,7 @@ const APPLY_BYTES_MAX: usize = 1 << 20;
 
 /// Batches of entries that the apply worker's queue may hold: enough to keep it busy, few enough
 /// for the next batch to be large under load.
-const APPLYING_MAX: usize = 3;
+pub(super) const APPLYING_MAX: usize = 3;
 
 impl Node {
     fn send_messages(&mut self, messages: Vec<Message>) {

@@ -204,8 +204,8 @@ impl Node {
     pub(super) fn advance_install(&mut self) {
         self.commits.hold(self.is_replacing_state() || self.is_damaged());
         let is_free = self.snapshots.installing.is_none() && self.commits.is_quiet();
-        let Some(install) = self.snapshots.install.take_if(|install| install.is_logged && is_free)
-        else {
+        let is_due = |it: &mut Install| it.is_logged || is_on(Mutant::InstallBeforeLogged);
+        let Some(install) = self.snapshots.install.take_if(|it| is_free && is_due(it)) else {
             return;
         };
         self.snapshots.installing = Some(install.index);

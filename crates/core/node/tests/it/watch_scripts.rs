@@ -256,6 +256,17 @@ impl goldenscript::Runner for Runner {
         }
         Ok(out)
     }
+
+    fn end_command(
+        &mut self,
+        _: &goldenscript::Command,
+        _: &goldenscript::Context,
+    ) -> Result<String, Failure> {
+        let shared = self.member.shared();
+        shared.hub().check_invariants(shared.revision())?;
+        shared.view().check_invariants()?;
+        Ok(String::new())
+    }
 }
 
 test_each_file::test_each_path! { in "./crates/core/node/testscripts/watch" as scripts => run_script }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::error::Error;
 use std::fmt::Write as _;
 
+use base::invariant::Depth;
 use base::{LogIndex, MemberId, Term};
 use bytes::Bytes;
 use goldenscript::{Argument, Command, Context};
@@ -493,7 +494,11 @@ impl goldenscript::Runner for Runner {
     type Command = Command;
 
     fn run(&mut self, command: &Command, _: &Context) -> Out {
-        match self.execute(command) {
+        let done = self.execute(command);
+        if let Some(raft) = &self.raft {
+            assert_eq!(raft.check_invariants(Depth::Full), Ok(()), "after {command:?}");
+        }
+        match done {
             Err(error) => Ok(format!("error: {error}\n")),
             done => done,
         }

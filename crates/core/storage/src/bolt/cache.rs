@@ -59,14 +59,14 @@ impl Hasher for IdHasher {
 // order: pages are looked up, inserted and removed by number; nothing iterates over all of them.
 pub(super) type IdMap<V> = HashMap<u64, V, BuildHasherDefault<IdHasher>>;
 
-struct Entry {
-    page: Page,
+pub(super) struct Entry {
+    pub(super) page: Page,
     /// The entry's index in the shard's ring.
-    position: usize,
+    pub(super) position: usize,
     /// Whether the page was accessed since the clock hand last passed it.
     used: bool,
     /// Whether the page is a leaf that was admitted on its first read and not accessed since.
-    is_read_once: bool,
+    pub(super) is_read_once: bool,
 }
 
 fn hash(id: PageId) -> u64 {
@@ -100,19 +100,19 @@ impl Doorkeeper {
 }
 
 #[derive(Default)]
-struct Shard {
+pub(super) struct Shard {
     doorkeeper: Doorkeeper,
-    entries: IdMap<Entry>,
+    pub(super) entries: IdMap<Entry>,
     /// The pages of `entries` in the order in which the clock hand visits them.
-    ring: Vec<PageId>,
+    pub(super) ring: Vec<PageId>,
     hand: usize,
-    bytes: usize,
+    pub(super) bytes: usize,
     /// The most recently written leaves and their costs, oldest first. Some may have been removed.
-    written: VecDeque<(PageId, usize)>,
+    pub(super) written: VecDeque<(PageId, usize)>,
     /// The sum of the costs in `written`.
-    written_bytes: usize,
+    pub(super) written_bytes: usize,
     /// The cost of the entries that were read only once.
-    read_once_bytes: usize,
+    pub(super) read_once_bytes: usize,
 }
 
 impl Shard {
@@ -192,14 +192,14 @@ impl Shard {
     }
 }
 
-fn cost(page: &Page) -> usize {
+pub(super) fn cost(page: &Page) -> usize {
     page.bytes().len() + OVERHEAD_BYTES
 }
 
 /// The page cache of one database.
 pub(super) struct Cache {
-    shards: Vec<Mutex<Shard>>,
-    shard_bytes_max: usize,
+    pub(super) shards: Vec<Mutex<Shard>>,
+    pub(super) shard_bytes_max: usize,
 }
 
 impl Cache {
@@ -209,7 +209,7 @@ impl Cache {
         Self { shards, shard_bytes_max: bytes_max / SHARDS }
     }
 
-    fn shard(&self, id: PageId) -> &Mutex<Shard> {
+    pub(super) fn shard(&self, id: PageId) -> &Mutex<Shard> {
         // Use the high bits, because the shard's map picks its bucket by the low bits.
         &self.shards[(hash(id) >> 56) as usize % SHARDS]
     }

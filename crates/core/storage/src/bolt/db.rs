@@ -100,15 +100,15 @@ pub struct Database {
     /// The stamp of the newest state, if the checksum file has the checksums of that state.
     pub(super) stamp: Option<Stamp>,
     /// The first page and length of a freelist written by bbolt. The first commit frees it.
-    freelist: Option<(PageId, u64)>,
+    pub(super) freelist: Option<(PageId, u64)>,
     /// Whether [`Self::validate`] has succeeded. Until then, the free pages are unknown.
-    is_validated: bool,
+    pub(super) is_validated: bool,
     sync: bool,
     /// Whether this process has written or rewritten the newest meta page.
     is_meta_rewritten: bool,
     damaged: Option<Error>,
     /// The first write or sync error. Once it is set, every commit fails.
-    poisoned: Option<String>,
+    pub(super) poisoned: Option<String>,
     /// The shrink in progress.
     pub(super) shrink: Option<Shrink>,
     /// The number of free pages that the last shrink could not release.
@@ -402,7 +402,9 @@ impl Database {
     pub(super) fn release_unreachable(&mut self) {
         let live = self.pager.live();
         self.reclaim.settle(&live, |page| {
-            self.pager.cache.remove(page.id);
+            if !is_on(Mutant::FreePageStaysCached) {
+                self.pager.cache.remove(page.id);
+            }
             self.pager.forget_sums(page.id, page.pages);
             self.free.release(page.id, page.pages);
         });

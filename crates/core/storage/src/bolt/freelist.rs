@@ -8,7 +8,7 @@
 //!
 //! *Invariants.*
 //! 1. Every page below the high-water mark, except the meta pages, is exactly one of free, live and
-//!    retired. The tests check this with `audit` after every commit.
+//!    retired.
 //! 2. A page that a live view or the newest durable state can reach is never free.
 //! 3. Runs in [`Free`] are never empty, adjacent or overlapping.
 //!
@@ -29,9 +29,9 @@ pub(super) struct Free {
     /// Maps the first page of each run to the run's length.
     runs: BTreeMap<u64, u64>,
     /// The same runs as `runs`, ordered by (length, first page).
-    sizes: BTreeSet<(u64, u64)>,
+    pub(super) sizes: BTreeSet<(u64, u64)>,
     /// The start and end of the run that pages are being allocated from. It is not in `runs`.
-    current: (u64, u64),
+    pub(super) current: (u64, u64),
     pages: u64,
 }
 
@@ -168,7 +168,7 @@ pub(super) struct Reclaim {
     /// Retired pages that have not been checked against the live views yet.
     unchecked: Vec<Retired>,
     /// Retired pages by the oldest view that reaches them. Rechecked when that view is dropped.
-    blocked: BTreeMap<Txid, Vec<Retired>>,
+    pub(super) blocked: BTreeMap<Txid, Vec<Retired>>,
     /// The commit that wrote each page newer than the oldest live view; older entries may linger. A
     /// page without an entry is older than every live view.
     births: IdMap<Txid>,
@@ -234,7 +234,7 @@ impl Reclaim {
     }
 
     /// All retired pages.
-    #[cfg(test)]
+    #[cfg(not(feature = "no-invariants"))]
     pub(super) fn retired(&self) -> impl Iterator<Item = &Retired> {
         self.unchecked.iter().chain(self.blocked.values().flatten())
     }

@@ -33,6 +33,8 @@ mod error;
 mod freelist;
 mod image;
 mod incoming;
+#[cfg(not(feature = "no-invariants"))]
+mod invariants;
 mod journal;
 mod leaves;
 mod lookup;

@@ -209,9 +209,14 @@ impl SimDisk {
 
     /// Returns the current content of a file, including unsynced writes.
     pub fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        Ok(self.content(path)?.to_vec())
+    }
+
+    /// Like [`Self::read`], but shares the file's pages instead of copying them.
+    pub fn content(&self, path: &Path) -> io::Result<Blob> {
         let mut state = self.0.lock();
         let inode = state.find(path)?;
-        Ok(state.file(inode)?.live.to_vec())
+        Ok(state.file(inode)?.live.clone())
     }
 }
 

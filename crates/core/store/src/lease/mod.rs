@@ -18,6 +18,8 @@
 //! *Contract.* `server/lease/lessor.go` of etcd v3.7.
 
 mod checkpoint;
+#[cfg(not(feature = "no-invariants"))]
+mod invariants;
 #[cfg(feature = "search")]
 mod search;
 mod state;
@@ -215,7 +217,7 @@ impl Lessor {
     pub fn detach(&self, key: &[u8]) {
         let mut state = self.state.lock();
         let Some(id) = state.attached.remove(key) else { return };
-        if let Some(lease) = state.leases.get_mut(&id) {
+        if let Some(lease) = state.leases.get_mut(&id).filter(|_| !is_on(Mutant::DetachLeavesKey)) {
             lease.keys.remove(key);
         }
     }

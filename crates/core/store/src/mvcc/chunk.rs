@@ -14,7 +14,7 @@ use super::row::shared_prefix;
 use super::run::{Sorted, head_of};
 
 /// The most keys in a chunk. A full chunk is split.
-const CHUNK_MAX: usize = 128;
+pub(super) const CHUNK_MAX: usize = 128;
 /// A chunk is also split when its keys exceed this many bytes, unless it has only one key.
 const CHUNK_KEY_BYTES_MAX: usize = 1 << 20;
 /// A compaction merges two adjacent chunks that together hold at most this many keys.
@@ -115,10 +115,10 @@ pub(super) struct Chunk {
     /// The slots in key order.
     slots: Vec<Slot>,
     /// The prefix, and then the keys' suffixes in insertion order.
-    keys: Vec<u8>,
+    pub(super) keys: Vec<u8>,
     prefix_len: usize,
     /// Without `shared_bytes`, which [`Self::totals`] adds.
-    totals: Totals,
+    pub(super) totals: Totals,
 }
 
 impl Default for Chunk {
@@ -147,7 +147,7 @@ impl Chunk {
         self.keys.len() + self.totals().shared_bytes
     }
 
-    fn recount(&self) -> Totals {
+    pub(super) fn recount(&self) -> Totals {
         Totals::sum(self.slots.iter().map(|slot| Totals::of(&slot.index)))
     }
 

@@ -12,6 +12,7 @@
 //! 3. A group's totals and timeline summarize exactly the keys of its chunks.
 
 use base::Revision;
+use base::mutant::{Mutant, is_on};
 
 use super::chunk::{Chunk, Totals};
 use super::count_timeline::CountTimeline;
@@ -22,7 +23,7 @@ use super::run::Sorted;
 use crate::index_build::Join;
 
 /// The most chunks in a group. Small in tests, so that they exercise many groups.
-const GROUP_MAX: usize = if cfg!(test) { 4 } else { 256 };
+pub(super) const GROUP_MAX: usize = if cfg!(test) { 4 } else { 256 };
 /// A compaction merges two adjacent groups that together have at most this many chunks.
 const GROUP_MERGE: usize = GROUP_MAX / 2;
 
@@ -34,7 +35,7 @@ type Parts<T> = Vec<(Box<[u8]>, T)>;
 pub(super) struct Group {
     pub(super) chunks: Parts<Chunk>,
     pub(super) totals: Totals,
-    timeline: CountTimeline,
+    pub(super) timeline: CountTimeline,
 }
 
 #[derive(Debug)]
@@ -184,7 +185,8 @@ impl Groups {
             after.replace(Totals::NONE, right.totals());
         }
         group.totals.replace(before, after);
-        if after.live != before.live {
+        let is_missed = is_on(Mutant::TimelineMissesDeletes) && after.live < before.live;
+        if after.live != before.live && !is_missed {
             group.timeline.push(after.newest(), after.live > before.live);
         }
         if let Some(right) = right {

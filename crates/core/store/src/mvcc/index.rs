@@ -113,7 +113,7 @@ impl Index {
         std::mem::take(&mut self.groups)
     }
 
-    pub(super) fn is_released(&self) -> bool {
+    pub(crate) fn is_released(&self) -> bool {
         self.released.is_some()
     }
 

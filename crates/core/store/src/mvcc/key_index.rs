@@ -8,7 +8,8 @@
 //! *Invariants.*
 //! 1. Revisions ascend within a generation and across generations.
 //! 2. The last revision of a closed generation is a delete, and no other revision is.
-//! 3. A key with one put, deleted or not, needs no memory besides its slot in the index.
+//! 3. A live key with one revision needs no memory besides its slot in the index, nor after its
+//!    delete, unless one of its numbers is too large for the slot.
 //! 4. The length of a row can be computed from its [`Payload`] without reading the row.
 //!
 //! *Contract.* `server/storage/mvcc/key_index.go` of etcd v3.7.

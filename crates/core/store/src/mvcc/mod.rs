@@ -28,6 +28,8 @@ mod digest;
 mod groups;
 mod hash;
 pub(crate) mod index;
+#[cfg(not(feature = "no-invariants"))]
+mod invariants;
 mod inventory;
 pub(crate) mod key_index;
 mod merge;

@@ -81,17 +81,17 @@ pub(super) enum Scope {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct GroupId(u64);
+pub(super) struct GroupId(u64);
 
-struct Group {
-    scope: Scope,
-    members: BTreeMap<SubscriptionId, Subscription>,
+pub(super) struct Group {
+    pub(super) scope: Scope,
+    pub(super) members: BTreeMap<SubscriptionId, Subscription>,
 }
 
-struct Subscription {
-    queue: Arc<Queue>,
-    watch: WatchId,
-    from: Revision,
+pub(super) struct Subscription {
+    pub(super) queue: Arc<Queue>,
+    pub(super) watch: WatchId,
+    pub(super) from: Revision,
     variant: Variant,
 }
 
@@ -106,29 +106,29 @@ impl Subscription {
 type Variant = (Filter, bool);
 
 #[derive(Default)]
-struct State {
+pub(super) struct State {
     /// The newest revision whose publishing has begun.
-    revision: Revision,
+    pub(super) revision: Revision,
     next_id: u64,
-    subscriptions: BTreeMap<SubscriptionId, GroupId>,
-    groups: BTreeMap<GroupId, Group>,
-    by_scope: BTreeMap<Scope, GroupId>,
-    ranges: Intervals<GroupId>,
+    pub(super) subscriptions: BTreeMap<SubscriptionId, GroupId>,
+    pub(super) groups: BTreeMap<GroupId, Group>,
+    pub(super) by_scope: BTreeMap<Scope, GroupId>,
+    pub(super) ranges: Intervals<GroupId>,
     /// The streams that the next revision wakes even without an event, by their queue's address.
-    awaiting_revision: BTreeMap<usize, Arc<Queue>>,
+    pub(super) awaiting_revision: BTreeMap<usize, Arc<Queue>>,
     events_total: u64,
     lagging_total: u64,
 }
 
 /// The watch hub. The store publishes changes to it, and watch streams subscribe to it.
 pub struct Hub {
-    state: Mutex<State>,
+    pub(super) state: Mutex<State>,
     publishing: Mutex<()>,
     /// The newest revision whose events are all queued. It changes only under `state`.
     published: AtomicI64,
     /// The revisions that are applied but not published, from at most two batches of entries.
-    backlog: Mutex<VecDeque<Unpublished>>,
-    pins: Mutex<Pins>,
+    pub(super) backlog: Mutex<VecDeque<Unpublished>>,
+    pub(super) pins: Mutex<Pins>,
     /// Whether the last published revision found subscriptions. A stale value costs only time.
     is_watched: AtomicBool,
     waiting: Waiting,

@@ -8,10 +8,11 @@
 
 use std::cmp::Ordering;
 
+use base::mutant::{Mutant, is_on};
 use bytes::Bytes;
 
-const LEFT: usize = 0;
-const RIGHT: usize = 1;
+pub(super) const LEFT: usize = 0;
+pub(super) const RIGHT: usize = 1;
 
 /// The half-open key range from `start` to `end`. An `end` of `None` is unbounded.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,15 +27,15 @@ fn is_before(key: &[u8], end: Option<&Bytes>) -> bool {
 
 /// A set of intervals, each with a value.
 #[derive(Debug)]
-pub(super) struct Intervals<V>(Option<Box<Node<V>>>);
+pub(super) struct Intervals<V>(pub(super) Option<Box<Node<V>>>);
 
 #[derive(Debug)]
-struct Node<V> {
-    interval: Interval,
-    value: V,
-    greatest_end: Option<Bytes>,
-    height: u8,
-    children: [Intervals<V>; 2],
+pub(super) struct Node<V> {
+    pub(super) interval: Interval,
+    pub(super) value: V,
+    pub(super) greatest_end: Option<Bytes>,
+    pub(super) height: u8,
+    pub(super) children: [Intervals<V>; 2],
 }
 
 impl<V> Default for Intervals<V> {
@@ -110,7 +111,7 @@ impl<V: Copy> Intervals<V> {
         std::mem::replace(&mut self.0, rest).map(|node| (node.interval, node.value))
     }
 
-    fn height(&self) -> u8 {
+    pub(super) fn height(&self) -> u8 {
         self.0.as_ref().map_or(0, |node| node.height)
     }
 }
@@ -150,7 +151,8 @@ impl<V: Copy> Node<V> {
                 greatest = child.greatest_end.as_ref();
             }
         }
-        self.greatest_end = greatest.cloned();
+        let own = self.interval.end.as_ref();
+        self.greatest_end = if is_on(Mutant::RangeHidesLonger) { own } else { greatest }.cloned();
     }
 }
 

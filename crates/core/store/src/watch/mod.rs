@@ -23,6 +23,8 @@ mod event;
 mod events;
 mod hub;
 mod intervals;
+#[cfg(not(feature = "no-invariants"))]
+mod invariants;
 mod matcher;
 mod memory;
 mod pin;

@@ -13,17 +13,17 @@ use crate::sync::Mutex;
 use crate::{ReadError, Shared, View};
 
 /// The most views that are retained for unsent events. One more releases the oldest.
-const VIEWS_MAX: usize = 8;
+pub(super) const VIEWS_MAX: usize = 8;
 
 /// Provides the view from which a reference is read.
 #[derive(Debug)]
 pub struct Pin {
     store: Weak<Shared>,
-    retained: Mutex<Option<Retained>>,
+    pub(super) retained: Mutex<Option<Retained>>,
 }
 
 #[derive(Debug)]
-struct Retained {
+pub(super) struct Retained {
     view: Charged<Arc<View>>,
     unread_since: Option<Moment>,
 }
@@ -44,7 +44,7 @@ impl Pin {
 pub(super) struct Pins {
     pub(super) current: Arc<Pin>,
     /// The pins that have a view, oldest first.
-    earlier: Vec<Weak<Pin>>,
+    pub(super) earlier: Vec<Weak<Pin>>,
 }
 
 impl Pins {

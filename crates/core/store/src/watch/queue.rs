@@ -16,7 +16,7 @@ use super::memory::{Charged, EventMemory};
 use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, gap};
 
 /// The most revisions that may be queued for a stream. etcd's `chanBufLen` counts batches.
-const REVISIONS_MAX: usize = 128;
+pub(super) const REVISIONS_MAX: usize = 128;
 
 /// The events of one revision for one watcher.
 #[derive(Debug, Clone)]
@@ -54,11 +54,11 @@ pub struct Drained {
 }
 
 #[derive(Default)]
-struct State {
-    drained: Drained,
-    revisions: usize,
-    bytes: usize,
-    events: u64,
+pub(super) struct State {
+    pub(super) drained: Drained,
+    pub(super) revisions: usize,
+    pub(super) bytes: usize,
+    pub(super) events: u64,
     waker: Option<Waker>,
 }
 
@@ -76,7 +76,7 @@ pub(super) type Waiting = Arc<AtomicU64>;
 /// The queue of one stream.
 #[derive(Default)]
 pub struct Queue {
-    state: Mutex<State>,
+    pub(super) state: Mutex<State>,
     waiting: Waiting,
 }
 

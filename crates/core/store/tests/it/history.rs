@@ -245,6 +245,7 @@ fn step_without_restart(
         }
     }
     assert_eq!(member.revision(), Revision(model.revision));
+    assert_eq!(member.check_invariants(), Ok(()));
     Ok(())
 }
 

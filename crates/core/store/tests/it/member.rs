@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use base::invariant::Checked;
 use base::{LogIndex, Moment, Revision};
 use bytes::Bytes;
 use prost::Message;
@@ -149,6 +150,18 @@ impl Member {
             store.apply(entry, Moment::default()).expect("applied before");
         }
         assert_eq!(store.applied().0, LogIndex(self.next - 1));
+    }
+
+    /// Checks the invariants of all parts, and compares the index and the leases with the rows.
+    pub(crate) fn check_invariants(&self) -> Checked {
+        let (shared, view) = (self.shared(), self.view());
+        view.check_invariants()?;
+        view.check_index_against_rows()?;
+        shared.lessor().check_invariants()?;
+        shared.lessor().check_against_index(&view)?;
+        shared.lessor().check_against_rows(&view)?;
+        shared.hub().check_invariants(view.revision())?;
+        self.database.as_ref().expect("open").check_invariants()
     }
 
     pub(crate) fn revision(&self) -> Revision {

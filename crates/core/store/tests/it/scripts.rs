@@ -432,6 +432,11 @@ impl goldenscript::Runner for Script {
         }
         Ok(String::new())
     }
+
+    fn end_command(&mut self, _: &Command, _: &Context) -> Done {
+        self.member.check_invariants()?;
+        Ok(String::new())
+    }
 }
 
 test_each_file::test_each_path! { in "./crates/core/store/testscripts/store" as scripts => run_script }

@@ -12,6 +12,7 @@ use ::node::{
     Effects, Finder, HealthReport, Input, LeaseRequest, LogEffect, LogReceipt, Node, NodeConfig,
     Pending, SendSnapshot, Started, State, Ticket,
 };
+use base::invariant::Depth;
 use base::{LeaseId, LogIndex, MemberId, Moment, RequestId, RequestIds, Term};
 use bytes::Bytes;
 use goldenscript::{Argument, Command, Context};
@@ -341,6 +342,9 @@ impl Runner {
             }
         }
         assert!(self.node()?.take_effects().is_empty(), "taken once");
+        let node = self.node()?;
+        assert_eq!(node.raft().check_invariants(Depth::Full), Ok(()));
+        assert_eq!(node.check_invariants(Depth::Full), Ok(()));
         Ok(out)
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use base::LogIndex;
+use base::invariant::Depth;
 use proto::raftpb::Entry;
 use raft::{Raft, Role};
 
@@ -40,7 +41,7 @@ impl History {
 
     /// Checks a member's invariants. Call this after every event on that member.
     pub(crate) fn check(&mut self, raft: &Raft) {
-        check_order(raft);
+        assert_eq!(raft.check_invariants(Depth::Quick), Ok(()));
         self.check_committed(raft);
         self.check_leader(raft);
     }
@@ -79,25 +80,6 @@ impl History {
     pub(crate) fn check_state(&mut self, id: u64, index: u64, digest: u64) {
         let first = *self.states.entry(index).or_insert(digest);
         assert_eq!(first, digest, "member {id} has another state after {index}");
-    }
-}
-
-/// Checks the ordering of the log's indexes, and of each member's progress.
-fn check_order(raft: &Raft) {
-    let log = raft.log();
-    let last = log.last().index;
-    let stages = [log.applied(), log.applying(), log.committed(), last];
-    assert!(stages.is_sorted(), "{log:?}");
-    let on_disk = [log.stable(), log.taken(), last];
-    assert!(on_disk.is_sorted() && log.base().index <= log.stable(), "{log:?}");
-    if log.base().index <= log.applying() {
-        assert!(log.applying() <= log.stable(), "applied before it was on disk: {log:?}");
-    }
-    for (id, progress) in raft.tracker().members() {
-        assert!(progress.matched < progress.next, "{id}: {progress:?}");
-        if raft.status().role == Role::Leader {
-            assert!(progress.next <= last.next(), "{id}: {progress:?} beyond {last}");
-        }
     }
 }
 

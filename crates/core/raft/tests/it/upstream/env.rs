@@ -3,6 +3,7 @@
 
 use std::fmt::Write as _;
 
+use base::invariant::Depth;
 use base::{LogIndex, MemberId, Term};
 use proto::raftpb::{
     ConfChange, ConfChangeTransition, ConfChangeV2, ConfState, HardState, Message, MessageType,
@@ -47,6 +48,9 @@ impl Env {
     pub(crate) fn handle(&mut self, directive: &Directive) -> String {
         self.out.clear();
         let done = self.execute(directive);
+        for member in &self.members {
+            assert_eq!(member.raft.check_invariants(Depth::Full), Ok(()), "{}", directive.position);
+        }
         let mut out = if self.is_quiet { String::new() } else { std::mem::take(&mut self.out) };
         if let Err(error) = done {
             out.push_str(&error);

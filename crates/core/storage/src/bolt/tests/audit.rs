@@ -76,6 +76,7 @@ impl Audit<'_> {
 pub(super) fn audit(disk: &SimDisk, database: &Database) {
     let bytes = disk.read(DB.as_ref()).unwrap();
     let view = database.view();
+    assert_eq!(database.check_against_file(&disk.content(DB.as_ref()).unwrap(), &view), Ok(()));
     let meta = view.meta();
     let page_size = database.pager.page_size;
     assert!(bytes.len() as u64 >= view.size_bytes());

@@ -36,6 +36,7 @@ fn chunks_split_and_merge_without_losing_order() {
             model.insert(key, main);
         }
         assert_eq!(all(&index, main), model.clone().into_iter().collect::<Vec<_>>());
+        assert_eq!(index.read().check_invariants(Revision(main)), Ok(()));
         // Delete most keys, compact, and compare again.
         let to_delete: Vec<_> =
             model.keys().filter(|key| key.last() != Some(&b'7')).cloned().collect();
@@ -50,6 +51,7 @@ fn chunks_split_and_merge_without_losing_order() {
         while let Progress::More(next) = index.write().compact_chunk(&from, Revision(main)) {
             from = next;
         }
+        assert_eq!(index.read().check_invariants(Revision(main)), Ok(()));
         assert_eq!(index.read().size().revisions, model.len());
         assert_eq!(index.read().size().keys, model.len());
         assert_eq!(all(&index, main), model.into_iter().collect::<Vec<_>>());

@@ -10,6 +10,8 @@
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 
+use base::invariant::Depth;
+use base::mutant::allows_invariants;
 use base::{LogIndex, MemberId, Term};
 use bytes::Bytes;
 use prost::Message as _;
@@ -237,6 +239,9 @@ impl Member {
         }
         let (used, expected) = (self.raft.tracker().configuration(), self.membership());
         require!(used.conf_state() == expected.conf_state(), "has the wrong members: {used:?}");
+        if allows_invariants() {
+            self.raft.check_invariants(Depth::Full)?;
+        }
         self.raft.take_log_lines();
         self.raft.rewind_timers();
         Ok(output)

@@ -4,6 +4,8 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::invariant::Depth;
+use base::mutant::allows_invariants;
 use base::{LeaseId, MemberId, Moment, RequestId, RequestIds};
 use node::{
     Bounds, CommitPace, Completion, Finder, Input, LeaseRequest, Node, NodeConfig, RepairStep,
@@ -138,6 +140,11 @@ impl Member {
         let mut output = self.run(plan, &mut turn)?;
         output.applied = turn.applied.iter().map(Applied::of).collect();
         self.take_reports(&mut output)?;
+        if allows_invariants() {
+            self.node.raft().check_invariants(Depth::Full)?;
+            self.node.check_invariants(Depth::Full)?;
+            lessor.check_invariants()?;
+        }
         self.node.rewind_timers();
         self.lessor.copy_from(&lessor);
         (self.now, self.ids) = (now, ids.position());
