@@ -4,10 +4,9 @@
 //!
 //! *Absent.* The rules, which are in `node::start`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use base::{ClusterId, MemberId};
 use node::origin::Record;
@@ -19,15 +18,7 @@ use store::Shared;
 use worker::DataFiles;
 
 use super::Observer;
-
-/// The number of refused callers that are remembered. Further ones appear only in the log.
-const CALLERS_MAX: usize = 32;
-
-/// How long a refused caller is remembered. It calls several times a second while it runs.
-const CALLER_MEMORY: Duration = Duration::from_secs(10);
-
-/// The number of characters that are retained of a caller's peer URLs.
-const URLS_CHARS_MAX: usize = 1_024;
+use super::callers::Callers;
 
 /// The history of this member.
 pub(super) struct OwnHistory {
@@ -35,8 +26,7 @@ pub(super) struct OwnHistory {
     records: Mutex<Records>,
     /// A copy of [`Stamps::is_settled`], so that sending needs no lock.
     is_settled: AtomicBool,
-    /// The refused callers, with the time of their last call.
-    callers: Mutex<BTreeMap<(ClusterId, MemberId), (Caller, Instant)>>,
+    callers: Mutex<Callers>,
     store: Arc<Shared>,
     files: DataFiles,
     observer: Arc<dyn Observer>,
@@ -77,7 +67,7 @@ impl OwnHistory {
     pub(super) fn admit(&self, peer: MemberId, shown: &History) -> Result<bool, String> {
         let mut records = self.records.lock();
         self.history(&records, Some(peer)).admit(shown).map_err(|error| error.to_string())?;
-        self.callers.lock().remove(&(self.cluster, peer));
+        self.callers.lock().forget((self.cluster, peer));
         if let Some(record) = &mut records.restore
             && record.note(peer, shown.origin)
             && let Err(error) = worker::origin::write(&*self.files.disk, &self.files.dir, record)
@@ -142,20 +132,11 @@ impl OwnHistory {
     ) {
         let history = History { cluster: Some(cluster.get()), ..shown };
         let Err(difference) = self.shown_to(Some(id)).compare(&history) else { return };
-        let urls = match urls {
-            "" => format!("member {id}"),
-            _ => urls.chars().take(URLS_CHARS_MAX).collect(),
-        };
-        let mut callers = self.callers.lock();
-        callers.retain(|key, (_, at)| *key != (cluster, id) && at.elapsed() < CALLER_MEMORY);
-        if callers.len() < CALLERS_MAX {
-            callers.insert((cluster, id), (Caller { urls, history, difference }, Instant::now()));
-        }
+        let caller = Caller { urls: urls.to_owned(), history, difference };
+        self.callers.lock().note((cluster, id), caller, Instant::now());
     }
 
     pub(super) fn callers(&self) -> Vec<Caller> {
-        let callers = self.callers.lock();
-        let recent = callers.values().filter(|(_, at)| at.elapsed() < CALLER_MEMORY);
-        recent.map(|(caller, _)| caller.clone()).collect()
+        self.callers.lock().recent(Instant::now())
     }
 }

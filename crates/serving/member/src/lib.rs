@@ -20,6 +20,7 @@
 mod activity_timeline;
 mod burst;
 mod busy;
+mod callers;
 mod config;
 mod heartbeats;
 mod history;

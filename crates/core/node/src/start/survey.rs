@@ -50,6 +50,7 @@ impl Membership {
 
 /// What one peer URL has answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "a survey has a few answers")]
 pub enum Answer {
     /// There was no usable answer, for this reason.
     Unreachable(String),
