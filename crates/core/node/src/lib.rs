@@ -32,6 +32,7 @@ mod leases;
 pub mod node;
 pub mod origin;
 mod pause;
+pub mod peers;
 mod publication;
 mod reads;
 mod recipients;

@@ -61,6 +61,20 @@ pub enum ReceivedError {
          etcd, or stop all members and migrate the keys"
     )]
     V2Keys(Census),
+    /// The snapshot's message names no entry.
+    #[error("the snapshot is invalid: its log index is 0")]
+    NoIndex,
+    /// The transfer ended early.
+    #[error("the sender disconnected before the snapshot was complete")]
+    Incomplete,
+    /// The temporary file could not be written, renamed or removed.
+    #[error("{}: {source}", path.display())]
+    File {
+        /// The temporary file.
+        path: PathBuf,
+        /// The error from the operating system.
+        source: io::Error,
+    },
     /// A file operation on the received database failed.
     #[error("received database: cannot {action} {}: {source}", path.display())]
     Move {

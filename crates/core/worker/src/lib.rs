@@ -34,6 +34,7 @@ mod old_entries;
 mod old_members;
 pub mod origin;
 pub mod pump;
+mod reception;
 pub mod removal;
 pub mod restored;
 mod seal;
@@ -53,7 +54,7 @@ pub use exchange::Exchange;
 pub use install::{DataFiles, ReceivedError, verify_received};
 pub use job::ApplyJob;
 pub use log::{LogWorker, Logged};
-pub use old_members::check_snapshot;
+pub use reception::Reception;
 pub use snapshot_file::Saved;
 pub use sweep_pace::SweepBounds;
 

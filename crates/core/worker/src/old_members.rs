@@ -95,7 +95,7 @@ fn v2_store(snapshot: &Snapshot) -> Option<Old> {
 
 /// Rejects a leader's snapshot that has v2 keys. Those keys are not in the accompanying database,
 /// so this member would lose them, and would later send snapshots without them.
-pub fn check_snapshot(snapshot: &Snapshot) -> Result<(), ReceivedError> {
+pub(crate) fn check_snapshot(snapshot: &Snapshot) -> Result<(), ReceivedError> {
     match v2_store(snapshot).map(|old| old.census()) {
         Some(census) if !census.is_empty() => Err(ReceivedError::V2Keys(census)),
         _ => Ok(()),

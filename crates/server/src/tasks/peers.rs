@@ -14,17 +14,16 @@ use config::Config;
 use discovery::peers::{self};
 use member::Member;
 use node::HealthReport;
+use node::peers::{CONNECTED_WAIT_MAX, HEALTH_INTERVAL, is_connected};
 use tokio::task::JoinSet;
 
 use crate::resources::periodic::Ticker;
 use crate::state::members::other_members;
 
-/// How often, and for how long, a starting member checks whether its peers are connected.
+/// How often a starting member checks whether its peers are connected.
 const CONNECTED_POLL: Duration = Duration::from_millis(50);
-const CONNECTED_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// How often a leader asks the members for their health, and how long it waits for an answer.
-const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a leader waits for a member to report its health.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Shortens the first election timeout of a member that has just started and is connected to its
@@ -46,7 +45,7 @@ pub(super) async fn shorten_first_election(member: Member, config: Config) {
     while Instant::now() < until {
         tokio::time::sleep(CONNECTED_POLL).await;
         let active = transport.active_peers();
-        if active > 1 {
+        if is_connected(active) {
             logging::info("initialized peer connections; fast-forwarding election ticks")
                 .text("local-member-id", &member.id())
                 .field("forward-ticks", &ticks.saturating_sub(2))

@@ -29,10 +29,8 @@ pub(super) async fn run(core: Arc<Core>) {
     let (mut ticker, mut settled) = (Ticker::every(INTERVAL), None::<NearlyFull>);
     loop {
         ticker.tick().await;
-        let is_due = |it: &NearlyFull| {
-            settled.is_none_or(|earlier| it.needs_scan_after(&earlier)) && !core.member.is_learner()
-        };
-        let Some(full) = NearlyFull::of(&core.store, core.member.id()).filter(is_due) else {
+        let (id, is_learner) = (core.member.id(), core.member.is_learner());
+        let Some(full) = NearlyFull::to_scan(&core.store, id, is_learner, settled) else {
             continue;
         };
         let (begun, store) = (Instant::now(), Arc::clone(&core.store));
@@ -57,11 +55,9 @@ pub(super) async fn run(core: Arc<Core>) {
 }
 
 async fn compact(core: &Core, full: NearlyFull, due: &Due) -> Result<(), Rejected> {
-    // A member that lags, or has not committed its last compaction, may only seem to be full.
     core.bounded_read_index().await?;
     core.member.commit_now().await?;
-    let now = NearlyFull::of(&core.store, core.member.id());
-    if now.is_none_or(|now| now.compacted != full.compacted) {
+    if !full.persists(&core.store, core.member.id()) {
         return Ok(());
     }
     let compaction = Some(CompactionRequest { revision: due.at.get(), physical: true });

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use base::{ClusterId, LogIndex, MemberId};
+use base::{ClusterId, MemberId};
 use bytes::Bytes;
 use net::Url;
 use node::Input;
@@ -34,7 +34,7 @@ use storage::disk::{Disk, Open};
 use store::Shared;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-use worker::DataFiles;
+use worker::{DataFiles, Reception};
 
 use super::history::OwnHistory;
 use super::inbox::Offered;
@@ -216,29 +216,21 @@ impl Handler for Mailbox {
         let observer = Arc::clone(&self.observer);
         let number = self.receiving.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
-            let index = worker::pump::snapshot_index(&message);
-            if index == LogIndex(0) {
-                return Err(ReceiveError::Save(
-                    "the snapshot is invalid: its log index is 0".to_owned(),
-                ));
-            }
-            if let Some(Err(error)) = message.snapshot.as_ref().map(worker::check_snapshot) {
-                return Err(ReceiveError::Save(error.to_string()));
-            }
-            let is_lent = node::is_lent(&message);
-            if is_lent {
-                links.inbox.push(Input::LentComing(true));
+            let reception = Reception::begin(files.clone(), &message, number)
+                .map_err(|error| ReceiveError::Save(error.to_string()))?;
+            if let Some(coming) = reception.notice(true) {
+                links.inbox.push(coming);
             }
             let begun = Instant::now();
-            let received = match save(files, index, number, body).await {
+            let received = match save(files, reception.clone(), body).await {
                 Ok(()) => {
                     observer.database_received(begun.elapsed());
                     pass_on(&links, message)
                 }
                 Err(why) => Err(ReceiveError::Save(why)),
             };
-            if is_lent && received.is_err() {
-                links.inbox.push(Input::LentComing(false));
+            if let Some(failed) = reception.notice(false).filter(|_| received.is_err()) {
+                links.inbox.push(failed);
             }
             received
         })
@@ -279,12 +271,14 @@ enum Piece {
 /// Receives the database of a snapshot and saves it to disk.
 async fn save(
     files: DataFiles,
-    index: LogIndex,
-    number: u64,
+    reception: Reception,
     mut body: SnapshotBody,
 ) -> Result<(), String> {
     let (pieces, arriving) = mpsc::channel(PIECES_MAX);
-    let writing = tokio::task::spawn_blocking(move || write(&files, index, number, arriving));
+    let writing = tokio::task::spawn_blocking(move || {
+        let written = fill(&*files.disk, reception.path(), arriving);
+        reception.finish(written, SERVER_VERSION).map_err(|error| error.to_string())
+    });
     let mut broken = None;
     let mut wanted = true;
     while wanted && let Some(piece) = body.next().await {
@@ -305,41 +299,6 @@ async fn save(
     match broken {
         Some(broken) => Err(broken),
         None => written,
-    }
-}
-
-fn write(
-    files: &DataFiles,
-    index: LogIndex,
-    number: u64,
-    arriving: mpsc::Receiver<Piece>,
-) -> Result<(), String> {
-    let (disk, snap) = (&*files.disk, files.dir.snap());
-    let path = snap.join(format!("tmp{:016x}-{number}", index.0));
-    let describe = |error: io::Error| format!("{}: {error}", path.display());
-    let received = files.dir.received(index);
-    let saved = match fill(disk, &path, arriving) {
-        // This snapshot was already received. Keep the earlier file, as etcd does, and do not open
-        // it, because it may be about to be installed.
-        Ok(Some(_)) if disk.exists(&received).map_err(describe)? => Ok(false),
-        Ok(Some(incoming)) => {
-            worker::verify_received(files, &path, incoming, index, SERVER_VERSION)
-                .map(|()| true)
-                .map_err(|error| error.to_string())
-        }
-        Ok(None) => Err("the sender disconnected before the snapshot was complete".to_owned()),
-        Err(error) => Err(describe(error)),
-    };
-    match saved {
-        Ok(true) => {
-            disk.rename(&path, &received).and_then(|()| disk.sync_dir(&snap)).map_err(describe)
-        }
-        Ok(false) => disk.remove(&path).map_err(describe),
-        Err(error) => {
-            // If the removal fails, the next startup removes the file.
-            drop(disk.remove(&path));
-            Err(error)
-        }
     }
 }
 

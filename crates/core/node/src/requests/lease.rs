@@ -12,7 +12,9 @@ use proto::etcdserverpb::{
     LeaseCheckpoint, LeaseCheckpointRequest, LeaseGrantRequest, LeaseKeepAliveResponse,
     LeaseLeasesResponse, LeaseStatus, LeaseTimeToLiveResponse,
 };
-use store::lease::Lessor;
+use store::lease::{Lessor, TimeToLive};
+
+use super::Rejected;
 
 /// The minimum TTL in seconds: one and a half election timeouts, rounded up.
 pub fn minimum_ttl(heartbeat: Duration, election_ticks: u32) -> i64 {
@@ -36,6 +38,26 @@ pub fn checkpoints(leases: impl IntoIterator<Item = (LeaseId, i64)>) -> LeaseChe
 /// The response to a keepalive.
 pub fn renewed(id: LeaseId, ttl: i64) -> LeaseKeepAliveResponse {
     LeaseKeepAliveResponse { header: None, id: id.get(), ttl }
+}
+
+/// The response to a TTL query that the leader's node has answered with `found`.
+pub fn time_to_live(
+    lessor: &Lessor,
+    id: LeaseId,
+    found: TimeToLive,
+    with_keys: bool,
+) -> Result<LeaseTimeToLiveResponse, Rejected> {
+    let keys = if with_keys { lessor.keys(id) } else { Some(Vec::new()) };
+    // If the lease has just disappeared, ask again: only the node may say that it does not exist.
+    let keys = keys.ok_or(Rejected::NotPrimaryLessor)?;
+    let (ttl, granted_ttl) = (found.remaining, found.granted);
+    Ok(LeaseTimeToLiveResponse { header: None, id: id.get(), ttl, granted_ttl, keys })
+}
+
+/// Whether the member that a client has asked repeats a renewal or a TTL query after this error of
+/// its own node. Repeating is safe. A request that another member fails is always repeated.
+pub fn is_repeated(error: &Rejected) -> bool {
+    *error == Rejected::NotPrimaryLessor
 }
 
 /// The TTL of a lease that does not exist.

@@ -14,6 +14,7 @@ pub mod divergence;
 pub mod lease;
 pub mod membership;
 pub mod plan;
+pub mod queue;
 pub mod reclaim;
 pub mod versions;
 pub mod watch;

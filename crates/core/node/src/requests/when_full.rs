@@ -63,6 +63,24 @@ impl NearlyFull {
         is_open.then_some(Self { quota, used, has_alarm, compacted, revision })
     }
 
+    /// The state to [decide](Self::decide) on, if a scan is needed. `settled` is the last state in
+    /// which nothing was due. A learner raises no alarm, and so compacts nothing.
+    pub fn to_scan(
+        store: &Shared,
+        member: MemberId,
+        is_learner: bool,
+        settled: Option<Self>,
+    ) -> Option<Self> {
+        let is_new = |it: &Self| settled.is_none_or(|earlier| it.needs_scan_after(&earlier));
+        Self::of(store, member).filter(|it| is_new(it) && !is_learner)
+    }
+
+    /// Whether the compaction is still due after a read index and a commit. A member that lags, or
+    /// has not committed its last compaction, may only seem to be full.
+    pub fn persists(&self, store: &Shared, member: MemberId) -> bool {
+        Self::of(store, member).is_some_and(|now| now.compacted == self.compacted)
+    }
+
     /// Whether to scan again, if nothing was due at `earlier`. While the usage stays the
     /// same, more history does no harm. During an alarm, only deletions change the revision.
     pub fn needs_scan_after(&self, earlier: &Self) -> bool {

@@ -49,11 +49,7 @@ pub(crate) async fn time_to_live_here(
 ) -> Answer<LeaseTimeToLiveResponse> {
     let request = if with_keys { LeaseRequest::Keys } else { LeaseRequest::TimeToLive };
     let Some(found) = core.member.lease(id, request).await? else { return Ok(None) };
-    let keys = if with_keys { core.store.lessor().keys(id) } else { Some(Vec::new()) };
-    // If the lease has just disappeared, ask again: only the node may say that it does not exist.
-    let keys = keys.ok_or(Rejected::NotPrimaryLessor)?;
-    let (ttl, granted_ttl) = (found.remaining, found.granted);
-    Ok(Some(LeaseTimeToLiveResponse { header: None, id: id.get(), ttl, granted_ttl, keys }))
+    lease::time_to_live(core.store.lessor(), id, found, with_keys).map(Some)
 }
 
 /// Repeats a request, which is safe, until a leader answers it or the request timeout has passed.
@@ -84,7 +80,7 @@ async fn ask_leader<T, H: Future<Output = Answer<T>>, F: Future<Output = Result<
                 answer = Box::pin(forward()) => answer,
             },
         };
-        if !matches!(answer, Err(Rejected::NotPrimaryLessor)) {
+        if !answer.as_ref().is_err_and(lease::is_repeated) {
             return answer;
         }
     }

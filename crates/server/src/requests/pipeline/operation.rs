@@ -5,11 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use grpc::method::Method;
 use node::requests::Rejected;
-use node::requests::authorization::{Grant, Purpose};
+use node::requests::authorization::{Grant, Purpose, Waited};
 use node::requests::plan::{Refusal, Request};
 use peer::BoxFuture;
 
-use super::permit::Waited;
 use super::write::{check_plan, plan};
 use super::{Permit, Pipeline, V2Check, WatchPermit};
 use crate::access::audit::{Name, Outcome, Record};

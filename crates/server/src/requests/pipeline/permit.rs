@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use grpc::Status;
 use node::requests::Rejected;
-use node::requests::authorization::{Decision, Grant, Principal, Purpose, decide};
+use node::requests::authorization::{Decision, Grant, Principal, Purpose, Waited};
 use node::requests::plan::{Request, Way};
 use peer::BoxFuture;
 use store::auth::Readable;
@@ -27,13 +27,6 @@ type Decided = Result<Grant, Rejected>;
 pub(super) enum Wait {
     ReadIndex,
     Peers,
-}
-
-/// The waits that have ended. Several decisions for one caller may share them.
-#[derive(Default)]
-pub(super) struct Waited {
-    read_index: Option<Result<(), Rejected>>,
-    has_asked_peers: bool,
 }
 
 /// Access to the store and the member on behalf of an admitted caller.
@@ -173,13 +166,7 @@ impl Permit {
         if self.v2_check.as_ref().is_some_and(|permits| !permits(api)) {
             return Ok(Err(Rejected::V2PermissionDenied));
         }
-        let open = Grant::while_disabled(&api.store);
-        if let Some(grant) = open.filter(|grant| grant.holds(&api.store, request, purpose)) {
-            return Ok(Ok(grant));
-        }
-        let principal = self.principal();
-        let principal = if waited.has_asked_peers { principal.after_asking() } else { principal };
-        match decide(&api.store, principal, request, purpose, waited.read_index.as_ref()) {
+        match waited.decide(&api.store, || self.principal(), request, purpose) {
             Decision::Allow(grant) => Ok(Ok(grant)),
             Decision::CatchUp => Err(Wait::ReadIndex),
             Decision::AskPeers => Err(Wait::Peers),

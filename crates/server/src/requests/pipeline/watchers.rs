@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use base::WatchId;
 use node::requests::Rejected;
-use node::requests::authorization::Purpose;
+use node::requests::authorization::{Purpose, Waited};
 use node::requests::plan::WatchedKeys;
 use store::watch::Watched;
 
 use super::Permit;
-use super::permit::Waited;
 
 /// The permit of a watch stream.
 pub(crate) struct WatchPermit {

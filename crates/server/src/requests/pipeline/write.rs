@@ -109,10 +109,11 @@ pub(crate) async fn check_plan(api: &Api, request: &dyn Request) -> Result<(), R
     match plan(api, request) {
         Ok(_) => Ok(()),
         Err(Refusal::Because(reason)) => Err(reason),
-        Err(Refusal::NoSpace) if api.member.is_learner() => Err(Rejected::NoSpace),
-        Err(Refusal::NoSpace) => {
-            // The request is rejected even if raising the alarm fails.
-            drop(api.propose(alarm_request(AlarmAction::Activate, api.member.id())).await);
+        Err(refusal @ Refusal::NoSpace) => {
+            if refusal.raises_alarm(api.member.is_learner()) {
+                // The request is rejected even if raising the alarm fails.
+                drop(api.propose(alarm_request(AlarmAction::Activate, api.member.id())).await);
+            }
             Err(Rejected::NoSpace)
         }
     }

@@ -87,6 +87,35 @@ impl Grant {
     }
 }
 
+/// The waits that have ended. Several decisions for one caller may share them.
+#[derive(Debug, Default)]
+pub struct Waited {
+    /// The result of the wait after [`Decision::CatchUp`].
+    pub read_index: Option<Result<(), Rejected>>,
+    /// Whether the wait after [`Decision::AskPeers`] has ended.
+    pub has_asked_peers: bool,
+}
+
+impl Waited {
+    /// Decides after these waits. `verify` checks the caller's credentials, unless they do not
+    /// matter because authentication is off.
+    #[inline]
+    pub fn decide(
+        &self,
+        store: &Shared,
+        verify: impl FnOnce() -> Principal,
+        request: &dyn Request,
+        purpose: Purpose,
+    ) -> Decision {
+        let open = Grant::while_disabled(store);
+        if let Some(grant) = open.filter(|grant| grant.holds(store, request, purpose)) {
+            return Decision::Allow(grant);
+        }
+        let principal = if self.has_asked_peers { verify().after_asking() } else { verify() };
+        decide(store, principal, request, purpose, self.read_index.as_ref())
+    }
+}
+
 /// Decides about a request. `read_index` is the result of the wait after [`Decision::CatchUp`].
 pub fn decide(
     store: &Shared,

@@ -60,6 +60,14 @@ pub enum Refusal {
     NoSpace,
 }
 
+impl Refusal {
+    /// Whether the member must propose its `NOSPACE` alarm. The voters' writes do not depend on a
+    /// learner's quota.
+    pub fn raises_alarm(&self, is_learner: bool) -> bool {
+        *self == Self::NoSpace && !is_learner
+    }
+}
+
 impl From<Rejected> for Refusal {
     fn from(reason: Rejected) -> Self {
         Self::Because(reason)

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use grpc::Status;
+use node::requests::queue::{Enqueued, OwnKey, Queue};
 use proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
 
-use super::queue::{Enqueued, OwnKey, Queue};
+use super::queue::{acquire, enqueue, first};
 use super::{lease, refused};
 use crate::protocols::services::Admitted;
 
@@ -24,8 +25,8 @@ pub(in crate::protocols::services) async fn campaign(
     // Copy the name, so that a waiting call does not keep the request's buffer alive.
     let name = Bytes::copy_from_slice(&name);
     let lease = lease(permit, brought).await?;
-    let enqueued = OwnKey::enqueue(permit, Queue::of(&name), lease, Some(value)).await?;
-    enqueued.acquire(permit).await?.ok_or_else(|| refused(NOT_LEADER))?;
+    let enqueued = enqueue(permit, Queue::of(&name), lease, Some(value)).await?;
+    acquire(permit, &enqueued).await?.ok_or_else(|| refused(NOT_LEADER))?;
     let Enqueued { own_key, header, .. } = enqueued;
     let leader = LeaderKey { name, key: own_key.key, rev: own_key.created, lease };
     Ok(CampaignResponse { header, leader: Some(leader) })
@@ -42,7 +43,7 @@ pub(in crate::protocols::services) async fn proclaim(
 ) -> Result<ProclaimResponse, Status> {
     let leader = request.leader.ok_or_else(|| refused(LEADER_MISSING))?;
     let lease = lease(permit, leader.lease).await?;
-    let response = own_key(&leader).put(permit, lease, request.value).await?;
+    let response = permit.write_step(own_key(&leader).put(lease, request.value)).await?;
     if !response.succeeded {
         return Err(refused(NOT_LEADER));
     }
@@ -56,7 +57,7 @@ pub(in crate::protocols::services) async fn resign(
     let leader = request.leader.ok_or_else(|| refused(LEADER_MISSING))?;
     // etcd opens a session here, which grants a lease if the request has none.
     lease(permit, leader.lease).await?;
-    let response = own_key(&leader).leave(permit).await?;
+    let response = permit.write_step(own_key(&leader).leave()).await?;
     Ok(ResignResponse { header: response.header })
 }
 
@@ -65,7 +66,7 @@ pub(in crate::protocols::services) async fn leader(
     (permit, request): Admitted<'_, LeaderRequest>,
 ) -> Result<LeaderResponse, Status> {
     let read = permit.read(&request, |api| async {
-        let (view, first) = Queue::of(&request.name).first(api).await?;
+        let (view, first) = first(api, &Queue::of(&request.name)).await?;
         let kv = Some(first.ok_or_else(|| refused(NO_LEADER))?);
         Ok(LeaderResponse { header: Some(api.member.header(view.revision())), kv })
     });

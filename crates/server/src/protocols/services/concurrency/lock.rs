@@ -1,10 +1,11 @@
 //! The lock service.
 
 use grpc::Status;
+use node::requests::queue::Queue;
 use proto::etcdserverpb::DeleteRangeRequest;
 use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
-use super::queue::{OwnKey, Queue};
+use super::queue::{acquire, enqueue};
 use super::{lease, refused};
 use crate::protocols::services::Admitted;
 
@@ -20,8 +21,8 @@ pub(in crate::protocols::services) async fn lock(
     let queue = Queue::of(&request.name);
     // A waiting call must not keep the request's buffer alive.
     drop(request);
-    let enqueued = OwnKey::enqueue(permit, queue, lease, None).await?;
-    let header = enqueued.acquire(permit).await?.ok_or_else(|| refused(EXPIRED))?;
+    let enqueued = enqueue(permit, queue, lease, None).await?;
+    let header = acquire(permit, &enqueued).await?.ok_or_else(|| refused(EXPIRED))?;
     Ok(LockResponse { header: Some(header), key: enqueued.own_key.key })
 }
 

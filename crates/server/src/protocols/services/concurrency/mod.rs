@@ -13,9 +13,6 @@
 //!    the next waiter.
 //! 2. The number of waiting calls is bounded (`Api::lock_waiters`).
 //! 3. A caller that gives up while it waits leaves no key behind.
-//! 4. Each call writes its key, and a call that gives up deletes only the version that it wrote.
-//! 5. A call succeeds only if its key has the create revision with which it waited, and only on a
-//!    version that it wrote itself.
 //!
 //! *Absent.* Leases are not kept alive here; their owners must do that. Transactions, reads and
 //! watches are the same as in the KV and Watch services.

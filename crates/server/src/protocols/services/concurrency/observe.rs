@@ -13,12 +13,13 @@ use std::sync::Arc;
 use base::Revision;
 use bytes::Bytes;
 use grpc::Status;
+use node::requests::queue::Queue;
 use proto::etcdserverpb::WatchCreateRequest;
 use proto::mvccpb::event::EventType;
 use proto::mvccpb::{Event, KeyValue};
 use proto::v3electionpb::{LeaderRequest, LeaderResponse};
 
-use super::queue::Queue;
+use super::queue;
 use super::refused;
 use crate::requests::api::Api;
 use crate::requests::pipeline::Permit;
@@ -73,7 +74,7 @@ impl Observer {
             match &mut self.state {
                 State::Looking => {
                     api.read_index().await.map_err(|_| refused(CLOSED))?;
-                    let (view, first) = self.queue.first(api).await?;
+                    let (view, first) = queue::first(api, &self.queue).await?;
                     let next = view.revision().next();
                     if let Some(leader) = first {
                         let revision = view.revision();
