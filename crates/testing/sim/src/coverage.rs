@@ -155,6 +155,64 @@ marks! {
     MajorityAlone => "majorities that progressed without the minority",
     /// All voters served although some links between them were broken.
     PartitionBridged => "partial partitions in which all voters served",
+    /// The members were split into two groups with at least two voters each.
+    Split => "splits with two or more voters on each side",
+    /// During a split, the side without the leader elected another one.
+    ElectedInSplit => "leaders replaced during a split",
+    /// A member came back after 22 s or more.
+    Returned => "returns after a long absence",
+    /// By then, the leader had compacted the entries that the member lacked.
+    ReturnedAfterLog => "returns after the log was compacted",
+    /// An append ended before its sender's commit index.
+    AppendCutShort => "appends that ended before the leader's last entry",
+    /// The removal of a learner was acknowledged.
+    LearnerRemoved => "learners removed",
+    /// The rows of a response were read after its entry was applied.
+    RowsDeferred => "responses with deferred rows",
+    /// Those rows were read from a view that a compaction had passed.
+    RowsSentAfterCompaction => "deferred rows sent after a compaction",
+    /// A member left out the ranges of another member's transaction.
+    RangesOmitted => "transactions applied without their ranges",
+    /// A compaction at revision 0 succeeded.
+    CompactedAtZero => "compactions at revision 0",
+    /// The cached hash of a compaction was compared with another member's.
+    CompactionHashCompared => "hashes of compactions compared",
+    /// The hash of a revision without keys was compared with another member's.
+    EmptyHashCompared => "hashes of an emptied store compared",
+    /// A member started on a store whose keys had all been deleted.
+    StartedEmpty => "starts on an emptied store",
+    /// A leader compacted what was older than the retention.
+    CompactedByPeriod => "automatic compactions by period",
+    /// A leader compacted all but the newest revisions.
+    CompactedByRevision => "automatic compactions by revision",
+    /// A member compacted its nearly full database.
+    CompactedWhenFull => "compactions of a nearly full database",
+    /// A member compacted the keys that were deleted during its alarm.
+    CompactedAfterDeletions => "compactions that ended an alarm",
+    /// A member applied a write that exceeded its quota.
+    AppliedBeyondQuota => "writes applied beyond a quota",
+    /// A write was rejected by an alarm when it was applied.
+    DeniedByAlarm => "writes rejected by an alarm",
+    /// A member cleared its `NOSPACE` alarm.
+    AlarmCleared => "alarms cleared by their member",
+    /// A client's cancellation was confirmed, while its stream had other watchers.
+    WatchCancelled => "watchers cancelled beside others",
+    /// A client got a lock.
+    LockHeld => "locks acquired",
+    /// The last key ahead of a waiter was deleted.
+    LockAwaited => "waits for a lock that ended",
+    /// A call got the lock after another call had written its key.
+    LockRewritten => "locks acquired after a rewrite",
+    /// A call that gave up deleted its key.
+    LockAbandoned => "lock keys abandoned",
+    /// That deletion found the key rewritten or gone.
+    LockAbandonedInVain => "lock keys spared by a late abandonment",
+    /// A holder's fenced write succeeded.
+    FencedWrite => "fenced writes",
+    /// The fenced write of a former holder failed.
+    FencedOut => "fenced writes of former holders refused",
+    /// Every waiter got its lock after the faults.
+    AllLocked => "runs in which every waiter got its lock",
     /// An empty machine decided to take a founder's ID.
     Founded => "members that founded a cluster",
     /// An empty machine became a learner.

@@ -6,7 +6,7 @@
 //!
 //! *Absent.* Any check: see `checkers`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::{LeaseId, LogIndex, MemberId, Moment, RequestId, Revision, Term};
@@ -19,6 +19,7 @@ use proto::raftpb::Entry;
 use store::{ApplyError, Response};
 
 use crate::checkers::access::Access;
+use crate::checkers::locks::Hold;
 
 /// The id of a client of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -106,8 +107,8 @@ pub struct Operation {
     pub request: Option<RequestId>,
 }
 
-/// One watcher on its own stream, from its creation until the stream or the member ended. A resumed
-/// watch is a new stream.
+/// One watcher, from its creation until it, its stream or its member ended. A resumed watch is a
+/// new stream.
 #[derive(Debug, Clone)]
 pub struct Stream {
     /// The watching client.
@@ -124,6 +125,28 @@ pub struct Stream {
     /// The revision up to which all events must have arrived. It is set if the stream was open at
     /// the end of a run, after a period without faults.
     pub complete_to: Option<Revision>,
+    /// When the client asked to cancel the watcher.
+    pub cancel_sent: Option<Moment>,
+    /// Whether an earlier progress request on the same stream was open when the watcher began.
+    pub follows_request: bool,
+}
+
+impl Stream {
+    /// A new watcher that has had no response.
+    pub fn new(client: ClientId, member: MemberId, create: WatchCreateRequest) -> Self {
+        let (responses, complete_to, cancel_sent) = (Vec::new(), None, None);
+        let (resumes, follows_request) = (false, false);
+        Self {
+            client,
+            member,
+            create,
+            resumes,
+            responses,
+            complete_to,
+            cancel_sent,
+            follows_request,
+        }
+    }
 }
 
 /// One answered keepalive or TTL query.
@@ -150,8 +173,12 @@ pub struct KeepAlive {
 pub struct Log {
     /// Every entry that any member has applied: all apply the same.
     pub entries: BTreeMap<LogIndex, Entry>,
-    /// The outcome of every request that was applied: the same on all members.
+    /// The outcome of every request that was applied: the same on all members. The ranges of a
+    /// transaction are blank if no member has computed them for a caller.
     pub outcomes: BTreeMap<RequestId, Result<Response, ApplyError>>,
+    /// The requests that a member applied beyond its quota, and so answered with an error. They
+    /// have no outcome unless another member had room.
+    pub beyond_quota: BTreeSet<RequestId>,
     /// When each member had applied an entry.
     pub applied: BTreeMap<(LogIndex, MemberId), Moment>,
 }
@@ -191,6 +218,8 @@ pub struct History {
     pub keep_alives: Vec<KeepAlive>,
     /// What members have done for callers, as the observer saw it.
     pub accesses: Vec<Access>,
+    /// The locks that clients got, in order.
+    pub holds: Vec<Hold>,
     /// The replicated log and the outcomes of its requests.
     pub log: Log,
     /// The bounds of clock errors.

@@ -72,7 +72,7 @@ pub struct Report {
 
 /// Executes the ordinary run of a seed; records a trace on request.
 pub fn run(seed: u64, with_trace: bool) -> Report {
-    let mut world = World::new(Plan::draw(seed));
+    let mut world = World::new(Plan::draw_ordinary(seed));
     world.trace = with_trace.then(Vec::new);
     judge(seed, world, run_to_end)
 }
@@ -123,6 +123,9 @@ fn run_to_end(world: &mut World) -> Result<(), Failure> {
         if world.acknowledged() > acknowledged && world.rng.one_in(3) {
             world.check_quorum_after_crash()?;
         }
+    }
+    if let Some(duration) = world.plan.cases.absence {
+        world.run_absence(duration)?;
     }
     world.finish()
 }

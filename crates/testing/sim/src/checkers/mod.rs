@@ -14,6 +14,7 @@ pub mod bounds;
 pub mod identities;
 pub mod leases;
 pub mod linearizable;
+pub mod locks;
 pub mod model;
 pub mod promises;
 pub mod raft;

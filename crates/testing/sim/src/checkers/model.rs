@@ -37,11 +37,13 @@ mod against_store;
 mod answers;
 #[cfg(test)]
 pub(crate) mod fixtures;
+mod partial;
 #[cfg(test)]
 mod tests;
 mod truth;
 
 pub use answers::{agrees, header_revision, is_read, is_serializable, reports_changes};
+pub use partial::{omits_ranges, without_ranges};
 pub(crate) use truth::short;
 pub use truth::{Logged, Truth, logged};
 

@@ -3,7 +3,8 @@
 //! *Invariants checked* (Ongaro, figure 3.2). Each term has at most one leader. Entries with the
 //! same index and term are identical. A leader has every entry that any member has applied. All
 //! members apply the same entry at each index, once and in order. In addition, a request has the
-//! same outcome on all members, and a rejected request is never applied.
+//! same outcome on all members, except for the ranges that members without its caller omit. A
+//! rejected request is never applied.
 //!
 //! *Absent.* The meaning of entries.
 
@@ -14,6 +15,7 @@ use proto::raftpb::Entry;
 use store::{ApplyError, Response};
 
 use super::Violation;
+use super::model::{omits_ranges, without_ranges};
 use crate::coverage::{Coverage, Mark};
 use crate::history::Log;
 use crate::member::Member;
@@ -94,8 +96,14 @@ impl Observer {
             return wrong(format!("request {request} was refused, and is applied"));
         }
         let known = log.outcomes.entry(request).or_insert_with(|| result.clone());
-        if known != result {
-            return wrong(format!("request {request} has two outcomes: {known:?}, {result:?}"));
+        let is_part = |part, of| omits_ranges(part) && *part == without_ranges(of);
+        match (&*known, result) {
+            (known, result) if known == result => {}
+            (Ok(full), Ok(part)) if is_part(part, full) => {}
+            (Ok(part), Ok(full)) if is_part(part, full) => *known = result.clone(),
+            _ => {
+                return wrong(format!("request {request} has two outcomes: {known:?}, {result:?}"));
+            }
         }
         Ok(())
     }

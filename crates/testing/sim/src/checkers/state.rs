@@ -19,6 +19,7 @@ use store::Shared;
 
 use super::Violation;
 use super::model::Truth;
+use crate::coverage::{Coverage, Mark};
 
 const NAME: &str = "state";
 
@@ -80,14 +81,18 @@ impl Fingerprints {
         id: MemberId,
         at: LogIndex,
         shared: &Shared,
+        coverage: &mut Coverage,
     ) -> Result<(), Violation> {
         let found = Fingerprint::of(shared, at.get().is_multiple_of(HASH_EVERY));
         if let Some(newest) = found.hash {
             let view = shared.view();
             let at_compaction = view.hash_kv(view.compact_revision()).ok();
-            for hash in shared.compaction_hashes().into_iter().chain(at_compaction).chain([newest])
-            {
-                self.compare_hash(id, hash)?;
+            for hash in shared.compaction_hashes() {
+                coverage.add_if(self.compare_hash(id, hash)?, Mark::CompactionHashCompared);
+            }
+            for hash in at_compaction.into_iter().chain([newest]) {
+                let is_empty = !hash.has_keys && hash.hash_revision > Revision(1);
+                coverage.add_if(self.compare_hash(id, hash)? && is_empty, Mark::EmptyHashCompared);
             }
         }
         let (first, known) = self.states.entry(at).or_insert_with(|| (id, found.clone()));
@@ -98,11 +103,13 @@ impl Fingerprints {
         Err(Violation::new(NAME, what))
     }
 
-    fn compare_hash(&mut self, id: MemberId, found: HashKv) -> Result<(), Violation> {
-        let span = (found.compact_revision, found.hash_revision);
+    /// Returns whether another member has shown a hash of the same revisions.
+    fn compare_hash(&mut self, id: MemberId, found: HashKv) -> Result<bool, Violation> {
+        // A compaction at revision 0 removes nothing, so the product compares across it.
+        let span = (found.compact_revision.max(Revision(0)), found.hash_revision);
         let (first, known) = self.hashes.entry(span).or_insert((id, found));
         if known.compare(found) != Comparison::Different {
-            return Ok(());
+            return Ok(*first != id);
         }
         Err(Violation::new(NAME, format!("member {first} has {known:?}, member {id} {found:?}")))
     }
@@ -145,19 +152,24 @@ pub fn compare_with_truth(shared: &Shared, truth: &Truth) -> Result<(), Violatio
     if leases != expected {
         return wrong(format!("leases {leases:?}, the log yields {expected:?}"));
     }
-    let everything = RangeRequest {
-        key: bytes::Bytes::from_static(b"\0"),
-        range_end: bytes::Bytes::from_static(b"\0"),
-        ..RangeRequest::default()
-    };
     let mut rows: Vec<Vec<u8>> = Vec::new();
-    let read = view.range(&everything, &mut |row| rows.push(row.to_vec()));
+    let read = view.range(&everything(), &mut |row| rows.push(row.to_vec()));
     read.map_err(|error| Violation::new(NAME, error.to_string()))?;
     let expected: Vec<Vec<u8>> = newest.keys().values().map(|kv| kv.encode_to_vec()).collect();
     if rows != expected {
         return wrong(format!("{} keys, the log yields {}", rows.len(), expected.len()));
     }
     Ok(())
+}
+
+fn everything() -> RangeRequest {
+    RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() }
+}
+
+/// Whether a member has no keys.
+pub fn is_empty(shared: &Shared) -> bool {
+    let count = RangeRequest { count_only: true, ..everything() };
+    shared.view().range(&count, &mut |_| {}).is_ok_and(|summary| summary.count == 0)
 }
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;

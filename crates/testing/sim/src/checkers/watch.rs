@@ -12,15 +12,14 @@
 //! 3. The events of one revision arrive in one response, or in consecutive fragments.
 //! 4. A progress notification for a revision follows all events up to that revision. Unless it
 //!    answers a request, it goes only to a watcher that asked for notifications.
-//! 5. Only an earlier compaction cancels a watcher, and it is above the next event's revision.
+//! 5. Only its client or an earlier compaction cancels a watcher. That compaction is above the next
+//!    event's revision. A client's cancellation is confirmed.
 //! 6. A resumed stream begins where the previous one ended: no event is skipped, and no completely
 //!    sent revision is sent again.
 //!
 //! A compaction that was applied before a response has removed two things, as `docs/guarantees.md`
 //! states: the previous rows of events at or below its revision, and the puts at its revision that
 //! their own transaction overwrote.
-//!
-//! *Absent.* Several watchers on one stream, and cancellation by the client.
 
 use std::collections::BTreeMap;
 
@@ -360,8 +359,11 @@ impl<'a> Watcher<'a> {
         if let Some(missing) = self.missing(header) {
             return Err(format!("progress was reported before revision {missing}"));
         }
-        let start = self.stream.create.start_revision;
-        if header < Revision(start) {
+        // The answer to an older request may arrive before the watcher begins. The client resumes
+        // at the next revision, which must not be before the start.
+        let is_older = self.stream.follows_request && response.watch_id == NO_WATCH;
+        let lowest = Revision(self.stream.create.start_revision - i64::from(is_older));
+        if header < lowest {
             return Err("progress of a watcher that has not begun".into());
         }
         self.sent_to = self.sent_to.max(header);
@@ -374,6 +376,10 @@ impl<'a> Watcher<'a> {
             return Err("canceled with events".into());
         }
         let at = Revision(response.compact_revision);
+        let is_asked = self.stream.cancel_sent.is_some_and(|sent| sent <= self.now);
+        if at == Revision(0) && is_asked && response.cancel_reason.is_empty() {
+            return Ok(());
+        }
         if at == Revision(0) {
             return Err(format!("canceled without a compaction: {:?}", response.cancel_reason));
         }
@@ -399,6 +405,9 @@ impl<'a> Watcher<'a> {
             }
             if self.is_canceled {
                 return Err("canceled, although there were no faults".into());
+            }
+            if self.stream.cancel_sent.is_some() {
+                return Err("the cancellation was never confirmed".into());
             }
             if self.in_fragment {
                 return Err("a fragment is missing at the end".into());

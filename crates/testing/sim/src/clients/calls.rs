@@ -30,6 +30,11 @@ impl World {
         for at in 0..self.clients.watchers.len() {
             self.plan_poll(at, Duration::from_millis(100));
         }
+        for id in self.clients.lockers.ids() {
+            self.plan_locker(id);
+        }
+        self.plan_shared_stream();
+        self.plan_chores();
     }
 
     pub(super) fn plan_act(&mut self, id: ClientId, most: Duration) {
@@ -47,6 +52,10 @@ impl World {
             Event::Poll(watcher) => return self.poll_watcher(watcher),
             Event::Renew(renewal) => return self.renew(renewal),
             Event::Renewed(renewal, ttl) => self.renewed(&renewal, ttl),
+            Event::SendRows(member, request) => return self.send_rows(member, request),
+            Event::Chores => return self.run_chores(),
+            Event::SharedStream => return self.step_shared_stream(),
+            Event::Lock(id) => return self.step_lock(id),
         }
         Ok(())
     }
@@ -158,6 +167,7 @@ impl World {
         let (client, member) = (done.client, done.member);
         if let Outcome::Answered(response) = &done.outcome {
             self.clients.newest = self.clients.newest.max(revision_of(response));
+            self.clients.workload.answered(&done.call, revision_of(response));
         }
         let marks = match &done.outcome {
             Outcome::Answered(_) | Outcome::Failed(_) => Mark::Acknowledged,
@@ -191,7 +201,8 @@ impl World {
         let mark = match &done.call {
             Call::Range(range) if range.serializable => Mark::ReadSerializable,
             Call::Range(_) => Mark::ReadAnswered,
-            Call::Compact(_) => {
+            Call::Compact(compaction) => {
+                self.coverage.add_if(compaction.revision == 0, Mark::CompactedAtZero);
                 let watches = self.clients.watchers.iter().any(|watcher| watcher.is_open());
                 self.coverage.add_if(watches, Mark::CompactedUnderWatch);
                 Mark::Compacted
@@ -217,10 +228,23 @@ impl World {
                 Outcome::Refused
             }
             // An alarm prevented the write. The log replay checks that the alarm was active.
-            Err(ApplyError::NoSpace) => Outcome::Refused,
+            Err(ApplyError::NoSpace) => {
+                let waits = (member, Waits::Request(request));
+                self.coverage
+                    .add_if(self.clients.waiting.contains_key(&waits), Mark::DeniedByAlarm);
+                Outcome::Refused
+            }
             Err(error) => Outcome::Failed(error),
         };
         self.answer_waiter(member, Waits::Request(request), outcome);
+    }
+
+    /// Handles a write that was applied although the member's quota had no room for it. As with
+    /// etcd, the client gets an error that does not tell it so.
+    pub(crate) fn client_exceeded(&mut self, member: MemberId, request: RequestId) {
+        let is_first = self.history.log.beyond_quota.insert(request);
+        self.coverage.add_if(is_first, Mark::AppliedBeyondQuota);
+        self.answer_waiter(member, Waits::Request(request), Outcome::Unknown);
     }
 
     pub(crate) fn client_refused(&mut self, member: MemberId, request: RequestId, _: &Rejected) {
@@ -233,7 +257,8 @@ impl World {
             Some(Waiter::Call(operation)) => self.answer(operation, outcome),
             Some(Waiter::Renewal(renewal)) => self.plan_renewal(renewal, Duration::ZERO),
             Some(Waiter::Login(client)) => self.clients.logged_in(client, outcome),
-            Some(Waiter::Serving(_)) | None => {}
+            Some(Waiter::Chore(chore)) => self.chore_done(member, chore, &outcome),
+            Some(Waiter::Serving(_) | Waiter::Deferred(..)) | None => {}
         }
     }
 
@@ -242,11 +267,12 @@ impl World {
         let lost = self.clients.waiting.extract_if(.., |(of, _), _| *of == member);
         let lost: Vec<Waiter> = lost.map(|(_, waiter)| waiter).collect();
         self.clients.changes.retain(|(of, _), _| *of != member);
+        self.clients.chores.end(member);
         for waiter in lost {
             let operation = match waiter {
-                Waiter::Call(operation) => operation,
+                Waiter::Call(operation) | Waiter::Deferred(operation, _) => operation,
                 Waiter::Serving(serving) => serving.operation,
-                Waiter::Login(_) | Waiter::Renewal(_) => continue,
+                Waiter::Login(_) | Waiter::Renewal(_) | Waiter::Chore(_) => continue,
             };
             let at = self.now() + within(&mut self.rng, CLIENT_DELAY_MAX);
             self.plan_client(at, Event::Answer(operation, Box::new(Outcome::Unknown)));

@@ -63,13 +63,12 @@ impl World {
         &mut self,
         at: MemberId,
         credentials: &Credentials,
-        has_asked_peers: bool,
     ) -> Result<Principal, Failure> {
         let principal = self.member(at).map(|it| verify(it, credentials)).unwrap_or_default();
         if let (Principal::Token(..), Some(token)) = (&principal, credentials.token()) {
             self.token_used(token)?;
         }
-        Ok(if has_asked_peers { principal.after_asking() } else { principal })
+        Ok(principal)
     }
 
     /// The newest users and roles that any member has applied.

@@ -1,12 +1,12 @@
 //! Simulated clients that keep a lease alive for a while, and then let it expire or revoke it.
 //!
-//! *Contract.* Renewals mirror `server::requests::cluster::leases`. The leader's node answers them,
-//! and other members forward them to the leader.
+//! *Contract.* `server::requests::cluster::leases`. The leader's node answers renewals, and other
+//! members forward them to the leader. [`lease`] makes the decisions for both.
 
 use std::time::Duration;
 
 use base::{LeaseId, MemberId, Moment};
-use node::requests::Rejected;
+use node::requests::{Rejected, lease};
 use node::{Input, LeaseRequest, Ticket};
 use proto::etcdserverpb::{LeaseRevokeRequest, PutRequest};
 use store::Response;
@@ -120,7 +120,7 @@ impl World {
         keeper
     }
 
-    fn send_renewal(
+    pub(super) fn send_renewal(
         &mut self,
         keeper: ClientId,
         at: MemberId,
@@ -154,7 +154,7 @@ impl World {
             self.look_for_leader(renewal);
             return Ok(());
         };
-        if !member.leads() && !is_forwarded {
+        if member.status().leader != at && !is_forwarded {
             self.forward(renewal);
             return Ok(());
         }
@@ -198,9 +198,27 @@ impl World {
     ) {
         let waiter = self.clients.waiting.remove(&(id, Waits::Ticket(ticket)));
         let Some(Waiter::Renewal(renewal)) = waiter else { return };
-        let Ok(found) = answer else { return self.look_for_leader(renewal) };
-        let arrives = self.now() + client_delay(self);
-        self.plan_client(arrives, Event::Renewed(renewal, found.map_or(0, |ttl| ttl.granted)));
+        let Some(store) = self.member(id).map(|member| member.shared()) else { return };
+        let granted = answer.and_then(|found| match (found, renewal.request) {
+            (None, _) => Ok(0),
+            (Some(found), LeaseRequest::Renew) => Ok(found.granted),
+            (Some(found), query) => {
+                let with_keys = query == LeaseRequest::Keys;
+                Ok(lease::time_to_live(store.lessor(), renewal.lease, found, with_keys)?
+                    .granted_ttl)
+            }
+        });
+        match granted {
+            Ok(ttl) => {
+                let arrives = self.now() + client_delay(self);
+                self.plan_client(arrives, Event::Renewed(renewal, ttl));
+            }
+            Err(error) if id != renewal.asked || lease::is_repeated(&error) => {
+                self.look_for_leader(renewal);
+            }
+            // The client gets the error, which tells it nothing about the lease.
+            Err(_) => {}
+        }
     }
 
     pub(super) fn renewed(&mut self, renewal: &Renewal, ttl: i64) {

@@ -1,4 +1,5 @@
-//! The simulated clients: callers that read and write, watchers, and keepers that renew leases.
+//! The simulated clients: callers that read and write, watchers, keepers that renew leases, and
+//! lockers.
 //!
 //! ```text
 //!  act ─► (travels) ─► arrive ─► requests::check ─► node ─► done ─► (travels) ─► answer ─► act
@@ -11,9 +12,13 @@
 
 pub(crate) mod admin;
 mod calls;
+mod chores;
 pub(crate) mod credentials;
+mod deferred;
 mod keepalive;
+mod locks;
 mod serve;
+mod shared_stream;
 pub(crate) mod steps;
 mod tree;
 mod watch;
@@ -62,6 +67,14 @@ pub(crate) enum Event {
     Renew(Box<Renewal>),
     /// The response to a renewal reaches the keeper.
     Renewed(Box<Renewal>, i64),
+    /// A member sends the deferred rows of a response.
+    SendRows(MemberId, RequestId),
+    /// The members run their background tasks.
+    Chores,
+    /// The client with several watchers takes a step.
+    SharedStream,
+    /// A locker or one of its `Lock` calls takes a step.
+    Lock(ClientId),
 }
 
 /// A client that reads and writes.
@@ -89,6 +102,9 @@ enum Waiter {
     Serving(Box<serve::Serving>),
     Login(ClientId),
     Renewal(Box<Renewal>),
+    /// A call that was applied, and whose rows have yet to be sent.
+    Deferred(OperationId, deferred::Deferred),
+    Chore(chores::Chore),
 }
 
 /// The state of all simulated clients.
@@ -96,6 +112,9 @@ pub(crate) struct Clients {
     callers: BTreeMap<ClientId, Caller>,
     watchers: Vec<Watcher>,
     keepers: BTreeMap<ClientId, Keeper>,
+    shared_stream: Option<shared_stream::SharedStream>,
+    pub(crate) lockers: locks::Lockers,
+    chores: chores::Chores,
     workload: Workload,
     /// The credentials of the clients that do not use a certificate.
     pub(crate) credentials: BTreeMap<ClientId, Credentials>,
@@ -115,8 +134,8 @@ pub(crate) struct Clients {
     admin: Option<Admin>,
     /// The client that changes v2 keys, if the run uses the v2 API.
     tree_client: Option<TreeClient>,
-    /// The membership changes that were proposed and are still pending.
-    pub(crate) changes: BTreeMap<(MemberId, RequestId), ConfChange>,
+    /// The membership changes that are pending, and whether each concerns a learner.
+    pub(crate) changes: BTreeMap<(MemberId, RequestId), (ConfChange, bool)>,
 }
 
 impl Clients {
@@ -136,7 +155,10 @@ impl Clients {
             callers,
             watchers: watchers.collect(),
             keepers,
-            workload: Workload::new(load.keys),
+            shared_stream: None,
+            lockers: locks::Lockers::new(plan.cases.lockers),
+            chores: chores::Chores::default(),
+            workload: Workload::new(load.keys, plan.cases),
             credentials: BTreeMap::new(),
             token_uses: BTreeMap::new(),
             calls_left: load.calls,

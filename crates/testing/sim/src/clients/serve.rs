@@ -4,7 +4,7 @@
 
 use base::MemberId;
 use node::requests::Rejected;
-use node::requests::authorization::{Decision, Grant, Purpose, decide};
+use node::requests::authorization::{Decision, Grant, Purpose, Waited};
 use node::requests::plan::{self, Metadata, Refusal, Standing, Way};
 use node::requests::reclaim::alarm_request;
 use node::{Input, Ticket};
@@ -30,8 +30,7 @@ pub(super) struct Serving {
     pub(super) operation: OperationId,
     credentials: Credentials,
     grant: Option<Grant>,
-    read_index: Option<Result<(), Rejected>>,
-    has_asked_peers: bool,
+    waited: Waited,
     /// For the checker: the newest users and roles of any member when the call arrived.
     newest: AuthVersion,
 }
@@ -49,7 +48,7 @@ impl World {
         let admitted = plan::admit(request.is_for_learners(), &metadata, is_learner, || true);
         let standing = Standing { store: &store, txn_ops_max: TXN_OPS_MAX };
         let way = admitted.map_err(Refusal::from).and_then(|()| plan::plan(request, &standing));
-        if way == Err(Refusal::NoSpace) && !status.is_learner {
+        if way.as_ref().is_err_and(|refusal| refusal.raises_alarm(status.is_learner)) {
             propose(member, alarm_request(AlarmAction::Activate, id), Who::default());
         }
         if way.is_err() {
@@ -61,10 +60,8 @@ impl World {
         // While this is the only member, its view contains every acknowledged write.
         let read_index = status.is_alone.then_some(Ok(()));
         self.coverage.add_if(status.is_alone && way == Ok(Way::ConfirmedView), Mark::ReadAlone);
-        let (grant, has_asked_peers) = (None, false);
-        let serving =
-            Serving { operation, credentials, grant, read_index, has_asked_peers, newest };
-        self.continue_call(id, serving)
+        let waited = Waited { read_index, has_asked_peers: false };
+        self.continue_call(id, Serving { operation, credentials, grant: None, waited, newest })
     }
 
     /// Continues the call that has waited for a read index.
@@ -75,10 +72,14 @@ impl World {
         is_ready: bool,
     ) -> Result<(), Failure> {
         let waiter = self.clients.waiting.remove(&(id, Waits::Ticket(ticket)));
-        let Some(Waiter::Serving(serving)) = waiter else { return Ok(()) };
-        let read_index = Some(if is_ready { Ok(()) } else { Err(Rejected::Timeout) });
+        let mut serving = match waiter {
+            Some(Waiter::Serving(serving)) => serving,
+            Some(Waiter::Chore(chore)) => return self.chore_ready(id, chore, is_ready),
+            _ => return Ok(()),
+        };
+        serving.waited.read_index = Some(if is_ready { Ok(()) } else { Err(Rejected::Timeout) });
         let operation = serving.operation;
-        self.continue_call(id, Serving { read_index, ..*serving })?;
+        self.continue_call(id, *serving)?;
         let is_proposed = self.history.operations[operation].request.is_some();
         if is_proposed { self.after(id) } else { Ok(()) }
     }
@@ -88,14 +89,13 @@ impl World {
         let operation = serving.operation;
         let call = self.history.operations[operation].call.clone();
         let Some(store) = self.member(id).map(|member| member.shared()) else { return Ok(()) };
-        let (request, read_index) = (call.request(), serving.read_index.as_ref());
+        let (request, read_index) = (call.request(), serving.waited.read_index.as_ref());
         let purpose = if request.way() == Way::Propose { Purpose::Change } else { Purpose::Serve };
         let decision = match serving.grant.take() {
             Some(grant) if grant.holds(&store, request, purpose) => Decision::Allow(grant),
             _ => {
-                let principal =
-                    self.principal(id, &serving.credentials, serving.has_asked_peers)?;
-                decide(&store, principal, request, purpose, read_index)
+                let principal = self.principal(id, &serving.credentials)?;
+                serving.waited.decide(&store, || principal, request, purpose)
             }
         };
         let Some(member) = self.member(id) else { return Ok(()) };
@@ -103,7 +103,8 @@ impl World {
             (Decision::CatchUp, ..) => self.catch_up_for(id, serving),
             (Decision::AskPeers, ..) => {
                 self.ask_peers(id, serving.credentials.token().map(TokenDigest::of).as_slice());
-                return self.continue_call(id, Serving { has_asked_peers: true, ..serving });
+                serving.waited.has_asked_peers = true;
+                return self.continue_call(id, serving);
             }
             (Decision::Deny(..), ..) => {
                 self.coverage.add(Mark::DeniedByAuth);
@@ -175,7 +176,10 @@ fn read(shared: &Shared, call: &Call) -> Result<Outcome, String> {
     }
 }
 
-fn range_of(view: &store::View, range: &RangeRequest) -> Result<RangeResponse, ReadError> {
+pub(super) fn range_of(
+    view: &store::View,
+    range: &RangeRequest,
+) -> Result<RangeResponse, ReadError> {
     let mut rows: Vec<Vec<u8>> = Vec::new();
     let summary = view.range(range, &mut |row| rows.push(row.to_vec()))?;
     let kvs = rows

@@ -2,7 +2,7 @@
 //! only when the scenario says so.
 //!
 //! *Invariants.* All operations are recorded in the history, except for streams with several
-//! watchers, which the history cannot represent.
+//! watchers.
 
 use std::task::Waker;
 use std::time::Duration;
@@ -115,6 +115,13 @@ impl World {
         }
     }
 
+    /// Like [`Self::load`], with pauses that spread the calls over about `duration`.
+    pub(crate) fn load_over(&mut self, calls: u64, duration: Duration) {
+        let callers = self.clients.callers.len() as f64;
+        self.clients.think = duration.mul_f64(2.0 * callers / calls as f64);
+        self.load(calls);
+    }
+
     /// Runs the world until all calls of the load have an outcome.
     pub fn until_idle(&mut self) -> Result<(), Failure> {
         self.until("the end of the load", |world| world.clients.is_idle())
@@ -225,14 +232,8 @@ impl World {
         create: WatchCreateRequest,
     ) -> Result<Watching, Failure> {
         let stream = self.history.streams.len();
-        self.history.streams.push(Stream {
-            client: ClientId(1 << 31 | u32::try_from(stream).unwrap_or(0)),
-            member,
-            create: create.clone(),
-            resumes: false,
-            responses: Vec::new(),
-            complete_to: None,
-        });
+        let client = ClientId(1 << 31 | u32::try_from(stream).unwrap_or(0));
+        self.history.streams.push(Stream::new(client, member, create.clone()));
         let mut watching = self.watch_together(member, [create])?;
         watching.stream = Some(stream);
         self.take(&mut watching)?;

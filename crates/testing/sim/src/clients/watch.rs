@@ -70,7 +70,7 @@ impl Watcher {
 }
 
 /// Generates a random watch request. `newest` is the cluster's approximate revision.
-fn draw(rng: &mut Rng, newest: i64) -> WatchCreateRequest {
+pub(super) fn draw(rng: &mut Rng, newest: i64) -> WatchCreateRequest {
     let key = |rng: &mut Rng| Bytes::from(format!("key/{:02}", rng.below(24)));
     let (one, two) = (key(rng), key(rng));
     let (key, range_end) = match rng.below(5) {
@@ -219,14 +219,8 @@ impl World {
         watcher.next = create.start_revision;
         watcher.create = Some(create.clone());
         self.coverage.add_if(watcher.resumes, Mark::WatchResumed);
-        self.history.streams.push(Stream {
-            client: watcher.id,
-            member: id,
-            create,
-            resumes: watcher.resumes,
-            responses: Vec::new(),
-            complete_to: None,
-        });
+        let stream = Stream::new(watcher.id, id, create);
+        self.history.streams.push(Stream { resumes: watcher.resumes, ..stream });
     }
 
     /// Ends a watcher's stream. The watcher later resumes it or starts a new one.
@@ -285,6 +279,7 @@ impl World {
     }
 
     pub(super) fn disconnect_watchers(&mut self, member: MemberId) {
+        self.clients.shared_stream.take_if(|stream| stream.member == member);
         for at in 0..self.clients.watchers.len() {
             let session = &self.clients.watchers[at].session;
             if session.as_ref().is_some_and(|(of, _)| *of == member) {
@@ -303,6 +298,6 @@ impl World {
             let stream = self.clients.watchers[at].stream;
             self.history.streams[stream].complete_to = revision;
         }
-        Ok(())
+        self.complete_shared_stream(100 * HISTORY_SLICES_MAX)
     }
 }

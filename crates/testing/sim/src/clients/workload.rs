@@ -12,6 +12,7 @@ use proto::etcdserverpb::{
 };
 
 use crate::history::Call;
+use crate::plan::Cases;
 
 /// The maximum number of operations in a transaction (`--max-txn-ops`).
 pub(super) const TXN_OPS_MAX: usize = 128;
@@ -25,6 +26,9 @@ const SHORT_TTL_MAX: u64 = 6;
 /// A TTL longer than any run, in seconds. Such a lease ends only by revocation.
 const LONG_TTL: i64 = 1 << 24;
 
+/// The key and the range end that stand for all keys.
+const ALL: Bytes = Bytes::from_static(b"\0");
+
 /// A generator of random calls.
 #[derive(Debug)]
 pub(crate) struct Workload {
@@ -32,15 +36,34 @@ pub(crate) struct Workload {
     leases: Vec<i64>,
     next_lease: i64,
     next_value: u64,
+    cases: Cases,
+    /// The revision at which all keys were deleted, until it is compacted.
+    emptied: Option<i64>,
 }
 
 impl Workload {
-    pub(crate) fn new(keys: u64) -> Self {
-        Self { keys, leases: Vec::new(), next_lease: 1, next_value: 1 }
+    pub(crate) fn new(keys: u64, cases: Cases) -> Self {
+        Self { keys, leases: Vec::new(), next_lease: 1, next_value: 1, cases, emptied: None }
+    }
+
+    /// Notes that a call has succeeded at `revision`.
+    pub(super) fn answered(&mut self, call: &Call, revision: i64) {
+        if matches!(call, Call::DeleteRange(delete) if delete.key == ALL) {
+            self.emptied = Some(revision);
+        }
     }
 
     /// Generates the next call. `revision` is the cluster's approximate revision.
     pub(crate) fn next(&mut self, rng: &mut Rng, revision: i64) -> Call {
+        if let Some(revision) = self.emptied.take() {
+            return Call::Compact(CompactionRequest { revision, physical: rng.one_in(3) });
+        }
+        if self.cases.empties_store && rng.one_in(30) {
+            let prev_kv = rng.one_in(3);
+            return Call::DeleteRange(DeleteRangeRequest { key: ALL, range_end: ALL, prev_kv });
+        }
+        // Leave history for the members' own compactions.
+        let spares_history = self.cases.has_quotas || self.cases.retention.is_some();
         match rng.below(100) {
             0..38 => Call::Put(self.put(rng)),
             38..46 => Call::DeleteRange(self.delete(rng)),
@@ -52,6 +75,7 @@ impl Workload {
             63..88 => Call::Range(self.range(rng, revision)),
             88..93 => Call::LeaseGrant(self.grant(rng)),
             93..95 => Call::LeaseRevoke(LeaseRevokeRequest { id: self.lease(rng) }),
+            _ if spares_history && !rng.one_in(12) => Call::Range(self.range(rng, revision)),
             _ => Call::Compact(self.compaction(rng, revision)),
         }
     }
@@ -65,6 +89,7 @@ impl Workload {
         self.next_value += 1;
         let len = match rng.below(60) {
             0 => 8_000 + rng.below(8_000),
+            4..24 if self.cases.has_large_values => 4_000 + rng.below(8_000),
             1..4 => 1_000 + rng.below(2_000),
             _ => rng.below(40),
         };
@@ -104,7 +129,7 @@ impl Workload {
     fn delete(&self, rng: &mut Rng) -> DeleteRangeRequest {
         let (key, mut range_end) = self.interval(rng);
         if range_end == Bytes::from_static(b"\0") {
-            // Do not delete the keys of the lease keepers.
+            // Do not delete the keys of the lease keepers and of locks.
             range_end = Bytes::from_static(b"key0");
         }
         DeleteRangeRequest { key, range_end, prev_kv: rng.one_in(3) }

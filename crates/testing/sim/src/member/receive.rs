@@ -1,12 +1,15 @@
 //! Receives a snapshot: writes it to disk, and then hands it to the node.
 //!
-//! *Contract.* Mirrors the steps of `member::network`, in the same order.
+//! *Contract.* `member::network`. [`Reception`] makes the decisions for both.
 
 use std::io;
+use std::path::Path;
 
 use node::Input;
 use proto::raftpb::Message;
+use storage::bolt::Incoming;
 use storage::disk::Open;
+use worker::{ReceivedError, Reception};
 
 use super::Member;
 
@@ -15,33 +18,25 @@ const UNSYNCED_MAX: usize = 64 << 10;
 
 impl Member {
     /// Stores and verifies a snapshot, and queues it for the node.
-    pub fn receive(&mut self, message: Message, file: &[u8]) -> Result<(), String> {
-        let index = worker::pump::snapshot_index(&message);
-        let (disk, snap) = (&self.files.disk, self.files.dir.snap());
+    pub fn receive(&mut self, message: Message, file: &[u8]) -> Result<(), ReceivedError> {
         self.received += 1;
-        let path = snap.join(format!("tmp{:016x}-{}", index.0, self.received));
-        let received = self.files.dir.received(index);
-        let describe = |error: io::Error| error.to_string();
-        let opened = disk.open(&path, Open::Truncate).map_err(describe)?;
-        let mut incoming = storage::bolt::Incoming::default();
-        for (number, piece) in file.chunks(UNSYNCED_MAX).enumerate() {
-            opened.write_all_at(piece, (number * UNSYNCED_MAX) as u64).map_err(describe)?;
-            incoming.push(piece);
-            opened.sync_data().map_err(describe)?;
-        }
-        if disk.exists(&received).map_err(describe)? {
-            disk.remove(&path).map_err(describe)?;
-        } else {
-            let verified =
-                worker::verify_received(&self.files, &path, incoming, index, base::etcd::LINE);
-            if let Err(error) = verified {
-                disk.remove(&path).map_err(describe)?;
-                return Err(error.to_string());
-            }
-            disk.rename(&path, &received).map_err(describe)?;
-            disk.sync_dir(&snap).map_err(describe)?;
-        }
+        let reception = Reception::begin(self.files.clone(), &message, self.received)?;
+        self.inbox.extend(reception.notice(true));
+        let written = self.write(reception.path(), file).map(Some);
+        let finished = reception.finish(written, base::etcd::LINE);
+        finished.inspect_err(|_| self.inbox.extend(reception.notice(false)))?;
         self.inbox.push_back(Input::SnapshotReceived { message: Box::new(message) });
         Ok(())
+    }
+
+    fn write(&self, path: &Path, file: &[u8]) -> io::Result<Incoming> {
+        let (opened, mut incoming) =
+            (self.files.disk.open(path, Open::Truncate)?, Incoming::default());
+        for (number, piece) in file.chunks(UNSYNCED_MAX).enumerate() {
+            opened.write_all_at(piece, (number * UNSYNCED_MAX) as u64)?;
+            incoming.push(piece);
+            opened.sync_data()?;
+        }
+        Ok(incoming)
     }
 }

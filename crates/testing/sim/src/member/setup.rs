@@ -47,8 +47,10 @@ impl Setup {
     /// Draws the member's settings again, whatever those of the other members are.
     pub(crate) fn change(&mut self, plan: &Plan, rng: &mut Rng) {
         self.settings = Settings {
-            // No flag sets this size.
+            // These sizes belong to the run's plan.
             segment_bytes: self.settings.segment_bytes,
+            bounds: self.settings.bounds,
+            quota_bytes: self.settings.quota_bytes,
             learners_max: *rng.pick(&[0, 1, 1, 1, 2, 3]),
             commit_pace: CommitPace {
                 interval: Duration::from_millis(*rng.pick(&[30, 100, 100, 300])),

@@ -126,7 +126,9 @@ impl World {
         }
         let request = member.ids.next();
         change.id = Some(request.get());
-        self.clients.changes.insert((by, request), change.clone());
+        let subject = member.shared().member(MemberId(change.node_id()));
+        let is_learner = subject.is_some_and(|it| it.is_learner);
+        self.clients.changes.insert((by, request), (change.clone(), is_learner));
         let (kind, id) = (change.r#type(), MemberId(change.node_id()));
         self.trace(|| format!("{by} proposes {kind:?} of {id}"));
         if let Some(slot) = self.slots.get_mut(&id) {
@@ -139,7 +141,9 @@ impl World {
 
     /// Handles the answer to a membership change, and starts the member if one was added.
     pub(super) fn client_changed(&mut self, by: MemberId, request: base::RequestId, is_ok: bool) {
-        let Some(change) = self.clients.changes.remove(&(by, request)) else { return };
+        let Some((change, was_learner)) = self.clients.changes.remove(&(by, request)) else {
+            return;
+        };
         let id = MemberId(change.node_id());
         let kind = change.r#type();
         self.trace(|| format!("{by} answers {kind:?} of {id}: {is_ok}"));
@@ -148,10 +152,10 @@ impl World {
             return;
         }
         self.coverage.add(Mark::Changed);
+        let is_removal = kind == ConfChangeType::ConfChangeRemoveNode;
+        self.coverage.add_if(is_removal && was_learner, Mark::LearnerRemoved);
         if let Some(slot) = self.slots.get_mut(&id) {
-            if change.r#type() == ConfChangeType::ConfChangeRemoveNode
-                && slot.absence == Absence::Lost
-            {
+            if is_removal && slot.absence == Absence::Lost {
                 slot.absence = Absence::Gone;
             }
             return;

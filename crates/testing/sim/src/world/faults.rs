@@ -30,13 +30,16 @@ pub(super) enum Fault {
     Jump,
     SlowApply,
     Blackout,
+    Split,
+    /// The two groups of a split reach each other again.
+    EndSplit,
     /// A full disk has free space again.
     RestoreDiskSpace(MemberId),
     /// A leader is isolated during a leadership transfer. Clients still reach both leaders.
     IsolateLeaderDuringTransfer(MemberId),
 }
 
-const KINDS: [Fault; 14] = [
+const KINDS: [Fault; 15] = [
     Fault::Crash,
     Fault::Cut,
     Fault::Stop,
@@ -51,6 +54,7 @@ const KINDS: [Fault; 14] = [
     Fault::Jump,
     Fault::SlowApply,
     Fault::Blackout,
+    Fault::Split,
 ];
 
 /// The maximum duration of a pause, a disk stall, slow applying or a full disk.
@@ -82,12 +86,20 @@ impl Faults {
             Fault::Jump => self.jump,
             Fault::SlowApply => self.slow_apply,
             Fault::Blackout => self.blackout,
-            Fault::RestoreDiskSpace(_) | Fault::IsolateLeaderDuringTransfer(_) => None,
+            Fault::Split => self.split,
+            Fault::EndSplit
+            | Fault::RestoreDiskSpace(_)
+            | Fault::IsolateLeaderDuringTransfer(_) => None,
         }
     }
 }
 
 impl World {
+    /// Whether random faults are still injected.
+    pub(crate) fn has_faults(&self) -> bool {
+        self.fault_free_since == Moment::default()
+    }
+
     /// Schedules the first fault of each kind.
     pub(super) fn plan_faults(&mut self) {
         for kind in KINDS {
@@ -103,6 +115,10 @@ impl World {
     }
 
     pub(super) fn inject(&mut self, fault: Fault) -> Result<(), Failure> {
+        if fault == Fault::EndSplit {
+            self.end_split();
+            return Ok(());
+        }
         if let Fault::RestoreDiskSpace(id) = fault {
             self.restore_disk_space(id);
             return Ok(());
@@ -153,7 +169,11 @@ impl World {
             Fault::Corruption => self.corrupt_disk(),
             Fault::Blackout => self.lose_all_power()?,
             Fault::Jump => self.jump(id),
-            Fault::Crash | Fault::RestoreDiskSpace(_) | Fault::IsolateLeaderDuringTransfer(_) => {}
+            Fault::Split => self.begin_split(),
+            Fault::Crash
+            | Fault::EndSplit
+            | Fault::RestoreDiskSpace(_)
+            | Fault::IsolateLeaderDuringTransfer(_) => {}
         }
         Ok(())
     }

@@ -7,11 +7,13 @@ use base::{MemberId, Moment, Rng};
 use node::Input;
 use storage::datadir::DataDir;
 use storage::disk::{Disk, SimDisk};
+use store::Shared;
 use store::lease::Checkpoints;
 use worker::bootstrap::{self, Identity, InitialMember, StartError};
 
 use super::{Absence, Event, Failure, Slot, World, within};
 use crate::checkers::promises::Promises;
+use crate::checkers::state;
 use crate::clock::Skewed;
 use crate::coverage::Mark;
 use crate::member::{Found, Member, ROOT, Setup};
@@ -78,6 +80,11 @@ impl World {
             && self.slots[&id].setup.is_replica
     }
 
+    /// A number that changes whenever a member's process starts or ends.
+    pub(crate) fn life(&self, id: MemberId) -> u32 {
+        self.slots.get(&id).map_or(0, |slot| slot.life)
+    }
+
     /// Schedules the start of a member that is down.
     pub(super) fn plan_start(&mut self, id: MemberId, after: Duration) {
         let Some(slot) = self.slots.get(&id) else { return };
@@ -109,6 +116,7 @@ impl World {
         if !found.is_damaged() {
             slot.corruption = None;
         }
+        slot.connects_until = self.time.now() + node::peers::CONNECTED_WAIT_MAX;
         slot.promises.keeps(id, found.restored())?;
         self.observer.begins(id);
         let seed = self.rng.next_u64();
@@ -119,6 +127,10 @@ impl World {
         self.with_token_file(id, |file| file.load());
         self.start_backup(id);
         self.coverage.add(Mark::Started);
+        let is_emptied = |store: &Shared| store.revision().get() > 1 && state::is_empty(store);
+        let is_emptied = self.plan.cases.empties_store
+            && self.member_ref(id).is_some_and(|member| is_emptied(&member.shared()));
+        self.coverage.add_if(is_emptied, Mark::StartedEmpty);
         self.trace(|| format!("{id} starts"));
         self.follow(id)
     }
@@ -306,6 +318,8 @@ impl Slot {
             stalled_until: never,
             slow_until: never,
             held_until: never,
+            connects_until: never,
+            asks_health_at: never,
             errors: 0,
             is_damaged: false,
             is_removal_proposed: false,

@@ -12,17 +12,21 @@
 //!
 //! *Absent.* gRPC and HTTP, TLS, threads: see `docs/internals/testing.md`.
 
+mod absence;
 mod backlogs;
 mod backups;
 mod change;
 mod confirm;
 mod corruption;
+mod endings;
 mod faults;
+mod housekeeping;
 mod joining;
 mod lifecycle;
 mod network;
 mod quorums;
 mod recovery;
+mod splits;
 pub mod steps;
 pub(crate) mod tokens;
 
@@ -30,14 +34,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use base::{Clock, LogIndex, MemberId, Moment, Rng};
+use base::{Clock, LogIndex, MemberId, Moment, RequestId, Rng};
 use node::{Cause, Input};
 use storage::disk::SimDisk;
+use store::{ApplyError, Response};
 use worker::bootstrap::{Identity, InitialMember};
 
 use crate::agenda::Agenda;
 use crate::checkers::Violation;
 use crate::checkers::bounds;
+use crate::checkers::model::omits_ranges;
 use crate::checkers::promises::Promises;
 use crate::checkers::raft::Observer;
 use crate::checkers::state::Fingerprints;
@@ -52,9 +58,6 @@ use crate::plan::{Faults, Network, Plan};
 use corruption::Corruption;
 use faults::Fault;
 use joining::Fleet;
-
-/// How often leaders receive the other members' versions and health.
-const HOUSEKEEPING_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The longest time between an input and the pump's next turn.
 const PUMP_DELAY_MAX: Duration = Duration::from_micros(60);
@@ -141,6 +144,10 @@ struct Slot {
     slow_until: Moment,
     /// The member applies nothing before this time.
     held_until: Moment,
+    /// Until this time, the process waits for its peers to shorten its first election timeout.
+    connects_until: Moment,
+    /// When the member next collects health reports, if it leads.
+    asks_health_at: Moment,
     /// The number of disk errors that have already caused an exit.
     errors: u64,
     /// Whether the log was corrupted, so that the member may refuse to start, now or later.
@@ -174,6 +181,7 @@ pub struct World {
     slots: BTreeMap<MemberId, Slot>,
     links: Links,
     cut: BTreeSet<(MemberId, MemberId)>,
+    split: Option<splits::Split>,
     /// The members whose peer ports refuse new connections.
     closed_ports: BTreeSet<MemberId>,
     /// The extra delay of slow links, by sender and receiver.
@@ -236,6 +244,7 @@ impl World {
             slots: BTreeMap::new(),
             links: Links::default(),
             cut: BTreeSet::new(),
+            split: None,
             closed_ports: BTreeSet::new(),
             slow: BTreeMap::new(),
             snapshot_delay: Duration::ZERO,
@@ -265,7 +274,7 @@ impl World {
                 world.plan_start(id, Duration::from_millis(1));
             }
         }
-        world.agenda.plan(world.time.now() + HOUSEKEEPING_INTERVAL, Event::Housekeeping);
+        world.agenda.plan(world.time.now() + housekeeping::INTERVAL, Event::Housekeeping);
         world.plan_faults();
         world.plan_clients();
         if let Some(backups) = world.plan.backups {
@@ -443,7 +452,7 @@ impl World {
                 self.observer.applies(whose, entries, &mut self.history.log)?;
                 // Skip a corrupt database, because the fingerprint would read all of it.
                 if slot.corruption.is_none() {
-                    self.fingerprints.compare(id, last, &member.shared())?;
+                    self.fingerprints.compare(id, last, &member.shared(), &mut self.coverage)?;
                 }
             }
             Shown::FoundDamage => slot.note_corruption_found(),
@@ -457,17 +466,21 @@ impl World {
                 slot.corruption = None;
                 self.observer.begins(id);
                 if let Some(member) = &slot.member {
-                    self.fingerprints.compare(id, index, &member.shared())?;
+                    self.fingerprints.compare(id, index, &member.shared(), &mut self.coverage)?;
                 }
             }
         }
         Ok(())
     }
 
-    /// Whether the member has a quota although the plan sets none.
-    fn has_own_quota(&self, id: MemberId) -> bool {
-        self.plan.settings[0].quota_bytes.is_none()
-            && self.member_ref(id).is_some_and(|it| it.shared().quota().is_some())
+    /// Shows the outcome of a request to the observer.
+    pub(crate) fn observe(
+        &mut self,
+        request: RequestId,
+        result: &Result<Response, ApplyError>,
+    ) -> Result<(), Failure> {
+        self.coverage.add_if(result.as_ref().is_ok_and(omits_ranges), Mark::RangesOmitted);
+        Ok(self.observer.answers(request, result, &mut self.history.log)?)
     }
 
     fn notified(&mut self, id: MemberId, notification: Notification) -> Result<(), Failure> {
@@ -480,16 +493,15 @@ impl World {
         };
         self.notify_machines(id, &notification);
         match notification {
-            // Such a member applies a write beyond its quota too, and only its answer differs.
-            Notification::Applied(_, Err(store::ApplyError::NoSpace)) if self.has_own_quota(id) => {
+            Notification::Exceeded(request) => self.client_exceeded(id, request),
+            Notification::Applied(request, Ok(Response::Deferred(deferred))) => {
+                self.deferred(id, request, deferred)?;
             }
             Notification::Applied(request, result) => {
-                self.observer.answers(request, &result, &mut self.history.log)?;
+                self.observe(request, &result)?;
                 self.client_applied(id, request, result);
             }
-            Notification::Decided(request, result) => {
-                self.observer.answers(request, &result, &mut self.history.log)?;
-            }
+            Notification::Decided(request, result) => self.observe(request, &result)?,
             Notification::Changed(request, result) => {
                 if let Ok(count) = &result {
                     self.note_acknowledged(count.index());
@@ -505,44 +517,6 @@ impl World {
             Notification::Lease(ticket, answer) => self.lease_answered(id, ticket, answer),
             Notification::Removed => self.begin_departure(id),
             Notification::Stopped => self.stopped(id)?,
-        }
-        Ok(())
-    }
-
-    /// Runs the periodic background tasks of each server.
-    fn housekeeping(&mut self) -> Result<(), Failure> {
-        self.agenda.plan(self.now() + HOUSEKEEPING_INTERVAL, Event::Housekeeping);
-        if self.plan.joining.is_none() {
-            self.start_forgotten();
-        }
-        for id in self.ids() {
-            self.exchange_tokens(id);
-            self.turn_away_if_removed(id);
-            let connected = self.reachable(id);
-            let version = |other: &MemberId| {
-                Some(base::etcd::VERSION.to_owned()).filter(|_| connected.contains(other))
-            };
-            let reports = self.health_reports(id);
-            let is_stalled = self.slots.get(&id).is_some_and(|it| it.stalled_until > self.now());
-            let Some(member) = self.member(id) else { continue };
-            let others: Vec<MemberId> = member
-                .shared()
-                .members()
-                .iter()
-                .map(|one| one.id)
-                .filter(|one| *one != id)
-                .collect();
-            if member.leads() {
-                let versions = others.iter().map(|other| (*other, version(other))).collect();
-                member.inbox.push_back(Input::MemberVersions { versions });
-                member.inbox.extend(reports.into_iter().map(Input::Health));
-            }
-            // A server sends this input only at its start. Repeating it must not advance the
-            // election timeout of a member that waits for its disk.
-            if connected.len() > 1 && member.status().leader == MemberId::NONE && !is_stalled {
-                member.inbox.push_back(Input::Connected);
-            }
-            self.follow(id)?;
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::MemberId;
-use node::{HealthReport, Input, Priority};
+use node::{Input, Priority};
 use prost::Message as _;
 use proto::raftpb::{Message, MessageType};
 
@@ -28,6 +28,12 @@ impl World {
             Sent::Message(message) => (MemberId(message.to()), false),
             Sent::Snapshot(message, _) => (MemberId(message.to()), true),
         };
+        if let Sent::Message(append) = &sent
+            && let Some(last) = append.entries.last()
+        {
+            // A leader's commit index is never beyond its last entry.
+            self.coverage.add_if(last.index() < append.commit(), Mark::AppendCutShort);
+        }
         let is_lost = self.chance(self.network.lose_one_in);
         let is_cut = self.cut.contains(&(from, to));
         let slow = self.slow.get(&(from, to)).copied().unwrap_or_default();
@@ -151,7 +157,7 @@ impl World {
             let received = member.receive(message, file);
             ok = received.is_ok();
             if let Err(why) = received {
-                self.digest.add(why.len() as u64);
+                self.digest.add(why.to_string().len() as u64);
             }
             let crashed = self.slots[&to].disk.crashed();
             self.coverage.add_if(crashed, Mark::CrashWhileReceiving);
@@ -257,21 +263,5 @@ impl World {
     /// The leader priority of a member.
     pub fn priority(&self, id: MemberId) -> Priority {
         self.slots.get(&id).map(|slot| slot.setup.priority).unwrap_or_default()
-    }
-
-    /// The reports that a member would collect, including its own.
-    pub(super) fn health_reports(&self, id: MemberId) -> Vec<HealthReport> {
-        let slow = |from, to| {
-            self.slow.get(&(from, to)).copied().unwrap_or_default() + self.queue_time(from)
-        };
-        let dialed =
-            |from| self.reachable(from).into_iter().filter(move |to| self.can_dial(from, *to));
-        let report = |from| {
-            let can_lead = self.member_ref(from)?.status().can_lead();
-            let round_trip = |to| (to, self.network.delay + slow(from, to) + slow(to, from));
-            let round_trips = dialed(from).map(round_trip).collect();
-            Some(HealthReport { from, priority: self.priority(from), can_lead, round_trips })
-        };
-        dialed(id).chain([id]).filter_map(report).collect()
     }
 }

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use base::{LogIndex, MemberId, Moment};
-use proto::etcdserverpb::{PutRequest, RangeRequest};
+use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use proto::raftpb::{Entry, EntryType};
 
 use super::{Absence, Failure, Slot, World};
-use crate::checkers::{access, leases, linearizable, model, revisions, state, watch};
+use crate::checkers::{access, leases, linearizable, locks, model, revisions, state, watch};
 use crate::coverage::Mark;
 use crate::history::{Call, Outcome};
 use crate::member::Task;
@@ -81,13 +81,22 @@ impl World {
         self.heal();
         self.replace_lost()?;
         self.progress("the healed cluster")?;
+        if self.plan.cases.has_quotas {
+            self.recover_space()?;
+        }
         self.check_partial_partition()?;
+        self.await_locks()?;
         self.clients.is_over = true;
         self.run_for(LEASES_TIME)?;
         // A member that restarted meanwhile may have found its disk damaged.
         self.replace_lost()?;
         self.settle()?;
-        if self.rng.one_in(4) {
+        if self.plan.cases.empties_store {
+            self.empty_store()?;
+            self.settle()?;
+            self.restart_after_power_loss()?;
+        } else if self.rng.one_in(4) {
+            self.run_for(PURGE_TIME)?;
             self.restart_after_power_loss()?;
         }
         self.complete_watches()?;
@@ -96,7 +105,6 @@ impl World {
 
     /// Cuts the power of all members, and checks that the cluster recovers.
     fn restart_after_power_loss(&mut self) -> Result<(), Failure> {
-        self.run_for(PURGE_TIME)?;
         self.lose_all_power()?;
         self.progress("the cluster after a power loss")?;
         self.settle()
@@ -177,7 +185,11 @@ impl World {
         let put =
             PutRequest { key: "progress".into(), value: "is made".into(), ..Default::default() };
         let range = RangeRequest { key: "progress".into(), ..Default::default() };
-        let mut calls = vec![Call::Range(range), Call::Put(put)];
+        // The alarm of any member stops puts, and only that member clears it.
+        let delete = DeleteRangeRequest { key: "progress".into(), ..Default::default() };
+        let write =
+            if self.plan.cases.has_quotas { Call::DeleteRange(delete) } else { Call::Put(put) };
+        let mut calls = vec![Call::Range(range), write];
         while let Some(call) = calls.last() {
             if self.now() >= until {
                 return Err(Failure::Liveness(format!(
@@ -210,7 +222,7 @@ impl World {
     }
 
     /// Removes members that lost their disks.
-    fn replace_lost(&mut self) -> Result<(), Failure> {
+    pub(super) fn replace_lost(&mut self) -> Result<(), Failure> {
         let until = self.now() + REST_TIME_MAX;
         loop {
             let lost = self.slots.iter().find(|(_, slot)| slot.absence == Absence::Lost);
@@ -300,14 +312,16 @@ impl World {
     }
 
     /// Runs the checkers that need only the history, and returns the model of the log.
-    pub(super) fn check_history(&self) -> Result<model::Truth, Failure> {
+    pub(super) fn check_history(&mut self) -> Result<model::Truth, Failure> {
+        let truth = model::Truth::of(&self.history.log)?;
+        self.history.log.outcomes.extend(truth.completed().map(|(id, it)| (id, Ok(it.clone()))));
         let history = &self.history;
-        let truth = model::Truth::of(&history.log)?;
         access::check(&history.accesses, &truth)?;
         revisions::check_with(history, &truth)?;
         linearizable::check(history)?;
         watch::check_with(history, &truth)?;
         leases::check(history)?;
+        locks::check(history, &truth)?;
         Ok(truth)
     }
 

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use base::{LogIndex, MemberId, Moment, RequestId, Revision, Term};
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
-use proto::etcdserverpb::{AlarmRequest, InternalRaftRequest};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{AlarmRequest, InternalRaftRequest, TxnRequest};
 use proto::raftpb::{ConfChange, Entry, EntryType};
 use store::{ApplyError, Response};
 
-use super::{Change, Keys, Model, agrees};
+use super::{Change, Keys, Model, agrees, omits_ranges, without_ranges};
 use crate::checkers::Violation;
 use crate::checkers::access::AuthVersion;
 use crate::checkers::rights::{Rights, Who, is_auth_error};
@@ -131,6 +132,7 @@ pub struct Truth {
     pub all_rights: BTreeMap<AuthVersion, Rights>,
     /// The members whose `NOSPACE` alarm is active.
     full_members: BTreeSet<u64>,
+    completed: Vec<(RequestId, Response)>,
 }
 
 impl Truth {
@@ -149,6 +151,7 @@ impl Truth {
             rights: Rights::default(),
             all_rights: [((1, false), Rights::default())].into(),
             full_members: BTreeSet::new(),
+            completed: Vec::new(),
         };
         let all = logged(log)?;
         for entry in &all {
@@ -187,7 +190,10 @@ impl Truth {
         let seen = log.outcomes.get(&entry.request);
         let seen = seen.map(|seen| seen.as_ref().map_err(|error| *error));
         let was_denied = matches!(seen, Some(Err(error)) if is_auth_error(error));
-        if was_denied != self.rights.bar(&entry.who, call, self.newest.keys.values()) {
+        // An alarm is checked before the permissions.
+        let is_full = !self.full_members.is_empty() && takes_space(call);
+        if was_denied != (!is_full && self.rights.bar(&entry.who, call, self.newest.keys.values()))
+        {
             let (index, who, done) =
                 (entry.index, &entry.who, if was_denied { "refused" } else { "done" });
             let what =
@@ -197,14 +203,14 @@ impl Truth {
         if was_denied {
             return Ok(());
         }
-        // Transactions need no quota check, because scenarios with a quota send none.
-        let predicted = match call {
-            Call::Put(_) | Call::LeaseGrant(_) if !self.full_members.is_empty() => {
-                Err(ApplyError::NoSpace)
-            }
-            _ => self.newest.apply(call),
-        };
-        if !seen.is_some_and(|seen| agrees(&predicted, seen)) {
+        let predicted = if is_full { Err(ApplyError::NoSpace) } else { self.newest.apply(call) };
+        let completed = predicted.as_ref().ok().filter(|predicted| match seen {
+            Some(seen) => seen.is_ok_and(|it| omits_ranges(it) && *it == without_ranges(predicted)),
+            None => log.beyond_quota.contains(&entry.request),
+        });
+        if let Some(response) = completed {
+            self.completed.push((entry.request, response.clone()));
+        } else if !seen.is_some_and(|seen| agrees(&predicted, seen)) {
             let (index, id) = (entry.index, entry.request);
             let what = format!(
                 "entry {index}, request {id}: {} must be answered {}, was answered {}",
@@ -228,6 +234,11 @@ impl Truth {
             self.compactions.push((self.newest.compacted(), first.unwrap_or_default()));
         }
         Ok(())
+    }
+
+    /// The model's responses to the requests for which no member has shown a whole response.
+    pub fn completed(&self) -> impl Iterator<Item = (RequestId, &Response)> {
+        self.completed.iter().map(|(id, response)| (*id, response))
     }
 
     /// The newest revision.
@@ -275,6 +286,20 @@ impl Truth {
     /// Every key that existed at `revision`.
     pub fn keys_at(&self, revision: Revision) -> Option<Keys> {
         self.model_at(revision).map(|model| model.keys().clone())
+    }
+}
+
+/// Whether a `NOSPACE` alarm stops the request.
+fn takes_space(call: &Call) -> bool {
+    fn has_put(txn: &TxnRequest) -> bool {
+        txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
+            Some(Request::RequestTxn(nested)) => has_put(nested),
+            request => matches!(request, Some(Request::RequestPut(_))),
+        })
+    }
+    match call {
+        Call::Txn(txn) => has_put(txn),
+        call => matches!(call, Call::Put(_) | Call::LeaseGrant(_)),
     }
 }
 

@@ -88,6 +88,8 @@ fn linearizable_calls_cover_what_anybody_knew() {
         resumes: false,
         responses: vec![(ms(49), WatchResponse { header, ..WatchResponse::default() })],
         complete_to: None,
+        cancel_sent: None,
+        follows_request: false,
     });
     assert!(found(&history).contains("when 3 was known"));
 }

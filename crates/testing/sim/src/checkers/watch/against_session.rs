@@ -64,6 +64,8 @@ fn begin(rng: &mut Rng, store: &Store, newest: Revision) -> (WatchStream, Stream
         resumes: false,
         responses: Vec::new(),
         complete_to: None,
+        cancel_sent: None,
+        follows_request: false,
     };
     (session, stream)
 }

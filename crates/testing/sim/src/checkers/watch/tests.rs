@@ -27,6 +27,8 @@ fn delivered(
         resumes: false,
         responses: Vec::new(),
         complete_to: Some(Revision(to)),
+        cancel_sent: None,
+        follows_request: false,
     };
     let response = |revision| WatchResponse {
         header: Some(ResponseHeader { revision, ..ResponseHeader::default() }),
@@ -204,6 +206,24 @@ fn a_refused_request_has_one_answer() {
     let after = stream.responses[0].clone();
     stream.responses.push(after);
     assert!(judge(stream).unwrap_err().what.contains("after the watcher was canceled"));
+}
+
+#[test]
+fn the_answer_to_an_older_request_lets_no_watcher_resume_before_its_start() {
+    let future =
+        |start| Stream { follows_request: true, ..delivered(&simple().1, all(start), 4, 7, 1) };
+    judge(future(8)).unwrap();
+    assert!(judge(future(9)).unwrap_err().what.contains("has not begun"));
+}
+
+#[test]
+fn a_cancellation_needs_a_request_and_a_request_needs_a_cancellation() {
+    finds(all(2), |stream| stream.cancel_sent = Some(LATE), "never confirmed");
+    let mut stream = Stream { complete_to: None, ..delivered(&simple().1, all(2), 4, 7, 1) };
+    let last = stream.responses.len() - 1;
+    (response(&mut stream, last).canceled, response(&mut stream, last).watch_id) = (true, 3);
+    assert!(judge(stream.clone()).unwrap_err().what.contains("without a compaction"));
+    judge(Stream { cancel_sent: Some(LATE), ..stream }).unwrap();
 }
 
 #[test]

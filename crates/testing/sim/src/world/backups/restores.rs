@@ -311,7 +311,7 @@ impl World {
             return Err(wrong("the result does not describe its database"));
         }
         state::compare_with_truth(&shared, &self.truth_at(index)?)?;
-        self.fingerprints.compare(MemberId::NONE, index, &shared)?;
+        self.fingerprints.compare(MemberId::NONE, index, &shared, &mut self.coverage)?;
         self.coverage.add(Mark::Restored);
         Ok(())
     }

@@ -3,6 +3,8 @@
 //!
 //! *Invariants.* Every random choice of a run comes from the plan or from the plan's seed.
 
+mod cases;
+
 use std::time::Duration;
 
 use base::{MemberId, Rng};
@@ -11,6 +13,8 @@ use storage::{bolt, wal};
 use store::StoreOptions;
 use worker::SweepBounds;
 use worker::bootstrap::FileOptions;
+
+pub use cases::Cases;
 
 /// The initial cluster sizes to choose from. Repeated sizes are more likely.
 const FOUNDERS: [u64; 16] = [1, 2, 2, 3, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 6, 7];
@@ -54,7 +58,7 @@ pub struct Settings {
     pub learners_max: usize,
     /// When the database is committed.
     pub commit_pace: CommitPace,
-    /// The space quota. Only scenarios set one.
+    /// The space quota.
     pub quota_bytes: Option<u64>,
     /// The bounds on the log.
     pub bounds: Bounds,
@@ -102,9 +106,8 @@ impl Settings {
             compaction_batch: self.compaction_batch,
             hashed_bytes_max: self.hashed_bytes_max,
             learners_max: self.learners_max,
-            // Every member computes every response, so that they can be compared.
-            omits_foreign_ranges: false,
-            defers_long_rows: false,
+            omits_foreign_ranges: true,
+            defers_long_rows: true,
             serves_v2: false,
             drops_v2: false,
             token_ttl: TOKEN_TTL,
@@ -170,6 +173,10 @@ pub struct Faults {
     pub slow_apply: Option<Duration>,
     /// All members lose power at once.
     pub blackout: Option<Duration>,
+    /// The members are split into two groups for a while.
+    pub split: Option<Duration>,
+    /// Whether the election timers of members without a leader run out early.
+    pub hurries_elections: bool,
 }
 
 /// The faults of a network.
@@ -367,6 +374,8 @@ pub struct Plan {
     pub joining: Option<Joining>,
     /// Set if members back up the cluster.
     pub backups: Option<Backups>,
+    /// The cases that only some ordinary runs have.
+    pub cases: Cases,
 }
 
 /// The default length of a tick.
@@ -376,7 +385,7 @@ pub const HEARTBEAT: Duration = Duration::from_millis(100);
 pub(crate) const TOKEN_TTL: Duration = Duration::from_secs(20);
 
 impl Plan {
-    /// Generates the plan for `seed`.
+    /// Generates the plan for `seed` on which all kinds of random runs build.
     pub fn draw(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let rng = &mut rng;
@@ -404,6 +413,7 @@ impl Plan {
             queue: Duration::from_millis(*rng.pick(&[0, 20, 100])),
             joining: None,
             backups: None,
+            cases: Cases::default(),
         }
     }
 
@@ -548,6 +558,8 @@ impl Plan {
             jump: mean(&[0, 0, 10]),
             slow_apply: mean(&[0, 0, 5]),
             blackout: mean(&[0, 0, 0, 8]),
+            split: None,
+            hurries_elections: true,
         }
     }
 
@@ -585,6 +597,7 @@ impl Plan {
             queue: Duration::ZERO,
             joining: None,
             backups: None,
+            cases: Cases::default(),
         }
     }
 }
