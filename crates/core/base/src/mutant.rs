@@ -272,6 +272,9 @@ mutants! {
     RetentionAwaitsFuture => "retention-awaits-future",
     /// Retention ignores the store's clock.
     RetentionTrustsOneClock => "retention-trusts-one-clock",
+    // Restores.
+    /// Members that began with different data accept each other.
+    OriginIgnored => "origin-ignored",
     // The checks of invariants.
     /// A member keeps the matched indexes of the others when its role changes, and counts them
     /// when it leads again.
@@ -321,6 +324,10 @@ mutants! {
     FoundBesideCluster => "found-beside-cluster",
     /// A removed member founds its cluster again.
     RemovalForgotten => "removal-forgotten",
+    /// A restored cluster admits an empty founder whose ID has started in it.
+    EmptyFounderAdmitted => "empty-founder-admitted",
+    /// A member exits beside another cluster before it has asked its voters that are not listed.
+    ExitBeforeAskingVoters => "exit-before-asking-voters",
     // Threads.
     /// A watcher subscribes although the watch hub has published one revision that the watcher has
     /// not seen.

@@ -7,9 +7,10 @@
 
 use std::fmt;
 
+use base::mutant::{self, Mutant};
 use base::{ClusterId, MemberId};
 use serde::{Deserialize, Serialize};
-use store::Shared;
+use store::{Member, Shared};
 use thiserror::Error;
 
 use super::{Founding, Stamps};
@@ -46,16 +47,24 @@ impl History {
         peer: Option<MemberId>,
     ) -> Self {
         // A removed member must get far enough to be told of its removal.
+        let peer = peer.filter(|peer| !state.is_removed(*peer));
+        let history = Self::of(cluster, restore, stamps, &state.members(), peer);
+        Self { revision: state.revision().get(), ..history }
+    }
+
+    /// Like [`Self::new`], without a revision, for a state that lists `members`.
+    pub fn of(
+        cluster: ClusterId,
+        restore: Option<&Record>,
+        stamps: &Stamps,
+        members: &[Member],
+        peer: Option<MemberId>,
+    ) -> Self {
         let is_required = restore.zip(peer).is_some_and(|(record, peer)| {
-            record.is_required_of(peer, state.member(peer).as_ref()) && !state.is_removed(peer)
+            record.is_required_of(peer, members.iter().find(|it| it.id == peer))
         });
-        Self {
-            cluster: Some(cluster.get()),
-            origin: restore.map(|it| it.origin),
-            is_required,
-            revision: state.revision().get(),
-            founding: Some(stamps.founding(&state.members())),
-        }
+        let (origin, founding) = (restore.map(|it| it.origin), Some(stamps.founding(members)));
+        Self { origin, is_required, founding, ..Self::of_cluster(cluster) }
     }
 
     /// Fails if the two are known to be different histories.
@@ -65,9 +74,11 @@ impl History {
         }
         let has_same_origin = match (self.origin, other.origin) {
             (Some(own), Some(other)) => own == other,
-            _ => !self.is_required && !other.is_required,
+            (None, None) => true,
+            (Some(_), None) => !self.is_required && !other.is_empty_founder(),
+            (None, Some(_)) => !other.is_required && !self.is_empty_founder(),
         };
-        if !has_same_origin {
+        if !has_same_origin && !mutant::is_on(Mutant::OriginIgnored) {
             return Err(Difference::Origin);
         }
         let foundings = self.founding.as_ref().zip(other.founding.as_ref());
@@ -75,6 +86,13 @@ impl History {
             Some(founder) => Err(Difference::Founding(founder)),
             None => Ok(()),
         }
+    }
+
+    /// Whether a directory without an origin was just founded. Its first entries look like those of
+    /// a restore, so a restored leader would append to them instead of sending its data.
+    fn is_empty_founder(&self) -> bool {
+        self.founding.as_ref().is_some_and(|it| it.is_blank)
+            && !mutant::is_on(Mutant::EmptyFounderAdmitted)
     }
 
     /// Like [`Self::compare`], with an error for the log of a member that refuses a connection.

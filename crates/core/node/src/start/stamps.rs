@@ -60,17 +60,15 @@ impl Founding {
     }
 
     /// Finds a founder with a stamp here that has started without one in `old`, which etcd or an
-    /// earlier release has founded. A member that has run etcd in this cluster lacks the stamps
-    /// too, but it has none of its own here, and this history has seen it start.
+    /// earlier release has founded. A member that has run etcd in this cluster may lack stamps
+    /// too, but this history has seen it start, and knows no other directory of it.
     fn unstamped_in(&self, old: &Self) -> Option<u64> {
-        if old.stamps.contains_key(&old.member) {
-            return None;
-        }
+        let is_same = |stamp| old.stamps.get(&old.member) == Some(stamp);
         let has_run_here =
-            self.started.contains(&old.member) && !self.stamps.contains_key(&old.member);
+            self.started.contains(&old.member) && self.stamps.get(&old.member).is_none_or(is_same);
         let mut unknown = self.stamps.keys().filter(|id| !old.stamps.contains_key(id));
         let founder = unknown.find(|id| old.started.contains(id));
-        founder.copied().filter(|_| old.started.contains(&old.member) && !has_run_here)
+        founder.copied().filter(|_| !has_run_here)
     }
 
     /// Whether the member `id` has made promises in this history.
@@ -89,7 +87,7 @@ pub struct Stamps {
 }
 
 impl Stamps {
-    /// Whether a directory whose log is in `term` was founded or restored, and has promised nothing.
+    /// Whether a directory with a log in `term` was founded or restored, and has promised nothing.
     pub fn is_due(term: Term) -> bool {
         term == FIRST_TERM
     }

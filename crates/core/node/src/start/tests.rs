@@ -37,6 +37,7 @@ fn a_member_with_data_exits_only_if_another_cluster_has_replaced_its_quorum() {
     for (names, phase, b, c, expected) in [
         (all, Phase::Asking, related(), related(), "Replaced"),
         (all, Phase::Starting, related(), related(), "Replaced"),
+        (&["a", "x", "y"], Phase::Asking, related(), related(), "run, warning, warning"),
         (&["a", "x", "y"], Phase::Starting, related(), related(), "Replaced"),
         (all, Phase::Serving, related(), related(), "run, warning, warning"),
         (&["a"], Phase::Asking, related(), related(), "run, warning, warning"),
@@ -147,16 +148,44 @@ fn both_sides_compare_stamps_alike() {
     // Directories of a cluster that was founded without stamps.
     assert_verdict(&new, &founded(1, &[], &[1, 2]), refused(2));
     assert_verdict(&new, &founded(3, &[], &[1, 3]), refused(3));
+    // One of them was removed, and so no longer lists itself.
+    assert_verdict(&new, &founded(1, &[], &[2, 3]), refused(2));
     // A member that has run etcd in this cluster, and a late founder of a cluster without stamps.
     assert_verdict(&founded(2, &[(2, 20)], &[1, 2]), &founded(1, &[], &[1, 2]), Ok(()));
     assert_verdict(&founded(2, &[(2, 20)], &[]), &founded(1, &[], &[1, 3]), Ok(()));
-    // Two founders that have each met only an etcd member.
-    assert_verdict(&founded(2, &[(2, 20)], &[2, 3]), &founded(1, &[(1, 10)], &[1, 2, 3]), Ok(()));
     assert_verdict(&new, &History::default(), Ok(()));
+    // Member 1 ran etcd, or followed an etcd leader, while founder 3 started.
+    let all = founded(2, &[(1, 10), (2, 20), (3, 30)], &[1, 2, 3]);
+    assert_verdict(&all, &founded(1, &[(1, 10), (2, 20)], &[1, 2, 3]), Ok(()));
 }
 
 fn blank(stored: &StampRecord, fresh: u64) -> Stamps {
     Stamps::begin(MemberId(2), stored, Stamp(fresh), false)
+}
+
+#[test]
+fn a_restored_cluster_refuses_an_empty_founder_even_if_its_id_has_started() {
+    let origin = Some(Origin { revision: 7, digest: 1 });
+    let restored = History { origin, ..founded(1, &[(1, 10)], &[1, 2]) };
+    let founding = Some(blank(&StampRecord::default(), 20).founding(&[]));
+    assert_verdict(&restored, &History { founding, ..History::default() }, Err(Difference::Origin));
+    // A member that has run etcd in the restored cluster.
+    assert_verdict(&restored, &founded(2, &[], &[1, 2]), Ok(()));
+}
+
+#[test]
+fn a_restored_member_reports_an_old_peer_that_does_not_call() {
+    let mut data = data(&["a", "b", "c"], Phase::Starting);
+    let origin = Some(Origin { revision: 7, digest: 1 });
+    data.history = History { origin, ..History::of_cluster(CLUSTER) };
+    data.members.iter_mut().for_each(|it| it.client_urls.clear());
+    let id = data.members[1].id.get();
+    for (started, expected) in [(&[id][..], "run, warning"), (&[], "run")] {
+        let testimony = Testimony { history: founded(id, &[], started), token: None };
+        let peer = running(None, Membership { testimony, ..membership(&["b", "c"]) });
+        let decision = decide(Directory::Data(&data), &settings(), &survey(peer, down()));
+        assert_eq!(kind(decision), expected);
+    }
 }
 
 #[test]

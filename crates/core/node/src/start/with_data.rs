@@ -1,6 +1,7 @@
 //! Decides whether a member that has data runs, and what it reports.
 
 use base::ClusterId;
+use base::mutant::{self, Mutant};
 use store::Member;
 
 use super::{
@@ -29,7 +30,7 @@ pub(super) fn decide(data: &Data, settings: &Settings, survey: &Survey) -> Decis
     let mut case = Case { data, settings, survey, own: Vec::new(), strangers: Vec::new() };
     for url in survey.answers.keys().filter(|url| !settings.own_urls().contains(url)) {
         let Some(history) = survey.history(url) else { continue };
-        match data.history.compare(&history) {
+        match compare(data, &history) {
             Ok(()) => case.own.push(url),
             Err(difference) => case.strangers.push(Stranger { url, history, difference }),
         }
@@ -43,6 +44,16 @@ pub(super) fn decide(data: &Data, settings: &Settings, survey: &Survey) -> Decis
         return Decision::Wait(Waiting::Unreachable(survey.silent(settings)));
     }
     Decision::Run { reports: case.reports(), has_majority }
+}
+
+/// Compares the own history with that of a peer. A peer that has started in its own history, but
+/// not in this one, must show the origin, as it would have to if it called.
+fn compare(data: &Data, peer: &History) -> Result<(), Difference> {
+    let has_started_elsewhere = peer.founding.as_ref().is_some_and(|it| {
+        let is_unstarted = |own: &Member| own.id.get() == it.member && own.client_urls.is_empty();
+        it.started.contains(&it.member) && data.members.iter().any(is_unstarted)
+    });
+    History { is_required: has_started_elsewhere, ..data.history.clone() }.compare(peer)
 }
 
 impl Case<'_> {
@@ -102,8 +113,12 @@ impl Case<'_> {
 
     /// Whether a quorum of this member's voters answers, or is listed and may yet start.
     fn may_have_quorum(&self) -> bool {
+        // Voters that are not listed are asked only once the directory is open.
+        let is_early =
+            self.data.phase == Phase::Asking && !mutant::is_on(Mutant::ExitBeforeAskingVoters);
         let may_answer = |url: &String| {
-            self.own.contains(&url) || (self.is_listed(url) && self.survey.status(url).is_none())
+            let is_silent = self.survey.status(url).is_none();
+            self.own.contains(&url) || (is_silent && (is_early || self.is_listed(url)))
         };
         let Data { member, members, .. } = self.data;
         is_quorum(members, |it| it.id == *member || it.peer_urls.iter().any(may_answer))

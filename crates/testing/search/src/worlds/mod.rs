@@ -1,12 +1,13 @@
 //! The table of searches.
 
 mod consensus;
+mod identity;
 mod nodes;
 
 use crate::Search;
 
 /// The searches of each subject.
-const SUBJECTS: &[&[Search]] = &[consensus::SEARCHES, nodes::SEARCHES];
+const SUBJECTS: &[&[Search]] = &[consensus::SEARCHES, nodes::SEARCHES, identity::SEARCHES];
 
 /// All searches.
 pub fn all() -> impl Iterator<Item = &'static Search> {
