@@ -129,6 +129,7 @@ pub const EXPECTED: &[(Mutant, u64)] = &[
     (Mutant::RevisionFromLaterBase, 50),
     (Mutant::RetentionAwaitsFuture, 100),
     (Mutant::RetentionTrustsOneClock, 400),
+    (Mutant::OriginIgnored, 50),
     (Mutant::KeepOldMatches, 20),
     (Mutant::InstallBeforeLogged, 20),
     (Mutant::TimelineMissesDeletes, 20),
@@ -241,6 +242,8 @@ pub fn hunt(mutant: Mutant, seeds: Range<u64>) -> Option<(u64, Failure)> {
         Mode::Backlog
     } else if OF_BACKUP.contains(&mutant) {
         Mode::Backup
+    } else if mutant == Mutant::OriginIgnored {
+        Mode::Restore
     } else {
         Mode::Ordinary
     };

@@ -206,6 +206,11 @@ impl Found {
         &self.opened.restored
     }
 
+    /// Everything that was read.
+    pub(crate) const fn opened(&self) -> &Opened {
+        &self.opened
+    }
+
     /// Whether the database is damaged and must be replaced.
     pub fn is_damaged(&self) -> bool {
         self.opened.damage.is_some()

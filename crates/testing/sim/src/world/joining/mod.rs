@@ -14,6 +14,8 @@
 //! not depend on that detection as long as the lists of members are complete.
 
 mod exchange;
+mod histories;
+mod hosts;
 mod losses;
 mod other_clusters;
 mod process;

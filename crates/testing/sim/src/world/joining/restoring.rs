@@ -52,7 +52,7 @@ fn wrong(what: impl ToString) -> Failure {
     Violation::new("restore", what.to_string()).into()
 }
 
-fn rows_of(shared: &Shared) -> Result<BTreeSet<Vec<u8>>, Failure> {
+pub(super) fn rows_of(shared: &Shared) -> Result<BTreeSet<Vec<u8>>, Failure> {
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let mut rows = Vec::new();
     shared.view().range(&all, &mut |row| rows.push(row.to_vec())).map_err(wrong)?;
@@ -79,7 +79,7 @@ fn stage(staging: &Staging, snapshot: &Snapshot, skew: i64) -> Result<Record, St
 }
 
 impl World {
-    /// Executes a run with `--restore`.
+    /// Executes a run with `--restore`, and then one case of two histories with the same IDs.
     pub fn run_restore(&mut self) -> Result<(), Failure> {
         let mut lost = Self::new(Plan::quiet(self.rng.next_u64(), 1));
         let (older, right) = (lost.write_and_save("older")?, lost.write_and_save("right")?);
@@ -111,7 +111,8 @@ impl World {
         self.coverage.add(Mark::FullStrength);
         self.progress("the restored cluster")?;
         self.settle()?;
-        self.check_restored_data(&right, &written)
+        self.check_restored_data(&right, &written)?;
+        super::histories::run(self.rng.next_u64())
     }
 
     fn write_and_save(&mut self, value: &str) -> Result<Snapshot, Failure> {
