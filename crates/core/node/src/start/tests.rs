@@ -179,8 +179,9 @@ fn a_restored_member_reports_an_old_peer_that_does_not_call() {
     let origin = Some(Origin { revision: 7, digest: 1 });
     data.history = History { origin, ..History::of_cluster(CLUSTER) };
     data.members.iter_mut().for_each(|it| it.client_urls.clear());
-    let id = data.members[1].id.get();
-    for (started, expected) in [(&[id][..], "run, warning"), (&[], "run")] {
+    // A founder of the old cluster, a member that was added to it, and an empty member.
+    let (b, warns) = (data.members[1].id.get(), "run, warning");
+    for (id, started, expected) in [(b, &[b][..], warns), (9, &[9], warns), (b, &[], "run")] {
         let testimony = Testimony { history: founded(id, &[], started), token: None };
         let peer = running(None, Membership { testimony, ..membership(&["b", "c"]) });
         let decision = decide(Directory::Data(&data), &settings(), &survey(peer, down()));

@@ -50,10 +50,12 @@ pub(super) fn decide(data: &Data, settings: &Settings, survey: &Survey) -> Decis
 /// not in this one, must show the origin, as it would have to if it called.
 fn compare(data: &Data, peer: &History) -> Result<(), Difference> {
     let has_started_elsewhere = peer.founding.as_ref().is_some_and(|it| {
-        let is_unstarted = |own: &Member| own.id.get() == it.member && own.client_urls.is_empty();
-        it.started.contains(&it.member) && data.members.iter().any(is_unstarted)
+        let is_started = |own: &Member| own.id.get() == it.member && !own.client_urls.is_empty();
+        it.started.contains(&it.member) && !data.members.iter().any(is_started)
     });
-    History { is_required: has_started_elsewhere, ..data.history.clone() }.compare(peer)
+    // A new member does not know yet who has started.
+    let is_required = has_started_elsewhere && !data.members.is_empty();
+    History { is_required, ..data.history.clone() }.compare(peer)
 }
 
 impl Case<'_> {
