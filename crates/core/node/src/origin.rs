@@ -1,4 +1,4 @@
-//! The record of a restore, from which [`crate::start::History`] takes the data a member began with.
+//! The record of a restore, which gives a [`crate::start::History`] its origin.
 //!
 //! Raft assumes that an equal index and term mean an equal state. A restore breaks that assumption,
 //! because it gives any data the same IDs, index and term.

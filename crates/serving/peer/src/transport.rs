@@ -225,7 +225,7 @@ impl Transport {
     }
 
     /// Ends each stream before its next message, so that the member which reads it dials again and
-    /// sees the new [`Handler::history`]. Meanwhile, messages travel in requests, which show it too.
+    /// sees the new [`Handler::history`]. Meanwhile, messages go in requests, which show it too.
     pub fn renew_streams(&self) {
         self.0.core.history_changes.fetch_add(1, Ordering::Release);
     }

@@ -35,7 +35,7 @@ pub(super) fn check(record: &Record, settings: &Settings, survey: &Survey) -> Re
             // A founder that is applying its first entries may not list all founders yet.
             !found.lists(id) && unstarted.count() < found.members.len()
         } else {
-            // As in etcd, a new token lets a new cluster take over the addresses of started members.
+            // As in etcd, a new token lets a new cluster take the addresses of started members.
             unstarted.any(|it| settings.has_own_url(it))
                 || found.testimony.token == Some(settings.token_hash())
                 || survey.has_token(settings, found)
