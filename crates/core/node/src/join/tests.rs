@@ -257,7 +257,7 @@ fn a_replica_without_room_removes_its_own_entry_and_waits() {
     let no_room = |members: &Membership| Outcome::NoRoom(members.clone(), "no room".to_owned());
     let list = |joiner: &mut Joiner| {
         let other = running(Some(founders([7, 2, 3])), membership(&["a", "b"]));
-        let own = empty(joiner.nonce.0);
+        let own = empty(joiner.record.nonce.unwrap().0);
         assert_eq!(surveyed(joiner, [own, other, down()]), to_b(Request::List));
     };
 
