@@ -4,7 +4,7 @@
 //!
 //! *Invariants that are checked.*
 //! 1. A client gets the lock for a place that the log has, and only after all older places are
-//!    gone. So waiters get the lock in order.
+//!    gone. So waiters get the lock in order, and none whose place has ended while it waited.
 //! 2. A holder keeps its place until it sends a release, or its lease ends. With 1, this is mutual
 //!    exclusion. [`super::leases`] checks that the lease does not end early.
 //! 3. A fenced write takes effect only while its place is the oldest. So the fencing revisions of a
@@ -61,6 +61,8 @@ struct Place {
     key: Bytes,
     /// When a member first applied the deletion, and whether the key's lease had ended.
     deleted: Option<(Moment, bool)>,
+    /// The revision of its last change.
+    changed: Revision,
 }
 
 /// The places of each queue by their create revisions.
@@ -111,7 +113,7 @@ fn replay(history: &History, truth: &Truth) -> Result<Queues, Violation> {
                 let deleted = applied.filter(|_| change.is_delete).map(|at| (at, is_revocation));
                 let created = change.before.as_ref().unwrap_or(&change.kv).create_revision;
                 let queue = queues.entry(prefix_of(key).to_vec()).or_default();
-                queue.insert(created, Place { key: key.clone(), deleted });
+                queue.insert(created, Place { key: key.clone(), deleted, changed: revision });
             }
         }
     }
@@ -126,7 +128,11 @@ fn check_hold(hold: &Hold, queues: &Queues) -> Result<(), String> {
     if let Some((created, older)) = queue.range(..hold.created).find(|(_, it)| remains(it)) {
         return Err(format!("{:?} of revision {created} was still ahead", older.key));
     }
+    let outlasts = |(_, older): (_, &Place)| older.changed >= own.changed;
     match own.deleted {
+        Some(_) if queue.range(..hold.created).any(outlasts) => {
+            Err("the key was deleted before its turn".to_owned())
+        }
         Some((at, false)) if hold.released.is_none_or(|released| at < released) => {
             Err(format!("the key was deleted at {at:?}, although its lease lived"))
         }

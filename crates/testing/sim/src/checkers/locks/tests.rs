@@ -50,6 +50,13 @@ fn a_waiter_that_overtakes_is_found() {
 }
 
 #[test]
+fn a_waiter_whose_lease_has_ended_in_the_queue_is_found() {
+    let holds = [hold(BOB, 3, 300, None)];
+    assert!(verdict(&[revoke(2), revoke(1)], &holds).unwrap_err().contains("before its turn"));
+    assert_eq!(verdict(&[revoke(1), revoke(2)], &holds), Ok(()));
+}
+
+#[test]
 fn a_write_of_a_former_or_future_holder_is_found() {
     let holds = [hold(ANN, 2, 10, None)];
     assert_eq!(verdict(&[put(GUARDED, "2"), revoke(1), put(GUARDED, "3")], &holds), Ok(()));
