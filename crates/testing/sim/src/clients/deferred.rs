@@ -40,10 +40,12 @@ fn complete(deferred: &Deferred) -> Result<Response, ReadError> {
     Ok(response)
 }
 
-/// Appends the list of rows of each range and deletion.
+/// Appends the list of rows of each range and deletion that the store has executed, and so counted.
 fn collect_lists<'a>(txn: &'a mut TxnResponse, lists: &mut Vec<&'a mut Vec<KeyValue>>) {
     for op in &mut txn.responses {
         match &mut op.response {
+            // A member without the caller skips the ranges.
+            Some(OpResponse::ResponseRange(range)) if range.header.is_none() => {}
             Some(OpResponse::ResponseRange(range)) => lists.push(&mut range.kvs),
             Some(OpResponse::ResponseDeleteRange(delete)) => lists.push(&mut delete.prev_kvs),
             Some(OpResponse::ResponseTxn(nested)) => collect_lists(nested, lists),
