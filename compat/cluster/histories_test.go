@@ -52,6 +52,8 @@ func TestSecondFoundingNeverMerges(t *testing.T) {
 			survivor, lost, old := c.Members[0], c.Members[1:], c.Members[0].Dir
 			expect.Succeeds(t)(survivor.Etcdctl("put", "key", "old"))
 			c.Settle()
+			// After a kill, its log might not show that the put is committed, and forcing would drop it.
+			harness.MustStop(t, survivor)
 			killForQuorate(c.Members...)
 			for _, m := range lost {
 				loseVolume(t, m)
