@@ -37,7 +37,9 @@ impl Raft {
 
     fn check_ballot(&self) -> Checked {
         let (own, status) = (self.config.id, self.status());
-        invariant!(status.last.term <= self.term, status);
+        // A member may start from a snapshot alone, without a hard state.
+        let is_unused = self.term.0 == 0 && status.last == self.log.base();
+        invariant!(status.last.term <= self.term || is_unused, status);
         invariant!((self.leader == own) == (self.role == Role::Leader), status);
         if matches!(self.role, Role::Candidate | Role::Leader) {
             invariant!(self.vote == own, status);
