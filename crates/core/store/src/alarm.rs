@@ -2,9 +2,9 @@
 //!
 //! *Contract.* `server/etcdserver/api/v3alarm/alarms.go` of etcd v3.7.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use base::MemberId;
+use base::{MemberId, Revision};
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::{AlarmMember, AlarmType};
@@ -17,6 +17,8 @@ use crate::schema;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Alarms {
     raised: BTreeSet<(MemberId, i32)>,
+    /// The members whose `NOSPACE` alarm their quota has raised, with the revision at that time.
+    by_quota: BTreeMap<u64, i64>,
 }
 
 fn message((member, alarm): (MemberId, i32)) -> AlarmMember {
@@ -32,7 +34,32 @@ impl Alarms {
                 .map_err(|error| Damage::row(schema::ALARM, &key, error.to_string()))?;
             raised.insert((MemberId(alarm.member_id), alarm.alarm));
         }
-        Ok(Self { raised })
+        let row = tables.get(schema::META, schema::QUOTA_ALARMS)?;
+        let by_quota = row.and_then(|row| serde_json::from_slice(&row).ok()).unwrap_or_default();
+        Ok(Self { raised, by_quota })
+    }
+
+    /// The revision at which the quota of `member` has raised its alarm, if that is active. etcd
+    /// may have cleared the alarm and left the row.
+    pub(crate) fn raised_by_quota(&self, member: MemberId) -> Option<Revision> {
+        let at = self.by_quota.get(&member.0).filter(|_| self.has(member, AlarmType::Nospace));
+        at.copied().map(Revision)
+    }
+
+    /// Notes that the `NOSPACE` alarm of `member` has changed. `at` is set if its quota raised it.
+    pub(crate) fn attribute(&mut self, member: MemberId, at: Option<Revision>, table: &Memtable) {
+        let before = match at {
+            Some(at) => self.by_quota.insert(member.0, at.0),
+            None => self.by_quota.remove(&member.0),
+        };
+        if before.or(at.map(|at| at.0)).is_none() {
+            return;
+        }
+        let name = schema::name(schema::QUOTA_ALARMS);
+        match serde_json::to_vec(&self.by_quota).ok().filter(|_| !self.by_quota.is_empty()) {
+            Some(row) => table.put(schema::META, name, row.into()),
+            None => table.delete(schema::META, name),
+        }
     }
 
     /// Whether any member has raised `alarm`.

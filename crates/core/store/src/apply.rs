@@ -19,7 +19,6 @@
 
 use std::convert::identity;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use base::mutant::{Mutant, is_on};
 use base::{LeaseId, LogIndex, MemberId, Moment, RequestId, RequestIds, Revision, Term};
@@ -444,7 +443,8 @@ impl Store {
             return outcome(index, self.revoke(revoke), Response::LeaseRevoke);
         }
         if let Some(alarm) = &request.alarm {
-            return Ok(self.alarm(*alarm));
+            let author = request.header.as_ref().map(|header| header.username.as_str());
+            return Ok(self.alarm(*alarm, author == Some(schema::QUOTA_AUTHOR)));
         }
         if let Some(checkpoint) = &request.lease_checkpoint {
             self.checkpoint(checkpoint);
@@ -582,11 +582,11 @@ impl Store {
         }
     }
 
-    fn alarm(&mut self, request: AlarmRequest) -> Result<Response, ApplyError> {
+    fn alarm(&mut self, request: AlarmRequest, is_by_quota: bool) -> Result<Response, ApplyError> {
         let mut alarms = self.shared.alarms.write();
         let table = &self.tables.active;
         let (member, alarm) = (MemberId(request.member_id), request.alarm);
-        let had_alarm = alarms.has(self.options.member, AlarmType::Nospace);
+        let had_alarm = alarms.has(member, AlarmType::Nospace);
         let listed = match AlarmAction::try_from(request.action) {
             Ok(AlarmAction::Get) => alarms.list(alarm),
             Ok(AlarmAction::Activate) if alarm == AlarmType::None as i32 => Vec::new(),
@@ -596,11 +596,13 @@ impl Store {
             }
             Err(_) => return Err(ApplyError::InvalidAlarmAction),
         };
-        let has_alarm = alarms.has(self.options.member, AlarmType::Nospace);
+        let has_alarm = alarms.has(member, AlarmType::Nospace);
         if has_alarm != had_alarm {
-            let quota_exceeded = self.shared.quota_exceeded.swap(false, Ordering::Relaxed);
-            *self.shared.quota_alarm.write() =
-                (has_alarm && quota_exceeded).then(|| self.view.revision());
+            alarms.attribute(
+                member,
+                (has_alarm && is_by_quota).then(|| self.view.revision()),
+                table,
+            );
         }
         Ok(Response::Alarm(AlarmResponse { header: None, alarms: listed }))
     }

@@ -52,6 +52,10 @@ pub const STORAGE_VERSION: &[u8] = b"storageVersion";
 pub const SCHEDULED_COMPACT: &[u8] = b"scheduledCompactRev";
 /// The row in `meta` with the revision of the newest finished compaction.
 pub const FINISHED_COMPACT: &[u8] = b"finishedCompactRev";
+/// The Quorate-only row in `meta` with the `NOSPACE` alarms that quotas have raised, if any has.
+pub const QUOTA_ALARMS: &[u8] = b"quorateQuotaAlarms";
+/// The user name in the entry with which a member's quota raises its alarm.
+pub const QUOTA_AUTHOR: &str = "quorate:quota";
 /// The row in `cluster` with the cluster version, which is the lowest version of all members.
 pub const CLUSTER_VERSION: &[u8] = b"clusterVersion";
 /// The row in `cluster` with the downgrade state.

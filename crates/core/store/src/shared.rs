@@ -42,10 +42,6 @@ pub struct Shared {
     pub(crate) learners_max: usize,
     /// The space quota, or [`NO_QUOTA`] if it is disabled.
     pub(crate) quota_bytes: AtomicU64,
-    /// Whether a request has exceeded the quota since this member's `NOSPACE` alarm last changed.
-    pub(crate) quota_exceeded: AtomicBool,
-    /// The revision at which this member's quota raised its `NOSPACE` alarm, if that is active.
-    pub(crate) quota_alarm: RwLock<Option<Revision>>,
     /// See [`Self::set_has_hashing_peer`].
     pub(crate) has_hashing_peer: AtomicBool,
 }
@@ -184,12 +180,8 @@ impl Shared {
 
     pub(crate) fn fits(&self, stored_bytes: u64, cost: u64) -> bool {
         // Try the cheap check first, so that most writes do not need the v2 store's lock.
-        let fits = quota::fits(self.quota(), stored_bytes, cost)
-            || quota::fits(self.quota(), self.without_v2_history(stored_bytes), cost);
-        if !fits {
-            self.quota_exceeded.store(true, Ordering::Relaxed);
-        }
-        fits
+        quota::fits(self.quota(), stored_bytes, cost)
+            || quota::fits(self.quota(), self.without_v2_history(stored_bytes), cost)
     }
 
     /// Whether `member` has a `NOSPACE` alarm, raised either by its quota or by a client.
@@ -197,10 +189,10 @@ impl Shared {
         self.alarms.read().has(member, AlarmType::Nospace)
     }
 
-    /// The revision at which this member's quota raised its `NOSPACE` alarm. `None` if there is no
-    /// alarm, if a client raised it, or if it is older than this process.
-    pub fn quota_alarm(&self) -> Option<Revision> {
-        *self.quota_alarm.read()
+    /// The revision at which the quota of `member` raised its `NOSPACE` alarm. `None` if there is
+    /// no alarm, or if a client, etcd or Quorate before 1.2 raised it.
+    pub fn quota_alarm(&self, member: MemberId) -> Option<Revision> {
+        self.alarms.read().raised_by_quota(member)
     }
 
     /// The space that counts against the quota: [`Self::db_size_in_use`] plus uncommitted rows.

@@ -226,8 +226,6 @@ impl Store {
             min_lease_ttl: options.min_lease_ttl,
             learners_max: options.learners_max,
             quota_bytes: AtomicU64::new(options.quota_bytes.unwrap_or(NO_QUOTA)),
-            quota_exceeded: AtomicBool::new(false),
-            quota_alarm: RwLock::new(None),
             has_hashing_peer: AtomicBool::new(false),
         });
         let mut store = Self {

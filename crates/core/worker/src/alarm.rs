@@ -10,8 +10,8 @@ use base::{MemberId, Moment, RequestIds};
 use node::Input;
 use node::requests::reclaim::alarm_request;
 use prost::Message;
+use proto::etcdserverpb::AlarmType;
 use proto::etcdserverpb::alarm_request::AlarmAction;
-use proto::etcdserverpb::{AlarmType, InternalRaftRequest, RequestHeader};
 use store::Shared;
 
 /// The time after which a request for the alarm is considered lost and may be repeated.
@@ -43,16 +43,16 @@ impl SpaceAlarm {
         }
         self.requested_at = Some(now);
         let id = self.ids.next();
-        let request = InternalRaftRequest {
-            header: Some(RequestHeader { id: id.get(), ..RequestHeader::default() }),
-            ..alarm_request(AlarmAction::Activate, self.member)
-        };
+        let mut request = alarm_request(AlarmAction::Activate, self.member);
+        request.header.get_or_insert_default().id = id.get();
         Some(Input::Propose { id, data: request.encode_to_vec().into() })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use proto::etcdserverpb::InternalRaftRequest;
+
     use super::*;
 
     #[test]

@@ -185,7 +185,8 @@ impl View {
         let mut buckets: BTreeSet<Vec<u8>> =
             self.tables.database.buckets()?.into_iter().map(|bucket| bucket.to_vec()).collect();
         buckets.extend(schema::BUCKETS.iter().map(|bucket| bucket.to_vec()));
-        let ignored = [schema::CONSISTENT_INDEX, schema::TERM, schema::STORAGE_VERSION];
+        let ignored =
+            [schema::CONSISTENT_INDEX, schema::TERM, schema::STORAGE_VERSION, schema::QUOTA_ALARMS];
         let removed = self.tables.removed();
         let mut crc = 0;
         for bucket in buckets {

@@ -1,5 +1,6 @@
 //! Integration tests that drive the store with log entries, on an in-memory disk.
 
+mod alarms;
 mod auth;
 mod compaction;
 mod digest;

@@ -187,7 +187,8 @@ pub(crate) fn propose(
 ) -> RequestId {
     let id = member.ids.next();
     let Who { user: username, revision: auth_revision } = who;
-    request.header = Some(RequestHeader { id: id.get(), username, auth_revision });
+    let author = request.header.take().unwrap_or(RequestHeader { id: 0, username, auth_revision });
+    request.header = Some(RequestHeader { id: id.get(), ..author });
     member.shared().prepare_request(&mut request);
     let data = request.encode_to_vec().into();
     member.inbox.push_back(Input::Propose { id, data });

@@ -52,7 +52,7 @@ impl World {
             }
             if self.now() >= until {
                 let space = self.running().map(|it| (it.id, it.shared())).map(|(id, store)| {
-                    let alarm = (store.has_space_alarm(id), store.quota_alarm());
+                    let alarm = (store.has_space_alarm(id), store.quota_alarm(id));
                     format!("{id}: {} of {:?}, {alarm:?}", store.used_bytes(), store.quota())
                 });
                 let what = format!("writes are still refused: {:?}", Vec::from_iter(space));

@@ -1,7 +1,7 @@
 //! Tracks the alarm that this member's quota has raised, and what clients have deleted since.
 //!
-//! etcd's database format records neither who raised an alarm nor when. So the caller saves
-//! [`QuotaAlarm::raised_at`] in a file, to keep that revision across restarts.
+//! The store records who raised an alarm and when, but etcd and Quorate 1.1 do not. For their
+//! sake the caller also saves [`QuotaAlarm::raised_at`] in a file.
 //!
 //! *Invariants.* Losing that file never causes more history to be removed: deletions then count
 //! from the start of the process. A stale file from an earlier alarm is harmless too, because an
@@ -53,7 +53,7 @@ impl QuotaAlarm {
 
     /// Whether an alarm is active, or the state of a past alarm has yet to be cleared.
     pub fn needs_update(&self, store: &Shared) -> bool {
-        self.inherited.or(self.raised_at).or(store.quota_alarm()).is_some()
+        self.inherited.or(self.raised_at).or(store.quota_alarm(self.member)).is_some()
     }
 
     /// Refreshes the alarm state, and returns the member's space usage while the alarm is active.
@@ -67,7 +67,7 @@ impl QuotaAlarm {
     ) -> Option<Space> {
         let (view, is_active) = (store.view(), store.has_space_alarm(self.member));
         self.inherited = self.inherited.filter(|_| is_active);
-        self.raised_at = store.quota_alarm().or(self.inherited);
+        self.raised_at = store.quota_alarm(self.member).or(self.inherited);
         let raised_at = self.raised_at.filter(|_| is_active)?;
         let deleted_bytes = match is_retention_given {
             true => 0,

@@ -18,7 +18,10 @@ use std::time::Duration;
 
 use base::{MemberId, Moment, Revision};
 use proto::etcdserverpb::alarm_request::AlarmAction;
-use proto::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, InternalRaftRequest};
+use proto::etcdserverpb::{
+    AlarmRequest, AlarmType, CompactionRequest, InternalRaftRequest, RequestHeader,
+};
+use store::schema::QUOTA_AUTHOR;
 
 pub use alarm::QuotaAlarm;
 
@@ -78,11 +81,12 @@ impl Step {
     }
 }
 
-/// The entry that raises or disarms the `NOSPACE` alarm of `member`.
+/// The entry with which `member` raises or disarms its own `NOSPACE` alarm. Its author says so.
 pub fn alarm_request(action: AlarmAction, member: MemberId) -> InternalRaftRequest {
     let (action, alarm) = (action as i32, AlarmType::Nospace as i32);
     let alarm = Some(AlarmRequest { action, member_id: member.get(), alarm });
-    InternalRaftRequest { alarm, ..InternalRaftRequest::default() }
+    let header = Some(RequestHeader { username: QUOTA_AUTHOR.to_owned(), ..Default::default() });
+    InternalRaftRequest { header, alarm, ..InternalRaftRequest::default() }
 }
 
 /// Decides the recovery steps for one member's alarm.
