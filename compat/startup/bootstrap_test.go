@@ -276,9 +276,6 @@ func TestBootstrapDataDirPermissions(t *testing.T) {
 				var lines []string
 				_ = filepath.WalkDir(m.Dir, func(path string, entry os.DirEntry, err error) error {
 					if info, e := os.Stat(path); err == nil && e == nil && !strings.HasSuffix(path, ".tmp") && entry.Name() != "db.sums" {
-						if entry.Name() == "stamps" && info.Mode() == 0o600 {
-							return nil // a file of Quorate's own, like db.sums
-						}
 						lines = append(lines, fmt.Sprint(info.Mode(), strings.TrimPrefix(path, m.Dir)))
 					}
 					return nil

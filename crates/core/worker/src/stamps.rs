@@ -1,4 +1,4 @@
-//! Keeps the stamps of a cluster's founders in the file `stamps`.
+//! Keeps the stamps of a cluster's founders in the file `stamps.tmp`.
 //!
 //! The file lies among the log's segments, so that it is copied and removed together with them,
 //! also by tools that know only etcd's files.

@@ -70,7 +70,8 @@ const BUFFER_BYTES_MAX: usize = 128 * 1024;
 const FREE_SEGMENTS_MIN: usize = 6;
 
 /// The name of a file of Quorate's own among the segments. It belongs to `worker::stamps`.
-pub const STAMPS: &str = "stamps";
+/// It is not temporary, but etcd warns of any other suffix.
+pub const STAMPS: &str = "stamps.tmp";
 
 /// Options for writing a WAL.
 #[derive(Debug, Clone, Copy)]
