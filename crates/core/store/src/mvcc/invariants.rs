@@ -89,7 +89,10 @@ impl Index {
         while let Some((lower, chunk)) = chunks.next() {
             chunk.check_keys(lower, chunks.peek().map(|(upper, _)| &**upper))?;
             for slot in chunk.slots() {
-                slot.index.check(self.trimmed(), revision)?;
+                // The empty key is the marker row of a restore, which has no version.
+                if !chunk.key(slot).is_empty() {
+                    slot.index.check(self.trimmed(), revision)?;
+                }
                 counted.keys += 1;
                 counted.live += usize::from(slot.index.is_alive());
                 counted.key_bytes += chunk.prefix().len() + chunk.suffix(slot).len();

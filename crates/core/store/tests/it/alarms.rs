@@ -30,6 +30,8 @@ fn the_author_of_an_alarm_survives_a_crash_and_a_snapshot() {
     for store in [member.shared(), lagging.shared()] {
         assert_eq!(store.quota_alarm(FULL), Some(Revision(1)));
     }
+    // It reads the other member's file, which must be opened again below.
+    drop(lagging);
 
     assert_eq!(apply(&mut member, AlarmAction::Deactivate, "root"), None);
     assert_eq!(apply(&mut member, AlarmAction::Activate, "root"), None);
