@@ -33,6 +33,9 @@ var golang = language{"go", func(job string) []string {
 var languages = []language{
 	golang,
 	{"python", func(job string) []string {
+		if job == "queue" {
+			job = "work_queue" // queue.py would hide the standard library's module
+		}
 		return []string{inRepository("target/examples/python/bin/python"), "-B", inRepository("examples/python/" + job + ".py")}
 	}, 3 * time.Second},
 	{"java", func(job string) []string {
