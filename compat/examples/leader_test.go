@@ -26,8 +26,17 @@ func (j *leaderJob) writes(id string) error {
 	version := j.history.get(j.work).GetVersion()
 	return j.until("the "+id+" leads and writes", func() bool {
 		kv := j.history.get(j.work)
-		return kv.GetVersion() >= version+2 && strings.HasPrefix(string(kv.Value), id+" ")
+		return kv.GetVersion() >= version+2 && strings.HasPrefix(string(kv.Value), id+" ") && j.hasCandidate(id)
 	})
+}
+
+func (j *leaderJob) hasCandidate(id string) bool {
+	for _, kv := range j.history.live(j.contenders) {
+		if string(kv.Value) == id {
+			return true
+		}
+	}
+	return false
 }
 
 func (j *leaderJob) progress() error { return j.writes("subject") }
@@ -52,12 +61,8 @@ func (j *leaderJob) isolate(revoke bool) error {
 func (j *leaderJob) rejoin() error {
 	j.door.open()
 	if err := j.until("the subject campaigns again", func() bool {
-		for _, kv := range j.history.live(j.contenders) {
-			if string(kv.Value) == "subject" {
-				return true
-			}
-		}
-		return false
+		// The shell's candidate gets its value only when it leads.
+		return j.hasCandidate("subject") || j.hasCandidate("")
 	}); err != nil {
 		return err
 	}
