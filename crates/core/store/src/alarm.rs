@@ -52,7 +52,7 @@ impl Alarms {
             Some(at) => self.by_quota.insert(member.0, at.0),
             None => self.by_quota.remove(&member.0),
         };
-        if before.or(at.map(|at| at.0)).is_none() {
+        if before.is_none() && at.is_none() {
             return;
         }
         let name = schema::name(schema::QUOTA_ALARMS);

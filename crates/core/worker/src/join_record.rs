@@ -5,32 +5,24 @@
 //!
 //! *Invariants.* The file is replaced atomically, and is durable when [`write()`] returns.
 
-use std::io;
-
-use node::join::Record;
+use node::start::Record;
 use storage::datadir::DataDir;
 use storage::disk::Disk;
 
 use crate::bootstrap::{StartError, directory};
+use crate::record;
 
 const NAME: &str = "auto-join";
 
 /// Reads the record. A missing file gives the default record.
 pub fn read(disk: &dyn Disk, dir: &DataDir) -> Result<Record, StartError> {
-    let path = dir.member().join(NAME);
-    let read = || {
-        storage::record::read(disk, &path)?.map_err(|error| {
-            io::Error::other(format!("the file is damaged ({error}); remove it and start again"))
-        })
-    };
-    read().map_err(directory(&path, "read"))
+    record::read(disk, &dir.member(), NAME, "remove it and start again")
 }
 
 /// Stores the record durably. Creates the data directory if necessary.
 pub fn write(disk: &dyn Disk, dir: &DataDir, record: &Record) -> Result<(), StartError> {
     dir.create(disk).map_err(directory(dir.root(), "create the data directory"))?;
-    storage::record::write(disk, &dir.member(), NAME, record)
-        .map_err(directory(&dir.member().join(NAME), "write"))
+    record::write(disk, &dir.member(), NAME, record)
 }
 
 /// Replaces an existing record with the default one. It writes whatever the file has, because a

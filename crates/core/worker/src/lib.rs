@@ -35,6 +35,7 @@ mod old_members;
 pub mod origin;
 pub mod pump;
 mod reception;
+mod record;
 pub mod removal;
 pub mod restored;
 mod seal;

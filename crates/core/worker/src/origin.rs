@@ -2,8 +2,6 @@
 //!
 //! *Invariants.* The file is durable before the member first takes part in raft.
 
-use std::io;
-
 use base::{LogIndex, Revision};
 pub use node::origin::{Origin, Record};
 use proto::raftpb::Entry;
@@ -14,6 +12,7 @@ use store::identity::FIRST_TERM;
 use store::{ReadError, Store};
 
 use crate::bootstrap::{StartError, directory};
+use crate::record;
 
 const NAME: &str = "origin";
 
@@ -60,31 +59,17 @@ pub(crate) fn establish(
 
 /// Reads the record, if the directory has one.
 pub fn read(disk: &dyn Disk, dir: &DataDir) -> Result<Option<Record>, StartError> {
-    let path = dir.member().join(NAME);
-    let read = || {
-        storage::record::read(disk, &path)?.map_err(|error| {
-            io::Error::other(format!(
-                "the file is damaged ({error}); copy it from another member, or remove only this \
-                 file if no other member has one"
-            ))
-        })
-    };
-    read().map_err(directory(&path, "read"))
+    let remedy = "copy it from another member, or remove only this file if no other member has one";
+    record::read(disk, &dir.member(), NAME, remedy)
 }
 
 /// Stores the record durably. Creates the data directory if necessary.
 pub fn write(disk: &dyn Disk, dir: &DataDir, record: &Record) -> Result<(), StartError> {
     dir.create(disk).map_err(directory(dir.root(), "create the data directory"))?;
-    storage::record::write(disk, &dir.member(), NAME, record)
-        .map_err(directory(dir.member().join(NAME), "write"))
+    record::write(disk, &dir.member(), NAME, record)
 }
 
 /// Removes a record that has outlived its log and its database.
 pub fn forget(disk: &dyn Disk, dir: &DataDir) -> Result<(), StartError> {
-    let path = dir.member().join(NAME);
-    let remove = || match disk.exists(&path)? {
-        true => disk.remove(&path).and_then(|()| disk.sync_dir(&dir.member())),
-        false => Ok(()),
-    };
-    remove().map_err(directory(&path, "remove"))
+    record::remove(disk, &dir.member(), NAME)
 }

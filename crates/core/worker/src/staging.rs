@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::Revision;
-use node::join::{Content, Founders, Record, Settings, Staged};
+use node::start::{Content, Founders, Record, Settings, Staged};
 use storage::bolt::{self, Database, View};
 use storage::datadir::{self, DataDir};
 use storage::disk::{Disk, Open, with_suffix};

@@ -5,14 +5,13 @@
 //!
 //! *Invariants.* A founder's stamp is durable before the member first takes part in raft.
 
-use std::io;
-
 use node::start::{Stamp, StampRecord, Stamps};
 use storage::datadir::DataDir;
 use storage::disk::Disk;
 use storage::wal::STAMPS;
 
-use crate::bootstrap::{Opened, StartError, directory};
+use crate::bootstrap::{Opened, StartError};
+use crate::record;
 
 /// Returns the stamps of a directory that was just opened. It gets `fresh` if it was founded or
 /// restored, and has not taken part in its cluster yet. `is_forced` is `--force-new-cluster`.
@@ -36,20 +35,12 @@ pub fn establish(
 
 /// Reads the record. A missing file gives the default record.
 pub fn read(disk: &dyn Disk, dir: &DataDir) -> Result<StampRecord, StartError> {
-    let path = dir.wal().join(STAMPS);
-    let read = || {
-        storage::record::read(disk, &path)?.map_err(|error| {
-            io::Error::other(format!(
-                "the file is damaged ({error}); copy it from another member, or remove only this \
-                 file if there is no other member"
-            ))
-        })
-    };
-    read().map_err(directory(&path, "read"))
+    let remedy =
+        "copy it from another member, or remove only this file if there is no other member";
+    record::read(disk, dir.wal(), STAMPS, remedy)
 }
 
 /// Stores the record durably.
 pub fn write(disk: &dyn Disk, dir: &DataDir, record: &StampRecord) -> Result<(), StartError> {
-    storage::record::write(disk, dir.wal(), STAMPS, record)
-        .map_err(directory(dir.wal().join(STAMPS), "write"))
+    record::write(disk, dir.wal(), STAMPS, record)
 }
