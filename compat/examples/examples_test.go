@@ -72,7 +72,7 @@ func play(t *testing.T, w *world, languages []language) {
 
 	all.each("start", func(s *stage) error { return s.job.start() })
 	all.each("before any fault", func(s *stage) error { return s.job.progress() })
-	for range harness.Size(1, 3) {
+	for range harness.EnvInt(t, "COMPAT_EXAMPLE_ROUNDS", 1) {
 		// The subjects do not know of the loss yet, so only their fences protect the data.
 		all.each("revoked leases", func(s *stage) error {
 			if err := s.job.isolate(true); err != nil {

@@ -10,6 +10,7 @@
 mod background;
 mod chart;
 mod comparison;
+mod examples;
 mod lint;
 mod packaging;
 mod web;
@@ -65,7 +66,7 @@ const INTERLEAVE: [&str; 4] = ["--features", "store/interleave", "--test", "inte
 const PARTS: [(&str, &[&str]); 3] = [
     ("source", &["source"]),
     ("rust", &["build", "test", "fuzz", "sockets", "sim", "search", "count"]),
-    ("etcd", &["npm", "build", "compat", "suites", "web", "package", "chart"]),
+    ("etcd", &["npm", "examples", "build", "compat", "suites", "web", "package", "chart"]),
 ];
 
 /// Runs the steps of one of the [`PARTS`], or all steps.
@@ -83,9 +84,10 @@ pub(crate) fn run(root: &Path, part: Option<&str>) -> Result<()> {
     if includes("compat") && has_go(root) {
         go_builds.start(root.join("compat"), comparison::preparation(root))?;
     }
-    let steps: [Step<'_>; 15] = [
+    let steps: [Step<'_>; 16] = [
         ("source", &lint::check_source),
         ("npm", &|root| web::prepare(root, &web_builds)),
+        ("examples", &examples::prepare),
         ("build", &build),
         ("test", &|root| test(root, &release_builds)),
         ("fuzz", &fuzz),

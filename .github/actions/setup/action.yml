@@ -10,13 +10,13 @@ runs:
     - uses: actions/setup-go@v5
       with:
         go-version-file: compat/go.mod
-        cache-dependency-path: compat/**/go.sum
+        cache-dependency-path: "**/go.sum"
     - uses: Swatinem/rust-cache@v2
       with:
         shared-key: ${{ inputs.cache-key }}
     - name: Remove what the cache has left of the installed tools
       shell: bash
-      run: rm -rf target/tools
+      run: rm -rf target/tools target/examples
     - uses: mamba-org/setup-micromamba@v2
     - name: Allow the network namespaces that isolate the fuzzers
       shell: bash

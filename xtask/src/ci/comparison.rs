@@ -24,7 +24,7 @@ const TIMEOUT: &str = "-timeout=20m";
 const PARALLEL: [&str; 2] = ["-p=4", "-parallel=12"];
 
 /// All packages, beginning with those that have a test that waits for a minute.
-const PACKAGES: [&str; 3] = ["./monitoring", "./transport", "./..."];
+const PACKAGES: [&str; 4] = ["./examples", "./monitoring", "./transport", "./..."];
 
 /// What only the proofs run: measurements without a threshold, and, every night, the table of costs
 /// and the slow tests that concern only other releases of etcd. etcd's suites have their own step,
@@ -80,6 +80,7 @@ pub(super) fn preparation(root: &Path) -> Vec<Job> {
     vec![
         Job::new("go", &["build", "-o", &prepare, "./cmd/prepare"]),
         Job::new(&prepare, &[]),
+        super::examples::script(root, &["build", "go"]),
         // This compiles the tests without linking them. The empty format prints nothing.
         Job::new("go", &["list", "-export", "-test", CI_TAGS, "-f", "{{/* */}}", "./..."]),
         Job::new("go", &["vet", ALL_TAGS, "./..."]),

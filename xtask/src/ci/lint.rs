@@ -8,7 +8,7 @@ use super::{INTERLEAVE, Outcome, Step, tree};
 use crate::job::{Counts, Job, cargo};
 use crate::{test_build, tidy};
 
-pub(super) const STEPS: [Step<'static>; 7] = [
+pub(super) const STEPS: [Step<'static>; 8] = [
     ("source", &check_source),
     ("features", &features),
     ("deny", &deny),
@@ -16,6 +16,7 @@ pub(super) const STEPS: [Step<'static>; 7] = [
     ("codegen", &codegen),
     ("doc", &doc),
     ("book", &book),
+    ("examples", &super::examples::lint),
 ];
 
 /// The cargo arguments for all packages with their optional tools. Steps that use the same

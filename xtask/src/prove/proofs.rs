@@ -731,6 +731,18 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[BUILD, long!("^(TestClientLibraries|TestClientExamplesOfTheManual)$", &[])],
     },
     Proof {
+        name: "examples",
+        claim: "The examples of the five jobs in Go, Python, Java, Node and the shell survive \
+                restarts, killed and frozen members, lost leases, compactions and expired tokens, \
+                on Quorate and on etcd. No two holders write, no change is missed silently, no \
+                element is lost, and every live service is listed again. A naive program for each \
+                job is rejected.",
+        commands: &[
+            BUILD,
+            compat!("^TestExamplesSurviveFaults$", &[("COMPAT_EXAMPLE_ROUNDS", "3/1")]),
+        ],
+    },
+    Proof {
         name: "kubernetes-storage",
         claim: "Every test of Kubernetes' etcd3 store and watch cache that passes with etcd also \
                 passes with Quorate.",

@@ -7,19 +7,21 @@ use super::{File, Finding, web};
 const HOME: &str = "crates/core/base/src/etcd.rs";
 
 /// The Go module files that select an etcd release, each with the module that it must require.
-const GO_MODULES: [(&str, &str); 2] = [
+const GO_MODULES: [(&str, &str); 3] = [
     ("compat/go.mod", "go.etcd.io/etcd/server/v3"),
     ("compat/rivals/go.mod", "go.etcd.io/etcd/client/v3"),
+    ("examples/go/go.mod", "go.etcd.io/etcd/client/v3"),
 ];
 
 /// The static pod whose image tag must be the release, because `kubeadm upgrade` parses it.
 const POD: &str = "deploy/kubernetes/etcd.yaml";
 
 /// The files that may name a release: records of history or measurements, and lists of modules.
-const HISTORY: [&str; 5] = [
+const HISTORY: [&str; 6] = [
     "CHANGELOG.md",
     "compat/rivals/go.",
     "compat/go.",
+    "examples/go/go.",
     "docs/internals/performance.md",
     "Cargo.lock",
 ];

@@ -6,20 +6,21 @@
 use super::rust::LINES_MAX;
 use super::{File, Finding};
 
-const LOCK_FILE: &str = "web/package-lock.json";
+/// The end of the path of npm's lock files, of which the examples also have one.
+const LOCK_FILE: &str = "/package-lock.json";
 
 /// Whether a tool wrote the file from other people's packages. CI checks such a file by building or
 /// installing it, and any version number may occur in it.
 pub(super) fn is_tool_output(path: &str) -> bool {
-    path == LOCK_FILE || path.starts_with("web/dist/")
+    path.ends_with(LOCK_FILE) || path.starts_with("web/dist/")
 }
 
 pub(super) fn check(file: &File) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if file.path == LOCK_FILE {
+    if file.path.ends_with(LOCK_FILE) {
         let lines = file.text.lines().enumerate();
         for (index, _) in lines.filter(|(_, line)| line.trim_start().starts_with("\"resolved\":")) {
-            let advice = "names a registry: run `npm install` in web/, whose .npmrc omits it";
+            let advice = "names a registry: run `npm install` there, with an .npmrc that omits it";
             findings.push(file.finding(index + 1, advice));
         }
     }
