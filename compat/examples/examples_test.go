@@ -118,6 +118,13 @@ func play(t *testing.T, w *world, languages []language) {
 		all.expectLeasesKept(t, before)
 	}
 	all.each("SIGTERM", (*stage).terminateAll)
+	w.sync()
+	for _, kv := range w.history.live("/examples/") {
+		// On a busy machine, a program may give up waiting for the revocation.
+		if kv.Lease != 0 {
+			harness.Timing(t).Errorf("the lease of %s was not revoked at SIGTERM", kv.Key)
+		}
+	}
 }
 
 type stages []*stage
