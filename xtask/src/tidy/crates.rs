@@ -137,7 +137,7 @@ const ARROWS: [(&str, &[&str]); 45] = [
         "preflight",
         &[
             "base", "platform", "proto", "storage", "store", "worker", "net", "peer", "rpc",
-            "config", "process", "server", "cli", "utl", "ctl",
+            "config", "process", "server", "cli", "utl", "diagnosis", "ctl",
         ],
     ),
     (

@@ -81,6 +81,11 @@ impl Login {
         self.token().is_some()
     }
 
+    /// The token that [`Login::authorize`] would send now.
+    pub fn current_token(&self) -> Option<MetadataValue<Ascii>> {
+        self.token().clone()
+    }
+
     /// Discards the current token.
     pub fn forget_token(&self) {
         *self.token() = None;

@@ -121,7 +121,7 @@ impl Cluster {
         Self { identity, ..self.clone() }
     }
 
-    pub(crate) fn with_endpoints(&self, all: Vec<String>) -> Self {
+    fn with_endpoints(&self, all: Vec<String>) -> Self {
         Self { endpoints: Arc::new(Endpoints { all, preferred: 0.into() }), ..self.clone() }
     }
 
@@ -132,6 +132,16 @@ impl Cluster {
     /// Allows for a call whose duration grows with the database.
     pub(crate) fn for_long_call(&self) -> Self {
         self.with_time_max(self.time_max.max(explore::LONG_READ_TIMEOUT))
+    }
+
+    /// The token that this identity's requests carry now.
+    pub(crate) fn token(&self) -> Option<String> {
+        let token = match &self.identity {
+            Identity::Flags => self.shared.login.as_ref()?.current_token()?,
+            Identity::Browser(token) => token.clone(),
+            Identity::Anonymous => return None,
+        };
+        token.to_str().ok().map(str::to_owned)
     }
 
     /// Records the user to whom the cluster has given `token`. etcd has no call that tells it.
@@ -160,7 +170,7 @@ impl Cluster {
     }
 
     /// Succeeds if any endpoint accepts a connection. Otherwise returns the error of each.
-    pub(crate) async fn reach(&self) -> Result<(), Vec<(&str, ConnectError)>> {
+    async fn reach(&self) -> Result<(), Vec<(&str, ConnectError)>> {
         let mut causes = Vec::new();
         for (index, endpoint) in self.endpoints.all.iter().enumerate() {
             match self.open(endpoint).await {
@@ -343,7 +353,7 @@ pub(crate) fn is_unanswered_login(status: &Status) -> bool {
 }
 
 /// Names each endpoint with the reason why it accepted no connection.
-pub(crate) fn unreached(causes: &[(&str, ConnectError)]) -> String {
+fn unreached(causes: &[(&str, ConnectError)]) -> String {
     let causes: Vec<_> = causes.iter().map(|(to, cause)| format!("{to} ({cause})")).collect();
     format!("cannot connect to {}", causes.join(", "))
 }

@@ -55,7 +55,9 @@ pub(crate) async fn serve(listener: TcpListener, site: Arc<Site>) -> Infallible 
         tokio::select! {
             Some(_ended) = connections.join_next() => {}
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                Ok((stream, _)) => drop(connections.spawn(connection(stream, Arc::clone(&site)))),
+                Ok((stream, _)) => {
+                    connections.spawn_local(connection(stream, Arc::clone(&site)));
+                }
                 Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
             },
         }

@@ -20,6 +20,7 @@ pub(crate) struct Settings {
     pub(crate) command_timeout: Duration,
     pub(crate) request_bytes_max: usize,
     pub(crate) response_bytes_max: usize,
+    pub(crate) collector: ctl::Collector,
 }
 
 /// The default size limit of a request. It is above etcd's recommended maximum, so that the
@@ -28,8 +29,14 @@ const REQUEST_BYTES_MAX: usize = 16 << 20;
 
 impl Settings {
     pub(crate) fn of(call: &mut Call) -> Outcome<Self> {
-        let ctl::Connection { mut endpoints, tls, credentials, dial_timeout, command_timeout } =
-            ctl::Connection::of(call)?;
+        let ctl::Connection {
+            mut endpoints,
+            tls,
+            credentials,
+            dial_timeout,
+            command_timeout,
+            collector,
+        } = ctl::Connection::of(call)?;
         let values = &call.values;
         if endpoints.is_empty() {
             endpoints = values.words("endpoints").to_vec();
@@ -52,6 +59,7 @@ impl Settings {
             http2: rpc::http2(ping_interval, values.duration("keepalive-timeout")),
             dial_timeout: if dial_timeout.is_zero() { command_timeout } else { dial_timeout },
             command_timeout,
+            collector,
             request_bytes_max: limit("max-request-bytes").unwrap_or(REQUEST_BYTES_MAX),
             response_bytes_max: limit("max-recv-bytes").unwrap_or(explore::RESPONSE_BYTES_MAX),
         })

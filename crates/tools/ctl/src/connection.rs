@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tonic::Status;
 
 use super::client::{Client, RequestError, bounded};
+use super::collect::{self, Collector};
 use super::global::{self, Settings};
 
 /// The flags that a command must inherit to use [`Connection::of`].
@@ -33,6 +34,8 @@ pub struct Connection {
     pub dial_timeout: Duration,
     /// The time limit of a request.
     pub command_timeout: Duration,
+    /// Asks the members for their state.
+    pub collector: Collector,
 }
 
 impl Connection {
@@ -41,6 +44,7 @@ impl Connection {
         let settings = global::settings(call)?;
         let is_named = call.values.changed("endpoints") || call.values.changed("discovery-srv");
         Ok(Self {
+            collector: Collector(collect::without_user_info(settings.clone())),
             endpoints: if is_named { settings.endpoints } else { Vec::new() },
             tls: settings.tls,
             credentials: settings.credentials,

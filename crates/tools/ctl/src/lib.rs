@@ -22,6 +22,7 @@ mod auth_init;
 mod check;
 mod client;
 mod cluster;
+mod collect;
 mod common_passwords;
 mod compaction;
 mod connection;
@@ -68,7 +69,7 @@ use cli::failure::Failure;
 use cli::{completion, help, tool};
 
 pub use client::RequestError;
-pub use cluster::metrics::MemberMetrics;
+pub use collect::Collector;
 pub use connection::{Connection, GLOBAL_FLAGS, Requester, user_name};
 use print::print;
 

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::client::{Client, RequestError};
-use super::cluster::timeouts;
+use super::collect::timeouts;
 use super::global::{self, Settings};
 
 /// The name of the superuser, and of the role that it must have.

@@ -1,15 +1,9 @@
 //! `cluster`: commands that concern all members at once. etcdctl does not have them.
 
-pub(crate) mod certificates;
 pub(crate) mod findings;
-pub(crate) mod metrics;
-pub(crate) mod probe;
-mod records;
 pub(crate) mod render;
 mod shrink;
 pub(crate) mod status;
-mod strangers;
-pub(crate) mod timeouts;
 
 use cli::command::{Command, Group};
 

@@ -15,7 +15,7 @@ use diagnosis::Observed;
 use net::Url;
 use proto::etcdserverpb as pb;
 
-use super::probe::{self, has_same_members};
+use crate::collect::probe::{self, has_same_members};
 use crate::global::Settings;
 use crate::print::print;
 use crate::unattended::{self, Obstacle, PASSWORD_FILE, Retries, WAIT};

@@ -6,7 +6,6 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::rc::Rc;
 
 use base::go;
 use cli::failure::{self, Failure, Outcome};
@@ -14,13 +13,13 @@ use diagnosis::metrics::Sample;
 use diagnosis::{Observed, Summary, diagnose};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use futures_util::future::join_all;
 use platform::clock::since_epoch;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::findings::Invocation;
-use crate::cluster::metrics::fetch_all;
 use crate::cluster::render;
+use crate::collect::metrics::fetch_all;
 use crate::global::Settings;
 
 const LABELS: &str = "API From Local Remote To Type action activity alarm_type cluster_version \
@@ -41,21 +40,16 @@ pub(super) fn create(path: &str) -> Outcome<File> {
 
 /// The IDs and the harmless metrics of the members that answer.
 pub(super) async fn metrics(
-    settings: &Rc<Settings>,
+    settings: &Settings,
     members: &[Observed],
     deadline: Instant,
 ) -> Vec<(u64, String)> {
-    let mut tasks = JoinSet::new();
-    for member in members.iter().filter(|it| !it.metrics.0.is_empty()) {
-        let (settings, id) = (Rc::clone(settings), member.member.id);
-        let (url, selected) = (member.metrics_endpoint.clone(), member.metrics.0.clone());
-        tasks.spawn_local(async move {
-            let all =
-                timeout_at(deadline, async { fetch_all(&settings.tls, &url?).await.ok() }).await;
-            (id, harmless(&all.ok().flatten().map_or(selected, |all| all.metrics)))
-        });
-    }
-    tasks.join_all().await
+    let read = async |member: &Observed| {
+        let all = async { fetch_all(&settings.tls, member.metrics_endpoint.as_ref()?).await.ok() };
+        let all = timeout_at(deadline, all).await.ok().flatten();
+        (member.member.id, harmless(all.as_ref().map_or(&member.metrics.0, |all| &all.metrics)))
+    };
+    join_all(members.iter().filter(|it| !it.metrics.0.is_empty()).map(read)).await
 }
 
 fn harmless(metrics: &str) -> String {

@@ -9,29 +9,22 @@
 //! unchecked, and the others still count.
 
 mod bundle;
-mod hashes;
-mod peer_ports;
 mod prefix;
-
-use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use cli::output::print;
-use diagnosis::{Inspection, PeerPort, Summary, diagnose, needs_action, record};
+use diagnosis::{PeerPort, Summary, diagnose, needs_action, record};
 use futures_util::future::join_all;
 use platform::clock::since_epoch;
 use proto::quorate::v1::Diagnosis;
 use serde_json::json;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::findings::{self, Invocation};
-use crate::cluster::metrics::METRICS_ENDPOINTS;
-use crate::cluster::{certificates, probe, status};
-use crate::global::Settings;
+use crate::cluster::status::{self, METRICS_ENDPOINTS};
+use crate::collect::{self, TOO_SLOW, hashes, peer_ports};
 use crate::unattended::PASSWORD_FILE;
 
 pub(crate) static DOCTOR: Command = Command {
@@ -61,9 +54,6 @@ pub(crate) static DOCTOR: Command = Command {
     ..Command::EMPTY
 };
 
-/// The reason for a measurement that has missed the deadline.
-const TOO_SLOW: &str = "no result in time; raise --command-timeout";
-
 async fn run(call: &mut Call) -> Outcome {
     let [] = call.exactly("doctor takes no arguments; name members with --endpoints")?;
     let settings = status::settings(call)?;
@@ -76,7 +66,7 @@ async fn run(call: &mut Call) -> Outcome {
     let file = (!path.is_empty()).then(|| bundle::create(path)).transpose()?;
 
     let deadline = Instant::now() + settings.command_timeout * 9 / 5;
-    let summary = survey(&settings).await;
+    let summary = collect::survey_or_endpoints(&settings).await;
     let wants_prefix = has_key_names || summary.is_short_of_space();
     let Summary { mut members, mut inspection, .. } = summary;
     let (contents, largest, ports, metrics) = tokio::join!(
@@ -115,29 +105,6 @@ async fn run(call: &mut Call) -> Outcome {
         bundle::write(file, path, &summary, &metrics)?;
     }
     if code == 0 { Ok(()) } else { Err(Failure::silent(code)) }
-}
-
-/// Probes all members or, if their list is unknown, the given endpoints.
-async fn survey(settings: &Rc<Settings>) -> Summary {
-    // These start at once, because the request for the list may use up the time.
-    let mut given = JoinSet::new();
-    let Settings { endpoints, metrics_endpoints, .. } = &**settings;
-    for endpoint in if metrics_endpoints.is_empty() { endpoints } else { metrics_endpoints } {
-        given.spawn_local(probe::without_login(Settings::clone(settings), endpoint.clone()));
-    }
-    let list_error = match status::survey(settings).await {
-        Ok(summary) => return summary,
-        Err(failure) => Some(failure.reason().to_owned()),
-    };
-    let mut members = given.join_all().await;
-    let mut seen = BTreeSet::new();
-    members.retain(|it| it.status.is_none() || seen.insert(it.member.id));
-    let certificates = certificates::own(&settings.tls);
-    Summary::of(
-        members,
-        Inspection { list_error, certificates, ..Inspection::default() },
-        since_epoch(),
-    )
 }
 
 fn exit_code(summary: &Summary, diagnosis: &Diagnosis) -> u8 {

@@ -1,7 +1,7 @@
 //! Completes the members' records, so that they can be compared.
 //!
 //! ```text
-//!  each member: probe ─► settings, new peer connections ─┤ all done ├─► log entry ─► recheck
+//!  each member: probe ─► report, new peer connections ─┤ all done ├─► log entry ─► recheck
 //! ```
 //!
 //! *Invariants.* A recheck follows a log entry that was proposed after all probes had ended. The
@@ -10,12 +10,12 @@
 use diagnosis::{Observed, Recheck};
 use futures_util::future::join_all;
 use proto::etcdserverpb as pb;
-use proto::quorate::v1::{NewConnection, OverviewRequest};
-use tokio::task::JoinSet;
+use proto::quorate::v1::{NewConnection, OverviewRequest, Readings};
 use tokio::time::{Instant, timeout_at};
 
-use super::metrics::{MemberMetrics, etcd_settings};
-use super::probe::probe;
+use super::lists::Lists;
+use super::metrics::{MemberMetrics, etcd_settings, is_state_of};
+use super::probe::{Depth, probe};
 use crate::alarm;
 use crate::client::Client;
 use crate::global::Settings;
@@ -26,25 +26,41 @@ pub(super) fn deadline(settings: &Settings, began: Instant) -> Instant {
     (began + settings.command_timeout).max(Instant::now() + settings.command_timeout / 5)
 }
 
-/// Examines all members concurrently. `given` has the endpoints at which members have answered.
-pub(super) async fn collect(
-    settings: &Settings,
-    members: Vec<pb::Member>,
-    given: &[(u64, String)],
-) -> Vec<Observed> {
-    let (began, mut tasks) = (Instant::now(), JoinSet::new());
-    for member in members {
-        let given = given.iter().find(|(id, _)| *id == member.id).map(|(_, it)| it.clone());
-        let settings = settings.clone();
-        tasks.spawn_local(async move {
-            let mut probed = probe(settings.clone(), member, given).await;
-            let asked =
-                timeout_at(deadline(&settings, began), add_settings(&settings, &mut probed));
-            let attempts = (asked.await.ok().flatten().unwrap_or_default(), probed.member.id);
-            (probed, attempts)
-        });
+/// What a member says about itself, beyond its status and its metrics.
+#[derive(Default)]
+pub(super) struct Report {
+    /// Of an etcd member, only the settings.
+    readings: Readings,
+    pub(super) quorate_version: String,
+    /// The connections that a Quorate member has tried, by the IDs of their targets.
+    attempts: Vec<(u64, NewConnection)>,
+}
+
+impl Report {
+    /// Everything that the member has reported, with the caller's own measurements from `probed`.
+    pub(super) fn readings(&self, probed: &Observed) -> Readings {
+        Readings {
+            metrics: probed.metrics.0.clone(),
+            clock: probed.clock,
+            certificate_expires_at: probed.certificates.first().map_or(0, |it| it.expires_at),
+            endpoint: probed.metrics_endpoint.clone().unwrap_or_default(),
+            ..self.readings.clone()
+        }
     }
-    let (mut all, attempts): (Vec<_>, Vec<_>) = tasks.join_all().await.into_iter().unzip();
+}
+
+/// Examines all members concurrently.
+pub(super) async fn collect(settings: &Settings, lists: &Lists) -> Vec<Observed> {
+    let examine = async |member: &pb::Member| {
+        let given = lists.endpoint_of(member);
+        let (mut probed, report) = examine(settings, member.clone(), given, Depth::Test).await;
+        let Some(report) = report else { return (probed, (Vec::new(), member.id)) };
+        probed.add_readings(report.readings(&probed), probed.earlier.clone());
+        probed.quorate_version = report.quorate_version;
+        (probed, (report.attempts, member.id))
+    };
+    let examined = join_all(lists.members.iter().map(examine)).await;
+    let (mut all, attempts): (Vec<_>, Vec<_>) = examined.into_iter().unzip();
     for member in &mut all {
         for (attempts, from) in &attempts {
             let to_member = attempts.iter().find(|(to, _)| *to == member.member.id);
@@ -54,35 +70,41 @@ pub(super) async fn collect(
     all
 }
 
-/// Also returns the connections that a Quorate member has tried, by the IDs of their targets.
-async fn add_settings(
+/// Probes one member, and asks for its report.
+pub(super) async fn examine(
     settings: &Settings,
-    probed: &mut Observed,
-) -> Option<Vec<(u64, NewConnection)>> {
-    let (id, endpoint) = (probed.member.id, probed.endpoint.clone()?);
+    member: pb::Member,
+    given: Option<String>,
+    depth: Depth,
+) -> (Observed, Option<Report>) {
+    let began = Instant::now();
+    let probed = probe(settings, member, given, depth).await;
+    let report = timeout_at(deadline(settings, began), report(settings, &probed)).await;
+    (probed, report.ok().flatten())
+}
+
+async fn report(settings: &Settings, probed: &Observed) -> Option<Report> {
+    let (id, endpoint, mut report) =
+        (probed.member.id, probed.endpoint.clone()?, Report::default());
     if !probed.is_quorate {
-        probed.settings = match etcd_settings(&settings.tls, &endpoint, id).await {
+        report.readings.settings = match etcd_settings(&settings.tls, &endpoint, id).await {
             Some(found) => found,
             None => etcd_settings(&settings.tls, probed.metrics_endpoint.as_ref()?, id).await?,
         };
-        return None;
+        return Some(report);
     }
     let client = Client::connect_to(settings, &[endpoint], None).await.ok()?;
     let overview = client.send(&rpc::explorer::OVERVIEW, &OverviewRequest {}).await.ok()?;
     overview.header.filter(|header| header.member_id == id)?;
-    let mut attempts = Vec::new();
     for state in overview.members {
-        match state.member?.id {
-            own if own == id => {
-                let readings = state.readings.unwrap_or_default();
-                (probed.settings, probed.next_start) = (readings.settings, readings.next_start);
-                probed.reports = readings.reports;
-                probed.quorate_version = state.quorate_version;
-            }
-            other => attempts.extend(state.new_connection.map(|it| (other, it))),
+        if is_state_of(&state, id) {
+            report.readings = state.readings.unwrap_or_default();
+            report.quorate_version = state.quorate_version;
+        } else {
+            report.attempts.extend(state.member.map(|it| it.id).zip(state.new_connection));
         }
     }
-    Some(attempts)
+    Some(report)
 }
 
 /// Reads the healthy members again. The results are in the order of `members`.

@@ -23,7 +23,7 @@ const ROUNDS_MAX: usize = 3;
 type Answer = (i64, Option<Contents>);
 
 /// The results are in the order of `members`.
-pub(super) async fn read(
+pub(crate) async fn read(
     settings: &Settings,
     members: &[Observed],
     is_skipped: bool,

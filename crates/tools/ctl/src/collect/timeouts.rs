@@ -6,6 +6,7 @@ use base::go;
 use rpc::Target;
 use tokio::time::{sleep, timeout};
 
+use super::certificates;
 use super::metrics::MemberMetrics;
 use crate::global::Settings;
 
@@ -33,6 +34,19 @@ pub(crate) async fn explain(settings: &Settings, endpoints: &[String]) -> String
         }
     }
     format!("{}; name a running member in --endpoints", refusals.join("; "))
+}
+
+/// Why the endpoint rejects the caller's connections, if it does.
+pub(super) async fn obstacle(settings: &Settings, endpoint: &str) -> Option<String> {
+    let metrics = MemberMetrics::fetch(&settings.tls, endpoint, settings.command_timeout / 5);
+    if metrics.await.is_some() {
+        return None;
+    }
+    let reason = match check_connection(settings, endpoint).await {
+        Ok(_) => certificates::rejection(settings, endpoint).await?,
+        Err(unconnected) => unconnected.reason,
+    };
+    Some(format!("{endpoint}: {reason}"))
 }
 
 /// Reads the member's state from its metrics, which need neither a login nor a quorum.

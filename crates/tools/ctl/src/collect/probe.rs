@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use diagnosis::Observed;
 use diagnosis::metrics::{self, Page};
+use futures_util::future::join_all;
 use proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -29,50 +30,61 @@ const ENDPOINTS_MAX: usize = 4;
 /// The number of further log entries that make an idle disk show its latency.
 const SAMPLE_ENTRIES: usize = 3;
 
+/// How much a probe may cost.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    /// One reading and no log entry, for a caller that polls.
+    Glance,
+    /// A test entry, and two readings.
+    Test,
+}
+
 /// Whether `list` has exactly the members that were probed.
-pub(super) fn has_same_members(list: &[pb::Member], probed: &[Observed]) -> bool {
+pub(crate) fn has_same_members(list: &[pb::Member], probed: &[Observed]) -> bool {
     list.len() == probed.len() && probed.iter().all(|it| list.contains(&it.member))
 }
 
 /// Probes all members concurrently.
-pub(super) async fn all(settings: &Settings, members: Vec<pb::Member>) -> Vec<Observed> {
-    let mut tasks = JoinSet::new();
-    for member in members {
-        tasks.spawn_local(probe(settings.clone(), member, None));
-    }
-    tasks.join_all().await
+pub(crate) async fn all(settings: &Settings, members: Vec<pb::Member>) -> Vec<Observed> {
+    join_all(members.into_iter().map(|member| probe(settings, member, None, Depth::Test))).await
 }
 
 /// Probes a member at its advertised URLs and at a `given` endpoint, which may be a tunnel. An
 /// advertised URL is preferred, because a load balancer would pass the remedies to any member.
 /// But if it leads to another server with the same IDs, the caller means the given one.
 pub(super) async fn probe(
-    settings: Settings,
+    settings: &Settings,
     member: pb::Member,
     given: Option<String>,
+    depth: Depth,
 ) -> Observed {
     let given = given.filter(|it| !member.client_ur_ls.contains(it));
     let endpoints = given.iter().chain(&member.client_ur_ls).cloned().collect();
-    let best = probe_at(&settings, member, endpoints).await;
+    let best = probe_at(settings, member, endpoints, depth).await;
     let is_other = |given: &String| best.endpoint.iter().any(|it| !it.ends_with(given));
     let Some(given) = given.filter(is_other) else { return best };
     let compared = timeout(settings.command_timeout / 5, async {
-        let client = Client::connect_to(&settings, std::slice::from_ref(&given), None).await?;
-        has_same_log(&settings, &best, &client).await
+        let client = Client::connect_to(settings, std::slice::from_ref(&given), None).await?;
+        has_same_log(settings, &best, &client).await
     });
     match compared.await {
-        Ok(Ok(false)) => probe_at(&settings, best.member, vec![given]).await,
+        Ok(Ok(false)) => probe_at(settings, best.member, vec![given], depth).await,
         _ => best,
     }
 }
 
-async fn probe_at(settings: &Settings, member: pb::Member, endpoints: Vec<String>) -> Observed {
+async fn probe_at(
+    settings: &Settings,
+    member: pb::Member,
+    endpoints: Vec<String>,
+    depth: Depth,
+) -> Observed {
     let mut tasks = JoinSet::new();
     for endpoint in endpoints.into_iter().take(ENDPOINTS_MAX) {
         let (settings, member) = (settings.clone(), member.clone());
         tasks.spawn_local(async move {
             let mut probed = Observed { member, ..Observed::default() };
-            let asked = ask(&settings, &endpoint, &mut probed).await;
+            let asked = ask(&settings, &endpoint, depth, &mut probed).await;
             probed.error = asked.err().map(|reason| format!("{endpoint}: {reason}"));
             probed.endpoint = probed.status.is_some().then_some(endpoint);
             probed
@@ -94,16 +106,24 @@ async fn probe_at(settings: &Settings, member: pb::Member, endpoints: Vec<String
     best
 }
 
-/// Reads the metrics of an endpoint twice. This is all that is possible without the member list.
-pub(crate) async fn without_login(settings: Settings, endpoint: String) -> Observed {
+/// Reads the metrics of an endpoint twice, which needs neither a login nor the member list.
+pub(super) async fn without_login(settings: Settings, endpoint: String) -> Observed {
     let mut probed = Observed::default();
     probed.member.name.clone_from(&endpoint);
     probed.member.client_ur_ls.push(endpoint.clone());
     if let Err(reason) = connect(&settings, &endpoint, &mut probed).await {
         return Observed { error: Some(reason), ..probed };
     }
-    let fetch = || MemberMetrics::fetch(&settings.tls, &endpoint, settings.command_timeout / 2);
-    let deadline = Instant::now() + settings.command_timeout / 2;
+    let time_max = settings.command_timeout / 2;
+    let fetch = async || match MemberMetrics::fetch(&settings.tls, &endpoint, time_max).await {
+        // A local socket serves no HTTP.
+        None if endpoint.starts_with("unix:") => {
+            let client = Client::begin(&settings, std::slice::from_ref(&endpoint), None).ok()?;
+            MemberMetrics::from_overview(&client, time_max).await
+        }
+        fetched => fetched,
+    };
+    let deadline = Instant::now() + time_max;
     if let Some(first) = fetch().await {
         sleep(SAMPLE_INTERVAL).await;
         probed.member.id = first.id;
@@ -137,7 +157,12 @@ async fn connect(settings: &Settings, endpoint: &str, probed: &mut Observed) -> 
 }
 
 /// Fills `probed` with the answers from one endpoint.
-async fn ask(settings: &Settings, endpoint: &str, probed: &mut Observed) -> Result<(), String> {
+async fn ask(
+    settings: &Settings,
+    endpoint: &str,
+    depth: Depth,
+    probed: &mut Observed,
+) -> Result<(), String> {
     let (id, time_max) = (probed.member.id, settings.command_timeout);
     let deadline = Instant::now() + time_max;
     connect(settings, endpoint, probed).await?;
@@ -155,16 +180,21 @@ async fn ask(settings: &Settings, endpoint: &str, probed: &mut Observed) -> Resu
     let mut sampled = Instant::now() + SAMPLE_INTERVAL;
     let serves_clients = !probed.member.is_learner
         || first.as_ref().is_some_and(|it| metrics::has_replica_flag(&it.page()));
-    probed.is_tested = serves_clients;
-    let tested = test(&client, deadline, probed).await;
+    probed.is_tested = serves_clients && depth == Depth::Test;
+    let mut alarms = Vec::new();
+    let tested = test(&client, deadline, probed, &mut alarms).await;
     if first.is_none() {
         if probed.status.is_none() {
             probed.is_silent = has_timed_out && Instant::now() >= deadline;
             return tested;
         }
         let left = deadline.saturating_duration_since(Instant::now());
-        first = MemberMetrics::from_overview(&client, id, left).await;
+        first = MemberMetrics::from_overview(&client, left).await.filter(|it| it.id == id);
         sampled = Instant::now() + SAMPLE_INTERVAL;
+    }
+    if depth == Depth::Glance {
+        first.into_iter().for_each(|first| add_metrics(probed, first, None));
+        return tested;
     }
     if probed.confirmed.is_some() {
         for _ in 0..SAMPLE_ENTRIES {
@@ -179,7 +209,8 @@ async fn ask(settings: &Settings, endpoint: &str, probed: &mut Observed) -> Resu
     let second = async {
         match &metrics_url {
             Some(url) => MemberMetrics::fetch(&settings.tls, url, time_max / 4).await,
-            None => MemberMetrics::from_overview(&client, first.as_ref()?.id, time_max / 4).await,
+            None if first.is_some() => MemberMetrics::from_overview(&client, time_max / 4).await,
+            None => None,
         }
     };
     let (status, second) = tokio::join!(timeout(time_max / 4, status), second);
@@ -187,6 +218,14 @@ async fn ask(settings: &Settings, endpoint: &str, probed: &mut Observed) -> Resu
         && status.header.is_some_and(|header| header.member_id == id)
     {
         probed.status = Some(status);
+    }
+    // The status of etcd 3.3 has neither the applied index nor the alarms.
+    if let Some(status) = probed.status.as_mut().filter(|it| it.version.starts_with("3.3.")) {
+        let describe = |it: &pb::AlarmMember| {
+            format!("memberID:{} alarm:{}", it.member_id, it.alarm().as_str_name())
+        };
+        status.errors.extend(alarms.iter().map(describe));
+        status.raft_applied_index = status.raft_index;
     }
     if let Some(first) = first {
         add_metrics(probed, first, second);
@@ -207,7 +246,12 @@ fn add_metrics(probed: &mut Observed, first: MemberMetrics, second: Option<Membe
 }
 
 /// Asks for the member's status and, if it is to be tested and has a leader, checks its health.
-async fn test(client: &Client, deadline: Instant, probed: &mut Observed) -> Result<(), String> {
+async fn test(
+    client: &Client,
+    deadline: Instant,
+    probed: &mut Observed,
+    alarms: &mut Vec<pb::AlarmMember>,
+) -> Result<(), String> {
     let mut step = "cannot log in";
     let requests = async {
         client.log_in().await?;
@@ -221,7 +265,7 @@ async fn test(client: &Client, deadline: Instant, probed: &mut Observed) -> Resu
         probed.status = Some(status);
         if probed.has_leader() && probed.is_tested {
             step = "cannot commit an entry";
-            commit(client, deadline).await?;
+            *alarms = commit(client, deadline).await?.alarms;
             step = "a linearizable read failed";
             let request = pb::MemberListRequest { linearizable: true };
             let list = client.send_repeatable(&rpc::cluster::MEMBER_LIST, &request).await?;
@@ -238,14 +282,14 @@ async fn test(client: &Client, deadline: Instant, probed: &mut Observed) -> Resu
 }
 
 /// Lists the alarms, which goes through the log, changes nothing, and works during an alarm.
-async fn commit(client: &Client, deadline: Instant) -> Result<(), RequestError> {
+async fn commit(client: &Client, deadline: Instant) -> Result<pb::AlarmResponse, RequestError> {
     // etcd does not repeat a proposal that it has sent to a leader that has just failed.
     let again = async {
         sleep(deadline.saturating_duration_since(Instant::now()) * 2 / 3).await;
         alarm::list(client).await
     };
     tokio::select! {
-        listed = alarm::list(client) => listed.map(drop),
-        listed = again => listed.map(drop),
+        listed = alarm::list(client) => listed,
+        listed = again => listed,
     }
 }

@@ -6,11 +6,11 @@ use base::go;
 use diagnosis::{Observed, PeerCertificate, PeerPort};
 use net::tls::Presented;
 
-use crate::cluster::certificates::{expiry, handshake};
+use super::certificates::{expiry, handshake};
 use crate::global::Settings;
 
 /// Also returns when the port's certificate expires, or 0.
-pub(super) async fn examine(settings: &Settings, member: &Observed) -> Option<(PeerPort, i64)> {
+pub(crate) async fn examine(settings: &Settings, member: &Observed) -> Option<(PeerPort, i64)> {
     let configured = member.unregistered_peer_urls();
     if member.is_quorate && configured.is_none() {
         return None;

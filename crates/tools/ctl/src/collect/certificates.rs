@@ -20,12 +20,12 @@ fn reported_end(expiry: &Expiry) -> Option<i64> {
 }
 
 /// The earliest [`reported_end`] in the chain that a server has presented, or 0 if there is none.
-pub(crate) fn expiry(stream: &net::Stream) -> i64 {
+pub(super) fn expiry(stream: &net::Stream) -> i64 {
     Expiry::of_remote(stream).iter().filter_map(reported_end).min().unwrap_or(0)
 }
 
 /// Connects with a handshake that accepts any certificate. Also returns the dialed host.
-pub(crate) async fn handshake(
+pub(super) async fn handshake(
     settings: &Settings,
     endpoint: &str,
 ) -> io::Result<(net::Stream, String)> {
@@ -58,7 +58,7 @@ pub(super) async fn rejection(settings: &Settings, endpoint: &str) -> Option<Str
 }
 
 /// The certificates in `--cert` and `--cacert`.
-pub(crate) fn own(tls: &TlsOptions) -> Vec<Certificate> {
+pub(super) fn own(tls: &TlsOptions) -> Vec<Certificate> {
     let read = |(flag, path, is_ca): (&str, &String, bool)| {
         let all = Expiry::of_file(path).ok()?;
         // A chain needs all its certificates, but a bundle of CAs may keep obsolete ones.

@@ -5,11 +5,10 @@
 use std::io;
 use std::time::Duration;
 
-use cli::flag::{Flag, Kind};
 use diagnosis::metrics::{self, Page};
 use net::http1::{self, Connection, FullResponse};
 use platform::clock::since_epoch;
-use proto::quorate::v1::{OverviewRequest, Readings, Setting};
+use proto::quorate::v1::{MemberState, OverviewRequest, Readings, Setting};
 use rpc::{Target, TlsOptions};
 use tokio::task::JoinSet;
 
@@ -17,46 +16,28 @@ use super::certificates;
 use crate::client::Client;
 use crate::global::Settings;
 
-pub(crate) const METRICS_ENDPOINTS: Flag = Flag::new(
-    "metrics-endpoints",
-    Kind::Words,
-    "",
-    "URLs of the members' HTTP or metrics ports, if their client ports serve only gRPC",
-);
-
 /// The size limit of the response.
 const PAGE_BYTES_MAX: u64 = 64 << 20;
 
 /// What one request for the metrics has shown of a member.
 #[derive(Debug)]
-pub struct MemberMetrics {
+pub(super) struct MemberMetrics {
     /// The ID of the member that has answered.
-    pub id: u64,
+    pub(super) id: u64,
     /// The selected metrics, the member's clock and its certificate.
-    pub readings: Readings,
+    pub(super) readings: Readings,
 }
 
 impl MemberMetrics {
     /// `None` if the endpoint does not serve a member's metrics within `time_max`.
-    pub async fn fetch(tls: &TlsOptions, endpoint: &str, time_max: Duration) -> Option<Self> {
-        let all = tokio::time::timeout(time_max, fetch_all(tls, endpoint)).await.ok()?.ok()?;
-        let page = metrics::select(&all.metrics);
-        Some(Self { id: metrics::member_id(&page)?, readings: Readings { metrics: page.0, ..all } })
-    }
-
-    /// Like [`Self::fetch`], with the settings of an etcd member.
-    pub async fn with_settings(
+    pub(super) async fn fetch(
         tls: &TlsOptions,
         endpoint: &str,
         time_max: Duration,
     ) -> Option<Self> {
-        let deadline = tokio::time::Instant::now() + time_max;
-        let mut found = Self::fetch(tls, endpoint, time_max).await?;
-        if !metrics::is_quorate(&found.page()) {
-            let read = tokio::time::timeout_at(deadline, etcd_settings(tls, endpoint, found.id));
-            found.readings.settings = read.await.ok().flatten().unwrap_or_default();
-        }
-        Some(found)
+        let all = tokio::time::timeout(time_max, fetch_all(tls, endpoint)).await.ok()?.ok()?;
+        let page = metrics::select(&all.metrics);
+        Some(Self { id: metrics::member_id(&page)?, readings: Readings { metrics: page.0, ..all } })
     }
 
     /// The metrics of member `id`, from its `endpoint` or from one of `--metrics-endpoints`.
@@ -79,28 +60,30 @@ impl MemberMetrics {
         None
     }
 
-    /// The metrics that a Quorate member also serves over gRPC, after a login.
-    pub(super) async fn from_overview(
-        client: &Client,
-        id: u64,
-        time_max: Duration,
-    ) -> Option<Self> {
+    /// The readings that a Quorate member also serves over gRPC, after a login.
+    pub(super) async fn from_overview(client: &Client, time_max: Duration) -> Option<Self> {
         let overview = client.send(&rpc::explorer::OVERVIEW, &OverviewRequest {});
-        let mut states = tokio::time::timeout(time_max, overview).await.ok()?.ok()?.members;
-        states.retain(|it| it.member.as_ref().is_some_and(|member| member.id == id));
+        let overview = tokio::time::timeout(time_max, overview).await.ok()?.ok()?;
+        let id = overview.header?.member_id;
+        let own = overview.members.into_iter().find(|it| is_state_of(it, id))?;
         // The overview has no offset from this machine's clock.
-        Some(Self { id, readings: Readings { clock: None, ..states.pop()?.readings? } })
+        Some(Self { id, readings: Readings { clock: None, ..own.readings? } })
     }
 
     /// The selected metrics.
-    pub fn page(&self) -> Page {
+    pub(super) fn page(&self) -> Page {
         Page(self.readings.metrics.clone())
     }
 
     /// Whether the member knows a leader.
-    pub fn has_leader(&self) -> bool {
+    pub(super) fn has_leader(&self) -> bool {
         self.page().number("etcd_server_has_leader") > Some(0.0)
     }
+}
+
+/// Goes by the status, because a member that has not joined yet is in no member list.
+pub(super) fn is_state_of(state: &MemberState, id: u64) -> bool {
+    state.status.as_ref().and_then(|it| it.header).is_some_and(|it| it.member_id == id)
 }
 
 /// The target for HTTP/1.1 requests to an endpoint.

@@ -1,0 +1,97 @@
+//! Completes the overview that `quorate console` polls.
+//!
+//! *Invariants.* Nothing is added to the cluster's log, not even a login.
+
+use std::time::Duration;
+
+use diagnosis::backup::Reported;
+use diagnosis::{Observed, Silence};
+use futures_util::future::join_all;
+use proto::quorate::v1::{MemberState, Readings};
+use rpc::Credentials;
+
+use super::metrics::MemberMetrics;
+use super::probe::Depth;
+use super::records::{self, Report};
+use super::{Collector, lists};
+use crate::global::Settings;
+
+/// The longest wait for one answer, so that the page gets the other members before it gives up.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+
+impl Collector {
+    /// Asks the members whose status or readings are missing. `token` replaces the flags' login.
+    pub async fn complete(&self, states: &mut [MemberState], token: Option<String>) {
+        let is_incomplete = |it: &MemberState| it.status.is_none() || it.readings.is_none();
+        if !states.iter().any(is_incomplete) {
+            return;
+        }
+        let settings = Settings {
+            credentials: token.map(Credentials::Token),
+            command_timeout: self.answer_time() * 2,
+            ..self.0.clone()
+        };
+        let lists = lists::read(&settings).await.unwrap_or_default();
+        // With fewer endpoints than members, one may be a load balancer, which would pass a remedy
+        // to any member. Otherwise the advertised URLs, which may be unreachable, are not needed.
+        let is_direct = settings.endpoints.len() >= states.len();
+        // Offsets from a member's clock cannot be compared with offsets from this machine's.
+        let has_other_clock = states.iter().any(|it| it.readings.is_some());
+        let complete = async |state: &mut MemberState| {
+            let Some(mut member) = state.member.clone() else { return };
+            let given = lists.endpoint_of(&member);
+            if let Some(given) = given.clone().filter(|_| is_direct) {
+                member.client_ur_ls = vec![given];
+            }
+            let (mut probed, report) =
+                records::examine(&settings, member, given, Depth::Glance).await;
+            probed.clock.take_if(|_| has_other_clock);
+            add(state, probed, report.unwrap_or_default());
+        };
+        join_all(states.iter_mut().filter(|it| is_incomplete(it)).map(complete)).await;
+    }
+
+    /// Says for each given endpoint whether it has a leader. This needs no login.
+    pub async fn describe_leaders(&self) -> String {
+        let describe = async |endpoint: &String| match MemberMetrics::fetch(
+            &self.0.tls,
+            endpoint,
+            self.answer_time(),
+        )
+        .await
+        {
+            Some(metrics) if metrics.has_leader() => format!("{endpoint} has a leader"),
+            Some(_) => format!("{endpoint} has no leader"),
+            None => format!("{endpoint} does not answer"),
+        };
+        join_all(self.0.endpoints.iter().map(describe)).await.join(", ")
+    }
+
+    fn answer_time(&self) -> Duration {
+        let given = Some(self.0.dial_timeout).filter(|it| !it.is_zero());
+        given.unwrap_or(self.0.command_timeout).min(ANSWER_TIME_MAX)
+    }
+}
+
+fn add(state: &mut MemberState, probed: Observed, report: Report) {
+    if state.readings.is_none() && !probed.metrics.0.is_empty() {
+        let endpoint = probed.endpoint.clone().unwrap_or_default();
+        state.readings = Some(Readings { endpoint, ..report.readings(&probed) });
+        state.counters = Some(probed.metrics.counters());
+        state.backup = Reported::from_metrics(&probed.metrics).map(Reported::into_state);
+        state.diverged.clone_from(&probed.diverged);
+        if probed.is_quorate && state.quorate_version.is_empty() {
+            let reported = Some(report.quorate_version).filter(|it| !it.is_empty());
+            state.quorate_version = reported.unwrap_or_else(|| "unknown".to_owned());
+        }
+    }
+    let error = match (probed.silence(), probed.error.unwrap_or_default()) {
+        (None | Some(Silence::Waiting | Silence::OtherServer), error) => error,
+        (Some(_), error) => format!("cannot connect to {error}"),
+    };
+    state.is_reachable |= probed.status.is_some() || Collector::is_denial(&error);
+    // A member's error about the peer port says more than one about a URL behind a tunnel.
+    if state.status.is_none() && (probed.status.is_some() || state.error.is_empty()) {
+        (state.status, state.error) = (probed.status, error);
+    }
+}
