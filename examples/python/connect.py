@@ -1,0 +1,188 @@
+"""Requests with a timeout, failover and a new login.
+
+etcd3gw knows one member and has no login, and its `get` drops the revision that a watch needs.
+So only its `post` is used here, with the JSON form of etcd's API.
+"""
+
+import base64
+import functools
+import json
+import math
+import os
+import ssl
+import sys
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, TypeVar
+from urllib.parse import SplitResult, urlsplit
+
+import requests
+from etcd3gw.client import Etcd3Client
+from etcd3gw.exceptions import Etcd3Exception
+
+TIMEOUT = 2.0  # Seconds for one request. A frozen member sends no error, so only this ends a call.
+PAUSE = 0.2  # Seconds between two attempts.
+REFUSALS = {3, 7, 9, 11}  # gRPC's invalid argument, denied, failed precondition and out of range.
+
+Json = dict[str, Any]
+T = TypeVar("T")
+
+
+class Refused(Exception):
+    """The settings or the request are wrong, so another attempt would not help."""
+
+
+class Lost(Exception):
+    """The deadline has passed, or the lease has ended."""
+
+
+def encode(text: str) -> str:
+    return base64.b64encode(text.encode(errors="surrogateescape")).decode()
+
+
+def decode(data: str) -> str:
+    return base64.b64decode(data).decode(errors="replace")
+
+
+def under(prefix: str) -> Json:
+    """The range of the keys under a prefix that ends with "/". The next character is "0"."""
+    return {"key": encode(prefix), "range_end": encode(prefix[:-1] + "0")}
+
+
+def created_at(key: str, revision: int) -> Json:
+    """A comparison for `txn`. A key that does not exist has the create revision 0."""
+    return {"key": encode(key), "target": "CREATE", "create_revision": revision}
+
+
+def put(key: str, value: str, lease: int = 0) -> Json:
+    return {"request_put": {"key": encode(key), "value": encode(value), "lease": lease}}
+
+
+def delete(key: str) -> Json:
+    return {"request_delete_range": {"key": encode(key)}}
+
+
+def post(client: Etcd3Client, path: str, body: Json) -> Json:
+    answer: Json = client.post(client.get_url(path), json=body)
+    # A streaming call, such as lease/keepalive, wraps its answer or its error.
+    if "error" in answer:
+        raise Etcd3Exception(json.dumps(answer))
+    result: Json = answer.get("result", answer)
+    return result
+
+
+def explain(error: Exception) -> tuple[int, str]:
+    """The gRPC code, or 0 without an answer from a member, and the message."""
+    text = getattr(error, "detail_text", None) or str(error)
+    try:
+        answer = json.loads(text)
+        status = answer["error"] if isinstance(answer.get("error"), dict) else answer
+        return status["code"], status["message"]
+    except (ValueError, KeyError, AttributeError):
+        return 0, " ".join(text.split())
+
+
+@dataclass
+class Connection:
+    """The member in use and its login, which all threads share."""
+
+    endpoints: list[SplitResult]
+    http: requests.Session
+    user: str
+    member: int = 0
+    logged_in: bool = False
+
+
+@functools.cache
+def connection() -> Connection:
+    http = requests.Session()
+    http.trust_env = False  # Otherwise REQUESTS_CA_BUNDLE overrides the CA, and a proxy may apply.
+    ca, cert, key = (os.getenv(f"ETCDCTL_{name}") for name in ("CACERT", "CERT", "KEY"))
+    try:
+        if ca:
+            ssl.create_default_context(cafile=ca)
+            http.verify = ca
+        if cert:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(cert, key or cert)
+            http.cert = (cert, key or cert)
+    except OSError as error:
+        raise Refused(f"check ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY: {error}") from error
+    try:
+        urls = (os.getenv("ETCDCTL_ENDPOINTS") or "http://127.0.0.1:2379").split(",")
+        endpoints = [urlsplit(url.strip()) for url in urls]
+        if not all(url.scheme in ("http", "https") and url.port for url in endpoints):
+            raise ValueError
+    except ValueError as error:
+        raise Refused("ETCDCTL_ENDPOINTS must list URLs such as http://127.0.0.1:2379") from error
+    return Connection(endpoints, http, os.getenv("ETCDCTL_USER", ""))
+
+
+class Etcd:
+    """Repeats each request until it succeeds, or until a deadline on the monotonic clock."""
+
+    def __init__(self, deadline: float = math.inf) -> None:
+        self.deadline = deadline
+        self.connection = connection()
+
+    def remaining(self) -> float:
+        """The seconds until the deadline. Raises Lost after it."""
+        seconds = self.deadline - time.monotonic()
+        if seconds <= 0:
+            raise Lost
+        return seconds
+
+    def sleep(self, seconds: float) -> None:
+        time.sleep(min(seconds, self.remaining()))
+        self.remaining()
+
+    def call(self, request: Callable[[Etcd3Client], T]) -> T:
+        """A request that timed out may still take effect, so it must be safe to repeat."""
+        shared = self.connection
+        while True:
+            member = shared.member
+            url = shared.endpoints[member]
+            try:
+                if shared.user and not shared.logged_in:
+                    self._log_in(self._client(url))
+                return request(self._client(url))
+            except (Etcd3Exception, requests.RequestException) as error:
+                code, message = explain(error)
+            self.remaining()
+            if "lease not found" in message:
+                raise Lost
+            if "invalid auth token" in message or "auth store is old" in message:
+                shared.logged_in = False
+            elif code in REFUSALS:
+                raise Refused(f"{url.geturl()} refused the request: {message}")
+            else:
+                print(f"{url.geturl()}: {message}", file=sys.stderr)
+                shared.member = (member + 1) % len(shared.endpoints)
+            self.sleep(PAUSE)
+
+    def post(self, path: str, body: Json) -> Json:
+        return self.call(lambda client: post(client, path, body))
+
+    def read(self, request: Json) -> tuple[list[Json], int]:
+        """The keys of a range request, and the revision at which they were read."""
+        answer = self.post("kv/range", request)
+        return answer.get("kvs", []), int(answer["header"]["revision"])
+
+    def txn(self, conditions: list[Json], *operations: Json) -> bool:
+        answer = self.post("kv/txn", {"compare": conditions, "success": operations})
+        return bool(answer.get("succeeded"))
+
+    def _client(self, url: SplitResult) -> Etcd3Client:
+        timeout = min(TIMEOUT, self.remaining())
+        host, port, http = url.hostname or "", url.port or 0, self.connection.http
+        return Etcd3Client(host, port, url.scheme, timeout=timeout, api_path="/v3/", session=http)
+
+    def _log_in(self, client: Etcd3Client) -> None:
+        name, _, password = self.connection.user.partition(":")
+        login = {"name": name, "password": password}
+        # Leave out the old token, which the member might reject.
+        answer = client.post(
+            client.get_url("auth/authenticate"), json=login, headers={"Authorization": None}
+        )
+        self.connection.http.headers["Authorization"] = answer["token"]
+        self.connection.logged_in = True
