@@ -1,0 +1,36 @@
+// What the programs need as commands: arguments, signals and exit codes.
+
+import { constants } from 'node:os';
+import { basename } from 'node:path';
+import { Refused, stopping } from './connect.js';
+
+/**
+ * Runs the command whose usage, such as "put NAME VALUE", matches the arguments.
+ * @param {Record<string, (...args: string[]) => Promise<void>>} commands
+ */
+export async function run(commands) {
+  for (const signal of /** @type {const} */ (['SIGINT', 'SIGTERM'])) {
+    process.on(signal, () => {
+      process.exitCode = 128 + constants.signals[signal];
+      stopping.abort(); // Calls now throw, and the sessions revoke their leases.
+    });
+  }
+  const args = process.argv.slice(2);
+  for (const [usage, command] of Object.entries(commands)) {
+    const words = usage.split(' ');
+    const verbs = words.filter((word) => word === word.toLowerCase());
+    if (args.length !== words.length || verbs.some((verb, i) => verb !== args[i])) continue;
+    try {
+      await command(...args.slice(verbs.length));
+    } catch (error) {
+      if (error instanceof Refused) {
+        console.error(error.message);
+        process.exitCode = 1;
+      } else if (!stopping.signal.aborted) throw error;
+    }
+    process.exit();
+  }
+  const usages = Object.keys(commands).map((usage) => `${basename(process.argv[1])} ${usage}`);
+  console.error(`usage: ${usages.join(' | ')}`);
+  process.exit(2);
+}
