@@ -1,0 +1,24 @@
+/** Works while it is the leader, and campaigns again when it no longer is. */
+public final class Leader {
+  public static void main(String[] args) {
+    if (args.length != 2) {
+      Cli.usage("Leader NAME ID");
+    }
+    Cli.run(() -> Session.forever(session -> lead(session, args[0], args[1])));
+  }
+
+  static void lead(Session session, String name, String candidate) throws InterruptedException {
+    // An election is a lock whose value names the leader.
+    var held = session.lock("/examples/leader/" + name + "/", candidate);
+    Cli.say("leading " + held.revision());
+    try {
+      while (true) {
+        // Your work goes here, in short steps. Both calls throw Lost at the deadline.
+        held.write(Etcd.put("/examples/work/" + name, candidate + " " + held.revision()));
+        session.sleep(200);
+      }
+    } finally {
+      Cli.say("stopped"); // Before the session ends, which lets the next leader start.
+    }
+  }
+}
