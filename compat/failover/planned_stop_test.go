@@ -104,6 +104,46 @@ func TestPlannedStopResumesQuietWatchers(t *testing.T) {
 	}
 }
 
+// TestPlannedStopResumesWatchersOfHistory restarts a member after a compaction has passed the revision from which the
+// Go client resumes, but neither the header of a watcher's last response nor an earlier answer to a progress request.
+func TestPlannedStopResumesWatchersOfHistory(t *testing.T) {
+	harness.Parallel(t)
+	c := harness.LaunchCluster(t, false, []harness.Kind{harness.Ours})
+	client := c.Client()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	put := func(key string) int64 { return expect.ResultOf(client.Put(ctx, key, ""))(t).Header.Revision }
+	event := func(name string, watcher clientv3.WatchChan, notifications int) {
+		t.Helper()
+		if got, err := untilEvent(t, watcher); got != notifications || err != nil {
+			t.Fatalf("%s: %d notifications and error %v, want %d and an event", name, got, err, notifications)
+		}
+	}
+	first := put("key")
+	put("other")
+	last := put("other")
+
+	answered := client.Watch(ctx, "key")
+	if err := client.RequestProgress(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if response := <-answered; !response.IsProgressNotify() {
+		t.Fatalf("the answer to a progress request: %+v", response)
+	}
+	// This watcher has no event in the history. It has caught up when the next one has.
+	idle := client.Watch(ctx, "key", clientv3.WithRev(first+1))
+	history := client.Watch(ctx, "key", clientv3.WithRev(first))
+	event("history", history, 0)
+	expect.ResultOf(client.Compact(ctx, last))(t)
+
+	harness.MustStop(t, c.Members[0])
+	c.Start(c.Members[0])
+	put("key")
+	event("answered", answered, 0)
+	event("idle", idle, 1)
+	event("history, after the restart", history, 1)
+}
+
 // TestPlannedStopBehindTheProxy restarts each member under a load of writes, so that the gRPC proxy must leave its
 // member. No write fails, and quiet watchers survive although their last responses are compacted.
 func TestPlannedStopBehindTheProxy(t *testing.T) {

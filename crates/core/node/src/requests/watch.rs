@@ -79,8 +79,8 @@ struct Watcher {
     fragment: bool,
     /// Whether the watcher was sent an event since the last tick.
     was_busy: bool,
-    /// The revision from which the client would resume, by the responses for this watcher alone.
-    resumes_at: Revision,
+    /// Where the client would resume, by the last response for this watcher alone.
+    resume: progress::ResumePoint,
 }
 
 /// The parameters of a stream.
@@ -258,7 +258,7 @@ impl WatchStream {
             start,
             fragment: request.fragment,
             was_busy: false,
-            resumes_at: if start == Revision(0) { current } else { start },
+            resume: self.progress.resume_at(if start == Revision(0) { current } else { start }),
         };
         self.watchers.insert(id, watcher);
         if request.progress_notify {

@@ -719,6 +719,27 @@ fn only_a_compacted_watcher_is_notified_without_asking() {
 }
 
 #[test]
+fn a_watcher_resumes_by_the_last_response_that_it_got() {
+    let mut member = Member::new();
+    for key in ["old/", "other", "other", "recent/"] {
+        member.txn(vec![put(key, "")]);
+    }
+    let mut session = session(&member.shared());
+    session.handle(watch_prefix("old", 2));
+    drain(&mut session);
+    session.handle(progress());
+    assert_eq!(show(&drain(&mut session)), ["-1 @5  c0 e0 "]);
+    // That answer covers none of these watchers, and their headers all have revision 5.
+    for prefix in ["old", "idle", "recent"] {
+        session.handle(watch_prefix(prefix, 2));
+    }
+    drain(&mut session);
+    member.compact(4);
+    session.notify_all(Notify::IfCompacted);
+    assert_eq!(show(&drain(&mut session)), ["1 @5  c0 e0 ", "2 @5  c0 e0 "]);
+}
+
+#[test]
 fn a_large_revision_is_read_in_slices_and_never_sent_in_part() {
     let mut member = Member::new();
     member.txn((0..20_000).map(|number| put(&format!("all/{number}"), "")).collect());

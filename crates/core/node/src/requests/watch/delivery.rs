@@ -9,6 +9,7 @@ use base::mutant::{Mutant, is_on};
 use base::{Revision, WatchId};
 use store::watch::{Batch, Lagging, Watched};
 
+use super::history::Span;
 use super::response::Fragments;
 use super::{Response, STEPS_MAX, WatchStream};
 
@@ -118,7 +119,7 @@ impl WatchStream {
         {
             return Some(Response::with_events(batch.watch, batch.revision, batch.events));
         }
-        let (response, revisions) = self.read.pop_front().or_else(|| {
+        let (response, Span { revisions, last_event }) = self.read.pop_front().or_else(|| {
             let Batch { watch, subscription, revision, events } = self.live.batches.pop_front()?;
             let is_lost = is_on(Mutant::WatchDropsAtCompaction)
                 && revision <= self.shared.view().compact_revision();
@@ -127,7 +128,8 @@ impl WatchStream {
             let watcher = self.subscriber(watch, subscription).filter(|it| is_new(it.cursor))?;
             // The revisions since the watcher's last batch had no events for it.
             (watcher.cursor, watcher.was_live) = (revision, true);
-            Some((Response::with_events(watch, revision, events), revision..revision.next()))
+            let span = Span { revisions: revision..revision.next(), last_event: revision };
+            Some((Response::with_events(watch, revision, events), span))
         })?;
         // Cached events are valid only if they continue at the cursor.
         let watcher =
@@ -140,7 +142,8 @@ impl WatchStream {
             self.fall_behind(response.watch);
             return None;
         }
-        (watcher.cursor, watcher.resumes_at) = (revisions.end, response.revision.next());
+        watcher.cursor = revisions.end;
+        watcher.resume = self.progress.resume_at(last_event.next());
         watcher.was_busy = true;
         if watcher.fragment
             && response.encoded_len(self.limits.header) >= self.limits.fragment_bytes

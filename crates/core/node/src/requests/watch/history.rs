@@ -37,8 +37,15 @@ const LISTS_BYTES_MAX: usize = 16 << 20;
 /// A watcher that lags by at most this many revisions is cheap to catch up.
 const NEAR_REVISIONS_MAX: i64 = 64;
 
-/// Responses from history, each with the revisions that it covers.
-pub(super) type Read = VecDeque<(Response, Range<Revision>)>;
+/// Responses from history.
+pub(super) type Read = VecDeque<(Response, Span)>;
+
+/// The part of the history that a response covers.
+pub(super) struct Span {
+    pub(super) revisions: Range<Revision>,
+    /// The revision of the last event, if the response has one. The header's may be much later.
+    pub(super) last_event: Revision,
+}
 
 pub(super) struct Pass {
     collectors: Vec<Collector>,
@@ -58,6 +65,8 @@ struct Collector {
     was_live: bool,
     from: Revision,
     events: Events,
+    /// The revision of the last of `events`.
+    last_event: Revision,
     /// The number of revisions in `events`, including those whose events were filtered out.
     revisions: usize,
     /// The last revision that changed watched keys. It may be incomplete.
@@ -77,6 +86,9 @@ impl Collector {
             self.end_response(stream, revision, current);
         }
         self.revisions += 1;
+        if !events.is_empty() {
+            self.last_event = revision;
+        }
         self.events.append(events);
     }
 
@@ -85,7 +97,8 @@ impl Collector {
         self.watchers.retain(|place| stream.behind.contains(place));
         for (_, id) in &self.watchers {
             let response = Response::with_events(*id, current, Arc::clone(&events));
-            stream.read.push_back((response, self.from..end));
+            let span = Span { revisions: self.from..end, last_event: self.last_event };
+            stream.read.push_back((response, span));
         }
         (self.from, self.revisions, self.held_bytes, self.is_served) = (end, 0, 0, true);
     }

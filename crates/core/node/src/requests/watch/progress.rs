@@ -33,8 +33,17 @@ pub(super) struct Progress {
     pub(super) wanted: BTreeMap<WatchId, Notify>,
     /// The lowest revision that may be reported.
     pub(super) not_before: Revision,
-    /// The revision after the last answer to a request, which addresses all watchers.
-    resumes_at: Revision,
+    /// The result of the last answer to a request, which addresses all watchers.
+    last_answer: ResumePoint,
+}
+
+/// The revision from which the Go client would resume a watcher. Each response replaces it: with
+/// the revision after its last event, or after its header's revision if it has no event.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ResumePoint {
+    revision: Revision,
+    /// The number of progress requests that had been answered by then.
+    answers: u64,
 }
 
 impl Progress {
@@ -45,9 +54,20 @@ impl Progress {
         }
     }
 
+    /// The resume point that a response for one watcher sets now.
+    pub(super) fn resume_at(&self, revision: Revision) -> ResumePoint {
+        ResumePoint { revision, answers: self.last_answer.answers }
+    }
+
+    /// The revision from which the client would resume a watcher, by the last response that it got.
+    fn resumes_at(&self, watcher: &Watcher) -> Revision {
+        let is_answered_since = watcher.resume.answers < self.last_answer.answers;
+        if is_answered_since { self.last_answer.revision } else { watcher.resume.revision }
+    }
+
     /// Whether the client would resume a watcher at `revision` or earlier.
     pub(super) fn is_news(&self, watcher: &Watcher, revision: Revision) -> bool {
-        watcher.resumes_at.max(self.resumes_at) <= revision
+        self.resumes_at(watcher) <= revision
     }
 }
 
@@ -101,7 +121,8 @@ impl WatchStream {
             if !self.all_start_by(settled.next()) {
                 return None;
             }
-            self.progress.resumes_at = settled.next();
+            let answers = self.progress.last_answer.answers + 1;
+            self.progress.last_answer = ResumePoint { revision: settled.next(), answers };
             return Some(Response::new(NO_WATCH, settled));
         }
         let (id, when) = self.progress.wanted.pop_first()?;
@@ -111,14 +132,14 @@ impl WatchStream {
             Notify::IfIdle => !std::mem::take(&mut watcher.was_busy),
             Notify::IfCompacted => {
                 let compacted = self.shared.view().compact_revision();
-                watcher.resumes_at.max(self.progress.resumes_at) < compacted
+                self.progress.resumes_at(watcher) < compacted
             }
             Notify::Never => false,
             Notify::Always => true,
         };
         let is_fed = watcher.subscription.is_some() || is_on(Mutant::WatchProgressEarly);
         (is_wanted && is_fed && watcher.start <= settled).then(|| {
-            watcher.resumes_at = settled.next();
+            watcher.resume = self.progress.resume_at(settled.next());
             Response::new(id, settled)
         })
     }
