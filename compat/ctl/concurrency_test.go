@@ -46,8 +46,12 @@ type held struct {
 
 func startTool(t *testing.T, tool []string, m *harness.Member, args ...string) *held {
 	t.Helper()
-	args = append(append(slices.Clone(tool[1:]), "--endpoints="+m.Endpoint()), args...)
-	h := &held{t: t, cmd: exec.Command(tool[0], args...), lines: make(chan string, 1000), ended: make(chan struct{})}
+	return startLine(t, slices.Concat(tool, []string{"--endpoints=" + m.Endpoint()}, args))
+}
+
+func startLine(t *testing.T, line []string) *held {
+	t.Helper()
+	h := &held{t: t, cmd: exec.Command(line[0], line[1:]...), lines: make(chan string, 1000), ended: make(chan struct{})}
 	h.cmd.Env = harness.CleanEnv()
 	h.cmd.Stderr = &h.stderr
 	out, err := h.cmd.StdoutPipe()

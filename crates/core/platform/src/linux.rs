@@ -6,6 +6,7 @@ use std::num::NonZeroU64;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::SocketAddr;
+use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, FcntlArg, PosixFadviseAdvice, fallocate, fcntl, posix_fadvise};
@@ -16,7 +17,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{Whence, lseek64};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::mm::{MlockAllFlags, mlockall};
-use rustix::process::Rlimit;
+use rustix::process::{Pid, Rlimit, getpid, set_child_subreaper};
 use rustix::rand::GetRandomFlags;
 
 use crate::{Seek, portable};
@@ -122,6 +123,38 @@ pub fn thread_ids() -> io::Result<Vec<u64>> {
 /// The number of open descriptors of this process, or 0 if they cannot be listed.
 pub fn open_descriptors() -> usize {
     fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)
+}
+
+/// A path that starts this program again, even if its file has been replaced or deleted.
+pub fn own_executable() -> io::Result<PathBuf> {
+    let path = PathBuf::from("/proc/self/exe");
+    fs::metadata(&path).map(|_| path)
+}
+
+/// Makes this process the parent of every descendant whose own parent exits.
+pub fn adopt_orphans() -> io::Result<()> {
+    Ok(set_child_subreaper(Some(getpid()))?)
+}
+
+/// The children of this process, their children, and so on. A parent comes before its children.
+pub fn descendants() -> io::Result<Vec<Pid>> {
+    if fs::read_link("/proc/self")? != Path::new(&std::process::id().to_string()) {
+        return Err(io::Error::other("/proc belongs to another PID namespace"));
+    }
+    let with_parent = |entry: fs::DirEntry| {
+        let id = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        let stat = fs::read(entry.path().join("stat")).ok()?;
+        // The line is `ID (NAME) STATE PARENT ...`, and the name may contain any byte.
+        let rest = str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?;
+        Some((id, Pid::from_raw(rest.split_whitespace().nth(1)?.parse().ok()?)?))
+    };
+    let mut others: Vec<_> = fs::read_dir("/proc")?.flatten().filter_map(with_parent).collect();
+    let (mut found, mut next) = (vec![getpid()], 0);
+    while let Some(&parent) = found.get(next) {
+        found.extend(others.extract_if(.., |other| other.1 == parent).map(|(id, _)| id));
+        next += 1;
+    }
+    Ok(found.split_off(1))
 }
 
 pub(crate) fn highest_descriptor_limit(limit: Rlimit) -> Option<u64> {

@@ -7,9 +7,10 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::os::unix::net::SocketAddr;
+use std::path::PathBuf;
 
 use nix::sys::signal::{SigSet, SigmaskHow};
-use rustix::process::Rlimit;
+use rustix::process::{Pid, Rlimit};
 
 use crate::Seek;
 
@@ -69,6 +70,21 @@ pub fn thread_ids() -> io::Result<Vec<u64>> {
 /// The number of open descriptors of this process, or 0 if they cannot be listed.
 pub fn open_descriptors() -> usize {
     fs::read_dir("/dev/fd").map_or(0, Iterator::count)
+}
+
+/// The path from which this program was started. Its file may have been replaced since.
+pub fn own_executable() -> io::Result<PathBuf> {
+    std::env::current_exe()
+}
+
+/// Does nothing, because only [`descendants`] could find an adopted process.
+pub fn adopt_orphans() -> io::Result<()> {
+    Ok(())
+}
+
+/// Fails with `Unsupported`.
+pub fn descendants() -> io::Result<Vec<Pid>> {
+    unsupported()
 }
 
 /// The highest soft limit of open files that the system is known to accept. `None` is unlimited.

@@ -4,6 +4,8 @@
 //! *Invariants.* A request that changes state is resent only after an error that proves it had no
 //! effect: an outdated token, or a learner's rejection. An idempotent request is also resent while
 //! members are unavailable. Retries stop after [`ATTEMPTS_MAX`] attempts or at the deadline.
+//! A long-running command reopens a broken stream if [`Client::can_recover`] from its error, after
+//! [`Client::recover`].
 //!
 //! *Absent.* Connecting and choosing an endpoint, which [`rpc::Pool`] does.
 //!
@@ -34,8 +36,8 @@ use super::global::{Settings, log_line};
 const ATTEMPTS_MAX: usize = 100;
 /// The pause after a request has been tried on a majority of the endpoints.
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
-/// The pause between login attempts while no member responds.
-const LOGIN_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause before a long-running command logs in again and reopens a stream.
+const RECOVERY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The default size limit of a request; `--max-request-bytes` overrides it.
 const SEND_BYTES_MAX: usize = 2 << 20;
@@ -78,8 +80,9 @@ impl fmt::Display for RequestError {
 impl RequestError {
     /// Whether a retry, possibly on another member, may succeed.
     pub(crate) fn is_transient(&self) -> bool {
-        matches!(self, RequestError::Status(s)
-            if matches!(s.code(), Code::Unavailable | Code::Internal | Code::Unknown))
+        use Code::{Aborted, Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
+        matches!(self, RequestError::Status(status) if matches!(explore::code_of(status),
+            Unavailable | Internal | Unknown | Aborted | Cancelled | DeadlineExceeded))
     }
 
     /// Whether the request failed because no member was available in time.
@@ -209,22 +212,48 @@ impl Client {
         Ok(Client { pool, rpc, endpoints: endpoints.len(), login, dial_timeout, deadline })
     }
 
-    /// Obtains the auth token for all requests, if a user was given. Tokens expire, so call this
-    /// again before reopening a stream.
+    /// Obtains the auth token for all requests, if a user was given. Retries until
+    /// `--dial-timeout` while members are unavailable.
     pub(crate) async fn log_in(&self) -> Result<(), RequestError> {
         let Some(login) = &self.login else { return Ok(()) };
         let deadline = (!self.dial_timeout.is_zero()).then(|| Instant::now() + self.dial_timeout);
-        self.attempt(deadline, login.refresh(&self.rpc())).await
-    }
-
-    /// Logs in again during a long-running command, retrying for as long as no member is available.
-    pub(crate) async fn log_in_again(&self) -> Result<(), RequestError> {
-        loop {
-            match self.log_in().await {
-                Err(error) if error.is_unavailable() => tokio::time::sleep(LOGIN_INTERVAL).await,
+        for _ in 1..ATTEMPTS_MAX {
+            match self.attempt(deadline, login.refresh(&self.rpc())).await {
+                Err(error) if error.is_transient() => {
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
                 result => return result,
             }
         }
+        self.attempt(deadline, login.refresh(&self.rpc())).await
+    }
+
+    /// Logs in during a long-running command, and waits for as long as no member is available.
+    async fn log_in_again(&self) -> Result<(), RequestError> {
+        loop {
+            match self.log_in().await {
+                Err(error) if self.can_recover(&error) => tokio::time::sleep(RECOVERY_PAUSE).await,
+                result => return result,
+            }
+        }
+    }
+
+    /// Whether a later attempt, another member or a new login may end `error`. This is the rule by
+    /// which every long-running command continues.
+    pub(crate) fn can_recover(&self, error: &RequestError) -> bool {
+        let RequestError::Status(status) = error else { return true };
+        match Retry::of(status, self.login.as_ref()) {
+            Retry::AfterLogin => true,
+            Retry::Elsewhere if self.endpoints > 1 => true,
+            _ => error.is_transient(),
+        }
+    }
+
+    /// Prepares to reopen a broken stream. The token may have expired, or be known only to a member
+    /// that is down, so this gets a new one. Fails only if a member rejects the login.
+    pub(crate) async fn recover(&self) -> Result<(), RequestError> {
+        tokio::time::sleep(RECOVERY_PAUSE).await;
+        self.log_in_again().await
     }
 
     /// Returns a gRPC client that sends the API version and the auth token with each request.
@@ -301,6 +330,7 @@ impl Client {
                 result => return result,
             };
             match Retry::of(&error, self.login.as_ref()) {
+                Retry::AfterLogin if self.deadline.is_none() => self.log_in_again().await?,
                 Retry::AfterLogin => self.log_in().await?,
                 Retry::Elsewhere if self.endpoints > 1 => {}
                 // Learners of older releases use this code, for which the Go client repeats reads.

@@ -8,6 +8,7 @@
 //! *Contract.* `command/elect_command.go` and `client/v3/concurrency/election.go` of etcd v3.7.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use base::key::prefix_end;
 use bytes::Bytes;
@@ -73,7 +74,7 @@ async fn run(call: &mut Call) -> Outcome {
 
 /// Campaigns until elected, prints the leader key, and stays leader until a signal arrives.
 async fn campaign(settings: Settings, name: &[u8], proposal: Arg, printer: &Printer) -> Outcome {
-    let session = Session::open(settings, name, TTL_DEFAULT).await?;
+    let session = Session::open(&settings, name, TTL_DEFAULT).await?;
     let mut interrupts = Interrupts::new()?;
     let mut position = None;
     let lead = async {
@@ -91,7 +92,8 @@ async fn campaign(settings: Settings, name: &[u8], proposal: Arg, printer: &Prin
         success: vec![operation(Request::RequestDeleteRange(delete))],
         failure: Vec::new(),
     };
-    ended.and(session.give_up(&mut interrupts, EXPIRED, session.txn(&resign)).await)
+    let resign = session.txn(&resign);
+    ended.and(session.give_up(&mut interrupts, EXPIRED, Duration::ZERO, resign).await)
 }
 
 /// Joins the queue with `proposal` as the value, waits to be elected, and reads the leader key.
@@ -116,8 +118,8 @@ async fn win(
 
 /// Prints every new leader, and every change of the leader's proposal.
 async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome {
-    let (settings, prefix) = (Rc::new(settings), &[name, b"/"].concat());
-    let client = Client::connect_unbounded(&settings).await?;
+    let prefix = &[name, b"/"].concat();
+    let client = Rc::new(Client::connect_unbounded(&settings).await?);
     let lost = |_| fail("elect: observer lost");
     // After a compaction, the search finds the same leader again.
     let mut shown = 0;
@@ -133,7 +135,7 @@ async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome 
         let mut header = response.header.unwrap_or_default();
         let leader = match response.kvs.into_iter().next() {
             Some(leader) => leader,
-            None => match first_put(&settings, prefix, header.revision).await {
+            None => match first_put(&client, prefix, header.revision).await {
                 Ok((of, leader)) => {
                     header = of;
                     leader
@@ -144,7 +146,7 @@ async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome 
         };
         let (key, start) = (leader.key.clone(), header.revision + 1);
         show_once(header, leader)?;
-        let mut follower = Follower::new(Rc::clone(&settings), (key, Bytes::new()), start);
+        let mut follower = Follower::new(Rc::clone(&client), (key, Bytes::new()), start);
         'reign: loop {
             let response = match follower.next().await {
                 Ok(response) => response,
@@ -164,12 +166,12 @@ async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome 
 
 /// Waits for a candidate to enter an empty queue.
 async fn first_put(
-    settings: &Rc<Settings>,
+    client: &Rc<Client>,
     prefix: &[u8],
     revision: i64,
 ) -> Result<(pb::ResponseHeader, KeyValue), Ended> {
     let range = (prefix.to_vec().into(), prefix_end(prefix).into());
-    let mut follower = Follower::new(Rc::clone(settings), range, revision);
+    let mut follower = Follower::new(Rc::clone(client), range, revision);
     loop {
         let response = follower.next().await?;
         let mut header = response.header.unwrap_or_default();

@@ -6,21 +6,16 @@
 //! *Absent.* Several watches on one stream, and printing; `watch` does both.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use rpc::status::COMPACTED;
+use rpc::status::{COMPACTED, OUTDATED_TOKEN, USER_EMPTY};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::client::{Client, RequestError};
-use super::global::Settings;
-
-/// The delay before a broken stream is reopened.
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The reason why a watch stopped delivering events.
 #[derive(Debug)]
@@ -68,11 +63,8 @@ impl Events {
     /// Waits for the next response: either events, or a progress notification without events.
     pub(super) async fn next(&mut self) -> Result<pb::WatchResponse, Ended> {
         loop {
-            let response = self.client.next(&mut self.responses).await.map_err(Ended::Broken)?;
-            let Some(response) = response else {
-                let status = Status::unavailable("the watch stream has ended");
-                return Err(Ended::Broken(status.into()));
-            };
+            let response = receive(&self.client, &mut self.responses).await;
+            let response = response.map_err(Ended::Broken)?;
             if response.compact_revision != 0 {
                 return Err(Ended::Compacted);
             }
@@ -88,7 +80,7 @@ impl Events {
 
 /// A watch that resumes on a new stream when its stream breaks.
 pub(super) struct Follower {
-    settings: Rc<Settings>,
+    client: Rc<Client>,
     /// The request that creates the watch. Its start revision advances as events are delivered.
     request: pb::WatchCreateRequest,
     events: Option<Events>,
@@ -97,13 +89,13 @@ pub(super) struct Follower {
 impl Follower {
     /// Creates a follower for a key range, starting at `start_revision`.
     pub(super) fn new(
-        settings: Rc<Settings>,
+        client: Rc<Client>,
         (key, range_end): (Bytes, Bytes),
         start_revision: i64,
     ) -> Follower {
         let request =
             pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
-        Follower { settings, request, events: None }
+        Follower { client, request, events: None }
     }
 
     /// Waits for the next response that contains events.
@@ -118,9 +110,9 @@ impl Follower {
                         return Ok(response);
                     }
                 }
-                Err(Ended::Broken(error)) if error.is_transient() => {
+                Err(Ended::Broken(error)) if self.client.can_recover(&error) => {
                     self.events = None;
-                    tokio::time::sleep(RETRY_INTERVAL).await;
+                    self.client.recover().await.map_err(Ended::Broken)?;
                 }
                 Err(ended) => return Err(ended),
             }
@@ -131,8 +123,7 @@ impl Follower {
         let events = match &mut self.events {
             Some(events) => events,
             None => {
-                let client = connect(&self.settings).await.map_err(Ended::Broken)?;
-                let opened = Events::open(Rc::new(client), self.request.clone()).await;
+                let opened = Events::open(Rc::clone(&self.client), self.request.clone()).await;
                 self.events.insert(opened.map_err(Ended::Broken)?)
             }
         };
@@ -140,11 +131,16 @@ impl Follower {
     }
 }
 
-/// Reconnects a running command, and retries the login until a member responds. A rejected login is
-/// returned as an ordinary request error.
-pub(super) async fn connect(settings: &Settings) -> Result<Client, RequestError> {
-    let client = Client::begin(settings, &settings.endpoints, None)
-        .map_err(|failure| Status::failed_precondition(failure.reason().to_owned()))?;
-    client.log_in_again().await?;
-    Ok(client)
+/// Waits for the next response of a watch stream. A rejection that a new login would end counts as
+/// a broken stream, because a stream keeps the token with which it was opened.
+pub(super) async fn receive(
+    client: &Client,
+    responses: &mut rpc::Responses<pb::WatchResponse>,
+) -> Result<pb::WatchResponse, RequestError> {
+    let closed = || Status::unavailable("the member closed the watch stream");
+    let response = client.next(responses).await?.ok_or_else(closed)?;
+    let mut causes = OUTDATED_TOKEN.into_iter().chain([USER_EMPTY]);
+    let cause = causes.find(|cause| response.created && response.cancel_reason.ends_with(cause));
+    let error = cause.map(|cause| RequestError::from(Status::unauthenticated(cause)));
+    error.filter(|error| client.can_recover(error)).map_or(Ok(response), Err)
 }

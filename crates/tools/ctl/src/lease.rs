@@ -1,5 +1,8 @@
 //! `lease`: grants, revokes, inspects and renews leases.
 
+pub(crate) mod renewal;
+
+use std::rc::Rc;
 use std::time::Duration;
 
 use base::go;
@@ -7,16 +10,12 @@ use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
-use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout_at};
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::time::Instant;
 
 use super::client::{Client, RequestError};
 use super::global;
-use super::print::{Format, Output, Printer, print};
-
-/// The delay before the keepalive stream is reopened.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+use super::print::{Format, Output, print};
+use renewal::{Lost, Renewer, Stream, seconds};
 
 pub(crate) static LEASE: Command = Command {
     name: "lease",
@@ -130,9 +129,6 @@ async fn keep_alive(call: &mut Call) -> Outcome {
     let id = lease_id(call, "lease keep-alive command needs lease ID as argument")?;
     let settings = global::settings(call)?;
     let printer = global::printer(call);
-    // The lease's TTL is unknown until the first response, so wait a little longer than the dial
-    // timeout.
-    let mut until = Instant::now() + settings.dial_timeout + Duration::from_secs(1);
     let client = Client::connect_unbounded(&settings).await?;
     if call.values.bool("once") {
         let mut stream = Stream::open(&client, id).await.map_err(fail)?;
@@ -143,68 +139,22 @@ async fn keep_alive(call: &mut Call) -> Outcome {
         }
         return printer.print(&Output::KeepAlive(response));
     }
-    while renew(&client, id, &printer, &mut until).await? && Instant::now() < until {
-        sleep(RETRY_INTERVAL).await;
-        // The member that issued the auth token may be down, so get a new token.
-        if let Ok(again) = timeout_at(until, client.log_in_again()).await {
-            again.map_err(fail)?;
-        }
-    }
-    if printer.format == Format::Simple {
-        print(format!("lease {id:016x} expired or revoked.\n").as_bytes())?;
-    }
-    Ok(())
-}
-
-/// Renews the lease over one stream until that stream fails, and advances `until` to the lease's
-/// expiry time. Returns whether a new stream should be tried.
-async fn renew(client: &Client, id: i64, printer: &Printer, until: &mut Instant) -> Outcome<bool> {
-    let mut stream = match timeout_at(*until, Stream::open(client, id)).await {
-        Ok(Ok(stream)) => stream,
-        failed => return Ok(matches!(failed, Ok(Err(error)) if error.is_transient())),
-    };
+    let mut renewer = Renewer::new(Rc::new(client), id);
+    // The lease's TTL is unknown until the first response, so wait a little longer than the dial
+    // timeout.
+    let mut until = Instant::now() + settings.dial_timeout + Duration::from_secs(1);
     loop {
-        let response = match timeout_at(*until, stream.renew(client)).await {
-            Ok(Ok(response)) if response.ttl > 0 => response,
-            failed => return Ok(matches!(failed, Ok(Err(error)) if error.is_transient())),
-        };
-        let ttl = response.ttl.cast_unsigned();
-        printer.print(&Output::KeepAlive(response))?;
-        *until = Instant::now() + Duration::from_secs(ttl);
-        sleep(Duration::from_secs(ttl) / 3).await;
-    }
-}
-
-/// A keepalive stream for one lease.
-pub(super) struct Stream {
-    id: i64,
-    requests: mpsc::Sender<pb::LeaseKeepAliveRequest>,
-    responses: rpc::Responses<pb::LeaseKeepAliveResponse>,
-    /// Whether the response to the initial request is still unread.
-    is_first_pending: bool,
-}
-
-impl Stream {
-    /// Opens the stream and sends the first renewal, because a server may send nothing until it
-    /// gets a request.
-    pub(super) async fn open(client: &Client, id: i64) -> Result<Stream, RequestError> {
-        let (requests, queue) = mpsc::channel(1);
-        let first = pb::LeaseKeepAliveRequest { id };
-        requests.try_send(first).expect("a new channel has room for one");
-        let method = &rpc::lease::LEASE_KEEP_ALIVE;
-        let responses = client.open(method, ReceiverStream::new(queue)).await?;
-        Ok(Stream { id, requests, responses, is_first_pending: true })
-    }
-
-    pub(super) async fn renew(
-        &mut self,
-        client: &Client,
-    ) -> Result<pb::LeaseKeepAliveResponse, RequestError> {
-        let broken = || tonic::Status::unavailable("the member closed the keepalive stream");
-        if !std::mem::take(&mut self.is_first_pending) {
-            let request = pb::LeaseKeepAliveRequest { id: self.id };
-            self.requests.send(request).await.map_err(|_| broken())?;
+        match renewer.next(until).await {
+            Ok((response, _)) => {
+                // Nothing here relies on the lease, so keep trying for as long as it may exist.
+                until = Instant::now() + seconds(response.ttl);
+                printer.print(&Output::KeepAlive(response))?;
+            }
+            Err(Lost::LoginRejected(error)) => return Err(fail(error)),
+            Err(Lost::Expired) if printer.format == Format::Simple => {
+                return print(format!("lease {id:016x} expired or revoked.\n").as_bytes());
+            }
+            Err(Lost::Expired) => return Ok(()),
         }
-        Ok(client.next(&mut self.responses).await?.ok_or_else(broken)?)
     }
 }

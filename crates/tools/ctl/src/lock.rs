@@ -6,17 +6,16 @@
 //!
 //! *Contract.* `command/lock_command.go` and `client/v3/concurrency/mutex.go` of etcd v3.7.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt as _;
-use std::process::Stdio;
+mod guard;
+mod program;
 
-use cli::child::{self, exit_reason, start_reason};
-use cli::command::{Arg, Call, Command, Group};
-use cli::failure::{Failure, Outcome, bad_args};
+use std::time::Duration;
+
+use cli::command::{Call, Command, Group};
+use cli::failure::{Outcome, bad_args};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
-use rustix::process::Pid;
 
 use super::global;
 use super::print::Output;
@@ -24,8 +23,9 @@ use super::session::{
     Interrupts, Session, TTL_DEFAULT, create_revision, fail, first_created, operation,
 };
 
-/// The exit code when a signal killed the program that ran under the lock.
-const KILLED: u8 = 255;
+const STOP_ON_LOSS: Flag =
+    Flag::bool("stop-on-loss", "Stop the program before the lock can pass to another holder");
+
 /// The error when the lease expires while the lock is held.
 const EXPIRED: &str = "session expired";
 /// The error when the lease expires while waiting for the lock.
@@ -36,27 +36,51 @@ pub(crate) static LOCK: Command = Command {
     usage: "<name> [program [argument ...]]",
     short: "Hold a distributed lock, optionally while a program runs",
     long: "Wait for a distributed lock, and hold it while a program runs.\n\n\
-           The program gets the variables ETCD_LOCK_KEY and ETCD_LOCK_REV, and its exit code\n\
-           is passed on. Without a program, the lock is held until the command is\n\
-           interrupted.",
-    example: "{tool} lock migration -- ./migrate.sh --all",
+           The program gets the variables ETCD_LOCK_KEY, ETCD_LOCK_REV and ETCD_LOCK_CREATE_REV,\n\
+           and its exit code is passed on. Fence its writes with the create revision. Without a\n\
+           program, the lock is held until the command is interrupted or its lease is lost.\n\n\
+           If the lock is lost, the program keeps running after a warning. With --stop-on-loss,\n\
+           the program and its children get SIGTERM and then SIGKILL before the lease can\n\
+           expire, and the exit code is 5. They also get a SIGTERM that this command receives,\n\
+           and are killed if this command is killed.",
+    example: "{tool} lock migration --stop-on-loss -- ./migrate.sh --all",
     group: Group::Concurrency,
-    flags: &[Flag::int("ttl", "Seconds until the lock is freed if this process dies").or("10")],
+    flags: &[
+        Flag::int("ttl", "Seconds until the lock is freed if this process dies").or("10"),
+        STOP_ON_LOSS,
+        guard::FLAG,
+    ],
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
 
 async fn run(call: &mut Call) -> Outcome {
+    if call.values.bool(guard::FLAG.name) {
+        return guard::run(&call.args).await;
+    }
     let Some(name) = call.args.first().cloned() else {
         return Err(bad_args("lock takes a lock name argument and an optional command to execute"));
     };
     let settings = global::settings(call)?;
-    let session = Session::open(settings, &name, time_to_live(call.values.int("ttl"))).await?;
+    let (has_program, stops) = (call.args.len() > 1, call.values.bool(STOP_ON_LOSS.name));
+    if stops && !has_program {
+        return Err(bad_args("--stop-on-loss needs a program; name it after the lock and --"));
+    }
+    let session = Session::open(&settings, &name, time_to_live(call.values.int("ttl"))).await?;
     let mut interrupts = Interrupts::new()?;
     let ended = hold(call, &session, &mut interrupts).await;
+    if stops {
+        // A guarded program that succeeds has done all its work under the lock, so a failed
+        // release is no failure. Revoking the lease also deletes the key.
+        let _expires =
+            session.give_up(&mut interrupts, EXPIRED, Duration::ZERO, session.revoke()).await;
+        return ended;
+    }
     let delete = pb::DeleteRangeRequest { key: session.key.clone(), ..Default::default() };
-    let release = session.client.send(&rpc::kv::DELETE_RANGE, &delete);
-    ended.and(session.give_up(&mut interrupts, EXPIRED, release).await)
+    let release = session.client.send_repeatable(&rpc::kv::DELETE_RANGE, &delete);
+    // A program that ran on without the lease still succeeds if a member answers the release.
+    let patience = if has_program { settings.command_timeout } else { Duration::ZERO };
+    ended.and(session.give_up(&mut interrupts, EXPIRED, patience, release).await)
 }
 
 /// Returns `given` if it is positive. Otherwise logs etcd's warning and returns the default TTL.
@@ -75,9 +99,11 @@ fn time_to_live(given: i64) -> i64 {
 /// Acquires the lock, and holds it while the program runs or until a signal arrives. The caller
 /// must release the lock, even after an error.
 async fn hold(call: &Call, session: &Session, interrupts: &mut Interrupts) -> Outcome {
-    let revision = session.unless_stopped(interrupts, EXPIRED_IN_QUEUE, acquire(session)).await?;
-    if call.args.len() > 1 {
-        return execute(&call.args[1..], &session.key, revision, interrupts).await;
+    let held = session.unless_stopped(interrupts, EXPIRED_IN_QUEUE, acquire(session)).await?;
+    if call.values.bool(STOP_ON_LOSS.name) {
+        return program::run_guarded(&call.args[1..], session, held, interrupts).await;
+    } else if call.args.len() > 1 {
+        return program::run(&call.args[1..], session, held, interrupts).await;
     }
     let mut response = session.unless_stopped(interrupts, EXPIRED, session.read()).await?;
     response.kvs.truncate(1);
@@ -88,9 +114,17 @@ async fn hold(call: &Call, session: &Session, interrupts: &mut Interrupts) -> Ou
     session.hold(interrupts, EXPIRED).await
 }
 
-/// Joins the queue and waits until this process holds the lock. Returns the revision at which
-/// ownership was confirmed.
-async fn acquire(session: &Session) -> Outcome<i64> {
+/// The revisions of a lock that this process holds.
+#[derive(Clone, Copy)]
+struct Held {
+    /// The create revision of the lock's key.
+    created: i64,
+    /// The revision at which ownership was confirmed.
+    confirmed: i64,
+}
+
+/// Joins the queue and waits until this process holds the lock.
+async fn acquire(session: &Session) -> Outcome<Held> {
     let mut request = session.put_if_created_at(0, b"");
     let read_owner = operation(Request::RequestRange(first_created(&session.prefix)));
     request.success.push(read_owner.clone());
@@ -99,44 +133,8 @@ async fn acquire(session: &Session) -> Outcome<i64> {
     let now = response.header.map_or(0, |header| header.revision);
     let own = create_revision(&response, 0).unwrap_or(now);
     if create_revision(&response, 1).is_none_or(|owner| owner == own) {
-        return Ok(now);
+        return Ok(Held { created: own, confirmed: now });
     }
     let response = session.wait_for_turn(own, EXPIRED_IN_QUEUE).await?;
-    Ok(response.header.map_or(0, |header| header.revision))
-}
-
-/// Runs the program under the lock. Only process 1 forwards a signal, because a terminal sends its
-/// signals to both processes.
-async fn execute(
-    command: &[Arg],
-    key: &[u8],
-    revision: i64,
-    interrupts: &mut Interrupts,
-) -> Outcome {
-    let mut process = child::command(command);
-    process.stdin(Stdio::null());
-    // As in etcdctl, the variables of an enclosing `lock` command take precedence.
-    for (name, value) in [
-        ("ETCD_LOCK_KEY", OsStr::from_bytes(key)),
-        ("ETCD_LOCK_REV", OsStr::new(&revision.to_string())),
-    ] {
-        if std::env::var_os(name).is_none() {
-            process.env(name, value);
-        }
-    }
-    let mut child = process.spawn().map_err(|error| fail(start_reason(&command[0], &error)))?;
-    let id = Pid::from_child(&child);
-    // Wait on a blocking thread, so that this thread can keep renewing the lease.
-    let wait = tokio::task::spawn_blocking(move || child.wait());
-    let ended = interrupts.leave_to(id, wait).await;
-    // A shell that ends on SIGTERM leaves its children running. They must not outlast the lock.
-    cli::signals::kill_orphans();
-    match ended.map_err(fail)? {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => {
-            let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(KILLED);
-            Err(Failure::new(code, exit_reason(status)))
-        }
-        Err(error) => Err(fail(error)),
-    }
+    Ok(Held { created: own, confirmed: response.header.map_or(0, |header| header.revision) })
 }

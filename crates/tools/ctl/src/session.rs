@@ -23,24 +23,21 @@ use bytes::Bytes;
 use cli::command::Arg;
 use cli::failure::Outcome;
 pub(super) use cli::failure::fail;
-use cli::signals::{Signal, SignalKind, forward_termination, signal};
+use cli::signals::{Signal, SignalKind, signal};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::mvccpb;
-use rustix::process::Pid;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::client::{Client, RequestError};
-use super::events::{Ended, Follower, connect};
+use super::events::{Ended, Follower};
 use super::global::Settings;
-use super::lease::Stream;
+use super::lease::renewal::{Renewer, Validity, seconds};
 
 /// The default TTL of a session's lease, in seconds.
 pub(super) const TTL_DEFAULT: i64 = 60;
-/// The delay before the keepalive stream is reopened.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A signal within this time after the start of a release counts as a duplicate of the first
 /// signal, not as a request to exit at once.
 const DUPLICATE_SIGNAL_MAX: Duration = Duration::from_millis(500);
@@ -50,40 +47,94 @@ const CANCELED: &str = "context canceled";
 
 /// A lease that is kept alive, and its place in the queue of a lock or an election.
 pub(super) struct Session {
-    pub(super) client: Client,
-    settings: Rc<Settings>,
+    pub(super) client: Rc<Client>,
     lease: i64,
     /// The prefix of all keys in the queue.
     pub(super) prefix: Arg,
     /// The key of this session in the queue.
     pub(super) key: Bytes,
-    lost: watch::Receiver<bool>,
+    /// What the last renewal has confirmed; `None` once the lease is lost.
+    validity: watch::Receiver<Option<Validity>>,
 }
 
 impl Session {
     /// Grants a lease for the queue `name`, and keeps the lease alive in the background.
-    pub(super) async fn open(settings: Settings, name: &[u8], ttl: i64) -> Outcome<Session> {
-        let settings = Rc::new(settings);
-        let client = Client::connect_unbounded(&settings).await?;
+    pub(super) async fn open(settings: &Settings, name: &[u8], ttl: i64) -> Outcome<Session> {
+        let client = Rc::new(Client::connect_unbounded(settings).await?);
         let request = pb::LeaseGrantRequest { ttl, id: 0 };
-        let asked = Instant::now();
+        let since = Instant::now();
         let granted = client.send_repeatable(&rpc::lease::LEASE_GRANT, &request).await?;
-        let (sender, lost) = watch::channel(false);
-        let (lease, shared) = (granted.id, Rc::clone(&settings));
+        let (lease, ttl) = (granted.id, seconds(granted.ttl));
+        let mut renewer = Renewer::new(Rc::clone(&client), lease);
+        let mut confirmed = Some(Validity { since, ttl });
+        // A grant that had to wait for the cluster proves too little about the lease's remainder.
+        if since.elapsed() > ttl / 3 {
+            confirmed = renewer.next(Instant::now() + ttl).await.ok().map(|(_, renewed)| renewed);
+        }
+        let (sender, validity) = watch::channel(confirmed);
         tokio::task::spawn_local(async move {
-            renew(&shared, lease, granted.ttl, asked).await;
-            let _ = sender.send(true);
+            while let Some(last) = confirmed {
+                confirmed = renewer.next(last.end()).await.ok().map(|(_, renewed)| renewed);
+                sender.send_replace(confirmed);
+            }
         });
         let prefix = [name, b"/"].concat();
         let key = [&prefix, format!("{lease:x}").as_bytes()].concat().into();
-        Ok(Session { client, settings, lease, prefix, key, lost })
+        Ok(Session { client, lease, prefix, key, validity })
     }
 
-    /// Waits until the lease is lost.
+    /// Waits until the lease is lost: it has ended, or no renewal was confirmed in time.
     pub(super) async fn lost(&self) {
-        let mut lost = self.lost.clone();
-        // The sender is dropped only after it has sent `true`, so an error also means "lost".
-        let _ = lost.wait_for(|lost| *lost).await;
+        self.reaches(Validity::end).await;
+    }
+
+    /// Waits for a `moment` of the lease's validity, which each renewal postpones. Returns that
+    /// validity, or `None` as soon as the lease is lost.
+    pub(super) async fn reaches(&self, moment: fn(Validity) -> Instant) -> Option<Validity> {
+        let mut changes = self.validity.clone();
+        loop {
+            let validity = (*changes.borrow_and_update())?;
+            if moment(validity) <= Instant::now() {
+                return Some(validity);
+            }
+            tokio::select! {
+                () = sleep_until(moment(validity)) => {}
+                changed = changes.changed() => changed.ok()?,
+            }
+        }
+    }
+
+    /// Waits until a `moment` of the lease's validity lies ahead. `None` if it is lost first.
+    pub(super) async fn renewed_before(&self, moment: fn(Validity) -> Instant) -> Option<()> {
+        let is_ahead = |it: &Option<Validity>| it.is_some_and(|it| Instant::now() < moment(it));
+        self.validity.clone().wait_for(is_ahead).await.ok().map(drop)
+    }
+
+    /// Waits until the session's key, which was created at `revision`, has been deleted. Waits
+    /// forever if the key cannot be watched, which leaves the decision to the lease.
+    pub(super) async fn key_deleted(&self, revision: i64) {
+        let mut start = revision;
+        while self.wait_for_deletion(self.key.clone(), start).await.is_ok()
+            && let Ok(response) = self.read().await
+        {
+            if response.kvs.first().is_none_or(|own| own.create_revision != revision) {
+                return;
+            }
+            start = response.header.map_or(0, |header| header.revision);
+        }
+        std::future::pending().await
+    }
+
+    /// Waits for a deletion of `key` from revision `start` on, or a compaction that may hide one.
+    async fn wait_for_deletion(&self, key: Bytes, start: i64) -> Outcome {
+        let mut follower = Follower::new(Rc::clone(&self.client), (key, Bytes::new()), start);
+        loop {
+            match follower.next().await {
+                Ok(response) if !response.events.iter().any(is_deletion) => {}
+                Ok(_) | Err(Ended::Compacted) => return Ok(()),
+                Err(ended) => return Err(fail(ended)),
+            }
+        }
     }
 
     /// Runs `work`. Fails early with the message `expired` if the lease is lost, or with `CANCELED`
@@ -110,12 +161,13 @@ impl Session {
     }
 
     /// Runs `release`, which gives up a lock or a leadership. Stops waiting for an unresponsive
-    /// member if another signal arrives, or one command timeout after the lease is lost, because
-    /// the key expires with the lease anyway.
+    /// member if another signal arrives, or `patience` after the lease is lost, because the key
+    /// expires with the lease anyway.
     pub(super) async fn give_up(
         &self,
         interrupts: &mut Interrupts,
         expired: &str,
+        patience: Duration,
         release: impl Future<Output = Result<impl Sized, RequestError>>,
     ) -> Outcome {
         let begun = Instant::now();
@@ -127,7 +179,7 @@ impl Session {
         };
         let timed_out = async {
             self.lost().await;
-            sleep(self.settings.command_timeout).await;
+            sleep(patience).await;
         };
         tokio::select! {
             released = release => released.map(drop).map_err(fail),
@@ -164,8 +216,15 @@ impl Session {
         pb::RangeRequest { key: self.key.clone(), ..Default::default() }
     }
 
+    /// Sends a transaction on the session's key. Applying one of those twice does no harm.
     pub(super) async fn txn(&self, txn: &pb::TxnRequest) -> Result<pb::TxnResponse, RequestError> {
-        self.client.send(&rpc::kv::TXN, txn).await
+        self.client.send_repeatable(&rpc::kv::TXN, txn).await
+    }
+
+    /// Ends the lease, and with it the session's key.
+    pub(super) async fn revoke(&self) -> Result<pb::LeaseRevokeResponse, RequestError> {
+        let request = pb::LeaseRevokeRequest { id: self.lease };
+        self.client.send_repeatable(&rpc::lease::LEASE_REVOKE, &request).await
     }
 
     /// Reads the session's key without a timeout, as etcdctl does in `lock` and `elect`.
@@ -187,16 +246,7 @@ impl Session {
             let response = self.client.send_repeatable(&rpc::kv::RANGE, &newest).await?;
             let Some(before) = response.kvs.into_iter().next() else { break };
             let start = response.header.map_or(0, |header| header.revision);
-            let mut follower =
-                Follower::new(Rc::clone(&self.settings), (before.key, Bytes::new()), start);
-            // After a deletion or a compaction, look for the preceding key again.
-            loop {
-                match follower.next().await {
-                    Ok(response) if !response.events.iter().any(is_deletion) => {}
-                    Ok(_) | Err(Ended::Compacted) => break,
-                    Err(ended) => return Err(fail(ended)),
-                }
-            }
+            self.wait_for_deletion(before.key, start).await?;
         }
         let response = self.read().await?;
         let is_held = response.kvs.first().is_some_and(|own| own.create_revision == revision);
@@ -234,36 +284,6 @@ pub(super) fn operation(request: Request) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
 
-/// Renews the lease, reconnecting as needed, and returns when the lease is lost. A TTL is
-/// guaranteed only from the time at which it was `asked` for, however late the response is.
-async fn renew(settings: &Settings, lease: i64, ttl: i64, mut asked: Instant) {
-    let seconds = |ttl: i64| Duration::from_secs(u64::try_from(ttl).unwrap_or(0));
-    let mut until = asked + seconds(ttl);
-    loop {
-        asked = Instant::now();
-        let opened = async {
-            let client = connect(settings).await?;
-            let stream = Stream::open(&client, lease).await?;
-            Ok::<_, RequestError>((client, stream))
-        };
-        let Ok(opened) = timeout_at(until, opened).await else { return };
-        if let Ok((client, mut stream)) = opened {
-            while let Ok(Ok(response)) = timeout_at(until, stream.renew(&client)).await {
-                if response.ttl <= 0 {
-                    return;
-                }
-                until = asked + seconds(response.ttl);
-                sleep_until(asked + seconds(response.ttl) / 3).await;
-                asked = Instant::now();
-            }
-        }
-        if Instant::now() + RETRY_INTERVAL >= until {
-            return;
-        }
-        sleep(RETRY_INTERVAL).await;
-    }
-}
-
 /// Receives SIGINT and SIGTERM, so that a command can clean up before it exits.
 pub(super) struct Interrupts {
     interrupt: Signal,
@@ -287,14 +307,19 @@ impl Interrupts {
         }
     }
 
-    /// Runs `work`, and leaves the signals that arrive meanwhile to a child process.
-    pub(super) async fn leave_to<T>(&mut self, child: Pid, work: impl Future<Output = T>) -> T {
+    /// Runs `work`, and leaves the signals that arrive meanwhile to a child process. A terminal
+    /// sends SIGINT to the child too. For SIGTERM, `forward` is called.
+    pub(super) async fn leave_to<T>(
+        &mut self,
+        forward: impl Fn(),
+        work: impl Future<Output = T>,
+    ) -> T {
         let mut work = pin!(work);
         loop {
             tokio::select! {
                 done = &mut work => return done,
                 _ = self.interrupt.recv() => {}
-                _ = self.terminate.recv() => forward_termination(child),
+                _ = self.terminate.recv() => forward(),
             }
         }
     }

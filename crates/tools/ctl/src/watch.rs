@@ -17,7 +17,6 @@ use std::collections::VecDeque;
 use std::io::BufRead as _;
 use std::os::unix::ffi::OsStringExt as _;
 use std::rc::Rc;
-use std::time::Duration;
 
 use base::go;
 use cli::child::{self, exit_reason, start_reason};
@@ -31,6 +30,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::client::{Client, RequestError};
+use super::events::receive;
 use super::global::{self, Settings};
 use super::hint;
 use super::print::{Output, Printer, event_type, print};
@@ -39,10 +39,11 @@ use super::watch_args::{Environment, FLAGS, from_arguments, from_line};
 
 /// The capacity of the request queue and of the response queue.
 const QUEUE_MAX: usize = 16;
-/// The delay before a broken stream is reopened.
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The watch ID of a response that applies to all watches of a stream.
 const EVERY_WATCH: i64 = -1;
+/// The error of a member without a leader. As in etcdctl, it ends all watches, so that a script
+/// does not take the silence of that member for an absence of changes.
+const NO_LEADER: &str = "etcdserver: no leader";
 
 pub(crate) static WATCH: Command = Command {
     name: "watch",
@@ -225,8 +226,7 @@ impl Session {
     async fn handle(&mut self, response: Result<pb::WatchResponse, RequestError>) -> Outcome {
         let response = match response {
             Ok(response) => response,
-            Err(error) if error.is_transient() && error.message() != "etcdserver: no leader" => {
-                tokio::time::sleep(RETRY_INTERVAL).await;
+            Err(error) if self.client.can_recover(&error) && error.message() != NO_LEADER => {
                 self.stream = None;
                 self.is_reconnect = true;
                 for watcher in &mut self.watchers {
@@ -331,12 +331,10 @@ fn open(client: Rc<Client>, is_reconnect: bool) -> Stream {
     tokio::task::spawn_local(async move {
         let forward = async {
             if is_reconnect {
-                client.log_in().await?;
+                client.recover().await?;
             }
             let mut stream = client.open(&rpc::watch::WATCH, ReceiverStream::new(queue)).await?;
-            while let Some(response) = client.next(&mut stream).await?
-                && sender.send(Ok(response)).await.is_ok()
-            {}
+            while sender.send(Ok(receive(&client, &mut stream).await?)).await.is_ok() {}
             Ok::<(), RequestError>(())
         };
         if let Err(error) = forward.await {

@@ -158,22 +158,16 @@ enum Interrupt {
 }
 
 impl Interrupt {
-    /// Classifies a failed request. Errors that may pass, or that an operator can fix in the
-    /// cluster, are retried. Errors that need a different command line are final.
+    /// Classifies a failed request. Beside the transient errors, those that an operator can fix in
+    /// the cluster are retried. Errors that need a different command line are final.
     fn of(side: &'static str, error: RequestError) -> Interrupt {
         let again = match &error {
             RequestError::Deadline => true,
             RequestError::Status(status) => match explore::code_of(status) {
-                Code::Unavailable
-                | Code::Internal
-                | Code::Unknown
-                | Code::Aborted
-                | Code::Cancelled
-                | Code::DeadlineExceeded
-                | Code::Unauthenticated => true,
+                Code::Unauthenticated => true,
                 Code::ResourceExhausted => status.message().starts_with("etcdserver: "),
                 Code::OutOfRange if status.message() == COMPACTED => return Interrupt::Compacted,
-                _ => false,
+                _ => error.is_transient(),
             },
         };
         let error = error.to_string();
@@ -188,9 +182,6 @@ impl Interrupt {
         }
     }
 }
-
-/// Part of the error for a wrong password, which is never retried.
-const WRONG_PASSWORD: &str = "authentication failed";
 
 const SOURCE: &str = "source";
 const DESTINATION: &str = "destination";
@@ -250,12 +241,16 @@ impl Mirror {
 
     /// Connects to one side. A failure of the very first connection is final.
     async fn open(&self, settings: &Settings, side: &'static str) -> Result<Rc<Client>, Interrupt> {
-        match Client::connect_unbounded(settings).await {
-            Ok(client) => Ok(Rc::new(client)),
-            Err(failure) if self.begun.get() && !failure.reason().contains(WRONG_PASSWORD) => {
-                Err(Interrupt::Again { side, error: failure.reason().to_owned() })
-            }
-            Err(failure) => Err(Interrupt::End(failure)),
+        let client = Client::begin(settings, &settings.endpoints, None);
+        let again = |error: &str| Interrupt::Again { side, error: error.to_owned() };
+        let client = client.map_err(|failure| match self.begun.get() {
+            true => again(failure.reason()),
+            false => Interrupt::End(failure),
+        })?;
+        match client.log_in().await {
+            Ok(()) => Ok(Rc::new(client)),
+            Err(error) if self.begun.get() && !error.is_refusal() => Err(again(&error.to_string())),
+            Err(error) => Err(Interrupt::End(Failure::new(failure::BAD_CONNECTION, error))),
         }
     }
 
