@@ -1,0 +1,16 @@
+#!/usr/bin/env bash
+# Prints a configuration at the start and after each change.
+# shellcheck source-path=SCRIPTDIR source=common.sh
+source "$(dirname "$0")/common.sh"
+(($# == 1)) || usage NAME
+
+exec 3< <(follow "/examples/config/$1/")
+child=$!
+while read -r state <&3; do
+  if [[ $state == missed ]]; then
+    echo missed # the next line has the whole configuration again
+  else
+    echo "config $state" # write your file and reload your program here
+  fi
+done
+exit 1
