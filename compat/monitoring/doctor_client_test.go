@@ -41,9 +41,10 @@ type doctorReport struct {
 	OK, Complete bool
 	Checks       []struct{ Name, Result, Reason string }
 	Records      []struct{ Silence string }
-	Findings     []finding[string]
-	Unchecked    []string
-	code         int
+	// Findings has those about the present. The advice about recent trouble is moved to recent.
+	Findings, recent []finding[string]
+	Unchecked        []string
+	code             int
 }
 
 // hasPassed reports whether the check with this name was made, and found nothing.
@@ -114,6 +115,13 @@ func (d *doctorCase) report(args ...string) (report doctorReport) {
 	if args[0] == "doctor" && (report.OK != (report.code == 0) || report.code != 2 && needsAction == report.OK) {
 		d.t.Fatal("the exit code contradicts the findings")
 	}
+	report.Findings = slices.DeleteFunc(report.Findings, func(f finding[string]) bool {
+		isRecent := strings.HasPrefix(f.Kind, "recent-") && f.Severity == "advice"
+		if isRecent {
+			report.recent = append(report.recent, f)
+		}
+		return isRecent
+	})
 	for _, check := range report.Checks {
 		if check.Result == "not-checked" && (check.Reason == "" || report.Complete) {
 			d.t.Fatalf("the report hides that %s was not checked", check.Name)

@@ -171,6 +171,7 @@ const diagnosis = message({
   title: text,
   findings: list(finding),
   unchecked: list(text),
+  also_logged: list(text),
   voters: int,
   healthy_voters: int,
   quorum: int,

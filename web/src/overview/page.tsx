@@ -6,7 +6,7 @@ import { Command, Loaded, Page, Panel, Stat, type Tone } from "../ui/index.ts";
 import { summarizeBackup } from "./backup.ts";
 import { Chart, seriesColor } from "./chart.tsx";
 import { MemberTable } from "./members.tsx";
-import { Notes, Problems } from "./problems.tsx";
+import { Notes, Problems, RecentTrouble } from "./problems.tsx";
 import { addSample, latency, measured, POLL_MS, rate, sizes } from "./samples.ts";
 import type { Measure, Sample } from "./samples.ts";
 import { healthyMembers, isAboutSpace, quotaFraction, summarize, toneOf } from "./summary.ts";
@@ -61,7 +61,7 @@ function Cluster(props: { overview: OverviewResponse; samples: Sample[]; isStale
   const health: Verdict = isStale
     ? { tone: "neutral", title: "Unknown", detail: lastSeen }
     : {
-        tone: toneOf(summary.findings) ?? (summary.unchecked.length ? "neutral" : "good"),
+        tone: toneOf(summary.findings) ?? (summary.title === "Healthy" ? "good" : "neutral"),
         title: summary.title,
         detail,
       };
@@ -72,6 +72,7 @@ function Cluster(props: { overview: OverviewResponse; samples: Sample[]; isStale
       <Panel title="Members" flush>
         <MemberTable members={summary.members} isStale={isStale} />
       </Panel>
+      {!isStale && <RecentTrouble diagnosis={summary} />}
       <Charts members={summary.members} samples={samples} />
       {!isStale && <Notes diagnosis={summary} />}
     </>

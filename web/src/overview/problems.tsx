@@ -1,11 +1,12 @@
 // Shows the findings of the diagnosis, each with its evidence and its remedy.
 import type { Diagnosis, Finding, RemedyCommand } from "../api/index.ts";
+import { plural } from "../lib/format.ts";
 import { useRights } from "../lib/rights.ts";
 import { href } from "../lib/router.ts";
 import { useSession } from "../lib/session.ts";
 import type { CommandSpec } from "../lib/shell.ts";
-import { Command, Notice } from "../ui/index.ts";
-import { isAboutSpace, toneOf } from "./summary.ts";
+import { Command, Notice, Panel } from "../ui/index.ts";
+import { isAboutSpace, isRecentTrouble, toneOf } from "./summary.ts";
 
 export function Problems({ diagnosis }: { diagnosis: Diagnosis }) {
   const problems = diagnosis.findings.filter((finding) => toneOf([finding]));
@@ -18,25 +19,52 @@ export function Problems({ diagnosis }: { diagnosis: Diagnosis }) {
   );
 }
 
-/** What needs no action: advice, and the checks that could not be made. */
-export function Notes({ diagnosis: { findings, unchecked } }: { diagnosis: Diagnosis }) {
-  const advice = findings.filter((finding) => !toneOf([finding]));
+/** What the members have recorded, the most likely cause first. Only that one is open. */
+export function RecentTrouble({ diagnosis }: { diagnosis: Diagnosis }) {
+  const [first, ...others] = diagnosis.findings.filter(isRecentTrouble);
+  if (!first) return null;
+  return (
+    <Panel title="Recent trouble">
+      <div class="trouble">
+        <Problem finding={first} />
+        {others.length > 0 && (
+          <details>
+            <summary>{plural(others.length, "further finding")}</summary>
+            {others.map((finding) => (
+              <Problem finding={finding} />
+            ))}
+          </details>
+        )}
+      </div>
+    </Panel>
+  );
+}
+
+/** What needs no action: other advice, other messages, and the checks that could not be made. */
+export function Notes({ diagnosis }: { diagnosis: Diagnosis }) {
+  const advice = diagnosis.findings.filter((it) => !toneOf([it]) && !isRecentTrouble(it));
   return (
     <>
       {advice.map((finding) => (
         <Problem finding={finding} />
       ))}
-      {unchecked.length > 0 && (
-        <details>
-          <summary>What was not checked</summary>
-          <ul>
-            {unchecked.map((line) => (
-              <li>{line}</li>
-            ))}
-          </ul>
-        </details>
-      )}
+      <Lines title="Also logged" lines={diagnosis.also_logged} />
+      <Lines title="What was not checked" lines={diagnosis.unchecked} />
     </>
+  );
+}
+
+function Lines({ title, lines }: { title: string; lines: string[] }) {
+  if (lines.length === 0) return null;
+  return (
+    <details>
+      <summary>{title}</summary>
+      <ul>
+        {lines.map((line) => (
+          <li>{line}</li>
+        ))}
+      </ul>
+    </details>
   );
 }
 

@@ -57,4 +57,6 @@ export function toneOf([worst]: Finding[]): Tone | undefined {
   return worst && TONES[worst.severity];
 }
 
+export const isRecentTrouble = ({ kind }: Finding) => kind.startsWith("recent-");
+
 export const isAboutSpace = ({ kind }: Finding) => kind === "quota" || kind === "no-space";

@@ -63,6 +63,11 @@ pub fn needs_action(finding: &Finding) -> bool {
     finding.severity != Severity::Advice.name()
 }
 
+/// Whether a finding comes from the members' records or counters.
+pub fn is_recent_trouble(finding: &Finding) -> bool {
+    finding.kind.starts_with("recent-")
+}
+
 /// The outcome of a failed check.
 pub(crate) fn fail(
     severity: Severity,

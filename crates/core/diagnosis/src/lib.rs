@@ -30,7 +30,7 @@ mod summary;
 mod tests;
 pub mod text;
 
-pub use check::{NotChecked, needs_action};
+pub use check::{NotChecked, is_recent_trouble, needs_action};
 pub use observed::{
     Certificate, Contents, Inspection, Observed, PeerCertificate, PeerPort, Recheck, clock_offset,
 };

@@ -20,7 +20,7 @@ const SELECTED: &[&str] = &[
     "etcd_debugging_mvcc_slow_watcher_total",
     "etcd_debugging_mvcc_watcher_total",
     "etcd_debugging_server_alarms",
-    "etcd_disk_backend_commit_duration_seconds",
+    COMMIT,
     "etcd_disk_defrag_inflight",
     "etcd_mvcc_db_total_size_",
     "etcd_mvcc_range_total",
@@ -54,11 +54,32 @@ const SELECTED: &[&str] = &[
 pub(crate) const HISTORY_REPORTS: &str = "quorate_history_reports";
 const REPLICA_FLAG: &str = "quorate_replica_flag_set";
 pub(crate) const STARTED: &str = "process_start_time_seconds";
-const WAL_SYNC: &str = "etcd_disk_wal_fsync_duration_seconds";
+pub(crate) const WAL_SYNC: &str = "etcd_disk_wal_fsync_duration_seconds";
+pub(crate) const COMMIT: &str = "etcd_disk_backend_commit_duration_seconds";
+pub(crate) const HANDLED: &str = "grpc_server_handled_total";
 /// etcd's histogram of round-trip times, which gets only one sample in 30 seconds.
 pub(crate) const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds";
 /// Quorate's gauge of the latest round-trip time.
 const LATEST_ROUND_TRIP: &str = "quorate_peer_round_trip_seconds";
+
+/// The counters that stand in for a record of recent trouble, with what they count.
+pub(crate) const FAILURES: [(&str, &str); 6] = [
+    ("etcd_server_proposals_failed_total", "failed proposals"),
+    ("etcd_server_heartbeat_send_failures_total", "late heartbeats"),
+    ("etcd_server_slow_apply_total", "requests that were slow to apply"),
+    ("etcd_server_slow_read_indexes_total", "reads that waited long for the leader"),
+    ("etcd_server_read_indexes_failed_total", "reads that got no answer from the leader"),
+    ("etcd_network_disconnected_peers_total", "lost connections to peers"),
+];
+
+/// The codes of [`HANDLED`] that point to a client or a setting, with their usual causes.
+pub(crate) const FAILED_CALLS: [(&str, &str); 5] = [
+    ("InvalidArgument", "over --max-request-bytes or --max-txn-ops, a wrong login, or malformed"),
+    ("ResourceExhausted", "too large, too many requests, or no space"),
+    ("Unauthenticated", "an expired or invalid token"),
+    ("PermissionDenied", "a missing permission"),
+    ("OutOfRange", "a compacted or future revision"),
+];
 
 /// A measured latency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,10 +100,27 @@ impl Latency {
 
 /// Keeps the few lines of a response of `/metrics` that the rules and the console's charts read.
 pub fn select(text: &str) -> Page {
-    // Comments, gRPC methods and buckets are most of the text, so they are dropped first.
-    let is_candidate = |line: &&str| !line.starts_with(['#', 'g']) && !line.contains("_bucket{");
-    let is_selected = |line: &&str| SELECTED.iter().any(|name| line.starts_with(name));
-    Page(text.split_inclusive('\n').filter(is_candidate).filter(is_selected).collect())
+    Page(text.split_inclusive('\n').filter(|line| is_selected(line)).collect())
+}
+
+fn is_selected(line: &str) -> bool {
+    // Comments, gRPC methods and buckets are most of the text, so they are decided first.
+    if line.starts_with(['#', 'g']) {
+        return line.starts_with(HANDLED) && is_failed_call(line.trim_end());
+    }
+    if line.contains("_bucket{") {
+        return line.starts_with(WAL_SYNC) || line.starts_with(COMMIT);
+    }
+    SELECTED.iter().chain(FAILURES.iter().map(|(name, _)| name)).any(|name| line.starts_with(name))
+}
+
+/// Failed maintenance calls do not count, because a diagnosis causes some itself.
+fn is_failed_call(line: &str) -> bool {
+    let is_failure = |it: Sample<'_>| {
+        FAILED_CALLS.iter().any(|(code, _)| *code == it.label("grpc_code"))
+            && it.label("grpc_service") != "etcdserverpb.Maintenance"
+    };
+    !line.ends_with(" 0") && Sample::parse(line).is_some_and(is_failure)
 }
 
 /// One line of a page.

@@ -5,7 +5,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use base::{Comparison, HashKv, Revision};
 use proto::etcdserverpb as pb;
-use proto::quorate::v1::{ClockOffset, HistoryReport, NewConnection, NextStart, Readings, Setting};
+use proto::quorate::v1::{
+    ClockOffset, HistoryReport, NewConnection, NextStart, Readings, Setting, Trouble,
+};
 
 use crate::metrics::{self, NO_LEADER, Page, STARTED};
 use crate::text::safe;
@@ -58,6 +60,9 @@ pub struct Observed {
     pub diverged: Vec<String>,
     /// What the member's witnesses know of other histories.
     pub reports: Vec<HistoryReport>,
+    /// The record of recent trouble, from the readings of the member's own overview. Without one,
+    /// the diagnosis uses the histograms and counters in `metrics`.
+    pub trouble: Option<Trouble>,
     /// The settings that the member shows.
     pub settings: Vec<Setting>,
     /// `None` unless the member has applied a further entry after all members were read.
@@ -171,11 +176,21 @@ impl Observed {
         self.clock = readings.clock;
         self.reports = readings.reports;
         self.next_start = readings.next_start.or(self.next_start.take());
+        self.trouble = readings.trouble.or(self.trouble.take());
         if !readings.settings.is_empty() {
             self.settings = readings.settings;
         }
         self.metrics_endpoint = Some(readings.endpoint).filter(|it| !it.is_empty());
         self.add_certificate("the client port", readings.certificate_expires_at);
+    }
+
+    /// Drops the logged lines, which may name keys, users and clients. The diagnosis then gives
+    /// `reason` for what it could not see.
+    pub fn withhold_trouble(&mut self, reason: &str) {
+        if let Some(trouble) = &mut self.trouble {
+            let (withheld, start_age_ms) = (reason.to_owned(), trouble.start_age_ms);
+            *trouble = Trouble { withheld, start_age_ms, ..Trouble::default() };
+        }
     }
 
     /// Records a presented certificate once, unless its expiry is 0, which means unknown.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use proto::etcdserverpb::Member;
+use proto::quorate::v1::Trouble;
 use serde_json::{Value, json};
 
 use crate::check::{NotChecked, group};
@@ -175,6 +176,30 @@ pub(crate) fn harmless_differences(cluster: &Summary) -> Vec<String> {
     all.into_iter().filter_map(|(name, values)| Some(format!("{name}: {}", values?))).collect()
 }
 
+/// A member's record of recent trouble, with every line.
+fn trouble(trouble: &Trouble) -> Value {
+    let seconds = |millis: i64| millis as f64 / 1e3;
+    let lines = trouble.lines.iter().map(|it| {
+        json!({
+            "message": it.message,
+            "level": if it.is_error { "error" } else { "warn" },
+            "count": it.count,
+            "firstSecondsAgo": seconds(it.first_age_ms),
+            "lastSecondsAgo": seconds(it.last_age_ms),
+            "fields": Value::from_iter(it.fields.iter().map(|it| (&*it.name, &*it.value))),
+        })
+    });
+    let syncs = trouble.syncs.iter().map(|it| {
+        json!({
+            "file": if it.is_database { "database" } else { "wal" },
+            "seconds": seconds(it.duration_ms),
+            "secondsAgo": seconds(it.age_ms),
+            "count": it.count,
+        })
+    });
+    json!({ "lines": Value::from_iter(lines), "slowSyncs": Value::from_iter(syncs) })
+}
+
 /// The records of all endpoints. Unknown values are `null`.
 pub fn json(cluster: &Summary) -> Value {
     let hex = |id: u64| (id != 0).then(|| format!("{id:x}"));
@@ -196,6 +221,7 @@ pub fn json(cluster: &Summary) -> Value {
             "keys": key_count(it),
             "settings": Value::from_iter(settings),
             "silence": it.silence().map(Silence::name),
+            "trouble": it.trouble.as_ref().filter(|it| it.withheld.is_empty()).map(trouble),
         })
     };
     cluster.members.iter().chain(&cluster.inspection.strangers).map(record).collect()

@@ -2,9 +2,9 @@
 //!
 //! ```text
 //!  line ─► level ─► sample ─► encoded once ─┬─► output: queue ─► thread ─► stderr
-//!                                           ├─► output: queue ─► thread ─► a file, rotated
-//!                                           └─► output: queue ─► thread ─► the journal
-//!                                        if a queue is full, the line is dropped and counted
+//!    │                                      ├─► output: queue ─► thread ─► a file, rotated
+//!    │                                      └─► output: queue ─► thread ─► the journal
+//!    └─► the record of recent trouble    if a queue is full, the line is dropped and counted
 //! ```
 //!
 //! *Invariants.*
@@ -32,6 +32,7 @@ mod sink;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod trouble;
 mod zone;
 
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -43,6 +44,7 @@ pub use rotation::kind;
 pub use setup::{Settings, check, configure, rotated};
 pub use sink::Sink;
 pub use throttle::Throttle;
+pub use trouble::recent_trouble;
 pub use zone::{local_time, read_zone};
 
 /// The severity of a log line.

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::output::{self, Entry};
+use super::trouble::Draft;
 use super::{Format, Level, encode, is_enabled, sample, zone};
 
 /// The maximum number of stack frames that are logged for a panic.
@@ -34,6 +35,8 @@ pub struct Line {
     /// The directory part of `caller`, which the journal receives as `PACKAGE`.
     package: String,
     stack: String,
+    /// The copy for the record of recent trouble, if the line is a warning or an error.
+    draft: Option<Draft>,
 }
 
 /// Starts a log line at the given level.
@@ -123,18 +126,31 @@ fn with_stack(level: Level, msg: &str, at: &Location<'_>) -> Line {
 }
 
 impl Line {
-    /// Starts a line with the current time, or a line that ignores all calls if the log level or
+    /// Starts a line with the current time, or a line that reaches no output if the log level or
     /// the sampling filters it out.
     fn new(logger: &str, level: Level, msg: &str, at: &Location<'_>) -> Self {
-        if !is_enabled(level) || !sample::admits(level, msg) {
-            return Self::empty(Format::Json, level);
+        let (is_logged, draft) = (is_enabled(level), Draft::new(level, msg, at));
+        if (!is_logged && draft.is_none()) || !sample::admits(level, msg) {
+            return Self {
+                draft: draft.map(Draft::count_only),
+                ..Self::empty(Format::Json, level)
+            };
         }
-        Self::begin(logger, Format::current(), level, Timestamp::now(), msg, at)
+        let line = match is_logged {
+            true => Self::begin(logger, Format::current(), level, Timestamp::now(), msg, at),
+            false => Self::empty(Format::Json, level),
+        };
+        Self { draft, ..line }
     }
 
     fn empty(format: Format, level: Level) -> Self {
         let (bytes, package, stack) = Default::default();
-        Self { level, format, bytes, has_fields: false, package, stack }
+        Self { level, format, bytes, has_fields: false, package, stack, draft: None }
+    }
+
+    /// Whether neither an output nor the record needs the fields.
+    fn ignores_fields(&self) -> bool {
+        self.bytes.is_empty() && !self.draft.as_ref().is_some_and(Draft::wants_fields)
     }
 
     /// Encodes the part of a line that precedes its fields. An empty `logger` is omitted.
@@ -176,6 +192,9 @@ impl Line {
 
     /// Adds a field, with its value encoded as JSON.
     pub fn field<T: Serialize + ?Sized>(mut self, name: &str, value: &T) -> Self {
+        if let Some(draft) = &mut self.draft {
+            draft.add(name, value);
+        }
         if self.bytes.is_empty() {
             return self;
         }
@@ -195,12 +214,12 @@ impl Line {
 
     /// Adds a string field from a value's `Display` output.
     pub fn text(self, name: &str, value: &dyn fmt::Display) -> Self {
-        if self.bytes.is_empty() { self } else { self.field(name, &value.to_string()) }
+        if self.ignores_fields() { self } else { self.field(name, &value.to_string()) }
     }
 
     /// Adds a duration field in Go's format, such as `1.5s`.
     pub fn duration(self, name: &str, value: Duration) -> Self {
-        if self.bytes.is_empty() {
+        if self.ignores_fields() {
             return self;
         }
         self.field(name, &go::format_duration(value))
@@ -245,8 +264,16 @@ impl Line {
         Some(Entry { level, package: package.into(), bytes: Bytes::from(self.bytes) })
     }
 
-    /// Sends the line to all log outputs.
-    pub fn emit(self) {
+    /// Adds a warning or an error to the record of recent trouble.
+    pub(super) fn record(&mut self) {
+        if let Some(draft) = self.draft.take() {
+            draft.record();
+        }
+    }
+
+    /// Sends the line to all log outputs and, if it is a warning or an error, to the record.
+    pub fn emit(mut self) {
+        self.record();
         if let Some(entry) = self.finish() {
             output::emit(&entry);
         }

@@ -283,7 +283,8 @@ impl Observer for Reporter {
     }
 
     fn wants_peer_events(&self, of: peer::Level) -> bool {
-        logging::is_enabled(level(of))
+        // The record of recent trouble takes warnings at any log level.
+        level(of) >= logging::Level::Warn || logging::is_enabled(level(of))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The checks, their order, and the sum of their outcomes.
 //!
 //! *Invariants.*
-//! 1. The cluster is called healthy only if every check could be made.
+//! 1. The cluster is called healthy only if every check was made, and it had no recent trouble.
 //! 2. Commands assume one known cluster with equal data. While that is in doubt, only the finding
 //!    about the doubt has any: others could compact, remove or unblock the wrong copy.
 
@@ -17,6 +17,7 @@ mod network;
 mod replicas;
 mod restart;
 mod space;
+mod trouble;
 
 use proto::quorate::v1::{Check, Diagnosis, Finding};
 
@@ -87,6 +88,7 @@ const CHECKS: &[(&str, Applies, Rule)] = &[
     ("leader-changes", ALWAYS, Cluster(members::leader_changes)),
     ("watchers", ALWAYS, Each(load::watchers)),
     ("json-gateway", ETCD_TLS, Each(members::gateway)),
+    ("recent-trouble", ALWAYS, Many(trouble::recent)),
     ("voters", ALWAYS, Cluster(members::count)),
     ("fragmentation", ALWAYS, Cluster(space::fragmentation)),
 ];
@@ -111,6 +113,7 @@ pub fn diagnose(cluster: &Summary) -> Diagnosis {
     }
     problems.sort_by_key(|it| it.severity);
     withhold_commands(cluster, &mut problems);
+    let also_logged = trouble::complete(cluster, &mut problems);
     let findings = Vec::from_iter(problems.into_iter().map(finding));
     let gaps = checks.iter().filter(|it| !it.reason.is_empty()).map(|it| (&it.reason, &*it.name));
     let line = |(reason, names): (_, Vec<_>)| format!("{} ({reason})", names.join(", "));
@@ -120,6 +123,7 @@ pub fn diagnose(cluster: &Summary) -> Diagnosis {
         findings,
         unchecked,
         checks,
+        also_logged,
         differences: record::harmless_differences(cluster),
         voters: cluster.voters as i64,
         healthy_voters: cluster.healthy_voters as i64,
@@ -180,6 +184,7 @@ fn title(cluster: &Summary, findings: &[Finding], unchecked: &[String]) -> &'sta
         (cluster.healthy_voters < cluster.voters, "Degraded"),
         (findings.iter().any(needs_action), "Needs action"),
         (!unchecked.is_empty(), "Partly checked"),
+        (findings.iter().any(crate::is_recent_trouble), "Recent trouble"),
     ];
     titles.into_iter().find(|(applies, _)| *applies).map_or("Healthy", |(_, title)| title)
 }

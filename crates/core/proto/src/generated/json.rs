@@ -890,6 +890,7 @@ pub static QUORATE_V1_DIAGNOSIS: Message = Message {
     Field { number: 7, name: "may_fail", json_name: "mayFail", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 8, name: "checks", json_name: "checks", kind: Kind::Message(&QUORATE_V1_CHECK), is_repeated: true, oneof: None },
     Field { number: 9, name: "differences", json_name: "differences", kind: Kind::String, is_repeated: true, oneof: None },
+    Field { number: 10, name: "also_logged", json_name: "alsoLogged", kind: Kind::String, is_repeated: true, oneof: None },
 ] };
 /// `quorate.v1.FindMatch`.
 pub static QUORATE_V1_FINDMATCH: Message = Message {
@@ -993,6 +994,24 @@ pub static QUORATE_V1_LISTRESPONSE: Message = Message {
     Field { number: 3, name: "next", json_name: "next", kind: Kind::Bytes, is_repeated: false, oneof: None },
     Field { number: 4, name: "keys", json_name: "keys", kind: Kind::Int64, is_repeated: false, oneof: None },
 ] };
+/// `quorate.v1.LogField`.
+pub static QUORATE_V1_LOGFIELD: Message = Message {
+    name: "quorate.v1.LogField",
+    fields: &[
+    Field { number: 1, name: "name", json_name: "name", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 2, name: "value", json_name: "value", kind: Kind::String, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.LoggedLine`.
+pub static QUORATE_V1_LOGGEDLINE: Message = Message {
+    name: "quorate.v1.LoggedLine",
+    fields: &[
+    Field { number: 1, name: "message", json_name: "message", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 2, name: "is_error", json_name: "isError", kind: Kind::Bool, is_repeated: false, oneof: None },
+    Field { number: 3, name: "count", json_name: "count", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "first_age_ms", json_name: "firstAgeMs", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 5, name: "last_age_ms", json_name: "lastAgeMs", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 6, name: "fields", json_name: "fields", kind: Kind::Message(&QUORATE_V1_LOGFIELD), is_repeated: true, oneof: None },
+] };
 /// `quorate.v1.MemberState`.
 pub static QUORATE_V1_MEMBERSTATE: Message = Message {
     name: "quorate.v1.MemberState",
@@ -1052,6 +1071,7 @@ pub static QUORATE_V1_READINGS: Message = Message {
     Field { number: 5, name: "settings", json_name: "settings", kind: Kind::Message(&QUORATE_V1_SETTING), is_repeated: true, oneof: None },
     Field { number: 6, name: "next_start", json_name: "nextStart", kind: Kind::Message(&QUORATE_V1_NEXTSTART), is_repeated: false, oneof: None },
     Field { number: 7, name: "reports", json_name: "reports", kind: Kind::Message(&QUORATE_V1_HISTORYREPORT), is_repeated: true, oneof: None },
+    Field { number: 8, name: "trouble", json_name: "trouble", kind: Kind::Message(&QUORATE_V1_TROUBLE), is_repeated: false, oneof: None },
 ] };
 /// `quorate.v1.RemedyCommand`.
 pub static QUORATE_V1_REMEDYCOMMAND: Message = Message {
@@ -1088,6 +1108,15 @@ pub static QUORATE_V1_SLOWREQUEST: Message = Message {
     Field { number: 6, name: "duration_us", json_name: "durationUs", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 7, name: "response_bytes", json_name: "responseBytes", kind: Kind::Int64, is_repeated: false, oneof: None },
 ] };
+/// `quorate.v1.SlowSync`.
+pub static QUORATE_V1_SLOWSYNC: Message = Message {
+    name: "quorate.v1.SlowSync",
+    fields: &[
+    Field { number: 1, name: "is_database", json_name: "isDatabase", kind: Kind::Bool, is_repeated: false, oneof: None },
+    Field { number: 2, name: "age_ms", json_name: "ageMs", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "duration_ms", json_name: "durationMs", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "count", json_name: "count", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
 /// `quorate.v1.TopRequest`.
 pub static QUORATE_V1_TOPREQUEST: Message = Message {
     name: "quorate.v1.TopRequest",
@@ -1122,6 +1151,15 @@ pub static QUORATE_V1_TRAFFIC: Message = Message {
     Field { number: 5, name: "read_bytes", json_name: "readBytes", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 6, name: "watch_events", json_name: "watchEvents", kind: Kind::Int64, is_repeated: false, oneof: None },
     Field { number: 7, name: "watch_bytes", json_name: "watchBytes", kind: Kind::Int64, is_repeated: false, oneof: None },
+] };
+/// `quorate.v1.Trouble`.
+pub static QUORATE_V1_TROUBLE: Message = Message {
+    name: "quorate.v1.Trouble",
+    fields: &[
+    Field { number: 1, name: "withheld", json_name: "withheld", kind: Kind::String, is_repeated: false, oneof: None },
+    Field { number: 2, name: "start_age_ms", json_name: "startAgeMs", kind: Kind::Int64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "lines", json_name: "lines", kind: Kind::Message(&QUORATE_V1_LOGGEDLINE), is_repeated: true, oneof: None },
+    Field { number: 4, name: "syncs", json_name: "syncs", kind: Kind::Message(&QUORATE_V1_SLOWSYNC), is_repeated: true, oneof: None },
 ] };
 /// `quorate.v1.UsageEntry`.
 pub static QUORATE_V1_USAGEENTRY: Message = Message {

@@ -412,6 +412,52 @@ pub struct Readings {
     pub next_start: ::core::option::Option<NextStart>,
     #[prost(message, repeated, tag = "7")]
     pub reports: ::prost::alloc::vec::Vec<HistoryReport>,
+    #[prost(message, optional, tag = "8")]
+    pub trouble: ::core::option::Option<Trouble>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Trouble {
+    #[prost(string, tag = "1")]
+    pub withheld: ::prost::alloc::string::String,
+    #[prost(int64, tag = "2")]
+    pub start_age_ms: i64,
+    #[prost(message, repeated, tag = "3")]
+    pub lines: ::prost::alloc::vec::Vec<LoggedLine>,
+    #[prost(message, repeated, tag = "4")]
+    pub syncs: ::prost::alloc::vec::Vec<SlowSync>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LoggedLine {
+    #[prost(string, tag = "1")]
+    pub message: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub is_error: bool,
+    #[prost(int64, tag = "3")]
+    pub count: i64,
+    #[prost(int64, tag = "4")]
+    pub first_age_ms: i64,
+    #[prost(int64, tag = "5")]
+    pub last_age_ms: i64,
+    #[prost(message, repeated, tag = "6")]
+    pub fields: ::prost::alloc::vec::Vec<LogField>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogField {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SlowSync {
+    #[prost(bool, tag = "1")]
+    pub is_database: bool,
+    #[prost(int64, tag = "2")]
+    pub age_ms: i64,
+    #[prost(int64, tag = "3")]
+    pub duration_ms: i64,
+    #[prost(int64, tag = "4")]
+    pub count: i64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistoryReport {
@@ -465,6 +511,8 @@ pub struct Diagnosis {
     pub checks: ::prost::alloc::vec::Vec<Check>,
     #[prost(string, repeated, tag = "9")]
     pub differences: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "10")]
+    pub also_logged: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Check {

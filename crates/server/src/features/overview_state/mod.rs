@@ -3,6 +3,7 @@
 mod next_start;
 pub(crate) mod reports;
 mod settings;
+pub(crate) mod trouble;
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -17,14 +18,26 @@ use tokio::sync::Mutex;
 /// The time for a member to answer on its peer port, and again on its client port.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// The end and the result of a round.
-type Round = (Instant, OverviewResponse);
+/// The result of asking all members.
+pub(crate) struct Round {
+    pub(crate) ended: Instant,
+    pub(crate) for_root: OverviewResponse,
+    /// Neither its members nor its diagnosis have anything from a record of recent trouble.
+    pub(crate) for_others: OverviewResponse,
+}
+
+impl Round {
+    pub(crate) fn overview(&self, is_root: bool) -> OverviewResponse {
+        if is_root { &self.for_root } else { &self.for_others }.clone()
+    }
+}
 
 /// The state that the callers of `Overview` share.
 pub(crate) struct Overview {
     pub(crate) latest: Arc<Mutex<Option<Round>>>,
     pub(crate) observer: parking_lot::Mutex<diagnosis::Observer>,
     pub(crate) settings: settings::Settings,
+    pub(crate) trouble: trouble::Source,
     files: Arc<Mutex<next_start::Files>>,
     tls: Arc<Tls>,
     /// The client for the members' client ports. It is created when an etcd member needs it.
@@ -37,6 +50,7 @@ impl Overview {
             latest: Arc::default(),
             observer: parking_lot::Mutex::default(),
             settings: settings::Settings::of(config),
+            trouble: trouble::Source::new(config),
             files: next_start::Files::of(config),
             tls,
             metrics_client: OnceLock::new(),

@@ -43,7 +43,7 @@ pub(super) async fn probe(api: &Api, method: &Method, path: &str) -> Option<Resp
             response::with_type(JSON, api.backup.as_ref()?.report())
         }
         STATE_PATH if method == Method::GET => {
-            response::with_type(PROTOBUF, overview::own::state(api).await.encode_to_vec())
+            response::with_type(PROTOBUF, overview::own::for_peer(api).await.encode_to_vec())
         }
         _ if method == Method::GET && path.starts_with(DIGESTS_PATH) => {
             let at = LogIndex(path.strip_prefix(DIGESTS_PATH)?.parse().ok()?);

@@ -12,7 +12,10 @@ pub(super) async fn overview(
     let read = permit.read(&request, |api| async {
         let OverviewResponse { members, diagnosis, .. } = match permit.caller.origin().is_local() {
             true => overview::alone(api).await,
-            false => overview::members(api).await?,
+            false => {
+                let is_root = permit.readable(&request).await.is_ok_and(|it| it.is_all());
+                overview::members(api, is_root).await?
+            }
         };
         Ok(EncodedResponse::of(&OverviewResponse {
             header: Some(api.header()),

@@ -29,7 +29,7 @@ use platform::clock::since_epoch;
 use prost::Message as _;
 use proto::quorate::v1::{MemberState, NewConnection, OverviewResponse};
 
-use crate::features::overview_state::ANSWER_TIMEOUT;
+use crate::features::overview_state::{ANSWER_TIMEOUT, Round, trouble};
 use crate::requests::api::Api;
 use crate::state::members::show_member;
 
@@ -53,23 +53,26 @@ const REUSE_TIME: Duration = Duration::from_millis(500);
 const URLS_MAX: usize = 3;
 
 /// The recent state of every member, in the order of the member list, and the diagnosis.
-pub(crate) async fn members(api: &Arc<Api>) -> Result<OverviewResponse, Rejected> {
+pub(crate) async fn members(api: &Arc<Api>, is_root: bool) -> Result<OverviewResponse, Rejected> {
     let asked = Instant::now();
     let mut latest = Arc::clone(&api.overview.latest).lock_owned().await;
-    if let Some((ended, overview)) = &*latest
-        && asked < *ended + REUSE_TIME
+    if let Some(round) = &*latest
+        && asked < round.ended + REUSE_TIME
     {
-        return Ok(overview.clone());
+        return Ok(round.overview(is_root));
     }
     // The task holds the lock, so a caller that gives up does not cause another round.
     let api = Arc::clone(api);
     let round = tokio::spawn(async move {
         let (now, members) = (since_epoch(), ask_all(&api).await);
         let header = Some(api.header());
-        let mut overview = OverviewResponse { header, members, ..OverviewResponse::default() };
-        api.overview.observer.lock().complete(&mut overview, now);
-        *latest = Some((Instant::now(), overview.clone()));
-        overview
+        let mut for_root = OverviewResponse { header, members, ..OverviewResponse::default() };
+        let mut for_others = for_root.clone();
+        for_others.members.iter_mut().for_each(|it| trouble::withhold(it, trouble::NEEDS_ROOT));
+        for overview in [&mut for_root, &mut for_others] {
+            api.overview.observer.lock().complete(overview, now);
+        }
+        latest.insert(Round { ended: Instant::now(), for_root, for_others }).overview(is_root)
     });
     round.await.map_err(|_| Rejected::Stopped)
 }

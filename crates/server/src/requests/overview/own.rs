@@ -1,9 +1,10 @@
-//! This member's state. It has parts of `Status` and `/metrics`, some settings, and its reports.
+//! This member's state. It has parts of `Status` and `/metrics`, some settings, its reports, and
+//! its record of recent trouble.
 
 use proto::quorate::v1::{ClockOffset, Counters, MemberState, Readings};
 use telemetry::metrics::Histogram;
 
-use crate::features::overview_state::reports;
+use crate::features::overview_state::{reports, trouble};
 use crate::requests::api::Api;
 use crate::state::status::own_status;
 
@@ -26,6 +27,15 @@ pub(crate) async fn state(api: &Api) -> MemberState {
     }
 }
 
+/// The state as the peer port serves it.
+pub(crate) async fn for_peer(api: &Api) -> MemberState {
+    let mut state = state(api).await;
+    if !api.overview.trouble.is_for_peers(api.store.auth().is_enabled()) {
+        trouble::withhold(&mut state, trouble::NEEDS_PEER_CERTIFICATES);
+    }
+    state
+}
+
 async fn readings(api: &Api) -> Option<Readings> {
     let scrape = telemetry::metrics::scrape(&api.scraped);
     let mut text = tokio::time::timeout(super::ANSWER_TIMEOUT / 2, scrape).await.ok()??;
@@ -34,7 +44,8 @@ async fn readings(api: &Api) -> Option<Readings> {
     let settings = api.overview.settings.current(&api.options.live, &api.certificates, &api.auth);
     let reports = api.reports.lock().iter().map(reports::reading).collect();
     let clock = Some(ClockOffset::default());
-    Some(Readings { metrics, settings, reports, clock, ..Readings::default() })
+    let trouble = Some(api.overview.trouble.read(&api.metrics));
+    Some(Readings { metrics, settings, reports, clock, trouble, ..Readings::default() })
 }
 
 fn counters(api: &Api) -> Counters {

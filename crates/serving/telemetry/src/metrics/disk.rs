@@ -2,6 +2,8 @@
 //!
 //! *Invariants.* The wrapper passes all calls and their results through unchanged.
 
+mod slow;
+
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -9,9 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use proto::quorate::v1::SlowSync;
 use storage::datadir::DataDir;
 use storage::disk::{Disk, File, Lock, Open};
 
+use self::slow::SlowMinutes;
 use super::Metrics;
 
 /// The role of a file in the data directory, which determines the metrics for it.
@@ -27,7 +31,8 @@ enum FileKind {
     Other,
 }
 
-/// The start times of the WAL and database writes or syncs that are in progress.
+/// The start times of the WAL and database writes or syncs that are in progress, and the slow
+/// ones that have ended.
 #[derive(Debug)]
 pub(super) struct InFlight {
     origin: Instant,
@@ -35,12 +40,22 @@ pub(super) struct InFlight {
     /// in progress. `database` works the same way. Only one thread writes each field.
     log: AtomicU64,
     database: AtomicU64,
+    slow_log: SlowMinutes,
+    slow_database: SlowMinutes,
 }
 
 impl Default for InFlight {
     fn default() -> Self {
-        let (log, database) = (AtomicU64::new(0), AtomicU64::new(0));
-        Self { origin: Instant::now(), log, database }
+        let (log, database, slow_log, slow_database) = Default::default();
+        Self { origin: Instant::now(), log, database, slow_log, slow_database }
+    }
+}
+
+impl Metrics {
+    /// The slowest write or sync of the WAL and of the database in each minute that had a slow one.
+    pub fn slow_syncs(&self) -> Vec<SlowSync> {
+        let now = self.disk.origin.elapsed();
+        [self.disk.slow_log.read(now, false), self.disk.slow_database.read(now, true)].concat()
     }
 }
 
@@ -78,7 +93,14 @@ impl InFlight {
         if let Some(since) = since {
             since.store(0, Ordering::Relaxed);
         }
-        (done, Duration::from_nanos(self.nanos() - begun))
+        let ended = Duration::from_nanos(self.nanos());
+        let took = ended - Duration::from_nanos(begun);
+        match kind {
+            FileKind::Log => self.slow_log.observe(ended, took),
+            FileKind::Database => self.slow_database.observe(ended, took),
+            FileKind::Snapshot | FileKind::Received | FileKind::Other => {}
+        }
+        (done, took)
     }
 }
 

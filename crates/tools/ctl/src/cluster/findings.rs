@@ -93,7 +93,8 @@ pub(crate) fn is_json(call: &Call, command: &str) -> Outcome<bool> {
     }
 }
 
-/// Renders each finding as a paragraph, then the other differences and what was not checked.
+/// Renders each finding as a paragraph, then other logged messages, differences, and what was not
+/// checked.
 pub(crate) fn text(diagnosis: &Diagnosis, invocation: &Invocation) -> String {
     let prose = |line: &String| format!("  {}\n", comment(line));
     let mut text = String::new();
@@ -112,9 +113,12 @@ pub(crate) fn text(diagnosis: &Diagnosis, invocation: &Invocation) -> String {
         }
         text.push('\n');
     }
-    let Diagnosis { differences, unchecked, .. } = diagnosis;
-    for (heading, lines) in [("Not equal on all members", differences), ("Not checked", unchecked)]
-    {
+    let Diagnosis { also_logged, differences, unchecked, .. } = diagnosis;
+    for (heading, lines) in [
+        ("Also logged", also_logged),
+        ("Not equal on all members", differences),
+        ("Not checked", unchecked),
+    ] {
         if !lines.is_empty() {
             text += &format!("{heading}:\n{}\n", String::from_iter(lines.iter().map(prose)));
         }

@@ -44,6 +44,9 @@ pub(crate) fn table(summary: &Summary, diagnosis: &Diagnosis, invocation: &Invoc
     } else if !diagnosis.unchecked.is_empty() {
         verdict += " Some checks were not made.";
     }
+    if diagnosis.findings.iter().any(diagnosis::is_recent_trouble) {
+        verdict += " There was recent trouble.";
+    }
     lines.push(findings::text(diagnosis, invocation) + &verdict);
     format!("{}{}\n", cli::table::table(&HEADINGS, &rows), lines.join("\n"))
 }

@@ -1,0 +1,58 @@
+//! Reads the counters of the members whose record cannot be seen, such as those of etcd.
+//!
+//! *Absent.* Times, clients and error texts, which counters do not have.
+
+use std::time::Duration;
+
+use super::{Item, Rank};
+use crate::metrics::{FAILED_CALLS, FAILURES, HANDLED, STARTED, samples};
+use crate::text::{age, names, safe};
+use crate::{Observed, Summary};
+
+/// One finding for all such members, if any counter is above zero.
+pub(super) fn describe(cluster: &Summary) -> Option<Item> {
+    let unseen = cluster.select(&|it| super::record(it).is_err() && it.page().is_ok());
+    let (mut members, mut evidence, mut rank) = (Vec::new(), Vec::new(), Rank::Effect);
+    for member in unseen {
+        let (calls, failures) = (failed_calls(member), failures(member));
+        if !calls.is_empty() {
+            rank = Rank::Rejection;
+        } else if failures.is_empty() {
+            continue;
+        }
+        let uptime = member.number(STARTED).ok().map(|it| cluster.now.as_secs_f64() - it);
+        let uptime = uptime.and_then(|it| Duration::try_from_secs_f64(it).ok());
+        let period = uptime.map_or("since its start".to_owned(), |it| format!("in {}", age(it)));
+        let counts = [calls, failures].concat().join("; ");
+        evidence.push(format!("{}, {period}: {counts}.", member.name()));
+        members.push(member);
+    }
+    let step = "Counters have neither times nor causes. Run doctor again to see whether they grow, \
+                and search the member's log for warnings.";
+    (!members.is_empty()).then(|| Item {
+        rank,
+        kind: "recent-counters",
+        summary: format!("The counters of {} show failures or delays.", names(&members)),
+        evidence,
+        steps: vec![step.to_owned()],
+    })
+}
+
+fn failed_calls(member: &Observed) -> Vec<String> {
+    let all = samples(&member.metrics, HANDLED);
+    let describe = all.iter().filter_map(|it| {
+        let (code, meaning) =
+            FAILED_CALLS.iter().find(|(code, _)| *code == it.label("grpc_code"))?;
+        let (method, count) = (safe(it.label("grpc_method")), it.value);
+        Some(format!("calls of {method} that failed with {code} ({meaning}): {count}"))
+    });
+    describe.collect()
+}
+
+fn failures(member: &Observed) -> Vec<String> {
+    let describe = |(name, meaning): &(&str, &str)| {
+        let count: f64 = samples(&member.metrics, name).iter().map(|it| it.value).sum();
+        (count > 0.0).then(|| format!("{meaning}: {count}"))
+    };
+    FAILURES.iter().filter_map(describe).collect()
+}

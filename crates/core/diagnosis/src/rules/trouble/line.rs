@@ -1,0 +1,182 @@
+//! Classifies and prints one entry of a member's record.
+
+use std::time::Duration;
+
+use proto::quorate::v1::LoggedLine;
+
+use crate::text::{age, safe};
+use crate::{Observed, Summary};
+
+/// What a line is evidence of.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Class {
+    /// Nothing. Members log it with default settings, or because the operator has asked for it.
+    Routine,
+    /// The member has logged it only while it started.
+    Start,
+    /// A connection to a peer has failed, which also happens in every restart.
+    Link,
+    /// Something was slow or has failed, for any of several causes.
+    Effect,
+    /// The member has turned down a client or a stranger.
+    Rejection,
+    /// The line names a cause.
+    Cause,
+}
+
+/// The beginnings of the messages that are no causes.
+const KNOWN: [(Class, &[&str]); 3] = [
+    (
+        Class::Routine,
+        &[
+            "simple token is not cryptographically signed",
+            "Running http and grpc server on single port",
+            "it isn't recommended to use default name",
+            "'data-dir' was empty",
+            "check file permission",
+            "--unsafe-no-fsync",
+            "discovery token is ignored",
+            // The slowest syncs have the same facts.
+            "slow fdatasync",
+        ],
+    ),
+    (
+        Class::Link,
+        &[
+            "peer became inactive",
+            "lost TCP streaming connection",
+            "closed TCP streaming connection",
+            "prober detected unhealthy status",
+            "dropped internal Raft message since sending buffer",
+            "failed to reach the peer URL",
+            "failed to get version",
+            "failed to get cluster response",
+            "failed to get downgrade enabled status",
+            "failed to find remote peer in cluster",
+            "failed hash kv request",
+            "cannot fetch hash from remote peer",
+        ],
+    ),
+    (
+        Class::Effect,
+        &[
+            "request stats",
+            "apply request took too long",
+            "leader failed to send out heartbeat on time",
+            "stepped down to follower",
+            "another member reaches more voters",
+            "/health error",
+            "Health check error",
+        ],
+    ),
+];
+
+/// The fields that name the client of a rejected request.
+const CLIENTS: [&str; 4] = ["remote-addr", "client", "user-name", "user"];
+/// The fields that name the peer that a line is about.
+const PEERS: [&str; 4] =
+    ["remote-peer-id", "peer-id", "remote-member-id", "remote-peer-id-stream-handler"];
+/// The fields that are not printed as evidence.
+const OMITTED: [&str; 3] = ["remedy", "local-member-id", "round-tripper-name"];
+
+/// An entry, and the member that has recorded it.
+pub(super) struct Line<'a> {
+    pub(super) member: &'a Observed,
+    pub(super) logged: &'a LoggedLine,
+    pub(super) class: Class,
+    /// When the member has started.
+    pub(super) start_age_ms: i64,
+}
+
+impl<'a> Line<'a> {
+    /// Empty if the member's record could not be seen.
+    pub(super) fn all_of(member: &'a Observed) -> Vec<Self> {
+        let Ok(record) = super::record(member) else { return Vec::new() };
+        let start_age_ms = record.start_age_ms;
+        let line = |logged| {
+            let line = Self { member, logged, class: Class::Cause, start_age_ms };
+            Self { class: line.classify(), ..line }
+        };
+        record.lines.iter().map(line).collect()
+    }
+
+    fn classify(&self) -> Class {
+        let LoggedLine { message, is_error, last_age_ms, .. } = self.logged;
+        let known = KNOWN.iter().find(|(_, all)| all.iter().any(|it| message.starts_with(it)));
+        match known {
+            Some((class, _)) => *class,
+            None if *last_age_ms >= self.start_age_ms && !is_error => Class::Start,
+            None if CLIENTS.iter().any(|it| self.field(it).is_some()) => Class::Rejection,
+            None => Class::Cause,
+        }
+    }
+
+    pub(super) fn field(&self, name: &str) -> Option<&'a str> {
+        self.logged.fields.iter().find(|it| it.name == name).map(|it| it.value.as_str())
+    }
+
+    /// The ID of the peer that the line is about.
+    pub(super) fn peer(&self) -> Option<u64> {
+        u64::from_str_radix(PEERS.iter().find_map(|name| self.field(name))?, 16).ok()
+    }
+
+    /// Whether the error is about a certificate, or about TLS on only one side. A handshake that
+    /// merely ends early is not, because a restart causes that too.
+    pub(super) fn has_tls_error(&self) -> bool {
+        let error = self.field("error").unwrap_or("").to_lowercase();
+        let signs = [
+            "certificate",
+            "x509",
+            "alert",
+            "remote error: tls",
+            "corrupt message",
+            "a tls handshake",
+        ];
+        signs.iter().any(|it| error.contains(it))
+    }
+
+    /// The printable message.
+    pub(super) fn message(&self) -> String {
+        printable(&self.logged.message)
+    }
+
+    /// The line's own advice, as a sentence.
+    pub(super) fn remedy(&self) -> Option<String> {
+        let mut text = printable(self.field("remedy")?);
+        text.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
+        Some(text + ".")
+    }
+
+    /// Who has logged the line how often and when, and its newest fields.
+    pub(super) fn evidence(&self, cluster: &Summary, has_message: bool) -> String {
+        let LoggedLine { count, first_age_ms, last_age_ms, fields, .. } = self.logged;
+        let (name, first, last) = (self.member.name(), ago(*first_age_ms), ago(*last_age_ms));
+        let mut text = match count {
+            1 => format!("{name}, {last}"),
+            _ => format!("{name}, {count} times, first {first}, last {last}"),
+        };
+        let shown =
+            fields.iter().filter(|it| !it.value.is_empty() && !OMITTED.contains(&&*it.name));
+        let shown = shown.map(|it| {
+            let peer = cluster.members.iter().find(|peer| {
+                PEERS.contains(&&*it.name) && format!("{:x}", peer.member.id) == it.value
+            });
+            let peer = peer.map(|it| format!(" ({})", it.name())).unwrap_or_default();
+            format!("{}={}{peer}", safe(&it.name), safe(&it.value))
+        });
+        let parts = Vec::from_iter(has_message.then(|| self.message()).into_iter().chain(shown));
+        if !parts.is_empty() {
+            text += &format!(": {}", parts.join(", "));
+        }
+        text
+    }
+}
+
+/// A shell comment would have its backticks escaped.
+fn printable(text: &str) -> String {
+    safe(&text.trim_end_matches('.').replace('`', "\""))
+}
+
+pub(super) fn ago(age_ms: i64) -> String {
+    format!("{} ago", age(Duration::from_millis(age_ms.max(0).cast_unsigned())))
+}

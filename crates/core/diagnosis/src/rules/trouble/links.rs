@@ -1,0 +1,101 @@
+//! Sums up the lines about failed connections for each peer, unless a restart explains them.
+
+use super::line::{Line, ago};
+use super::{Item, Rank, loggers};
+use crate::check::group;
+use crate::metrics::STARTED;
+use crate::text::safe;
+use crate::{Observed, Silence, Summary};
+
+/// A failing probe is logged every 5 s, and may be that old already.
+const PROBE_DELAY_MS: i64 = 12_000;
+/// The time in which a member that has started replaces its streams.
+const RECONNECT_MS: i64 = 3_000;
+/// A member that is down for longer causes further lines, because healthy probes report every 30 s.
+const QUIET_DOWNTIME_MS: i64 = 60_000;
+/// A peer that is lost this often does not just restart.
+const LOSSES_MAX: i64 = 3;
+
+/// The findings, and the peers whose lines are explained. `lines` has the newest first.
+pub(super) fn describe(cluster: &Summary, lines: Vec<Line<'_>>) -> (Vec<Item>, Vec<String>) {
+    let (mut items, mut explained) = (Vec::new(), Vec::new());
+    for (id, mut lines) in group(lines.into_iter().map(|it| (it.peer(), it))) {
+        let peer = cluster.members.iter().find(|it| Some(it.member.id) == id);
+        let name = peer.map(Observed::name).or(id.map(|id| format!("{id:x}")));
+        let name = name.unwrap_or_else(|| "a peer".to_owned());
+        let is_running = peer.is_none_or(|it| it.status.is_some());
+        lines.retain(|it| !is_running || it.has_tls_error() || !ends_with(it, it.start_age_ms));
+        let is_explained = match peer {
+            _ if lines.is_empty() => continue,
+            Some(peer) => is_restart(cluster, peer, &lines),
+            None => id.is_some() && cluster.require_list().is_ok(),
+        };
+        match is_explained {
+            true => explained.push(name),
+            false => items.push(item(cluster, &name, peer, lines)),
+        }
+    }
+    (items, explained)
+}
+
+/// Whether the last of these lines was logged no later than a start of this age could cause it.
+fn ends_with(line: &Line<'_>, start_age_ms: i64) -> bool {
+    let is_probe = line.logged.message.starts_with("prober");
+    let delay = if is_probe { PROBE_DELAY_MS } else { RECONNECT_MS };
+    line.logged.last_age_ms.saturating_add(delay) >= start_age_ms
+}
+
+fn start_age_ms(cluster: &Summary, member: &Observed) -> Option<i64> {
+    let by_clock = || Some((cluster.now.as_secs_f64() - member.number(STARTED).ok()?) * 1e3);
+    member.trouble.as_ref().map(|it| it.start_age_ms).or_else(|| Some(by_clock()? as i64))
+}
+
+fn is_restart(cluster: &Summary, peer: &Observed, lines: &[Line<'_>]) -> bool {
+    let Some(started) = start_age_ms(cluster, peer) else { return false };
+    let losses = lines.iter().filter(|it| it.logged.message.starts_with("peer became inactive"));
+    let losses = group(losses.map(|it| (it.member.member.id, it.logged.count.min(LOSSES_MAX))));
+    lines[0].logged.last_age_ms <= started.saturating_add(QUIET_DOWNTIME_MS)
+        && lines.iter().all(|it| ends_with(it, started) && !it.has_tls_error())
+        && losses.iter().all(|(_, counts)| counts.iter().sum::<i64>() < LOSSES_MAX)
+}
+
+fn item(cluster: &Summary, name: &str, peer: Option<&Observed>, mut lines: Vec<Line<'_>>) -> Item {
+    let age_ms = lines[0].logged.last_age_ms;
+    let silence = |it: &Line<'_>| Silence::of_error(it.field("error")?);
+    // The newest line that has a known cause goes first. Other lines only say that a stream ended.
+    lines.sort_by_key(|it| (!it.has_tls_error(), silence(it).is_none()));
+    let best = &lines[0];
+    let link_rank = if age_ms <= super::CURRENT_MS { Rank::LostLink } else { Rank::PastLink };
+    let (rank, cause, step) = match silence(best) {
+        _ if best.has_tls_error() => (
+            Rank::of_cause(best.logged.last_age_ms),
+            ": the TLS handshake failed",
+            "Check the dates, hosts and purposes of both members' peer certificates, that each \
+             trusts the other's CA, and that the peer URL has the right scheme.",
+        ),
+        Some(Silence::NoAddress) => {
+            (link_rank, ": its name was not found", "Correct the DNS record or the peer URL.")
+        }
+        Some(Silence::Refused) => (
+            link_rank,
+            ": its peer port refused connections",
+            "If it has exited, read the end of its log and the kernel's log. If it runs, check \
+             its --listen-peer-urls, and firewalls that reject its peer port.",
+        ),
+        _ => (
+            link_rank,
+            "",
+            "Look for a firewall on its peer port, lost packets, and pauses or crashes of either \
+             member.",
+        ),
+    };
+    let mut evidence = Vec::from_iter(lines.iter().map(|it| it.evidence(cluster, true)));
+    if let Some(peer) = peer {
+        let urls = safe(&peer.member.peer_ur_ls.join(", "));
+        let started = start_age_ms(cluster, peer).map(|it| format!(", and started {}", ago(it)));
+        evidence
+            .insert(1, format!("{name} has the peer URL {urls}{}.", started.unwrap_or_default()));
+    }
+    let summary = format!("Connections from {} to {name} have failed{cause}.", loggers(&lines));
+    Item { rank, kind: "recent-link", summary, evidence, steps: vec![step.to_owned()] }
+}
