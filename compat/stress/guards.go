@@ -52,14 +52,15 @@ func (r *run) startNoise(client *clientv3.Client) {
 	})
 }
 
-// checkAuditLogs requires an audit line for a successful write from each member. With authentication, the line must
-// name the user.
+// checkAuditLogs requires an audit line for a successful write from each machine that has served one. With
+// authentication, the line must name the user.
 func (r *run) checkAuditLogs(t testing.TB) {
 	t.Helper()
 	for i, path := range r.auditLogs {
 		text, err := os.ReadFile(path)
-		isSpare := i == len(r.Members) // it may never have started, or served a put
-		if !isSpare {
+		// The line of the last put may still be queued when the spare machine is switched off.
+		hasServed := i < len(r.Members) || r.sparePuts.Load() > 1
+		if hasServed || !os.IsNotExist(err) {
 			must(t, err)
 		}
 		writes := 0
@@ -74,7 +75,7 @@ func (r *run) checkAuditLogs(t testing.TB) {
 				return
 			}
 		}
-		if writes == 0 && !isSpare {
+		if writes == 0 && hasServed {
 			t.Errorf("on Quorate: %s has no write", filepath.Base(path))
 		}
 	}

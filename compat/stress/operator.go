@@ -58,6 +58,9 @@ func (r *run) useSpare(ctx context.Context) {
 		} else if r.spare.Running() {
 			attempt, cancel := context.WithTimeout(ctx, harness.CallMax)
 			_, _ = r.write(attempt, via), r.read(attempt, via) // only the history counts
+			if _, err := via.Put(attempt, "spare", ""); err == nil {
+				r.sparePuts.Add(1)
+			}
 			cancel()
 		}
 	}

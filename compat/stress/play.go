@@ -46,6 +46,7 @@ type run struct {
 	tallies         []*tally     // one for each episode played
 	writes          atomic.Int64 // a counter that makes each written value unique
 	writesOverQuota atomic.Int64 // the number of regular writes that the quota has rejected
+	sparePuts       atomic.Int64 // the number of puts that the spare machine has acknowledged
 	compacted       atomic.Int64 // the highest revision at which a compaction was requested
 	leases          ledger
 	etcdAnswered    spans // empty unless the cluster is mixed; complete when the run has finished

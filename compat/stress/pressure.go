@@ -67,15 +67,28 @@ func (r *run) exceedQuota() {
 func fullQuota(r *run, c condition) {
 	r.exceedQuota()
 	sleep(r.ctx, c.duration)
-	r.membership.Lock() // the procedure needs every machine
-	defer r.membership.Unlock()
-	r.insist("compacting", func(ctx context.Context) error {
-		return r.compact(ctx, clientv3.WithCompactPhysical())
-	})
-	for _, m := range r.Members {
-		r.insist("defragmenting "+m.Name, func(ctx context.Context) error { return r.defragment(ctx, m) })
+	// During a change of members, the procedure reaches only the machines that run. It is completed afterwards.
+	for !r.membership.TryLock() {
+		r.clearQuota(func(_ string, step func(context.Context) error) {
+			ctx, cancel := context.WithTimeout(r.ctx, requestTimeout)
+			defer cancel()
+			_ = step(ctx)
+		})
+		if !sleep(r.ctx, compactionInterval) {
+			return
+		}
 	}
-	r.insist("disarming the alarm", r.disarm)
+	defer r.membership.Unlock()
+	r.clearQuota(r.insist)
+}
+
+// clearQuota passes each step of the procedure to take.
+func (r *run) clearQuota(take func(action string, step func(context.Context) error)) {
+	take("compacting", func(ctx context.Context) error { return r.compact(ctx, clientv3.WithCompactPhysical()) })
+	for _, m := range r.Members {
+		take("defragmenting "+m.Name, func(ctx context.Context) error { return r.defragment(ctx, m) })
+	}
+	take("disarming the alarm", r.disarm)
 }
 
 // disarm fails if the alarm returns. An etcd member with a slow disk may still be sending proposals to raise the alarm, and

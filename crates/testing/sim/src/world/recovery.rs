@@ -185,7 +185,7 @@ impl World {
         let put =
             PutRequest { key: "progress".into(), value: "is made".into(), ..Default::default() };
         let range = RangeRequest { key: "progress".into(), ..Default::default() };
-        // The alarm of any member stops puts, and only that member clears it.
+        // Promise 11 covers puts only while no member has raised the alarm of its quota.
         let delete = DeleteRangeRequest { key: "progress".into(), ..Default::default() };
         let write =
             if self.plan.cases.has_quotas { Call::DeleteRange(delete) } else { Call::Put(put) };
