@@ -8,7 +8,7 @@ use super::situation::{
     AGREED, BACKUP_REPORTED, EXITED, FOUNDING_REFUSED, JOINED, OTHER_CLUSTER, OTHER_FOUNDING,
     OTHER_ORIGIN, PEER_REPORTED, REMOVED_WAITS, RESTORED,
 };
-use super::world::{Bounds, Budget, Site};
+use super::world::{ANY, Bounds, Budget, Site};
 use crate::{Search, Size, Start, replay};
 
 /// The lists of a cluster that `a`, `b` and `c` found, and of one that `a` founds alone.
@@ -16,7 +16,7 @@ const THREE: [Set; MACHINES] = [Set::THREE, Set::THREE, Set::THREE, Set::ALL];
 const ONE: [Set; MACHINES] = [Set::only(0), Set::THREE, Set::THREE, Set::ALL];
 
 /// Each further step multiplies the time by about ten.
-const SIX: Budget = Budget { steps: 6, edits: 1, restores: 1 };
+const SIX: Budget = Budget { steps: 6, edits: ANY, restores: ANY };
 
 /// A first state, and what must be reached from it.
 struct First {
@@ -58,7 +58,7 @@ const AUTOMATIC: First = First {
 impl First {
     fn start(self, size: Size) -> Box<dyn Start> {
         let budget = match size {
-            Size::Quick => Budget { steps: 4, edits: self.quick_edits, ..SIX },
+            Size::Quick => Budget { steps: 4, edits: self.quick_edits, restores: 1 },
             Size::Full => self.full,
         };
         let flags = self.lists.map(|list| Flags { list, entry: self.entry, has_new_token: false });
@@ -83,7 +83,7 @@ impl First {
 pub(in crate::worlds) const SEARCHES: &[Search] = &[
     Search {
         name: "identity-three",
-        start: |size| First { full: Budget { restores: 2, ..SIX }, ..PLAIN }.start(size),
+        start: |size| First { full: SIX, ..PLAIN }.start(size),
         mutants: &[Mutant::StampsIgnored, Mutant::SuccessorVotes, Mutant::OriginIgnored],
     },
     Search {
@@ -143,7 +143,13 @@ pub(in crate::worlds) const SEARCHES: &[Search] = &[
         name: "identity-before-1.2",
         start: |size| {
             let text = "a, b and c run, and were founded without stamps";
-            First { text, has_no_stamps: true, full: SIX, ..PLAIN }.start(size)
+            First {
+                text,
+                has_no_stamps: true,
+                full: Budget { edits: 1, restores: 1, ..SIX },
+                ..PLAIN
+            }
+            .start(size)
         },
         mutants: &[Mutant::StampsIgnored, Mutant::SuccessorVotes],
     },

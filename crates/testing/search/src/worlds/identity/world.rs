@@ -74,6 +74,9 @@ pub(super) struct Budget {
     pub(super) restores: u8,
 }
 
+/// A number of edits or restores that is never used up, so that it sets no states apart.
+pub(super) const ANY: u8 = u8::MAX;
+
 /// The bounds of one search.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bounds {
@@ -117,7 +120,7 @@ impl Site {
             location: share(&mut cache.locations, Location::default()),
             edited: Set::default(),
             twins: Set::default(),
-            left: Budget { steps: u8::MAX, edits: u8::MAX, restores: u8::MAX },
+            left: Budget { steps: u8::MAX, edits: ANY, restores: ANY },
             bounds: Rc::new(bounds),
             cache: Rc::new(RefCell::new(cache)),
         }
@@ -272,6 +275,9 @@ impl World for Site {
 
     fn bounds(&self) -> String {
         let Bounds { first, budget: Budget { steps, edits, restores }, .. } = *self.bounds;
+        if (edits, restores) == (ANY, ANY) {
+            return format!("{first}; {steps} steps");
+        }
         format!(
             "{first}; {steps} steps, with up to {edits} × edit and {restores} × restore or rescue"
         )
@@ -323,8 +329,8 @@ impl World for Site {
 
     fn take(&mut self, step: &Step, reached: &mut Reached) -> Result<(), Violation> {
         self.left.steps -= 1;
-        self.left.edits -= u8::from(matches!(step, Step::Edit(..)));
-        self.left.restores -= u8::from(step.is_restore());
+        self.left.edits -= u8::from(matches!(step, Step::Edit(..)) && self.left.edits != ANY);
+        self.left.restores -= u8::from(step.is_restore() && self.left.restores != ANY);
         self.twins = Set(self.twins.0 & !step.machines().0);
         let mut removal = None;
         match *step {
