@@ -149,7 +149,6 @@ pub struct Node {
     /// writes up to this index to its clients.
     changed_at: LogIndex,
     /// The size of the entries given to the log worker but not applied yet, and their last index.
-    /// It can be too low after a received snapshot has overtaken batches of the apply worker.
     unapplied: (usize, LogIndex),
     /// The size of the proposals that this leader has not given to the log worker yet.
     proposed_bytes: usize,

@@ -144,14 +144,10 @@ impl Node {
         Ok(())
     }
 
-    /// The count has at most the batches of the apply worker, and the later entries of the log that
-    /// no snapshot covers. Any excess would stay for ever, and lower the limit on proposals.
+    /// An error in the running count would stay, and shift the limit on proposals.
     fn check_unapplied_bytes(&self) -> Checked {
-        let log = self.raft.log();
-        let later = log.applying().max(self.snapshots.restored).0 + 1..=log.taken().0;
-        let later = later.filter_map(|at| log.entry(LogIndex(at))).map(|entry| entry.data().len());
-        let bytes: usize = self.applying.iter().map(|batch| batch.bytes).chain(later).sum();
-        invariant!(self.unapplied.0 <= bytes, self.unapplied, bytes, self.raft.status());
+        let bytes = self.recount_unapplied();
+        invariant!(self.unapplied.0 == bytes, self.unapplied, bytes, self.raft.status());
         Ok(())
     }
 

@@ -308,20 +308,25 @@ impl Node {
         }
     }
 
-    /// Adds newly appended entries to the size of the unapplied entries.
-    pub(super) fn count_appended(&mut self, entries: &[Entry]) {
+    /// Updates the size of the unapplied entries for an append to the log.
+    pub(super) fn count_appended(&mut self, entries: &[Entry], has_snapshot: bool) {
         self.proposed_bytes = 0;
-        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
-        let (bytes, upto) = &mut self.unapplied;
-        if first.index() > upto.0 {
-            *bytes += entries.iter().map(|entry| entry.data().len()).sum::<usize>();
-        } else {
-            // The new entries replace existing entries, so recount from the log.
-            let log = self.raft.log();
-            let all = (log.applied().0 + 1..=log.last().index.0).map(LogIndex);
-            *bytes = all.filter_map(|at| log.entry(at)).map(|entry| entry.data().len()).sum();
-        }
-        *upto = LogIndex(last.index());
+        let (bytes, upto) = self.unapplied;
+        let replaces = has_snapshot || entries.first().is_some_and(|it| it.index() <= upto.0);
+        let bytes = match replaces {
+            true => self.recount_unapplied(),
+            false => bytes + entries.iter().map(|entry| entry.data().len()).sum::<usize>(),
+        };
+        self.unapplied = (bytes, self.raft.log().taken());
+    }
+
+    /// The size of the apply worker's batches, which a snapshot may have taken out of the log, and
+    /// of the later entries that no snapshot covers.
+    pub(super) fn recount_unapplied(&self) -> usize {
+        let log = self.raft.log();
+        let later = log.applying().max(self.snapshots.restored).0 + 1..=log.taken().0;
+        let later = later.filter_map(|at| log.entry(LogIndex(at))).map(|entry| entry.data().len());
+        self.applying.iter().map(|batch| batch.bytes).chain(later).sum()
     }
 }
 

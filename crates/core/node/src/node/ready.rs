@@ -52,9 +52,8 @@ impl Node {
             let snapshot = snapshot.clone();
             self.snapshots.install = Some(Install { snapshot, index, is_logged: false });
             self.snapshots.restored = index;
-            self.unapplied = (0, index);
         }
-        self.count_appended(&append.entries);
+        self.count_appended(&append.entries, snapshot.is_some());
         self.log.writes.push_back(Logging::Append {
             commit: append.hard_state.map(|state| LogIndex(state.commit())),
             must_sync: append.must_sync,

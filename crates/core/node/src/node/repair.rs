@@ -153,10 +153,6 @@ impl Node {
             self.sync_log();
             return Some(snapshot);
         }
-        let skipped = (log.applying().0 + 1..=index.0).map(LogIndex);
-        let bytes: usize =
-            skipped.filter_map(|at| log.entry(at)).map(|entry| entry.data().len()).sum();
-        self.unapplied.0 = self.unapplied.0.saturating_sub(bytes);
         let metadata = snapshot.metadata.clone().unwrap_or_default();
         let now = self.raft.tracker().configuration().conf_state();
         let changes = conf_changes_between(&now, &metadata.conf_state.unwrap_or_default());
@@ -165,6 +161,7 @@ impl Node {
         }
         // The configuration now includes all changes up to the snapshot's index.
         self.snapshots.restored = index;
+        self.unapplied.0 = self.recount_unapplied();
         let snapshot = Box::new(snapshot);
         self.effects.log.push(LogEffect::Snapshot(snapshot.clone()));
         self.log.writes.push_back(Logging::Snapshot(Some(index)));
