@@ -31,7 +31,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use net::{GatePermit, Gates, Listener, RemoteAddress, Stream};
-use node::join::Status;
+use node::start::Status;
 use parking_lot::Mutex;
 use peer::client::{JOIN_STATUS_PATH, RENEWAL_PATH};
 use peer::{BoxFuture, ConnectionTimeouts, Transport};

@@ -45,7 +45,7 @@ pub use crate::start::{
     Answer, Content, Failure, Fingerprint, Founders, Membership, Nonce, Record, Request, Settings,
     Staged, Status, Survey, TokenHash, Waiting,
 };
-use crate::start::{Decision, Directory, Mode, decide};
+use crate::start::{Decision, Directory, decide};
 
 /// The longest pause after a failed request, in halves of an election timeout.
 const BACKOFF_MAX: u32 = 4;
@@ -113,7 +113,8 @@ pub struct Joiner {
 
 impl Joiner {
     /// Continues from the stored `record`. `rng` must have a seed that no other start has. The
-    /// first step is always [`Step::Store`], because the record may not have been synced.
+    /// first step is always [`Step::Store`], because the record may not have been synced. The
+    /// settings must have `--auto-join`.
     pub fn new(settings: Settings, record: Record, rng: Rng) -> (Self, Step) {
         let record = match record.restore {
             Some(_) => Record { removal: record.removal, ..Record::default() },
@@ -123,6 +124,7 @@ impl Joiner {
     }
 
     /// Like [`Self::new`], but retains the restore in `record`, whose database must be staged.
+    /// With `--restore-from`, the record must have one.
     pub fn resume(settings: Settings, record: Record, mut rng: Rng) -> (Self, Step) {
         let fingerprint = settings.fingerprint();
         let (nonce, founders) = match (record.nonce, record.founders) {
@@ -142,8 +144,7 @@ impl Joiner {
             ..record
         };
         let joiner = Self {
-            // A source of `--restore-from` has been read by now.
-            settings: Settings { mode: Mode::AutoJoin, ..settings },
+            settings,
             rng,
             is_nonce_replaced: false,
             record: record.clone(),

@@ -9,7 +9,8 @@ use std::time::Duration;
 use backup::Parent;
 use backup::history::{Finding, Relation};
 use config::Restore;
-use node::join::{Step, Waiting};
+use node::join::Step;
+use node::start::Waiting;
 use storage::datadir::DataDir;
 use storage::disk::Real;
 use tokio::sync::oneshot;
@@ -116,7 +117,7 @@ async fn look(flags: &Restore, dir: &DataDir) -> Result<Vec<Finding>, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use node::join::{Content, Record};
+    use node::start::{Content, Record};
 
     use super::*;
 
