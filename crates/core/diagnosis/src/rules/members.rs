@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::history::OTHER_HISTORY;
 use super::network::is_connected;
 use crate::check::Severity::{Advice, Critical, Warning};
 use crate::check::Verdict::Passed;
@@ -71,6 +72,11 @@ pub(super) fn quorum(cluster: &Summary) -> Outcome {
 
 pub(super) fn absent(cluster: &Summary, member: &Observed) -> Outcome {
     match cluster.condition(member) {
+        Condition::Unstarted | Condition::Unreachable | Condition::Unknown
+            if is_refused(cluster, member) =>
+        {
+            return refused(member);
+        }
         Condition::Unstarted => return unstarted(cluster, member),
         Condition::Unreachable | Condition::Unknown => {}
         _ => return Ok(Passed),
@@ -109,6 +115,24 @@ pub(super) fn absent(cluster: &Summary, member: &Observed) -> Outcome {
         remedy = saved.replace(&majority, false);
     }
     fail(Warning, "unreachable", format!("{name} {problem}."), evidence, remedy)
+}
+
+/// Whether another member reports another history at a peer URL of `member`.
+fn is_refused(cluster: &Summary, member: &Observed) -> bool {
+    let reports = cluster.members.iter().flat_map(|it| &it.reports).filter(|it| !it.is_advice);
+    let mut urls = reports.flat_map(|it| it.subject.split(','));
+    urls.any(|url| member.member.peer_ur_ls.iter().any(|own| own == url))
+}
+
+fn refused(member: &Observed) -> Outcome {
+    let (name, urls) = (member.name(), safe(&member.member.peer_ur_ls.join(", ")));
+    let summary = format!("{name} is missing, because a member of another history has its place.");
+    let evidence = vec![format!("That member runs at {urls}, and the others refuse it.")];
+    let remedy = Remedy::new(
+        "Keep its data directory, which may have data that the other members lack. Replace it \
+         only after you have decided which side has the right data.",
+    );
+    fail(Warning, OTHER_HISTORY, summary, evidence, remedy)
 }
 
 fn unstarted(cluster: &Summary, member: &Observed) -> Outcome {

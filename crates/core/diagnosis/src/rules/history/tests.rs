@@ -108,3 +108,18 @@ fn the_console_shows_the_text_of_a_witness_only_escaped() {
     assert_eq!((&*found.kind, found.evidence.len()), ("other-history", 2));
     assert!(all.bytes().all(|it| it == b' ' || it.is_ascii_graphic()), "{all}");
 }
+
+#[test]
+fn a_refused_survivor_is_neither_unstarted_nor_unreachable() {
+    for has_started in [false, true] {
+        let mut members = with_reports([vec![report("caller", "x,y", false)], vec![], vec![]]);
+        let mut listed = members[2].member.clone();
+        listed.peer_ur_ls = vec!["y".into()];
+        listed.client_ur_ls.retain(|_| has_started);
+        members[2] = Observed { member: listed, ..Observed::default() };
+        let found = judge(members).findings;
+        let kinds = Vec::from_iter(found.iter().map(|it| &*it.kind));
+        assert!(!kinds.contains(&"unstarted") && !kinds.contains(&"unreachable"), "{kinds:?}");
+        assert!(found.iter().any(|it| it.summary.starts_with("m3 is missing")), "{found:?}");
+    }
+}
