@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"quorate/compat/harness"
 	"quorate/compat/internal/clusters"
 	"quorate/compat/internal/expect"
+	"quorate/compat/internal/fixture"
 )
 
 // With these flags no database commit syncs the commit index soon, and a change needs no five stable seconds.
@@ -135,7 +137,8 @@ func TestPromotionByAnEtcdLeaderIsConfirmed(t *testing.T) {
 }
 
 // TestTurnedAwayMembersServeNoClients lets one of three members leave the others with an older log.
-// They still have a quorum, and get no confirmation of their removal.
+// They still have a quorum, and get no confirmation of their removal. The forced member gets its old stamps back, as if
+// an earlier release had forced it. Otherwise it would refuse them as another history.
 func TestTurnedAwayMembersServeNoClients(t *testing.T) {
 	harness.Parallel(t)
 	c := launchOurs(t, false, 3)
@@ -147,7 +150,13 @@ func TestTurnedAwayMembersServeNoClients(t *testing.T) {
 	}
 	client := c.ClientOf(others[0])
 	defer client.Close()
-	forced.Flags = append(slices.Clone(forced.Flags), "--force-new-cluster")
+	path, flags := forced.Dir+"/member/wal/stamps.tmp", forced.Flags
+	stamps := expect.ResultOf(os.ReadFile(path))(t)
+	forced.Flags = slices.Concat(flags, []string{"--force-new-cluster", "--listen-peer-urls=" + fixture.LocalURL("http", harness.FreePort())})
+	c.Start(forced)
+	forced.Kill()
+	expect.Succeeds(t)(nil, os.WriteFile(path, stamps, 0o600))
+	forced.Flags = flags
 	c.Start(forced)
 	expect.Eventually(t, "the member waits for confirmations", func() bool { return awaitsConfirmation(others[0]) })
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)

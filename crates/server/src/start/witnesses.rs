@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::MemberId;
 use config::{Config, InitialCluster};
 use discovery::survey::{self, ask_all};
 use net::Url;
 use node::start::{
-    Data, Decision, Directory, History, Phase, Report, Settings, Stamps, Survey, decide,
+    Answer, Data, Decision, Directory, History, Phase, Report, Settings, Stamps, Survey, decide,
 };
 use storage::disk::Real;
 use tokio::sync::{mpsc, watch};
@@ -145,12 +146,21 @@ fn review(
         phase: if member.is_published() { Phase::Serving } else { Phase::Starting },
     };
     let backup = api.backup.as_ref().and_then(|backup| backup.archive());
-    let survey = Survey { callers: member.callers(), backup, ..answers };
+    let mut survey = Survey { callers: member.callers(), backup, ..answers };
+    survey.answers.retain(|_, answer| !is_about_to_exit(api, &data.history, answer));
     match decide(Directory::Data(&data), settings, &survey) {
         Decision::Refuse(refusal) => Err(StartError::DataDir(refusal.to_string())),
         Decision::Run { reports, .. } => Ok(reports),
         _ => Ok(Vec::new()),
     }
+}
+
+/// Whether the answer is from a member that was removed before a fork, and has yet to be told.
+fn is_about_to_exit(api: &Api, own: &History, answer: &Answer) -> bool {
+    let Answer::Reached { membership: Some(found), .. } = answer else { return false };
+    let shown = &found.testimony.history;
+    shown.founding.as_ref().is_some_and(|it| api.store.is_removed(MemberId(it.member)))
+        && own.has_forked_after(shown)
 }
 
 /// Logs the reports that are new or have ended, and keeps the present ones for `doctor`.

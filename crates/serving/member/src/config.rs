@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use base::{Clock, LogIndex, MemberId, Revision, Term};
 use node::requests::lease;
+use node::start::Stamp;
 use node::{CommitPace, NodeConfig, Priority};
 use proto::membershippb::Attributes;
 use proto::raftpb::Entry;
@@ -152,6 +153,7 @@ impl MemberConfig {
             observer.recovered(before.get(), opened.restored.base.index.get());
         }
         if self.force_new_cluster {
+            worker::stamps::fork(&**disk, dir, &opened, Stamp(self.first_request_id))?;
             let forced = opened.leave_others()?;
             observer.forced(opened.identity, forced);
         } else if let Some(urls) = &self.listed_urls {

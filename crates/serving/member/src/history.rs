@@ -66,7 +66,12 @@ impl OwnHistory {
     /// blocks on the disk about once for each founder.
     pub(super) fn admit(&self, peer: MemberId, shown: &History) -> Result<bool, String> {
         let mut records = self.records.lock();
-        self.history(&records, Some(peer)).admit(shown).map_err(|error| error.to_string())?;
+        let own = self.history(&records, Some(peer));
+        if self.store.is_removed(peer) && own.has_forked_after(shown) {
+            // The transport rejects all its messages, and so tells it of its removal.
+            return Ok(false);
+        }
+        own.admit(shown).map_err(|error| error.to_string())?;
         self.callers.lock().forget((self.cluster, peer));
         if let Some(record) = &mut records.restore
             && record.note(peer, shown.origin)

@@ -101,6 +101,22 @@ impl History {
         self.compare(peer).map_err(|difference| Box::new(mismatch(difference)))
     }
 
+    /// Whether `--force-new-cluster` has removed `member` in this history.
+    pub(super) fn has_evicted(&self, member: MemberId) -> bool {
+        self.founding.as_ref().is_some_and(|it| it.evicted.contains(&member.get()))
+    }
+
+    /// Whether `removed`, a former member of this history, was removed by the cluster and has only
+    /// missed a fork since. It is then on neither side, and must be told of its removal.
+    pub fn has_forked_after(&self, removed: &Self) -> bool {
+        let foundings = self.founding.as_ref().zip(removed.founding.as_ref());
+        foundings.is_some_and(|(own, other)| {
+            own.evicted.len() > other.evicted.len()
+                && own.evicted.is_superset(&other.evicted)
+                && !own.evicted.contains(&other.member)
+        }) && matches!(self.compare(removed), Err(Difference::Founding(_)))
+    }
+
     /// Says what this side holds, as the predicate of a sentence.
     pub fn holds(&self, difference: Difference) -> String {
         let revision = (self.revision > 0).then(|| format!("is at revision {}", self.revision));
@@ -112,9 +128,15 @@ impl History {
             }
             (Difference::Founding(founder), _) => {
                 let stamp = self.founding.as_ref().and_then(|it| it.stamps.get(&founder.get()));
+                let evicted = self.founding.iter().flat_map(|it| &it.evicted);
+                let evicted =
+                    Vec::from_iter(evicted.map(|id| MemberId(*id).to_string())).join(", ");
                 Some(match stamp {
-                    Some(stamp) => format!("knows founder {founder} by the stamp {:x}", stamp.0),
-                    None => format!("knows founder {founder} without a stamp"),
+                    _ if !evicted.is_empty() => {
+                        format!("has gone on without {evicted} after --force-new-cluster")
+                    }
+                    Some(stamp) => format!("knows member {founder} by the stamp {:x}", stamp.0),
+                    None => format!("knows member {founder} without a stamp"),
                 })
             }
         };
@@ -129,7 +151,8 @@ pub enum Difference {
     Cluster,
     /// They have the same IDs, but did not begin with the same restore.
     Origin,
-    /// They have the same IDs, but this founder has had a different directory in each.
+    /// They have the same IDs, but this founder has had a different directory in each, or
+    /// `--force-new-cluster` has replaced this member's stamp in one.
     Founding(MemberId),
 }
 
@@ -138,7 +161,9 @@ impl fmt::Display for Difference {
         f.write_str(match self {
             Self::Cluster => "another cluster",
             Self::Origin => "a cluster that has the same IDs, but began with other data",
-            Self::Founding(_) => "a cluster that has the same IDs, but was founded separately",
+            Self::Founding(_) => {
+                "a cluster that has the same IDs, but was founded separately or has split off"
+            }
         })
     }
 }

@@ -89,8 +89,8 @@ pub enum Decision {
     Run {
         /// What the witnesses know of other histories.
         reports: Vec<Report>,
-        /// Whether most listed members, and not only this one, are in its cluster. It then has no
-        /// reason for `--force-new-cluster`.
+        /// Whether most listed members, and not only this one, are in its cluster or in a fork of
+        /// it. It then has no reason for `--force-new-cluster`.
         has_majority: bool,
     },
     /// It founds the listed cluster, with the IDs that etcd derives from the flags.

@@ -41,7 +41,7 @@ pub(super) fn check(record: &Record, settings: &Settings, survey: &Survey) -> Re
                 || survey.has_token(settings, found)
         };
         if is_second && !mutant::is_on(Mutant::FoundBesideCluster) {
-            return Err(Refusal::BesideCluster { peer: peer(), own });
+            return Err(Refusal::BesideCluster { peer: peer() });
         }
     }
     record.removal(settings).map_or(Ok(()), |it| Err(Refusal::Removed(it.clone())))

@@ -37,11 +37,10 @@ pub enum Refusal {
     BesideRestored { peer: String, origin: Origin },
     /// A listed member is in a cluster that this member's flags would found a second time.
     #[error(
-        "{EMPTY}: {peer}, which does not expect this member as a founder of cluster {own}; {JOIN}. \
-         For a new cluster, give all founders the same --initial-cluster and a new \
-         --initial-cluster-token"
+        "{EMPTY}: {peer}, which does not expect this member as a founder; {JOIN}. For a new \
+         cluster, give all founders the same --initial-cluster and a new --initial-cluster-token"
     )]
-    BesideCluster { peer: String, own: ClusterId },
+    BesideCluster { peer: String },
     /// This empty member was removed from a cluster that may still run.
     #[error("{EMPTY}: {0}")]
     Removed(Removal),

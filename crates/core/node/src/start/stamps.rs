@@ -1,8 +1,10 @@
-//! Keeps apart two clusters that were founded with the same flags, and so have the same IDs.
+//! Keeps apart two clusters that have the same IDs, because they were founded with the same flags,
+//! or because `--force-new-cluster` has split one off the other.
 //!
 //! Each founder's data directory gets a random [`Stamp`]. Every raft connection begins with the
 //! stamps that its sender knows, and the receiver stores them before it reads a message. Two
-//! foundings both need a quorum of the founders, so they differ in the stamp of at least one.
+//! foundings both need a quorum of the founders, so they differ in the stamp of at least one. A
+//! forced member replaces all its stamps, and so differs from everyone that it leaves behind.
 //!
 //! *Invariants.*
 //! 1. A member's raft state depends on at most one directory of each founder.
@@ -22,7 +24,10 @@ use serde::{Deserialize, Serialize};
 use store::Member;
 use store::identity::FIRST_TERM;
 
-/// A random number that identifies the data directory of one founder.
+/// The number of evicted members that a record retains, unless one fork has evicted more.
+const EVICTED_MAX: usize = 64;
+
+/// A random number that identifies the data directory of one founder, or one fork.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stamp(pub u64);
 
@@ -34,6 +39,24 @@ pub struct StampRecord {
     /// See invariant 3.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_successor: bool,
+    /// The members that `--force-new-cluster` has removed in this history.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub evicted: BTreeSet<u64>,
+}
+
+impl StampRecord {
+    /// Begins a new history, in which the member `own` continues without `others`. All of them get
+    /// the stamp `fresh`, so that a cluster without stamps has something to differ in.
+    pub fn fork(&mut self, own: MemberId, others: &BTreeSet<MemberId>, fresh: Stamp) {
+        if self.evicted.len() + others.len() > EVICTED_MAX {
+            let earlier = std::mem::take(&mut self.evicted);
+            self.stamps.retain(|id, _| !earlier.contains(id));
+        }
+        self.evicted.extend(others.iter().map(|id| id.get()));
+        self.stamps.values_mut().for_each(|stamp| *stamp = fresh);
+        self.stamps.extend(others.iter().chain([&own]).map(|id| (id.get(), fresh)));
+        self.is_successor = false;
+    }
 }
 
 /// What a member shows of the founding of its cluster.
@@ -47,6 +70,9 @@ pub struct Founding {
     pub started: BTreeSet<u64>,
     /// See invariant 2.
     pub is_blank: bool,
+    /// The members that `--force-new-cluster` has removed in this history.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub evicted: BTreeSet<u64>,
 }
 
 impl Founding {
@@ -95,9 +121,17 @@ impl Stamps {
     /// Stamps such a directory with `fresh`, unless it has `stored` a stamp of its own. What it has
     /// learned of others is void. The only voter needs no promises, and so is never blank.
     pub fn begin(member: MemberId, stored: &StampRecord, fresh: Stamp, is_alone: bool) -> Self {
+        if !stored.evicted.is_empty() && !stored.is_successor {
+            // The member was forced, and has not elected itself yet.
+            return Self::resume(member, stored.clone());
+        }
         let own = stored.stamps.get(&member.get()).filter(|_| !stored.is_successor);
         let stamps = BTreeMap::from([(member.get(), own.copied().unwrap_or(fresh))]);
-        Self { member, record: StampRecord { stamps, is_successor: false }, is_blank: !is_alone }
+        Self {
+            member,
+            record: StampRecord { stamps, ..StampRecord::default() },
+            is_blank: !is_alone,
+        }
     }
 
     /// Continues with the record of any other directory.
@@ -123,7 +157,8 @@ impl Stamps {
         }
         let started = members.iter().filter(|it| !it.client_urls.is_empty());
         let started = started.map(|it| it.id.get()).collect();
-        Founding { member, stamps, started, is_blank: self.is_blank }
+        let evicted = self.record.evicted.clone();
+        Founding { member, stamps, started, is_blank: self.is_blank, evicted }
     }
 
     /// Takes over the stamps of a peer whose history has passed the comparison.
@@ -138,6 +173,7 @@ impl Stamps {
             self.is_blank = self.record.is_successor;
         }
         self.record.stamps.extend(&peer.stamps);
+        self.record.evicted.extend(&peer.evicted);
     }
 
     /// Notes that this member has applied a request that it has proposed since its start. It then

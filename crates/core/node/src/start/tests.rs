@@ -135,7 +135,7 @@ fn both_sides_compare_origins_alike() {
 fn founded(member: u64, stamps: &[(u64, u64)], started: &[u64]) -> History {
     let stamps = stamps.iter().map(|(id, stamp)| (*id, Stamp(*stamp))).collect();
     let started = started.iter().copied().collect();
-    let founding = Some(Founding { member, stamps, started, is_blank: false });
+    let founding = Some(Founding { member, stamps, started, is_blank: false, evicted: [].into() });
     History { founding, ..History::default() }
 }
 
@@ -217,5 +217,105 @@ fn a_founder_that_has_lost_its_data_votes_only_after_catching_up() {
         assert!(!restarted.send(MsgVoteResp));
         restarted.caught_up();
         assert!(restarted.send(MsgVoteResp));
+    }
+}
+
+/// The history of `member` after it has left `others`, if it knew these `stamps` before.
+fn forced(member: u64, stamps: &[(u64, u64)], others: &[u64], fresh: u64) -> History {
+    let stamps = stamps.iter().map(|(id, stamp)| (*id, Stamp(*stamp))).collect();
+    let mut record = StampRecord { stamps, ..StampRecord::default() };
+    record.fork(MemberId(member), &others.iter().copied().map(MemberId).collect(), Stamp(fresh));
+    let founding = Stamps::resume(MemberId(member), record).founding(&[]);
+    History { founding: Some(Founding { started: [member].into(), ..founding }), ..<_>::default() }
+}
+
+#[test]
+fn a_forced_member_differs_from_all_that_it_leaves_behind() {
+    // The cluster was founded with stamps, or without.
+    for stamps in [&[(1, 10), (2, 20), (3, 30)][..], &[]] {
+        let (one, refused) =
+            (forced(1, stamps, &[2, 3], 7), Err(Difference::Founding(MemberId(1))));
+        let evicted = founded(2, stamps, &[1, 2, 3]);
+        assert_verdict(&one, &evicted, refused);
+        assert_verdict(&one, &forced(2, stamps, &[1, 3], 8), refused);
+        // The others have added member 4 without it.
+        assert_verdict(&one, &founded(4, stamps, &[1, 2, 3, 4]), refused);
+        assert!(!one.has_forked_after(&evicted));
+
+        // A wiped member joins it under a new ID, and replays the log from before the fork.
+        let mut joiner = Stamps::resume(MemberId(5), StampRecord::default());
+        assert_verdict(&one, &founded(5, &[], &[]), Ok(()));
+        joiner.meet(one.founding.as_ref().unwrap());
+        let founding = Some(Founding { started: [1, 2, 3].into(), ..joiner.founding(&[]) });
+        let joined = History { founding, ..History::default() };
+        assert_verdict(&one, &joined, Ok(()));
+        assert!(joined.compare(&evicted).is_err() && joined.has_evicted(MemberId(2)));
+    }
+}
+
+#[test]
+fn a_member_that_was_removed_before_a_fork_is_on_neither_side() {
+    let stamps = [(1, 10), (2, 20), (3, 30)];
+    let removed = founded(3, &stamps, &[1, 2, 3]);
+    assert!(forced(1, &stamps, &[2], 7).has_forked_after(&removed));
+    // It has made a fork of its own, or has survived an earlier founding.
+    assert!(!forced(1, &stamps, &[2], 7).has_forked_after(&forced(3, &stamps, &[1, 2], 8)));
+    assert!(!founded(1, &[(1, 11), (2, 21)], &[1, 2]).has_forked_after(&removed));
+}
+
+#[test]
+fn a_fork_outlasts_a_crash_before_the_first_election() {
+    let mut record = StampRecord::default();
+    record.fork(MemberId(2), &[MemberId(1)].into(), Stamp(7));
+    assert_eq!(blank(&record, 20), Stamps::resume(MemberId(2), record));
+}
+
+#[test]
+fn repeated_forks_forget_the_members_of_earlier_ones() {
+    let mut record = StampRecord::default();
+    for id in 2..1_000 {
+        record.fork(MemberId(1), &[MemberId(id)].into(), Stamp(id));
+        assert!(record.evicted.contains(&id) && record.stamps.len() <= 65, "{record:?}");
+    }
+}
+
+#[test]
+fn a_fork_is_reported_and_is_no_reason_for_another() {
+    let mut data = data(&["a", "b", "c"], Phase::Asking);
+    let [a, b, c] = [0, 1, 2].map(|at| data.members[at].id.get());
+    data.history = History { cluster: Some(CLUSTER.get()), ..founded(a, &[], &[a, b, c]) };
+    let testimony = Testimony { history: forced(b, &[], &[a, c], 7), token: None };
+    let peer = running(None, Membership { testimony, ..membership(&["b"]) });
+    let decision = decide(Directory::Data(&data), &settings(), &survey(peer, down()));
+    let Decision::Run { reports, has_majority: true } = decision else { panic!("{decision:?}") };
+    assert!(!reports[0].is_advice && reports[0].finding.contains("after --force-new-cluster"));
+}
+
+#[test]
+fn members_that_were_rescued_separately_warn_of_each_other() {
+    let origin = Some(Origin { revision: 7, digest: 1 });
+    for (own, other) in [(origin, origin), (origin, None), (None, origin)] {
+        let mut data = data(&["a"], Phase::Serving);
+        data.history.origin = own;
+        let history = History { origin: other, ..History::default() };
+        let testimony = Testimony { history, token: None };
+        let peer = running(None, Membership { testimony, ..membership(&["b"]) });
+        let decision = decide(Directory::Data(&data), &settings(), &survey(peer, down()));
+        assert_eq!(kind(decision), "run, warning");
+    }
+}
+
+#[test]
+fn a_refusal_names_a_cluster_once() {
+    let settings = Settings { mode: Mode::New, ..settings() };
+    let cluster = ClusterId(settings.fingerprint().0);
+    let peer = |names| running(None, Membership { cluster, ..membership(names) });
+    let (record, data) = (Record::default(), data(&["a", "b", "c"], Phase::Starting));
+    for (directory, names) in
+        [(Directory::Empty(&record), &["b", "c"][..]), (Directory::Data(&data), &["a", "b", "c"])]
+    {
+        let decision = decide(directory, &settings, &survey(peer(names), peer(names)));
+        let Decision::Refuse(refusal) = decision else { panic!("{decision:?}") };
+        assert_eq!(refusal.to_string().matches(&cluster.to_string()).count(), 1, "{refusal}");
     }
 }

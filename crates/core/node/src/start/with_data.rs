@@ -38,7 +38,10 @@ pub(super) fn decide(data: &Data, settings: &Settings, survey: &Survey) -> Decis
     if let Some(refusal) = case.voter_as_replica().or_else(|| case.replaced()) {
         return Decision::Refuse(refusal);
     }
-    let own = 1 + case.count_listed(|url| case.own.contains(&url));
+    // A peer that was forced first counts too, so that a flag on all machines makes only one fork.
+    let forks = case.strangers.iter().filter(|it| it.history.has_evicted(data.member));
+    let is_fork = |url: &String| forks.clone().any(|it| it.url == url);
+    let own = 1 + case.count_listed(|url| case.own.contains(&url) || is_fork(url));
     let has_majority = own >= case.majority();
     if data.phase == Phase::Asking && !has_majority && case.depends_on_silent(own) {
         return Decision::Wait(Waiting::Unreachable(survey.silent(settings)));
@@ -109,7 +112,7 @@ impl Case<'_> {
             path: self.data.path.clone(),
             holds: self.data.history.holds(Difference::Cluster),
             other: ClusterId(other.history.cluster?),
-            peer: self.describe(other),
+            peer: self.describe_progress(other),
         })
     }
 
@@ -140,6 +143,15 @@ impl Case<'_> {
         format!("{} {}", self.settings.describe(other.url), other.history.holds(other.difference))
     }
 
+    /// Like [`Self::describe`], for a text that has named the other cluster already.
+    fn describe_progress(&self, other: &Stranger<'_>) -> String {
+        let machine = self.settings.describe(other.url);
+        match other.history.revision {
+            0 => machine,
+            revision => format!("{machine} is at revision {revision}"),
+        }
+    }
+
     fn reports(&self) -> Vec<Report> {
         let own = &self.data.history;
         let callers = self.survey.callers.iter().map(|caller| {
@@ -162,9 +174,11 @@ impl Case<'_> {
         };
         let listed = self.strangers.iter().filter(|it| !calls(it.url)).map(|other| {
             let is_member = self.data.members.iter().any(|it| it.peer_urls.contains(other.url));
-            let is_advice = other.difference == Difference::Cluster
+            let is_only_listed = other.difference == Difference::Cluster
                 && !is_member
                 && !self.is_expected_by(other.url);
+            // A restore or a rescue gives the same data a new cluster ID.
+            let is_advice = is_only_listed && own.origin.or(other.history.origin).is_none();
             Report {
                 witness: Witness::ListedPeer,
                 subject: other.url.clone(),
@@ -175,7 +189,11 @@ impl Case<'_> {
                     self.describe(other),
                     own.holds(other.difference)
                 ),
-                remedy: if is_advice { OUTDATED_LIST } else { BOTH_SIDES }.to_owned(),
+                remedy: match (is_advice, is_only_listed) {
+                    (true, _) => OUTDATED_LIST.to_owned(),
+                    (false, true) => format!("{BOTH_SIDES}. {UNRELATED}"),
+                    (false, false) => BOTH_SIDES.to_owned(),
+                },
             }
         });
         callers.chain(listed).chain(self.survey.backup.iter().flat_map(Archive::reports)).collect()
@@ -185,6 +203,8 @@ impl Case<'_> {
 const BOTH_SIDES: &str = "keep the data directories of both sides, and find out which side has \
     the right data and whether clients have written to the other; then stop the wrong members, \
     move their directories aside, and add them again";
+
+const UNRELATED: &str = "If the two are unrelated, remove the address from --initial-cluster";
 
 const OUTDATED_LIST: &str = "if that cluster has replaced this one, stop this one and keep its \
     data; otherwise remove the address from --initial-cluster";

@@ -7,12 +7,14 @@ use base::time::Timestamp;
 use cli::command::{Call, Command};
 use cli::failure::Outcome;
 use cli::flag::Flag;
+use node::start::Stamp;
 use storage::disk::Disk;
 use store::v2::{Census, Made, ToV3};
 use worker::bootstrap::Role;
 
 use super::{DATA_DIR, START, WAL_DIR, open, try_then_run};
 use crate::fail;
+use crate::files::data_dir;
 
 const LONG: &str = "\
 Convert the v2 keys in a stopped member's data directory to v3 keys.
@@ -66,6 +68,11 @@ fn export(call: &Call, disk: Arc<dyn Disk>) -> Outcome<String> {
     opened.catch_up(START).map_err(fail)?;
     opened.store.check_v3(opened.old_keys(), &how).map_err(fail)?;
     if is_forced {
+        let dir = data_dir(call.values.text("data-dir"), call.values.text("wal-dir"));
+        let mut fresh = [0; 8];
+        platform::fill_random(&mut fresh).map_err(fail)?;
+        let fresh = Stamp(u64::from_le_bytes(fresh));
+        worker::stamps::fork(&*disk, &dir, &opened, fresh).map_err(fail)?;
         opened.leave_others().map_err(fail)?;
     }
     opened.settle(START).map_err(fail)?;

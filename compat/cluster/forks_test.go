@@ -1,0 +1,89 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"quorate/compat/harness"
+	"quorate/compat/internal/clusters"
+	"quorate/compat/internal/expect"
+	"quorate/compat/internal/fixture"
+)
+
+const anotherHistory = "a witness knows another history"
+
+// startForced starts a stopped member once with --force-new-cluster.
+func startForced(c *harness.Cluster, m *harness.Member) {
+	flags := m.Flags
+	m.Flags = slices.Concat(flags, []string{"--force-new-cluster"})
+	c.Start(m)
+	m.Flags = flags
+}
+
+// TestForcedForksAreReported forces one member beside a majority with a later write, and then a second member.
+func TestForcedForksAreReported(t *testing.T) {
+	harness.Parallel(t)
+	for _, mix := range []clusters.Mix{"QQQ", "EEE"} {
+		t.Run(string(mix), func(t *testing.T) {
+			c := harness.LaunchCluster(t, false, mix.Kinds(), quickElections...)
+			first, second, others := c.Members[0], c.Members[1], c.Members[1:]
+			expect.Succeeds(t)(first.Etcdctl("put", "key", "old"))
+			c.Settle()
+			harness.MustStop(t, first)
+			killForQuorate(c.Members...)
+			c.Start(others...)
+			expect.Succeeds(t)(second.Etcdctl("put", "key", "later", "--command-timeout=30s"))
+
+			startForced(c, first)
+			awaitWarning(t, first, "keeps contacting this one from "+second.PeerURL())
+			awaitWarning(t, second, "after --force-new-cluster")
+			requireValue(t, "old", first)
+			requireValue(t, "later", others...)
+
+			killAll(others)
+			startForced(c, second)
+			harness.MustStop(t, first)
+			c.Start(first)
+			for m, other := range map[*harness.Member]*harness.Member{first: second, second: first} {
+				fixture.WaitLogged(t, m, anotherHistory)
+				awaitWarning(t, m, other.Name+" at "+other.PeerURL())
+			}
+		})
+	}
+}
+
+// TestForcedRecoveryCausesNoReport adds a wiped member after the fork, and starts one that was removed before it.
+func TestForcedRecoveryCausesNoReport(t *testing.T) {
+	harness.Parallel(t)
+	flags := slices.Concat(quickElections, []string{"--strict-reconfig-check=false"})
+	c := harness.LaunchCluster(t, false, clusters.Mix("QQQ").Kinds(), flags...)
+	survivor, lost, removed := c.Members[0], c.Members[1], c.Members[2]
+	expect.Succeeds(t)(survivor.Etcdctl("put", "key", "value"))
+	c.Settle()
+	id := c.MustID(removed)
+	harness.MustStop(t, removed)
+	expect.Succeeds(t)(survivor.Etcdctl("member", "remove", fmt.Sprintf("%x", id), "--command-timeout=30s"))
+	harness.MustStop(t, survivor)
+	loseVolume(t, lost)
+	startForced(c, survivor)
+
+	spawnAll(t, removed)
+	select {
+	case <-removed.Exited():
+	case <-time.After(harness.AgreeMax):
+		t.Fatalf("the removed member is still running\n%s", removed.LogTail(12))
+	}
+	expect.Succeeds(t)(survivor.Etcdctl("member", "add", lost.Name, "--peer-urls="+lost.PeerURL()))
+	lost.Existing = true
+	lost.Initial = fmt.Sprintf("%s=%s,%s=%s", survivor.Name, survivor.PeerURL(), lost.Name, lost.PeerURL())
+	c.Start(lost)
+	requireValue(t, "value", survivor, lost)
+	for _, m := range []*harness.Member{survivor, lost} {
+		if log := m.LastLog(); strings.Contains(log, anotherHistory) || strings.Contains(log, "refused a peer") {
+			t.Errorf("%s reports another history\n%s", m.Name, m.LogTail(20))
+		}
+	}
+}
