@@ -164,7 +164,7 @@ func (d *doctorCase) allFind(kind string, parts ...string) finding[string] {
 			d.must(json.Unmarshal([]byte(c.post("quorate/v1/overview", "{}").body), &overview))
 			all := overview.Diagnosis.Findings
 			d.t.Log(c.base, all)
-			return len(all) > 0 && isSameFinding(all[0], want)
+			return len(all) > 0 && isSameFinding(all[0], want, d.kind == harness.Ours)
 		})
 		if len(consoles) > 0 {
 			<-polls
@@ -174,10 +174,15 @@ func (d *doctorCase) allFind(kind string, parts ...string) finding[string] {
 	return want
 }
 
-func isSameFinding(shown finding[commandParts], printed finding[string]) bool {
+func isSameFinding(shown finding[commandParts], printed finding[string], isFromMember bool) bool {
 	isSame := shown.Kind == printed.Kind && len(shown.Remedy) == len(printed.Remedy)
 	for i, step := range shown.Remedy {
-		isSame = isSame && step.Text == printed.Remedy[i].Text &&
+		text := printed.Remedy[i].Text
+		// A Quorate member asks on the peer port, so its advice is about that port.
+		if isFromMember {
+			text = strings.Replace(text, "--listen-client-urls", "--listen-peer-urls", 1)
+		}
+		isSame = isSame && step.Text == text &&
 			slices.EqualFunc(step.Commands, unchain(printed.Remedy[i].Commands), func(parts commandParts, line string) bool {
 				return strings.HasSuffix(line, " "+parts.Arguments) && expect.ContainsAll(line, []string{parts.Endpoint, parts.Timeout})
 			})

@@ -1,5 +1,7 @@
 //! The ways in which an endpoint can fail to answer. Each has other causes.
 
+use crate::Observed;
+
 /// Why an endpoint has not answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Silence {
@@ -26,6 +28,14 @@ const SIGNS: [(Silence, &[&str]); 5] = [
     (Silence::Tls, &["tls:", "x509", "certificate", "alert", "corrupt message", "handshake eof"]),
 ];
 
+impl Observed {
+    /// Whether the error is that of another member, which has asked at a peer URL.
+    pub(crate) fn has_failed_on_peer_port(&self) -> bool {
+        let failed = self.error.as_ref().and_then(|it| it.split_once(": "));
+        failed.is_some_and(|(url, _)| self.member.peer_ur_ls.iter().any(|it| it == url))
+    }
+}
+
 impl Silence {
     /// Classifies an error by its text, which is all that `Overview` passes on.
     pub fn of_error(text: &str) -> Option<Self> {
@@ -49,11 +59,28 @@ impl Silence {
         }
     }
 
-    /// What the silence shows, and what to do about it.
-    pub(crate) fn explain(self) -> (&'static str, &'static str) {
+    /// What the silence of a peer port or a client port shows, and what to do about it.
+    pub(crate) fn explain(self, is_peer_port: bool) -> (&'static str, &'static str) {
+        const REFUSED: &str =
+            "Its machine refuses the connection, so nothing listens at this address.";
         match self {
+            Self::Refused if is_peer_port => (
+                REFUSED,
+                "Start it, and read the end of its log if it exits. If it runs, compare the \
+                 address with its --listen-peer-urls.",
+            ),
+            Self::Tls if is_peer_port => (
+                "It runs, but the TLS handshake on its peer port fails.",
+                "Check the scheme of its peer URL, and --peer-cert-file and \
+                 --peer-trusted-ca-file on both members.",
+            ),
+            Self::OtherServer if is_peer_port => (
+                "Its peer URL leads to another server.",
+                "Correct the URL with \"member update\", or its DNS record. If the member has \
+                 lost its data, it may run under a new ID.",
+            ),
             Self::Refused => (
-                "Its machine refuses the connection, so nothing listens at this address.",
+                REFUSED,
                 "Start it, and read the end of its log if it exits. If it runs, compare the \
                  address with its --listen-client-urls.",
             ),
@@ -82,6 +109,39 @@ impl Silence {
                 "Give it --advertise-client-urls that lead only to this member, or name its own \
                  address in --endpoints. If it has lost its data, it may run under a new ID.",
             ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use proto::etcdserverpb::Member;
+
+    use crate::{Inspection, Observed, Summary, diagnose};
+
+    #[test]
+    fn advice_names_the_port_that_has_failed() {
+        for (cause, for_client, for_peer) in [
+            ("connection refused", "--listen-client-urls", "--listen-peer-urls"),
+            ("tls: bad certificate", "--cacert", "--peer-cert-file"),
+            ("another server answers at this address", "--advertise-client-urls", "member update"),
+            ("connection reset", "its client URL", "its peer URL"),
+        ] {
+            let (client, peer) = ("http://a:2379", "http://a:237");
+            for (url, right, wrong) in
+                [(client, for_client, for_peer), (peer, for_peer, for_client)]
+            {
+                let (client_ur_ls, peer_ur_ls) = (vec![client.into()], vec![peer.into()]);
+                let member = Member { id: 1, client_ur_ls, peer_ur_ls, ..Member::default() };
+                let error = Some(format!("{url}: {cause}"));
+                let members = vec![Observed { member, error, ..Observed::default() }];
+                let found = diagnose(&Summary::of(members, Inspection::default(), Duration::ZERO));
+                let finding = found.findings.iter().find(|it| it.kind == "unreachable").unwrap();
+                let step = &finding.remedy[0].text;
+                assert!(step.contains(right) && !step.contains(wrong), "{url}: {step}");
+            }
         }
     }
 }

@@ -88,7 +88,8 @@ pub(super) fn absent(cluster: &Summary, member: &Observed) -> Outcome {
         Some(Silence::Tls) => "is unreachable because of a TLS error",
         _ => "is unreachable",
     };
-    let (meaning, step) = silence.map(Silence::explain).unzip();
+    let is_peer_port = member.has_failed_on_peer_port();
+    let (meaning, step) = silence.map(|it| it.explain(is_peer_port)).unzip();
     let mut evidence = vec![safe(member.error.as_deref().unwrap_or("It did not answer."))];
     evidence.extend(meaning.map(str::to_owned));
     let connected = cluster.select(&|it| is_connected(&it.metrics, member));
@@ -101,8 +102,10 @@ pub(super) fn absent(cluster: &Summary, member: &Observed) -> Outcome {
     let rejected = errors().find(|it| Silence::of_error(it) == Some(Silence::Tls));
     let rejected = rejected.filter(|_| errors().all(|it| !it.is_empty()));
     evidence.extend(rejected.map(|it| format!("A peer cannot connect to it: {}", safe(it))));
-    let unknown = "Start it. If it runs, check the route to its client URL, and the TLS flags.";
-    let mut remedy = Remedy::new(step.unwrap_or(unknown));
+    let port = if is_peer_port { "peer" } else { "client" };
+    let unknown =
+        format!("Start it. If it runs, check the route to its {port} URL, and the TLS flags.");
+    let mut remedy = Remedy::new(step.unwrap_or(&unknown));
     if member.is_silent {
         remedy = remedy.step(ASK_LOCALLY);
     }
