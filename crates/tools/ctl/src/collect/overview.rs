@@ -20,9 +20,15 @@ use crate::global::Settings;
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl Collector {
-    /// Asks the members whose status or readings are missing. `token` replaces the flags' login.
+    /// Asks the members whose states are incomplete. `token` replaces the flags' login.
     pub async fn complete(&self, states: &mut [MemberState], token: Option<String>) {
-        let is_incomplete = |it: &MemberState| it.status.is_none() || it.readings.is_none();
+        // A peer port may withhold the record of trouble from a caller who may read it.
+        let may_read_trouble = states.iter().any(has_trouble);
+        let is_incomplete = |it: &MemberState| {
+            let lacks_trouble =
+                may_read_trouble && !it.quorate_version.is_empty() && !has_trouble(it);
+            it.status.is_none() || it.readings.is_none() || lacks_trouble
+        };
         if !states.iter().any(is_incomplete) {
             return;
         }
@@ -73,10 +79,18 @@ impl Collector {
     }
 }
 
+fn has_trouble(state: &MemberState) -> bool {
+    let trouble = state.readings.as_ref().and_then(|it| it.trouble.as_ref());
+    trouble.is_some_and(|it| it.withheld.is_empty())
+}
+
 fn add(state: &mut MemberState, probed: Observed, report: Report) {
-    if state.readings.is_none() && !probed.metrics.0.is_empty() {
+    let found = report.readings(&probed);
+    if let Some(known) = &mut state.readings {
+        known.trouble = found.trouble.or(known.trouble.take());
+    } else if !found.metrics.is_empty() {
         let endpoint = probed.endpoint.clone().unwrap_or_default();
-        state.readings = Some(Readings { endpoint, ..report.readings(&probed) });
+        state.readings = Some(Readings { endpoint, ..found });
         state.counters = Some(probed.metrics.counters());
         state.backup = Reported::from_metrics(&probed.metrics).map(Reported::into_state);
         state.diverged.clone_from(&probed.diverged);
