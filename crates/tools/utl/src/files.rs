@@ -11,7 +11,7 @@ use base::go;
 use cli::command::{Arg, Call};
 use cli::failure::{Failure, Outcome};
 use logging::Level;
-use storage::bolt::{self, Database, View};
+use storage::bolt::{self, Database, Previous, View};
 use storage::datadir::DataDir;
 use storage::disk::{Disk, Real};
 use store::{Member, schema};
@@ -57,6 +57,11 @@ pub(super) fn io_failure(
 /// Opens a database for reading, under a shared lock.
 pub(super) fn open_to_read(call: &Call, path: &Path) -> Result<View, bolt::Error> {
     with_lock(call, || View::open(&Real, path, CACHE_BYTES)).inspect(warn_of_meta)
+}
+
+/// Opens the state before a database's last commit for reading, if it has one.
+pub(super) fn open_previous(call: &Call, path: &Path) -> Result<Option<Previous>, bolt::Error> {
+    with_lock(call, || Previous::open(&Real, path, CACHE_BYTES))
 }
 
 /// Opens `path`, a copy of the database `original`, for reading. Errors name the original.

@@ -43,6 +43,7 @@ mod open;
 mod pack;
 mod page;
 mod pager;
+mod previous;
 mod reach;
 mod rewrite;
 mod run;
@@ -60,6 +61,7 @@ pub use image::Image;
 pub use incoming::Incoming;
 pub use lookup::Lookup;
 pub use meta::Seal;
+pub use previous::Previous;
 pub use scan::{LentRow, Scan};
 pub use view::View;
 

@@ -23,12 +23,16 @@ use crate::disk::{Disk, File, Lock, Open, with_suffix};
 /// Chooses the newest valid state and checks that a file of `len` bytes holds all its pages.
 pub(super) fn choose(file: &dyn File, path: &Path, len: u64) -> Result<meta::Chosen, Error> {
     let chosen = meta::choose(file, path, len)?;
-    let meta = chosen.meta;
+    check_length(&chosen.meta, path, len).map(|()| chosen)
+}
+
+/// Checks that a file of `len` bytes holds all pages of a state.
+pub(super) fn check_length(meta: &Meta, path: &Path, len: u64) -> Result<(), Error> {
     if meta.high_water.saturating_mul(u64::from(meta.page_size)) > len {
         let what = format!("the file ends before page {}", meta.high_water - 1);
         return Err(Error::Corrupt { file: path.into(), offset: len, what });
     }
-    Ok(chosen)
+    Ok(())
 }
 
 /// The page checksums that an earlier process stored for a state.
@@ -161,7 +165,7 @@ pub(super) fn lock(file: &dyn File, path: &Path) -> Result<(), Error> {
     take_lock(file, path, Lock::Flock)
 }
 
-fn take_lock(file: &dyn File, path: &Path, lock: Lock) -> Result<(), Error> {
+pub(super) fn take_lock(file: &dyn File, path: &Path, lock: Lock) -> Result<(), Error> {
     file.try_lock(lock).map_err(|source| match source.kind() {
         io::ErrorKind::WouldBlock => Error::Locked { file: path.into() },
         _ => Error::Io { file: path.into(), action: "lock", offset: 0, source },

@@ -17,6 +17,7 @@
 //!    cluster does not.
 //! 4. An entry counts as certain only if a directory proves that this entry was committed. A commit
 //!    index alone is not enough, because another entry may have had the same index.
+//! 5. The previous commit of a damaged database is used only if nothing else reaches as far.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +28,7 @@ use storage::wal::Salvaged;
 use store::Member;
 use store::identity::FIRST_TERM;
 
-use super::source::{Base, Position, Source};
+use super::source::{Base, Commit, Position, Source};
 use crate::fail;
 
 /// The database and the log entries from which the new cluster is built.
@@ -55,7 +56,7 @@ pub(super) fn choose(sources: &[Source]) -> Outcome<Option<Choice<'_>>> {
     // Every entry in an intact database was committed, so prefer choices that reach at least this
     // far.
     let least = bases.iter().flatten().map(|(_, base)| base.at.index).max();
-    if bases.is_empty() {
+    if !has_last_commit(sources) {
         bases.push(None);
     }
     let mut choices: Vec<Choice<'_>> = Vec::new();
@@ -80,10 +81,17 @@ pub(super) fn choose(sources: &[Source]) -> Outcome<Option<Choice<'_>>> {
             (Some((source, _)), Some(log)) => std::ptr::eq(source, log),
             _ => true,
         };
-        (Some(choice.last.index) >= least, choice.last, own, std::cmp::Reverse(choice.tail.len()))
+        let commit = choice.base.map_or(Commit::Last, |(_, base)| base.commit);
+        let reach = (Some(choice.last.index) >= least, choice.last);
+        (reach, commit, own, std::cmp::Reverse(choice.tail.len()))
     };
     // On a tie, the directory that comes first on the command line wins.
     Ok(choices.into_iter().rev().max_by_key(rank))
+}
+
+/// Whether any database is intact up to its last commit.
+fn has_last_commit(sources: &[Source]) -> bool {
+    sources.iter().flat_map(|source| &source.bases).any(|base| base.commit == Commit::Last)
 }
 
 /// Fills in the term of a database's last entry from a log, if the database did not record it. The
@@ -240,7 +248,8 @@ pub(super) fn complete_voters(complete: &[&Source], members: &[Member]) -> (usiz
 /// The first log index to hold in memory. Earlier entries are in every intact database.
 pub(super) fn floor(sources: &[Source]) -> LogIndex {
     let bases = sources.iter().flat_map(|source| &source.bases);
-    bases.map(|base| base.at.index).min().unwrap_or_default()
+    let lowest = bases.map(|base| base.at.index).min();
+    lowest.filter(|_| has_last_commit(sources)).unwrap_or_default()
 }
 
 /// The indexes of the first and the last entry of a log.

@@ -15,9 +15,9 @@
 //! 2. The new directory appears complete or not at all: see [`super::snapshot::Directory`].
 //! 3. The new cluster and its member get IDs that the old cluster never used.
 //!
-//! *Absent.* Repairing a damaged database: another database, or a log with the entire history, is
-//! used instead. Verifying that a well-formed row has its original contents: rows have no checksums
-//! of their own.
+//! *Absent.* Repairing a damaged database: another database, a log with the entire history, or the
+//! database's previous commit is used instead. Verifying that a well-formed row has its original
+//! contents: rows have no checksums of their own.
 
 mod apply;
 mod choose;
@@ -54,7 +54,7 @@ use apply::{End, apply};
 use choose::{Choice, choose};
 use from_backup::Candidate;
 use report::{Chosen, Made, Report, Saved, Successor};
-use source::{Base, Source};
+use source::{Base, Commit, Source};
 
 const LONG: &str = "\
 Build a one-member cluster from the data directories of a cluster that has lost its quorum for
@@ -63,7 +63,8 @@ good.
 Pass every directory that you still have, even damaged ones. The old members must be stopped.
 The command picks the log that raft would pick (highest last term, then longest) and replays it
 on a matching database. The report shows which revisions are known to be committed, which may
-never have been acknowledged, and whether acknowledged writes may be lost.
+never have been acknowledged, and whether acknowledged writes may be lost. If the last commit of a
+database is damaged, as after a power cut, the commit before it is tried.
 
 With --backup-from, the newest state in that continuous backup is one more database, on which a
 log can be replayed. If a base or a part of the backup's log is lost, the rest of that log is
@@ -260,6 +261,11 @@ fn report_end(chosen: &mut Chosen, end: &End, choice: &Choice<'_>, sources: &[So
     chosen.doubt(chosen.lost_entries.is_some(), "committed entries cannot be recovered");
     let unusable = "a complete log goes further, but continues no intact database";
     chosen.doubt(choice.last < farthest, unusable);
+    let commit = choice.base.map_or(Commit::Last, |(_, base)| base.commit);
+    let unchecked = "the previous commit has no checksums, so reused pages may go unnoticed";
+    chosen.doubt(commit == Commit::UncheckedPrevious, unchecked);
+    let unreplayed = "no log has the entries of the damaged last commit";
+    chosen.doubt(commit != Commit::Last && choice.tail.is_empty(), unreplayed);
     for source in unrelated {
         let dir = source.dir.root().display();
         let reason =

@@ -8,7 +8,7 @@ use backup::{Restored, TimelineId};
 use serde::Serialize;
 
 use super::choose::{self, Choice};
-use super::source::Source;
+use super::source::{Commit, Source};
 use crate::backup_source::format_time;
 
 /// The contents of the old directories, the chosen history, and the new cluster.
@@ -121,6 +121,9 @@ pub(super) struct Database {
     pub(super) entry: u64,
     pub(super) term: u64,
     pub(super) revision: i64,
+    /// Set if this is the commit before a damaged last one: what was verified.
+    #[serde(rename = "previousCommit", skip_serializing_if = "Option::is_none")]
+    pub(super) previous_commit: Option<&'static str>,
 }
 
 /// The history that the new cluster gets, and how much of it is known to be committed.
@@ -129,6 +132,9 @@ pub(super) struct Database {
 pub(super) struct Chosen {
     /// The chosen database; `None` if the log is replayed from its first entry.
     pub(super) database: Option<PathBuf>,
+    /// Whether the previous commit of that database is used, because its last one is damaged.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) previous_commit: bool,
     /// The chosen log; `None` if no log continues the database.
     pub(super) log: Option<PathBuf>,
     pub(super) entry: u64,
@@ -189,6 +195,11 @@ impl Report {
                     entry: base.at.index.0,
                     term: base.at.term.0,
                     revision: base.revision,
+                    previous_commit: match base.commit {
+                        Commit::Last => None,
+                        Commit::Previous => Some("checksums"),
+                        Commit::UncheckedPrevious => Some("structure"),
+                    },
                 })
                 .collect(),
             damage: source.damage.clone(),
@@ -234,9 +245,11 @@ impl Found {
             }
             _ => writeln!(out, "  log: no entries")?,
         }
-        for Database { path, entry, term, revision } in &self.databases {
+        for Database { path, entry, term, revision, previous_commit } in &self.databases {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            writeln!(out, "  {name}: entry {entry} of term {term}, revision {revision}")?;
+            let which = previous_commit.map(|it| format!(" (previous commit, {it} verified)"));
+            let which = which.unwrap_or_default();
+            writeln!(out, "  {name}{which}: entry {entry} of term {term}, revision {revision}")?;
         }
         writeln!(out, "  committed for certain: up to entry {}", self.committed)?;
         for line in &self.damage {
@@ -368,6 +381,7 @@ impl Chosen {
         let (committed, last) = (choose::committed(sources), choice.last.index);
         Self {
             database: choice.base.map(|(_, base)| base.path.clone()),
+            previous_commit: choice.base.is_some_and(|(_, base)| base.commit != Commit::Last),
             log: choice.log.map(|source| source.dir.wal().to_owned()),
             entry: last.0,
             term: choice.last.term.0,
@@ -390,7 +404,8 @@ impl Chosen {
         let shown = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let Self { entry, term, voters, complete_voters, .. } = self;
         let Self { revision, certain_revision: certain, .. } = self;
-        match (shown(&self.database), shown(&self.log)) {
+        let which = if self.previous_commit { "the previous commit of " } else { "" };
+        match (shown(&self.database).map(|path| format!("{which}{path}")), shown(&self.log)) {
             (Some(database), Some(log)) => {
                 write!(out, "chosen: {database} and the later entries of {log}")?
             }

@@ -13,14 +13,14 @@ use base::{ClusterId, LogIndex, MemberId, Term};
 use cli::command::Call;
 use cli::failure::{Failure, Outcome};
 use proto::etcdserverpb::{AlarmMember, Metadata};
-use storage::bolt::{self, View};
+use storage::bolt::{self, Previous, View};
 use storage::datadir::DataDir;
 use storage::disk::{Disk as _, Real};
 use storage::snap::Snapshots;
 use storage::wal::{self, ReadLocks, Salvaged};
 use store::{Damage, Member, OpenError, Store, Version, history, schema};
 
-use crate::files::{damage, members, meta_number, open_to_read};
+use crate::files::{damage, members, meta_number, open_previous, open_to_read};
 use crate::snapshot::{VERSION_MAX, status, storage_version};
 use crate::{fail, spinner};
 
@@ -31,11 +31,22 @@ pub(super) struct Position {
     pub(super) index: LogIndex,
 }
 
+/// Which state of a database file a [`Base`] is, the most trusted last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Commit {
+    /// The commit before a damaged last one. Its structure is valid, but it has no checksums.
+    UncheckedPrevious,
+    /// The commit before a damaged last one. Its pages match their checksums.
+    Previous,
+    Last,
+}
+
 /// An intact database, on which log entries can be replayed.
 #[derive(Debug)]
 pub(super) struct Base {
     pub(super) path: PathBuf,
     pub(super) view: View,
+    pub(super) commit: Commit,
     /// The last applied entry. Its term is 0 if an old etcd did not record the term.
     pub(super) at: Position,
     pub(super) revision: i64,
@@ -108,7 +119,12 @@ impl Source {
     fn read_databases(&mut self, call: &Call) -> Outcome {
         let own = self.dir.database();
         match own.symlink_metadata() {
-            Ok(_) => self.read_database(call, &own)?,
+            Ok(_) => {
+                self.read_database(call, &own)?;
+                if self.bases.is_empty() {
+                    self.read_previous_commit(call, &own)?;
+                }
+            }
             Err(error) => {
                 let (own, error) = (own.display(), go::error_text(&error));
                 self.damage.push(format!("{own}: there is no database: {error}"));
@@ -135,6 +151,27 @@ impl Source {
         match read_base(view, path) {
             Ok(base) => self.bases.push(base),
             Err(failure) => self.damage.push(failure.reason().to_owned()),
+        }
+        Ok(())
+    }
+
+    /// Falls back to the commit before the last one, whose pages a power cut may have lost.
+    fn read_previous_commit(&mut self, call: &Call, path: &Path) -> Outcome {
+        let base = match open_previous(call, path) {
+            Ok(Some(Previous { view, has_checksums })) => {
+                refuse_newer(&view, path)?;
+                let commit =
+                    if has_checksums { Commit::Previous } else { Commit::UncheckedPrevious };
+                let base = read_base(view, path).map_err(|it| it.reason().to_owned());
+                base.map(|base| Base { commit, ..base })
+            }
+            Err(error) if error.is_corrupt() => Err(error.finding()),
+            // A file that cannot be read has been reported.
+            Ok(None) | Err(_) => return Ok(()),
+        };
+        match base {
+            Ok(base) => self.bases.push(base),
+            Err(why) => self.damage.push(format!("{why} (in the previous commit)")),
         }
         Ok(())
     }
@@ -298,6 +335,7 @@ fn read_base(view: View, path: &Path) -> Outcome<Base> {
     }
     Ok(Base {
         alarms,
+        commit: Commit::Last,
         path: path.to_owned(),
         at: Position { term: Term(term), index },
         revision: keys.revision().0,

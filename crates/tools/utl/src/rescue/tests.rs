@@ -4,6 +4,7 @@
 //! database that ends at some entry. An entry's contents depend only on its index and term.
 
 mod evidence;
+mod previous_commit;
 mod with_backup;
 
 use std::os::unix::fs::MetadataExt as _;
