@@ -173,7 +173,11 @@ async fn join(
                 continue;
             }
         };
-        let Some(own) = ids.get(config.name.as_str()).copied() else { continue };
+        let Some(own) = ids.get(config.name.as_str()).copied() else {
+            refused =
+                format!("other members have the name {:?}; choose another --name", config.name);
+            continue;
+        };
         let known: Vec<Address> =
             cluster.members.iter().map(|member| (member.id, member.peer_urls.clone())).collect();
         let others: Vec<Address> = known.iter().filter(|(id, _)| *id != own).cloned().collect();
@@ -228,16 +232,26 @@ fn warn_of_former(cluster: &Cluster, own: MemberId) {
 }
 
 /// Maps each name in `--initial-cluster` to the ID of the running member with the same peer URLs.
+/// A name that several members have gets no ID.
 fn assign_ids<'a>(
     local: &'a InitialCluster,
     cluster: &Cluster,
 ) -> Result<BTreeMap<&'a str, MemberId>, String> {
-    if local.count() != cluster.members.len() {
+    let mut items = Vec::from_iter(cluster.members.iter().map(|member| vec![member]));
+    if local.count() != items.len() {
+        // In the list that `member add` prints, members with the same name read as one member.
+        let mut members = Vec::from_iter(&cluster.members);
+        members.sort_by_key(|member| &member.name);
+        let same = members.chunk_by(|one, other| one.name == other.name && !one.name.is_empty());
+        items = same.map(<[_]>::to_vec).collect();
+    }
+    if local.count() != items.len() {
         return Err("member count is unequal".to_owned());
     }
     let mut ids = BTreeMap::new();
-    for member in &cluster.members {
-        let urls = &member.peer_urls;
+    for item in items {
+        let member = item[0];
+        let urls = &Vec::from_iter(item.iter().flat_map(|member| member.peer_urls.clone()));
         let name = local.name_of(urls).map_err(|reason| {
             format!(
                 "PeerURLs: no match found for existing member ({}, [{}]), last resolver error \
@@ -246,7 +260,9 @@ fn assign_ids<'a>(
                 urls.join(" ")
             )
         })?;
-        ids.insert(name, member.id);
+        if item.len() == 1 {
+            ids.insert(name, member.id);
+        }
     }
     Ok(ids)
 }
@@ -359,6 +375,12 @@ mod tests {
         let ids = assign_ids(&local, &cluster).expect("all are found");
         let expected = [("a", MemberId(3)), ("b", MemberId(7)), ("c", MemberId(5))];
         assert_eq!(ids.into_iter().collect::<Vec<_>>(), expected);
+        // Two members with one name leave the ID of the third clear.
+        let shared = "a=http://127.0.0.1:1,a=http://127.0.0.1:2,c=http://127.0.0.1:3";
+        let shared = InitialCluster::parse(shared).expect("the list is valid");
+        assert_eq!(assign_ids(&shared, &cluster), Err("member count is unequal".to_owned()));
+        cluster.members[1].name = "m7".to_owned();
+        assert_eq!(assign_ids(&shared, &cluster), Ok([("c", MemberId(5))].into()));
         // As in etcd, `localhost` does not match `127.0.0.1`.
         cluster.members[0].peer_urls = vec!["http://localhost:2".to_owned()];
         let refused = assign_ids(&local, &cluster).expect_err("nobody has this URL");
