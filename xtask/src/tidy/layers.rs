@@ -7,7 +7,7 @@ const SOURCES: &str = "crates/server/src/";
 /// The folders and their modules, from the bottom up. Each module may use only those before it.
 /// The modules without a folder are at the top of the crate.
 const LAYERS: [(&str, &str); 11] = [
-    ("settings", "capacities data_dir notices start_error reload"),
+    ("settings", "capacities data_dir notices refusal start_error reload"),
     ("resources", "periodic pool memory certificates disk_space"),
     ("state", "damage diverged members core feed newest_view status"),
     ("access", "auth audit limits"),

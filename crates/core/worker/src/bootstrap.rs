@@ -19,6 +19,8 @@
 //! *Contract.* `server/etcdserver/bootstrap.go`, `server/storage/util.go` and
 //! `server/etcdserver/api/membership/member.go` of etcd v3.7.
 
+mod remedy;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
@@ -48,7 +50,8 @@ use crate::old_members::OldMembers;
 use crate::v2_migration::{Inspection, LastSnapshot, V2Data};
 use crate::{origin, staging};
 
-/// The reasons why a member cannot start. Each message is a single line.
+/// The reasons why a member cannot start. Each message is a single line, and each reason has a
+/// [remedy](Self::remedy).
 #[derive(Debug, Error)]
 pub enum StartError {
     /// The directory cannot be created or read.
@@ -79,10 +82,9 @@ pub enum StartError {
     /// A restore without the cluster's flags would make each member a cluster of its own.
     #[error(
         "{} was restored as a cluster of one member at {urls}, which this member does not \
-         advertise, while --initial-cluster lists several members: restore into a new directory \
-         with this member's --name, --initial-advertise-peer-urls and --initial-cluster, or list \
-         only this member if it should run alone",
-        dir.display()
+         advertise, while --initial-cluster lists several members: {}",
+        dir.display(),
+        self.remedy()
     )]
     RestoredAlone {
         /// The data directory.
@@ -137,9 +139,9 @@ pub enum StartError {
     OldRequest(store::v2::ImportError),
     /// The directory has v2 keys from an older etcd, and the v2 API is not enabled.
     #[error(
-        "{0} has keys of the v2 API ({census}), which would be lost: start with --enable-v2 to \
-         serve them, or convert them to v3 keys with `quorate utl v2-to-v3 --data-dir {0}`",
-        dir.display()
+        "{0} has keys of the v2 API ({census}), which would be lost: {1}",
+        dir.display(),
+        self.remedy()
     )]
     KeysNotServed {
         /// The data directory.
@@ -151,9 +153,9 @@ pub enum StartError {
     /// has several members.
     #[error(
         "{0} has keys of the v2 API ({census}) and belongs to a cluster of several members, \
-         which could each import a different state: stop all members, start this member with \
-         --force-new-cluster, and add the others again with new data directories; keep the old ones",
-        dir.display()
+         which could each import a different state: {1}",
+        dir.display(),
+        self.remedy()
     )]
     KeysOfSeveral {
         /// The data directory.
@@ -187,9 +189,9 @@ pub enum StartError {
     },
     /// The database was restored with the old IDs, but the log is the old one.
     #[error(
-        "write-ahead log: {}: the log is from before the restore of the database; move both aside, \
-         and restore again, with --wal-dir if the member has that flag",
-        .0.display()
+        "write-ahead log: {}: the log is from before the restore of the database; {}",
+        .0.display(),
+        self.remedy()
     )]
     LogBeforeRestore(PathBuf),
     /// The directory has a database or a snapshot, but no log.
@@ -207,9 +209,9 @@ pub enum StartError {
     },
     /// The directory holds the temporary files of an unfinished restore.
     #[error(
-        "{}: left by a restore that was interrupted or is still running; start again with \
-         --restore-from, or move it elsewhere to restore offline or to start without data",
-        .0.display()
+        "{}: left by a restore that was interrupted or is still running; {}",
+        .0.display(),
+        self.remedy()
     )]
     Unfinished(PathBuf),
     /// The initial cluster configuration does not include this member's name.
@@ -222,7 +224,8 @@ pub enum StartError {
     /// configuration.
     #[error(
         "the log has no entries and the database has no members, because creating the data \
-         directory was interrupted; move the directory aside and start again"
+         directory was interrupted; {}",
+        self.remedy()
     )]
     Interrupted,
     /// `--force-new-cluster` was given for a member that was removed from its cluster.
@@ -230,8 +233,9 @@ pub enum StartError {
     Removed(MemberId),
     /// `--force-new-cluster` was given for a learner, which would leave no voter.
     #[error(
-        "member {0} is a learner, so --force-new-cluster would leave no voter; remove the flag, \
-         or create a new cluster from this directory with `quorate utl rescue`"
+        "member {} is a learner, so --force-new-cluster would leave no voter; {}",
+        .0,
+        self.remedy()
     )]
     Learner(MemberId),
     /// Raft rejects the restored state as inconsistent.

@@ -7,5 +7,6 @@
 pub(crate) mod capacities;
 pub(crate) mod data_dir;
 pub(crate) mod notices;
+pub(crate) mod refusal;
 pub(crate) mod reload;
 pub(crate) mod start_error;

@@ -3,6 +3,8 @@
 use storage::{bolt, wal};
 use worker::bootstrap::StartError as OpenError;
 
+use super::refusal::Refusal;
+
 /// Why a member could not start. Each variant holds the message that describes the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -51,6 +53,12 @@ impl StartError {
     }
 }
 
+impl From<Refusal<'_>> for StartError {
+    fn from(refusal: Refusal<'_>) -> Self {
+        Self::DataDir(refusal.line())
+    }
+}
+
 /// Wraps the text of any error in the given variant of [`StartError`].
 pub(crate) fn classify<E: ToString>(variant: fn(String) -> StartError) -> impl Fn(E) -> StartError {
     move |error| variant(error.to_string())
@@ -58,15 +66,15 @@ pub(crate) fn classify<E: ToString>(variant: fn(String) -> StartError) -> impl F
 
 /// Classifies a failure to open the data directory. `is_forced` is `--force-new-cluster`.
 pub(crate) fn open_error(error: &OpenError, is_forced: bool) -> StartError {
-    let text = error.to_string();
     match error {
         OpenError::Log(wal::Error::Locked { .. })
-        | OpenError::Database(bolt::Error::Locked { .. }) => StartError::DataDirInUse(text),
-        OpenError::NotAMember(_) | OpenError::DuplicateMember => StartError::Discovery(text),
-        // etcd detects this state only with the flag, so the text begins with etcd's.
-        OpenError::LogBehind { .. } if is_forced => StartError::DataDir(format!(
-            "adjusted commit index is ahead of the last WAL entry: {text}"
-        )),
-        _ => StartError::DataDir(text),
+        | OpenError::Database(bolt::Error::Locked { .. }) => {
+            StartError::DataDirInUse(Refusal::Open(error).line())
+        }
+        OpenError::NotAMember(_) | OpenError::DuplicateMember => {
+            StartError::Discovery(error.to_string())
+        }
+        OpenError::LogBehind { .. } if is_forced => Refusal::ForcedBehind(error).into(),
+        _ => Refusal::Open(error).into(),
     }
 }

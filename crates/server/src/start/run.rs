@@ -49,6 +49,7 @@ use crate::requests::cluster::confirm::departure;
 use crate::resources::memory;
 use crate::settings::capacities::Capacities;
 use crate::settings::data_dir;
+use crate::settings::refusal::Refusal;
 use crate::settings::reload::{self, Live};
 use crate::settings::start_error::{StartError, classify, open_error};
 use crate::start::auto_join::{AutoJoin, file_error, liveness, report_data};
@@ -165,7 +166,7 @@ impl Prepared {
     async fn prepare(config: &mut Config) -> Result<Self, StartError> {
         let directory = data_dir::of(config);
         let live = Arc::new(Live::of(config)?);
-        directory::check(&directory).map_err(StartError::DataDir)?;
+        directory::check(&directory).map_err(Refusal::Path)?;
         let gates = Gates::from_descriptor_limit().map_err(classify(StartError::System))?;
         let tls = Tls::prepare(config, &gates).map_err(StartError::Tls)?;
         let Bound { peers, clients } = ports::all(config, &tls).map_err(|error| match error {

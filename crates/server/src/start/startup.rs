@@ -22,6 +22,7 @@ use worker::bootstrap::FileOptions;
 
 use crate::resources::memory;
 use crate::settings::data_dir;
+use crate::settings::refusal::Refusal;
 use crate::settings::start_error::StartError;
 use crate::state::core::random_number;
 
@@ -45,15 +46,12 @@ const MEMORY_PLAUSIBLE_MIN: u64 = 1 << 20;
 /// precedence over the flags.
 pub(crate) fn is_for_proxy(config: &Config) -> Result<bool, StartError> {
     let root = &config.data_dir;
-    let (is_member, is_proxy) = children(root).map_err(|error| {
-        StartError::DataDir(format!("failed to list data directory {root}: {error}"))
-    })?;
+    let (is_member, is_proxy) = children(root).map_err(|error| Refusal::Unlisted(root, error))?;
     // A proxy of etcd 3.4 can leave a `member` directory with a database but no log. Such a
     // directory does not count as a member's.
     let has_member_data = is_member && (!is_proxy || is_initialized(&data_dir::of(config))?);
     if has_member_data && is_proxy {
-        let reason = "invalid datadir; both member and proxy directories exist";
-        return Err(StartError::DataDir(reason.to_owned()));
+        return Err(Refusal::MemberAndProxy.into());
     }
     let (msg, kind) = match (has_member_data, is_proxy) {
         (true, _) => ("server has already been initialized", "member"),
@@ -95,8 +93,7 @@ fn children(root: &str) -> io::Result<(bool, bool)> {
 /// Whether the member has a write-ahead log, which means that this is not its first start.
 pub(crate) fn is_initialized(directory: &DataDir) -> Result<bool, StartError> {
     wal::exists(&Real, directory.wal()).map_err(|error| {
-        let path = directory.wal().display();
-        StartError::DataDir(format!("{path}: cannot read the write-ahead log directory: {error}"))
+        Refusal::File(directory.wal().into(), "read the write-ahead log directory", error).into()
     })
 }
 

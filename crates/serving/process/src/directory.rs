@@ -8,6 +8,7 @@
 //!
 //! *Contract.* `CheckDirPermission` and `IsDirWriteable` in `client/pkg/fileutil` of etcd v3.7.
 
+use std::fmt;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -20,9 +21,23 @@ use storage::datadir::DataDir;
 /// The recommended mode of a data directory.
 const PRIVATE: u32 = 0o700;
 
+/// Why a path cannot be the data directory.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Unusable {
+    cause: String,
+    /// What to do instead.
+    pub remedy: String,
+}
+
+impl fmt::Display for Unusable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; {}", self.cause, self.remedy)
+    }
+}
+
 /// Warns if other users can read the data directory. Fails if the path is too deep, or if
 /// this process cannot write to the directory or to one of its existing subdirectories.
-pub fn check(directory: &DataDir) -> Result<(), String> {
+pub fn check(directory: &DataDir) -> Result<(), Unusable> {
     let root = directory.root();
     // Without this check, an empty cluster would be created inside the real member's directory.
     let real = fs::canonicalize(root).unwrap_or_else(|_| root.to_owned());
@@ -35,10 +50,10 @@ pub fn check(directory: &DataDir) -> Result<(), String> {
             Some(parent) => format!("use --data-dir {}", parent.display()),
             None => "move its contents into a subdirectory named `member`".to_owned(),
         };
-        return Err(format!(
-            "--data-dir {} {place} the `member` subdirectory of a data directory; {remedy}",
-            root.display()
-        ));
+        let root = root.display();
+        let cause =
+            format!("--data-dir {root} {place} the `member` subdirectory of a data directory");
+        return Err(Unusable { cause, remedy });
     }
     if let Ok(found) = fs::metadata(root)
         && let Some(permission_warning) =
@@ -50,7 +65,7 @@ pub fn check(directory: &DataDir) -> Result<(), String> {
 }
 
 /// Fails if this process may not write to a part of the data directory.
-pub fn check_writable(directory: &DataDir) -> Result<(), String> {
+pub fn check_writable(directory: &DataDir) -> Result<(), Unusable> {
     for path in [directory.root(), &directory.member(), &directory.snap(), directory.wal()] {
         match access(path, Access::WRITE_OK | Access::EXEC_OK) {
             Ok(()) | Err(Errno::NOENT) => {}
@@ -60,12 +75,12 @@ pub fn check_writable(directory: &DataDir) -> Result<(), String> {
     Ok(())
 }
 
-fn not_writable(path: &Path, error: Errno) -> String {
+fn not_writable(path: &Path, error: Errno) -> Unusable {
     let (path, error) = (path.display(), error_text(&error.into()));
-    format!(
-        "cannot access data directory: {path} is not writable: {error}; run as the directory's \
-         owner, or choose another --data-dir"
-    )
+    Unusable {
+        cause: format!("cannot access data directory: {path} is not writable: {error}"),
+        remedy: "run as the directory's owner, or choose another --data-dir".to_owned(),
+    }
 }
 
 fn permission_warning(root: &str, permissions: &Permissions) -> Option<String> {
@@ -122,7 +137,7 @@ mod tests {
         assert_eq!(check(&DataDir::new(&root)), Ok(()));
         fs::create_dir(root.join("member/wal")).unwrap();
         for inner in ["member/", "member/snap", "member/wal"] {
-            let error = check(&DataDir::new(root.join(inner))).unwrap_err();
+            let error = check(&DataDir::new(root.join(inner))).unwrap_err().to_string();
             assert!(error.ends_with(&format!("; use --data-dir {}", root.display())), "{error}");
         }
         // A member that already lives in the nested directory keeps starting.
@@ -137,7 +152,7 @@ mod tests {
         assert_eq!(check(&DataDir::new(directory.path().join("new"))), Ok(()));
         // Root can write to any directory and may run this test, so check the text directly.
         assert_eq!(
-            not_writable(Path::new("/d"), Errno::ACCESS),
+            not_writable(Path::new("/d"), Errno::ACCESS).to_string(),
             "cannot access data directory: /d is not writable: permission denied; run as the \
              directory's owner, or choose another --data-dir"
         );

@@ -77,6 +77,21 @@ impl Error {
         }
     }
 
+    /// What the operator can do without losing data.
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub fn remedy(&self) -> &'static str {
+        match self {
+            Self::Io { source, .. } => crate::io_remedy(source),
+            Self::Locked { .. } => crate::IN_USE_REMEDY,
+            Self::Poisoned { .. } => "restart to recover the last durable commit",
+            Self::Corrupt { .. }
+            | Self::NoBucket { .. }
+            | Self::Incompatible { .. }
+            | Self::KeyLength(_)
+            | Self::ValueLength(_) => crate::REMEDY,
+        }
+    }
+
     /// Whether the error reports damaged file content.
     pub const fn is_corrupt(&self) -> bool {
         matches!(self, Self::Corrupt { .. })

@@ -110,6 +110,21 @@ impl Error {
         format!("{}: {what}", path.display())
     }
 
+    /// What the operator can do without losing data.
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub fn remedy(&self) -> &'static str {
+        match self {
+            Self::Io { source, .. } => crate::io_remedy(source),
+            Self::Corrupt { .. }
+            | Self::NoSegment { .. }
+            | Self::MissingSegment { .. }
+            | Self::SnapshotNotFound { .. } => crate::REMEDY,
+            Self::Locked { .. } => crate::IN_USE_REMEDY,
+            Self::Exists { .. } | Self::Foreign { .. } => "use an empty or new directory",
+            Self::Stopped { .. } => "check the disk, and start again on the same directory",
+        }
+    }
+
     /// Whether the disk is full.
     pub fn is_no_space(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_full(source))

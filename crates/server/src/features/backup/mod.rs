@@ -30,6 +30,7 @@ use storage::disk::Real;
 use tokio::task::JoinSet;
 
 use crate::resources::periodic::Ticker;
+use crate::settings::refusal::Refusal;
 use crate::settings::start_error::StartError;
 use crate::state::members::other_members;
 use source::MemberSource;
@@ -72,12 +73,8 @@ pub(crate) fn prepare(
     clock: &Arc<dyn Clock>,
 ) -> Result<Option<Prepared>, StartError> {
     if config.force_new_cluster {
-        backup::record::leave_unsealed_timeline(&Real, &dir.member()).map_err(|error| {
-            StartError::DataDir(format!(
-                "{}: cannot start a new backup timeline: {error}",
-                dir.member().display()
-            ))
-        })?;
+        backup::record::leave_unsealed_timeline(&Real, &dir.member())
+            .map_err(|error| Refusal::File(dir.member(), "start a new backup timeline", error))?;
     }
     let flags = &config.backup;
     if flags.to.is_empty() {
@@ -221,7 +218,7 @@ async fn ask(client: peer::Client, id: MemberId, urls: Vec<String>) -> Option<Re
 }
 
 /// Parses the report of member `id`. All fields are optional, so a router's JSON would parse too.
-fn read_report(json: &[u8], id: MemberId) -> Option<Report> {
+pub(super) fn read_report(json: &[u8], id: MemberId) -> Option<Report> {
     serde_json::from_slice(json).ok().filter(|report: &Report| report.member == id.get())
 }
 

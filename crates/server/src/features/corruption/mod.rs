@@ -34,6 +34,7 @@ use proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
 use store::{ReadError, View};
 
 use crate::resources::periodic::Ticker;
+use crate::settings::refusal::Refusal;
 use crate::settings::start_error::StartError;
 use crate::state::core::Core;
 use crate::state::members::other_voters;
@@ -148,16 +149,14 @@ pub(crate) async fn check_before_serving(core: &Arc<Core>) -> Result<(), StartEr
         .duration("timeout", core.options.request_timeout)
         .emit();
     let began = Instant::now();
-    let hash = own_hash(core)
-        .await
-        .map_err(|error| StartError::DataDir(format!("{own} failed to fetch hash ({error})")))?;
+    let hash = own_hash(core).await.map_err(|error| Refusal::NoHash(own, error.to_string()))?;
     let peers = ask_peers(core, hash.hash_revision, began.elapsed()).await;
     let (is_corrupt, found) = corrupt::initial(hash, &peers);
     findings::log_all(own, hash, &found);
     if is_corrupt {
-        let line = format!("{own} found data inconsistency with peers");
-        logging::error("checkInitialHashKV failed").field("error", &line).emit();
-        return Err(StartError::DataDir(line));
+        let refusal = Refusal::Diverged(own);
+        logging::error("checkInitialHashKV failed").text("error", &refusal).emit();
+        return Err(refusal.into());
     }
     logging::info("initial corruption checking passed; no corruption")
         .text("local-member-id", &own)

@@ -30,6 +30,7 @@ use worker::staging::Staging;
 
 use crate::ports::peer_port::PeerPort;
 use crate::settings::data_dir;
+use crate::settings::refusal::Refusal;
 use crate::settings::start_error::{StartError, classify};
 use crate::start::auto_join::wait_log::WaitLog;
 use crate::start::auto_join::{ask_listed, file_error, fresh_rng, listed};
@@ -119,10 +120,7 @@ fn check_restored(Staging { dir, source, .. }: &Staging) -> Result<(), StartErro
     if !dir.wal().starts_with(&member) {
         paths += &format!(" and {}", dir.wal().display());
     }
-    Err(StartError::DataDir(format!(
-        "--restore-from needs an empty data directory, but this member has data{from}; to restore, \
-         move {paths} aside and keep that copy; to use the data, remove --restore-from"
-    )))
+    Err(Refusal::RestoreOverData { from, paths }.into())
 }
 
 /// Stages the database once no listed member is seen with data, and so none extends the backup.

@@ -21,6 +21,7 @@ use super::progress::Monitor;
 use super::source::Source;
 use super::write_behind::syncing;
 use crate::features::backup::keys;
+use crate::settings::refusal::Refusal;
 use crate::settings::start_error::StartError;
 
 /// The page cache for a snapshot, of which only a few rows are read.
@@ -44,7 +45,7 @@ pub(super) fn run(
             drop(fs::remove_dir(dir.snap()).and_then(|()| fs::remove_dir(dir.member())));
         }
         let cause = monitor.shortage.map_or(error, Failure::from);
-        StartError::DataDir(format!("--restore-from: {cause}"))
+        Refusal::Restore(cause.to_string()).into()
     })
 }
 
