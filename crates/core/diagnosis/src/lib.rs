@@ -35,6 +35,6 @@ pub use observed::{
     Certificate, Contents, Inspection, Observed, PeerCertificate, PeerPort, Recheck, clock_offset,
 };
 pub use observer::Observer;
-pub use rules::diagnose;
+pub use rules::{REHEARSAL, diagnose};
 pub use silence::Silence;
 pub use summary::{Condition, Summary};

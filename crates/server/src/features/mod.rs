@@ -6,4 +6,5 @@ pub(crate) mod corruption;
 pub(crate) mod future_watch;
 pub(crate) mod native;
 pub(crate) mod overview_state;
+pub(crate) mod rehearsal;
 pub(crate) mod top;

@@ -20,6 +20,7 @@ use crate::features::backup;
 use crate::features::future_watch::FutureWatches;
 use crate::features::native::Native;
 use crate::features::overview_state::{self, Overview};
+use crate::features::rehearsal::Rehearsal;
 use crate::features::top::Top;
 use crate::resources::certificates::Certificates;
 use crate::resources::disk_space::DiskSpace;
@@ -85,6 +86,8 @@ pub(crate) struct Api {
     pub(crate) overview: Overview,
     /// What the witnesses know of other histories. It never changes the member's health.
     pub(crate) reports: Arc<Mutex<Vec<Report>>>,
+    /// What would keep this member from coming back. It never changes the member's health either.
+    pub(crate) rehearsal: Rehearsal,
     pub(crate) future_watches: Arc<FutureWatches>,
 }
 
@@ -153,6 +156,7 @@ impl Api {
             native: Arc::default(),
             executors: executors.to_vec(),
             top: Top::default(),
+            rehearsal: Rehearsal::new(Arc::clone(&tls)),
             overview: Overview::new(tls, config),
             reports,
             future_watches: Arc::default(),

@@ -494,6 +494,10 @@ impl Running {
             startup::log_serving(&listener, port);
             self.acceptor.accept(listener, port);
         }
+        let (api, config) = (Arc::clone(&self.api), config.clone());
+        net::spawn(async move {
+            api.rehearsal.run(&api.member, &api.auth, &api.overview, config).await;
+        });
         net::spawn(tasks::compaction::run(Arc::clone(&self.api.core)));
         if self.api.auth.lasting().is_some() {
             net::spawn(lasting::exchange(Arc::clone(&self.api.core)));

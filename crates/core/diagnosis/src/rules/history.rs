@@ -37,6 +37,7 @@ pub(super) fn witnesses(cluster: &Summary) -> Vec<Outcome> {
 /// A member's reports. Their texts need a login, so the metrics may count further ones.
 fn reports(member: &Observed) -> Vec<HistoryReport> {
     let mut all = member.reports.clone();
+    all.retain(|it| it.witness != super::REHEARSAL);
     for sample in samples(&member.metrics, HISTORY_REPORTS).iter().filter(|it| it.value > 0.0) {
         let (witness, is_advice) = (sample.label("witness"), sample.label("level") == "advice");
         if !all.iter().any(|it| it.witness == witness && it.is_advice == is_advice) {
@@ -89,7 +90,7 @@ fn describe(reports: &[(HistoryReport, &Observed)]) -> Outcome {
 
 /// Makes a printable sentence from a text that was worded for the log. A shell comment would have
 /// its backticks escaped.
-fn sentence(text: &str) -> String {
+pub(super) fn sentence(text: &str) -> String {
     format!("{}.", safe(&text.trim_end_matches('.').replace('`', "\"")))
 }
 

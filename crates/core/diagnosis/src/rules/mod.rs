@@ -14,6 +14,7 @@ mod history;
 mod load;
 mod members;
 mod network;
+mod rehearsal;
 mod replicas;
 mod restart;
 mod space;
@@ -28,6 +29,7 @@ use crate::check::{NotChecked, Outcome, Problem, Verdict, explain, group};
 use crate::metrics::has_replica_flag;
 use crate::{Observed, Summary, needs_action, record};
 
+pub use rehearsal::REHEARSAL;
 pub(crate) use space::QUOTA_WARNING;
 
 enum Rule {
@@ -75,6 +77,7 @@ const CHECKS: &[(&str, Applies, Rule)] = &[
     ("backup-uploads", BACKUP, Cluster(backup::uploads)),
     ("backup-lag", BACKUP, Cluster(backup::lag)),
     ("backup-verification", BACKUP, Cluster(backup::verified)),
+    ("rehearsal", rehearsal::is_reported, Many(rehearsal::obstacles)),
     ("restore-flag", ALWAYS, Cluster(restart::restore_flag)),
     ("force-flag", SEVERAL, Each(restart::force_flag)),
     ("replica-flag", REPLICAS, Cluster(replicas::flag_on_voters)),

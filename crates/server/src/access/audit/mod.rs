@@ -33,6 +33,7 @@ use node::requests::{Code, Rejected};
 
 use policy::{Detail, Policy};
 
+pub(crate) use policy::check_policy;
 pub(crate) use record::{Name, Outcome, Record, Source};
 
 /// How long the process waits at exit for the last lines to be written.

@@ -47,6 +47,11 @@ struct Rule {
 #[derive(Debug, Default)]
 pub(super) struct Policy(Vec<Rule>);
 
+/// Fails if a member could not start with this policy file. Logs nothing.
+pub(crate) fn check_policy(path: &str) -> Result<(), RuleError> {
+    Policy::parse(&RuleFile::read(path)?).map(drop)
+}
+
 impl Policy {
     /// Reads the policy file and logs any warnings about it.
     pub(super) fn read(path: &str) -> Result<Self, RuleError> {

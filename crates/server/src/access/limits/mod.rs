@@ -42,6 +42,8 @@ use rules::Rules;
 use stored::{Reservation, Stored};
 use usage::Refusal;
 
+pub(crate) use rules::check_file;
+
 /// How often the limits file is checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -31,6 +31,11 @@ struct UserRule {
     rates: Rates,
 }
 
+/// Fails if a member could not start with this limits file. Logs nothing.
+pub(crate) fn check_file(path: &str) -> Result<(), RuleError> {
+    Rules::parse(&RuleFile::read(path)?).map(drop)
+}
+
 impl Rules {
     /// Reads the limits file and logs any warnings about it.
     pub(super) fn read(path: &str) -> Result<Self, RuleError> {

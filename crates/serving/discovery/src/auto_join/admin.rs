@@ -7,6 +7,8 @@
 //! 3. Requests to one client URL share a connection until a request fails. A change therefore
 //!    reaches the same process, and the same cluster, as the list that it is based on.
 
+mod rehearsal;
+
 use std::time::Duration;
 
 use base::{ClusterId, MemberId};
@@ -36,9 +38,13 @@ pub struct Admin {
 impl Admin {
     /// Creates a client that uses `dialer` for client URLs with TLS.
     pub fn new(config: &Config, dialer: Dialer) -> Self {
+        Self::with_password(config, dialer, Password::new(config))
+    }
+
+    fn with_password(config: &Config, dialer: Dialer, password: Password) -> Self {
         Self {
             dialer,
-            password: Password::new(config),
+            password,
             dial_timeout: config.peer_dial_timeout(),
             request_timeout: config.request_timeout(),
             connected: None,

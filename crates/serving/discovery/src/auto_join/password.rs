@@ -41,6 +41,15 @@ pub(super) struct Password {
 impl Password {
     /// Warns of an unusable password file, which would otherwise show only after a disk is lost.
     pub(super) fn new(config: &Config) -> Self {
+        let password = Self::of(config);
+        if let Err(error) = password.read() {
+            logging::warn("--auto-join cannot log in").field("error", &error).emit();
+        }
+        password
+    }
+
+    /// Like [`Self::new`], but reads nothing yet.
+    pub(super) fn of(config: &Config) -> Self {
         let clients = Protection::weakest(&config.advertise_client_urls, &config.client_tls);
         let peers = match Protection::weakest(&config.initial_advertise_peer_urls, &config.peer_tls)
         {
@@ -49,11 +58,7 @@ impl Password {
             protection => protection,
         };
         let (flags, client_tls) = (config.auto_join.clone(), config.client_tls.clone());
-        let password = Self { flags, client_tls, required: clients.max(peers) };
-        if let Err(error) = password.read() {
-            logging::warn("--auto-join cannot log in").field("error", &error).emit();
-        }
-        password
+        Self { flags, client_tls, required: clients.max(peers) }
     }
 
     /// Reads the file anew, so that a changed password takes effect without a restart.
