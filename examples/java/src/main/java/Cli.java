@@ -4,6 +4,7 @@ import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import java.util.logging.LogManager;
 
 /** What the programs need as commands: output, signals and exit codes. */
 final class Cli {
@@ -29,6 +30,8 @@ final class Cli {
 
   /** Runs a command and exits. SIGTERM and SIGINT interrupt it, so that it revokes its lease. */
   static void run(Command command) {
+    // gRPC logs a stack trace if a client is closed while it connects. `Etcd` reports the failure.
+    LogManager.getLogManager().reset();
     Thread main = Thread.currentThread();
     var finished = new CountDownLatch(1);
     Runtime.getRuntime().addShutdownHook(new Thread(() -> {
