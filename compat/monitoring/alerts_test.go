@@ -177,7 +177,7 @@ func TestAlertsFireOnTheirFaults(t *testing.T) {
 		"network": alertNetwork, "disk": alertDisk, "space": alertSpace, "snapshot": alertSnapshot,
 		"fragmentation": alertFragmentation, "backup-outage": alertBackupOutage, "backup-damage": alertBackupDamage,
 		"small-disk": alertSmallDisk, "certificate": alertCertificate, "restore-flag": alertRestoreFlag,
-		"short-lived": alertShortLived, "replicas": alertReplicas, "history": alertHistory,
+		"short-lived": alertShortLived, "replicas": alertReplicas, "history": alertHistory, "handshakes": alertHandshakes,
 	}
 	var done atomic.Int32
 	t.Run("faults", func(t *testing.T) {

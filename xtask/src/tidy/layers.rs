@@ -10,7 +10,7 @@ const LAYERS: [(&str, &str); 11] = [
     ("settings", "capacities data_dir notices refusal start_error reload"),
     ("resources", "periodic pool memory certificates disk_space"),
     ("state", "damage diverged members core feed newest_view status"),
-    ("access", "auth audit limits"),
+    ("access", "rejections auth audit limits"),
     ("features", "backup future_watch native corruption top overview_state rehearsal"),
     ("requests", "api overview pipeline cluster"),
     ("protocols", "cluster_header services gateway v2 http"),

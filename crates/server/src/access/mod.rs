@@ -4,3 +4,4 @@
 pub(crate) mod audit;
 pub(crate) mod auth;
 pub(crate) mod limits;
+pub(crate) mod rejections;

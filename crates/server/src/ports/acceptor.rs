@@ -21,7 +21,9 @@ pub(crate) struct Acceptor {
 impl Acceptor {
     /// Accepts connections on this port until the member stops.
     pub(crate) fn accept(&self, listener: Listener, port: Port) {
-        let (service, connections) = (Arc::clone(&self.service), self.connections.clone());
+        let service = Arc::clone(&self.service);
+        let connections =
+            process::Acceptor { endpoint: port.endpoint(), ..self.connections.clone() };
         let (guards, failed) = (self.guards.clone(), self.failed.clone());
         let mut phase = service.pipeline.phase();
         let handshake_phase = phase.clone();

@@ -4,14 +4,16 @@
 use std::sync::Arc;
 
 use config::Config;
-use grpc::connection::{self, Dialect, Limits, Opened, http1, http2};
+use grpc::connection::{self, Dialect, HEAD_TIMEOUT, Limits, Opened, http1, http2};
 use grpc::{BY_GATEWAY, Body, Request, Source};
 use http::{Response, header};
 use net::{RemoteAddress, RemoteIdentity, Stream};
 use process::Access;
 use process::ports::{self, Port};
+use tokio::time::timeout;
 
 use crate::access::auth::CallOrigin;
+use crate::access::rejections;
 use crate::ports::stop::{self, ConnectionGuards};
 use crate::protocols::gateway::Sockets;
 use crate::protocols::http::{self as plain, Offer, Probes, Site};
@@ -49,6 +51,16 @@ impl Service {
         let is_shared_without_tls = port == Port::Client && !is_tls;
         let http1_guard = is_shared_without_tls.then_some(http1);
         let mut phase = self.pipeline.phase();
+        if !is_tls {
+            let serves_grpc = matches!(port, Port::Client | Port::Grpc);
+            let first_bytes =
+                process::log_wrong_protocol(&stream, port.endpoint(), serves_grpc, peer);
+            tokio::select! {
+                biased;
+                waited = timeout(HEAD_TIMEOUT, first_bytes) => if waited.is_err() { return },
+                () = Phase::Stopping.reached(&mut phase) => {}
+            }
+        }
         let opened = match port {
             // Without TLS negotiation, these ports serve only HTTP/1.
             Port::Http | Port::Metrics if !is_tls => Ok(Opened::Http1(stream.into())),
@@ -73,7 +85,9 @@ impl Service {
         match opened {
             // The client disconnected or sent nothing before the timeout.
             Err(_) => {}
-            Ok(Opened::Http1(_)) if port == Port::Grpc => {}
+            Ok(Opened::Http1(_)) if port == Port::Grpc => {
+                origin.log(rejections::HTTP_ON_GRPC_PORT, "", |fields| fields);
+            }
             Ok(Opened::Http1(stream)) => {
                 let service = |mut request: http::Request<Source>| {
                     request.extensions_mut().insert(sockets.clone());
@@ -84,6 +98,7 @@ impl Service {
             }
             Ok(Opened::Http2(stream, first)) => {
                 let mut limits = self.limits.clone();
+                let report = |limit| process::log_limit(limit, &self.limits, peer);
                 if port == Port::Grpc || is_shared_without_tls {
                     // Every HTTP/2 request on this connection is gRPC.
                     let service = |request| {
@@ -93,12 +108,12 @@ impl Service {
                             request,
                         )
                     };
-                    http2::serve(stream, &first, &limits, service, stopping).await;
+                    http2::serve(stream, &first, &limits, service, stopping, &report).await;
                 } else {
                     // With TLS, etcd has Go's HTTP server in front of gRPC.
                     limits.dialect = Dialect::NetHttp;
                     let service = |request| self.respond(request, &origin, &identity, port);
-                    http2::serve(stream, &first, &limits, service, stopping).await;
+                    http2::serve(stream, &first, &limits, service, stopping, &report).await;
                 }
             }
         }
@@ -111,7 +126,8 @@ impl Service {
         let service = |request| {
             crate::protocols::services::serve(self.pipeline.clone(), CallOrigin::local(), request)
         };
-        http2::serve(stream, &first, &self.limits, service, stopping).await;
+        let report = |limit| process::log_limit(limit, &self.limits, RemoteAddress::Unix);
+        http2::serve(stream, &first, &self.limits, service, stopping, &report).await;
     }
 
     /// Responds to an HTTP/2 request on a port that serves both gRPC and plain HTTP.
@@ -122,7 +138,7 @@ impl Service {
         identity: &Option<RemoteIdentity>,
         port: Port,
     ) -> Response<Body> {
-        if port == Port::Client && has_grpc_type(&request) {
+        if port == Port::Client && has_grpc_type(&request.head.headers) {
             let request = request.with_decoded_path();
             return crate::protocols::services::serve(
                 self.pipeline.clone(),
@@ -145,6 +161,9 @@ async fn respond_plain(
     identity: Option<RemoteIdentity>,
     port: Port,
 ) -> Response<Body> {
+    if port != Port::Client && has_grpc_type(request.headers()) {
+        origin.log(process::NO_GRPC, "", |fields| fields.text("port", port.endpoint().label()));
+    }
     let is_proxied = request.headers().contains_key(BY_GATEWAY);
     let origin = if is_proxied { origin.without_certificate() } else { origin };
     if let Some(identity) = identity {
@@ -155,7 +174,7 @@ async fn respond_plain(
     plain::serve(&site, offer, origin, request).await
 }
 
-fn has_grpc_type(request: &Request) -> bool {
-    let kind = request.head.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
+fn has_grpc_type(headers: &http::HeaderMap) -> bool {
+    let kind = headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     kind.is_some_and(|kind| kind.contains("application/grpc"))
 }

@@ -36,9 +36,11 @@ use parking_lot::Mutex;
 use peer::client::{JOIN_STATUS_PATH, RENEWAL_PATH};
 use peer::{BoxFuture, ConnectionTimeouts, Transport};
 use process::Acceptor;
+use process::tls::Endpoint;
 use tokio::sync::{Notify, oneshot};
 
 use crate::access::auth::CallOrigin;
+use crate::access::rejections;
 use crate::protocols::http as plain;
 use crate::requests::api::Api;
 use crate::requests::pipeline::Pipeline;
@@ -124,6 +126,10 @@ impl PeerPort {
     }
 
     async fn serve(self: Arc<Self>, mut stream: Stream, peer: RemoteAddress) {
+        if !matches!(stream, Stream::Tls(_)) {
+            let first = process::log_wrong_protocol(&stream, Endpoint::Peer, false, peer);
+            let Ok(()) = tokio::time::timeout(self.timeouts.read(), first).await else { return };
+        }
         // A non-raft request may acquire this permit, which the connection holds until it closes.
         let permit = Arc::new(OnceLock::new());
         let abandoned = Arc::new(Notify::new());
@@ -211,6 +217,7 @@ impl PeerPort {
                 {
                     return closing(response);
                 }
+                rejections::PEER_PORT_FULL.log(peer, (), |fields| fields);
                 busy()
             }
         }

@@ -46,7 +46,7 @@ async fn serve(stream: std::net::TcpStream) {
     let Ok(stream) = TcpStream::from_std(stream) else { return };
     match open(Stream::Tcp(stream)).await {
         Ok(Opened::Http2(stream, first)) => {
-            http2::serve(stream, &first, &LIMITS, respond, stopping).await;
+            http2::serve(stream, &first, &LIMITS, respond, stopping, &drop).await;
         }
         Ok(Opened::Http1(stream)) => {
             let healthy = |_| async { Response::new(Full::from("{\"health\":\"true\"}")) };

@@ -91,6 +91,14 @@ impl Messages {
         self.receive(Code::Internal).await
     }
 
+    /// After a message was rejected for its announced length: that length, and the bytes of the
+    /// message that have arrived. They are empty if the message is compressed.
+    pub fn oversized(&self) -> Option<(usize, &[u8])> {
+        let ([flag, length @ ..], start) = self.rest.split_first_chunk::<PREFIX>()?;
+        let length = u32::from_be_bytes(*length) as usize;
+        (length > self.bytes_max).then_some((length, if *flag == 0 { start } else { &[] }))
+    }
+
     /// Reads one message. `truncated` is the error code for a body that ends inside a message.
     async fn receive(&mut self, truncated: Code) -> Result<Option<Bytes>, Status> {
         if !self.fill(PREFIX).await? {

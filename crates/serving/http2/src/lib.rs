@@ -30,7 +30,7 @@ mod pacing;
 mod request;
 mod stream;
 
-pub use connection::{Connection, Event, Limits, Received, SHORT_BYTES_MAX, Sent};
+pub use connection::{Connection, Event, Limit, Limits, Received, SHORT_BYTES_MAX, Sent};
 pub use dialect::Dialect;
 pub use frame::{PREFACE, Reason};
 pub use output::Output;

@@ -34,7 +34,7 @@ pub use dial::{Dialer, Dialled, Forwarder, Proxies, ProxyError, connect, proxy_f
 pub use executors::{Executor, Executors, cores};
 pub use gate::{Gate, GatePermit, Lender};
 pub use listener::{Accepted, BindError, BindOptions, Listener};
-pub use stream::{RemoteAddress, Stream};
+pub use stream::{Protocol, RemoteAddress, Stream};
 pub use task::spawn;
 pub use timeouts::{Timed, Timeouts};
 pub use tls::RemoteIdentity;

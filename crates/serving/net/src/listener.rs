@@ -12,7 +12,7 @@ use rustix::net::sockopt::{set_ipv6_v6only, set_tcp_keepidle, set_tcp_keepintvl}
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket, UnixListener, UnixSocket};
 
-use crate::stream::{RemoteAddress, Stream, timed_out};
+use crate::stream::{Protocol, RemoteAddress, Stream, timed_out};
 use crate::tls::{self, Refused, RemoteIdentity};
 use crate::url::Url;
 
@@ -244,9 +244,8 @@ impl Accepted {
 
 /// Peeks at the first byte to see whether the client begins a TLS handshake.
 async fn begins_tls(stream: &Stream) -> Result<bool, Refused> {
-    const HANDSHAKE: u8 = 22;
-    let first = tokio::time::timeout(tls::HANDSHAKE_TIMEOUT, stream.first_byte()).await;
-    Ok(first.map_err(|_| timed_out()).flatten()? == Some(HANDSHAKE))
+    let first = tokio::time::timeout(tls::HANDSHAKE_TIMEOUT, stream.peek_protocol()).await;
+    Ok(first.map_err(|_| timed_out()).flatten()? == Protocol::Tls)
 }
 
 /// Whether `error` means that IPv6 is unsupported or disabled in the kernel.

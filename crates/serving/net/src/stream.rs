@@ -61,9 +61,10 @@ impl Stream {
         }
     }
 
-    /// Waits for the next byte without consuming it. Returns `None` at the end of the stream.
-    pub(crate) async fn first_byte(&self) -> io::Result<Option<u8>> {
-        let mut first = [0];
+    /// Waits for the first bytes, and guesses their protocol without consuming them.
+    pub async fn peek_protocol(&self) -> io::Result<Protocol> {
+        const HANDSHAKE: u8 = 22;
+        let mut first = [0; 4];
         let count = match self {
             Self::Tcp(stream) => stream.peek(&mut first).await?,
             Self::Unix(stream) => loop {
@@ -79,8 +80,23 @@ impl Stream {
             // The TLS handshake has already consumed the first byte.
             Self::Tls(_) => 0,
         };
-        Ok((count > 0).then_some(first[0]))
+        Ok(match &first[..count] {
+            [HANDSHAKE, ..] => Protocol::Tls,
+            b"PRI " => Protocol::Http2,
+            _ => Protocol::Other,
+        })
     }
+}
+
+/// What the first bytes of a connection look like.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protocol {
+    /// A TLS handshake.
+    Tls,
+    /// The preface of HTTP/2.
+    Http2,
+    /// Anything else, or the end of the stream.
+    Other,
 }
 
 /// Go's error for a timeout.

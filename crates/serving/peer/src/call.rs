@@ -54,6 +54,15 @@ impl From<hyper::Error> for CallError {
 }
 
 impl CallError {
+    /// Whether the host did not answer in time.
+    pub(crate) fn is_timeout(&self) -> bool {
+        match self {
+            Self::Dial { source, .. } => source.kind() == io::ErrorKind::TimedOut,
+            Self::DialTimeout(_) | Self::Timeout(_) => true,
+            Self::Http(_) | Self::NoMember(_) => false,
+        }
+    }
+
     /// Whether the host answered that nothing listens on the port.
     pub(crate) fn is_refusal(&self) -> bool {
         let Self::Dial { source, .. } = self else { return false };
@@ -143,6 +152,7 @@ impl Caller {
         let dialled = timeout(within, self.dial.dial(url, self.dial_timeout))
             .await
             .map_err(|_| CallError::DialTimeout(url.to_string()))?
+            .inspect_err(|error| self.dial.failed(url, error))
             .map_err(|source| CallError::Dial { url: url.to_string(), source })?;
         Ok(Connection::open(dialled, url).await?)
     }
@@ -158,7 +168,8 @@ impl Caller {
         let address = self.pool.address(url, &*self.dial);
         let exchange = address.request(self, call, max);
         // Box the future, so that it does not enlarge the futures of all callers.
-        timeout(within, Box::pin(exchange)).await.unwrap_or(Err(CallError::Timeout(within)))
+        let result = timeout(within, Box::pin(exchange)).await;
+        result.unwrap_or(Err(CallError::Timeout(within))).inspect_err(|it| self.report(url, it))
     }
 
     /// Sends a request without retrying, over a new connection.
@@ -170,7 +181,15 @@ impl Caller {
         within: Duration,
     ) -> Result<FullResponse, CallError> {
         let exchange = async { Ok(self.connect(url).await?.request(call.into(), max).await?) };
-        timeout(within, exchange).await.unwrap_or(Err(CallError::Timeout(within)))
+        let result = timeout(within, exchange).await;
+        result.unwrap_or(Err(CallError::Timeout(within))).inspect_err(|it| self.report(url, it))
+    }
+
+    /// Reports the failure of an open connection. [`Self::connect`] reports its own failures.
+    pub(crate) fn report(&self, url: &Url, error: &CallError) {
+        if let CallError::Http(error) = error {
+            self.dial.failed(url, error);
+        }
     }
 }
 

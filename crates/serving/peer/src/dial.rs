@@ -20,6 +20,9 @@ pub trait Dial: Send + Sync + 'static {
     fn lender(&self) -> Option<Lender> {
         None
     }
+
+    /// Learns why a request to `url` got no response, so that a failure of TLS can be logged.
+    fn failed(&self, _url: &Url, _error: &(dyn std::error::Error + 'static)) {}
 }
 
 /// The dialer's TLS client must be configured not to negotiate HTTP/2.

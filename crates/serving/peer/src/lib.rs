@@ -42,6 +42,7 @@ mod version;
 mod call;
 mod core;
 mod local;
+mod loss;
 mod peer;
 mod pipeline;
 mod pool;

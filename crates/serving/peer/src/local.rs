@@ -84,13 +84,16 @@ impl Local {
         let is_compatible = version.zip(oldest).is_some_and(|remote| are_compatible(local, remote));
         if !is_compatible {
             let event = describe("failed version compatibility check")
-                .text("error", self.incompatibility(version, text(headers, &SERVER_FROM)));
+                .text("error", self.incompatibility(version, text(headers, &SERVER_FROM)))
+                .text("remedy", VERSION_REMEDY);
             return Err(Box::new((INCOMPATIBLE_VERSION, event)));
         }
         let cluster = text(headers, &CLUSTER_ID).unwrap_or_default();
         if cluster != self.cluster.to_string() {
-            let event =
-                describe("request cluster ID mismatch").text("remote-peer-cluster-id", cluster);
+            let event = describe("request cluster ID mismatch")
+                .text("remote-peer-cluster-id", cluster)
+                .text("remote-peer-urls", text(headers, &PEER_URLS).unwrap_or_default())
+                .text("remedy", CLUSTER_REMEDY);
             return Err(Box::new((CLUSTER_MISMATCH, event)));
         }
         Ok(())
@@ -105,6 +108,13 @@ impl Local {
         format!("{low} version is too low: remote[{name}]={remote}, local={}", self.version)
     }
 }
+
+/// The advice in log lines about [`CLUSTER_MISMATCH`].
+pub(crate) const CLUSTER_REMEDY: &str = "the two members belong to different clusters: compare \
+    their --initial-cluster and --initial-cluster-token, and keep both data directories";
+
+/// The advice in log lines about [`INCOMPATIBLE_VERSION`].
+pub(crate) const VERSION_REMEDY: &str = "upgrade the older member, one minor version at a time";
 
 /// A header's value, if it is text.
 pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {

@@ -1,5 +1,5 @@
-//! Probes each member every few seconds. Failures and clock differences are logged, and the
-//! round-trip times help a leader choose its successor.
+//! Probes each member every few seconds. Failures, lost packets and clock differences are logged,
+//! and the round-trip times help a leader choose its successor.
 //!
 //! Each probe opens a connection, because forwarded lease requests need new connections too.
 //!
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use base::time::{self, Timestamp};
+use net::Url;
 use net::http1::FullResponse;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -111,8 +112,12 @@ impl Prober {
                 connection.request(Call::get(PATH).into(), limits::ERROR_BODY_BYTES_MAX).await?;
             Ok::<_, CallError>((response, started.elapsed()))
         };
-        let within = limits::PROBE_TIMEOUT;
-        match timeout(within, exchange).await.unwrap_or(Err(CallError::Timeout(within))) {
+        let (begun, within) = (Instant::now(), limits::PROBE_TIMEOUT);
+        let result = timeout(within, exchange).await.unwrap_or(Err(CallError::Timeout(within)));
+        if result.as_ref().err().is_none_or(CallError::is_timeout) {
+            self.check_loss(&url, begun.elapsed());
+        }
+        match result {
             Ok((response, took)) => match read(&response) {
                 Ok(theirs) => {
                     self.link.counters.latency.lock().observe(took);
@@ -124,6 +129,24 @@ impl Prober {
             Err(error) => health.fail(error.to_string()),
         }
         None
+    }
+
+    /// Adds a probe's total duration to the link's record, and warns if the link loses packets.
+    fn check_loss(&self, url: &Url, took: Duration) {
+        let Some(loss) = self.link.counters.probes.lock().add(took) else { return };
+        let remedy = "check the network between the two members for packet loss, and both hosts \
+                      for pauses; if leaders change meanwhile, raise the setting";
+        let event = self
+            .link
+            .describe(Event::warn("the link to a peer loses packets or stalls"))
+            .text("remote-peer-url", url)
+            .number("late-probes", loss.late as u64)
+            .number("probes", loss.probes as u64)
+            .duration("fastest", loss.fastest)
+            .duration("slowest", loss.slowest)
+            .text("setting", "--election-timeout")
+            .text("remedy", remedy);
+        self.link.core.event_throttled(self.link.id, event);
     }
 
     /// Reports problems; returns the time until the next report.

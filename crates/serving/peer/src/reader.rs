@@ -17,7 +17,10 @@ use crate::call::{Call, CallError, body_error, require_member};
 use crate::codec::{AppDecoder, DecodeError, MessageDecoder, is_link_heartbeat};
 use crate::event::{Event, Level};
 use crate::limits;
-use crate::local::{CLUSTER_ID, CLUSTER_MISMATCH, INCOMPATIBLE_VERSION, RAFT_TO, SERVER_VERSION};
+use crate::local::{
+    CLUSTER_ID, CLUSTER_MISMATCH, CLUSTER_REMEDY, INCOMPATIBLE_VERSION, RAFT_TO, SERVER_VERSION,
+    VERSION_REMEDY,
+};
 use crate::read_timer::ReadTimer;
 use crate::silence::unless_dead;
 use crate::status::{Link, count};
@@ -150,13 +153,15 @@ impl Reader {
                 "request sent was ignored by remote peer due to server version incompatibility",
             )
             .text("local-member-id", local.id)
-            .text("remote-peer-id", self.link.id),
+            .text("remote-peer-id", self.link.id)
+            .text("remedy", VERSION_REMEDY),
             DialError::Cluster { theirs } => {
                 Event::warn("request sent was ignored by remote peer due to cluster ID mismatch")
                     .text("remote-peer-id", self.link.id)
                     .text("remote-peer-cluster-id", theirs)
                     .text("local-member-id", local.id)
                     .text("local-member-cluster-id", local.cluster)
+                    .text("remedy", CLUSTER_REMEDY)
             }
             _ => return,
         };
@@ -178,7 +183,8 @@ impl Reader {
         let mut connection = self.link.core.caller.connect(&url).await?;
         let within = self.link.core.timeouts.read();
         let response = timeout(within, connection.send(call.into())).await;
-        let response = response.or(Err(CallError::Timeout(within)))?.map_err(CallError::from)?;
+        let response = response.or(Err(CallError::Timeout(within)))?.map_err(CallError::from);
+        let response = response.inspect_err(|error| self.link.core.caller.report(&url, error))?;
         require_member(response.status().as_u16(), response.headers())?;
         let version = response.headers().get(SERVER_VERSION).and_then(|text| text.to_str().ok());
         // A malformed version, which would crash etcd, counts as a version without streams.

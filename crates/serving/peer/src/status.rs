@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use crate::core::Core;
 use crate::event::{Event, Level};
+use crate::loss::Probes;
 
 /// The state that all connections to one other member share.
 pub(crate) struct Link {
@@ -53,6 +54,7 @@ pub(crate) struct Counters {
     pub(crate) snapshot_receipts: Mutex<Histogram<10>>,
     pub(crate) round_trips: Mutex<Histogram<16>>,
     pub(crate) latency: Mutex<Latency>,
+    pub(crate) probes: Mutex<Probes>,
     /// The round trip of the newest probe, and when it ended; `None` if it got no response.
     pub(crate) newest: Mutex<Option<(Duration, Instant)>>,
 }

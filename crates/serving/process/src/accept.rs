@@ -6,7 +6,8 @@ use std::sync::Arc;
 use logging::Throttle;
 use net::{Executors, Gate, Listener, RemoteAddress, RemoteIdentity, Stream};
 
-use crate::tls::{Endpoint, log_refused};
+use crate::handshake::log_refused;
+use crate::tls::Endpoint;
 
 const LIMIT_WARNING: &str = "connection limit reached; new connections must wait";
 

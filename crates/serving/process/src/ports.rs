@@ -7,7 +7,7 @@ use config::Config;
 use grpc::connection::{Dialect, Limits};
 use net::{BindOptions, Listener, Url};
 
-use crate::tls::Tls;
+use crate::tls::{Endpoint, Tls};
 
 /// The protocols that a port serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +20,13 @@ pub enum Port {
     Http,
     /// Only metrics and health checks.
     Metrics,
+}
+
+impl Port {
+    /// The kind of port that log lines and metrics name.
+    pub fn endpoint(self) -> Endpoint {
+        if self == Self::Metrics { Endpoint::Metrics } else { Endpoint::Client }
+    }
 }
 
 /// Why the ports cannot be opened. The texts are etcd's.

@@ -12,14 +12,17 @@ use std::sync::{Arc, Weak};
 use config::{CertificateUser, Config};
 use logging::Level;
 use net::tls::{
-    Algorithms, Client, Loaded, Note, Refused, Report, SelfMade, Server, Settings, TlsError,
-    Version, check_ciphers, handshake_slots,
+    Algorithms, Client, Loaded, Note, Report, SelfMade, Server, Settings, TlsError, Version,
+    check_ciphers, handshake_slots,
 };
-use net::{Dialer, Gate, Gates, Lender, Listener, Proxies, RemoteAddress, Url};
+use net::{Dialer, Gate, Gates, Lender, Listener, Proxies, Url};
 use parking_lot::Mutex;
 use peer::Dial;
 
+use crate::handshake::PeerDialer;
 use crate::ports::{Port, PortError};
+
+pub use net::tls::Endpoint;
 
 /// The ALPN protocols offered to clients.
 const CLIENT_PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
@@ -39,15 +42,6 @@ pub struct Tls {
     lender: Lender,
     /// The TLS clients of the dialers that were handed out.
     outgoing: Mutex<Vec<Weak<Client>>>,
-}
-
-/// The kind of port that a connection arrived at.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Endpoint {
-    /// A port for clients.
-    Client,
-    /// A port for other members.
-    Peer,
 }
 
 impl Tls {
@@ -98,7 +92,9 @@ impl Tls {
     pub fn would_load(&self, endpoint: Endpoint) -> bool {
         let (settings, is_served) = match endpoint {
             Endpoint::Peer => (&self.peer, self.peers.is_some()),
-            Endpoint::Client => (&self.client, self.clients.is_some() || self.metrics.is_some()),
+            Endpoint::Client | Endpoint::Metrics => {
+                (&self.client, self.clients.is_some() || self.metrics.is_some())
+            }
         };
         let quiet: Report = Arc::new(drop);
         if is_served {
@@ -139,7 +135,7 @@ impl Tls {
         // Members always speak HTTP/1.1, so no ALPN protocol is offered.
         let client = self.new_client(&settings, &[]).map_err(|error| error.to_string())?;
         let dialer = Dialer::new(client, local_address(config)).with_lender(self.lender.clone());
-        Ok(Arc::new(dialer.with_proxies(Proxies::of_environment())))
+        Ok(Arc::new(PeerDialer(dialer.with_proxies(Proxies::of_environment()))))
     }
 
     /// Adds TLS to `listener` if `url` has a secure scheme. `port` is `None` for a peer port. Fails
@@ -232,7 +228,7 @@ fn settings(config: &Config, endpoint: Endpoint, report: &Report) -> Result<Sett
             peer_settings(config),
             config.listen_peer_urls.iter().collect(),
         ),
-        Endpoint::Client => {
+        Endpoint::Client | Endpoint::Metrics => {
             let urls = config.listen_client_urls.iter().chain(&config.listen_client_http_urls);
             ("client", &config.client_tls, client_settings(config), urls.collect())
         }
@@ -277,7 +273,9 @@ pub fn shown(settings: &Settings) -> String {
 fn warn_about_plain_urls(urls: &[&Url], endpoint: Endpoint, settings: &Settings) {
     let (scheme, field, flag) = match endpoint {
         Endpoint::Peer => ("HTTP", "peer-url", "--peer-client-cert-auth"),
-        Endpoint::Client => ("http or unix", "client-url", "--client-cert-auth"),
+        Endpoint::Client | Endpoint::Metrics => {
+            ("http or unix", "client-url", "--client-cert-auth")
+        }
     };
     for url in urls.iter().filter(|url| !url.scheme().is_tls()) {
         let warn = |conflict: &str| {
@@ -301,18 +299,4 @@ fn log_note(note: Note) {
     let level = if note.is_warning { Level::Warn } else { Level::Info };
     let line = logging::line(level, note.msg);
     note.fields.iter().fold(line, |line, (name, value)| line.field(name, value)).emit();
-}
-
-/// Logs a connection that was rejected during the TLS handshake.
-pub(crate) fn log_refused(endpoint: Endpoint, peer: RemoteAddress, refused: &Refused) {
-    // A connection that sent no data is a port scan or a health check, and not worth a warning.
-    let level = if refused.is_eof { Level::Debug } else { Level::Warn };
-    let kind = if endpoint == Endpoint::Peer { "peer" } else { "client" };
-    let line = logging::line(level, &format!("rejected connection on {kind} endpoint"));
-    let line = line.text("remote-addr", &peer).field("server-name", &refused.server_name);
-    let line = match &refused.names {
-        None => line,
-        Some((addresses, names)) => line.texts("ip-addresses", addresses).field("dns-names", names),
-    };
-    line.field("error", &refused.text).emit();
 }

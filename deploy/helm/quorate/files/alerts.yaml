@@ -92,6 +92,16 @@ groups:
           summary: "{{ $value | humanizePercentage }} of {{ $labels.grpc_method }} fail at {{ $labels.instance }} of {{ $labels.job }}."
           description: "Only server-side failures are counted, not invalid requests."
 
+      - alert: quorateHandshakesRejected
+        # One burst of rejections leaves the window before the alert fires.
+        expr: increase(quorate_handshakes_rejected_total[5m]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.port }} port of {{ $labels.instance }} of {{ $labels.job }} keeps rejecting TLS handshakes: {{ $labels.reason }}."
+          description: "A client or a peer cannot connect. The line 'rejected connection' in the member's log has its address, its certificate and the remedy."
+
   - name: disk
     rules:
       - alert: etcdHighFsyncDurations

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use grpc::{BY_GATEWAY, BY_PROXY};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use net::{RemoteAddress, RemoteIdentity};
+use process::rejection::{Cause, Fields};
 
 /// The header in which gRPC clients send their token. Gateway clients use `authorization`.
 const TOKEN: HeaderName = HeaderName::from_static("token");
@@ -83,6 +84,15 @@ impl CallOrigin {
 
     pub(crate) fn address(&self) -> &RemoteAddress {
         &self.0.address
+    }
+
+    /// Logs that a request of this connection was rejected. `user` is empty if it is unknown.
+    pub(crate) fn log(&self, cause: Cause, user: &str, details: impl FnOnce(Fields) -> Fields) {
+        let certificate = self.0.certificate.as_deref().filter(|name| !name.is_empty());
+        cause.log(self.0.address, (user, certificate), |fields| {
+            let fields = fields.optional("user-name", Some(user).filter(|it| !it.is_empty()));
+            details(fields.optional("certificate-name", certificate))
+        });
     }
 }
 

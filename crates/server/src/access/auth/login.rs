@@ -2,7 +2,9 @@
 //! before the request goes into the raft log.
 
 use config::CertificateUser;
+use net::RemoteAddress;
 use node::requests::{Code, Rejected};
+use process::rejection::Fields;
 use proto::etcdserverpb::{
     AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest, AuthenticateResponse,
     InternalAuthenticateRequest, InternalRaftRequest,
@@ -11,6 +13,7 @@ use store::auth::{Auth, AuthAnswer, ROOT, TokenDigest, password};
 use store::{ApplyError, Response};
 
 use super::{Authenticator, Tokens, lasting, passwords, unknown};
+use crate::access::rejections;
 use crate::state::core::Core;
 
 /// Why `auth enable` fails if certificates name their users by URI, and so cannot name root.
@@ -90,9 +93,10 @@ impl Authenticator {
         &self,
         core: &Core,
         request: &AuthenticateRequest,
+        client: RemoteAddress,
     ) -> Result<(), Rejected> {
         self.learner_logins.limit(core, lasting::catch_up(core, core.read_index())).await?;
-        self.check_password(core, &request.name, request.password.clone()).await.map(drop)
+        self.check_password(core, &request.name, request.password.clone(), client).await.map(drop)
     }
 
     /// Issues a token after [`Self::check_login`].
@@ -100,6 +104,7 @@ impl Authenticator {
         &self,
         core: &Core,
         request: AuthenticateRequest,
+        client: RemoteAddress,
     ) -> Result<AuthenticateResponse, Rejected> {
         let AuthenticateRequest { name, password } = request;
         if matches!(self.tokens, Tokens::None) {
@@ -116,7 +121,7 @@ impl Authenticator {
         };
         // Like any data, the token leaves only after a check against a state that is at least as
         // new. Unless the password has changed, this check hits the cache.
-        let revision = self.check_password(core, &user, password).await?;
+        let revision = self.check_password(core, &user, password, client).await?;
         // The login is the token's first use. Only this member knows its exact time.
         core.store.tokens().login(TokenDigest::of(&token), core.now());
         if let Tokens::Signed(signed) = &self.tokens {
@@ -132,6 +137,7 @@ impl Authenticator {
         core: &Core,
         name: &str,
         clear: String,
+        client: RemoteAddress,
     ) -> Result<u64, Rejected> {
         let found = core.store.auth().read(|auth| auth.password(name));
         let checked = match found {
@@ -143,10 +149,8 @@ impl Authenticator {
         };
         checked.map_err(|error| {
             if error != ApplyError::AuthNotEnabled {
-                let line = logging::warn("invalid authentication was requested")
-                    .field("user", name)
-                    .text("error", &error);
-                self.log_throttled(line, name);
+                let details = |fields: Fields| fields.text("user", name).text("error", &error);
+                rejections::WRONG_LOGIN.log(client, name, details);
             }
             error.into()
         })
@@ -171,14 +175,19 @@ mod tests {
         with_member(<_>::default(), async |api| {
             enable_auth(api).await;
             let request = AuthenticateRequest { name: "root".into(), password: "root".into() };
-            api.auth.check_login(api, &request).await.unwrap();
-            let ended = while_roles_change(api, api.auth.log_in(api, request.clone())).await;
+            api.auth.check_login(api, &request, RemoteAddress::Unix).await.unwrap();
+            let ended =
+                while_roles_change(api, api.auth.log_in(api, request.clone(), RemoteAddress::Unix))
+                    .await;
             assert!(matches!(ended, (Ok(_), 1)), "{ended:?}");
             let (name, password) = ("root".into(), "new".into());
             let mut change = AuthUserChangePasswordRequest { name, password, ..<_>::default() };
             api.auth.hash_changed(&mut change).await.unwrap();
             apply(api, change).await;
-            assert_eq!(api.auth.log_in(api, request).await, Err(Rejected::AuthFailed));
+            assert_eq!(
+                api.auth.log_in(api, request, RemoteAddress::Unix).await,
+                Err(Rejected::AuthFailed)
+            );
         })
         .await;
     }

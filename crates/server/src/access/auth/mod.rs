@@ -29,11 +29,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use config::{CertificateUser, Config};
 use logging::Throttle;
-use net::RemoteAddress;
 use node::requests::authorization::Principal;
 use node::requests::{Code, Rejected};
+use process::rejection::Fields;
 use store::auth::{ROOT, TokenDigest};
 
+use crate::access::rejections;
 use crate::settings::start_error::StartError;
 use crate::state::core::Core;
 use lasting::{InUse, Lasting};
@@ -60,7 +61,7 @@ pub(crate) struct Authenticator {
     certificate_user: Option<CertificateUser>,
     passwords: Passwords,
     learner_logins: LearnerLogins,
-    /// Rate-limits the log lines about rejected requests.
+    /// Rate-limits the log lines about failures to turn authentication on.
     log_throttle: Throttle,
 }
 
@@ -134,7 +135,7 @@ impl Authenticator {
         self.passwords.check(clear, stored).await.unwrap_or(false)
     }
 
-    /// Logs a rejection at most once a minute for each value of `what`.
+    /// Logs a line at most once a minute for each value of `what`.
     fn log_throttled(&self, line: logging::Line, what: &str) {
         if self.log_throttle.is_due(what) {
             line.emit();
@@ -158,26 +159,34 @@ impl Authenticator {
         }
     }
 
-    /// Logs that a caller has an invalid token, or lacks the permission `need`.
+    /// Logs that a caller has an invalid token, or lacks the permission `need`. `now` is the Unix
+    /// time in seconds.
     pub(crate) fn log_denial(
         &self,
         caller: &Caller,
         user: &str,
         error: &Rejected,
         need: Option<&str>,
+        now: u64,
     ) {
         if let Some(need) = need {
-            // Throttle by user and kind of permission, not by key.
-            let what = format!("{user} {}", need.split(' ').next().unwrap_or_default());
-            let line = logging::warn("request refused").field("user-name", user);
-            self.log_throttled(line.field("needs", need).text("error", error), &what);
+            let details = |fields: Fields| fields.text("needs", need).text("error", error);
+            caller.origin().log(rejections::DENIED, user, details);
         } else if matches!(error, Rejected::InvalidAuthToken | Rejected::AuthOldRevision) {
-            let host = match caller.address() {
-                RemoteAddress::Tcp(address) => address.ip().to_string(),
-                other => other.to_string(),
+            let cause = match (&self.tokens, caller.token()) {
+                (Tokens::Simple(_), Some(token)) if token.matches('.').count() == 1 => {
+                    rejections::UNKNOWN_TOKEN
+                }
+                (Tokens::Signed(signed), Some(token)) => match signed.error_of(token, now) {
+                    Some(jwt::Error::Expired) => rejections::EXPIRED_TOKEN,
+                    Some(_) => rejections::FOREIGN_TOKEN,
+                    None => rejections::OUTDATED_TOKEN,
+                },
+                // The user of a certificate was replaced during a call.
+                (_, None) => rejections::DENIED,
+                (_, Some(_)) => rejections::FOREIGN_TOKEN,
             };
-            let line = logging::warn("invalid auth token").text("remote-addr", caller.address());
-            self.log_throttled(line.field("user-name", user), &host);
+            caller.origin().log(cause, user, |fields| fields.text("error", error));
         }
     }
 }

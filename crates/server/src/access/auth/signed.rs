@@ -149,6 +149,15 @@ impl Signed {
         keys.sign(&Claims { user: user.to_owned(), revision, expires })
     }
 
+    /// Why a token is invalid in itself, for the log.
+    pub(super) fn error_of(&self, token: &str, now: u64) -> Option<Error> {
+        if let Some((_, expires)) = self.verified.read().get(token) {
+            return expires.filter(|at| *at <= now).map(|_| Error::Expired);
+        }
+        let keys = Arc::clone(&self.keys.read());
+        keys.check(token, now).err()
+    }
+
     /// Verifies a token's signature and expiry.
     pub(super) fn check(&self, token: &str, now: u64) -> Principal {
         if let Some((principal, expires)) = self.verified.read().get(token) {

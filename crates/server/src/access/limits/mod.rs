@@ -27,7 +27,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::Config;
-use logging::Throttle;
 use node::requests::plan::{RateClass, Request};
 use node::requests::{Code, Rejected};
 use parking_lot::RwLock;
@@ -72,7 +71,6 @@ pub(crate) struct Limits {
     accounts: RwLock<BTreeMap<Arc<str>, Arc<Account>>>,
     pub(crate) stored: Stored,
     pub(crate) refused: Counter,
-    log_throttle: Throttle,
 }
 
 impl Limits {
@@ -104,9 +102,6 @@ impl Limits {
             return Ok(Some(Meter { account, class }));
         }
         self.refused.increment();
-        if self.log_throttle.is_due(user) {
-            logging::warn("too many requests").field("user-name", &**user).emit();
-        }
         account.delay_refusal().await;
         Err(Rejected::TooManyRequests)
     }
@@ -151,11 +146,6 @@ impl Limits {
         self.stored.reserve(core, request).await.map_err(|refusal| {
             let Refusal::Full { prefix, limit } = refusal else { return Rejected::Timeout };
             self.refused.increment();
-            if self.log_throttle.is_due(&prefix) {
-                logging::warn("rejected a write that exceeds a prefix limit")
-                    .field("prefix", &prefix)
-                    .emit();
-            }
             let text = format!("{}: prefix {prefix:?} is limited to {limit}", Rejected::NoSpace);
             Rejected::Other(Code::ResourceExhausted, text)
         })

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 use grpc::source::{Reset, Source};
-use proto::json::Values;
+use proto::json::{Method, Values, read_base64};
 use tokio::time::timeout;
 
 use super::response::Failure;
 use super::{BODY_TIME_MAX, JSON_BYTES_PER_BYTE};
+use crate::access::auth::CallOrigin;
+use crate::access::rejections;
 use crate::requests::pipeline::Pipeline;
 
 /// Reads and discards the rest of the body, for at most [`BODY_TIME_MAX`].
@@ -19,14 +21,25 @@ pub(super) async fn drain(input: &mut Source) {
 pub(crate) async fn value(
     input: &mut Source,
     pipeline: &Pipeline,
+    origin: &CallOrigin,
+    method: &Method,
 ) -> Result<Option<Bytes>, Failure> {
-    timeout(BODY_TIME_MAX, first(input, pipeline)).await.unwrap_or(Err(Failure::REQUEST_TIMEOUT))
+    let reading = first(input, pipeline, origin, method);
+    timeout(BODY_TIME_MAX, reading).await.unwrap_or(Err(Failure::REQUEST_TIMEOUT))
 }
 
-async fn first(input: &mut Source, pipeline: &Pipeline) -> Result<Option<Bytes>, Failure> {
+async fn first(
+    input: &mut Source,
+    pipeline: &Pipeline,
+    origin: &CallOrigin,
+    method: &Method,
+) -> Result<Option<Bytes>, Failure> {
+    let (mut start, mut length) = (None, 0);
     let bytes_max = bytes_max(pipeline);
     let (mut values, mut first, mut is_over) = (Values::new(), None, false);
     while let Some(bytes) = input.next().await.map_err(|Reset| Failure::GONE)? {
+        start.get_or_insert_with(|| bytes.clone());
+        length += bytes.len();
         if first.is_some() || is_over {
             // Keep reading, as etcd does, so that the client can finish writing.
             continue;
@@ -42,6 +55,7 @@ async fn first(input: &mut Source, pipeline: &Pipeline) -> Result<Option<Bytes>,
         }
     }
     if is_over {
+        log_too_long(pipeline, origin, method.path, length, &start.unwrap_or_default());
         return Err(too_long(pipeline));
     }
     let value = match first {
@@ -54,6 +68,30 @@ async fn first(input: &mut Source, pipeline: &Pipeline) -> Result<Option<Bytes>,
 /// The maximum size of one JSON value in a request.
 pub(super) fn bytes_max(pipeline: &Pipeline) -> usize {
     pipeline.options().receive_bytes_max.saturating_mul(JSON_BYTES_PER_BYTE)
+}
+
+/// Logs a request to `path` that exceeds [`bytes_max`]. Its JSON begins with `start`, and has at
+/// least `length` bytes.
+pub(super) fn log_too_long(
+    pipeline: &Pipeline,
+    origin: &CallOrigin,
+    path: &str,
+    length: usize,
+    start: &[u8],
+) {
+    origin.log(rejections::TOO_LARGE, "", |fields| {
+        let fields = fields.text("method", path).number("request-bytes", length);
+        fields
+            .key(first_key(start).as_deref())
+            .number("limit", pipeline.options().request_bytes_max)
+    });
+}
+
+/// The first key in the start of a JSON request. Within a string, quotes would be escaped.
+fn first_key(start: &[u8]) -> Option<Vec<u8>> {
+    let text = String::from_utf8_lossy(start);
+    let rest = text.split_once("\"key\"")?.1.trim_start().strip_prefix(':')?;
+    read_base64(rest.trim_start().strip_prefix('"')?.split_once('"')?.0)
 }
 
 /// The error for a JSON value that exceeds [`bytes_max`].

@@ -36,9 +36,9 @@ pub(super) async fn serve(
     let (request, feeding) = if method.is_client_stream {
         let (sender, messages) = mpsc::channel(MESSAGES_AHEAD);
         let request = grpc_request(method, metadata, Source::Stream(messages));
-        (request, Some(feed(input, method, input::bytes_max(pipeline), sender)))
+        (request, Some(feed(input, method, pipeline.clone(), origin.clone(), sender)))
     } else {
-        match request(pipeline, method, metadata, input).await {
+        match request(pipeline, &origin, method, metadata, input).await {
             Ok(request) => (request, None),
             Err(failure) => {
                 return response::failure_with_trailers(&failure, takes_trailers, false);
@@ -104,10 +104,11 @@ async fn send(
 async fn feed(
     mut input: Source,
     method: &'static Method,
-    bytes_max: usize,
+    pipeline: Pipeline,
+    origin: CallOrigin,
     sender: mpsc::Sender<Bytes>,
 ) -> Result<(), Reset> {
-    let mut values = Values::new();
+    let (mut values, bytes_max) = (Values::new(), input::bytes_max(&pipeline));
     loop {
         let value = match values.next_value() {
             Ok(Some(value)) => value,
@@ -118,7 +119,11 @@ async fn feed(
                 }
                 None => break,
             },
-            _ => return discard_rest(input, sender).await,
+            Ok(None) => {
+                input::log_too_long(&pipeline, &origin, method.path, values.waiting(), &[]);
+                return discard_rest(input, sender).await;
+            }
+            Err(_) => return discard_rest(input, sender).await,
         };
         let Ok(message) = json::decode(method.request, &value) else {
             return discard_rest(input, sender).await;

@@ -30,7 +30,7 @@ pub(super) async fn serve(
     let fail = |failure: &Failure, is_from_call| {
         response::failure_with_trailers(failure, takes_trailers, is_from_call)
     };
-    let request = match request(pipeline, method, metadata, input).await {
+    let request = match request(pipeline, &origin, method, metadata, input).await {
         Ok(request) => request,
         Err(failure) => return fail(&failure, false),
     };
@@ -53,11 +53,12 @@ pub(super) async fn serve(
 /// Reads a body with one JSON message and converts it to a gRPC request.
 pub(super) async fn request(
     pipeline: &Pipeline,
+    origin: &CallOrigin,
     method: &'static Method,
     metadata: HeaderMap,
     mut input: Source,
 ) -> Result<grpc::Request, Failure> {
-    let message = match input::value(&mut input, pipeline).await? {
+    let message = match input::value(&mut input, pipeline, origin, method).await? {
         None => Vec::new(),
         Some(value) => json::decode(method.request, &value)
             .map_err(|error| Failure::invalid(error.to_string()))?,

@@ -32,6 +32,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use tokio_tungstenite::tungstenite::error::CapacityError;
 use tokio_tungstenite::tungstenite::protocol::frame::Frame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig, WebSocketContext};
@@ -211,6 +212,8 @@ struct Frames {
     unsent: Vec<u8>,
     /// A long message is cut into frames of at least this size.
     frame_bytes: usize,
+    /// The size of the client message that has ended the websocket by being too long.
+    too_long: Option<usize>,
 }
 
 impl Frames {
@@ -221,7 +224,14 @@ impl Frames {
             .max_message_size(Some(message_bytes_max))
             .max_frame_size(Some(message_bytes_max));
         let context = WebSocketContext::new(Role::Server, Some(config));
-        Self { context, pipe: Pipe::default(), is_begun: false, unsent: Vec::new(), frame_bytes }
+        Self {
+            context,
+            pipe: Pipe::default(),
+            is_begun: false,
+            unsent: Vec::new(),
+            frame_bytes,
+            too_long: None,
+        }
     }
 
     /// Moves all complete client messages to `messages`. Returns false if the client closed the
@@ -234,6 +244,10 @@ impl Frames {
                 Ok(Message::Close(_)) => return false,
                 Ok(_) => {}
                 Err(Error::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => return true,
+                Err(Error::Capacity(CapacityError::MessageTooLong { size, .. })) => {
+                    self.too_long = Some(size);
+                    return false;
+                }
                 Err(_) => return false,
             }
         }
@@ -293,6 +307,8 @@ async fn run(pipeline: Pipeline, head: RequestHead, upgraded: OnUpgrade) {
     let frames = Frames::new(input::bytes_max(&pipeline), frame_bytes);
     let (sender, messages) = mpsc::channel(1);
     let (parts, lines) = mpsc::channel(PIECES_AHEAD);
+    let (reporter, origin, path) = (pipeline.clone(), head.origin.clone(), head.path.clone());
+    let too_long = move |size| input::log_too_long(&reporter, &origin, &path, size, &[]);
     let responding = async move {
         let response = super::respond(&pipeline, head, Source::Stream(messages)).await;
         let mut body = response.into_body();
@@ -312,7 +328,7 @@ async fn run(pipeline: Pipeline, head: RequestHead, upgraded: OnUpgrade) {
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            () = transfer(TokioIo::new(upgraded), frames, sender, lines) => {}
+            () = transfer(TokioIo::new(upgraded), frames, sender, lines, too_long) => {}
             () = responding => {}
         }
     });
@@ -333,11 +349,13 @@ enum Next {
 }
 
 /// Passes client messages to the call and response lines to the client, until either side ends.
+/// `too_long` gets the size of a message that exceeds the limit.
 async fn transfer(
     io: TokioIo<Upgraded>,
     mut frames: Frames,
     sender: mpsc::Sender<Bytes>,
     mut lines: mpsc::Receiver<Bytes>,
+    too_long: impl FnOnce(usize),
 ) {
     let (mut reader, mut writer) = tokio::io::split(io);
     let (mut waiting, mut unwritten) = (VecDeque::new(), None::<Bytes>);
@@ -389,6 +407,9 @@ async fn transfer(
             break is_from_client;
         }
     };
+    if let Some(size) = frames.too_long {
+        too_long(size);
+    }
     let mut rest = Buf::chain(unwritten.unwrap_or_default(), Bytes::from(frames.outgoing()));
     let close = async {
         // Errors are ignored, because the client may have disconnected.

@@ -13,6 +13,7 @@ use http::{HeaderMap, Request, Response, StatusCode, header, request};
 use webapp::{App, read_only};
 
 use crate::access::auth::CallOrigin;
+use crate::access::rejections;
 use crate::protocols::gateway::{self, Sockets, Target};
 use crate::requests::pipeline::Pipeline;
 
@@ -38,7 +39,7 @@ pub(super) async fn serve(
     request: Request<Source>,
 ) -> Response<Body> {
     let (mut head, mut body) = request.into_parts();
-    let response = match admit(pipeline, app, &head, &mut body).await {
+    let response = match admit(pipeline, app, origin, &head, &mut body).await {
         Ok(path) => {
             head.extensions.remove::<Sockets>();
             let request = Request::from_parts(head, body);
@@ -57,6 +58,7 @@ pub(super) async fn serve(
 async fn admit(
     pipeline: &Pipeline,
     app: App,
+    origin: &CallOrigin,
     head: &request::Parts,
     body: &mut Source,
 ) -> Result<String, Box<Response<Body>>> {
@@ -70,7 +72,7 @@ async fn admit(
     }
     let path = format!("/{name}");
     if app.is_read_only
-        && let Err(refusal) = check_read_only(pipeline, &path, body).await
+        && let Err(refusal) = check_read_only(pipeline, origin, &path, body).await
     {
         return answered(failure(&refusal));
     }
@@ -80,16 +82,21 @@ async fn admit(
 /// Refuses a request that may write. A body that was read is replaced by the checked value.
 async fn check_read_only(
     pipeline: &Pipeline,
+    origin: &CallOrigin,
     path: &str,
     body: &mut Source,
 ) -> Result<(), Failure> {
     let method = routes::find(path).ok_or(Failure::NOT_FOUND)?;
     let mut request = Vec::new();
     if read_only::depends_on_request(method) {
-        let value = gateway::read_value(body, pipeline).await?.unwrap_or_else(|| "{}".into());
+        let value = gateway::read_value(body, pipeline, origin, method)
+            .await?
+            .unwrap_or_else(|| "{}".into());
         request = proto::json::decode(method.request, &value)
             .map_err(|error| Failure::invalid(error.to_string()))?;
         *body = Source::Unary(value);
     }
-    read_only::check(method, &request)
+    read_only::check(method, &request).inspect_err(|_| {
+        origin.log(rejections::READ_ONLY_CONSOLE, "", |fields| fields.text("method", method.path));
+    })
 }

@@ -20,10 +20,13 @@ use grpc::{Body, Source};
 use http::{HeaderValue, Method, Response, StatusCode, Version};
 use hyper::Request;
 use process::Access;
+use process::rejection::Cause;
 
 use crate::access::auth::CallOrigin;
+use crate::access::rejections;
 use crate::protocols::{gateway, v2};
 use crate::requests::pipeline::Pipeline;
+use crate::state::core::Options;
 
 pub use health::is_probe;
 pub(crate) use probes::Probes;
@@ -57,9 +60,10 @@ pub(crate) async fn serve(
     if offer == Offer::Metrics {
         return probes.serve(offer, &path.route, &mut request).await;
     }
+    let client = *origin.address();
     // The host whitelist applies only without TLS. With TLS, the certificate proves the host name.
     if request.extensions().get::<net::RemoteIdentity>().is_none()
-        && let Some(refusal) = access.refuse(request.headers(), request.uri())
+        && let Some(refusal) = access.refuse(request.headers(), request.uri(), client)
     {
         return refusal;
     }
@@ -82,9 +86,15 @@ pub(crate) async fn serve(
         if request.version() == Version::HTTP_2 {
             request.body_mut().drain().await;
         }
+        origin.log(rejections::NO_V2, "", |fields| fields);
         v2::not_enabled()
     } else {
         let response = probes.serve(offer, &path.route, &mut request).await;
+        if response.status() == StatusCode::NOT_FOUND
+            && let Some(cause) = turned_off(pipeline.options(), &path.route)
+        {
+            origin.log(cause, "", |fields| fields);
+        }
         if pipeline.options().console.is_some() && console::is_missed(&headers, response.status()) {
             webapp::not_found()
         } else {
@@ -92,9 +102,19 @@ pub(crate) async fn serve(
         }
     };
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        access.allow(&headers, response.headers_mut());
+        access.allow(&headers, response.headers_mut(), client);
     }
     response
+}
+
+/// The cause for a path that is unknown only because of a setting.
+fn turned_off(options: &Options, path: &str) -> Option<Cause> {
+    match path.split('/').nth(1)? {
+        "v3" | "v3beta" if !options.enable_grpc_gateway => Some(rejections::NO_GATEWAY),
+        "console" => Some(rejections::NO_CONSOLE),
+        _ if !options.profiles && path.starts_with("/debug/pprof") => Some(rejections::NO_PROFILES),
+        _ => None,
+    }
 }
 
 /// Serves a request on the peer port that is not raft traffic.

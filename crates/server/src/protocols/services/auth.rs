@@ -21,8 +21,9 @@ use crate::requests::pipeline::{Authority, Permit, Verdict};
 
 /// A login request is authorized by its own password.
 impl Authority for AuthenticateRequest {
-    fn authorize<'a>(&'a self, api: &'a Api, _: &'a Caller) -> BoxFuture<'a, Verdict> {
-        Box::pin(async { (<_>::default(), api.auth.check_login(api, self).await.map(|()| None)) })
+    fn authorize<'a>(&'a self, api: &'a Api, caller: &'a Caller) -> BoxFuture<'a, Verdict> {
+        let checked = api.auth.check_login(api, self, *caller.address());
+        Box::pin(async { (<_>::default(), checked.await.map(|()| None)) })
     }
 }
 
@@ -39,7 +40,8 @@ pub(super) async fn unary(call: &mut Call, message: Bytes) -> Result<EncodedResp
             let request: AuthenticateRequest = call.decode(&message)?;
             let permit = call.operation.admit_by(Some(&request), &request, &message).await?;
             let log_in = permit.act(&request, |api| async {
-                let mut response = api.auth.log_in(api, request.clone()).await?;
+                let client = *permit.caller.address();
+                let mut response = api.auth.log_in(api, request.clone(), client).await?;
                 api.fill(&mut response.header);
                 Ok(EncodedResponse::of(&response))
             });

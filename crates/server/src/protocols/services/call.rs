@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use grpc::method::{Kind, Method};
-use grpc::wire::decode;
+use grpc::wire::{Messages, decode};
 use grpc::{EncodedResponse, Status};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use net::RemoteAddress;
@@ -14,7 +14,7 @@ use proto::Shaped;
 use telemetry::metrics::Broken;
 use telemetry::trace::timing::Timing;
 
-use super::stats;
+use super::{outline, stats};
 use crate::access::audit::{Name, Outcome, Source};
 use crate::access::auth::{CallOrigin, Caller};
 use crate::requests::api::Api;
@@ -184,6 +184,21 @@ impl Call {
     pub(super) fn received_invalid(&mut self) {
         self.is_end_counted = true;
         self.finish(Code::Canceled as usize);
+    }
+
+    /// Logs the error that ends the call, if a setting or a limit has caused it. The request is
+    /// `message`, unless `messages` has refused to receive it.
+    pub(super) fn log_rejection(
+        &self,
+        status: &Status,
+        message: &[u8],
+        messages: Option<&Messages>,
+    ) {
+        self.operation.log_rejection(status, |fields| {
+            let oversized = messages.and_then(Messages::oversized);
+            let (length, start) = oversized.unwrap_or((message.len(), message));
+            outline::describe(fields, self.method(), length, start)
+        });
     }
 
     /// Counts a failure to receive from a stream, unless the client simply disconnected.

@@ -22,6 +22,7 @@ mod lease;
 mod locks;
 mod long_read;
 mod maintenance;
+mod outline;
 mod output;
 mod overview;
 mod range;
@@ -143,6 +144,7 @@ async fn unary(
             }
         }
         Err(status) => {
+            call.log_rejection(&status, &message, Some(&messages));
             call.refused();
             call.finish(status.number());
             failure(&status)
@@ -284,6 +286,7 @@ async fn streaming(
                 message
             }
             Err(status) => {
+                call.log_rejection(&status, &[], Some(&messages));
                 call.finish(status.number());
                 stats::finish_trace(sampled, &Bytes::new(), Timing::default(), Err(&status));
                 return failure(&status);
@@ -320,6 +323,9 @@ async fn streaming(
                 .unwrap_or_else(|_| Err(Rejected::DeadlineExceeded.into())),
         };
         drop(in_use);
+        if let Err(status) = &ended {
+            stream.call.log_rejection(status, &message, None);
+        }
         if method.info().kind == Kind::BidiStream {
             stream.call.received_end();
         }

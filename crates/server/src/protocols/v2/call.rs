@@ -13,7 +13,7 @@ use store::{ApplyError, Shared};
 
 use super::access::{Credentials, Permission};
 use crate::access::audit::{self, Name, Outcome};
-use crate::access::auth::Caller;
+use crate::access::auth::{CallOrigin, Caller};
 use crate::requests::pipeline::{Operation, Permit, Pipeline};
 
 /// The description of a v2 request that the pipeline needs for its checks.
@@ -142,7 +142,22 @@ impl<'a> Call<'a> {
         {
             record.claimed_user = credentials.claimed_user().unwrap_or_default();
         }
-        admitted.inspect_err(|reason| self.refusal = Some(reason.clone().into()))
+        admitted.inspect_err(|reason| {
+            self.refusal = Some(reason.clone().into());
+            self.log_rejection(reason, demand);
+        })
+    }
+
+    /// Logs the error that ends the request, if a setting or a limit has caused it.
+    pub(super) fn log_rejection(&self, reason: &Rejected, demand: &Demand<'_>) {
+        let Some(operation) = &self.operation else { return };
+        operation.log_rejection(&reason.clone().into(), |fields| {
+            fields.key(demand.clean_key).number("request-bytes", demand.message.len())
+        });
+    }
+
+    pub(super) fn origin(&self) -> &CallOrigin {
+        self.caller.origin()
     }
 
     /// Charges the response to the user's rate limit, and writes the audit line.

@@ -13,6 +13,9 @@ use store::v2::Code;
 /// The maximum size of a form body, the same as in Go.
 const BODY_BYTES_MAX: usize = 10 << 20;
 
+/// The cause for a body that exceeds that size.
+pub(super) const TOO_LARGE: &str = "http: POST too large";
+
 const FORM: &str = "application/x-www-form-urlencoded";
 
 /// The v2 error code and the cause for invalid parameters.
@@ -32,7 +35,7 @@ impl Form {
         let kind = kind.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
         if has_body && kind == FORM {
             let body = Limited::new(request.body_mut(), BODY_BYTES_MAX).collect().await;
-            let body = body.map_err(|_| invalid("http: POST too large"))?.to_bytes();
+            let body = body.map_err(|_| invalid(TOO_LARGE))?.to_bytes();
             wrong = form.0.add(&body);
         }
         let query = request.uri().query().unwrap_or_default();

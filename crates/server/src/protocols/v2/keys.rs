@@ -17,9 +17,10 @@ use store::ApplyError;
 use store::v2::{Code, Event, Watched, clean};
 
 use super::access::Permission;
-use super::form::{Form, FormError};
+use super::form::{Form, FormError, TOO_LARGE};
 use super::response::{Failure, USERS_KEYS, changed, trim};
 use super::{Call, Demand, KEYS, listing, refuse_method, watch};
+use crate::access::rejections;
 use crate::requests::api::Api;
 use crate::requests::pipeline::{Operation, check_plan};
 
@@ -50,6 +51,9 @@ async fn respond(call: &mut Call<'_>) -> Result<Response<Body>, Failure> {
     let form = Form::read(&mut call.request).await;
     let wrong = |(code, cause): FormError| Failure::wrong(code, cause);
     let name = Bytes::copy_from_slice(call.path.get(KEYS.len()..).unwrap_or_default());
+    if form.as_ref().is_err_and(|(_, cause)| cause == TOO_LARGE) {
+        call.origin().log(rejections::FORM_TOO_LARGE, "", |fields| fields.key(Some(&name)));
+    }
     let path = clean(&[USERS_KEYS, b"/", &name].concat());
     let parsed = read(&form.map_err(wrong)?, call.request.method(), &path, call.pipeline.unix_ns());
     let parsed = parsed.map_err(wrong)?;
@@ -61,7 +65,11 @@ async fn respond(call: &mut Call<'_>) -> Result<Response<Body>, Failure> {
             let event = change(api, parsed.change).await?;
             Ok(changed(api, &event, parsed.is_short))
         });
-        return write.await;
+        return write.await.inspect_err(|failure| {
+            if let Failure::Rejected(reason) = failure {
+                call.log_rejection(reason, &demand);
+            }
+        });
     }
     let meter = call.operation.as_ref().and_then(Operation::meter).cloned();
     let read = permit.read(&demand, |api| async {

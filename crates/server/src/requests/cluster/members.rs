@@ -49,6 +49,8 @@ fn log_refused(
             .text("local-member-id", &core.member.id())
             .text("requested-member-id", &id)
             .text("error", error)
+            .field("setting", "--strict-reconfig-check")
+            .field("remedy", "start or remove the members that are down, and try again")
             .emit();
     }
     refused

@@ -3,17 +3,20 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use grpc::Status;
 use grpc::method::Method;
 use node::requests::Rejected;
 use node::requests::authorization::{Grant, Purpose, Waited};
 use node::requests::plan::{Refusal, Request};
 use peer::BoxFuture;
+use process::rejection::{Cause, Fields};
 
 use super::write::{check_plan, plan};
 use super::{Permit, Pipeline, V2Check, WatchPermit};
 use crate::access::audit::{Name, Outcome, Record};
 use crate::access::auth::Caller;
 use crate::access::limits::Meter;
+use crate::access::rejections;
 use crate::features::top::access::Finished;
 use crate::requests::api::Api;
 
@@ -33,12 +36,14 @@ pub(crate) struct Operation {
     record: Option<Box<Record>>,
     /// The account that the response is charged to, if the user has a rate limit.
     meter: Option<Meter>,
+    /// Whether the log already explains why the request was rejected.
+    is_explained: bool,
 }
 
 impl Operation {
     pub(crate) fn new(pipeline: Pipeline, caller: Caller, name: Name) -> Self {
         let permit = Permit { pipeline, caller, grant: Grant::default(), v2_check: None };
-        Self { permit, name, record: None, meter: None }
+        Self { permit, name, record: None, meter: None, is_explained: false }
     }
 
     /// Creates another operation for the same caller, for one request within a stream.
@@ -97,7 +102,14 @@ impl Operation {
         if let Some(limits) = &api.limits {
             let payer = self.payer(user, request, result.is_ok());
             match &result {
-                Ok(()) => self.meter = limits.pace(api, &payer, request, message.len()).await?,
+                Ok(()) => match limits.pace(api, &payer, request, message.len()).await {
+                    Ok(meter) => self.meter = meter,
+                    Err(reason) => {
+                        self.log(rejections::RATE, &payer, |fields| fields);
+                        self.is_explained = true;
+                        return Err(reason);
+                    }
+                },
                 Err(_) => limits.slow_refusal(api, &payer, request).await,
             }
         }
@@ -178,6 +190,27 @@ impl Operation {
             Some(name) if user.is_empty() => Arc::clone(name),
             _ => user,
         }
+    }
+
+    /// Logs the error that ends the request, if a setting or a limit has caused it. `details`
+    /// describes the request, and runs only for a line that is written.
+    #[cold]
+    pub(crate) fn log_rejection(&self, status: &Status, details: impl FnOnce(Fields) -> Fields) {
+        let Some(cause) = rejections::of_status(status).filter(|_| !self.is_explained) else {
+            return;
+        };
+        self.log(cause, &self.permit.presented_user(), |fields| {
+            let fields = match rejections::limit(cause, self.pipeline().options()) {
+                Some(limit) => details(fields).number("limit", limit),
+                None => details(fields),
+            };
+            fields.text("error", &status.message)
+        });
+    }
+
+    fn log(&self, cause: Cause, user: &str, details: impl FnOnce(Fields) -> Fields) {
+        let method = self.name.method.info().path;
+        self.caller().origin().log(cause, user, |fields| details(fields.text("method", method)));
     }
 
     /// The account that the response is charged to, if the user has a rate limit.

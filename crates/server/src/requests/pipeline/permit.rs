@@ -171,7 +171,8 @@ impl Permit {
             Decision::CatchUp => Err(Wait::ReadIndex),
             Decision::AskPeers => Err(Wait::Peers),
             Decision::Deny(reason, need) => {
-                api.auth.log_denial(&self.caller, &self.presented_user(), &reason, need.as_deref());
+                let (user, now) = (self.presented_user(), api.clock.unix_ms() / 1_000);
+                api.auth.log_denial(&self.caller, &user, &reason, need.as_deref(), now);
                 Ok(Err(reason))
             }
         }

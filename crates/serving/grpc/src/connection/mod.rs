@@ -19,7 +19,7 @@ use net::Stream;
 use crate::request::Request;
 use crate::source::Source;
 
-pub use ::http2::Dialect;
+pub use ::http2::{Dialect, Limit};
 pub use chunks::OwnChunks;
 pub use http1::HEAD_TIMEOUT;
 pub use http2::Limits;
@@ -48,7 +48,7 @@ pub async fn serve_plain<F, B>(
         Ok(Opened::Http1(stream)) => http1::serve(stream, service, stopping).await,
         Ok(Opened::Http2(stream, first)) => {
             let service = |request: Request| service(request.into_plain());
-            http2::serve(stream, &first, limits, service, stopping).await;
+            http2::serve(stream, &first, limits, service, stopping, &drop).await;
         }
     }
 }

@@ -6,7 +6,9 @@ use std::time::Instant;
 use bytes::Buf;
 
 use super::fault::{Fault, connection_error};
-use super::{Connection, Event, PACING_PING, SENT_PAYLOAD_BYTES_MAX, SHUTDOWN_PING, Shutdown};
+use super::{
+    Connection, Event, Limit, PACING_PING, SENT_PAYLOAD_BYTES_MAX, SHUTDOWN_PING, Shutdown,
+};
 use crate::flood::STREAMS_PER_COST;
 use crate::frame::{self, Head, Kind, MAX_31, PAYLOAD_BYTES, Reason, flag, setting};
 use crate::stream::Stream;
@@ -106,10 +108,11 @@ impl Connection {
         }
         frame::write_ping(self.output.buffer(), flag::ACK, payload);
         let is_idle = self.streams.is_empty();
-        match self.pings.as_mut().is_none_or(|pings| pings.ping(is_idle, now)) {
-            true => Ok(()),
-            false => Err(Fault::Connection(Reason::ENHANCE_YOUR_CALM, b"too_many_pings")),
+        if self.pings.as_mut().is_none_or(|pings| pings.ping(is_idle, now)) {
+            return Ok(());
         }
+        self.reached = Some(if is_idle { Limit::IdlePings } else { Limit::Pings });
+        Err(Fault::Connection(Reason::ENHANCE_YOUR_CALM, b"too_many_pings"))
     }
 
     pub(super) fn window_update(&mut self, id: u32, mut payload: &[u8]) -> Result<(), Fault> {

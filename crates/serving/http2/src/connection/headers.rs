@@ -6,7 +6,7 @@ use std::time::Instant;
 use http::{HeaderMap, StatusCode, header};
 
 use super::fault::{Fault, connection_error};
-use super::{Connection, Event, RECENT_MAX, Shutdown};
+use super::{Connection, Event, Limit, RECENT_MAX, Shutdown};
 use crate::Dialect;
 use crate::flood::FRAME_COST;
 use crate::frame::{Head, MAX_31, Reason, flag};
@@ -102,9 +102,13 @@ impl Connection {
             self.remember_reset(id);
             return Ok(());
         }
-        if self.streams.len() >= self.limits.streams_max as usize {
-            self.budget.charge(FRAME_COST, now);
-            return Err(Fault::Stream(id, Reason::REFUSED_STREAM));
+        if self.streams.len() + 1 >= self.limits.streams_max as usize {
+            // The last stream counts too, because a client that knows the limit waits silently.
+            self.reached = Some(Limit::Streams);
+            if self.streams.len() >= self.limits.streams_max as usize {
+                self.budget.charge(FRAME_COST, now);
+                return Err(Fault::Stream(id, Reason::REFUSED_STREAM));
+            }
         }
         let head = match head {
             Ok(head) => head,

@@ -82,6 +82,19 @@ pub struct Limits {
     pub dialect: Dialect,
 }
 
+/// A configured limit that a client has reached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Limit {
+    /// The client has pinged too often while it had a stream open.
+    Pings,
+    /// The client has pinged too often without a stream.
+    IdlePings,
+    /// The client has as many streams as it may have.
+    Streams,
+    /// The client has not answered a ping in time.
+    PingTimeout,
+}
+
 /// An event on a connection that the caller must handle.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Event {
@@ -178,6 +191,7 @@ pub struct Connection {
     pings: Option<Pings>,
     shutdown: Shutdown,
     has_failed: bool,
+    reached: Option<Limit>,
     events: VecDeque<Event>,
     output: Output,
 }
@@ -217,6 +231,7 @@ impl Connection {
             },
             shutdown: Shutdown::None,
             has_failed: false,
+            reached: None,
             events: VecDeque::new(),
             output,
             limits,
@@ -242,6 +257,16 @@ impl Connection {
     /// carry no request.
     pub fn throttled_until(&self, now: Instant) -> Option<Instant> {
         self.budget.exceeded_until(now)
+    }
+
+    /// Takes the limit that the client has reached last.
+    pub fn take_reached(&mut self) -> Option<Limit> {
+        self.reached.take()
+    }
+
+    /// Notes that the client has not answered [`Self::ping`] in time.
+    pub fn ping_timed_out(&mut self) {
+        self.reached = Some(Limit::PingTimeout);
     }
 
     /// Takes the next pending event.

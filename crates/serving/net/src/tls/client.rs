@@ -77,8 +77,7 @@ impl Client {
         presented.chain(self.authority.iter().flat_map(Authority::loaded)).collect()
     }
 
-    fn config(&self) -> Result<Arc<ClientConfig>, rustls::Error> {
-        let verifier = self.verifier.trusting(self.authority.as_ref().map(Authority::current));
+    fn config(&self, verifier: Arc<Verifier>) -> Result<Arc<ClientConfig>, rustls::Error> {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.algorithms.provider))
             .with_protocol_versions(&self.algorithms.versions)?
             .dangerous()
@@ -100,11 +99,13 @@ impl Client {
             let text = format!("tls: {name:?} is not a valid host name or IP address");
             io::Error::new(io::ErrorKind::InvalidInput, HandshakeError::Other(text))
         })?;
-        let config = self.config().map_err(io::Error::other)?;
+        let verifier = self.verifier.trusting(self.authority.as_ref().map(Authority::current));
+        let config = self.config(Arc::clone(&verifier)).map_err(io::Error::other)?;
         let handshake = TlsConnector::from(config).connect(name, ReadAhead::new(stream));
         let timed_out =
             || io::Error::new(io::ErrorKind::TimedOut, "net/http: TLS handshake timeout");
         let result = timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| timed_out())?;
-        Ok(Stream::Tls(Box::new(result.map_err(reworded)?.into())))
+        let stream = result.map_err(|error| reworded(error, |it| verifier.explain(it)))?;
+        Ok(Stream::Tls(Box::new(stream.into())))
     }
 }

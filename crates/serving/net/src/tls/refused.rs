@@ -10,7 +10,10 @@ use base::time::from_unix;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible, PeerMisbehaved};
 
-use super::certificate::{Purpose, Subject};
+use super::Reason;
+use super::certificate::{self, Purpose, Subject};
+use crate::Url;
+use crate::http1::causes;
 
 /// The verified identity at the other end of a connection with TLS.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -25,17 +28,76 @@ pub struct RemoteIdentity {
 pub struct Refused {
     /// The reason for the rejection.
     pub text: String,
-    /// Whether the client simply closed the connection.
-    pub is_eof: bool,
+    /// The kind of that reason.
+    pub reason: Reason,
     /// The server name that the client requested (SNI).
     pub server_name: String,
     /// The addresses and names of the client's certificate, when it was trusted.
     pub names: Option<(Vec<IpAddr>, Vec<String>)>,
+    /// The certificate that was rejected.
+    pub certificate: Option<Box<CertificateNames>>,
+}
+
+/// What a certificate says about itself. It is not verified.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CertificateNames {
+    /// The distinguished name of its subject.
+    pub subject: String,
+    /// The distinguished name of its issuer.
+    pub issuer: String,
+}
+
+impl CertificateNames {
+    pub(super) fn of(der: &[u8]) -> Option<Box<Self>> {
+        let parsed = certificate::parse(der)?;
+        let (subject, issuer) = (parsed.subject().to_string(), parsed.issuer().to_string());
+        Some(Box::new(Self { subject, issuer }))
+    }
 }
 
 impl Refused {
-    pub(super) fn new(text: impl Into<String>) -> Self {
-        Self { text: text.into(), ..Self::default() }
+    pub(super) fn new(reason: Reason, text: impl Into<String>) -> Self {
+        Self { reason, text: text.into(), ..Self::default() }
+    }
+
+    /// The refusal of a handshake on a port without TLS.
+    pub fn unexpected_tls() -> Self {
+        Self::new(
+            Reason::UnexpectedTls,
+            "the client began a TLS handshake, but the port has no TLS",
+        )
+    }
+
+    /// Why an HTTP request to `url` failed, if TLS is the cause. With TLS 1.3, a server's alert
+    /// arrives only after the client has completed its handshake.
+    pub fn of_call(url: &Url, error: &(dyn std::error::Error + 'static)) -> Option<Self> {
+        let refused = causes(error).find_map(|error| {
+            if let Some(error) = error.downcast_ref::<hyper::Error>() {
+                let text = "the response is not HTTP, so the port probably uses TLS";
+                let is_garbled = error.is_parse() && !url.scheme().is_tls();
+                return is_garbled.then(|| Self::new(Reason::UnexpectedTls, text));
+            }
+            let error = error.downcast_ref::<io::Error>()?;
+            let dialed = error.get_ref()?.downcast_ref::<FailedDial>();
+            dialed.map(|it| it.refused.clone()).or_else(|| inner(error).map(Self::of_tls))
+        });
+        refused.filter(|it| it.reason != Reason::Closed)
+    }
+
+    fn of_tls(error: &Error) -> Self {
+        use AlertDescription as A;
+        let reason = match error {
+            Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType) => Reason::PlainText,
+            Error::NoCertificatesPresented => Reason::NoCertificate,
+            Error::InvalidCertificate(_) => Reason::BadCertificate,
+            Error::AlertReceived(A::CloseNotify | A::UserCanceled) => Reason::Closed,
+            Error::AlertReceived(A::ProtocolVersion)
+            | Error::PeerIncompatible(_)
+            | Error::NoApplicationProtocol => Reason::Incompatible,
+            Error::AlertReceived(_) => Reason::RemoteAlert,
+            _ => Reason::Other,
+        };
+        Self::new(reason, go_text(error))
     }
 
     pub(super) fn with_subject(self, subject: Subject) -> Self {
@@ -45,13 +107,21 @@ impl Refused {
 
 impl From<io::Error> for Refused {
     fn from(error: io::Error) -> Self {
-        if error.kind() == io::ErrorKind::UnexpectedEof {
-            return Self { is_eof: true, ..Self::new("EOF") };
+        use io::ErrorKind as K;
+        if error.kind() == K::UnexpectedEof {
+            return Self::new(Reason::Closed, "EOF");
         }
         let Some(inner) = inner(&error) else {
-            return Self::new(error_text(&error));
+            let reason = match error.kind() {
+                K::ConnectionReset | K::ConnectionAborted | K::BrokenPipe | K::NotConnected => {
+                    Reason::Closed
+                }
+                K::TimedOut => Reason::Timeout,
+                _ => Reason::Other,
+            };
+            return Self::new(reason, error_text(&error));
         };
-        let refused = Self::new(go_text(inner));
+        let refused = Self::of_tls(inner);
         let Some((_, Some(names))) = cause(inner) else { return refused };
         let (mut addresses, mut dns_names) = (Vec::new(), Vec::new());
         for name in names {
@@ -82,12 +152,19 @@ pub(super) fn refusal(text: impl Into<String>, subject: Option<Subject>) -> Erro
 
 /// Converts the rejection of a chain. Go tells a client about an unknown CA and about a certificate
 /// outside its validity period. In all other cases it sends the alert `bad certificate`.
-pub(super) fn of_chain(error: &webpki::Error, purpose: Purpose) -> Error {
+pub(super) fn of_chain(error: &webpki::Error, purpose: Purpose) -> (Reason, Error) {
     use {CertificateError as C, webpki::Error as W};
-    let bad = |why| refusal(format!("tls: failed to verify certificate: x509: {why}"), None);
-    let specific = |error: C| match purpose {
-        Purpose::Client => error.into(),
-        Purpose::Server => refusal(go_text(&error.into()), None),
+    let bad = |why| {
+        let text = format!("tls: failed to verify certificate: x509: {why}");
+        (Reason::BadCertificate, refusal(text, None))
+    };
+    let specific = |error: C| {
+        let reason =
+            if error == C::UnknownIssuer { Reason::UnknownAuthority } else { Reason::Expired };
+        match purpose {
+            Purpose::Client => (reason, error.into()),
+            Purpose::Server => (reason, refusal(go_text(&error.into()), None)),
+        }
     };
     match *error {
         W::CertExpired { time, not_after } => specific(C::ExpiredContext { time, not_after }),
@@ -123,7 +200,7 @@ fn cause(error: &Error) -> Option<(&str, Option<&[String]>)> {
     Some((text, rest.get(1..)))
 }
 
-/// Why a client's handshake failed, in Go's wording. It is the payload of an [`io::Error`].
+/// Why a client's handshake failed, in Go's wording. An [`io::Error`] carries it.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandshakeError {
     /// The server's certificate is not accepted.
@@ -143,7 +220,8 @@ pub enum HandshakeError {
 impl HandshakeError {
     /// The cause of a failed dial, if TLS itself failed and not the connection below it.
     pub fn of(error: &io::Error) -> Option<&Self> {
-        error.get_ref()?.downcast_ref()
+        let payload = error.get_ref()?;
+        payload.downcast_ref().or_else(|| Some(&payload.downcast_ref::<FailedDial>()?.error))
     }
 
     /// Whether no trusted CA has signed the server's certificate.
@@ -152,8 +230,16 @@ impl HandshakeError {
     }
 }
 
-/// Replaces an error of rustls by a [`HandshakeError`].
-pub(super) fn reworded(error: io::Error) -> io::Error {
+/// A [`HandshakeError`] with the details for the log.
+#[derive(Debug, thiserror::Error)]
+#[error("{error}")]
+struct FailedDial {
+    error: HandshakeError,
+    refused: Refused,
+}
+
+/// Replaces an error of rustls by a [`HandshakeError`]. `explain` adds what the verifier has found.
+pub(super) fn reworded(error: io::Error, explain: impl FnOnce(Refused) -> Refused) -> io::Error {
     let Some(inner) = inner(&error) else { return error };
     let variant = match inner {
         Error::InvalidCertificate(_) => HandshakeError::Certificate,
@@ -161,7 +247,8 @@ pub(super) fn reworded(error: io::Error) -> io::Error {
         Error::AlertReceived(_) => HandshakeError::Alert,
         _ => HandshakeError::Other,
     };
-    io::Error::new(error.kind(), variant(go_text(inner)))
+    let refused = explain(Refused::of_tls(inner));
+    io::Error::new(error.kind(), FailedDial { error: variant(go_text(inner)), refused })
 }
 
 /// Returns Go's text for a rustls error, if Go has an equivalent error.

@@ -11,7 +11,7 @@ use x509_parser::prelude::FromDer as _;
 use x509_parser::revocation_list::CertificateRevocationList;
 
 use super::file::Reloaded;
-use super::{TlsError, certificate};
+use super::{Reason, TlsError, certificate};
 
 /// Serial numbers without leading zeros.
 type Serials = BTreeSet<Vec<u8>>;
@@ -25,14 +25,16 @@ impl Revoked {
     }
 
     /// Fails if a certificate in `chain` is revoked, or if the list cannot be read.
-    pub(super) fn check(&self, chain: &[CertificateDer<'_>]) -> Result<(), TlsError> {
-        let serials: Arc<Serials> = self.0.read().value?;
+    pub(super) fn check(&self, chain: &[CertificateDer<'_>]) -> Result<(), (Reason, TlsError)> {
+        let serials: Arc<Serials> = self.0.read().value.map_err(|it| (Reason::OwnFiles, it))?;
         for der in chain {
-            let parsed = certificate::parse(der).ok_or_else(TlsError::malformed_certificate)?;
+            let malformed = || (Reason::BadCertificate, TlsError::malformed_certificate());
+            let parsed = certificate::parse(der).ok_or_else(malformed)?;
             let serial = trim(parsed.raw_serial());
             if serials.contains(serial) {
                 let serial = hexadecimal(serial);
-                return Err(TlsError(format!("transport: certificate serial {serial} revoked")));
+                let text = format!("transport: certificate serial {serial} revoked");
+                return Err((Reason::Revoked, TlsError(text)));
             }
         }
         Ok(())

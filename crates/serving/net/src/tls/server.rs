@@ -14,12 +14,12 @@ use super::certificate::{self, Subject};
 use super::handshakes::Handshakes;
 use super::keys::{Keys, Side};
 use super::names::Algorithms;
-use super::refused::{Refused, RemoteIdentity};
+use super::refused::{CertificateNames, Refused, RemoteIdentity};
 use super::revoked::Revoked;
 use super::verifier::Verifier;
-use super::{HANDSHAKE_TIMEOUT, Loaded, Report, Settings, TlsError, san};
+use super::{HANDSHAKE_TIMEOUT, Loaded, Reason, Report, Settings, TlsError, san};
 use crate::read_ahead::ReadAhead;
-use crate::stream::{RemoteAddress, Stream};
+use crate::stream::{RemoteAddress, Stream, timed_out};
 
 /// How long a handshake may continue after a newer one has taken its slot. Without this time, the
 /// handshakes of healthy clients that connect at once, and retry, would keep cancelling each other.
@@ -91,7 +91,7 @@ impl Server {
             hello_timeout: HANDSHAKE_TIMEOUT,
             completion_timeout: COMPLETION_TIMEOUT,
         };
-        server.config(None)?;
+        server.config(None, server.verifier())?;
         Ok(server)
     }
 
@@ -101,14 +101,23 @@ impl Server {
         presented.chain(self.authority.iter().flat_map(Authority::loaded)).collect()
     }
 
+    /// Returns the verifier for a new connection, if clients need a certificate.
+    fn verifier(&self) -> Option<Arc<Verifier>> {
+        Some(self.verifier.trusting(Some(self.authority.as_ref()?.current())))
+    }
+
     /// Returns the rustls configuration for a new connection.
-    fn config(&self, keys: Option<Arc<SingleCertAndKey>>) -> Result<Arc<ServerConfig>, TlsError> {
+    fn config(
+        &self,
+        keys: Option<Arc<SingleCertAndKey>>,
+        verifier: Option<Arc<Verifier>>,
+    ) -> Result<Arc<ServerConfig>, TlsError> {
         let builder = ServerConfig::builder_with_provider(Arc::clone(&self.algorithms.provider))
             .with_protocol_versions(&self.algorithms.versions)
             .map_err(|error| TlsError(format!("tls: {error}")))?;
-        let builder = match self.authority.as_ref().map(Authority::current) {
+        let builder = match verifier {
             None => builder.with_no_client_auth(),
-            trust => builder.with_client_cert_verifier(self.verifier.trusting(trust)),
+            Some(verifier) => builder.with_client_cert_verifier(verifier),
         };
         let mut config = builder.with_cert_resolver(match keys {
             Some(keys) => keys,
@@ -136,8 +145,10 @@ impl Server {
         let (stream, server_name) = tokio::select! {
             // Poll the slot first, so that a cancelled handshake computes no more signatures.
             biased;
-            () = cancelled => return Err(Refused::new("too many TLS handshakes are in progress")),
-            result = handshake => result.unwrap_or_else(|_| Err(Refused::new("i/o timeout")))?,
+            () = cancelled => {
+                return Err(Refused::new(Reason::Timeout, "too many TLS handshakes are in progress"));
+            }
+            result = handshake => result.unwrap_or_else(|_| Err(timed_out().into()))?,
         };
         // Release the slot: the remaining checks may be slow, and the handshake is complete.
         drop(slot);
@@ -151,16 +162,19 @@ impl Server {
         stream: Stream,
     ) -> Result<(tokio_rustls::server::TlsStream<ReadAhead>, String), Refused> {
         let hello = LazyConfigAcceptor::new(Acceptor::default(), ReadAhead::new(stream));
-        let start =
-            timeout(self.hello_timeout, hello).await.map_err(|_| Refused::new("i/o timeout"))??;
+        let start = timeout(self.hello_timeout, hello).await.map_err(|_| timed_out())??;
         let server_name = start.client_hello().server_name().unwrap_or_default().to_owned();
         let named = |refused| Refused { server_name: server_name.clone(), ..refused };
-        let keys = self.keys.current();
-        let config =
-            self.config(keys.clone().ok()).map_err(|error| named(Refused::new(error.0)))?;
+        let unusable = |error: TlsError| named(Refused::new(Reason::OwnFiles, error.0));
+        let (keys, verifier) = (self.keys.current(), self.verifier());
+        let config = self.config(keys.clone().ok(), verifier.clone()).map_err(unusable)?;
         let stream = start.into_stream(config).await;
-        keys.map_err(|error| named(Refused::new(error.0)))?;
-        Ok((stream.map_err(|error| named(error.into()))?, server_name))
+        keys.map_err(unusable)?;
+        let stream = stream.map_err(|error| match verifier {
+            Some(verifier) => named(verifier.explain(error.into())),
+            None => named(error.into()),
+        })?;
+        Ok((stream, server_name))
     }
 
     /// Checks the client's address and the revocation list, after the chain has been verified.
@@ -174,21 +188,29 @@ impl Server {
             // rustls already rejects a missing certificate; check again as a safeguard.
             return match self.authority {
                 None => Ok(RemoteIdentity::default()),
-                Some(_) => Err(Refused::new("tls: client didn't provide a certificate")),
+                Some(_) => Err(Refused::new(
+                    Reason::NoCertificate,
+                    "tls: client didn't provide a certificate",
+                )),
             };
         };
         let subject = certificate::parse(leaf).map(|parsed| Subject::of(&parsed));
-        let subject = subject.ok_or_else(|| Refused::new("x509: malformed certificate"))?;
-        let refused = |text: String| Refused::new(text).with_subject(subject.clone());
+        let subject = subject
+            .ok_or_else(|| Refused::new(Reason::BadCertificate, "x509: malformed certificate"))?;
+        let refused = |reason, text: String| Refused {
+            certificate: CertificateNames::of(leaf),
+            ..Refused::new(reason, text).with_subject(subject.clone())
+        };
         if let (true, RemoteAddress::Tcp(address)) = (self.checks_client_address, peer) {
-            san::check(&subject, address.ip()).await.map_err(refused)?;
+            let checked = san::check(&subject, address.ip()).await;
+            checked.map_err(|text| refused(Reason::WrongAddress, text))?;
         }
         if let Some(revoked) = &self.revoked {
             let (revoked, chain) = (Arc::clone(revoked), chain.to_vec());
             // Parsing a long list is slow, and must not block this executor's other connections.
             let checked = tokio::task::spawn_blocking(move || revoked.check(&chain)).await;
-            let checked = checked.map_err(|error| refused(error.to_string()))?;
-            checked.map_err(|error| refused(error.to_string()))?;
+            let checked = checked.map_err(|error| refused(Reason::Other, error.to_string()))?;
+            checked.map_err(|(reason, error)| refused(reason, error.0))?;
         }
         let name = if self.names_by_uri { subject.uri() } else { Some(&subject.common_name) };
         Ok(RemoteIdentity { name: Some(name.map_or("", String::as_str).into()) })

@@ -1,6 +1,6 @@
 //! The verifier that rustls calls in a handshake, for clients and for servers.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
@@ -10,9 +10,9 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 use super::certificate::{self, Purpose, Subject};
 use super::names::Algorithms;
-use super::refused::{go_text, of_chain, refusal};
+use super::refused::{CertificateNames, Refused, go_text, of_chain, refusal};
 use super::trust::{Rules, Trust};
-use super::{Settings, unsupported};
+use super::{Reason, Settings, unsupported};
 
 /// Verifies the other end's certificate.
 #[derive(Debug, Clone)]
@@ -23,18 +23,29 @@ pub(super) struct Verifier {
     allowed_hostnames: Vec<String>,
     allowed_uris: Vec<String>,
     signatures: WebPkiSupportedAlgorithms,
+    /// The certificate that this handshake has rejected, for which the errors of rustls lack room.
+    rejected: OnceLock<(Reason, Option<Box<CertificateNames>>)>,
 }
 
 impl Verifier {
     pub(super) fn new(settings: &Settings, algorithms: &Algorithms) -> Self {
         let Settings { allowed_cns, allowed_hostnames, allowed_uris, .. } = settings.clone();
         let signatures = algorithms.provider.signature_verification_algorithms;
-        Self { trust: None, allowed_cns, allowed_hostnames, allowed_uris, signatures }
+        let rejected = OnceLock::new();
+        Self { trust: None, allowed_cns, allowed_hostnames, allowed_uris, signatures, rejected }
     }
 
     /// A copy for one handshake.
     pub(super) fn trusting(&self, trust: Option<Arc<Trust>>) -> Arc<Self> {
         Arc::new(Self { trust, ..self.clone() })
+    }
+
+    /// Adds the certificate and the reason to a failed handshake, if this verifier has ended it.
+    pub(super) fn explain(&self, refused: Refused) -> Refused {
+        match self.rejected.get().cloned() {
+            Some((reason, certificate)) => Refused { reason, certificate, ..refused },
+            None => refused,
+        }
     }
 
     /// Verifies the server `host`, or a client if there is no host.
@@ -45,20 +56,38 @@ impl Verifier {
         host: Option<&str>,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let trust = self.trust.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+        self.check(leaf, intermediates, host, now).map_err(|(reason, error)| {
+            self.rejected.get_or_init(|| (reason, CertificateNames::of(leaf)));
+            error
+        })
+    }
+
+    fn check(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        host: Option<&str>,
+        now: UnixTime,
+    ) -> Result<(), (Reason, Error)> {
+        let untrusted = || (Reason::UnknownAuthority, CertificateError::UnknownIssuer.into());
+        let trust = self.trust.as_ref().ok_or_else(untrusted)?;
         let purpose = if host.is_some() { Purpose::Server } else { Purpose::Client };
         let rules = Rules { purpose, signatures: self.signatures.all, now };
         trust.verify(leaf, intermediates, rules).map_err(|error| {
-            let rejection = of_chain(&error, purpose);
+            let (reason, rejection) = of_chain(&error, purpose);
             match unsupported::cause(&error, leaf, intermediates, &trust.bundle) {
-                Some(cause) => refusal(format!("{}: {cause}", go_text(&rejection)), None),
-                None => rejection,
+                Some(cause) => {
+                    let text = format!("{}: {cause}", go_text(&rejection));
+                    (Reason::BadCertificate, refusal(text, None))
+                }
+                None => (reason, rejection),
             }
         })?;
-        let subject = Subject::of(&certificate::parse(leaf).ok_or(CertificateError::BadEncoding)?);
+        let malformed = || (Reason::BadCertificate, CertificateError::BadEncoding.into());
+        let subject = Subject::of(&certificate::parse(leaf).ok_or_else(malformed)?);
         if let Some(host) = host.filter(|host| !subject.covers(host)) {
-            let why = subject.mismatch(host);
-            return Err(refusal(format!("tls: failed to verify certificate: {why}"), None));
+            let text = format!("tls: failed to verify certificate: {}", subject.mismatch(host));
+            return Err((Reason::WrongAddress, refusal(text, None)));
         }
         let lists = [&self.allowed_cns, &self.allowed_hostnames, &self.allowed_uris];
         let is_allowed = lists.iter().all(|list| list.is_empty())
@@ -74,7 +103,7 @@ impl Verifier {
             text +=
                 &format!(": expected exactly one URI, from the allowed list, but found {found}");
         }
-        Err(refusal(text, Some(subject)))
+        Err((Reason::NameNotAllowed, refusal(text, Some(subject))))
     }
 }
 

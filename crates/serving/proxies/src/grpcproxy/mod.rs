@@ -129,8 +129,8 @@ async fn serve(settings: &Settings) -> Result<String, String> {
     let acceptor = acceptor(available - for_members)?;
     let failed = |port: &Listener, error| format!("accept on {}: {error}", port.address());
     let shared = Arc::clone(&service);
-    let clients = acceptor.run(&listener, move |stream, _, identity| async move {
-        shared.serve(stream, identity.is_none()).await
+    let clients = acceptor.run(&listener, move |stream, peer, identity| async move {
+        shared.serve(stream, peer, identity.is_none()).await
     });
     let Some(metrics) = metrics else { return Ok(failed(&listener, clients.await)) };
     let serve_metrics = move |stream, _, _| async move { service.serve_metrics(stream).await };

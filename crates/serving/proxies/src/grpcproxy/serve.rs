@@ -42,7 +42,7 @@ impl Service {
     }
 
     /// Serves a connection until it closes. Without TLS (`is_plain`), all HTTP/2 counts as gRPC.
-    pub(super) async fn serve(&self, stream: Stream, is_plain: bool) {
+    pub(super) async fn serve(&self, stream: Stream, peer: net::RemoteAddress, is_plain: bool) {
         let plain = |request| {
             let (proxy, has_profiles) = (Arc::clone(&self.proxy), self.has_profiles);
             async move { plain::serve(proxy, request, has_profiles).await.map(Body::Own) }
@@ -68,7 +68,8 @@ impl Service {
                         }
                     }
                 };
-                http2::serve(stream, &first, &limits, service, pending::<()>()).await;
+                let report = |limit| process::log_limit(limit, &limits, peer);
+                http2::serve(stream, &first, &limits, service, pending::<()>(), &report).await;
             }
         }
     }

@@ -243,7 +243,8 @@ impl Proxy {
             *refusal.status_mut() = StatusCode::NOT_IMPLEMENTED;
             return own(refusal);
         }
-        if !is_tls && let Some(refusal) = self.access.refuse(request.headers(), request.uri()) {
+        if !is_tls && let Some(refusal) = self.access.refuse(request.headers(), request.uri(), peer)
+        {
             return own(refusal);
         }
         let headers = request.headers().clone();
@@ -255,7 +256,7 @@ impl Proxy {
             forward::forward(&self.endpoints, &self.metrics, request, peer).await
         };
         // Replace the member's CORS headers, because browsers reject duplicates.
-        self.access.allow(&headers, response.headers_mut());
+        self.access.allow(&headers, response.headers_mut(), peer);
         response
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use base::MemberId;
 use base::grpc::Code;
 use grpc::method::METHODS;
+use net::tls::{Endpoint, Reason};
 use proto::etcdserverpb::AlarmType;
 use store::Operation;
 use store::auth::Auth;
@@ -22,6 +23,7 @@ pub fn render(scraped: &Scraped) -> String {
     alarms(&mut page, scraped);
     storage(&mut page, scraped);
     network::show(&mut page, scraped);
+    handshakes(&mut page);
     watches(&mut page, scraped);
     requests(&mut page, &scraped.metrics);
     durations(&mut page, &scraped.metrics);
@@ -29,6 +31,17 @@ pub fn render(scraped: &Scraped) -> String {
     process(&mut page);
     scrapes(&mut page, &scraped.metrics);
     page.finish()
+}
+
+/// Every series exists from the start, so that `increase` sees the first rejection.
+fn handshakes(page: &mut Page) {
+    let help = "TLS handshakes that were rejected, by kind of port and reason.";
+    for endpoint in Endpoint::ALL {
+        for reason in Reason::REJECTIONS {
+            let labels = [("port", endpoint.label()), ("reason", reason.label())];
+            page.count("quorate_handshakes_rejected_total", help, &labels, reason.total(endpoint));
+        }
+    }
 }
 
 fn consensus(page: &mut Page, scraped: &Scraped) {

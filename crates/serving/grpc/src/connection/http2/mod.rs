@@ -35,7 +35,7 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::{Duration, Instant};
 
 use http::Response;
-use http2::{Connection, Dialect, Event, Head};
+use http2::{Connection, Dialect, Event, Head, Limit};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::time::Sleep;
 
@@ -98,13 +98,15 @@ pub struct Limits {
 /// stream. Once `stopping` completes, only the requests that have already arrived are finished.
 ///
 /// The output of `stopping` is a guard. It is dropped when the connection has closed, or has only
-/// [`OpenEnded`](super::OpenEnded) responses left.
+/// [`OpenEnded`](super::OpenEnded) responses left. `report` gets each limit that the client
+/// reaches.
 pub async fn serve<I, F, B>(
     stream: I,
     first: &[u8],
     limits: &Limits,
     service: impl Fn(Request) -> F,
     stopping: impl Future,
+    report: &(dyn Fn(Limit) + Sync),
 ) where
     I: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = Response<B>>,
@@ -117,7 +119,7 @@ pub async fn serve<I, F, B>(
         fields_bytes_max: limits.dialect.fields_bytes_max(),
         dialect: limits.dialect,
     });
-    drive(stream, first, connection, limits.keepalive, service, stopping).await;
+    drive(stream, first, connection, limits.keepalive, service, stopping, report).await;
 }
 
 /// Like [`serve`], but with a given protocol state, so that tests can use tiny windows.
@@ -128,6 +130,7 @@ async fn drive<I, F, B>(
     keepalive: (Duration, Duration),
     service: impl Fn(Request) -> F,
     stopping: impl Future,
+    report: &(dyn Fn(Limit) + Sync),
 ) where
     I: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = Response<B>>,
@@ -158,6 +161,9 @@ async fn drive<I, F, B>(
     let ended = poll_fn(|context| {
         let polled = server.poll(context, stopping.as_mut(), &mut guard, &slots);
         guard.take_if(|_| server.is_drained());
+        if let Some(limit) = server.connection.take_reached() {
+            report(limit);
+        }
         polled
     })
     .await;
@@ -252,6 +258,7 @@ where
                             self.keepalive.alive_at = Instant::now();
                         }
                         if !self.keepalive.poll(&mut self.connection, &waker) {
+                            self.connection.ping_timed_out();
                             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
                         }
                     }

@@ -130,7 +130,8 @@ impl Model {
         };
         let keepalive = (Duration::ZERO, Duration::ZERO);
         let stopping = std::future::pending::<()>();
-        let server = drive(socket.clone(), PREFACE, connection, keepalive, service, stopping);
+        let server =
+            drive(socket.clone(), PREFACE, connection, keepalive, service, stopping, &drop);
         let mut model = Self {
             server: Box::pin(server),
             is_woken: Arc::new(WakeFlag(AtomicBool::new(true))),

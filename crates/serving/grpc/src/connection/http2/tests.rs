@@ -48,7 +48,7 @@ where
 {
     let (near, far) = tcp_pair().await;
     let server = tokio::spawn(async move {
-        serve(near, &[], &LIMITS, service, stopping).await;
+        serve(near, &[], &LIMITS, service, stopping, &drop).await;
     });
     let (client, connection) =
         handshake(TokioExecutor::new(), TokioIo::new(far)).await.expect("a handshake");
@@ -116,7 +116,7 @@ fn serve_socket(capacity: usize, size: usize, limits: Limits) -> (Socket, JoinHa
     let body = Bytes::from(vec![1; size]);
     let service = move |_| std::future::ready(Response::new(Full::new(body.clone())));
     let server = tokio::spawn(async move {
-        serve(stream, PREFACE, &limits, service, std::future::pending::<()>()).await;
+        serve(stream, PREFACE, &limits, service, std::future::pending::<()>(), &drop).await;
     });
     socket.send(|out| {
         frame::write_settings(out, &[(setting::INITIAL_WINDOW_SIZE, 1 << 30)]);

@@ -168,16 +168,20 @@ async fn a_protocol_is_chosen_when_both_offer_it() {
 async fn invalid_handshakes_are_refused_and_closed_connections_distinguished() {
     let pki = Pki::new();
     let server = pki.server(&pki.settings("good")).expect("settings");
-    for (bytes, expected, is_eof) in [
-        (&b""[..], "EOF", true),
-        (b"GET / HTTP/1.1\r\n\r\n", "tls: first record does not look like a TLS handshake", false),
+    for (bytes, expected, reason) in [
+        (&b""[..], "EOF", Reason::Closed),
+        (
+            b"GET / HTTP/1.1\r\n\r\n",
+            "tls: first record does not look like a TLS handshake",
+            Reason::PlainText,
+        ),
     ] {
         let (near, mut far) = UnixStream::pair().expect("a pair");
         far.write_all(bytes).await.expect("written");
         far.shutdown().await.expect("shut down");
         let refused = server.accept(Stream::Unix(near), RemoteAddress::Unix).await;
         let refused = refused.expect_err("refused");
-        assert_eq!((refused.text.as_str(), refused.is_eof), (expected, is_eof));
+        assert_eq!((refused.text.as_str(), refused.reason), (expected, reason));
     }
 }
 

@@ -1,0 +1,168 @@
+//! The causes for which a member rejects a request, each with its setting and its remedy.
+//! [`process::rejection`] writes their log lines.
+
+use grpc::Status;
+use node::requests::{Code, Rejected};
+use process::rejection::Cause;
+
+use crate::state::core::Options;
+
+pub(crate) const TOO_LARGE: Cause = Cause::new(
+    "rejected a request that is too large",
+    "--max-request-bytes",
+    "send less data in one request, or raise the setting on all members",
+);
+pub(crate) const TOO_MANY_OPERATIONS: Cause = Cause::new(
+    "rejected a transaction with too many operations",
+    "--max-txn-ops",
+    "split the transaction, or raise the setting on all members",
+);
+pub(crate) const RATE: Cause = Cause::new(
+    "too many requests",
+    "--limits",
+    "slow the client down, or raise its user's rate in the file",
+);
+const OVERLOAD: Cause = Cause::new(
+    "rejected a request because too many are waiting",
+    "",
+    "check that the member has a leader, a fast disk and free CPU time, or reduce the load",
+);
+const PREFIX: Cause = Cause::new(
+    "rejected a write that exceeds a prefix limit",
+    "--limits",
+    "delete keys under the prefix, or raise its limit in the file",
+);
+const QUOTA: Cause = Cause::new(
+    "rejected a write because the database is full",
+    "--quota-backend-bytes",
+    "compact the history, delete keys, or raise the setting",
+);
+const MEMORY: Cause = Cause::new(
+    "rejected a request for lack of memory",
+    "--memory-limit",
+    "read large ranges in pages, or raise the setting",
+);
+const AUDIT: Cause = Cause::new(
+    "rejected a request that cannot be audited",
+    "--audit-strict",
+    "check the disk that holds --audit-log-path",
+);
+const LEARNERS: Cause = Cause::new(
+    "rejected a learner because the cluster has too many",
+    "--max-learners",
+    "promote or remove a learner, or raise the setting on all members",
+);
+const NO_USER: Cause = Cause::new(
+    "rejected a request without a user",
+    "--client-cert-auth",
+    "log in, or present a certificate that names a user and turn the setting on",
+)
+.routine();
+const V2_DENIED: Cause = Cause::new(
+    "v2 request refused",
+    "",
+    "check the password of the v2 user, and the permissions of its roles",
+);
+pub(crate) const DENIED: Cause =
+    Cause::new("request refused", "", "grant the permission to one of the user's roles");
+pub(crate) const WRONG_LOGIN: Cause = Cause::new(
+    "invalid authentication was requested",
+    "",
+    "correct the client's user name or password",
+);
+
+const INVALID_TOKEN: &str = "invalid auth token";
+pub(crate) const UNKNOWN_TOKEN: Cause = Cause::new(
+    INVALID_TOKEN,
+    "--auth-token-ttl",
+    "log in again: a token ends with its password, and when it is unused for this long",
+);
+pub(crate) const EXPIRED_TOKEN: Cause = Cause::new(
+    INVALID_TOKEN,
+    "--auth-token",
+    "the token has expired: log in again, or raise the option ttl; check the clocks too",
+);
+pub(crate) const FOREIGN_TOKEN: Cause = Cause::new(
+    INVALID_TOKEN,
+    "--auth-token",
+    "this member cannot verify the token: give all members the same kind of token and keys",
+);
+pub(crate) const OUTDATED_TOKEN: Cause = Cause::new(
+    INVALID_TOKEN,
+    "--auth-token",
+    "log in again: users, roles or passwords have changed since the token was signed",
+);
+
+pub(crate) const HTTP_ON_GRPC_PORT: Cause = Cause::new(
+    "rejected HTTP/1 on a port that serves only gRPC",
+    "--listen-client-http-urls",
+    "send HTTP requests to a URL of the setting",
+);
+pub(crate) const PEER_PORT_FULL: Cause = Cause::new(
+    "rejected a request because the peer port is nearly full",
+    "LimitNOFILE",
+    "find what opens connections to the peer port, or raise the hard open-file limit",
+);
+pub(crate) const READ_ONLY_CONSOLE: Cause = Cause::new(
+    "rejected a change through the read-only console",
+    "--console-read-only",
+    "use quorate ctl, or turn the setting off",
+)
+.routine();
+pub(crate) const FORM_TOO_LARGE: Cause =
+    Cause::new("rejected a v2 form that is too large", "", "send less than 10 MiB in one request");
+
+const DISABLED: &str = "rejected a request for an API that is turned off";
+const ENABLE: &str = "turn the setting on, or let the client use another API";
+pub(crate) const NO_V2: Cause = Cause::new(DISABLED, "--enable-v2", ENABLE);
+pub(crate) const NO_GATEWAY: Cause = Cause::new(DISABLED, "--enable-grpc-gateway", ENABLE);
+pub(crate) const NO_CONSOLE: Cause = Cause::new(DISABLED, "--enable-console", ENABLE).routine();
+pub(crate) const NO_PROFILES: Cause = Cause::new(DISABLED, "--enable-pprof", ENABLE).routine();
+
+/// The cause of an error that a client gets, unless it lies in the data, or is logged where it
+/// arises. The texts that are matched are part of the protocol.
+pub(crate) fn of_status(status: &Status) -> Option<Cause> {
+    let begins = |error: Rejected| status.message.starts_with(&*error.status().1);
+    let is = |error: Rejected| status.message == error.status().1;
+    Some(match status.code {
+        Code::InvalidArgument if is(Rejected::RequestTooLarge) => TOO_LARGE,
+        Code::InvalidArgument if is(Rejected::TooManyOps) => TOO_MANY_OPERATIONS,
+        Code::ResourceExhausted if is(Rejected::NoSpace) => QUOTA,
+        Code::ResourceExhausted if begins(Rejected::NoSpace) => PREFIX,
+        Code::ResourceExhausted if status.message.starts_with("grpc: received") => TOO_LARGE,
+        Code::ResourceExhausted if status.message.contains("too little memory") => MEMORY,
+        Code::Unavailable if status.message == grpc::AUDIT_OUTAGE => AUDIT,
+        _ if is(Rejected::TooManyRequests) => OVERLOAD,
+        _ if is(Rejected::TooManyLearners) => LEARNERS,
+        _ if is(Rejected::UserEmpty) => NO_USER,
+        _ if is(Rejected::V2PermissionDenied) => V2_DENIED,
+        _ => return None,
+    })
+}
+
+/// The value of a cause's setting, if it is a number that requests are compared with.
+pub(crate) fn limit(cause: Cause, options: &Options) -> Option<usize> {
+    [(TOO_LARGE, options.request_bytes_max), (TOO_MANY_OPERATIONS, options.txn_ops_max)]
+        .into_iter()
+        .find_map(|(limited, limit)| (limited == cause).then_some(limit))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_about_the_data_have_no_cause() {
+        for (error, cause) in [
+            (Rejected::NoSpace, Some(QUOTA)),
+            (Rejected::TooManyRequests, Some(OVERLOAD)),
+            (Rejected::Other(Code::Unavailable, grpc::AUDIT_OUTAGE.to_owned()), Some(AUDIT)),
+            (Rejected::V2PermissionDenied, Some(V2_DENIED)),
+            (Rejected::PermissionDenied, None),
+            (Rejected::Compacted, None),
+            (Rejected::Timeout, None),
+        ] {
+            assert_eq!(of_status(&error.clone().into()), cause, "{error}");
+        }
+    }
+}
