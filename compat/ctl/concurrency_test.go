@@ -53,7 +53,7 @@ func startLine(t *testing.T, line []string) *held {
 	t.Helper()
 	h := &held{t: t, cmd: exec.Command(line[0], line[1:]...), lines: make(chan string, 1000), ended: make(chan struct{})}
 	h.cmd.Env = harness.CleanEnv()
-	h.cmd.Stderr = &h.stderr
+	h.cmd.Stderr, h.cmd.WaitDelay = &h.stderr, 30*time.Second // longer than wait allows
 	out, err := h.cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -69,7 +69,10 @@ func startLine(t *testing.T, line []string) *held {
 		_ = h.cmd.Wait()
 		close(h.ended)
 	}()
-	t.Cleanup(h.kill)
+	t.Cleanup(func() {
+		_ = out.Close() // a surviving child may hold the other end
+		h.kill()
+	})
 	return h
 }
 

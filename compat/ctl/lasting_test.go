@@ -69,7 +69,7 @@ func startCtl(t *testing.T, endpoints string, args ...string) *held {
 const stubborn = `trap 'echo TERM' TERM
 orphan=$( (trap '' TERM; exec setsid sleep 600 >&2) & echo $!)
 echo $$ $orphan
-while :; do sleep 1 & wait; done`
+for _ in $(seq 600); do sleep 1 & wait; done`
 
 // TestCtlLockStopsItsProgram checks each event at which --stop-on-loss ends a program with all its children.
 func TestCtlLockStopsItsProgram(t *testing.T) {
@@ -160,7 +160,7 @@ func TestCtlLockWarnsAndContinues(t *testing.T) {
 	fixture.MustPut(t, client, "l/holder", "")
 	log := filepath.Join(t.TempDir(), "log")
 	h := startLine(t, []string{"sh", "-c", `exec "$@" 2>` + log, "-", fixture.OwnTools(t).Ours, "ctl", "--endpoints", m.Endpoint(),
-		"lock", "l", "--", "sh", "-c", "echo $ETCD_LOCK_CREATE_REV; until grep -q 'lock is lost' " + log + "; do sleep 0.1; done"})
+		"lock", "l", "--", "sh", "-c", "echo $ETCD_LOCK_CREATE_REV; while [ -e " + log + " ] && ! grep -q 'lock is lost' " + log + "; do sleep 0.1; done"})
 	expect.Eventually(t, "the command has queued", func() bool { return fixture.CountKeys(client, "l/") == 2 })
 	expect.ResultOf(client.Delete(t.Context(), "l/holder"))(t)
 	own := fixture.MustGet(t, client, "l/").Kvs[0]
