@@ -102,6 +102,7 @@ async fn run(call: &mut Call) -> Outcome {
     print(output.as_bytes())?;
     if let Some(file) = file {
         summary.inspection.largest_prefix.take_if(|_| !has_key_names);
+        summary.members.iter_mut().for_each(|it| it.withhold_trouble("a bundle has no logs"));
         bundle::write(file, path, &summary, &metrics)?;
     }
     if code == 0 { Ok(()) } else { Err(Failure::silent(code)) }
@@ -120,12 +121,18 @@ fn text(diagnosis: &Diagnosis, invocation: &Invocation, code: u8) -> String {
     let text = findings::text(diagnosis, invocation);
     let gaps = diagnosis.checks.iter().filter(|it| !it.reason.is_empty()).count();
     let Diagnosis { healthy_voters, voters, .. } = diagnosis;
+    let has_trouble = diagnosis.findings.iter().any(diagnosis::is_recent_trouble);
+    let trouble = if has_trouble { " now, but there was recent trouble" } else { "" };
     let verdict = match diagnosis.findings.iter().filter(|it| needs_action(it)).count() {
         _ if code == failure::BAD_CONNECTION => "The cluster could not be examined.".to_owned(),
         0 if gaps > 0 => format!(
-            "Partly checked: {gaps} of {} checks could not be made. The others found no fault.",
+            "Partly checked: {gaps} of {} checks could not be made. The others found no \
+             fault{trouble}.",
             diagnosis.checks.len()
         ),
+        0 if has_trouble => {
+            format!("No check fails{trouble}. The first advice is the most likely cause.")
+        }
         0 => format!("Nothing needs action. Healthy voters: {healthy_voters} of {voters}."),
         1 => "1 finding needs action.".to_owned(),
         count => format!("{count} findings need action. The first may be the cause of others."),
