@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proto::etcdserverpb as pb;
-use proto::quorate::v1::{Diagnosis, MemberState, NewConnection, OverviewResponse, Readings};
+use proto::quorate::v1::{Diagnosis, MemberState, OverviewResponse, Readings};
 
 use crate::{
     Contents, Inspection, Observed, Observer, PeerCertificate, PeerPort, Recheck, Silence, Summary,
@@ -382,17 +382,6 @@ fn a_replica_without_a_leader_shows_that_the_voters_are_lost() {
     let found = report([gone(1), gone(2), replica]);
     assert!(found.contains("probably has no quorum") && found.contains("Fail over"), "{found}");
     assert!(!report([1, 2, 3].map(gone)).contains("probably has no quorum"));
-}
-
-#[test]
-fn a_member_is_blamed_only_if_no_peer_can_connect() {
-    for (second, is_blamed) in [("tls: denied", true), ("", false)] {
-        let attempt = |error: &str| NewConnection { error: error.into(), has_timed_out: false };
-        let new_connections = [(1, attempt("tls: denied")), (2, attempt(second))].into();
-        let found =
-            report([member(1, ""), member(2, ""), Observed { new_connections, ..silent("") }]);
-        assert_eq!(found.contains("A peer cannot connect"), is_blamed);
-    }
 }
 
 #[test]

@@ -39,8 +39,8 @@ const REMEDY: &str = "remedy";
 const SUPPRESSED: &str = "suppressed";
 /// The fields that name another member.
 const PEERS: [&str; 3] = ["remote-peer-id", "peer-id", "remote-member-id"];
-/// The fields that name a cause. Their digits are ignored, because ports and sizes vary.
-const CAUSES: [&str; 2] = ["error", "reason"];
+/// The fields that name a cause or a method. Their digits are ignored, because ports vary.
+const CAUSES: [&str; 3] = ["error", "reason", "response type"];
 
 static RECORD: Mutex<Record> = Mutex::new(Record(Vec::new()));
 

@@ -96,12 +96,6 @@ pub(super) fn absent(cluster: &Summary, member: &Observed) -> Outcome {
     if !connected.is_empty() {
         evidence.push(format!("It still has a peer connection to {}.", names(&connected)));
     }
-    // A member that waits cannot say why, but the peers that try to reach it can.
-    // If one of them succeeds, the fault is with the others.
-    let errors = || member.new_connections.values().map(|it| &it.error);
-    let rejected = errors().find(|it| Silence::of_error(it) == Some(Silence::Tls));
-    let rejected = rejected.filter(|_| errors().all(|it| !it.is_empty()));
-    evidence.extend(rejected.map(|it| format!("A peer cannot connect to it: {}", safe(it))));
     let port = if is_peer_port { "peer" } else { "client" };
     let unknown =
         format!("Start it. If it runs, check the route to its {port} URL, and the TLS flags.");

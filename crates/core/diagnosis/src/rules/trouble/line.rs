@@ -24,7 +24,7 @@ pub(super) enum Class {
     Cause,
 }
 
-/// The beginnings of the messages that are no causes.
+/// Parts of the messages that are no causes. A message of raft begins with the member's ID.
 const KNOWN: [(Class, &[&str]); 3] = [
     (
         Class::Routine,
@@ -102,8 +102,11 @@ impl<'a> Line<'a> {
 
     fn classify(&self) -> Class {
         let LoggedLine { message, is_error, last_age_ms, .. } = self.logged;
-        let known = KNOWN.iter().find(|(_, all)| all.iter().any(|it| message.starts_with(it)));
+        let known = KNOWN.iter().find(|(_, all)| all.iter().any(|it| message.contains(it)));
+        // A diagnosis must not report itself. Its calls wait for other members, or read all data.
+        let is_own = |method: &str| method.ends_with("/Overview") || method.ends_with("/HashKV");
         match known {
+            _ if self.field("response type").is_some_and(is_own) => Class::Routine,
             Some((class, _)) => *class,
             None if *last_age_ms >= self.start_age_ms && !is_error => Class::Start,
             None if CLIENTS.iter().any(|it| self.field(it).is_some()) => Class::Rejection,

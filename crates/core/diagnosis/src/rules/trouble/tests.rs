@@ -53,6 +53,7 @@ fn causes_precede_strangers_effects_and_the_start_and_all_are_advice() {
         line("simple token is not cryptographically signed", 3_001, &[]),
         line("unrecognized environment variable", 3_001, &[]),
         line("request stats", 1, &[("remote", "a")]),
+        line("1 stepped down to follower since quorum is not active", 1, &[]),
         line("rejected connection on peer endpoint", 1, &[("remote-addr", "a")]),
         line(INACTIVE, 900, &[("peer-id", "2")]),
         line("a message that no rule knows", 2, &[("remedy", "run `this`")]),
@@ -96,6 +97,14 @@ fn a_symptom_gets_the_reason_of_the_peers() {
     assert_eq!(kinds(&found), "unreachable link rejection");
     let reason = found.findings[0].evidence.last().unwrap();
     assert!(reason.ends_with("remote-peer-id=3 (m3), error=x509: certificate has expired"));
+}
+
+#[test]
+fn the_slow_calls_of_a_diagnosis_are_no_trouble() {
+    for (method, expected) in [("/quorate.v1.Explorer/Overview", ""), ("/KV/Range", "slowness")] {
+        let lines = vec![line("request stats", 1, &[("response type", method)])];
+        assert_eq!(kinds(&judge(lines, Vec::new(), 3_000)), expected);
+    }
 }
 
 #[test]
