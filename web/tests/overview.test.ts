@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import { binaries } from "./harness/process.ts";
-import { browserTest, checkAccessibility, waitForText } from "./harness/index.ts";
+import { addUser, browserTest, checkAccessibility, logIn, waitForText } from "./harness/index.ts";
 
 browserTest("the overview follows a cluster from healthy to gone", async ({ open, start }) => {
   const cluster = await start({ size: 3, flags: ["--enable-console"] });
@@ -33,6 +33,31 @@ browserTest("the overview follows a cluster from healthy to gone", async ({ open
   await cluster.member(0).program.kill();
   await page.getByRole("alert").getByText("Disconnected.").waitFor();
   await waitForText(page, ["Status Unknown", "member-1 was no leader"]);
+});
+
+browserTest("recent trouble is shown as text, and only to root", async ({ open, start }) => {
+  const cluster = await start({ flags: ["--enable-console"] });
+  await cluster.api.call("auth/role/add", { name: "root" });
+  await addUser(cluster.api, "root", ["root"]);
+  await addUser(cluster.api, "bob", []);
+  await cluster.enableAuth();
+  const name = "<img src=x onerror=alert(1)>";
+  await assert.rejects(cluster.member(0).api.login(name, "wrong"));
+
+  const page = await open(cluster.memberConsole(), "#/overview");
+  await logIn(page, "root");
+  const trouble = page.locator(".trouble");
+  await trouble.getByText("member-1 logged: invalid authentication").waitFor({ state: "attached" });
+  assert.ok((await trouble.textContent())?.includes(`user=${name}`));
+  assert.equal(await trouble.locator("img").count(), 0);
+  await waitForText(page, ["Recent trouble"]);
+  await checkAccessibility(page);
+
+  const other = await open(cluster.memberConsole(), "#/overview");
+  await logIn(other, "bob");
+  await other.getByText("What was not checked").click();
+  await waitForText(other, ["could not be seen: that needs the role root"]);
+  assert.ok(!(await other.content()).includes("onerror"));
 });
 
 for (const product of ["quorate", "etcd"] as const) {

@@ -799,8 +799,9 @@ pub(super) const PROOFS: &[Proof] = &[
     Proof {
         name: "doctor",
         claim: "`ctl doctor` names each injected fault first, on Quorate and on etcd, and its \
-                remedy clears it. It finds nothing in 100 runs on a busy mixed cluster, and \
-                answers within 10 s with a million keys and a silent member.",
+                remedy clears it. It finds no fault in 100 runs on a busy mixed cluster, nor in 100 \
+                behind a load balancer with rolling restarts. It answers within 10 s with a \
+                million keys and a silent member.",
         commands: &[
             BUILD,
             line(
@@ -818,6 +819,7 @@ pub(super) const PROOFS: &[Proof] = &[
                 ],
             ),
             long!("^TestDoctorRaisesNoFalseAlarm$", &[("COMPAT_DOCTOR_RUNS", "100/3")]),
+            long!("^TestDoctorPassesAfterRollingRestarts$", &[("COMPAT_DOCTOR_RUNS", "100/3")]),
             long!("^TestDoctorUnderLoad$", &[("COMPAT_DOCTOR_KEYS", "1000000/10000")]),
         ],
     },

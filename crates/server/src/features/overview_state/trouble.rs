@@ -13,8 +13,8 @@ use telemetry::metrics::Metrics;
 pub(crate) const NEEDS_ROOT: &str = "that needs the role root";
 
 /// Why another member does not get the record.
-pub(crate) const NEEDS_PEER_CERTIFICATES: &str = "its peer port checks no certificates, so only \
-    \"quorate ctl doctor\" and the member's own console can read it";
+pub(crate) const NEEDS_PEER_CERTIFICATES: &str = "its peer port checks no certificates, so use \
+    \"quorate ctl doctor\" or \"quorate console\"";
 
 /// What is needed to read the record.
 pub(crate) struct Source {

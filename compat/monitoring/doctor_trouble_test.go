@@ -1,0 +1,221 @@
+package monitoring
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"quorate/compat/harness"
+	"quorate/compat/internal/expect"
+	"quorate/compat/internal/fixture"
+	"quorate/compat/internal/observe"
+	"quorate/compat/internal/testcert"
+)
+
+// recalls waits until a command shows recent trouble of this kind that contains all parts.
+func (d *doctorCase) recalls(command, kind string, parts ...string) (report doctorReport) {
+	d.t.Helper()
+	expect.Eventually(d.t, fmt.Sprint(command, " recalls ", kind, parts), func() bool {
+		report = d.report(strings.Fields(command)...)
+		return slices.ContainsFunc(report.recent, func(f finding[string]) bool {
+			return f.Kind == kind && expect.ContainsAll(fmt.Sprint(f), parts)
+		})
+	})
+	return report
+}
+
+// TestDoctorRecallsADiskStall runs doctor only after the stall has ended.
+func TestDoctorRecallsADiskStall(t *testing.T) {
+	harness.Parallel(t)
+	for kind, evidence := range map[harness.Kind]string{harness.Ours: "of the log took", harness.Real: "log syncs took over"} {
+		t.Run(kind.String(), func(t *testing.T) {
+			harness.Parallel(t)
+			d := &doctorCase{t: t, kind: kind}
+			d.prepare(1)
+			disk := d.attachDisk(d.Members[0])
+			d.start()
+			d.must(disk.SetSyncTime(1200 * time.Millisecond))
+			fixture.MustPut(t, d.Client(), "key", "value")
+			d.must(disk.SetSyncTime(0))
+			d.awaitHealth()
+			d.recalls("cluster status", "recent-disk", "disk of m1 has had stalls", evidence)
+			if text := d.printed("there was recent trouble", "doctor"); strings.Contains(text, "Nothing needs action") {
+				t.Errorf("doctor calls the cluster healthy:\n%s", text)
+			}
+		})
+	}
+}
+
+// TestDoctorShowsWhyPeersRejectAMember restarts a member with a certificate of another CA, and asks both sides.
+func TestDoctorShowsWhyPeersRejectAMember(t *testing.T) {
+	harness.Parallel(t)
+	d := &doctorCase{t: t, kind: harness.Ours}
+	s := testcert.NewDir(t)
+	s.Issue("foreign", s.Authority("another CA", nil), nil)
+	d.prepare(3, "--election-timeout=1000", "--log-level=error")
+	testcert.Secure(d.Cluster, "--peer-cert-file="+s.Path("good.pem"), "--peer-key-file="+s.Path("good-key.pem"),
+		"--peer-trusted-ca-file="+s.Path("ca.pem"), "--peer-client-cert-auth")
+	m := d.start()
+	harness.MustStop(t, m)
+	m.Flags = append(m.Flags, "--peer-cert-file="+s.Path("foreign.pem"), "--peer-key-file="+s.Path("foreign-key.pem"))
+	d.must(m.Spawn())
+	d.flags = append(d.flags, "--command-timeout=3s")
+	d.finds("unreachable", "Possible cause", "certificate")
+	d.recalls("doctor", "recent-link", "to m3 have failed: the TLS handshake failed")
+
+	socket := m.Dir + "/member/local.sock"
+	d.flags[0] = "--endpoints=unix:" + socket
+	d.recalls("doctor", "recent-link", "from m3", "the TLS handshake failed")
+	if mode := expect.ResultOf(os.Stat(socket))(t).Mode().Perm(); mode != 0o600 {
+		t.Errorf("the socket has the mode %o", mode)
+	}
+}
+
+// TestOnlyRootReadsRecentTrouble makes a member log a user name that would be a command for a shell or a terminal.
+func TestOnlyRootReadsRecentTrouble(t *testing.T) {
+	harness.Parallel(t)
+	d := &doctorCase{t: t, kind: harness.Real}
+	d.prepare(3, "--log-level=error")
+	other := d.Members[1]
+	d.Members[0].Kind, other.Kind = harness.Ours, harness.Ours
+	d.start()
+	client := d.ClientOf(other)
+	expect.Succeeds(t)(client.UserAdd(t.Context(), "bob", "pw"))
+	fixture.EnableRoot(t, d.Cluster, "pw")
+	auth := pb.NewAuthClient(client.ActiveConnection())
+	login := func(name string) (*pb.AuthenticateResponse, error) {
+		return auth.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: name, Password: "pw"})
+	}
+	if _, err := login("PRIVATE\ntouch ran $(touch ran) \x1b[2J"); err == nil {
+		t.Fatal("an unknown user has logged in")
+	}
+
+	endpoints := d.flags[0]
+	d.flags = []string{endpoints, "--user=root:pw"}
+	report := d.recalls("doctor", "recent-rejection", "m2 logged: invalid authentication", "PRIVATE")
+	if unchecked := fmt.Sprint(report.Unchecked); !strings.Contains(unchecked, "could not be seen: etcd keeps no record") {
+		t.Errorf("doctor does not say what it could not see: %s", unchecked)
+	}
+	bundle := filepath.Join(t.TempDir(), "bundle.tar.gz")
+	d.report("doctor", "--bundle="+bundle)
+	text := d.printed("PRIVATE", "doctor")
+	if d.paste(text); len(d.files("ran")) > 0 || strings.Contains(text, "\x1b") {
+		t.Errorf("the user name is not only text:\n%s", text)
+	}
+
+	body := func(response *http.Response) string {
+		defer response.Body.Close()
+		return string(expect.ResultOf(io.ReadAll(response.Body))(t))
+	}
+	overview := func(m *harness.Member, user string) string {
+		return body(observe.PostExplorer(t, m, "overview", expect.ResultOf(login(user))(t).Token, "{}"))
+	}
+	if !strings.Contains(overview(other, "root"), "PRIVATE") {
+		t.Error("root's overview lacks the record")
+	}
+	d.flags = []string{endpoints, "--user=bob:pw"}
+	for _, c := range []struct{ reader, text, reason string }{
+		{"bob's overview", overview(other, "bob"), "needs the role root"},
+		{"the peer port", body(expect.ResultOf(http.Get(other.PeerURL() + "/members/state"))(t)), "checks no certificates"},
+		{"the bundle", string(expect.ResultOf(d.command("tar", "-xzOf", bundle).Output())(t)), "has no logs"},
+		{"bob's doctor", d.printed("needs the role root", "doctor"), "could not be seen"},
+	} {
+		if strings.Contains(c.text, "PRIVATE") || !strings.Contains(c.text, c.reason) {
+			t.Errorf("%s has the record, or lacks the reason %q:\n%s", c.reader, c.reason, c.text)
+		}
+	}
+}
+
+// balance forwards connections to the addresses in turn, and checks each address with empty TCP connections.
+func balance(t *testing.T, addresses, checked []string) string {
+	listener := expect.ResultOf(net.Listen("tcp", "127.0.0.1:0"))(t)
+	var tasks sync.WaitGroup
+	t.Cleanup(func() {
+		listener.Close()
+		tasks.Wait()
+	})
+	tasks.Go(func() {
+		for i, ticks := 0, time.Tick(200*time.Millisecond); t.Context().Err() == nil; i++ {
+			<-ticks
+			for _, address := range checked {
+				if conn, err := net.Dial("tcp", address); err == nil {
+					// Some balancers end a check with a reset.
+					_ = conn.(*net.TCPConn).SetLinger(i%2 - 1)
+					conn.Close()
+				}
+			}
+		}
+	})
+	forward := func(to, from net.Conn) {
+		_, _ = io.Copy(to, from)
+		to.Close()
+	}
+	tasks.Go(func() {
+		for i := 0; ; i++ {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			if member, err := net.Dial("tcp", addresses[i%len(addresses)]); err == nil {
+				go forward(member, client)
+				go forward(client, member)
+			} else {
+				client.Close()
+			}
+		}
+	})
+	return listener.Addr().String()
+}
+
+// TestDoctorPassesAfterRollingRestarts runs doctor through a load balancer, on a busy cluster with TLS on all ports.
+// Every tenth run directly follows a rolling restart and a stranger's requests.
+func TestDoctorPassesAfterRollingRestarts(t *testing.T) {
+	harness.Parallel(t)
+	d := &doctorCase{t: t, kind: harness.Ours}
+	s := d.prepareTLS(3)
+	testcert.Secure(d.Cluster, "--peer-cert-file="+s.Path("peer.pem"), "--peer-key-file="+s.Path("peer-key.pem"),
+		"--peer-trusted-ca-file="+s.Path("ca.pem"), "--peer-client-cert-auth")
+	d.start()
+	d.awaitHealth()
+	var clientPorts, ports []string
+	host := func(address string) string { return expect.ResultOf(url.Parse(address))(t).Host }
+	for _, m := range expect.ResultOf(d.Client().MemberList(t.Context()))(t).Members {
+		clientPorts = append(clientPorts, host(m.ClientURLs[0]))
+		ports = append(ports, host(m.ClientURLs[0]), host(m.PeerURLs[0]))
+	}
+	d.flags[0] = "--endpoints=https://" + balance(t, clientPorts, ports)
+	load := expect.ResultOf(harness.NewLoad(harness.Endpoints(d.Members)))(t)
+	load.Start(2, harness.Seed(t))
+	defer load.Stop()
+
+	runs := harness.EnvInt(t, "COMPAT_DOCTOR_RUNS", 2)
+	for run := range runs {
+		if run%10 == 0 {
+			for _, m := range d.Members {
+				d.restart(m)
+			}
+			for _, port := range ports {
+				if response, err := http.Get("http://" + port); err == nil {
+					response.Body.Close()
+				}
+			}
+		}
+		report := d.report("doctor")
+		if !report.OK {
+			isSlow := len(report.Findings) > 0 && slices.Contains([]string{"lag", "link-slow"}, report.Findings[0].Kind)
+			harness.TimingIf(t, isSlow).Errorf("run %d exits with %d: %v", run, report.code, report.Findings)
+		}
+	}
+	t.Logf("evidence: %d runs and %d rolling restarts during %d writes", runs, (runs+9)/10, load.Acknowledged())
+}
