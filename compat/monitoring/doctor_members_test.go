@@ -113,6 +113,10 @@ func doctorForcedSplit(d *doctorCase) {
 	d.Members[1].Kill()
 	d.finds("several-clusters", "m1 runs, but m3 does not list it")
 	d.flags = []string{"--endpoints=" + forced.Endpoint()}
+	if d.kind == harness.Ours {
+		d.finds("other-history", "--force-new-cluster", d.Members[0].PeerURL())
+	}
+	d.Members[0].Kill()
 }
 
 // A linkFault may delay or change a piece of a response. It gets nil for a new connection, and returns false to close it.
