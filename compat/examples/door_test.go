@@ -4,7 +4,9 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"quorate/compat/internal/expect"
 )
@@ -12,6 +14,7 @@ import (
 // A door relays the connections of some programs to the members, and can shut them out in two ways.
 type door struct {
 	addresses []string
+	lag       atomic.Int64 // the delay of what the programs send, as a time.Duration
 
 	mu        sync.Mutex
 	opened    chan struct{} // closed unless traffic is held
@@ -56,18 +59,22 @@ func (d *door) relay(client net.Conn, member string) {
 	}
 	defer server.Close()
 	go func() {
-		_, _ = io.Copy(heldWriter{d, server}, client)
+		_, _ = io.Copy(heldWriter{d, server, true}, client)
 		server.Close()
 	}()
-	_, _ = io.Copy(heldWriter{d, client}, server)
+	_, _ = io.Copy(heldWriter{d, client, false}, server)
 }
 
 type heldWriter struct {
 	door *door
 	to   net.Conn
+	lags bool
 }
 
 func (w heldWriter) Write(data []byte) (int, error) {
+	if w.lags {
+		time.Sleep(time.Duration(w.door.lag.Load()))
+	}
 	w.door.mu.Lock()
 	opened := w.door.opened
 	w.door.mu.Unlock()

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -46,9 +45,9 @@ var jobs = []struct {
 }
 
 // TestExamplesSurviveFaults runs all jobs in all languages on one cluster, with TLS, a user and short-lived JWTs.
-// COMPAT_LANGUAGES selects languages, and COMPAT_MIX the members.
+// COMPAT_LANGUAGES selects languages, and COMPAT_MIX the members. It does not run beside other tests, because a starved
+// JVM cannot connect and work within the TTL of its lease.
 func TestExamplesSurviveFaults(t *testing.T) {
-	harness.Parallel(t)
 	languages := buildLanguages(t)
 	for _, mix := range mixes() {
 		t.Run(mix, func(t *testing.T) { play(t, newWorld(t, mix), languages) })
@@ -67,7 +66,7 @@ func play(t *testing.T, w *world, languages []language) {
 			all = append(all, s)
 		}
 	}
-	defer all.report(t)
+	defer all.finish(t)
 	c, step := w.cluster, all.progressThrough
 
 	all.each("start", func(s *stage) error { return s.job.start() })
@@ -148,6 +147,7 @@ func (all stages) each(name string, step func(*stage) error) {
 			if err != nil {
 				s.failure = fmt.Errorf("%s: %w", name, err)
 				s.killAll()
+				s.report()
 			}
 		})
 	}
@@ -192,17 +192,20 @@ func (all stages) expectLeasesKept(t *testing.T, since int64) {
 	}
 }
 
-func (all stages) report(t *testing.T) {
+// report judges the failure of a job.
+func (s *stage) report() {
+	if s.expected != nil && errors.Is(s.failure, s.expected) {
+		s.t.Logf("%s is rejected: %v", s.name, s.failure)
+	} else {
+		s.t.Errorf("%s: %v\n%s", s.name, s.failure, s.outputs())
+	}
+}
+
+func (all stages) finish(t *testing.T) {
 	for _, s := range all {
 		s.killAll()
-		switch {
-		case s.expected != nil && errors.Is(s.failure, s.expected):
-			first, _, _ := strings.Cut(s.failure.Error(), "\n")
-			t.Logf("%s is rejected: %s", s.name, first)
-		case s.expected != nil:
-			t.Errorf("%s must be rejected with %q, but the result is: %v\n%s", s.name, s.expected, s.failure, s.outputs())
-		case s.failure != nil:
-			t.Errorf("%s: %v\n%s", s.name, s.failure, s.outputs())
+		if s.expected != nil && !errors.Is(s.failure, s.expected) {
+			t.Errorf("%s was not rejected with %q", s.name, s.expected)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -82,7 +83,11 @@ func (j *queueJob) progress() error {
 
 // isolate holds the door between the worker's claim and its result.
 func (j *queueJob) isolate(revoke bool) error {
+	var lag time.Duration
 	return j.repeat("the worker is cut off with a claim", func() (bool, error) {
+		// On a busy machine, the test needs longer to see the claim than the worker needs for its work.
+		lag = (lag + 50*time.Millisecond) % (400 * time.Millisecond)
+		j.door.lag.Store(int64(lag))
 		id := j.add()
 		if err := j.until("the worker claims an element", func() bool {
 			return j.history.get(j.claims+id) != nil || j.history.get(j.done+id) != nil
@@ -90,6 +95,7 @@ func (j *queueJob) isolate(revoke bool) error {
 			return false, err
 		}
 		j.door.hold()
+		j.door.lag.Store(0)
 		if revoke {
 			j.revokeUnder(j.claims)
 		}

@@ -66,7 +66,10 @@ const INTERLEAVE: [&str; 4] = ["--features", "store/interleave", "--test", "inte
 const PARTS: [(&str, &[&str]); 3] = [
     ("source", &["source"]),
     ("rust", &["build", "test", "fuzz", "sockets", "sim", "search", "count"]),
-    ("etcd", &["npm", "examples", "build", "compat", "suites", "web", "package", "chart"]),
+    (
+        "etcd",
+        &["npm", "install", "build", "compat", "suites", "examples", "web", "package", "chart"],
+    ),
 ];
 
 /// Runs the steps of one of the [`PARTS`], or all steps.
@@ -84,10 +87,10 @@ pub(crate) fn run(root: &Path, part: Option<&str>) -> Result<()> {
     if includes("compat") && has_go(root) {
         go_builds.start(root.join("compat"), comparison::preparation(root))?;
     }
-    let steps: [Step<'_>; 16] = [
+    let steps: [Step<'_>; 17] = [
         ("source", &lint::check_source),
         ("npm", &|root| web::prepare(root, &web_builds)),
-        ("examples", &examples::prepare),
+        ("install", &examples::install),
         ("build", &build),
         ("test", &|root| test(root, &release_builds)),
         ("fuzz", &fuzz),
@@ -97,6 +100,7 @@ pub(crate) fn run(root: &Path, part: Option<&str>) -> Result<()> {
         ("count", &count_instructions),
         ("compat", &|root| compat(root, &go_builds, includes("lint").then_some(&lint))),
         ("suites", &etcd_suites),
+        ("examples", &examples::test),
         ("web", &|root| web::run(root, &web_builds)),
         ("package", &packaging::run),
         ("chart", &chart::run),
@@ -307,7 +311,7 @@ fn etcd_suites(root: &Path) -> Result<Outcome> {
     if !crate::fuzz::can_isolate(root) {
         return Ok(Outcome::Skipped("no network namespace can be created"));
     }
-    Ok(Outcome::Done(comparison::run_suite(root)?))
+    Ok(Outcome::Done(comparison::run_alone(root, "^TestEtcdSuiteCommon$")?))
 }
 
 #[cfg(test)]

@@ -24,13 +24,14 @@ const TIMEOUT: &str = "-timeout=20m";
 const PARALLEL: [&str; 2] = ["-p=4", "-parallel=12"];
 
 /// All packages, beginning with those that have a test that waits for a minute.
-const PACKAGES: [&str; 4] = ["./examples", "./monitoring", "./transport", "./..."];
+const PACKAGES: [&str; 3] = ["./monitoring", "./transport", "./..."];
 
 /// What only the proofs run: measurements without a threshold, and, every night, the table of costs
-/// and the slow tests that concern only other releases of etcd. etcd's suites have their own step,
-/// [`run_suite`].
+/// and the slow tests that concern only other releases of etcd. etcd's suites and the examples
+/// have their own steps, through [`run_alone`].
 const SKIP: &str = "-skip=^Test(Measure|NoRequestGrows|Cluster3[45]|PreflightCluster34|EtcdSuite|\
-                    DataDirDowngradesTo35|DataDirOfEtcd38|StartsOnDataDirsOfOlderEtcd|CtlAPI2$)";
+                    DataDirDowngradesTo35|DataDirOfEtcd38|StartsOnDataDirsOfOlderEtcd|CtlAPI2$|\
+                    ExamplesSurviveFaults)";
 
 /// The tests that these pages name never get another chance.
 const GUARANTEES: &str = concat!(
@@ -122,11 +123,10 @@ pub(super) fn run(root: &Path) -> Result<Counts> {
     Ok(counts)
 }
 
-/// Runs the quick tests of the package `common` of etcd's test module. Every failure is final.
-pub(super) fn run_suite(root: &Path) -> Result<Counts> {
-    const PATTERN: &str = "^TestEtcdSuiteCommon$";
-    Job::new("go", &["test", "-v", "-vet=off", "-count=1", TIMEOUT, "-parallel=4", "-run", PATTERN])
-        .args(go_tests::packages(root, PATTERN)?)
+/// Runs a test that needs the machine for itself. Every failure is final.
+pub(super) fn run_alone(root: &Path, pattern: &str) -> Result<Counts> {
+    Job::new("go", &["test", "-v", "-vet=off", "-count=1", TIMEOUT, "-parallel=4", "-run", pattern])
+        .args(go_tests::packages(root, pattern)?)
         .env("QUORATE_BIN", &root.join("target/release/quorate").to_string_lossy())
         .env("COMPAT_PREPARED", "1")
         .run(&root.join("compat"))

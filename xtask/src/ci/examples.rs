@@ -1,4 +1,4 @@
-//! Builds and lints the programs in `examples/`. Their test is part of the comparison with etcd.
+//! Builds, lints and tests the programs in `examples/`.
 
 use std::path::Path;
 
@@ -14,11 +14,20 @@ pub(super) fn script(root: &Path, words: &[&str]) -> Job {
 
 /// Installs the libraries. At the lowest priority, the downloads could time out. The Go programs
 /// are built with the comparison, whose compiled packages they share.
-pub(super) fn prepare(root: &Path) -> Result<Outcome> {
+pub(super) fn install(root: &Path) -> Result<Outcome> {
     if !has_all(root, &["python3", "mvn", "npm"]) {
         return Ok(Outcome::Skipped("Python, Maven or npm is not installed"));
     }
     Ok(Outcome::Done(script(root, &["build", "python", "java", "node"]).run(root)?))
+}
+
+/// Runs the test. It starts dozens of programs with leases of a few seconds, so it does not run
+/// beside the comparisons.
+pub(super) fn test(root: &Path) -> Result<Outcome> {
+    if !super::has_go(root) || !has_all(root, &["python3", "mvn", "npm", "jq"]) {
+        return Ok(Outcome::Skipped("Go, Python, Maven, npm or jq is not installed"));
+    }
+    Ok(Outcome::Done(super::comparison::run_alone(root, "^TestExamplesSurviveFaults$")?))
 }
 
 /// Runs the usual linters of each language.
