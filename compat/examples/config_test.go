@@ -49,7 +49,7 @@ func (j *configJob) keepChanging(ctx context.Context) {
 			_, err := client.Do(ctx, op)
 			return err
 		})
-		time.Sleep(200 * time.Millisecond)
+		time.Sleep(500 * time.Millisecond)
 	}
 }
 

@@ -49,11 +49,15 @@ func (j *discoveryJob) progress() error {
 		return err
 	}
 	before := len(j.caller.stdout.all())
-	return j.until("new calls alternate between the two live instances", func() bool {
+	err := j.until("new calls alternate between the two live instances", func() bool {
 		calls, a, b := j.caller.stdout.after("call"), subjectAddress, j.otherAddress()
 		return len(calls) >= before+4 && (slices.Equal(calls[len(calls)-4:], []string{a, b, a, b}) ||
 			slices.Equal(calls[len(calls)-4:], []string{b, a, b, a}))
 	})
+	if err != nil && j.history.get(j.prefix+subjectAddress) == nil {
+		return fmt.Errorf("%w: %w", errNotListed, err)
+	}
+	return err
 }
 
 // isolate also replaces the other instance, which the caller does not see.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -69,8 +70,15 @@ func play(t *testing.T, w *world, languages []language) {
 	defer all.finish(t)
 	c, step := w.cluster, all.progressThrough
 
-	all.each("start", func(s *stage) error { return s.job.start() })
-	all.each("before any fault", func(s *stage) error { return s.job.progress() })
+	// Starting a program costs more CPU time than running it, so the languages start in turn.
+	for some := range slices.Chunk(all, len(jobs)) {
+		some.each("start of "+some[0].language.name, func(s *stage) error {
+			if err := s.job.start(); err != nil {
+				return err
+			}
+			return s.job.progress()
+		})
+	}
 	for range harness.EnvInt(t, "COMPAT_EXAMPLE_ROUNDS", 1) {
 		// The subjects do not know of the loss yet, so only their fences protect the data.
 		all.each("revoked leases", func(s *stage) error {

@@ -28,7 +28,7 @@ func inRepository(path string) string { return filepath.Join(harness.Root(), "..
 
 var golang = language{"go", func(job string) []string {
 	return []string{inRepository("target/examples/go/" + job)}
-}, 200 * time.Millisecond}
+}, time.Second}
 
 var languages = []language{
 	golang,
@@ -37,7 +37,7 @@ var languages = []language{
 			job = "work_queue" // queue.py would hide the standard library's module
 		}
 		return []string{inRepository("target/examples/python/bin/python"), "-B", inRepository("examples/python/" + job + ".py")}
-	}, 3 * time.Second},
+	}, 6 * time.Second},
 	{"java", func(job string) []string {
 		target := inRepository("examples/java/target")
 		// These options halve the CPU time of a start.
@@ -46,10 +46,10 @@ var languages = []language{
 	}, 10 * time.Second},
 	{"node", func(job string) []string {
 		return []string{"node", inRepository("examples/node/" + job + ".js")}
-	}, 3 * time.Second},
+	}, 6 * time.Second},
 	{"shell", func(job string) []string {
 		return []string{inRepository("examples/shell/" + job + ".sh")}
-	}, time.Second},
+	}, 3 * time.Second},
 }
 
 // buildLanguages builds and returns the languages that COMPAT_LANGUAGES names, by default all and the naive programs.
