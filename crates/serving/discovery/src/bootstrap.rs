@@ -1,9 +1,9 @@
 //! Founds or joins a cluster as etcd does, for a member without a WAL and without `--auto-join`.
 //!
 //! ```text
-//!  new:      --initial-cluster ─► checked ─► a survey, judged by `node::start` ─► Found
-//!  existing: --initial-cluster ─► GET /members of the others ─► same URLs, their ids ─► Join
-//!                                 GET /version, /downgrade/enabled ─► compatible?
+//!  --initial-cluster ─► checked ─► a survey, judged by `node::start` ─┬─► Found, or a refusal
+//!     ┌───────────────────────────────────────────────────────────────┘
+//!     └─► GET /members of the others ─► same URLs, their ids ─► compatible versions? ─► Join
 //! ```
 //!
 //! *Invariants.* This module writes nothing. The member does not start unless its flags agree with
@@ -29,8 +29,8 @@ use worker::bootstrap::{Identity, InitialMember, member_id};
 use crate::peers::{self, Address};
 use crate::{Joined, NotJoined, old_peers, replica, survey};
 
-/// The timeout for asking other members whether this founding member has started before.
-const FOUNDING_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout for asking the other listed members about their cluster.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The outcome of bootstrapping a member.
 #[derive(Debug)]
@@ -59,10 +59,11 @@ pub async fn bootstrap(
         return Ok(Bootstrapped { beginning, known: Vec::new() });
     };
     let cluster = parsed.map_err(|error| config.locate("initial-cluster", &error.to_string()))?;
-    match config.initial_cluster_state {
-        ClusterState::New => {
-            cluster.check_founding(config).map_err(|error| error.to_string())?;
-            if check_founding(config, client, &cluster, record).await? {
+    check_flags(config, &cluster)?;
+    match judge(config, client, &cluster, record).await? {
+        Verdict::Join => Ok(join(config, client, &cluster).await?),
+        Verdict::Found { is_confirmed } => {
+            if is_confirmed {
                 // Some founding members run already, so their versions can be checked.
                 old_peers::check_founding(client, &other_founders(config, &cluster)).await?;
             }
@@ -72,16 +73,18 @@ pub async fn bootstrap(
             }
             Ok(as_founder(config, &cluster))
         }
-        ClusterState::Existing => {
-            cluster.check_joining(config).map_err(|error| error.to_string())?;
-            if config.discovers() {
-                let message =
-                    "discovery URL should not be set when joining existing initial cluster";
-                return Err(message.to_owned().into());
-            }
-            Ok(join(config, client, &cluster).await?)
-        }
     }
+}
+
+fn check_flags(config: &Config, cluster: &InitialCluster) -> Result<(), String> {
+    if config.initial_cluster_state == ClusterState::New {
+        return cluster.check_founding(config).map_err(|error| error.to_string());
+    }
+    cluster.check_joining(config).map_err(|error| error.to_string())?;
+    if config.discovers() {
+        return Err("discovery URL should not be set when joining existing initial cluster".into());
+    }
+    Ok(())
 }
 
 /// Makes this member a founder of `cluster`, without any checks.
@@ -112,17 +115,26 @@ fn other_founders(config: &Config, cluster: &InitialCluster) -> Vec<Address> {
     named.filter(|((name, _), _)| *name != config.name).map(|(_, address)| address).collect()
 }
 
-/// Asks the other listed members, and fails if `node::start` refuses a founding beside them.
-/// Returns whether any member confirms that this member has not started.
-async fn check_founding(
+/// What `node::start` allows an empty member to do.
+#[derive(PartialEq)]
+enum Verdict {
+    Join,
+    Found {
+        /// Whether another member confirms that this member has not started.
+        is_confirmed: bool,
+    },
+}
+
+/// Asks the other listed members, and fails if `node::start` refuses a start beside them.
+async fn judge(
     config: &Config,
     client: &Client,
     cluster: &InitialCluster,
     record: &Record,
-) -> Result<bool, String> {
+) -> Result<Verdict, String> {
     let settings = survey::settings(config, cluster);
     let others = cluster.urls_of_others(&config.name).iter().map(Url::to_string).collect();
-    let survey = survey::ask_all(client, others, FOUNDING_TIMEOUT, |_| false).await;
+    let survey = survey::ask_all(client, others, SURVEY_TIMEOUT, |_| false).await;
     let own = member_id(settings.own_urls(), &settings.token);
     match decide(Directory::Empty(record), &settings, &survey) {
         Decision::Refuse(refusal @ Refusal::StartedBefore { .. }) => {
@@ -131,7 +143,11 @@ async fn check_founding(
             Err(format!("member {own} has already been bootstrapped"))
         }
         Decision::Refuse(refusal) => Err(refusal.to_string()),
-        _ => Ok(survey.memberships().any(|(_, found)| found.lists(own))),
+        Decision::JoinAsAdded => Ok(Verdict::Join),
+        Decision::FoundAsListed => {
+            Ok(Verdict::Found { is_confirmed: survey.memberships().any(|(_, it)| it.lists(own)) })
+        }
+        other => unreachable!("{other:?} needs data, --auto-join or --restore-from"),
     }
 }
 
@@ -143,7 +159,7 @@ async fn refuse_unconfirmed_start(
     cluster: &InitialCluster,
     record: &Record,
 ) -> Result<(), String> {
-    if check_founding(config, client, cluster, record).await? {
+    if judge(config, client, cluster, record).await? == (Verdict::Found { is_confirmed: true }) {
         return Ok(());
     }
     Err(format!(

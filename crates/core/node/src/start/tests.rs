@@ -99,6 +99,14 @@ fn a_plain_founder_starts_no_second_cluster() {
 }
 
 #[test]
+fn an_added_member_joins_beside_a_running_cluster() {
+    let settings = Settings { mode: Mode::Existing, ..settings() };
+    let survey = survey(running(None, membership(&["a", "b"])), down());
+    let decision = decide(Directory::Empty(&Record::default()), &settings, &survey);
+    assert_eq!(decision, Decision::JoinAsAdded);
+}
+
+#[test]
 fn a_removed_member_founds_only_with_a_new_token() {
     let removal = Removal { cluster: 9, token: settings().token_hash(), voters: "d=x".to_owned() };
     let record = Record { nonce: Some(Nonce(1)), removal: Some(removal), ..Record::default() };
