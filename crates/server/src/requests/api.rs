@@ -7,7 +7,6 @@ use std::sync::Arc;
 use base::limits::SNAPSHOTS_SERVED_MAX;
 use config::Config;
 use net::Executor;
-use node::start::Report;
 use parking_lot::Mutex;
 use process::tls::Tls;
 use telemetry::metrics::{Gauge, Kind, Page, Scraped};
@@ -19,6 +18,7 @@ use crate::access::limits::Limits;
 use crate::features::backup;
 use crate::features::future_watch::FutureWatches;
 use crate::features::native::Native;
+use crate::features::overview_state::reports::Reports;
 use crate::features::overview_state::{self, Overview};
 use crate::features::rehearsal::Rehearsal;
 use crate::features::top::Top;
@@ -85,7 +85,7 @@ pub(crate) struct Api {
     /// The recent state of all members.
     pub(crate) overview: Overview,
     /// What the witnesses know of other histories. It never changes the member's health.
-    pub(crate) reports: Arc<Mutex<Vec<Report>>>,
+    pub(crate) reports: Arc<Mutex<Reports>>,
     /// What would keep this member from coming back. It never changes the member's health either.
     pub(crate) rehearsal: Rehearsal,
     pub(crate) future_watches: Arc<FutureWatches>,
@@ -125,7 +125,7 @@ impl Api {
             certificates.clone(),
             backup.clone(),
         );
-        let reports = Arc::<Mutex<Vec<Report>>>::default();
+        let reports = Arc::<Mutex<Reports>>::default();
         let counted = Arc::clone(&reports);
         let scraped = Arc::new(Scraped {
             member: core.member.clone(),

@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use worker::bootstrap::{read_identity, read_members};
 
+use crate::features::overview_state::reports::Reports;
 use crate::requests::api::Api;
 use crate::settings::data_dir;
 use crate::settings::start_error::StartError;
@@ -136,7 +137,7 @@ fn review(
     config: &Config,
     settings: &Settings,
     answers: Survey,
-) -> Result<Vec<Report>, StartError> {
+) -> Result<Reports, StartError> {
     let member = &api.member;
     let data = Data {
         path: config.data_dir.clone(),
@@ -146,12 +147,13 @@ fn review(
         phase: if member.is_published() { Phase::Serving } else { Phase::Starting },
     };
     let backup = api.backup.as_ref().and_then(|backup| backup.archive());
+    let is_backup_compared = backup.is_some();
     let mut survey = Survey { callers: member.callers(), backup, ..answers };
     survey.answers.retain(|_, answer| !is_about_to_exit(api, &data.history, answer));
     match decide(Directory::Data(&data), settings, &survey) {
         Decision::Refuse(refusal) => Err(StartError::DataDir(refusal.to_string())),
-        Decision::Run { reports, .. } => Ok(reports),
-        _ => Ok(Vec::new()),
+        Decision::Run { reports, .. } => Ok(Reports { found: reports, is_backup_compared }),
+        _ => Ok(Reports::default()),
     }
 }
 
@@ -164,8 +166,9 @@ fn is_about_to_exit(api: &Api, own: &History, answer: &Answer) -> bool {
 }
 
 /// Logs the reports that are new or have ended, and keeps the present ones for `doctor`.
-fn publish(api: &Api, reports: Vec<Report>) {
-    let before = std::mem::replace(&mut *api.reports.lock(), reports.clone());
+fn publish(api: &Api, latest: Reports) {
+    let reports = latest.found.clone();
+    let before = std::mem::replace(&mut *api.reports.lock(), latest).found;
     let lacks = |all: &[Report], one: &Report| {
         !all.iter().any(|it| (it.witness, &it.subject) == (one.witness, &one.subject))
     };

@@ -5,6 +5,7 @@
 
 use proto::quorate::v1::HistoryReport;
 
+use crate::backup::Backup;
 use crate::check::Severity::{Advice, Warning};
 use crate::check::{Outcome, fail, group, pass_if_all};
 use crate::metrics::{HISTORY_REPORTS, samples};
@@ -28,10 +29,18 @@ pub(super) fn witnesses(cluster: &Summary) -> Vec<Outcome> {
         reports(member).into_iter().map(move |it| (key(&it), (it, member)))
     });
     let mut outcomes = Vec::from_iter(group(all).iter().map(|(_, reports)| describe(reports)));
-    if outcomes.is_empty() {
+    if Backup::of(&cluster.members, cluster.now).is_some() && !is_backup_compared(cluster) {
+        outcomes.push(Err("no member has compared the backup location with its data yet".into()));
+    } else if outcomes.is_empty() {
         outcomes.push(pass_if_all(cluster, Observed::answer));
     }
     outcomes
+}
+
+/// Whether a member counts the reports about the backup, which it does only after a comparison.
+fn is_backup_compared(cluster: &Summary) -> bool {
+    let mut counts = cluster.members.iter().flat_map(|it| samples(&it.metrics, HISTORY_REPORTS));
+    counts.any(|it| it.label("witness") == "backup")
 }
 
 /// A member's reports. Their texts need a login, so the metrics may count further ones.

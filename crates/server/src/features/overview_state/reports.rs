@@ -9,13 +9,23 @@ use telemetry::metrics::{Kind, Page};
 /// The longest text in the readings, which all members exchange.
 const TEXT_CHARS_MAX: usize = 2_000;
 
-/// Counts the reports in `/metrics`.
-pub(crate) fn show(reports: &[Report], page: &mut Page) {
+/// The result of the member's last comparison with its witnesses.
+#[derive(Default)]
+pub(crate) struct Reports {
+    pub(crate) found: Vec<Report>,
+    /// Whether the comparison included a listing of the backup location.
+    pub(crate) is_backup_compared: bool,
+}
+
+/// Counts the reports in `/metrics`. A backup that was not compared has no count, not even 0.
+pub(crate) fn show(Reports { found, is_backup_compared }: &Reports, page: &mut Page) {
     let help = "Callers, listed peers and backup timelines with another history or lost writes.";
-    for witness in Witness::ALL {
+    for witness in
+        Witness::ALL.into_iter().filter(|it| *it != Witness::Backup || *is_backup_compared)
+    {
         for (level, is_advice) in [("advice", true), ("warning", false)] {
             let is_counted = |it: &&Report| it.witness == witness && it.is_advice == is_advice;
-            let count = reports.iter().filter(is_counted).count() as f64;
+            let count = found.iter().filter(is_counted).count() as f64;
             let labels = [("level", level), ("witness", witness.name())];
             page.sample("quorate_history_reports", help, Kind::Gauge, &labels, count);
         }

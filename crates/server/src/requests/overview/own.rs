@@ -43,7 +43,7 @@ async fn readings(api: &Api) -> Option<Readings> {
     let metrics = diagnosis::metrics::select(&String::from_utf8_lossy(&bytes)).0;
     let settings = api.overview.settings.current(&api.options.live, &api.certificates, &api.auth);
     let mut reports = api.rehearsal.reports().await;
-    reports.extend(api.reports.lock().iter().map(reports::reading));
+    reports.extend(api.reports.lock().found.iter().map(reports::reading));
     let clock = Some(ClockOffset::default());
     let trouble = Some(api.overview.trouble.read(&api.metrics));
     Some(Readings { metrics, settings, reports, clock, trouble, ..Readings::default() })

@@ -94,6 +94,21 @@ fn members_that_cannot_report_leave_no_gap() {
 }
 
 #[test]
+fn a_backup_that_no_member_has_compared_is_not_checked() {
+    let gauge = |witness| {
+        format!(
+            "quorate_backup_is_uploading 1\nquorate_backup_lag_seconds 0\n\
+             quorate_history_reports{{level=\"warning\",witness=\"{witness}\"}} 0"
+        )
+    };
+    for (witness, expected) in [("caller", "not-checked"), ("backup", "passed")] {
+        let members = vec![member(1, ""), member(2, &gauge("caller")), member(3, &gauge(witness))];
+        let checks = judge(members).checks;
+        assert_eq!(checks.iter().find(|it| it.name == "history").unwrap().result, expected);
+    }
+}
+
+#[test]
 fn the_console_shows_the_text_of_a_witness_only_escaped() {
     let text = || "a\n\u{1b}[2J\u{202e}".to_owned();
     let (witness, subject, finding, remedy) = (text(), text() + "b", text(), text());
