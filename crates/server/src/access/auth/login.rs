@@ -149,7 +149,7 @@ impl Authenticator {
         };
         checked.map_err(|error| {
             if error != ApplyError::AuthNotEnabled {
-                let details = |fields: Fields| fields.text("user", name).text("error", &error);
+                let details = |fields: Fields| fields.text("user", name).text("error", error);
                 rejections::WRONG_LOGIN.log(client, name, details);
             }
             error.into()
