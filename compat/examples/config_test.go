@@ -38,7 +38,8 @@ func (j *configJob) start() error {
 // keepChanging changes the configuration throughout, so that a follower has changes to replay after every fault.
 func (j *configJob) keepChanging(ctx context.Context) {
 	for n := 1; ctx.Err() == nil; n++ {
-		op := clientv3.OpPut(j.prefix+"count", strconv.Itoa(n))
+		op := clientv3.OpTxn(nil, []clientv3.Op{
+			clientv3.OpPut(j.prefix+"count", strconv.Itoa(n)), clientv3.OpPut(j.prefix+"copy", strconv.Itoa(n))}, nil)
 		switch n % 6 {
 		case 2:
 			op = clientv3.OpPut(j.prefix+"sometimes", strconv.Itoa(n))
@@ -89,16 +90,19 @@ func (j *configJob) rejoin() error {
 	return j.progress()
 }
 
-// check requires that the follower prints each state of the prefix in turn. It may repeat a state, and skip states only
-// at its start and after "missed".
+// check requires that the follower prints the state after each revision in turn. It may repeat a state, and skip states
+// only at its start and after "missed".
 func (j *configJob) check() error {
 	lines := j.follower.stdout.all()
 	j.sync()
 	states := []map[string]string{{}}
-	for _, event := range j.history.under(j.prefix) {
-		state, name := maps.Clone(states[len(states)-1]), strings.TrimPrefix(string(event.Kv.Key), j.prefix)
-		if state[name] = string(event.Kv.Value); event.Type == clientv3.EventTypeDelete {
-			delete(state, name)
+	for _, events := range byRevision(j.history.under(j.prefix)) {
+		state := maps.Clone(states[len(states)-1])
+		for _, event := range events {
+			name := strings.TrimPrefix(string(event.Kv.Key), j.prefix)
+			if state[name] = string(event.Kv.Value); event.Type == clientv3.EventTypeDelete {
+				delete(state, name)
+			}
 		}
 		states = append(states, state)
 	}
@@ -112,6 +116,9 @@ func (j *configJob) check() error {
 		config, err := parseConfig(line)
 		if err != nil {
 			return err
+		}
+		if config["count"] != config["copy"] {
+			return fmt.Errorf("the follower prints half of a transaction: %q", config)
 		}
 		first, last := places[0], min(places[len(places)-1]+1, len(states)-1)
 		if maySkip {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 var errNotListed = errors.New("a live instance is not listed")
@@ -81,6 +83,7 @@ func (j *discoveryJob) isolate(revoke bool) error {
 	})
 }
 
+// rejoin also deletes the new registration, which leaves its lease alive.
 func (j *discoveryJob) rejoin() error {
 	j.door.open()
 	if j.expected != nil {
@@ -89,7 +92,14 @@ func (j *discoveryJob) rejoin() error {
 		j.ctx, cancel = context.WithTimeout(j.ctx, leaseTTL)
 		defer cancel()
 	}
-	return j.progress()
+	if err := j.progress(); err != nil {
+		return err
+	}
+	j.do(clientv3.OpDelete(j.prefix + subjectAddress))
+	if err := j.listed(); err != nil {
+		return fmt.Errorf("after the deletion of its key: %w", err)
+	}
+	return nil
 }
 
 func (j *discoveryJob) check() error {

@@ -71,6 +71,11 @@ func play(t *testing.T, w *world, languages []language) {
 	c, step := w.cluster, all.progressThrough
 
 	// Starting a program costs more CPU time than running it, so the languages start in turn.
+	crashed := crashStages(w, languages)
+	defer crashed.finish(t)
+	for some := range slices.Chunk(crashed, len(crashes)) {
+		some.each("SIGKILL in "+some[0].language.name, (*stage).crash)
+	}
 	for some := range slices.Chunk(all, len(jobs)) {
 		some.each("start of "+some[0].language.name, func(s *stage) error {
 			if err := s.job.start(); err != nil {
@@ -79,6 +84,7 @@ func play(t *testing.T, w *world, languages []language) {
 			return s.job.progress()
 		})
 	}
+	crashed.each("after SIGKILL", (*stage).outlastCrash)
 	for range harness.EnvInt(t, "COMPAT_EXAMPLE_ROUNDS", 1) {
 		// The subjects do not know of the loss yet, so only their fences protect the data.
 		all.each("revoked leases", func(s *stage) error {
@@ -150,7 +156,7 @@ func (all stages) each(name string, step func(*stage) error) {
 			defer cancel()
 			err := step(s)
 			if err == nil {
-				err = s.job.check()
+				err = s.check()
 			}
 			if err != nil {
 				s.failure = fmt.Errorf("%s: %w", name, err)
@@ -160,7 +166,9 @@ func (all stages) each(name string, step func(*stage) error) {
 		})
 	}
 	wg.Wait()
-	all[0].t.Logf("%s: %.1f s", name, time.Since(begun).Seconds())
+	if len(all) > 0 {
+		all[0].t.Logf("%s: %.1f s", name, time.Since(begun).Seconds())
+	}
 }
 
 // progressThrough keeps all jobs busy during a fault. Each must then make progress that began after it.

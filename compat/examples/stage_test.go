@@ -21,7 +21,7 @@ type stage struct {
 	name     string
 	language language
 	jobName  string
-	job      job
+	job      job // nil on the stage of a crash
 	door     *door
 	ctx      context.Context // ends when the current step has taken too long
 	programs []*program
@@ -31,6 +31,13 @@ type stage struct {
 
 func newStage(w *world, l language, jobName string) *stage {
 	return &stage{world: w, name: l.name + "/" + jobName, language: l, jobName: jobName, door: newDoor(w.t, w.secure)}
+}
+
+func (s *stage) check() error {
+	if s.job == nil {
+		return nil
+	}
+	return s.job.check()
 }
 
 // subject starts the job's program in the stage's language, behind the door.
@@ -79,7 +86,7 @@ func (s *stage) until(what string, is func() bool) error {
 			return fmt.Errorf("gave up waiting until %s", what)
 		}
 		if time.Since(checked) > checkInterval {
-			if err := s.job.check(); err != nil {
+			if err := s.check(); err != nil {
 				return err
 			}
 			checked = time.Now()
@@ -94,7 +101,7 @@ func (s *stage) repeat(what string, attempt func() (bool, error)) error {
 		if ok, err := attempt(); ok || err != nil {
 			return err
 		}
-		if err := s.job.check(); err != nil {
+		if err := s.check(); err != nil {
 			return err
 		}
 		time.Sleep(10 * pollInterval)
@@ -123,7 +130,8 @@ func (s *stage) terminateAll() error { return s.terminate(s.programs...) }
 
 func (s *stage) killAll() {
 	for _, p := range s.programs {
-		if !p.hasExited() && p.cmd.Process != nil {
+		if (p.mayHaveOrphans || !p.hasExited()) && p.cmd.Process != nil {
+			p.mayHaveOrphans = false
 			_ = syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL)
 		}
 		<-p.exited
@@ -161,6 +169,7 @@ type program struct {
 	cmd            *exec.Cmd
 	stdout, stderr output
 	mustRun        bool
+	mayHaveOrphans bool
 	exited         chan struct{}
 	err            error // valid after the exit
 }

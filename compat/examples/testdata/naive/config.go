@@ -18,12 +18,14 @@ func config(args []string) {
 	fmt.Printf("config %s\n", must(json.Marshal(values)))
 	for from := all.Header.Revision + 1; ; from = 0 {
 		for response := range client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(from)) {
-			for _, event := range response.Events {
+			for i, event := range response.Events {
 				name := strings.TrimPrefix(string(event.Kv.Key), prefix)
 				if values[name] = string(event.Kv.Value); event.Type == clientv3.EventTypeDelete {
 					delete(values, name)
 				}
-				fmt.Printf("config %s\n", must(json.Marshal(values)))
+				if i+1 == len(response.Events) || response.Events[i+1].Kv.ModRevision != event.Kv.ModRevision {
+					fmt.Printf("config %s\n", must(json.Marshal(values)))
+				}
 			}
 		}
 	}
