@@ -11,6 +11,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"quorate/compat/harness"
 )
 
 var errMissedSilently = errors.New("a change was missed silently")
@@ -20,6 +22,7 @@ type configJob struct {
 	prefix   string
 	follower *program
 	cuts     int
+	parsed   []map[string]string // the follower's lines; nil for "missed"
 }
 
 func newConfigJob(s *stage) job {
@@ -56,8 +59,8 @@ func (j *configJob) keepChanging(ctx context.Context) {
 
 func parseConfig(line string) (config map[string]string, err error) {
 	text, ok := strings.CutPrefix(line, "config ")
-	if !ok || json.Unmarshal([]byte(text), &config) != nil {
-		return nil, fmt.Errorf("the line %q is not a configuration", line)
+	if !ok || json.Unmarshal([]byte(text), &config) != nil || config == nil {
+		return nil, fmt.Errorf("the line %.400q is not a configuration", line)
 	}
 	return config, nil
 }
@@ -79,6 +82,14 @@ func (j *configJob) isolate(bool) error {
 		return err
 	}
 	j.door.sever()
+	// This replay exceeds the 4 MiB that gRPC accepts by default. Bash reads a pipe byte by byte, which costs 20 s of CPU
+	// time here, so the shell gets it only in the long form.
+	if j.cuts == 0 && (j.language.name != "shell" || harness.Full()) {
+		for _, letter := range "abcde" {
+			j.do(clientv3.OpPut(j.prefix+"large", strings.Repeat(string(letter), 850<<10)))
+		}
+		j.do(clientv3.OpDelete(j.prefix + "large"))
+	}
 	j.do(clientv3.OpDelete(fmt.Sprint(j.prefix, "cut-", j.cuts)))
 	j.cuts++
 	j.do(clientv3.OpPut(fmt.Sprint(j.prefix, "cut-", j.cuts), "added in a cut"))
@@ -93,7 +104,13 @@ func (j *configJob) rejoin() error {
 // check requires that the follower prints the state after each revision in turn. It may repeat a state, and skip states
 // only at its start and after "missed".
 func (j *configJob) check() error {
-	lines := j.follower.stdout.all()
+	for _, line := range j.follower.stdout.all()[len(j.parsed):] {
+		config, err := parseConfig(line)
+		if err != nil && line != "missed" {
+			return err
+		}
+		j.parsed = append(j.parsed, config)
+	}
 	j.sync()
 	states := []map[string]string{{}}
 	for _, events := range byRevision(j.history.under(j.prefix)) {
@@ -108,17 +125,13 @@ func (j *configJob) check() error {
 	}
 	// States can be equal, so the follower may be at any of several.
 	places, maySkip := []int{0}, true
-	for _, line := range lines {
-		if line == "missed" {
+	for _, config := range j.parsed {
+		if config == nil {
 			maySkip = true
 			continue
 		}
-		config, err := parseConfig(line)
-		if err != nil {
-			return err
-		}
 		if config["count"] != config["copy"] {
-			return fmt.Errorf("the follower prints half of a transaction: %q", config)
+			return fmt.Errorf("the follower prints half of a transaction: %.80q", config)
 		}
 		first, last := places[0], min(places[len(places)-1]+1, len(states)-1)
 		if maySkip {
@@ -131,7 +144,7 @@ func (j *configJob) check() error {
 			}
 		}
 		if places == nil {
-			return fmt.Errorf("%w: after %q, the follower prints %q", errMissedSilently, states[first], config)
+			return fmt.Errorf("%w: after %.80q, the follower prints %.80q", errMissedSilently, states[first], config)
 		}
 	}
 	return nil
