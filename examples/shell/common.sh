@@ -29,26 +29,35 @@ txn() {
 }
 
 # fenced REQUESTS: like txn, if this program still holds the lock of `quorate ctl lock`.
+fence=${ETCD_LOCK_KEY:+"create($(quote "$ETCD_LOCK_KEY")) = \"$ETCD_LOCK_CREATE_REV\""}
 fenced() {
-  txn "create($(quote "$ETCD_LOCK_KEY")) = \"$ETCD_LOCK_CREATE_REV\"" "$1"
+  txn "${fence:?}" "$1"
+}
+
+# Makes the last background command the $child, which must not outlive this script: an orphan would
+# renew its lease for ever. Even SIGKILL closes descriptor 4, and the reader then stops the child.
+adopt() {
+  child=$!
+  exec 4> >(read -r _; kill "$child" 2>/dev/null)
 }
 
 # Starts a command in the background, as $child. Its output can be read from descriptor 3.
 start() {
   exec 3< <(exec "$@")
-  child=$!
+  adopt
 }
 
 # Gets a lease, as $lease. $child renews the lease, and exits when it is lost.
 open_session() {
   read -r _ lease _ <<<"$(retry quorate ctl lease grant "$ttl")"
   quorate ctl lease keep-alive "$lease" >/dev/null &
-  child=$!
+  adopt
 }
 
 # Stops $child, and revokes $lease. A lease that cannot be revoked expires.
 clean_up() {
   [[ -z $child ]] || { kill "$child" && wait "$child"; } 2>/dev/null
+  exec 4>&-
   [[ -z $lease ]] || quorate ctl lease revoke "$lease" >/dev/null
   child='' lease=''
 }
@@ -83,9 +92,11 @@ follow() {
           revision=$next_revision state=$next_state
           echo "$state"
         done < <(jq -r --arg prefix "$prefix" "$definitions"'
-          foreach input.Events[] as {$type, $kv} (.;
-            if $type == 1 then del(.[$kv | name]) else .[$kv | name] = ($kv | value) end;
-            "\($kv.mod_revision) \(.)")' <<<"$state $response")
+          # The events of one transaction share a revision, and are shown together.
+          foreach (input.Events | group_by(.kv.mod_revision)[]) as $events (.;
+            reduce $events[] as {$type, $kv} (.;
+              if $type == 1 then del(.[$kv | name]) else .[$kv | name] = ($kv | value) end);
+            "\($events[0].kv.mod_revision) \(.)")' <<<"$state $response")
         ;;
       esac
     done

@@ -5,7 +5,7 @@ source "$(dirname "$0")/common.sh"
 (($# == 1)) || usage NAME
 
 exec 3< <(follow "/examples/config/$1/")
-child=$!
+adopt
 while read -r state <&3; do
   if [[ $state == missed ]]; then
     echo missed # the next line has the whole configuration again

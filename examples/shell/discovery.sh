@@ -4,11 +4,14 @@
 source "$(dirname "$0")/common.sh"
 
 register() {
+  local key=/examples/services/$1/$2 missing
+  missing="create($(quote "$key")) = \"0\""
   while true; do
     open_session
-    if quorate ctl put --lease "$lease" -- "/examples/services/$1/$2" "$2" >/dev/null; then
+    if quorate ctl put --lease "$lease" -- "$key" "$2" >/dev/null; then
       echo registered
-      wait "$child" # until the lease is lost
+      # Until the lease is lost or the key is deleted.
+      while kill -0 "$child" 2>/dev/null && [[ $(txn "$missing" '') != SUCCESS ]]; do sleep 1; done
     fi
     clean_up
     sleep 0.5
@@ -18,7 +21,7 @@ register() {
 call() {
   local live=() state turn
   exec 3< <(follow "/examples/services/$1/")
-  child=$!
+  adopt
   for ((turn = 0; ; turn++)); do
     while read -r -t 0 <&3; do
       read -r state <&3 || exit 1

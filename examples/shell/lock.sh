@@ -25,5 +25,5 @@ fi
 
 # Runs this script again under the lock, and stops it before the lock can pass to another holder.
 quorate ctl lock "/examples/lock/$name" --ttl "$ttl" --stop-on-loss -- "$BASH" "$0" "$name" "$id" --locked &
-child=$!
+adopt
 wait "$child" || { echo lost && exit 1; }

@@ -26,7 +26,7 @@ func main() {
 	}
 }
 
-// register keeps the address listed, with a new lease after each loss.
+// register keeps the address listed, with a new lease after each loss of the lease or the key.
 func register(prefix, address string) {
 	ctx, client := store.Connect()
 	for ctx.Err() == nil {
@@ -37,8 +37,12 @@ func register(prefix, address string) {
 		put := clientv3.OpPut(prefix+address, address, clientv3.WithLease(session.Lease))
 		if _, err := session.Txn(nil, []clientv3.Op{put}, nil); err == nil {
 			fmt.Println("registered")
+			for keys := range store.Follow(session.Ctx, client, prefix+address) {
+				if keys[""] == nil { // the key that equals the followed prefix
+					break
+				}
+			}
 		}
-		<-session.Ctx.Done()
 		session.Close()
 	}
 }

@@ -33,12 +33,14 @@ func Follow(ctx context.Context, client *clientv3.Client, prefix string) iter.Se
 			if !yield(keys, missed) {
 				return
 			}
-			for event := range Changes(ctx, client, prefix, all.Header.Revision) {
-				name := strings.TrimPrefix(string(event.Kv.Key), prefix)
-				if event.Type == clientv3.EventTypeDelete {
-					delete(keys, name)
-				} else {
-					keys[name] = event.Kv
+			for events := range Changes(ctx, client, prefix, all.Header.Revision) {
+				for _, event := range events {
+					name := strings.TrimPrefix(string(event.Kv.Key), prefix)
+					if event.Type == clientv3.EventTypeDelete {
+						delete(keys, name)
+					} else {
+						keys[name] = event.Kv
+					}
 				}
 				if !yield(keys, false) {
 					return
@@ -48,21 +50,26 @@ func Follow(ctx context.Context, client *clientv3.Client, prefix string) iter.Se
 	}
 }
 
-// Changes yields every change under a prefix after a revision. It ends with ctx, or when the next
-// change may have been compacted.
-func Changes(ctx context.Context, client *clientv3.Client, prefix string, after int64) iter.Seq[*clientv3.Event] {
-	return func(yield func(*clientv3.Event) bool) {
+// Changes yields every change under a prefix after a revision. The events of one transaction are
+// one change. It ends with ctx, or when the next change may have been compacted.
+func Changes(ctx context.Context, client *clientv3.Client, prefix string, after int64) iter.Seq[[]*clientv3.Event] {
+	return func(yield func([]*clientv3.Event) bool) {
 		// A member without a leader ends the watch, instead of staying silent.
 		ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(ctx))
 		defer cancel()
 		for {
 			err := errors.New("the watch has ended")
 			for response := range client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(after+1)) {
-				for _, event := range response.Events {
+				events, first := response.Events, 0
+				for i, event := range events {
 					after = event.Kv.ModRevision
-					if !yield(event) {
+					if i+1 < len(events) && events[i+1].Kv.ModRevision == after {
+						continue
+					}
+					if !yield(events[first : i+1]) {
 						return
 					}
+					first = i + 1
 				}
 				if response.Err() != nil {
 					err = response.Err()
