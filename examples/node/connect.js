@@ -67,13 +67,18 @@ function readCredentials() {
 function connect(url) {
   const [username, ...password] = (process.env.ETCDCTL_USER ?? '').split(':');
   const credentials = readCredentials();
+  // The login also opens the connection. If it outlasts an attempt, a later attempt uses its result.
+  const callOptions = () => ({ deadline: Date.now() + 8 * TIMEOUT });
   return new Etcd3({
     hosts: url.replace(/\/$/, ''),
     credentials: url.startsWith('https:') ? credentials : undefined,
-    auth: username ? { username, password: password.join(':') } : undefined,
+    auth: username ? { username, password: password.join(':'), callOptions } : undefined,
     defaultCallOptions: ({ isStream }) => (isStream ? {} : { deadline: Date.now() + TIMEOUT }),
     faultHandling: { host: () => noop, global: noop }, // `call` does the retries.
-    grpcOptions: { 'grpc.max_reconnect_backoff_ms': TIMEOUT },
+    grpcOptions: {
+      'grpc.max_reconnect_backoff_ms': TIMEOUT,
+      'grpc.max_receive_message_length': -1, // A watch that catches up can exceed the default 4 MiB.
+    },
   });
 }
 

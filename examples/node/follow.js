@@ -44,8 +44,9 @@ async function* watch(etcd, keys, after) {
       if (!response.created) yield response;
       if (response.canceled) break;
     }
-  } catch {
-    // The next read finds out what is wrong, and reports it.
+  } catch (error) {
+    const { code, message } = /** @type {NodeJS.ErrnoException} */ (error);
+    if (code !== 'ERR_STREAM_PREMATURE_CLOSE') console.error(`watching again: ${message}`);
   } finally {
     close();
   }

@@ -31,6 +31,7 @@ import javax.net.ssl.SSLException;
  */
 class Etcd {
   static final long TIMEOUT = 2000; // Milliseconds for one request. A frozen member sends no error.
+  private static final long TIMEOUT_MAX = 8 * TIMEOUT;
   static final long PAUSE = 200; // Milliseconds between two attempts.
   private static final Set<Status.Code> REFUSALS = Set.of(Status.Code.INVALID_ARGUMENT,
       Status.Code.PERMISSION_DENIED, Status.Code.FAILED_PRECONDITION, Status.Code.OUT_OF_RANGE);
@@ -54,6 +55,10 @@ class Etcd {
   record Member(int index, String url, Client client) {}
 
   private static Member current;
+  private static SslContext tls;
+
+  /** Longer at the start and after a timeout, so that a slow JVM can connect and log in. */
+  private static volatile long timeout = TIMEOUT_MAX / 2;
 
   /** In terms of {@link #now}. */
   volatile long deadline = Long.MAX_VALUE;
@@ -81,12 +86,17 @@ class Etcd {
   <T> T call(Function<Client, Future<T>> request) throws InterruptedException {
     while (true) {
       Member member = member();
-      long limit = Math.min(TIMEOUT, remaining());
+      long limit = Math.min(timeout, remaining());
       try {
-        return request.apply(member.client()).get(limit, MILLISECONDS);
+        T answer = request.apply(member.client()).get(limit, MILLISECONDS);
+        timeout = TIMEOUT;
+        return answer;
       } catch (ExecutionException | TimeoutException | EtcdException
           | RejectedExecutionException e) {
         remaining();
+        if (e instanceof TimeoutException) {
+          timeout = Math.min(2 * limit, TIMEOUT_MAX);
+        }
         Throwable cause = e;
         while (cause.getCause() != null) {
           cause = cause.getCause();
@@ -173,9 +183,11 @@ class Etcd {
     String url = urls[index % urls.length];
     // With a `dns` target, TLS checks the certificate against this member's own name.
     ClientBuilder builder = Client.builder().target("dns:///" + URI.create(url).getAuthority())
+        .maxInboundMessageSize(Integer.MAX_VALUE) // A watch that catches up can exceed 4 MiB.
         .waitForReady(false).retryMaxAttempts(0); // `call` does the retries.
     if (url.startsWith("https:")) {
-      builder.sslContext(tls());
+      tls = tls == null ? readTls() : tls;
+      builder.sslContext(tls);
     }
     String[] user = setting("ETCDCTL_USER", "").split(":", 2);
     if (!user[0].isEmpty()) {
@@ -187,18 +199,18 @@ class Etcd {
     return new Member(index % urls.length, url, builder.build());
   }
 
-  private static SslContext tls() {
+  private static SslContext readTls() {
     String ca = setting("ETCDCTL_CACERT", "");
     String cert = setting("ETCDCTL_CERT", "");
     try {
-      var tls = GrpcSslContexts.forClient();
+      var builder = GrpcSslContexts.forClient();
       if (!ca.isEmpty()) {
-        tls.trustManager(new File(ca));
+        builder.trustManager(new File(ca));
       }
       if (!cert.isEmpty()) {
-        tls.keyManager(new File(cert), new File(setting("ETCDCTL_KEY", cert)));
+        builder.keyManager(new File(cert), new File(setting("ETCDCTL_KEY", cert)));
       }
-      return tls.build();
+      return builder.build();
     } catch (IllegalArgumentException | SSLException e) {
       throw new Refused(
           "check ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY (PKCS #8): " + e.getMessage());

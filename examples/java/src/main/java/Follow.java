@@ -97,7 +97,11 @@ final class Follow {
             compacted.complete(false);
           }
         },
-        error -> compacted.complete(error instanceof CompactedException),
+        error -> {
+          if (compacted.complete(error instanceof CompactedException)) {
+            System.err.println("watching again: " + error.getMessage());
+          }
+        },
         () -> compacted.complete(false));
     var options = WatchOption.builder()
         .isPrefix(isPrefix).withRevision(after + 1).withProgressNotify(true).build();

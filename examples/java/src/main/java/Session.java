@@ -23,16 +23,23 @@ final class Session extends Etcd implements AutoCloseable {
       throw new Refused("LEASE_TTL must be a positive number of seconds, such as 10");
     }
     long ttl = Long.parseLong(setting);
-    Grant grant = call(client -> {
-      long sent = now();
-      return client.getLeaseClient().grant(ttl)
-          .thenApply(answer -> new Grant(answer.getID(), sent + answer.getTTL() * 1000));
-    });
+    Grant grant = grant(ttl);
+    if (grant.deadline() - now() < ttl * 1000 * 3 / 4) {
+      grant = grant(ttl); // Connecting has used up much of the first lease, which just expires.
+    }
     lease = grant.lease();
     deadline = grant.deadline();
     renewer = new Thread(() -> renew(ttl * 1000 / 3));
     renewer.setDaemon(true);
     renewer.start();
+  }
+
+  private Grant grant(long ttl) throws InterruptedException {
+    return call(client -> {
+      long sent = now();
+      return client.getLeaseClient().grant(ttl)
+          .thenApply(answer -> new Grant(answer.getID(), sent + answer.getTTL() * 1000));
+    });
   }
 
   /** Repeats the work with a new lease whenever it returns or the lease is lost. */
