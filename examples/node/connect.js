@@ -67,7 +67,7 @@ function readCredentials() {
 function connect(url) {
   const [username, ...password] = (process.env.ETCDCTL_USER ?? '').split(':');
   const credentials = readCredentials();
-  // The login also opens the connection. If it outlasts an attempt, a later attempt uses its result.
+  // The login also opens the connection. If it outlasts an attempt, a later one uses its result.
   const callOptions = () => ({ deadline: Date.now() + 8 * TIMEOUT });
   return new Etcd3({
     hosts: url.replace(/\/$/, ''),
@@ -77,7 +77,7 @@ function connect(url) {
     faultHandling: { host: () => noop, global: noop }, // `call` does the retries.
     grpcOptions: {
       'grpc.max_reconnect_backoff_ms': TIMEOUT,
-      'grpc.max_receive_message_length': -1, // A watch that catches up can exceed the default 4 MiB.
+      'grpc.max_receive_message_length': -1, // A watch that catches up can exceed 4 MiB.
     },
   });
 }
