@@ -190,6 +190,24 @@ func TestCtlLockKeepsItsOwnDeadline(t *testing.T) {
 	}
 }
 
+// TestCtlWaiterOutlastsAnOutage stops the only member for longer than the TTL, which starts again with the member.
+func TestCtlWaiterOutlastsAnOutage(t *testing.T) {
+	harness.Parallel(t)
+	c := harness.LaunchCluster(t, false, []harness.Kind{harness.Ours})
+	m := c.Members[0]
+	client := fixture.Client(t, m)
+	fixture.MustPut(t, client, "l/holder", "")
+	h := startCtl(t, m.Endpoint(), "lock", "l", "--ttl=10", "--stop-on-loss", "--", "echo", "ran")
+	expect.Eventually(t, "the command has queued", func() bool { return fixture.CountKeys(client, "l/") == 2 })
+	harness.MustStop(t, m)
+	time.Sleep(11 * time.Second)
+	c.Start(m)
+	expect.ResultOf(client.Delete(t.Context(), "l/holder"))(t)
+	if line := h.line(); line != "ran" {
+		t.Errorf("the program prints %q", line)
+	}
+}
+
 // TestCtlRenewsPastSilentMember silences each of two endpoints in turn, without closing its connection.
 func TestCtlRenewsPastSilentMember(t *testing.T) {
 	harness.Parallel(t)

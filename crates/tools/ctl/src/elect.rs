@@ -79,7 +79,7 @@ async fn campaign(settings: Settings, name: &[u8], proposal: Arg, printer: &Prin
     let mut position = None;
     let lead = async {
         let won = win(&session, &proposal, &mut position);
-        let response = session.unless_stopped(&mut interrupts, EXPIRED, won).await?;
+        let response = session.queue(&mut interrupts, EXPIRED, won).await?;
         printer.print(&Output::Get(response))?;
         session.hold(&mut interrupts, EXPIRED).await
     };

@@ -147,14 +147,15 @@ async fn keep_alive(call: &mut Call) -> Outcome {
         match renewer.next(until).await {
             Ok((response, _)) => {
                 // Nothing here relies on the lease, so keep trying for as long as it may exist.
-                until = Instant::now() + seconds(response.ttl);
+                // etcdctl looks at its deadline only once a second.
+                until = Instant::now() + seconds(response.ttl) + Duration::from_secs(1);
                 printer.print(&Output::KeepAlive(response))?;
             }
             Err(Lost::LoginRejected(error)) => return Err(fail(error)),
-            Err(Lost::Expired) if printer.format == Format::Simple => {
+            Err(Lost::Ended | Lost::Expired) if printer.format == Format::Simple => {
                 return print(format!("lease {id:016x} expired or revoked.\n").as_bytes());
             }
-            Err(Lost::Expired) => return Ok(()),
+            Err(Lost::Ended | Lost::Expired) => return Ok(()),
         }
     }
 }

@@ -99,7 +99,7 @@ fn time_to_live(given: i64) -> i64 {
 /// Acquires the lock, and holds it while the program runs or until a signal arrives. The caller
 /// must release the lock, even after an error.
 async fn hold(call: &Call, session: &Session, interrupts: &mut Interrupts) -> Outcome {
-    let held = session.unless_stopped(interrupts, EXPIRED_IN_QUEUE, acquire(session)).await?;
+    let held = session.queue(interrupts, EXPIRED_IN_QUEUE, acquire(session)).await?;
     if call.values.bool(STOP_ON_LOSS.name) {
         return program::run_guarded(&call.args[1..], session, held, interrupts).await;
     } else if call.args.len() > 1 {

@@ -34,7 +34,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::client::{Client, RequestError};
 use super::events::{Ended, Follower};
 use super::global::Settings;
-use super::lease::renewal::{Renewer, Validity, seconds};
+use super::lease::renewal::{Lost, Renewer, Validity, seconds};
 
 /// The default TTL of a session's lease, in seconds.
 pub(super) const TTL_DEFAULT: i64 = 60;
@@ -53,7 +53,7 @@ pub(super) struct Session {
     pub(super) prefix: Arg,
     /// The key of this session in the queue.
     pub(super) key: Bytes,
-    /// What the last renewal has confirmed; `None` once the lease is lost.
+    /// What the last renewal has confirmed; `None` once the lease has ended.
     validity: watch::Receiver<Option<Validity>>,
 }
 
@@ -66,17 +66,17 @@ impl Session {
         let granted = client.send_repeatable(&rpc::lease::LEASE_GRANT, &request).await?;
         let (lease, ttl) = (granted.id, seconds(granted.ttl));
         let mut renewer = Renewer::new(Rc::clone(&client), lease);
-        let mut confirmed = Some(Validity { since, ttl });
-        // A grant that had to wait for the cluster proves too little about the lease's remainder.
-        if since.elapsed() > ttl / 3 {
-            confirmed = renewer.next(Instant::now() + ttl).await.ok().map(|(_, renewed)| renewed);
-        }
-        let (sender, validity) = watch::channel(confirmed);
+        let (sender, validity) = watch::channel(Some(Validity { since, ttl }));
+        // A lease can outlast an outage, so the renewals go on after the deadline of a holder.
         tokio::task::spawn_local(async move {
-            while let Some(last) = confirmed {
-                confirmed = renewer.next(last.end()).await.ok().map(|(_, renewed)| renewed);
-                sender.send_replace(confirmed);
+            loop {
+                match renewer.next(Instant::now() + ttl).await {
+                    Ok((_, renewed)) => sender.send_replace(Some(renewed)),
+                    Err(Lost::Ended) => break,
+                    Err(Lost::Expired | Lost::LoginRejected(_)) => continue,
+                };
             }
+            sender.send_replace(None);
         });
         let prefix = [name, b"/"].concat();
         let key = [&prefix, format!("{lease:x}").as_bytes()].concat().into();
@@ -104,10 +104,27 @@ impl Session {
         }
     }
 
-    /// Waits until a `moment` of the lease's validity lies ahead. `None` if it is lost first.
-    pub(super) async fn renewed_before(&self, moment: fn(Validity) -> Instant) -> Option<()> {
-        let is_ahead = |it: &Option<Validity>| it.is_some_and(|it| Instant::now() < moment(it));
-        self.validity.clone().wait_for(is_ahead).await.ok().map(drop)
+    /// Runs `turn`, which waits in the queue, and then waits until a third of the lease's TTL is
+    /// certain to be left. A waiter holds nothing, so it has no deadline. Fails with the message
+    /// `expired` if the lease ends, or with `CANCELED` if a signal arrives.
+    pub(super) async fn queue<T>(
+        &self,
+        interrupts: &mut Interrupts,
+        expired: &str,
+        turn: impl Future<Output = Outcome<T>>,
+    ) -> Outcome<T> {
+        let (mut renewals, mut end) = (self.validity.clone(), self.validity.clone());
+        let is_recent =
+            |it: &Option<Validity>| it.is_some_and(|it| Instant::now() + it.ttl / 3 < it.end());
+        let confirmed = async {
+            let turn = turn.await?;
+            renewals.wait_for(is_recent).await.map(|_| turn).map_err(|_| fail(expired))
+        };
+        tokio::select! {
+            _ = end.wait_for(Option::is_none) => Err(fail(expired)),
+            () = interrupts.next() => Err(fail(CANCELED)),
+            done = confirmed => done,
+        }
     }
 
     /// Waits until the session's key, which was created at `revision`, has been deleted. Waits

@@ -42,7 +42,9 @@ pub(crate) fn seconds(ttl: i64) -> Duration {
 
 /// Why the renewals have ended.
 pub(crate) enum Lost {
-    /// The lease has ended, or no member has confirmed it before the deadline.
+    /// A member has answered that the lease has ended.
+    Ended,
+    /// No member has confirmed the lease before the deadline.
     Expired,
     /// The deadline has passed, and the last attempt failed at the login.
     LoginRejected(RequestError),
@@ -91,7 +93,7 @@ impl Renewer {
             }
         };
         if response.ttl <= 0 {
-            return Err(Lost::Expired);
+            return Err(Lost::Ended);
         }
         let ttl = seconds(response.ttl);
         (self.stream, self.due) = (Some(stream), since + ttl / 3);

@@ -25,8 +25,8 @@ use rustix::process::Pid;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until};
 
+use super::Held;
 use super::guard::{self, Guard};
-use super::{EXPIRED_IN_QUEUE, Held};
 use crate::lease::renewal::Validity;
 use crate::session::{Interrupts, Session};
 
@@ -78,10 +78,6 @@ pub(super) async fn run_guarded(
     held: Held,
     interrupts: &mut Interrupts,
 ) -> Outcome {
-    // The wait for the lock may have ended while a renewal is overdue.
-    let renewed =
-        async { session.renewed_before(terminate_at).await.ok_or_else(|| fail(EXPIRED_IN_QUEUE)) };
-    session.unless_stopped(interrupts, EXPIRED_IN_QUEUE, renewed).await?;
     let mut command = guard::command(words)?;
     describe_lock(&mut command, session, held);
     let (guard, child) = Guard::start(command)?;
