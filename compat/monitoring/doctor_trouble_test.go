@@ -15,6 +15,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"quorate/compat/harness"
 	"quorate/compat/internal/expect"
@@ -80,6 +81,26 @@ func TestDoctorShowsWhyPeersRejectAMember(t *testing.T) {
 	if mode := expect.ResultOf(os.Stat(socket))(t).Mode().Perm(); mode != 0o600 {
 		t.Errorf("the socket has the mode %o", mode)
 	}
+}
+
+// TestDoctorRecallsLateClients uses a compacted revision and a lease that does not exist.
+func TestDoctorRecallsLateClients(t *testing.T) {
+	harness.Parallel(t)
+	d := &doctorCase{t: t, kind: harness.Ours}
+	d.prepare(1)
+	d.start()
+	client := d.Client()
+	fixture.MustPut(t, client, "key", "old")
+	revision := expect.ResultOf(client.Put(t.Context(), "key", "new"))(t).Header.Revision
+	expect.Succeeds(t)(client.Compact(t.Context(), revision))
+	if response := <-client.Watch(t.Context(), "key", clientv3.WithRev(revision-1)); response.CompactRevision != revision {
+		t.Fatalf("the watch is not cancelled: %v", response)
+	}
+	if _, err := client.Put(t.Context(), "leased", "", clientv3.WithLease(1)); err == nil {
+		t.Fatal("the put succeeds")
+	}
+	d.recalls("doctor", "recent-rejection", "compacted revision", "remote-addr")
+	d.recalls("doctor", "recent-rejection", "lease that has ended", "key=leased")
 }
 
 // TestOnlyRootReadsRecentTrouble makes a member log a user name that would be a command for a shell or a terminal.

@@ -2,6 +2,7 @@
 //! [`process::rejection`] writes their log lines.
 
 use grpc::Status;
+use grpc::method::Method;
 use node::requests::{Code, Rejected};
 use process::rejection::Cause;
 
@@ -65,6 +66,22 @@ const V2_DENIED: Cause = Cause::new(
 );
 pub(crate) const DENIED: Cause =
     Cause::new("request refused", "", "grant the permission to one of the user's roles");
+pub(crate) const ROOT_ONLY: Cause = Cause::new(
+    "request refused",
+    "",
+    "use a login with the role root if this call is needed; doctor and the console try such calls \
+     with any login, and go on without them",
+);
+pub(crate) const COMPACTED: Cause = Cause::new(
+    "rejected a read or a watch at a compacted revision",
+    "--auto-compaction-retention",
+    "let the client read the current keys again, or keep more history",
+);
+const NO_LEASE: Cause = Cause::new(
+    "rejected a write with a lease that has ended",
+    "",
+    "let the client renew its lease in time, and take a new one after a loss",
+);
 pub(crate) const WRONG_LOGIN: Cause = Cause::new(
     "invalid authentication was requested",
     "",
@@ -140,6 +157,17 @@ pub(crate) fn of_status(status: &Status) -> Option<Cause> {
     })
 }
 
+/// The cause of an error that shows that a client has fallen behind. The same errors are normal
+/// for a repeated compaction or revocation.
+pub(crate) fn of_lateness(method: Method, status: &Status) -> Option<Cause> {
+    if !matches!(method, Method::Range | Method::Put | Method::Txn) {
+        return None;
+    }
+    [(Rejected::Compacted, COMPACTED), (Rejected::LeaseNotFound, NO_LEASE)]
+        .into_iter()
+        .find_map(|(error, cause)| (status.message == error.status().1).then_some(cause))
+}
+
 /// The value of a cause's setting, if it is a number that requests are compared with.
 pub(crate) fn limit(cause: Cause, options: &Options) -> Option<usize> {
     [(TOO_LARGE, options.request_bytes_max), (TOO_MANY_OPERATIONS, options.txn_ops_max)]
@@ -150,6 +178,14 @@ pub(crate) fn limit(cause: Cause, options: &Options) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_reads_and_writes_can_be_late() {
+        let cause = |method, error: Rejected| of_lateness(method, &error.into());
+        assert_eq!(cause(Method::Range, Rejected::Compacted), Some(COMPACTED));
+        assert_eq!(cause(Method::Txn, Rejected::LeaseNotFound), Some(NO_LEASE));
+        assert_eq!(cause(Method::LeaseRevoke, Rejected::LeaseNotFound), None);
+    }
 
     #[test]
     fn errors_about_the_data_have_no_cause() {

@@ -171,7 +171,9 @@ impl Authenticator {
     ) {
         if let Some(need) = need {
             let details = |fields: Fields| fields.text("needs", need).text("error", error);
-            caller.origin().log(rejections::DENIED, user, details);
+            let cause =
+                if need == "role root" { rejections::ROOT_ONLY } else { rejections::DENIED };
+            caller.origin().log(cause, user, details);
         } else if matches!(error, Rejected::InvalidAuthToken | Rejected::AuthOldRevision) {
             let cause = match (&self.tokens, caller.token()) {
                 (Tokens::Simple(_), Some(token)) if token.matches('.').count() == 1 => {

@@ -19,6 +19,7 @@ use tokio::task::{consume_budget, yield_now};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Watch;
+use crate::access::rejections;
 use crate::features::top::access;
 use crate::protocols::services::output::{ITEM_BYTES, ITEMS_MAX};
 use crate::protocols::services::range::short_bytes_max;
@@ -49,6 +50,12 @@ impl Watch<'_> {
     pub(super) async fn send(&mut self, response: Response, header: Header) -> Result<(), Status> {
         let (begun, length) = (Instant::now(), response.encoded_len(header));
         self.stream.call.sent(length);
+        if response.compact_revision != Revision(0) {
+            let permit = &self.requests.owner.permit;
+            permit.caller.origin().log(rejections::COMPACTED, permit.user_name(), |fields| {
+                fields.text("compact-revision", response.compact_revision.0)
+            });
+        }
         if self.api.top.is_active() {
             Box::pin(self.record_traffic(&response)).await;
         }
