@@ -64,6 +64,7 @@ const KNOWN: [(Class, &[&str]); 3] = [
             "apply request took too long",
             "leader failed to send out heartbeat on time",
             "stepped down to follower",
+            "rejected stream from remote peer because it was removed",
             "another member reaches more voters",
             "/health error",
             "Health check error",

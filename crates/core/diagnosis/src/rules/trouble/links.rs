@@ -7,10 +7,9 @@ use crate::metrics::STARTED;
 use crate::text::safe;
 use crate::{Observed, Silence, Summary};
 
-/// A failing probe is logged every 5 s, and may be that old already.
-const PROBE_DELAY_MS: i64 = 12_000;
-/// The time in which a member that has started replaces its streams.
-const RECONNECT_MS: i64 = 3_000;
+/// For how long a start causes such lines. A failing probe is logged every 5 s, and may be that old
+/// already. On a busy machine, it takes as long to replace all streams.
+const SETTLING_MS: i64 = 12_000;
 /// A member that is down for longer causes further lines, because healthy probes report every 30 s.
 const QUIET_DOWNTIME_MS: i64 = 60_000;
 /// A peer that is lost this often does not just restart.
@@ -40,9 +39,7 @@ pub(super) fn describe(cluster: &Summary, lines: Vec<Line<'_>>) -> (Vec<Item>, V
 
 /// Whether the last of these lines was logged no later than a start of this age could cause it.
 fn ends_with(line: &Line<'_>, start_age_ms: i64) -> bool {
-    let is_probe = line.logged.message.starts_with("prober");
-    let delay = if is_probe { PROBE_DELAY_MS } else { RECONNECT_MS };
-    line.logged.last_age_ms.saturating_add(delay) >= start_age_ms
+    line.logged.last_age_ms.saturating_add(SETTLING_MS) >= start_age_ms
 }
 
 fn start_age_ms(cluster: &Summary, member: &Observed) -> Option<i64> {

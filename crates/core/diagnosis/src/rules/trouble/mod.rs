@@ -78,7 +78,9 @@ fn record(member: &Observed) -> Result<&Trouble, NotChecked> {
         Some(trouble) if trouble.withheld.is_empty() => return Ok(trouble),
         Some(trouble) => safe(&trouble.withheld),
         None if !member.is_quorate => "etcd keeps no record".to_owned(),
-        None => "that needs Quorate 1.2 and, with authentication, a login as root".to_owned(),
+        None => "it has sent no record in time, or runs a release before Quorate 1.2; with \
+                 authentication, that needs a login as root"
+            .to_owned(),
     };
     Err(NotChecked(format!("its log and the times of slow syncs could not be seen: {reason}")))
 }
