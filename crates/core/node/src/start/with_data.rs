@@ -202,7 +202,7 @@ impl Case<'_> {
 
 const BOTH_SIDES: &str = "keep the data directories of both sides, and find out which side has \
     the right data and whether clients have written to the other; then stop the wrong members, \
-    move their directories aside, and add them again";
+    move their directories aside, remove those that the right cluster lists, and add them again";
 
 const UNRELATED: &str = "If the two are unrelated, remove the address from --initial-cluster";
 
