@@ -79,7 +79,7 @@ pub(super) async fn examine(
 ) -> (Observed, Option<Report>) {
     let began = Instant::now();
     let probed = probe(settings, member, given, depth).await;
-    // A member waits for its silent peers before it reports, so one that answers gets a new timeout.
+    // A member waits for its silent peers before it reports, so it gets a new timeout.
     let began = if probed.status.is_some() { Instant::now() } else { began };
     let report = timeout_at(deadline(settings, began), report(settings, &probed)).await;
     (probed, report.ok().flatten())
