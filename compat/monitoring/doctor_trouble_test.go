@@ -1,6 +1,7 @@
 package monitoring
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -216,9 +218,22 @@ func TestDoctorPassesAfterRollingRestarts(t *testing.T) {
 		ports = append(ports, host(m.ClientURLs[0]), host(m.PeerURLs[0]))
 	}
 	d.flags[0] = "--endpoints=https://" + balance(t, clientPorts, ports)
-	load := expect.ResultOf(harness.NewLoad(harness.Endpoints(d.Members)))(t)
-	load.Start(2, harness.Seed(t))
-	defer load.Stop()
+	// A harness.Load would move to the advertised URLs, for which it has no certificate.
+	var writes atomic.Int64
+	var writers sync.WaitGroup
+	ctx, stop := context.WithCancel(t.Context())
+	defer writers.Wait()
+	defer stop()
+	for _, m := range d.Members {
+		client := d.ClientOf(m)
+		writers.Go(func() {
+			for ; ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
+				if _, err := client.Put(ctx, "load/"+m.Name, "value"); err == nil {
+					writes.Add(1)
+				}
+			}
+		})
+	}
 
 	runs := harness.EnvInt(t, "COMPAT_DOCTOR_RUNS", 2)
 	for run := range runs {
@@ -232,11 +247,13 @@ func TestDoctorPassesAfterRollingRestarts(t *testing.T) {
 				}
 			}
 		}
+		before := writes.Load()
+		expect.Eventually(t, "the cluster is busy", func() bool { return writes.Load() > before })
 		report := d.report("doctor")
 		if !report.OK {
 			isSlow := len(report.Findings) > 0 && slices.Contains([]string{"lag", "link-slow"}, report.Findings[0].Kind)
 			harness.TimingIf(t, isSlow).Errorf("run %d exits with %d: %v", run, report.code, report.Findings)
 		}
 	}
-	t.Logf("evidence: %d runs and %d rolling restarts during %d writes", runs, (runs+9)/10, load.Acknowledged())
+	t.Logf("evidence: %d runs and %d rolling restarts during %d writes", runs, (runs+9)/10, writes.Load())
 }
