@@ -1,6 +1,6 @@
 //! Explains in the log why a client or a peer was turned away, at a limited rate.
 //!
-//! The first rejection for a [`Cause`] begins a period. In it, each of the first [`CLIENTS_MAX`]
+//! The first rejection for a [`Cause`] begins a period. In it, each of the first `CLIENTS_MAX`
 //! clients gets one line at once. One more line at its end stands for all other rejections.
 //!
 //! *Invariants.*
