@@ -1,6 +1,7 @@
 //! The errors of all recipes.
 
-use rpc::status::{ETCD_PREFIX, LEARNER, OUTDATED_TOKEN};
+use proto::Rejected;
+use rpc::status::{ETCD_PREFIX, OUTDATED_TOKEN};
 use tonic::{Code, ConnectError, Status};
 
 /// The result type of this crate.
@@ -46,17 +47,18 @@ pub(crate) enum FailureKind {
     Outdated,
 }
 
-const LEASE_NOT_FOUND: &str = "etcdserver: requested lease not found";
-/// Temporary rejections: the request had no effect, and a later attempt may succeed.
-const TEMPORARY: [&str; 3] = ["etcdserver: too many requests", "etcdserver: no leader", LEARNER];
-
 impl FailureKind {
     pub(crate) fn of(status: &Status) -> FailureKind {
         let text = status.message();
         if OUTDATED_TOKEN.contains(&text) {
             return FailureKind::Outdated;
         }
-        if TEMPORARY.contains(&text) || never_connected(status) {
+        // After these rejections the request had no effect, and a later attempt may succeed.
+        let is_temporary = matches!(
+            Rejected::of(text),
+            Some(Rejected::TooManyRequests | Rejected::NoLeader | Rejected::NotSupportedForLearner)
+        );
+        if is_temporary || never_connected(status) {
             return FailureKind::Unsent;
         }
         match status.code() {
@@ -85,7 +87,7 @@ fn never_connected(status: &Status) -> bool {
 impl Error {
     /// Converts a member's rejection into an error.
     pub(crate) fn refused(status: &Status) -> Error {
-        if status.message() == LEASE_NOT_FOUND {
+        if Rejected::LeaseNotFound.is(status.message()) {
             return Error::Lost;
         }
         Error::Refused(status.message().to_owned())

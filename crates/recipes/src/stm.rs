@@ -18,10 +18,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use proto::Rejected;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 use proto::mvccpb::KeyValue;
-use rpc::status::COMPACTED;
 use tokio::time::sleep;
 
 use crate::client::Client;
@@ -228,6 +228,6 @@ fn firsts(found: Vec<Vec<KeyValue>>) -> impl Iterator<Item = Option<KeyValue>> {
 
 impl Reads {
     fn note_compaction(&mut self, error: &Error) {
-        self.is_compacted |= matches!(error, Error::Refused(text) if text == COMPACTED);
+        self.is_compacted |= matches!(error, Error::Refused(text) if Rejected::Compacted.is(text));
     }
 }

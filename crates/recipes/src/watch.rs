@@ -7,6 +7,7 @@
 //! *Absent.* Background tasks and queues. The caller polls for changes, and HTTP/2 flow control
 //! pauses the stream in between.
 
+use proto::Rejected;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::mvccpb::Event;
@@ -132,10 +133,8 @@ impl Changes {
 fn cancelled(reason: &str) -> Status {
     // The reason has grpc-go's format, `rpc error: code = ... desc = TEXT`.
     let text = reason.rsplit(" desc = ").next().unwrap_or(reason).to_owned();
-    match text.as_str() {
-        "etcdserver: permission denied" | "etcdserver: user name is empty" => {
-            Status::permission_denied(text)
-        }
+    match Rejected::of(&text) {
+        Some(Rejected::PermissionDenied | Rejected::UserEmpty) => Status::permission_denied(text),
         _ => Status::unavailable(text),
     }
 }

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
+use proto::Rejected;
 use proto::etcdserverpb::{ResponseHeader, StatusResponse};
 pub use proto::metrics::Page;
-
-/// The entry of a status's errors that says that the member has no leader.
-pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
 
 /// The beginnings of the names that [`select`] keeps. None has a key or a user in a label.
 const SELECTED: &[&str] = &[
@@ -195,7 +193,7 @@ pub fn status(page: &Page) -> Option<StatusResponse> {
         leader: if integer("etcd_server_is_leader") > 0 { member_id } else { 0 },
         raft_index: integer("etcd_server_proposals_committed_total") as u64,
         raft_applied_index: integer("etcd_server_proposals_applied_total") as u64,
-        errors: (!has_leader).then(|| NO_LEADER.to_owned()).into_iter().collect(),
+        errors: (!has_leader).then(|| Rejected::NoLeader.to_string()).into_iter().collect(),
         is_learner: integer("etcd_server_is_learner") > 0,
         ..StatusResponse::default()
     })

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use base::{Comparison, HashKv, Revision};
+use proto::Rejected;
 use proto::etcdserverpb as pb;
 use proto::quorate::v1::{
     ClockOffset, HistoryReport, NewConnection, NextStart, Readings, Setting, Trouble,
 };
 
-use crate::metrics::{self, NO_LEADER, Page, STARTED};
+use crate::metrics::{self, Page, STARTED};
 use crate::text::safe;
 use crate::{NotChecked, Silence, record, settings};
 
@@ -304,7 +305,7 @@ impl Observed {
     pub fn has_leader(&self) -> bool {
         self.status.as_ref().is_some_and(|status| match status.raft_term {
             // The status comes from the metrics.
-            0 => !status.errors.iter().any(|error| error == NO_LEADER),
+            0 => !status.errors.iter().any(|error| Rejected::NoLeader.is(error)),
             _ => status.leader != 0,
         })
     }

@@ -1,6 +1,7 @@
 //! The reasons for rejecting a request, in one table with etcd's exact gRPC code and text for each.
 //!
-//! Clients match on the text, so it must be exact. The golden test below prints the table.
+//! Clients match on the text, so it must be exact. Quorate's own clients use [`Rejected::of`] and
+//! [`Rejected::is`]. The golden test below prints the table.
 //!
 //! *Contract.* `api/v3rpc/rpctypes/error.go` and `server/etcdserver/api/v3rpc/util.go` of etcd
 //! v3.7. etcd sends two errors as `Unknown` although it defines other codes for them, because its
@@ -27,6 +28,28 @@ macro_rules! reasons {
                     $(Self::$name => (Code::$code, Cow::Borrowed($text)),)+
                     Self::Other(code, text) => (*code, Cow::Owned(text.clone())),
                 }
+            }
+
+            /// The text that the client gets.
+            pub const fn text(&self) -> &str {
+                match self {
+                    $(Self::$name => $text,)+
+                    Self::Other(_, text) => text.as_str(),
+                }
+            }
+
+            /// The reason that has exactly this text. Clients ignore the code, because it differs
+            /// between versions of etcd, and etcd's gRPC proxy drops it.
+            pub fn of(text: &str) -> Option<Self> {
+                match text {
+                    $($text => Some(Self::$name),)+
+                    _ => None,
+                }
+            }
+
+            /// Whether `text` is the text of this reason.
+            pub fn is(&self, text: &str) -> bool {
+                self.text() == text
             }
 
             /// Every reason with a fixed text, in the order of the table.
@@ -193,7 +216,7 @@ reasons! {
 
 impl std::fmt::Display for Rejected {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.status().1)
+        f.write_str(self.text())
     }
 }
 
@@ -215,5 +238,15 @@ mod tests {
             writeln!(table, "{:2} {code:?} {text:?} {reason:?}", code as i32).unwrap();
         }
         expect_file!["../testscripts/errors.txt"].assert_eq(&table);
+    }
+
+    #[test]
+    fn a_reason_is_found_by_its_exact_text() {
+        for reason in Rejected::ALL {
+            assert_eq!(Rejected::of(&reason.status().1).as_ref(), Some(reason));
+            assert!(reason.is(&reason.status().1));
+            let longer = format!("{reason}: prefix /a/");
+            assert!(Rejected::of(&longer).is_none() && !reason.is(&longer));
+        }
     }
 }

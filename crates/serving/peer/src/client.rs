@@ -25,7 +25,7 @@ use proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
-use proto::or_default;
+use proto::{Rejected, or_default};
 use serde::Deserialize;
 use thiserror::Error;
 use tokio::time::Instant;
@@ -102,7 +102,7 @@ pub enum PromoteError {
     #[error("membership: can only promote a learner member")]
     NotLearner,
     /// The learner has not caught up with the leader (etcd: `ErrLearnerNotReady`).
-    #[error("etcdserver: can only promote a learner member which is in sync with leader")]
+    #[error("{}", Rejected::LearnerNotReady)]
     NotReady,
     /// The request failed for another reason.
     #[error("member promote: {0}")]
@@ -119,16 +119,16 @@ impl From<CallError> for PromoteError {
 #[derive(Debug, Error)]
 pub enum HashError {
     /// The member has compacted the revision.
-    #[error("etcdserver: mvcc: required revision has been compacted")]
+    #[error("{}", Rejected::Compacted)]
     Compacted,
     /// The member has not reached the revision yet.
-    #[error("etcdserver: mvcc: required revision is a future revision")]
+    #[error("{}", Rejected::FutureRevision)]
     Future,
     /// The member withholds a hash that can differ between intact members.
     #[error("no key exists at this revision")]
     NoKeys,
     /// The member belongs to another cluster.
-    #[error("etcdserver: cluster ID mismatch")]
+    #[error("{}", Rejected::ClusterIdMismatch)]
     ClusterMismatch,
     /// The request failed for another reason.
     #[error(transparent)]

@@ -2,14 +2,12 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use proto::Rejected;
 use proto::etcdserverpb::AuthenticateRequest;
 use tonic::Status;
 use tonic::metadata::{Ascii, MetadataValue};
 
 use crate::Client;
-
-/// The error that `Authenticate` returns while authentication is disabled.
-const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 
 /// The proof of a client's identity.
 #[derive(Clone)]
@@ -53,7 +51,7 @@ impl Login {
                 let request = AuthenticateRequest { name, password };
                 match client.unary(&crate::auth::AUTHENTICATE, &request).await {
                     Ok(response) => response.token,
-                    Err(status) if status.message() == AUTH_NOT_ENABLED => String::new(),
+                    Err(status) if Rejected::AuthNotEnabled.is(status.message()) => String::new(),
                     Err(status) => return Err(status),
                 }
             }

@@ -4,18 +4,13 @@
 //! message, because the status codes differ between versions.
 
 use base::grpc::Code;
+use proto::Rejected;
 
 /// The prefix of all error messages that etcd itself defines.
 pub const ETCD_PREFIX: &str = "etcdserver: ";
-/// The error for a revision that is no longer stored.
-pub const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
-/// The error of a learner for a request that only voting members serve.
-pub const LEARNER: &str = "etcdserver: rpc not supported for learner";
-/// The error for a request without credentials while authentication is enabled.
-pub const USER_EMPTY: &str = "etcdserver: user name is empty";
 /// The errors for an auth token that has expired, or that predates a change of permissions.
 pub const OUTDATED_TOKEN: [&str; 2] =
-    ["etcdserver: invalid auth token", "etcdserver: revision of auth store is old"];
+    [Rejected::InvalidAuthToken.text(), Rejected::AuthOldRevision.text()];
 
 /// Whether and how a tool sends a failed request again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,12 +30,12 @@ impl Retry {
     pub fn of(status: &tonic::Status, login: Option<&crate::Login>) -> Self {
         use tonic::Code::{Cancelled, DeadlineExceeded, Unavailable};
         let is_outdated = OUTDATED_TOKEN.contains(&status.message());
-        let lacks_token = is_outdated || status.message() == USER_EMPTY;
+        let lacks_token = is_outdated || Rejected::UserEmpty.is(status.message());
         match login {
             Some(login) if lacks_token && login.is_renewable() => Self::AfterLogin,
             // A change of users or roles also rejects a client that authenticates by certificate.
             None if is_outdated => Self::AfterLogin,
-            _ if status.message() == LEARNER => Self::Elsewhere,
+            _ if Rejected::NotSupportedForLearner.is(status.message()) => Self::Elsewhere,
             // A member without a leader may return any of these codes.
             _ if matches!(status.code(), Unavailable | DeadlineExceeded | Cancelled) => {
                 Self::IfRepeatable

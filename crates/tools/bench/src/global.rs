@@ -8,6 +8,7 @@ use cli::command::Call;
 use cli::failure::{Failure, Outcome, bad_args, fail};
 use cli::flag::{Flag, Kind};
 use cli::password;
+use proto::Rejected;
 use proto::etcdserverpb as pb;
 use rpc::{Target, TlsOptions};
 use tonic::Status;
@@ -16,8 +17,6 @@ use crate::endpoint::{Endpoint, User};
 
 /// The connection timeout that applies if `--dial-timeout` is 0.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The error that a member returns for a login while authentication is disabled.
-const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 
 /// The flags that every command accepts.
 pub(crate) static FLAGS: [Flag; 16] = [
@@ -115,7 +114,7 @@ impl Settings {
         let request = pb::AuthenticateRequest { name: name.clone(), password: password.clone() };
         let token = match client.unary(&rpc::auth::AUTHENTICATE, &request).await {
             Ok(response) => response.token,
-            Err(status) if status.message() == AUTH_NOT_ENABLED => return Ok(None),
+            Err(status) if Rejected::AuthNotEnabled.is(status.message()) => return Ok(None),
             Err(status) => return Err(rpc_failure(status)),
         };
         Ok(Some(User { name, password, token }))

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rpc::status::USER_EMPTY;
+use proto::Rejected;
 use rpc::{Connection, Target};
 
 const NO_USER_HINT: &str =
@@ -13,7 +13,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The `Hint: ` line for an error of the cluster, if there is one.
 pub(crate) fn of(error: &str) -> Option<&'static str> {
-    error.contains(USER_EMPTY).then_some(NO_USER_HINT)
+    error.contains(Rejected::UserEmpty.text()).then_some(NO_USER_HINT)
 }
 
 /// Connects once, and reports on stderr if the TLS flags do not fit the endpoint.

@@ -18,7 +18,8 @@ use bytes::Bytes;
 use cli::failure::{self, Failure, Outcome};
 use explore::Pending;
 use parking_lot::Mutex;
-use rpc::status::{OUTDATED_TOKEN, Retry, USER_EMPTY};
+use proto::Rejected;
+use rpc::status::{OUTDATED_TOKEN, Retry};
 use rpc::{Client, ConnectError, EncodedRequest, Link, Login, Method, Target, Unary};
 use tokio::time::{Instant, timeout};
 use tonic::Status;
@@ -340,7 +341,7 @@ impl explore::Cluster for Cluster {
 
 /// Whether an error text says that the request had no valid token.
 pub(crate) fn lacks_login(text: &str) -> bool {
-    OUTDATED_TOKEN.iter().chain(&[USER_EMPTY]).any(|known| text.ends_with(known))
+    OUTDATED_TOKEN.iter().chain(&[Rejected::UserEmpty.text()]).any(|known| text.ends_with(known))
 }
 
 /// Whether another member, or a later attempt, may succeed. A member's own error has no source.

@@ -14,9 +14,9 @@ use std::time::Duration;
 use diagnosis::Observer;
 use explore::Cluster as _;
 use parking_lot::Mutex;
+use proto::Rejected;
 use proto::etcdserverpb as pb;
 use proto::quorate::v1::{MemberState, OverviewRequest, OverviewResponse};
-use rpc::status::USER_EMPTY;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -90,7 +90,7 @@ impl Overview {
         let is_enabled = match cluster.ask(&rpc::auth::AUTH_STATUS, &pb::AuthStatusRequest {}).await
         {
             Ok(status) => status.enabled,
-            Err(status) if status.message() == USER_EMPTY => true,
+            Err(status) if Rejected::UserEmpty.is(status.message()) => true,
             Err(status) if explore::code_of(&status) == Code::PermissionDenied => true,
             Err(_) => known.map_or(cluster.user().is_some(), |(_, is_enabled)| is_enabled),
         };

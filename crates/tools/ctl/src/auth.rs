@@ -2,6 +2,7 @@
 
 use cli::command::{Arg, Call, Command, Group, utf8};
 use cli::failure::Outcome;
+use proto::Rejected;
 use proto::etcdserverpb as pb;
 
 use super::auth_init::INIT;
@@ -46,8 +47,6 @@ static STATUS: Command = Command {
     ..Command::EMPTY
 };
 
-const ROOT_HAS_NO_ROLE: &str = "etcdserver: root user does not have root role";
-
 async fn connect(call: &mut Call, name: &str) -> Outcome<Client> {
     let [] = call.exactly(format!("auth {name} command does not accept any arguments"))?;
     global::connect(call).await
@@ -60,7 +59,7 @@ async fn enable(call: &mut Call) -> Outcome {
         client.send(&rpc::auth::AUTH_ENABLE, &request).await
     };
     match enable().await {
-        Err(error) if error.message() == ROOT_HAS_NO_ROLE => {
+        Err(error) if Rejected::RootRoleNotExist.is(error.message()) => {
             // As etcdctl does, create the root role, grant it to the root user and try again.
             let request = pb::AuthRoleAddRequest { name: ROOT.to_owned() };
             client.send(&rpc::auth::ROLE_ADD, &request).await?;

@@ -5,6 +5,7 @@
 
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, bad_args};
+use proto::Rejected;
 use proto::etcdserverpb as pb;
 use rpc::Credentials;
 
@@ -26,9 +27,6 @@ pub(crate) static INIT: Command = Command {
     run: Some(|call| Box::pin(run(call))),
     ..Command::EMPTY
 };
-
-const USER_EXISTS: &str = "etcdserver: user name already exists";
-const ROLE_EXISTS: &str = "etcdserver: role name already exists";
 
 async fn run(call: &mut Call) -> Outcome {
     let [] = call.exactly("auth init command does not accept any arguments")?;
@@ -67,7 +65,7 @@ async fn create_root(client: &Client, password: &str) -> Result<(), RequestError
     let (name, password) = (ROOT.to_owned(), password.to_owned());
     let user = pb::AuthUserAddRequest { name, password, ..Default::default() };
     match client.send(&rpc::auth::USER_ADD, &user).await {
-        Err(error) if error.message() == USER_EXISTS => {
+        Err(error) if Rejected::UserAlreadyExist.is(error.message()) => {
             let (name, password) = (user.name, user.password);
             let change = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
             client.send(&rpc::auth::USER_CHANGE_PASSWORD, &change).await?;
@@ -77,7 +75,7 @@ async fn create_root(client: &Client, password: &str) -> Result<(), RequestError
     }
     let role = pb::AuthRoleAddRequest { name: ROOT.to_owned() };
     match client.send(&rpc::auth::ROLE_ADD, &role).await {
-        Err(error) if error.message() == ROLE_EXISTS => {}
+        Err(error) if Rejected::RoleAlreadyExist.is(error.message()) => {}
         response => drop(response?),
     }
     let grant = pb::AuthUserGrantRoleRequest { user: ROOT.to_owned(), role: ROOT.to_owned() };

@@ -4,8 +4,8 @@ use base::go;
 use cli::command::{Call, Command, Group};
 use cli::failure::{self, Outcome};
 use cli::flag::Flag;
+use proto::Rejected;
 use proto::etcdserverpb as pb;
-use rpc::status::COMPACTED;
 
 use super::global;
 use super::print::print;
@@ -35,7 +35,7 @@ async fn run(call: &mut Call) -> Outcome {
     match client.send(&rpc::kv::COMPACT, &request).await {
         Ok(_) => print(format!("compacted revision {revision}\n").as_bytes()),
         // With --physical, etcd sends this error only after the earlier compaction has ended.
-        Err(error) if error.message() == COMPACTED && call.values.bool("if-needed") => {
+        Err(error) if Rejected::Compacted.is(error.message()) && call.values.bool("if-needed") => {
             print(format!("revision {revision} is already compacted\n").as_bytes())
         }
         Err(error) => Err(error.into()),

@@ -6,6 +6,7 @@ use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome};
 use cli::flag::Flag;
 use cli::output::report;
+use proto::Rejected;
 use proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -84,7 +85,7 @@ async fn check(settings: Rc<Settings>, endpoint: String) -> Outcome<Health> {
     let took = Some(start.elapsed());
     // "Permission denied" also shows that the member can reach consensus.
     let error = match response {
-        Err(error) if error.message() != PERMISSION_DENIED => error.to_string(),
+        Err(error) if !Rejected::PermissionDenied.is(error.message()) => error.to_string(),
         _ => match alarm::list(&client).await {
             Ok(response) if response.alarms.is_empty() => String::new(),
             Ok(response) => {
@@ -96,8 +97,6 @@ async fn check(settings: Rc<Settings>, endpoint: String) -> Outcome<Health> {
     };
     Ok(Health { endpoint, took, error })
 }
-
-const PERMISSION_DENIED: &str = "etcdserver: permission denied";
 
 fn alarm_name(alarm: i32) -> &'static str {
     match pb::AlarmType::try_from(alarm) {

@@ -8,9 +8,10 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use proto::Rejected;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use rpc::status::{COMPACTED, OUTDATED_TOKEN, USER_EMPTY};
+use rpc::status::OUTDATED_TOKEN;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -31,7 +32,7 @@ pub(super) enum Ended {
 impl std::fmt::Display for Ended {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Ended::Compacted => f.write_str(COMPACTED),
+            Ended::Compacted => f.write_str(Rejected::Compacted.text()),
             Ended::Refused(reason) => f.write_str(reason),
             Ended::Broken(error) => write!(f, "{error}"),
         }
@@ -139,7 +140,7 @@ pub(super) async fn receive(
 ) -> Result<pb::WatchResponse, RequestError> {
     let closed = || Status::unavailable("the member closed the watch stream");
     let response = client.next(responses).await?.ok_or_else(closed)?;
-    let mut causes = OUTDATED_TOKEN.into_iter().chain([USER_EMPTY]);
+    let mut causes = OUTDATED_TOKEN.into_iter().chain([Rejected::UserEmpty.text()]);
     let cause = causes.find(|cause| response.created && response.cancel_reason.ends_with(cause));
     let error = cause.map(|cause| RequestError::from(Status::unauthenticated(cause)));
     error.filter(|error| client.can_recover(error)).map_or(Ok(response), Err)

@@ -13,6 +13,7 @@ use cli::bar::{Bar, Unit};
 use cli::failure::{Failure, Outcome, fail};
 use cli::output::{print_line, report};
 use explore::Backoff;
+use proto::Rejected;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
@@ -26,10 +27,6 @@ const OPERATIONS_MAX: usize = 128;
 const BYTES_MAX: usize = 1 << 20;
 /// The size limit of the typed answer.
 const ANSWER_BYTES_MAX: u64 = 1024;
-
-const TOO_MANY: &str = "etcdserver: too many operations in txn request";
-const NO_LEASE: &str = "etcdserver: requested lease not found";
-const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
 /// The change of one key.
 pub struct Write {
@@ -106,9 +103,9 @@ pub async fn apply<C>(
         let batch = &request.compare[..];
         let skip = match send(cluster, &request).await {
             Ok(succeeded) => (!succeeded).then_some(Skip::Changed),
-            Err(error) if error.message() == NO_LEASE => Some(Skip::LeaseEnded),
+            Err(error) if Rejected::LeaseNotFound.is(error.message()) => Some(Skip::LeaseEnded),
             Err(error) if error.is_too_large() => Some(Skip::TooLarge),
-            Err(error) if error.message() == TOO_MANY && batch.len() > 1 => {
+            Err(error) if Rejected::TooManyOps.is(error.message()) && batch.len() > 1 => {
                 size_max = batch.len() / 2;
                 size = size_max;
                 continue;
@@ -151,7 +148,7 @@ async fn send(cluster: &Requester, request: &TxnRequest) -> Result<bool, Request
 
 /// Whether the transaction with `guards`, which has failed with `error`, certainly changed nothing.
 async fn had_no_effect(cluster: &Requester, guards: &[Compare], error: &RequestError) -> bool {
-    match error.message().strip_prefix(NO_SPACE) {
+    match error.message().strip_prefix(Rejected::NoSpace.text()) {
         // etcd applies the write that crosses the quota, and still returns this error. The request
         // is finished in either case, so its guards tell whether it was applied.
         Some("") => {
@@ -160,7 +157,7 @@ async fn had_no_effect(cluster: &Requester, guards: &[Compare], error: &RequestE
         }
         // The rest of the text names a prefix limit, which is checked before the write.
         Some(_) => true,
-        None => error.is_refusal() || error.message() == explore::TOO_MANY_REQUESTS,
+        None => error.is_refusal() || Rejected::TooManyRequests.is(error.message()),
     }
 }
 

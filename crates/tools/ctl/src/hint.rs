@@ -3,7 +3,7 @@
 //! *Invariants.* The error keeps etcd's exact text, because scripts match it. The remedy is a
 //! separate line that starts with `Hint: `.
 
-use rpc::status::USER_EMPTY;
+use proto::Rejected;
 
 const NO_USER_HINT: &str = "Hint: this cluster requires authentication. Log in with \
                             --user NAME[:PASSWORD], or set ETCDCTL_USER.";
@@ -26,6 +26,7 @@ pub(crate) fn add_for_destination(text: String) -> String {
 }
 
 fn append(text: String, no_user_hint: &str) -> String {
-    let needs_hint = text.contains(USER_EMPTY) && !text.contains(NO_DESTINATION_USER_HINT);
+    let needs_hint =
+        text.contains(Rejected::UserEmpty.text()) && !text.contains(NO_DESTINATION_USER_HINT);
     if needs_hint { format!("{text}{no_user_hint}\n") } else { text }
 }

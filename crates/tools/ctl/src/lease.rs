@@ -9,6 +9,7 @@ use base::go;
 use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
+use proto::Rejected;
 use proto::etcdserverpb as pb;
 use tokio::time::Instant;
 
@@ -134,8 +135,7 @@ async fn keep_alive(call: &mut Call) -> Outcome {
         let mut stream = Stream::open(&client, id).await.map_err(fail)?;
         let response = stream.renew(&client).await.map_err(fail)?;
         if response.ttl <= 0 {
-            let reason = "etcdserver: requested lease not found";
-            return Err(Failure::new(failure::BAD_CONNECTION, reason));
+            return Err(Failure::new(failure::BAD_CONNECTION, Rejected::LeaseNotFound.text()));
         }
         return printer.print(&Output::KeepAlive(response));
     }

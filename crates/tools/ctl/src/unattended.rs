@@ -7,8 +7,8 @@ use cli::command::Call;
 use cli::failure::{Outcome, bad_args, fail};
 use cli::flag::Flag;
 use cli::output::report;
+use proto::Rejected;
 use rpc::Credentials;
-use rpc::status::{LEARNER, USER_EMPTY};
 use tokio::time::Instant;
 use tonic::Code;
 
@@ -24,8 +24,6 @@ pub(crate) const PASSWORD_FILE: Flag =
 
 pub(crate) const WAIT: Flag =
     Flag::duration("wait", "2m0s", "How long to retry while the cluster is not ready");
-
-const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
 
 /// The pause between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -51,15 +49,17 @@ impl From<RequestError> for Obstacle {
 async fn reason_to_wait(settings: &Settings, error: &RequestError) -> Outcome<String> {
     let is_denied = matches!(error, RequestError::Status(status)
         if matches!(explore::code_of(status), Code::InvalidArgument | Code::PermissionDenied));
-    match error.message() {
-        USER_EMPTY if settings.credentials.is_none() => Err(fail(format!(
+    match Rejected::of(error.message()) {
+        Some(Rejected::UserEmpty) if settings.credentials.is_none() => Err(fail(format!(
             "{error}; authentication is on, so give root's password with --password-file"
         ))),
-        // Authentication may have been enabled after the login, so `USER_EMPTY` can pass.
-        USER_EMPTY | LEARNER => Ok(error.to_string()),
+        // Authentication may have been enabled after the login, so `UserEmpty` can pass.
+        Some(Rejected::UserEmpty | Rejected::NotSupportedForLearner) => Ok(error.to_string()),
         _ if is_denied => Err(fail(format!("{error}; this command needs root's credentials"))),
         // The server's refusal of a membership change also has the code `Unavailable`.
-        UNHEALTHY => Ok(format!("{error}; the voters must have been connected for 5 seconds")),
+        Some(Rejected::Unhealthy) => {
+            Ok(format!("{error}; the voters must have been connected for 5 seconds"))
+        }
         _ if error.is_unavailable() => {
             Ok(format!("{error}: {}", timeouts::explain(settings, &settings.endpoints).await))
         }

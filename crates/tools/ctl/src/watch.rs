@@ -22,9 +22,9 @@ use base::go;
 use cli::child::{self, exit_reason, start_reason};
 use cli::command::{Arg, Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
+use proto::Rejected;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use rpc::status::COMPACTED;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -41,9 +41,6 @@ use super::watch_args::{Environment, FLAGS, from_arguments, from_line};
 const QUEUE_MAX: usize = 16;
 /// The watch ID of a response that applies to all watches of a stream.
 const EVERY_WATCH: i64 = -1;
-/// The error of a member without a leader. As in etcdctl, it ends all watches, so that a script
-/// does not take the silence of that member for an absence of changes.
-const NO_LEADER: &str = "etcdserver: no leader";
 
 pub(crate) static WATCH: Command = Command {
     name: "watch",
@@ -226,7 +223,11 @@ impl Session {
     async fn handle(&mut self, response: Result<pb::WatchResponse, RequestError>) -> Outcome {
         let response = match response {
             Ok(response) => response,
-            Err(error) if self.client.can_recover(&error) && error.message() != NO_LEADER => {
+            // As in etcdctl, the error of a member without a leader ends all watches, so that a
+            // script does not take the silence of that member for an absence of changes.
+            Err(error)
+                if self.client.can_recover(&error) && !Rejected::NoLeader.is(error.message()) =>
+            {
                 self.stream = None;
                 self.is_reconnect = true;
                 for watcher in &mut self.watchers {
@@ -305,7 +306,7 @@ impl Session {
     fn show(&self, index: usize, response: &pb::WatchResponse) -> Outcome {
         // `handle` has dealt with every cancellation whose cause is not a compaction.
         if response.canceled {
-            hint::report(&format!("watch was canceled ({COMPACTED})"));
+            hint::report(&format!("watch was canceled ({})", Rejected::Compacted));
         }
         let revision = response.header.map_or(0, |header| header.revision);
         let quiet =

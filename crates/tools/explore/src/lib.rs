@@ -28,7 +28,7 @@ use proto::quorate::v1::{
 use rpc::{EncodedRequest, Method, Unary};
 use tonic::{Code, Status};
 
-pub use errors::{Backoff, TOO_MANY_REQUESTS, code_of, is_refusal};
+pub use errors::{Backoff, code_of, is_refusal};
 pub use etcd::scan::{Scan, is_too_large};
 pub use etcd::subtree::Subtree;
 pub use top::Top;

@@ -15,6 +15,7 @@
 use std::collections::BTreeMap;
 
 use base::{Comparison, HashKv, MemberId, Revision};
+use proto::Rejected;
 use thiserror::Error;
 
 /// The hash that another member reported.
@@ -44,13 +45,13 @@ impl PeerHash {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum NoHash {
     /// The member has not reached the requested revision yet.
-    #[error("etcdserver: mvcc: required revision is a future revision")]
+    #[error("{}", Rejected::FutureRevision)]
     FutureRevision,
     /// The member has already compacted the requested revision.
-    #[error("etcdserver: mvcc: required revision has been compacted")]
+    #[error("{}", Rejected::Compacted)]
     Compacted,
     /// The member belongs to another cluster.
-    #[error("etcdserver: cluster ID mismatch")]
+    #[error("{}", Rejected::ClusterIdMismatch)]
     ClusterIdMismatch,
     /// The request failed.
     #[error("{0}")]

@@ -27,6 +27,7 @@ use base::key::KeyRange;
 use base::mutant::{Mutant, is_on};
 use base::{Revision, Rng, WatchId};
 use bytes::Bytes;
+use proto::Rejected;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
@@ -63,7 +64,6 @@ pub const RESERVED_ID: &str = "the watch ID -1 stands for the entire stream; cho
 const RANGE_EMPTY: &str = "mvcc: watcher range is empty";
 /// etcd's reason for refusing a watch ID that is in use.
 pub const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
-const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
 struct Watcher {
     watched: Watched,
@@ -226,7 +226,7 @@ impl WatchStream {
         let key = if request.key.is_empty() { &[0] } else { &request.key[..] };
         let key = Bytes::copy_from_slice(key);
         let refusal = if request.start_revision < 0 {
-            Some(COMPACTED)
+            Some(Rejected::Compacted.text())
         } else if KeyRange::new(&key, &request.range_end).is_empty() {
             Some(RANGE_EMPTY)
         } else if WatchId(request.watch_id) == NO_WATCH {

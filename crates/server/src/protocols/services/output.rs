@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use grpc::encoded::EncodedResponse;
 use grpc::wire::Encoding;
 use grpc::{Item, Status};
-use node::requests::{Code, Rejected};
+use node::requests::Rejected;
 use tokio::sync::{mpsc, watch};
 
 use crate::requests::pipeline::Pipeline;
@@ -240,5 +240,5 @@ async fn interrupted(
 
 /// The status of a stream that a shutdown ends. Its code makes clients resume on another member.
 pub(super) fn stopped() -> Status {
-    Status::new(Code::Unavailable, "etcdserver: server stopped")
+    Rejected::Stopped.into()
 }

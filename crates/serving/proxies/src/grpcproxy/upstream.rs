@@ -448,7 +448,7 @@ const fn priority(method: Method) -> Priority {
 /// Whether a call was rejected by a learner or by a member under repair.
 pub(super) fn is_learner(status: &Status) -> bool {
     // Compare the message, because the status code differs between etcd versions.
-    status.message == rpc::status::LEARNER
+    proto::Rejected::NotSupportedForLearner.is(&status.message)
 }
 
 /// Whether a stream ended because the proxy moved to another member.

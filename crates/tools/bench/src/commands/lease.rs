@@ -3,6 +3,7 @@
 use cli::command::{Call, Command};
 use cli::failure::{Outcome, fail};
 use prost::Message;
+use proto::Rejected;
 use proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 
@@ -76,7 +77,7 @@ impl client::Work for Renewals {
     fn proceed(&mut self, _: usize, response: &[u8], _: &mut Vec<u8>) -> client::Next {
         let response: pb::LeaseKeepAliveResponse = client::decode(response)?;
         if response.ttl <= 0 {
-            return Err("etcdserver: requested lease not found".to_owned());
+            return Err(Rejected::LeaseNotFound.to_string());
         }
         Ok(None)
     }

@@ -8,8 +8,8 @@ use cli::failure::{self, Outcome};
 use diagnosis::text::safe;
 use diagnosis::{Contents, NotChecked, Observed};
 use futures_util::future::join_all;
+use proto::Rejected;
 use proto::etcdserverpb as pb;
-use rpc::status::COMPACTED;
 use tokio::time::{Instant, timeout_at};
 
 use super::TOO_SLOW;
@@ -70,7 +70,7 @@ async fn ask_member(
     if !member.serves_clients() {
         return Err("a learner serves no hash".into());
     }
-    member.confirmed.as_ref().ok_or("it is not a healthy voter")?;
+    member.confirmed.as_ref().ok_or("it is not healthy")?;
     let asked = ask(settings, member.endpoint.as_slice(), member.member.id, revision, is_retry);
     let answer = timeout_at(deadline, asked).await.map_err(|_| TOO_SLOW)?;
     answer.map_err(|failure| NotChecked(safe(failure.reason())))
@@ -142,7 +142,7 @@ async fn hash(
     }
     match at(revision).await {
         Ok(response) => Ok(Some(response)),
-        Err(error) if error.message() != COMPACTED => Err(error.into()),
+        Err(error) if !Rejected::Compacted.is(error.message()) => Err(error.into()),
         // Older releases of etcd hash the revision of the last compaction only as "the latest".
         Err(_) if revision == latest => Ok(Some(at(0).await?).filter(covers_revision)),
         Err(_) => Ok(None),

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use cli::failure::{self, Failure, Outcome};
+use proto::Rejected;
 use proto::etcdserverpb as pb;
-use rpc::status::{LEARNER, USER_EMPTY};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
@@ -98,10 +98,10 @@ async fn member_list(
             )));
         }
         Ok(list) => return Ok(list),
-        Err(error) if error.message() == LEARNER => {
+        Err(error) if Rejected::NotSupportedForLearner.is(error.message()) => {
             "a learner does not list members; name a voter in --endpoints".to_owned()
         }
-        Err(error) if error.message() == USER_EMPTY => {
+        Err(error) if Rejected::UserEmpty.is(error.message()) => {
             format!("{error}; authentication is on, so set --user")
         }
         Err(error) if error.is_unavailable() => {

@@ -28,7 +28,8 @@ use cli::failure::{self, Outcome};
 use diagnosis::{Inspection, Summary};
 use futures_util::future::join_all;
 use platform::clock::since_epoch;
-use rpc::status::{OUTDATED_TOKEN, USER_EMPTY};
+use proto::Rejected;
+use rpc::status::OUTDATED_TOKEN;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -58,7 +59,8 @@ impl Collector {
 
     /// Whether an error of a member's record says that the caller lacks a login or a permission.
     pub fn is_denial(error: &str) -> bool {
-        let texts = [USER_EMPTY, "permission denied", "invalid user ID or password"];
+        let texts =
+            [Rejected::UserEmpty.text(), "permission denied", "invalid user ID or password"];
         texts.iter().chain(&OUTDATED_TOKEN).any(|text| error.ends_with(text))
     }
 }

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
+use proto::Rejected;
 use proto::mvccpb::Event;
 use proto::quorate::v1::{HistoryRequest, ListRequest};
-use rpc::status::COMPACTED;
 use serde_json::{Value, json};
 
 use super::kubernetes::Object;
@@ -113,7 +113,7 @@ async fn no_history(
     compacted: &str,
 ) -> Failure {
     if (1..compact_revision).contains(&request.revision) {
-        let reason = format!("{COMPACTED}; pass --rev {compact_revision} or later");
+        let reason = format!("{}; pass --rev {compact_revision} or later", Rejected::Compacted);
         return Failure::new(failure::BAD_CONNECTION, reason);
     }
     let key = context.show(&request.key);

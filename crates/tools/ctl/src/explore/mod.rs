@@ -29,8 +29,8 @@ use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use cli::output::{Format, print, report, unsupported};
 use explore::Explorer;
+use proto::Rejected;
 use proto::quorate::v1::ListRequest;
-use rpc::status::COMPACTED;
 use serde_json::Value;
 use tonic::{Code, Status};
 
@@ -187,12 +187,12 @@ fn encoded(bytes: &[u8]) -> String {
 
 /// The failure for a request that has failed.
 fn failed(status: Status) -> Failure {
-    let remedy = match status.message() {
-        COMPACTED => {
+    let remedy = match Rejected::of(status.message()) {
+        Some(Rejected::Compacted) => {
             "; repeat the command at a later revision or without --rev, and if compactions keep \
              interrupting it, choose a smaller prefix or let the cluster keep more history"
         }
-        explore::TOO_MANY_REQUESTS => "; try again when your other clients are less busy",
+        Some(Rejected::TooManyRequests) => "; try again when your other clients are less busy",
         _ if matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) => {
             "; if the cluster has no quorum, ls, du, find, history and export can read one \
              member's state with --consistency s"

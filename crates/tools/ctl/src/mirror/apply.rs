@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use proto::Rejected;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 use proto::mvccpb;
@@ -73,14 +74,15 @@ pub(super) async fn commit(
 }
 
 fn is_too_large(error: &RequestError) -> bool {
-    const TEXTS: [&str; 2] =
-        ["etcdserver: too many operations in txn request", "etcdserver: request is too large"];
     match error {
         RequestError::Deadline => false,
         RequestError::Status(status) if status.code() == Code::ResourceExhausted => {
             // The client's limit on sent messages, or the server's gRPC limit on received ones.
             !status.message().starts_with("etcdserver: ")
         }
-        RequestError::Status(status) => TEXTS.contains(&status.message()),
+        RequestError::Status(status) => matches!(
+            Rejected::of(status.message()),
+            Some(Rejected::TooManyOps | Rejected::RequestTooLarge)
+        ),
     }
 }

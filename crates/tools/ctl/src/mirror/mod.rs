@@ -33,8 +33,8 @@ use base::go;
 use cli::command::{Call, Command, Group};
 use cli::failure::{self, Failure, Outcome, bad_args};
 use cli::flag::{Flag, Kind};
+use proto::Rejected;
 use proto::etcdserverpb as pb;
-use rpc::status::COMPACTED;
 use tonic::Code;
 
 use super::client::{Client, RequestError};
@@ -166,7 +166,9 @@ impl Interrupt {
             RequestError::Status(status) => match explore::code_of(status) {
                 Code::Unauthenticated => true,
                 Code::ResourceExhausted => status.message().starts_with("etcdserver: "),
-                Code::OutOfRange if status.message() == COMPACTED => return Interrupt::Compacted,
+                Code::OutOfRange if Rejected::Compacted.is(status.message()) => {
+                    return Interrupt::Compacted;
+                }
                 _ => error.is_transient(),
             },
         };
@@ -219,7 +221,7 @@ impl Mirror {
             match interrupt {
                 Interrupt::End(failure) => return failure,
                 Interrupt::Compacted if !self.copies => {
-                    return Failure::new(failure::ERROR, COMPACTED);
+                    return Failure::new(failure::ERROR, Rejected::Compacted.text());
                 }
                 Interrupt::Compacted => {
                     self.next.set(0);
@@ -337,7 +339,7 @@ mod tests {
             (Status::resource_exhausted("etcdserver: mvcc: database space exceeded"), "again"),
             (Status::resource_exhausted("etcdserver: too many requests"), "again"),
             (Status::unauthenticated("etcdserver: invalid auth token"), "again"),
-            (Status::out_of_range(COMPACTED), "compacted"),
+            (Status::out_of_range(Rejected::Compacted.text()), "compacted"),
             (Status::resource_exhausted("trying to send message larger than max (3 vs. 2)"), "end"),
             (Status::permission_denied("etcdserver: permission denied"), "end"),
             (Status::invalid_argument("etcdserver: key is not provided"), "end"),

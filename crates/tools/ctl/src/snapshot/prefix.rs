@@ -18,7 +18,7 @@ use cli::failure::{Failure, Outcome};
 use cli::output::{print_line, report};
 use explore::{Explorer, Subtree};
 use futures_util::future::try_join_all;
-use rpc::status::COMPACTED;
+use proto::Rejected;
 use tonic::{Code, Status};
 use utl::bump::REVISION_MARGIN;
 use utl::{KeySorter, SnapshotBuilder};
@@ -185,8 +185,10 @@ fn unsaved(reason: String) -> Failure {
 
 /// The failure for a request that has failed.
 fn unread(status: Status) -> Failure {
-    let remedy = match (status.message(), explore::code_of(&status)) {
-        (COMPACTED, _) => "; repeat the command, and let the source keep more history meanwhile",
+    let remedy = match (Rejected::of(status.message()), explore::code_of(&status)) {
+        (Some(Rejected::Compacted), _) => {
+            "; repeat the command, and let the source keep more history meanwhile"
+        }
         (_, Code::PermissionDenied) => "; log in as a user who may read the entire prefix",
         (_, Code::DeadlineExceeded) => "; check the source, or raise --command-timeout",
         _ => "",

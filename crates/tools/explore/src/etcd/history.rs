@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use keyspace::{HISTORY_PAGE_ITEMS, PAGE_BYTES_MAX, page_items};
 use prost::Message as _;
+use proto::Rejected;
 use proto::etcdserverpb::{RangeRequest, RangeResponse, WatchCreateRequest, WatchResponse};
 use proto::mvccpb::event::EventType;
 use proto::mvccpb::{Event, KeyValue};
 use proto::quorate::v1::{HistoryRequest, HistoryResponse};
-use rpc::status::COMPACTED;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
@@ -88,7 +88,7 @@ impl Key<'_> {
         while compacted + 1 < readable {
             match self.read(probe, true).await {
                 Ok(_) => readable = probe,
-                Err(status) if status.message() == COMPACTED => compacted = probe,
+                Err(status) if Rejected::Compacted.is(status.message()) => compacted = probe,
                 Err(status) => return Err(status),
             }
             probe = compacted.midpoint(readable);

@@ -1,9 +1,9 @@
 //! A watch stream of etcd's API.
 
+use proto::Rejected;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
 use rpc::Responses;
-use rpc::status::COMPACTED;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
@@ -47,7 +47,9 @@ impl Watch {
     pub(crate) async fn next(&mut self) -> Result<WatchResponse, Status> {
         match self.responses.message().await? {
             None => Err(Status::unavailable("the member ended the watch")),
-            Some(it) if it.compact_revision != 0 => Err(Status::out_of_range(COMPACTED)),
+            Some(it) if it.compact_revision != 0 => {
+                Err(Status::out_of_range(Rejected::Compacted.text()))
+            }
             Some(it) if it.canceled => {
                 Err(Status::aborted(format!("the member canceled the watch: {}", it.cancel_reason)))
             }

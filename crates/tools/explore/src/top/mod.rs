@@ -22,12 +22,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyspace::Grouping;
+use proto::Rejected;
 use proto::etcdserverpb::{Member, MemberListRequest, MemberListResponse};
 use proto::quorate::v1::{TopRequest, TopResponse};
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
 
-use crate::{Cluster, TOO_MANY_REQUESTS, is_refusal, is_unimplemented};
+use crate::{Cluster, is_refusal, is_unimplemented};
 use hosts::Hosts;
 use source::Source;
 
@@ -56,7 +57,7 @@ impl Top {
     ) -> Result<Top, Status> {
         let list = match member_list(&*cluster).await {
             // A learner does not list the members, so only its own clients can be observed.
-            Err(status) if status.message() == rpc::status::LEARNER => {
+            Err(status) if Rejected::NotSupportedForLearner.is(status.message()) => {
                 MemberListResponse::default()
             }
             result => result?,
@@ -101,7 +102,8 @@ impl Top {
         let mut round = self.collect(end + GRACE).await;
         if round.reports.is_empty() && round.writes.is_none() {
             let is_final = |status: &&Status| {
-                is_refusal(status) || !self.has_reported && status.message() != TOO_MANY_REQUESTS
+                is_refusal(status)
+                    || !self.has_reported && !Rejected::TooManyRequests.is(status.message())
             };
             if let Some(status) = round.errors.iter().find(is_final) {
                 return Err(status.clone());
