@@ -9,7 +9,7 @@ import (
 )
 
 // ReleasedCommit is a release of Quorate from which clusters must be able to upgrade. The default is the last one.
-var ReleasedCommit = cmp.Or(os.Getenv("COMPAT_RELEASED_COMMIT"), "8fdf373")
+var ReleasedCommit = cmp.Or(os.Getenv("COMPAT_RELEASED_COMMIT"), "1381e69e")
 
 // ReleasedBinary is the binary of that release: the one that COMPAT_RELEASED names, or else one that is built
 // once from the history of this repository.

@@ -45,10 +45,12 @@ type deployment struct {
 	certFile  string
 	keyFile   string
 	spare     *harness.Member  // a machine that is a member only while an operator has added it
+	replica   *harness.Member  // the spare machine, if it runs as a replica
 	proxy     *harness.Member  // a process only, not a member of the cluster
 	store     *harness.S3Proxy // the store of the backup, if there is one
 
-	joinsItself bool // the members run with --auto-join
+	joinsItself   bool  // the members run with --auto-join
+	firstRevision int64 // after a restore, which compacts all earlier revisions
 }
 
 // isQuorate is false for both kinds if etcd runs in Quorate's place.

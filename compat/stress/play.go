@@ -69,6 +69,7 @@ func startRun(t testing.TB, d *deployment) *run {
 	r.switchedOff = map[*harness.Member]func() error{d.spare: d.Net.Refuse(d.spare)}
 	r.cases.add(clusterOf(len(d.Members)), 1)
 	r.current.Store(newTally())
+	r.compacted.Store(d.firstRevision)
 	r.ctx, r.cancel = context.WithCancel(t.Context())
 	r.sending, r.stopSending = context.WithCancel(r.ctx)
 	connect := func(user string, urls ...string) (client *clientv3.Client) {

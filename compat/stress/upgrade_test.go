@@ -3,31 +3,66 @@
 package stress
 
 import (
+	"context"
+	"fmt"
+	"os"
 	"slices"
 	"testing"
 
 	"quorate/compat/harness"
+	"quorate/compat/internal/expect"
 	"quorate/compat/internal/fixture"
-	"quorate/compat/internal/observe"
 )
 
-// The clients and their safety checks run throughout, and the backup must be verifiable at the end.
+var upgraded = settings{tokens: "simple", tls: true, autoJoin: true, backup: true}
+
+// A replica takes one place, and the learner that replaces a voter the other.
+const twoLearners = "--max-learners=2"
+
 func TestUpgradeWithUsersBackupAndAutoJoin(t *testing.T) {
-	r := startRun(t, deploy(t, harness.Released, settings{tokens: "simple", tls: true, autoJoin: true, backup: true}))
+	startRun(t, deploy(t, harness.Released, upgraded)).upgrade(t, "three members")
+}
+
+// This test and the next need release 1.1 or later.
+func TestUpgradeWithReplica(t *testing.T) {
+	r := startRun(t, deploy(t, harness.Released, upgraded, twoLearners))
+	r.addReplica(t)
+	r.upgrade(t, "three voters and a replica")
+}
+
+func TestUpgradeOfRestoredCluster(t *testing.T) {
+	d := deploy(t, harness.Released, upgraded, twoLearners)
+	d.restoreFromBackup(t)
+	r := startRun(t, d)
+	r.addReplica(t)
+	r.upgrade(t, "three restored voters and a replica")
+	requireMarker(t, d)
+}
+
+// upgrade replaces the binary of one member after another, and of the leader last. The clients and their safety checks run
+// throughout, and the backup must be verifiable at the end.
+func (r *run) upgrade(t *testing.T, what string) {
 	r.awaitService("the start")
 	r.program = fixture.OwnTools(t).Ours
-	// No earlier release has this metric.
 	isUpgraded := func(m *harness.Member) bool {
-		_, found := observe.Scrape(m)["quorate_replica_flag_set"]
-		return found
+		running, err := os.Stat(fmt.Sprintf("/proc/%d/exe", m.Pid()))
+		return err == nil && os.SameFile(running, expect.ResultOf(os.Stat(r.program))(t))
 	}
-	for _, m := range slices.Backward(r.byRole()) {
+	order := r.byRole()
+	if r.replica != nil {
+		// The replica meets an upgraded voter as an older member, and an older leader as an upgraded one.
+		order = slices.Insert(order, len(order)-1, r.replica)
+	}
+	for _, m := range slices.Backward(order) {
 		wasUpgraded := isUpgraded(m)
 		_, err := harness.AttachDisk(m, r.program)
 		must(t, err)
 		m.Kind = harness.Ours
-		r.restartGracefully(m)
+		terminate(r, m)()
 		r.awaitService("the upgrade of " + m.Name)
+		if r.isBroken() {
+			break
+		}
 		if wasUpgraded || !isUpgraded(m) {
 			t.Fatalf("%s has not changed from the last release to this build", m.Name)
 		}
@@ -36,7 +71,75 @@ func TestUpgradeWithUsersBackupAndAutoJoin(t *testing.T) {
 	lostVolume(r, condition{target: onFollower})
 	r.awaitService("the loss of a volume")
 	r.finish()
+	if r.replica != nil && !r.isBroken() {
+		if !expect.ResultOf(r.replica.Status())(t).IsLearner {
+			t.Error("the replica has become a voter")
+		}
+		r.Members = append(r.Members, r.replica) // its data is compared too
+	}
 	r.report(t)
-	t.Logf("evidence: three members of %s with TLS, users, a backup and --auto-join were upgraded, and one then "+
-		"replaced itself; %d operations were checked", harness.ReleasedCommit, len(r.history.operations))
+	t.Logf("evidence: %s of %s with TLS, users, a backup and --auto-join were upgraded, and one then "+
+		"replaced itself; %d operations were checked", what, harness.ReleasedCommit, len(r.history.operations))
+}
+
+// addReplica starts the spare machine as a replica, with a writer, a reader and watchers of its own.
+func (r *run) addReplica(t *testing.T) {
+	r.replica = r.spare
+	r.replica.Flags = append(r.replica.Flags, "--replica")
+	r.switchOn(r.replica)
+	via := route{id: len(r.routes), name: r.replica.Name}
+	mustEventually(t, func(context.Context) error { return r.replica.WaitReady(requestTimeout) })
+	mustEventually(t, func(context.Context) (err error) {
+		via.Client, err = r.connect(r.ctx, appUser, r.urlsOf(r.replica))
+		return err
+	})
+	r.every(writeInterval, "writer", via, failedWrites, func(ctx context.Context) error { return r.write(ctx, via) })
+	r.every(readInterval, "reader", via, failedReads, func(ctx context.Context) error { return r.read(ctx, via) })
+	r.startWatchers(via)
+}
+
+const marker = "before the restore"
+
+// restoreFromBackup deletes all data of a new deployment, and restores it as docs/tasks/recovery.md describes.
+func (d *deployment) restoreFromBackup(t *testing.T) {
+	d.complete(t)
+	client := d.Client()
+	mustEventually(t, func(ctx context.Context) error {
+		_, err := client.Put(ctx, marker, "")
+		return err
+	})
+	client.Close()
+	revision := d.Settle()
+	mustEventually(t, func(ctx context.Context) error {
+		_, err := timelineWith(ctx, d.Members[0], revision)
+		return err
+	})
+	for _, m := range d.Members {
+		m.Kill()
+		must(t, os.RemoveAll(m.Dir))
+		m.Flags = append(m.Flags, "--restore-from="+d.store.URL())
+	}
+	d.Start(d.Members...)
+	d.firstRevision = d.Settle()
+	if d.firstRevision <= revision {
+		t.Fatalf("the restore has not raised the revision above %d", revision)
+	}
+	for _, m := range d.Members {
+		harness.MustStop(t, m)
+		m.Flags = m.Flags[:len(m.Flags)-1]
+		d.Start(m)
+	}
+	requireMarker(t, d)
+}
+
+func requireMarker(t *testing.T, d *deployment) {
+	client := d.Client()
+	defer client.Close()
+	mustEventually(t, func(ctx context.Context) error {
+		response, err := client.Get(ctx, marker)
+		if err == nil && response.Count != 1 {
+			t.Fatalf("the key %q is lost", marker)
+		}
+		return err
+	})
 }

@@ -117,7 +117,7 @@ func (r *run) entryOf(ctx context.Context, m *harness.Member) (*pb.Member, error
 	return nil, nil
 }
 
-// checkFullStrength requires that all members vote, and that m is one of them under a new ID.
+// checkFullStrength requires that all members except a replica vote, and that m is one of them under a new ID.
 func (r *run) checkFullStrength(ctx context.Context, m *harness.Member, former uint64) error {
 	status, err := m.Status()
 	if err != nil {
@@ -132,6 +132,9 @@ func (r *run) checkFullStrength(ctx context.Context, m *harness.Member, former u
 	if err != nil {
 		return err
 	}
+	list.Members = slices.DeleteFunc(list.Members, func(entry *pb.Member) bool {
+		return r.replica != nil && entry.Name == r.replica.Name
+	})
 	isListed := slices.ContainsFunc(list.Members, func(entry *pb.Member) bool { return entry.ID == id })
 	hasLearner := status.IsLearner || slices.ContainsFunc(list.Members, (*pb.Member).GetIsLearner)
 	if len(list.Members) != len(r.Members) || !isListed || hasLearner {
