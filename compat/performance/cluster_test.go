@@ -24,7 +24,8 @@ import (
 // loadTimeout ends a load whose server hangs.
 const loadTimeout = 5 * time.Minute
 
-// cluster is a set of members with default settings, and clients that each have one connection to one member.
+// cluster is a set of members with default settings except for the given flags, and clients that each have one connection
+// to one member.
 type cluster struct {
 	t       *testing.T
 	ctx     context.Context
@@ -32,10 +33,10 @@ type cluster struct {
 	clients []*clientv3.Client
 }
 
-func launch(t *testing.T, s server, members, connections int, mutualTLS bool) *cluster {
+func launch(t *testing.T, s server, members, connections int, mutualTLS bool, flags ...string) *cluster {
 	ctx, cancel := context.WithTimeout(t.Context(), loadTimeout)
 	t.Cleanup(cancel)
-	prepared := harness.NewCluster(t, false, slices.Repeat([]harness.Kind{s.kind}, members))
+	prepared := harness.NewCluster(t, false, slices.Repeat([]harness.Kind{s.kind}, members), flags...)
 	c := &cluster{t: t, ctx: ctx, members: prepared.Members}
 	var config *tls.Config
 	if mutualTLS {

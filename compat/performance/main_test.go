@@ -1,12 +1,13 @@
 //go:build soak
 
-// Package performance measures the write path beside etcd, with etcd's Go client.
+// Package performance measures Quorate beside etcd and beside another build, with etcd's Go client.
 package performance
 
 import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 
 	"quorate/compat/harness"
@@ -28,20 +29,27 @@ type figure struct {
 	value float64
 }
 
-// TestMeasureWritePath prints the medians of COMPAT_ROUNDS rounds, in which the servers take turns on new data
-// directories. COMPAT_BEFORE names another Quorate binary to include.
+// load measures one server on new data directories. Its name is that of its subtests.
+type load struct {
+	name string
+	run  func(*testing.T, server) []figure
+}
+
 func TestMeasureWritePath(t *testing.T) {
-	servers := []server{{name: "etcd", kind: harness.Real}, {name: "quorate", kind: harness.Ours}}
+	compare(t, []load{
+		{"full", renewalsAtFullLoad}, {"renewals", renewals}, {"tls", updatesOverTLS}, {"puts", largePuts},
+		{"mixed", new(mixedLoad).run},
+	})
+}
+
+// compare prints the medians of COMPAT_ROUNDS rounds, in which the servers take turns. COMPAT_BEFORE names another Quorate
+// binary to include.
+func compare(t *testing.T, loads []load) {
+	servers := []server{{name: "etcd", kind: harness.Real}}
 	if binary := os.Getenv("COMPAT_BEFORE"); binary != "" {
 		servers = append(servers, server{"before", harness.Ours, binary})
 	}
-	loads := []struct {
-		name string
-		run  func(*testing.T, server) []figure
-	}{
-		{"full", renewalsAtFullLoad}, {"renewals", renewals}, {"tls", updatesOverTLS}, {"puts", largePuts},
-		{"mixed", new(mixedLoad).run},
-	}
+	servers = append(servers, server{name: "quorate", kind: harness.Ours})
 
 	var rows []string
 	values := map[[2]string][]float64{}
@@ -67,26 +75,38 @@ func TestMeasureWritePath(t *testing.T) {
 	t.Log(table(rows, servers, values))
 }
 
-// table shows each server's median, and its ratios to the first server within the rounds.
+// table shows each server's median, and its ratios to the servers before it.
 func table(rows []string, servers []server, values map[[2]string][]float64) string {
-	text := "\nevidence: | measurement | server | median | ratio to etcd (range) |\nevidence: |---|---|---|---|\n"
+	bases := servers[:len(servers)-1]
+	text := "\nevidence: | measurement | server | median |"
+	for _, base := range bases {
+		text += " ratio to " + base.name + " (range) |"
+	}
+	text += "\nevidence: |---|---|---|" + strings.Repeat("---|", len(bases)) + "\n"
 	for _, row := range rows {
-		base := values[[2]string{row, servers[0].name}]
 		for i, s := range servers {
 			own := values[[2]string{row, s.name}]
 			if len(own) == 0 {
 				continue
 			}
-			ratio := ""
-			if i > 0 && len(base) == len(own) {
-				ratios := make([]float64, len(own))
-				for round := range own {
-					ratios[round] = own[round] / base[round]
-				}
-				ratio = fmt.Sprintf("x%.3f (%.3f to %.3f)", measure.MedianOf(ratios), slices.Min(ratios), slices.Max(ratios))
+			ratios := make([]string, len(bases))
+			for j, base := range bases[:i] {
+				ratios[j] = ratio(own, values[[2]string{row, base.name}])
 			}
-			text += fmt.Sprintf("evidence: | %s | %s | %.2f | %s |\n", row, s.name, measure.MedianOf(own), ratio)
+			text += fmt.Sprintf("evidence: | %s | %s | %.2f | %s |\n", row, s.name, measure.MedianOf(own), strings.Join(ratios, " | "))
 		}
 	}
 	return text
+}
+
+// ratio compares within each round, because the machine's speed varies between rounds.
+func ratio(own, base []float64) string {
+	if len(base) != len(own) {
+		return ""
+	}
+	ratios := make([]float64, len(own))
+	for round := range own {
+		ratios[round] = own[round] / base[round]
+	}
+	return fmt.Sprintf("x%.3f (%.3f to %.3f)", measure.MedianOf(ratios), slices.Min(ratios), slices.Max(ratios))
 }

@@ -7,8 +7,8 @@
 //! Timings vary between runs, especially on a busy machine. Instruction counts are reproducible, so
 //! a rise of a few percent means that the code has changed.
 //!
-//! *Absent.* Waiting, cache misses and system calls, which instruction counts do not show. `cargo
-//! xtask bench` measures those.
+//! *Absent.* Waiting, cache misses and system calls, which instruction counts do not show. The
+//! tests in `compat/performance` measure those.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -2,7 +2,6 @@
 
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
-mod bench;
 mod ci;
 mod cluster;
 #[cfg(feature = "codegen")]
@@ -36,15 +35,6 @@ const USAGE: &str = "usage: cargo xtask TASK
     --arch amd64|arm64  --profile dist|release  --relink  --binary PATH  --out DIR  --fast  --twice
   codegen              generate the Rust code of the wire messages from crates/core/proto/proto
   count [--write]      compare instruction counts with xtask/instructions.txt; needs valgrind
-  bench [FLAGS] [NAME=BINARY ...]
-                       benchmark etcd (needs Go) and target/dist/quorate, or the named
-                       binaries; the first server is the baseline
-    --members 1  --rounds 3  --loads put,get
-  bench memory         compare the memory use for a million keys with etcd
-  bench snapshot       compare the write latency during a snapshot transfer with etcd
-  bench backup         compare the speed and cost of a backup with etcd
-  bench kubernetes     compare the rate of node lease renewals with etcd
-  bench go-client ROUNDS  compare CPU and memory with etcd, under the load of etcd's Go client
   fuzz SECONDS [TARGET ...]  coverage-guided fuzzing of the sockets: grpc, gateway, v2, peer
   upstream VERSION     list the differences from an etcd release; needs Go and a release build
   prove [NAME [SEED]]  run a full-size check and record it in docs/internals/evidence.md
@@ -94,7 +84,6 @@ fn run(words: &[&str]) -> Result<()> {
         ["release", words @ ..] => release::run(&root(), words),
         ["count"] => count::run(&root()),
         ["count", "--write"] => count::renew(&root()),
-        ["bench", words @ ..] => bench::run(&root(), words),
         ["fuzz", seconds, targets @ ..] => fuzz::run(&root(), seconds, targets),
         ["upstream", version] => upstream::run(&root(), version),
         ["prove", words @ ..] => prove::run(&root(), words),

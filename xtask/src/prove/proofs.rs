@@ -277,8 +277,14 @@ pub(super) const PROOFS: &[Proof] = &[
         claim: "Measures CPU and memory under etcd's `benchmark` tool, which uses etcd's Go client, \
                 in five alternating rounds. CPU and memory are summed over the members. For mixed \
                 transactions, the rate and the latencies are those of the writes. Also measures \
-                the memory after 200,000 keys were loaded through the JSON gateway.",
-        commands: &[DIST, line(".", &[], &["cargo", "xtask", "bench", "go-client", "5/1"])],
+                the memory after 200,000 keys were loaded.",
+        commands: &[
+            DIST,
+            long!(
+                "^TestMeasureGoClient$",
+                &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_ROUNDS", "5/1")]
+            ),
+        ],
     },
     Proof {
         name: "write-path",
@@ -536,7 +542,9 @@ pub(super) const PROOFS: &[Proof] = &[
         claim: "Three members of the last Quorate release are upgraded and downgraded one at a \
                 time, both in place and by adding new members. The application notices only \
                 delays. Both builds can lead a mixed cluster and send each other snapshots, with \
-                equal HashKV. A cluster of the release before it can be upgraded too.",
+                equal HashKV. A cluster with users, TLS, a backup, a replica and --auto-join is \
+                upgraded under load, also after a restore. Clusters of 1.0 and 0.2 can be \
+                upgraded too.",
         commands: &[
             BUILD,
             // The tests build these releases from git.
@@ -548,8 +556,20 @@ pub(super) const PROOFS: &[Proof] = &[
                 "^(TestMixedClusterAgrees.*|TestLaggingMemberCatchesUpBySnapshot)$",
                 &[("COMPAT_MIX", "RQQ,RRQ/RQQ"), ("COMPAT_SEED", "SEED")]
             ),
-            compat!("^TestTokensLastBesideOtherProducts$", &[("COMPAT_MIX", "QQR")]),
-            long!("^TestUpgradeWithUsersBackupAndAutoJoin$", &[]),
+            long!("^(TestUpgradeWithReplica|TestUpgradeOfRestoredCluster)$", &[]),
+            // Release 1.0 is the last that forgets its tokens, as etcd does.
+            compat!(
+                "^TestTokensLastBesideOtherProducts$",
+                &[
+                    ("COMPAT_MIX", "QQR"),
+                    ("COMPAT_RELEASED_COMMIT", "8fdf373"),
+                    ("COMPAT_RELEASED", "")
+                ]
+            ),
+            long!(
+                "^TestUpgradeWithUsersBackupAndAutoJoin$",
+                &[("COMPAT_RELEASED_COMMIT", "8fdf373"), ("COMPAT_RELEASED", "")]
+            ),
             long!(
                 "^TestUpgradeWithUsersBackupAndAutoJoin$",
                 &[("COMPAT_RELEASED_COMMIT", "906c8dc"), ("COMPAT_RELEASED", "")]

@@ -2,7 +2,7 @@
 //!
 //! *Invariants checked.* Each queue inside a member stays below its limit, whatever faults occur.
 //!
-//! *Absent.* Allocated bytes, which `compat` and `xtask bench` measure.
+//! *Absent.* Allocated bytes, which the tests in `compat` measure.
 
 use super::Violation;
 use crate::member::Member;
