@@ -1,4 +1,4 @@
-//! The refusals of a data directory, apart from those of `node::start`.
+//! The refusals of a data directory.
 //!
 //! *Invariants.* A refusal becomes a `StartError` only together with its remedy, and the match
 //! that chooses the remedy has no catch-all. Each remedy keeps the data.
@@ -32,6 +32,8 @@ pub(crate) enum Refusal<'a> {
     NoHash(MemberId, String),
     #[error("{0} found data inconsistency with peers")]
     Diverged(MemberId),
+    #[error("{0}")]
+    Witness(node::start::Refusal),
     #[error("--restore-from: {0}")]
     Restore(String),
     #[error("--restore-from needs an empty data directory, but this member has data{from}")]
@@ -56,6 +58,7 @@ impl Refusal<'_> {
                  on the other members, and see docs/tasks/recovery.md"
                     .into()
             }
+            Self::Witness(refusal) => refusal.remedy().into(),
             Self::Restore(_) => "the source is unchanged: remove the cause, and start again".into(),
             Self::RestoreOverData { paths, .. } => format!(
                 "to restore, move {paths} aside and keep that copy; to use the data, remove \

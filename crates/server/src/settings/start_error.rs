@@ -53,6 +53,7 @@ impl StartError {
     }
 }
 
+/// The only place in this crate that makes a [`StartError::DataDir`], so that each has a remedy.
 impl From<Refusal<'_>> for StartError {
     fn from(refusal: Refusal<'_>) -> Self {
         Self::DataDir(refusal.line())

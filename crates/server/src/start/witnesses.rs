@@ -21,6 +21,7 @@ use worker::bootstrap::{read_identity, read_members};
 use crate::features::overview_state::reports::Reports;
 use crate::requests::api::Api;
 use crate::settings::data_dir;
+use crate::settings::refusal::Refusal;
 use crate::settings::start_error::StartError;
 use crate::start::startup;
 
@@ -75,7 +76,7 @@ pub(super) async fn before_opening(
     };
     // The list may be outdated, so the member starts even if nobody answers.
     match timeout(settings.election_timeout * ROUND_TIMEOUTS, asking).await {
-        Ok(Decision::Refuse(refusal)) => Err(StartError::DataDir(refusal.to_string())),
+        Ok(Decision::Refuse(refusal)) => Err(Refusal::Witness(refusal).into()),
         decision => Ok(matches!(decision, Ok(Decision::Run { has_majority: true, .. }))),
     }
 }
@@ -151,7 +152,7 @@ fn review(
     let mut survey = Survey { callers: member.callers(), backup, ..answers };
     survey.answers.retain(|_, answer| !is_about_to_exit(api, &data.history, answer));
     match decide(Directory::Data(&data), settings, &survey) {
-        Decision::Refuse(refusal) => Err(StartError::DataDir(refusal.to_string())),
+        Decision::Refuse(refusal) => Err(Refusal::Witness(refusal).into()),
         Decision::Run { reports, .. } => Ok(Reports { found: reports, is_backup_compared }),
         _ => Ok(Reports::default()),
     }

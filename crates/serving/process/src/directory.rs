@@ -64,9 +64,13 @@ pub fn check(directory: &DataDir) -> Result<(), Unusable> {
     check_writable(directory)
 }
 
-/// Fails if this process may not write to a part of the data directory.
+/// Fails if a part of the data directory is no directory, or if this process may not write to it.
 pub fn check_writable(directory: &DataDir) -> Result<(), Unusable> {
     for path in [directory.root(), &directory.member(), &directory.snap(), directory.wal()] {
+        // A file would fail the check of permissions, which are not the cause.
+        if let Some(file) = path.ancestors().find(|it| it.exists()).filter(|it| !it.is_dir()) {
+            return Err(not_a_directory(file));
+        }
         match access(path, Access::WRITE_OK | Access::EXEC_OK) {
             Ok(()) | Err(Errno::NOENT) => {}
             Err(error) => return Err(not_writable(path, error)),
@@ -75,11 +79,25 @@ pub fn check_writable(directory: &DataDir) -> Result<(), Unusable> {
     Ok(())
 }
 
+fn not_a_directory(path: &Path) -> Unusable {
+    Unusable {
+        cause: format!("cannot access data directory: {} is not a directory", path.display()),
+        remedy: "correct --data-dir or --wal-dir, or move that file aside and keep it".to_owned(),
+    }
+}
+
 fn not_writable(path: &Path, error: Errno) -> Unusable {
+    let remedy = match error {
+        Errno::ACCESS | Errno::PERM => "run as the directory's owner, or choose another --data-dir",
+        Errno::ROFS => {
+            "mount it for writing; if the kernel has made it read-only, first check the disk"
+        }
+        other => storage::io_remedy(&other.into()),
+    };
     let (path, error) = (path.display(), error_text(&error.into()));
     Unusable {
         cause: format!("cannot access data directory: {path} is not writable: {error}"),
-        remedy: "run as the directory's owner, or choose another --data-dir".to_owned(),
+        remedy: remedy.to_owned(),
     }
 }
 
@@ -143,6 +161,19 @@ mod tests {
         // A member that already lives in the nested directory keeps starting.
         fs::create_dir(root.join("member/member")).unwrap();
         assert_eq!(check(&DataDir::new(root.join("member"))), Ok(()));
+    }
+
+    #[test]
+    fn only_a_lack_of_permission_gets_advice_about_the_owner() {
+        for (file, root) in [("d", "d"), ("d", "d/e"), ("d/member", "d"), ("d/member/wal", "d")] {
+            let directory = tempfile::tempdir().unwrap();
+            let file = directory.path().join(file);
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(&file, "").unwrap();
+            let found = check_writable(&DataDir::new(directory.path().join(root)));
+            assert_eq!(found, Err(not_a_directory(&file)));
+        }
+        assert!(not_writable(Path::new("/d"), Errno::ROFS).remedy.starts_with("mount it"));
     }
 
     #[test]

@@ -97,15 +97,20 @@ pub struct Removal {
     pub voters: String,
 }
 
+impl Removal {
+    pub(super) const REMEDY: &str = "to join it again, add its voters to --initial-cluster and use \
+        --auto-join; to found another cluster, use a new --initial-cluster-token, or delete the \
+        file \"removed\" in the data directory";
+}
+
 impl fmt::Display for Removal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "this member was removed from cluster {}, which went on with {}; to join it again, add \
-             its voters to --initial-cluster and use --auto-join; to found another cluster, use a \
-             new --initial-cluster-token, or delete the file \"removed\" in the data directory",
+            "this member was removed from cluster {}, which went on with {}; {}",
             ClusterId(self.cluster),
-            self.voters
+            self.voters,
+            Self::REMEDY
         )
     }
 }
