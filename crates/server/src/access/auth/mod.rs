@@ -29,7 +29,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use config::{CertificateUser, Config};
 use logging::Throttle;
-use node::requests::authorization::Principal;
+use node::requests::authorization::{Missing, Principal};
 use node::requests::{Code, Rejected};
 use process::rejection::Fields;
 use store::auth::{ROOT, TokenDigest};
@@ -166,13 +166,12 @@ impl Authenticator {
         caller: &Caller,
         user: &str,
         error: &Rejected,
-        need: Option<&str>,
+        need: Option<&Missing>,
         now: u64,
     ) {
         if let Some(need) = need {
-            let details = |fields: Fields| fields.text("needs", need).text("error", error);
-            let cause =
-                if need == "role root" { rejections::ROOT_ONLY } else { rejections::DENIED };
+            let details = |fields: Fields| fields.text("needs", &need.text).text("error", error);
+            let cause = if need.is_root_only { rejections::ROOT_ONLY } else { rejections::DENIED };
             caller.origin().log(cause, user, details);
         } else if matches!(error, Rejected::InvalidAuthToken | Rejected::AuthOldRevision) {
             let cause = match (&self.tokens, caller.token()) {

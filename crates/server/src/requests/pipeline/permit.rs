@@ -172,7 +172,7 @@ impl Permit {
             Decision::AskPeers => Err(Wait::Peers),
             Decision::Deny(reason, need) => {
                 let (user, now) = (self.presented_user(), api.clock.unix_ms() / 1_000);
-                api.auth.log_denial(&self.caller, &user, &reason, need.as_deref(), now);
+                api.auth.log_denial(&self.caller, &user, &reason, need.as_ref(), now);
                 Ok(Err(reason))
             }
         }

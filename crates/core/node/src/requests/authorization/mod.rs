@@ -9,6 +9,7 @@ mod principal;
 
 use base::mutant::{Mutant, is_on};
 use proto::etcdserverpb::RequestHeader;
+use store::auth::{Need, ROOT};
 use store::{ApplyError, Shared};
 
 use super::Rejected;
@@ -29,12 +30,28 @@ pub enum Purpose {
 pub enum Decision {
     /// The request is allowed.
     Allow(Grant),
-    /// The request fails. The text names the missing permission for the log, if there is one.
-    Deny(Rejected, Option<String>),
+    /// The request fails. The missing permission, if there is one, is for the log.
+    Deny(Rejected, Option<Missing>),
     /// Wait for a read index, verify the credentials again, and ask again.
     CatchUp,
     /// Ask the other members for the token, and ask again with [`Principal::after_asking`].
     AskPeers,
+}
+
+/// A permission that a caller lacks.
+#[derive(Debug)]
+pub struct Missing {
+    /// The permission in words.
+    pub text: String,
+    /// Whether only the role root has it, so that it cannot be granted to another role.
+    pub is_root_only: bool,
+}
+
+impl From<Need<'_>> for Missing {
+    fn from(need: Need<'_>) -> Self {
+        let is_root_only = matches!(need, Need::Root | Need::Role(ROOT));
+        Self { text: need.to_string(), is_root_only }
+    }
 }
 
 /// The record of an allowed request. The default allows nothing.
@@ -133,11 +150,11 @@ pub fn decide(
         }
         let who = principal.identity(auth, request)?;
         plan::rights(request, &mut |need| {
-            auth.judge(who, need, store.lessor())
-                .inspect_err(|_| missing = Some(need.to_string()))?;
+            auth.judge(who, need, store.lessor()).inspect_err(|_| missing = Some(need.into()))?;
             // Every member checks an entry again, and all must come to the same result.
             if store.auth().may_disagree(auth, who.user, need) && request.way() == Way::Propose {
-                missing = Some(format!("a range that ends after its start, not {need}"));
+                let text = format!("a range that ends after its start, not {need}");
+                missing = Some(Missing { text, is_root_only: false });
                 return Err(ApplyError::PermissionDenied);
             }
             Ok(())
