@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -36,6 +37,42 @@ func (d *doctorCase) recalls(command, kind string, parts ...string) (report doct
 		})
 	})
 	return report
+}
+
+// TestDoctorNamesAClientThatLeaksConnections fills the client port of a member, so that doctor cannot ask there.
+func TestDoctorNamesAClientThatLeaksConnections(t *testing.T) {
+	harness.Parallel(t)
+	const limit = 400
+	d := &doctorCase{t: t, kind: harness.Ours}
+	d.prepare(3, "--election-timeout=1000")
+	fixture.RunAfter(t, d.Members[2], fmt.Sprint("ulimit -n ", limit))
+	m := d.start()
+	leaker := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}}
+	for range limit {
+		conn := expect.ResultOf(leaker.Dial("tcp", m.Endpoint()))(t)
+		defer conn.Close()
+		expect.Succeeds(t)(conn.Write([]byte("GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n")))
+	}
+	d.flags = append(d.flags, "--command-timeout=3s")
+	d.finds("unreachable", "m3", "Possible cause")
+	d.recalls("doctor", "recent-warning", "m3 logged: connection limit reached", "busiest-client=127.0.0.9")
+}
+
+// TestDoctorRecallsAPause takes the CPU away from a member, and runs doctor afterwards.
+func TestDoctorRecallsAPause(t *testing.T) {
+	harness.Parallel(t)
+	d := &doctorCase{t: t, kind: harness.Ours}
+	d.prepare(1)
+	m := d.start()
+	// A pause in the middle of the member's work is not noticed, so there may have to be another.
+	expect.Eventually(t, "the member notices a pause", func() bool {
+		d.must(syscall.Kill(m.Pid(), syscall.SIGSTOP))
+		time.Sleep(time.Second)
+		d.must(syscall.Kill(m.Pid(), syscall.SIGCONT))
+		fixture.MustPut(t, d.Client(), "key", "value")
+		return strings.Contains(m.LastLog(), "no CPU time")
+	})
+	d.recalls("doctor", "recent-warning", "m1 logged: the process was paused or got no CPU time", "delay=", "CPU limit")
 }
 
 // TestDoctorRecallsADiskStall runs doctor only after the stall has ended.
@@ -157,6 +194,9 @@ func TestOnlyRootReadsRecentTrouble(t *testing.T) {
 		if strings.Contains(c.text, "PRIVATE") || !strings.Contains(c.text, c.reason) {
 			t.Errorf("%s has the record, or lacks the reason %q:\n%s", c.reader, c.reason, c.text)
 		}
+	}
+	if strings.Contains(other.LastLog(), `"needs":"read of`) {
+		t.Error("bob's doctor has tried to read all keys, which root's doctor would advise to allow")
 	}
 }
 

@@ -105,6 +105,8 @@ func TestClientsLeaveDescriptorsForFiles(t *testing.T) {
 		}
 	}
 	fixture.WaitLogged(t, m, "connection limit reached")
+	fixture.WaitLogged(t, m, `"busiest-client":"127.`)
+	fixture.WaitLogged(t, m, `"setting":"LimitNOFILE"`)
 	// Each raft snapshot needs a descriptor.
 	for range 100 {
 		put()

@@ -33,6 +33,7 @@ pub mod text;
 pub use check::{NotChecked, is_recent_trouble, needs_action};
 pub use observed::{
     Certificate, Contents, Inspection, Observed, PeerCertificate, PeerPort, Recheck, clock_offset,
+    withheld_trouble,
 };
 pub use observer::Observer;
 pub use rules::{REHEARSAL, diagnose};

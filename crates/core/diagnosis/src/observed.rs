@@ -188,10 +188,7 @@ impl Observed {
     /// Drops the logged lines, which may name keys, users and clients. The diagnosis then gives
     /// `reason` for what it could not see.
     pub fn withhold_trouble(&mut self, reason: &str) {
-        if let Some(trouble) = &mut self.trouble {
-            let (withheld, start_age_ms) = (reason.to_owned(), trouble.start_age_ms);
-            *trouble = Trouble { withheld, start_age_ms, ..Trouble::default() };
-        }
+        self.trouble = self.trouble.as_ref().map(|it| withheld_trouble(it, reason));
     }
 
     /// Records a presented certificate once, unless its expiry is 0, which means unknown.
@@ -363,6 +360,12 @@ impl Observed {
     pub(crate) fn sustained(&self, name: &str) -> Result<f64, NotChecked> {
         Ok(self.number(name)?.min(self.readings()?.0.number(name).unwrap_or(0.0)))
     }
+}
+
+/// A record of trouble that has only `reason` in place of its contents.
+pub fn withheld_trouble(trouble: &Trouble, reason: &str) -> Trouble {
+    let (withheld, start_age_ms) = (reason.to_owned(), trouble.start_age_ms);
+    Trouble { withheld, start_age_ms, ..Trouble::default() }
 }
 
 /// Bounds a server's clock by the `Date` header of its response. `sent` and `received` are the

@@ -66,8 +66,9 @@ impl Silence {
         match self {
             Self::Refused if is_peer_port => (
                 REFUSED,
-                "Start it, and read the end of its log if it exits. If it runs, compare the \
-                 address with its --listen-peer-urls.",
+                "Start it. If it has exited by itself, first search its log for \"fatal\": a full \
+                 or failing disk is a common cause. If it runs, compare the address with its \
+                 --listen-peer-urls.",
             ),
             Self::Tls if is_peer_port => (
                 "It runs, but the TLS handshake on its peer port fails.",
@@ -81,8 +82,9 @@ impl Silence {
             ),
             Self::Refused => (
                 REFUSED,
-                "Start it, and read the end of its log if it exits. If it runs, compare the \
-                 address with its --listen-client-urls.",
+                "Start it. If it has exited by itself, first search its log for \"fatal\": a full \
+                 or failing disk is a common cause. If it runs, compare the address with its \
+                 --listen-client-urls.",
             ),
             Self::NoRoute => (
                 "There is no route to its machine, or a firewall drops the packets.",
@@ -102,7 +104,8 @@ impl Silence {
                 "Its client port accepts connections, but does not answer.",
                 "A member answers clients only after it has reached a quorum. Search its log for \
                  errors of peer addresses, peer certificates, cluster IDs and different data, and \
-                 check that it is not paused. Keep its data directory.",
+                 for \"connection limit reached\". Check that it is not paused. Keep its data \
+                 directory.",
             ),
             Self::OtherServer => (
                 "Its advertised URL leads to another server.",

@@ -77,6 +77,11 @@ pub(crate) const COMPACTED: Cause = Cause::new(
     "--auto-compaction-retention",
     "let the client read the current keys again, or keep more history",
 );
+pub(crate) const MANY_WATCHERS: Cause = Cause::new(
+    "a watch stream has very many watchers",
+    "",
+    "check that the client cancels the watchers that it no longer needs, because each takes memory",
+);
 const NO_LEASE: Cause = Cause::new(
     "rejected a write with a lease that has ended",
     "",

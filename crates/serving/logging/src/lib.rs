@@ -41,10 +41,10 @@ pub use facade::forward_log;
 pub use line::{Line, debug, error, fatal, info, line, named, tool, warn};
 pub use output::{Entry, Output, Overflow, flush, start};
 pub use rotation::kind;
-pub use setup::{Settings, check, configure, rotated};
+pub use setup::{Settings, check, check_directories, configure, rotated};
 pub use sink::Sink;
 pub use throttle::Throttle;
-pub use trouble::recent_trouble;
+pub use trouble::{recent_trouble, truncate};
 pub use zone::{local_time, read_zone};
 
 /// The severity of a log line.

@@ -23,7 +23,7 @@ use super::{Format, Level};
 /// The pause between write attempts on an output that must not lose lines.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// An output that must not lose lines counts as failed when a single write takes longer than this.
+/// An output counts as failed when a single write takes longer than this.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
 /// The maximum number of lines, and of bytes, in the queue of one output.
@@ -73,6 +73,10 @@ impl State {
     fn is_full(&self, more: usize) -> bool {
         // Count a line as at most half the queue, so that an oversized line can still be queued.
         self.entries.len() >= LINES_MAX || self.bytes + more.min(BYTES_MAX / 2) > BYTES_MAX
+    }
+
+    fn is_stalled(&self, now: Instant) -> bool {
+        self.writing_since.is_some_and(|since| now.saturating_duration_since(since) >= STALL_MAX)
     }
 
     fn lose(&mut self) {
@@ -140,6 +144,11 @@ pub(super) fn emit(entry: &Entry) {
     }
 }
 
+/// Whether an output has lost lines that it could not report yet, or hangs in a write.
+pub(super) fn is_any_stuck() -> bool {
+    OUTPUTS.read().iter().any(|output| output.is_stuck(Instant::now()))
+}
+
 /// Waits until all lines emitted so far are written, or until a short timeout passes.
 pub fn flush() {
     let deadline = Instant::now() + FLUSH_MAX;
@@ -172,8 +181,12 @@ impl Output {
             return true;
         }
         let state = self.state.lock();
-        let is_stalled = state.writing_since.is_some_and(|since| since.elapsed() >= STALL_MAX);
-        !state.is_failing && !is_stalled && !state.is_full(0)
+        !state.is_failing && !state.is_stalled(Instant::now()) && !state.is_full(0)
+    }
+
+    pub(super) fn is_stuck(&self, now: Instant) -> bool {
+        let state = self.state.lock();
+        state.lost > 0 || state.is_stalled(now)
     }
 
     /// Returns the total number of dropped lines.
@@ -321,6 +334,7 @@ impl Output {
 
 /// Builds the line that reports dropped lines. It bypasses sampling and the log level.
 pub(super) fn missing_lines(count: u64) -> Entry {
+    super::trouble::note_failing_output();
     let (now, at) = (Timestamp::now(), Location::caller());
     let line =
         Line::begin("", Format::current(), Level::Warn, now, LOST, at).field("count", &count);

@@ -124,6 +124,21 @@ pub fn rotated(settings: &Settings, name: &str) -> Result<Box<dyn Sink>, String>
     Ok(Box::new(rotated))
 }
 
+/// Fails if the directory of a log file is missing. It creates nothing, unlike [`configure`].
+pub fn check_directories(settings: &Settings) -> Result<(), String> {
+    // Rotation creates the directory, and the other two replace all files.
+    if settings.is_rotated || settings.outputs.iter().any(|it| it == DEV_NULL || it == JOURNAL) {
+        return Ok(());
+    }
+    for name in &settings.outputs {
+        let path = file(name)?;
+        if path.parent().is_some_and(|it| it != Path::new("") && !it.is_dir()) {
+            return Err(format!("open {}: no such directory", path.display()));
+        }
+    }
+    Ok(())
+}
+
 /// Opens all configured outputs. `journal` is the path of the journal's socket.
 pub(super) fn open(settings: &Settings, journal: &Path) -> Result<Vec<Box<dyn Sink>>, String> {
     let mut names: Vec<&str> = settings.outputs.iter().map(String::as_str).collect();

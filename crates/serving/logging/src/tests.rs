@@ -138,10 +138,13 @@ fn a_blocked_output_drops_lines_and_reports_how_many() {
     );
     let output = output.expect("a thread");
     output.push(entry("first".to_owned()));
+    let started = Instant::now();
     begun.recv().expect("begun");
+    assert!(!output.is_stuck(started) && output.is_stuck(Instant::now() + Duration::from_secs(9)));
     for number in 0..LINES_MAX + 7 {
         output.push(entry(format!("{number}")));
     }
+    assert!(output.is_stuck(started));
     output.flush(Instant::now() + Duration::from_millis(1));
     assert!(record.lock().lines.is_empty(), "the sink is blocked, and flush timed out");
     drop(go);
@@ -151,6 +154,8 @@ fn a_blocked_output_drops_lines_and_reports_how_many() {
     assert_eq!(reports.len(), 1);
     assert!(reports[0].contains("\"count\":7}"), "{}", reports[0]);
     assert_eq!(record.lines.len(), 1 + LINES_MAX + 1);
+    assert!(!output.is_stuck(Instant::now()));
+    assert!(recent_trouble().iter().any(|it| it.message.starts_with("a log output is blocked")));
 }
 
 #[test]

@@ -38,7 +38,7 @@ const REMEDY: &str = "remedy";
 /// The field that counts further lines, which the caller's rate limit has hidden.
 const SUPPRESSED: &str = "suppressed";
 /// The fields that name another member.
-const PEERS: [&str; 3] = ["remote-peer-id", "peer-id", "remote-member-id"];
+const PEERS: [&str; 4] = ["remote-peer-id", "peer-id", "remote-member-id", "remote-peer-id-from"];
 /// The fields that name a cause or a method. Their digits are ignored, because ports vary.
 const CAUSES: [&str; 3] = ["error", "reason", "response type"];
 
@@ -46,7 +46,20 @@ static RECORD: Mutex<Record> = Mutex::new(Record(Vec::new()));
 
 /// The recorded lines of all members in this process, with their ages at this moment.
 pub fn recent_trouble() -> Vec<LoggedLine> {
+    if crate::output::is_any_stuck() {
+        note_failing_output();
+    }
     RECORD.lock().read(Instant::now())
+}
+
+/// Records the trouble of the log itself, which cannot be logged while it lasts.
+pub(crate) fn note_failing_output() {
+    let message = "a log output is blocked or fails, so lines are delayed or dropped";
+    if let Some(mut draft) = Draft::new(Level::Warn, message, Location::caller()) {
+        draft.add("setting", "--log-outputs");
+        draft.add(REMEDY, "check the program that reads the member's output, or the log's disk");
+        draft.record();
+    }
 }
 
 /// A line on its way into the record.
@@ -64,7 +77,7 @@ impl Draft {
     /// `None` for a level that is not recorded. The process exits after any level above error.
     pub(crate) fn new(level: Level, msg: &str, at: &Location<'_>) -> Option<Self> {
         matches!(level, Level::Warn | Level::Error).then(|| Self {
-            message: cut(msg, TEXT_BYTES_MAX),
+            message: truncate(msg, TEXT_BYTES_MAX),
             is_error: level == Level::Error,
             site: hash(at),
             fields: Some(Vec::new()),
@@ -89,8 +102,8 @@ impl Draft {
         } else if fields.len() < FIELDS_MAX + usize::from(name == REMEDY) {
             let bytes_max = if name == REMEDY { 2 * TEXT_BYTES_MAX } else { TEXT_BYTES_MAX };
             let value = match value {
-                Value::String(text) => cut(&text, bytes_max),
-                other => cut(&other.to_string(), bytes_max),
+                Value::String(text) => truncate(&text, bytes_max),
+                other => truncate(&other.to_string(), bytes_max),
             };
             fields.push(LogField { name: name.to_owned(), value });
         }
@@ -101,7 +114,8 @@ impl Draft {
     }
 }
 
-fn cut(text: &str, bytes_max: usize) -> String {
+/// Shortens a text that is longer than `bytes_max`, and marks the cut with three dots.
+pub fn truncate(text: &str, bytes_max: usize) -> String {
     match text.len() > bytes_max {
         true => format!("{}...", &text[..text.floor_char_boundary(bytes_max)]),
         false => text.to_owned(),

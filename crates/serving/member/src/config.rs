@@ -222,6 +222,8 @@ pub trait Observer: Send + Sync {
     fn report(&self, _report: Report) {}
     /// The leader sent `count` heartbeats late, the latest of them by `exceeded`.
     fn heartbeats_late(&self, _count: u64, _exceeded: Duration) {}
+    /// The system has woken the thread that runs raft `delay` after its timer.
+    fn woke_late(&self, _delay: Duration) {}
     /// A long compaction has found `rows_left` rows that it has yet to remove.
     fn compaction_continues(&self, _revision: i64, _rows_left: usize, _took: Duration) {}
     /// A compaction has removed its rows.

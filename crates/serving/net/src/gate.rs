@@ -3,9 +3,15 @@
 //! A gate has its own permits. When they are all taken, it may borrow the unused permits of another
 //! gate. A borrowed permit goes back to the lender when its connection closes.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+
+/// The number of open connections of each remote host. The gate's permits bound its size.
+type Hosts = Arc<Mutex<BTreeMap<IpAddr, usize>>>;
 
 /// Limits the number of open connections of one kind. Clones share their permits.
 #[derive(Debug, Clone)]
@@ -14,6 +20,7 @@ pub struct Gate {
     lender: Option<Lender>,
     /// Counts the tasks in [`Self::enter`], each of which holds a receiver. No value is ever sent.
     waiters: watch::Sender<()>,
+    hosts: Hosts,
 }
 
 /// Lends the unused permits of a [`Gate`] to other gates. Clones share their limit.
@@ -40,6 +47,23 @@ impl GatePermit {
     }
 }
 
+/// Counts a connection for its remote host until it is dropped.
+#[derive(Debug)]
+pub struct HostCount {
+    hosts: Hosts,
+    host: IpAddr,
+}
+
+impl Drop for HostCount {
+    fn drop(&mut self) {
+        let mut hosts = self.hosts.lock();
+        match hosts.get_mut(&self.host) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = hosts.remove(&self.host),
+        }
+    }
+}
+
 impl Gate {
     /// Creates a gate that admits `places` connections at a time.
     pub fn of(places: usize) -> Self {
@@ -48,7 +72,19 @@ impl Gate {
 
     /// Creates a gate with `places` permits of its own, which borrows further ones from `lender`.
     pub fn borrowing(places: usize, lender: Option<Lender>) -> Self {
-        Self { own: semaphore(places), lender, waiters: watch::Sender::new(()) }
+        let (waiters, hosts) = (watch::Sender::new(()), Hosts::default());
+        Self { own: semaphore(places), lender, waiters, hosts }
+    }
+
+    /// Notes the remote host of a connection that has a permit.
+    pub fn count(&self, host: IpAddr) -> HostCount {
+        *self.hosts.lock().entry(host).or_default() += 1;
+        HostCount { hosts: Arc::clone(&self.hosts), host }
+    }
+
+    /// The host that has the most open connections, and their number.
+    pub fn busiest_host(&self) -> Option<(IpAddr, usize)> {
+        self.hosts.lock().iter().map(|(host, count)| (*host, *count)).max_by_key(|it| it.1)
     }
 
     /// Offers up to `max` of this gate's own permits to other gates.
@@ -119,6 +155,17 @@ mod tests {
 
     fn fill(gate: &Gate) -> Vec<GatePermit> {
         std::iter::from_fn(|| gate.try_enter()).collect()
+    }
+
+    #[test]
+    fn the_busiest_host_is_judged_by_its_open_connections() {
+        let (gate, host) = (Gate::of(5), |last: u8| IpAddr::from([10, 0, 0, last]));
+        let mut open = Vec::from([2, 2, 1, 1, 1].map(|last| gate.count(host(last))));
+        assert_eq!(gate.busiest_host(), Some((host(1), 3)));
+        open.truncate(3);
+        assert_eq!(gate.busiest_host(), Some((host(2), 2)));
+        open.clear();
+        assert_eq!(gate.busiest_host(), None);
     }
 
     #[tokio::test]

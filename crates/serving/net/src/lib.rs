@@ -32,7 +32,7 @@ pub use base::url::{self, Scheme, Url, UrlError};
 pub use descriptors::{Gates, TooFewDescriptors};
 pub use dial::{Dialer, Dialled, Forwarder, Proxies, ProxyError, connect, proxy_for_grpc};
 pub use executors::{Executor, Executors, cores};
-pub use gate::{Gate, GatePermit, Lender};
+pub use gate::{Gate, GatePermit, HostCount, Lender};
 pub use listener::{Accepted, BindError, BindOptions, Listener};
 pub use stream::{Protocol, RemoteAddress, Stream};
 pub use task::spawn;

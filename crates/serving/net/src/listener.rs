@@ -164,7 +164,7 @@ impl Listener {
             let accepted = match &self.socket {
                 Socket::Tcp(listener) => listener.accept().await.and_then(|(stream, peer)| {
                     let _unsupported = stream.set_nodelay(true);
-                    Ok((Raw::Tcp(stream.into_std()?), RemoteAddress::Tcp(peer)))
+                    Ok((Raw::Tcp(stream.into_std()?), RemoteAddress::Tcp(unmapped(peer))))
                 }),
                 Socket::Unix(listener) => listener.accept().await.and_then(|(stream, _)| {
                     Ok((Raw::Unix(stream.into_std()?), RemoteAddress::Unix))
@@ -273,6 +273,12 @@ fn is_temporary(error: &io::Error) -> bool {
         || platform::is_network_absent(error)
 }
 
+/// A dual-stack port sees an IPv4 client at a mapped address, such as `::ffff:10.0.0.1`.
+fn unmapped(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -296,7 +302,8 @@ mod tests {
             let listener = Listener::bind(&Url::parse(url).unwrap()).unwrap();
             let port = listener.address().rsplit_once(':').unwrap().1;
             let reached = std::net::TcpStream::connect(format!("127.0.0.1:{port}"));
-            assert!(reached.is_ok(), "{url}");
+            let (_, client) = listener.accept().await.unwrap();
+            assert_eq!(client, RemoteAddress::Tcp(reached.unwrap().local_addr().unwrap()), "{url}");
             let has_ipv6 = std::net::TcpListener::bind("[::1]:0").is_ok();
             let reached = std::net::TcpStream::connect(format!("[::1]:{port}"));
             assert_eq!(reached.is_ok(), has_ipv6, "{url}");

@@ -2,14 +2,19 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use logging::Throttle;
 use net::{Executors, Gate, Listener, RemoteAddress, RemoteIdentity, Stream};
+use tokio::time::timeout;
 
 use crate::handshake::log_refused;
 use crate::tls::Endpoint;
 
 const LIMIT_WARNING: &str = "connection limit reached; new connections must wait";
+
+/// The warning is repeated this often while no connection closes, so that it stays recent.
+const LIMIT_REMINDER: Duration = Duration::from_secs(60);
 
 /// Limits the number of connections, and distributes them over executors.
 #[derive(Clone)]
@@ -49,15 +54,16 @@ impl Acceptor {
         let throttle = Throttle::default();
         loop {
             if self.gate.places() == 0 && throttle.is_due(LIMIT_WARNING) {
-                logging::warn(LIMIT_WARNING)
-                    .field("address", listener.address())
-                    .field("remedy", "open fewer connections, or raise the hard open-file limit")
-                    .emit();
+                self.log_limit(listener);
             }
-            let permit = self.gate.enter().await;
+            let Ok(permit) = timeout(LIMIT_REMINDER, self.gate.enter()).await else { continue };
             let (accepted, peer) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => return error,
+            };
+            let counted = match peer {
+                RemoteAddress::Tcp(address) => Some(self.gate.count(address.ip())),
+                RemoteAddress::Unix => None,
             };
             let (serve, endpoint, deadline) = (serve.clone(), self.endpoint, deadline());
             self.executors.next().spawn(async move {
@@ -70,8 +76,20 @@ impl Acceptor {
                     Ok((stream, identity)) => serve(stream, peer, identity).await,
                     Err(refused) => log_refused(endpoint, peer, &refused),
                 }
-                drop(permit);
+                drop((counted, permit));
             });
         }
+    }
+
+    /// The waiting clients are not known before they are accepted, and are rarely the cause. So the
+    /// line names the client that holds the most connections.
+    fn log_limit(&self, listener: &Listener) {
+        let mut line = logging::warn(LIMIT_WARNING).field("address", listener.address());
+        if let Some((host, count)) = self.gate.busiest_host() {
+            line = line.text("busiest-client", &host).field("its-connections", &count);
+        }
+        let remedy = "let that client reuse or close its connections, or raise the hard open-file \
+                      limit";
+        line.field("setting", "LimitNOFILE").field("remedy", remedy).emit();
     }
 }

@@ -185,9 +185,7 @@ impl Fields {
 }
 
 fn truncated(value: impl Display) -> String {
-    let text = value.to_string();
-    let end = (0..=TEXT_BYTES_MAX).rfind(|end| text.is_char_boundary(*end)).unwrap_or_default();
-    if end == text.len() { text } else { format!("{}...", &text[..end]) }
+    logging::truncate(&value.to_string(), TEXT_BYTES_MAX)
 }
 
 #[cfg(test)]

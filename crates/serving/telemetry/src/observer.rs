@@ -178,6 +178,15 @@ impl Observer for Reporter {
         .emit();
     }
 
+    fn woke_late(&self, delay: Duration) {
+        let remedy = "check its CPU limit, the load on its machine, swapping, and pauses of its \
+                      virtual machine";
+        logging::warn("the process was paused or got no CPU time")
+            .duration("delay", delay)
+            .field("remedy", remedy)
+            .emit();
+    }
+
     fn compaction_continues(&self, revision: i64, rows_left: usize, took: Duration) {
         logging::info("compaction in progress")
             .field("compact-revision", &revision)

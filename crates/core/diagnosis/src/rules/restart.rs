@@ -59,7 +59,8 @@ pub(super) fn connections(cluster: &Summary) -> Outcome {
     evidence.extend(doubts);
     let mut remedy = Remedy::new(
         "Before you restart a working member, check that each peer URL leads to its member, and \
-         that no firewall drops new connections.",
+         that no firewall drops new connections. A member with HTTP_PROXY or HTTPS_PROXY needs its \
+         peers in NO_PROXY.",
     );
     if cluster.members.iter().any(Observed::uses_tls) {
         let step = "A peer certificate needs the purposes serverAuth and clientAuth, the host of \

@@ -53,7 +53,6 @@ impl Source {
 /// Replaces the contents of a member's record with the reason.
 pub(crate) fn withhold(state: &mut MemberState, reason: &str) {
     if let Some(trouble) = state.readings.as_mut().and_then(|it| it.trouble.as_mut()) {
-        let (withheld, start_age_ms) = (reason.to_owned(), trouble.start_age_ms);
-        *trouble = Trouble { withheld, start_age_ms, ..Trouble::default() };
+        *trouble = diagnosis::withheld_trouble(trouble, reason);
     }
 }

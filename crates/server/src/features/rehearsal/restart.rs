@@ -4,6 +4,8 @@
 //! examines. Flags and variables of the next start, which a process cannot know.
 
 use std::fs;
+use std::io::ErrorKind;
+use std::net::{IpAddr, UdpSocket};
 use std::os::unix::fs::FileTypeExt as _;
 use std::sync::Arc;
 
@@ -27,7 +29,7 @@ type Failed = (&'static str, String);
 pub(super) fn rehearse(running: Arc<Config>) -> (Arc<Config>, Verdict) {
     let (next, failures) = match next_config(&running) {
         Ok(Some(next)) => {
-            let failures = [changes(&running, &next), files(&next)].concat();
+            let failures = [changes(&running, &next), ports(&next), files(&next)].concat();
             (Arc::new(next), failures)
         }
         Ok(None) => (Arc::clone(&running), files(&running)),
@@ -88,6 +90,40 @@ fn files(next: &Config) -> Vec<Failed> {
         let error = audit::check_policy(&next.audit_policy).err();
         failures.extend(error.map(|it| ("its --audit-policy does not load", it.to_string())));
     }
+    let error = logging::check_directories(&next.log).err();
+    failures.extend(error.map(|it| ("a file of its --log-outputs cannot be opened", it)));
+    failures
+}
+
+/// Checks the URLs to listen at. Their ports are not tried, because the member holds them.
+fn ports(next: &Config) -> Vec<Failed> {
+    let mut failures = Vec::new();
+    for (urls, tls) in [
+        (&next.listen_peer_urls, &next.peer_tls),
+        (&next.listen_client_urls, &next.client_tls),
+        (&next.listen_client_http_urls, &next.client_tls),
+        (&next.listen_metrics_urls, &next.client_tls),
+    ] {
+        for url in urls {
+            if url.scheme().is_tls() && tls.cert_file.is_empty() && !tls.auto_tls {
+                let cause = "its configuration file has a TLS port without a certificate";
+                failures.push((cause, format!("{url} needs a certificate")));
+            }
+            // Another error may only mean that the process has run out of descriptors.
+            if let Ok(address) = url.host().parse::<IpAddr>()
+                && !address.is_unspecified()
+                && let Err(error) = UdpSocket::bind((address, 0))
+                && error.kind() == ErrorKind::AddrNotAvailable
+            {
+                let cause = "its configuration file listens at an address that its machine lacks";
+                failures.push((cause, format!("{url}: {error}")));
+            }
+        }
+    }
+    failures.dedup_by_key(|it| it.0);
+    if let Err(error) = algorithms(next) {
+        failures.push(("its configuration file has unusable cipher suites", error.to_string()));
+    }
     failures
 }
 
@@ -122,11 +158,14 @@ fn load_tls(next: &Config, settings: &Settings) -> Result<(), TlsError> {
     if settings.is_empty() {
         return Ok(());
     }
+    let quiet: Report = Arc::new(drop);
+    Server::new(settings, &algorithms(next)?, &[], 1, &quiet).map(drop)
+}
+
+fn algorithms(next: &Config) -> Result<Algorithms, TlsError> {
     let (min, max) =
         (Version::parse(&next.tls_min_version)?, Version::parse(&next.tls_max_version)?);
-    let (algorithms, quiet): (_, Report) =
-        (Algorithms::new(&next.cipher_suites, min, max)?, Arc::new(drop));
-    Server::new(settings, &algorithms, &[], 1, &quiet).map(drop)
+    Algorithms::new(&next.cipher_suites, min, max)
 }
 
 #[cfg(test)]
@@ -151,12 +190,20 @@ mod tests {
             (format!("{good}limits: {root}/none\n"), "--limits"),
             (format!("{good}{tls}\n"), "certificate, key or CA"),
             (format!("{good}auth-token: jwt,priv-key={root}/k,sign-method=RS256\n"), "token key"),
+            (format!("{good}listen-peer-urls: https://127.0.0.1:1\n"), "without a certificate"),
+            (format!("{good}listen-peer-urls: http://203.0.113.7:1\n"), "its machine lacks"),
+            (format!("{good}cipher-suites: [NONE]\n"), "cipher suites"),
+            (format!("{good}log-outputs: [{root}/none/log]\n"), "--log-outputs"),
         ] {
             fs::write(&path, &text).unwrap();
             let found = finding();
             assert!(found.contains(expected) && !found.contains(root), "{text}: {found}");
         }
         fs::write(&path, format!("{good}max-txn-ops: 200\n")).unwrap();
+        assert_eq!(finding(), "");
+        let auto =
+            "listen-peer-urls: https://127.0.0.1:1\npeer-transport-security: {auto-tls: true}";
+        fs::write(&path, format!("{good}{auto}\nlog-outputs: [stderr, {root}/log]\n")).unwrap();
         assert_eq!(finding(), "");
         fs::remove_file(&path).unwrap();
         assert!(finding().contains("unreadable"));

@@ -25,6 +25,7 @@ mod thread;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use base::{Clock, Moment, RequestIds};
 use net::Wakes;
@@ -45,6 +46,9 @@ use apply::Responder;
 use ports::Ports;
 use prefetch::Prefetcher;
 pub(super) use thread::Thread;
+
+/// The pump reports that the system has run it this late. It is half the default election timeout.
+const WAKE_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// The parts that the threads need.
 pub(super) struct Parts {
@@ -192,10 +196,14 @@ fn watch(hub: &Hub, context: &Context) -> Result<(), Fatal> {
 /// Feeds all inputs to the node until the node stops. Never inlined, so that profiles show it.
 #[inline(never)]
 fn pump(mut pump: Pump, mut ports: Ports, context: &Context) -> Result<(), Fatal> {
-    let Context { links, queues, clock, .. } = context;
-    let mut arrived = Vec::new();
+    let Context { links, queues, clock, observer } = context;
+    let (mut arrived, mut due) = (Vec::new(), None);
     loop {
         let now = clock.now();
+        // The thread has only waited for its timer, so neither a disk nor a request has delayed it.
+        if let Some(delay) = due.map(|due| now - due).filter(|it| *it >= WAKE_DELAY_MAX) {
+            observer.woke_late(delay);
+        }
         links.timeline.note_taken(now);
         let inputs = arrived.into_iter().inspect(|input| {
             if let Input::Message(message) = input {
@@ -207,7 +215,9 @@ fn pump(mut pump: Pump, mut ports: Ports, context: &Context) -> Result<(), Fatal
         if pump.is_stopped() {
             break;
         }
-        let timeout = pump.deadline() - clock.now();
+        let asleep = clock.now();
+        let timeout = pump.deadline() - asleep;
+        due = Some(asleep + timeout);
         match links.inbox.take(Some(timeout)) {
             Some(inputs) => arrived = inputs,
             None => break,

@@ -107,12 +107,12 @@ async fn ask(
         serializable: true,
         ..pb::RangeRequest::default()
     };
-    let (hashed, counted) = tokio::join!(
-        hash(&client, revision, latest, is_retry),
-        client.send(&rpc::kv::RANGE, &count)
-    );
-    let Some(hashed) = hashed? else { return Ok((latest, None)) };
+    let Some(hashed) = hash(&client, revision, latest, is_retry).await? else {
+        return Ok((latest, None));
+    };
     own(hashed.header)?;
+    // Only a caller that got the hash may read all keys. A refusal would count as recent trouble.
+    let counted = client.send(&rpc::kv::RANGE, &count).await;
     let keys = counted.ok().filter(|it| own(it.header).is_ok()).map(|it| it.count);
     let compacted = hashed.compact_revision.max(0);
     Ok((latest, Some(Contents { revision, compacted, hash: hashed.hash, keys })))

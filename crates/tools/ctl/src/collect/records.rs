@@ -10,7 +10,7 @@
 use diagnosis::{Observed, Recheck};
 use futures_util::future::join_all;
 use proto::etcdserverpb as pb;
-use proto::quorate::v1::{NewConnection, OverviewRequest, Readings};
+use proto::quorate::v1::{MemberState, OverviewRequest, Readings};
 use tokio::time::{Instant, timeout_at};
 
 use super::lists::Lists;
@@ -32,8 +32,8 @@ pub(super) struct Report {
     /// Of an etcd member, only the settings.
     readings: Readings,
     pub(super) quorate_version: String,
-    /// The connections that a Quorate member has tried, by the IDs of their targets.
-    attempts: Vec<(u64, NewConnection)>,
+    /// What a Quorate member has learned on the peer ports of the other members.
+    others: Vec<MemberState>,
 }
 
 impl Report {
@@ -57,14 +57,19 @@ pub(super) async fn collect(settings: &Settings, lists: &Lists) -> Vec<Observed>
         let Some(report) = report else { return (probed, (Vec::new(), member.id)) };
         probed.add_readings(report.readings(&probed), probed.earlier.clone());
         probed.quorate_version = report.quorate_version;
-        (probed, (report.attempts, member.id))
+        (probed, (report.others, member.id))
     };
     let examined = join_all(lists.members.iter().map(examine)).await;
-    let (mut all, attempts): (Vec<_>, Vec<_>) = examined.into_iter().unzip();
-    for member in &mut all {
-        for (attempts, from) in &attempts {
-            let to_member = attempts.iter().find(|(to, _)| *to == member.member.id);
-            member.new_connections.extend(to_member.map(|(_, it)| (*from, it.clone())));
+    let (mut all, seen): (Vec<_>, Vec<_>) = examined.into_iter().unzip();
+    for (states, from) in seen {
+        for MemberState { member, new_connection, readings, .. } in states {
+            let id = member.map(|it| it.id);
+            let Some(member) = all.iter_mut().find(|it| Some(it.member.id) == id) else { continue };
+            member.new_connections.extend(new_connection.map(|it| (from, it)));
+            // The record of a member whose client port does not answer may have the reason.
+            if member.trouble.is_none() {
+                member.trouble = readings.and_then(|it| it.trouble);
+            }
         }
     }
     all
@@ -103,7 +108,7 @@ async fn report(settings: &Settings, probed: &Observed) -> Option<Report> {
             report.readings = state.readings.unwrap_or_default();
             report.quorate_version = state.quorate_version;
         } else {
-            report.attempts.extend(state.member.map(|it| it.id).zip(state.new_connection));
+            report.others.push(state);
         }
     }
     Some(report)

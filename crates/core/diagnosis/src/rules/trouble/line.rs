@@ -36,6 +36,8 @@ const KNOWN: [(Class, &[&str]); 3] = [
             "check file permission",
             "--unsafe-no-fsync",
             "discovery token is ignored",
+            // A member that shows its record has ended this wait.
+            "auto-join: waiting to found or join the cluster",
             // The slowest syncs have the same facts.
             "slow fdatasync",
         ],
@@ -53,6 +55,7 @@ const KNOWN: [(Class, &[&str]); 3] = [
             "failed to get cluster response",
             "failed to get downgrade enabled status",
             "failed to find remote peer in cluster",
+            "rejected stream from remote peer because it was removed",
             "failed hash kv request",
             "cannot fetch hash from remote peer",
         ],
@@ -64,7 +67,6 @@ const KNOWN: [(Class, &[&str]); 3] = [
             "apply request took too long",
             "leader failed to send out heartbeat on time",
             "stepped down to follower",
-            "rejected stream from remote peer because it was removed",
             "another member reaches more voters",
             "/health error",
             "Health check error",
@@ -75,10 +77,10 @@ const KNOWN: [(Class, &[&str]); 3] = [
 /// The fields that name the client of a rejected request.
 const CLIENTS: [&str; 4] = ["remote-addr", "client", "user-name", "user"];
 /// The fields that name the peer that a line is about.
-const PEERS: [&str; 4] =
-    ["remote-peer-id", "peer-id", "remote-member-id", "remote-peer-id-stream-handler"];
+const PEERS: [&str; 4] = ["remote-peer-id", "peer-id", "remote-member-id", "remote-peer-id-from"];
 /// The fields that are not printed as evidence.
-const OMITTED: [&str; 3] = ["remedy", "local-member-id", "round-tripper-name"];
+const OMITTED: [&str; 4] =
+    ["remedy", "local-member-id", "remote-peer-id-stream-handler", "round-tripper-name"];
 
 /// An entry, and the member that has recorded it.
 pub(super) struct Line<'a> {
@@ -108,6 +110,12 @@ impl<'a> Line<'a> {
         let is_own = |method: &str| method.ends_with("/Overview") || method.ends_with("/HashKV");
         match known {
             _ if self.field("response type").is_some_and(is_own) => Class::Routine,
+            // The peer has ended the stream in good order, as it does when its history changes.
+            _ if self.field("stream-reader-type").is_some()
+                && self.field("error") == Some("EOF") =>
+            {
+                Class::Routine
+            }
             Some((class, _)) => *class,
             None if *last_age_ms >= self.start_age_ms && !is_error => Class::Start,
             None if CLIENTS.iter().any(|it| self.field(it).is_some()) => Class::Rejection,

@@ -76,14 +76,14 @@ fn item(cluster: &Summary, name: &str, peer: Option<&Observed>, mut lines: Vec<L
         Some(Silence::Refused) => (
             link_rank,
             ": its peer port refused connections",
-            "If it has exited, read the end of its log and the kernel's log. If it runs, check \
-             its --listen-peer-urls, and firewalls that reject its peer port.",
+            "If it has exited, search its log for \"fatal\", and read the kernel's log. If it \
+             runs, check its --listen-peer-urls, and firewalls that reject its peer port.",
         ),
         _ => (
             link_rank,
             "",
-            "Look for a firewall on its peer port, lost packets, and pauses or crashes of either \
-             member.",
+            "Look for a firewall or a proxy (HTTP_PROXY) before its peer port, lost packets, an \
+             MTU that is too large for the route, and pauses or crashes of either member.",
         ),
     };
     let mut evidence = Vec::from_iter(lines.iter().map(|it| it.evidence(cluster, true)));

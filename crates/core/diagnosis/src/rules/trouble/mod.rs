@@ -73,9 +73,12 @@ struct Item {
 
 /// The contents of a member's record.
 fn record(member: &Observed) -> Result<&Trouble, NotChecked> {
+    // Another member may have passed on the record of one whose client port does not answer.
+    if let Some(trouble) = member.trouble.as_ref().filter(|it| it.withheld.is_empty()) {
+        return Ok(trouble);
+    }
     member.answer()?;
     let reason = match &member.trouble {
-        Some(trouble) if trouble.withheld.is_empty() => return Ok(trouble),
         Some(trouble) => safe(&trouble.withheld),
         None if !member.is_quorate => "etcd keeps no record".to_owned(),
         None => "it has sent no record in time, or runs a release before Quorate 1.2; with \

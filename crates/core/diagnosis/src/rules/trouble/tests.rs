@@ -108,6 +108,29 @@ fn the_slow_calls_of_a_diagnosis_are_no_trouble() {
 }
 
 #[test]
+fn founding_and_removing_are_no_trouble() {
+    let ended = |error| {
+        let fields = [("stream-reader-type", "a"), ("remote-peer-id", "3"), ("error", error)];
+        line("lost TCP streaming connection with remote peer", 1, &fields)
+    };
+    let stream = |message, from| {
+        line(message, 1, &[("remote-peer-id-stream-handler", "1"), ("remote-peer-id-from", from)])
+    };
+    for (line, expected) in [
+        (line("auto-join: waiting to found or join the cluster", 3_001, &[]), ""),
+        (ended("EOF"), ""),
+        (ended("unexpected EOF"), "link"),
+        (stream("rejected stream from remote peer because it was removed", "99"), ""),
+        (stream("failed to find remote peer in cluster", "99"), ""),
+        (stream("failed to find remote peer in cluster", "3"), "link"),
+    ] {
+        let found = judge(vec![line.clone()], Vec::new(), 3_000);
+        assert_eq!(kinds(&found), expected, "{line:?}");
+        assert!(found.findings.iter().all(|it| it.summary.contains("from m1 to m3")));
+    }
+}
+
+#[test]
 fn slow_syncs_begin_at_their_limits() {
     let old = SlowSync { age_ms: 1_000 * HOUR + 1, ..sync(false, 9_000, 1) };
     for (sync, expected) in [

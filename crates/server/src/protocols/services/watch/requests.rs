@@ -19,6 +19,7 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use telemetry::metrics::{Broken, Metrics};
 use tokio::time::sleep;
 
+use crate::access::rejections;
 use crate::protocols::services::call::Call;
 use crate::requests::api::Api;
 use crate::requests::pipeline::{Permit, WatchPermit};
@@ -28,6 +29,9 @@ const ADMISSION_PAUSE: Duration = Duration::from_secs(1);
 
 /// A client that resumes its watchers sends each request within this time of the last answer.
 const RESUME_GAP_MAX: Duration = Duration::from_secs(1);
+
+/// A stream is logged as a possible leak whenever it grows to a multiple of this many watchers.
+const MANY_WATCHERS: usize = 10_000;
 
 /// Counts a stream and its watchers in the metrics until the stream is dropped.
 pub(super) struct Gauge {
@@ -130,12 +134,20 @@ impl Requests {
     /// Passes a request to the session. A request to create a watcher goes through the pipeline
     /// first.
     pub(super) fn handle(&mut self, call: &mut Call, session: &mut WatchStream, next: Incoming) {
+        let before = session.watchers();
         self.failure = match next {
             Incoming::Message(received) => self.receive(call, session, received).err(),
             Incoming::Decided(decided) => self.create(call, session, *decided).err(),
         };
         self.is_open &= self.failure.is_none();
-        self.gauge.set(session.watchers());
+        let watchers = session.watchers();
+        self.gauge.set(watchers);
+        if watchers / MANY_WATCHERS > before / MANY_WATCHERS {
+            let permit = &self.owner.permit;
+            permit.caller.origin().log(rejections::MANY_WATCHERS, permit.user_name(), |fields| {
+                fields.number("watchers", watchers)
+            });
+        }
     }
 
     fn receive(
