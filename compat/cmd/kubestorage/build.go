@@ -12,15 +12,18 @@ import (
 	"quorate/compat/harness"
 )
 
-// module is the newest release that Go 1.26 builds.
-const module = "k8s.io/apiserver@v0.37.4"
+const (
+	module = "k8s.io/apiserver@v0.38.0"
+	// The module needs a newer Go than the rest of compat/. The go command downloads this toolchain as a module.
+	toolchain = "go1.27.3"
+)
 
 //go:embed testdata/server.go
 var serverSource []byte
 
 // build returns the directory of the test programs. It compiles them once for each version of their sources.
 func build() (string, error) {
-	digest := sha256.Sum256(fmt.Append(nil, module, packages, serverSource))
+	digest := sha256.Sum256(fmt.Append(nil, module, toolchain, packages, serverSource))
 	dir := filepath.Join(harness.Root(), "bin", "kubestorage", fmt.Sprintf("%x", digest[:6]))
 	if _, err := os.Stat(dir); err == nil {
 		return dir, nil
@@ -63,6 +66,7 @@ func copyModule(dir string) error {
 func goTool(dir string, args ...string) ([]byte, error) {
 	cmd := exec.Command("go", args...)
 	cmd.Dir, cmd.Stderr = dir, os.Stderr
+	cmd.Env = append(os.Environ(), "GOTOOLCHAIN="+toolchain)
 	output, err := cmd.Output()
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w\n%s", cmd, err, output)

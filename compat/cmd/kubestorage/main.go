@@ -20,7 +20,7 @@ import (
 )
 
 // packages lists the tested packages below pkg/storage.
-var packages = []string{"etcd3", "cacher"}
+var packages = []string{"etcd3", "cacher", "cacher/delegator"}
 
 func main() {
 	pattern := flag.String("run", "", "run only the tests that match this pattern")
@@ -44,7 +44,7 @@ func run(pattern string) error {
 	var group sync.WaitGroup
 	etcd, ours := make([]results, len(packages)), make([]results, len(packages))
 	for i, name := range packages {
-		program := filepath.Join(dir, name+".test")
+		program := filepath.Join(dir, filepath.Base(name)+".test")
 		group.Go(func() { etcd[i] = test(program, pattern, tools.Etcd, program+".etcd.log") })
 		group.Go(func() { ours[i] = test(program, pattern, tools.Ours, program+".quorate.log") })
 	}

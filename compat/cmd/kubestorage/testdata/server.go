@@ -13,7 +13,6 @@ import (
 	"regexp"
 	"sync/atomic"
 	"syscall"
-	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -31,13 +30,24 @@ var (
 	panicked = regexp.MustCompile(`"level":"panic"|panic while serving|panicked at`)
 )
 
-// NewTestConfig returns settings that a test may change before it passes them to RunEtcd.
-func NewTestConfig(testing.TB) *embed.Config { return &embed.Config{} }
+// T is what this package needs of a test. Kubernetes' helpers refer to it by this name.
+type T interface {
+	Helper()
+	TempDir() string
+	Cleanup(func())
+	Logf(format string, args ...any)
+	Errorf(format string, args ...any)
+	Fatal(args ...any)
+}
 
 // flags translates the settings of a test. A setting that it does not know ends the whole run.
-func flags(config *embed.Config) []string {
-	if config == nil {
+func flags(changes []func(*embed.Config)) []string {
+	if len(changes) == 0 {
 		return nil
+	}
+	config := &embed.Config{}
+	for _, change := range changes {
+		change(config)
 	}
 	known := embed.Config{
 		QuotaBackendBytes:           config.QuotaBackendBytes,
@@ -52,11 +62,11 @@ func flags(config *embed.Config) []string {
 	}
 }
 
-// RunEtcd starts a server for the duration of the test, and returns its client. The config may be nil.
-func RunEtcd(t testing.TB, config *embed.Config) *kubernetes.Client {
+// RunEtcd starts a server for the duration of the test, and returns its client.
+func RunEtcd(t T, changes ...func(*embed.Config)) *kubernetes.Client {
 	t.Helper()
 	address, peer := freeAddress(), "http://"+freeAddress()
-	start(t, append(flags(config),
+	start(t, append(flags(changes),
 		"--listen-client-urls=http://"+address, "--advertise-client-urls=http://"+address,
 		"--listen-peer-urls="+peer, "--initial-advertise-peer-urls="+peer, "--initial-cluster=default="+peer,
 		// etcd waits for up to an election timeout at each start.
@@ -72,7 +82,7 @@ func RunEtcd(t testing.TB, config *embed.Config) *kubernetes.Client {
 	must(t, err)
 	_, err = client.KV.Get(ctx, "ready")
 	must(t, err)
-	t.Log("kubestorage: started a server")
+	t.Logf("kubestorage: started a server")
 
 	// The tests count requests through these wrappers.
 	lists := recorders.NewKubernetesRecorder(client.Kubernetes)
@@ -81,7 +91,7 @@ func RunEtcd(t testing.TB, config *embed.Config) *kubernetes.Client {
 }
 
 // start runs the server until the test ends. The test fails if the server panics or exits by itself.
-func start(t testing.TB, args []string) {
+func start(t T, args []string) {
 	dir := t.TempDir()
 	log, err := os.Create(filepath.Join(dir, "log"))
 	must(t, err)
@@ -112,7 +122,7 @@ func accepts(address string) bool {
 	return err == nil && conn.Close() == nil
 }
 
-func must(t testing.TB, err error) {
+func must(t T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
