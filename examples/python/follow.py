@@ -13,6 +13,7 @@ from connect import PAUSE, Etcd, Json, Lost, Refused, decode, under
 
 PROBE = 1.0  # Seconds between two checks that the watch's member still answers.
 QUIET = 300.0  # Seconds of silence that end a watch, in case only its own connection is broken.
+CHUNK = 1 << 26  # Bytes for one read at most. `iter_lines` copies a partial line at each read.
 
 
 def watch(etcd: Etcd, keys: Json, after: int) -> Generator[Json, None, None]:
@@ -42,7 +43,7 @@ def watch(etcd: Etcd, keys: Json, after: int) -> Generator[Json, None, None]:
     threading.Thread(target=guard, daemon=True).start()
     try:
         with stream, suppress(requests.RequestException, json.JSONDecodeError):
-            for line in stream.iter_lines(chunk_size=65536):
+            for line in stream.iter_lines(chunk_size=CHUNK):
                 response = json.loads(line or "{}").get("result", {})
                 if "events" in response or "compact_revision" in response:
                     yield response
