@@ -11,8 +11,6 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-
-	"quorate/compat/harness"
 )
 
 var errMissedSilently = errors.New("a change was missed silently")
@@ -82,9 +80,8 @@ func (j *configJob) isolate(bool) error {
 		return err
 	}
 	j.door.sever()
-	// This replay exceeds the 4 MiB that gRPC accepts by default. Bash reads a pipe byte by byte, which costs 20 s of CPU
-	// time here, so the shell gets it only in the long form.
-	if j.cuts == 0 && (j.language.name != "shell" || harness.Full()) {
+	// This replay exceeds the 4 MiB that gRPC accepts by default.
+	if j.cuts == 0 {
 		for _, letter := range "abcde" {
 			j.do(clientv3.OpPut(j.prefix+"large", strings.Repeat(string(letter), 850<<10)))
 		}

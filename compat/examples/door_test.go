@@ -15,6 +15,7 @@ import (
 type door struct {
 	addresses []string
 	lag       atomic.Int64 // the delay of what the programs send, as a time.Duration
+	accepted  atomic.Int64 // the number of connections so far
 
 	mu        sync.Mutex
 	opened    chan struct{} // closed unless traffic is held
@@ -41,6 +42,7 @@ func newDoor(t *testing.T, members []string) *door {
 
 func (d *door) relay(client net.Conn, member string) {
 	defer client.Close()
+	d.accepted.Add(1)
 	d.mu.Lock()
 	isSevered := d.isSevered
 	d.conns[client] = true

@@ -76,6 +76,9 @@ func play(t *testing.T, w *world, languages []language) {
 	for some := range slices.Chunk(crashed, len(crashes)) {
 		some.each("SIGKILL in "+some[0].language.name, (*stage).crash)
 	}
+	offline := offlineStages(w, languages)
+	defer offline.finish(t)
+	offline.each("SIGTERM without a member", (*stage).terminateOffline)
 	for some := range slices.Chunk(all, len(jobs)) {
 		some.each("start of "+some[0].language.name, func(s *stage) error {
 			if err := s.job.start(); err != nil {

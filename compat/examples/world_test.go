@@ -91,7 +91,9 @@ func newWorld(t *testing.T, mix string) *world {
 	certs.Must(os.Symlink(expect.ResultOf(harness.LoadTools())(t).Ours, filepath.Join(bin, "quorate")))
 	w.env = append(harness.CleanEnv(), "PATH="+bin+":"+os.Getenv("PATH"), fmt.Sprint("LEASE_TTL=", leaseTTL.Seconds()),
 		"ETCDCTL_USER=app:secret", "ETCDCTL_CACERT="+certs.Path("ca.pem"),
-		"ETCDCTL_CERT="+certs.Path("app.pem"), "ETCDCTL_KEY="+certs.Path("app-key.pem"))
+		"ETCDCTL_CERT="+certs.Path("app.pem"), "ETCDCTL_KEY="+certs.Path("app-key.pem"),
+		// A program that runs under `ctl lock` must still fence its writes with its own lock.
+		"ETCD_LOCK_KEY=/examples/enclosing/1", "ETCD_LOCK_CREATE_REV=1", "ETCD_LOCK_REV=1")
 
 	quickly := grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout: 5 * time.Second,
 		Backoff: backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1, MaxDelay: 50 * time.Millisecond}})

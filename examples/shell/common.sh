@@ -1,9 +1,10 @@
 # shellcheck shell=bash
-# The parts that the examples share. They need bash 4.4, jq, and `quorate` in PATH.
+# The parts that the examples share. They need bash 4.4, jq, timeout and `quorate` in PATH.
 # `quorate ctl` itself reads ETCDCTL_ENDPOINTS, ETCDCTL_USER, ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY,
-# tries all endpoints, logs in, and gives each request a timeout.
+# tries all endpoints, logs in, and gives each request a timeout, except for a transaction.
 
 set -uo pipefail
+hash jq timeout quorate || exit 1
 ttl=${LEASE_TTL:-10}
 
 usage() {
@@ -11,9 +12,12 @@ usage() {
   exit 2
 }
 
-# Repeats a command until it succeeds. Repeating the command must be harmless.
+# Repeats a command until it succeeds, or the script has ended. Repeating the command must be harmless.
 retry() {
-  until "$@"; do sleep 0.5; done
+  until "$@"; do
+    sleep 0.5
+    kill -0 $$ 2>/dev/null || exit
+  done
 }
 
 # Quotes any text as a JSON string, which is also how a transaction takes keys and values.
@@ -25,7 +29,8 @@ quote() {
 # After an error, the requests may or may not have been applied.
 txn() {
   local answer
-  answer=$(printf '%s\n\n%s\n\n\n' "$1" "$2" | quorate ctl txn) && echo "${answer%%$'\n'*}"
+  answer=$(printf '%s\n\n%s\n\n\n' "$1" "$2" | timeout --foreground 5 quorate ctl txn) &&
+    echo "${answer%%$'\n'*}"
 }
 
 # fenced REQUESTS: like txn, if this program still holds the lock of `quorate ctl lock`.
@@ -62,44 +67,50 @@ clean_up() {
   child='' lease=''
 }
 
+# SIGTERM has no trap of its own, which would have to wait for the end of the current command.
 clean_up_at_exit() {
   child='' lease=''
   trap clean_up EXIT
-  trap 'exit 0' INT TERM
+  trap 'exit 130' INT
 }
 
-# follow PREFIX: prints the keys under the prefix as one JSON object, at first and after each change.
-# Prints "missed" if a compaction has removed changes that it has not printed. Run it in a subshell.
+# Reads a record of `follow` into $revision and $state. A record begins with its size, because bash
+# reads a line from a pipe byte by byte.
+receive() {
+  local LC_ALL=C at size text
+  read -r at size && read -r -N "$size" text && revision=$at state=$text
+}
+
+send() {
+  local LC_ALL=C
+  printf '%s %s\n%s' "$revision" "${#state}" "$state"
+}
+
+# follow PREFIX: sends the keys under the prefix as one JSON object, at first and after each change.
+# Sends "missed" if a compaction has removed changes that it has not sent. Run it in a subshell.
 follow() {
-  local prefix=$1 state='' revision response next_revision next_state
-  # shellcheck disable=SC2016 # $prefix is a variable of jq
-  local definitions='def name: .key | @base64d | ltrimstr($prefix); def value: .value // "" | @base64d;'
+  local prefix=$1 revision state=missed
+  # shellcheck disable=SC2016 # these are variables of jq
+  local definitions='
+    def set($kv): .[$kv.key | @base64d | ltrimstr($prefix)] = ($kv.value // "" | @base64d);
+    def unset($kv): del(.[$kv.key | @base64d | ltrimstr($prefix)]);
+    def record($revision): tostring | "\($revision) \(utf8bytelength)\n\(.)";'
   clean_up_at_exit
   while true; do
-    if [[ -z $state ]]; then
-      read -r revision state < <(retry quorate ctl get --prefix "$prefix" -w json |
-        jq -r --arg prefix "$prefix" "$definitions"'
-          "\(.header.revision) \(reduce .kvs[]? as $kv ({}; .[$kv | name] = ($kv | value)))"')
-      echo "$state"
+    if [[ $state == missed ]]; then
+      receive < <(retry quorate ctl get --prefix "$prefix" -w json | jq -j --arg prefix "$prefix" "$definitions"'
+        .header.revision as $revision | reduce .kvs[]? as $kv ({}; set($kv)) | record($revision)') || exit
+      send
     fi
     # The watch reconnects by itself. It ends after a compaction, or if its member has no leader.
     start quorate ctl watch --prefix "$prefix" --rev $((revision + 1)) -w json
-    while read -r response <&3; do
-      case $response in
-      *'"CompactRevision":'[1-9]*) echo missed && state='' ;;
-      *'"Events":['*)
-        while read -r next_revision next_state; do
-          revision=$next_revision state=$next_state
-          echo "$state"
-        done < <(jq -r --arg prefix "$prefix" "$definitions"'
-          # The events of one transaction share a revision, and are shown together.
-          foreach (input.Events | group_by(.kv.mod_revision)[]) as $events (.;
-            reduce $events[] as {$type, $kv} (.;
-              if $type == 1 then del(.[$kv | name]) else .[$kv | name] = ($kv | value) end);
-            "\($events[0].kv.mod_revision) \(.)")' <<<"$state $response")
-        ;;
-      esac
-    done
+    while receive; do send; done < <(
+      jq -jnR --unbuffered --arg prefix "$prefix" --slurpfile known <(echo "$state") "$definitions"'
+        # The events of one transaction share a revision, and are shown together.
+        def changes: if .CompactRevision > 0 then null else .Events // [] | group_by(.kv.mod_revision)[] end;
+        foreach (inputs | select(startswith("{")) | fromjson | changes) as $events ($known[0];
+          reduce $events[]? as {$type, $kv} (.; if $type == 1 then unset($kv) else set($kv) end);
+          if $events then record($events[0].kv.mod_revision) else "missed" | record(0) end)' <&3)
     clean_up
     sleep 0.5
   done

@@ -6,7 +6,7 @@ source "$(dirname "$0")/common.sh"
 
 exec 3< <(follow "/examples/config/$1/")
 adopt
-while read -r state <&3; do
+while receive <&3; do
   if [[ $state == missed ]]; then
     echo missed # the next line has the whole configuration again
   else

@@ -24,7 +24,7 @@ call() {
   adopt
   for ((turn = 0; ; turn++)); do
     while read -r -t 0 <&3; do
-      read -r state <&3 || exit 1
+      receive <&3 || exit 1
       [[ $state == missed ]] || mapfile -t live < <(jq '.[]' <<<"$state")
     done
     ((${#live[@]} == 0)) || echo "call ${live[turn % ${#live[@]}]}" # your request goes here

@@ -17,10 +17,12 @@ lead() {
 }
 
 if [[ ${3:-} == --leading ]]; then
+  trap 'exit 0' INT TERM # being stopped is no error
   lead
   exit
 fi
 
+unset ETCD_LOCK_KEY # or the key of an enclosing lock would take precedence
 while true; do
   # Runs this script again as the leader, and stops it before another candidate can lead.
   start quorate ctl lock "/examples/leader/$name" --ttl "$ttl" --stop-on-loss -- "$BASH" "$0" "$name" "$id" --leading

@@ -18,11 +18,11 @@ increment() {
 }
 
 if [[ ${3:-} == --locked ]]; then
-  trap - INT TERM # being stopped is no success
   increment
   exit
 fi
 
+unset ETCD_LOCK_KEY # or the key of an enclosing lock would take precedence
 # Runs this script again under the lock, and stops it before the lock can pass to another holder.
 quorate ctl lock "/examples/lock/$name" --ttl "$ttl" --stop-on-loss -- "$BASH" "$0" "$name" "$id" --locked &
 adopt
