@@ -267,3 +267,14 @@ func TestCtlLogsInAgain(t *testing.T) {
 	root("put", "key", "after").line()
 	sees("after")
 }
+
+// TestCtlObserverNamesTheCause requires that `elect --listen` says why it ends, which etcdctl's error does not.
+func TestCtlObserverNamesTheCause(t *testing.T) {
+	harness.Parallel(t)
+	m := harness.Launch(t, harness.Ours, fixture.CheapBcrypt...)
+	fixture.EnableAuth(t, fixture.Client(t, m))
+	code, text := startCtl(t, m.Endpoint(), "elect", "e", "--listen").wait()
+	if code != 1 || !strings.Contains(text, "user name is empty") || !strings.Contains(text, "Error: elect: observer lost") {
+		t.Errorf("exit code %d: %s", code, text)
+	}
+}

@@ -7,13 +7,14 @@
 //!
 //! *Contract.* `command/elect_command.go` and `client/v3/concurrency/election.go` of etcd v3.7.
 
+use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
 
 use base::key::prefix_end;
 use bytes::Bytes;
 use cli::command::{Arg, Call, Command, Group};
-use cli::failure::{Outcome, bad_args};
+use cli::failure::{Failure, Outcome, bad_args};
 use cli::flag::Flag;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
@@ -22,6 +23,7 @@ use proto::mvccpb::KeyValue;
 use super::client::Client;
 use super::events::{Ended, Follower};
 use super::global::{self, Settings};
+use super::hint;
 use super::print::{Output, Printer};
 use super::session::{
     Interrupts, Session, TTL_DEFAULT, create_revision, fail, first_created, is_deletion, operation,
@@ -120,7 +122,6 @@ async fn win(
 async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome {
     let prefix = &[name, b"/"].concat();
     let client = Rc::new(Client::connect_unbounded(&settings).await?);
-    let lost = |_| fail("elect: observer lost");
     // After a compaction, the search finds the same leader again.
     let mut shown = 0;
     let mut show_once = |header, leader: KeyValue| {
@@ -131,7 +132,7 @@ async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome 
     };
     loop {
         let response = client.send_repeatable(&rpc::kv::RANGE, &first_created(prefix)).await;
-        let response = response.map_err(lost)?;
+        let response = response.map_err(observer_lost)?;
         let mut header = response.header.unwrap_or_default();
         let leader = match response.kvs.into_iter().next() {
             Some(leader) => leader,
@@ -141,7 +142,7 @@ async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome 
                     leader
                 }
                 Err(Ended::Compacted) => continue,
-                Err(_) => return Err(fail("elect: observer lost")),
+                Err(ended) => return Err(observer_lost(ended)),
             },
         };
         let (key, start) = (leader.key.clone(), header.revision + 1);
@@ -151,7 +152,7 @@ async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome 
             let response = match follower.next().await {
                 Ok(response) => response,
                 Err(Ended::Compacted) => break,
-                Err(_) => return Err(fail("elect: observer lost")),
+                Err(ended) => return Err(observer_lost(ended)),
             };
             let header = response.header.unwrap_or_default();
             for event in response.events {
@@ -162,6 +163,12 @@ async fn observe(settings: Settings, name: &[u8], printer: &Printer) -> Outcome 
             }
         }
     }
+}
+
+/// Reports the cause on a line of its own, because etcdctl's error does not name it.
+fn observer_lost(cause: impl Display) -> Failure {
+    hint::report(&format!("cannot observe the election ({cause})"));
+    fail("elect: observer lost")
 }
 
 /// Waits for a candidate to enter an empty queue.
