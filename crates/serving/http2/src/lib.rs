@@ -26,7 +26,6 @@ pub mod frame;
 mod fuzz;
 pub mod hpack;
 mod output;
-mod pacing;
 mod request;
 mod stream;
 

@@ -6,9 +6,7 @@ use std::time::Instant;
 use bytes::Buf;
 
 use super::fault::{Fault, connection_error};
-use super::{
-    Connection, Event, Limit, PACING_PING, SENT_PAYLOAD_BYTES_MAX, SHUTDOWN_PING, Shutdown,
-};
+use super::{Connection, Event, Limit, SENT_PAYLOAD_BYTES_MAX, SHUTDOWN_PING, Shutdown};
 use crate::flood::STREAMS_PER_COST;
 use crate::frame::{self, Head, Kind, MAX_31, PAYLOAD_BYTES, Reason, flag, setting};
 use crate::stream::Stream;
@@ -99,10 +97,6 @@ impl Connection {
                 self.shutdown = Shutdown::After(self.newest);
                 let buffer = self.output.buffer();
                 frame::write_goaway(buffer, self.newest, Reason::NO_ERROR, b"");
-            } else if payload == PACING_PING {
-                self.pacing.answered(now);
-                // Responses that wait for the answer may continue.
-                self.written(0);
             }
             return Ok(());
         }

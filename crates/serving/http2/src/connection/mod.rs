@@ -33,7 +33,6 @@ use crate::flood::{Budget, Pings};
 use crate::frame::{self, MAX_31, PAYLOAD_BYTES, Reason, WINDOW_DEFAULT, setting};
 use crate::hpack::{Decoder, Encoder};
 use crate::output::Output;
-use crate::pacing::Pacing;
 use crate::request::Head;
 use crate::stream::Stream;
 
@@ -63,9 +62,6 @@ const RECENT_MAX: usize = 4;
 
 /// The payload of the ping that ends a graceful shutdown.
 const SHUTDOWN_PING: &[u8; 8] = b"shutdown";
-
-/// The payload of the pings that time the client's reading.
-const PACING_PING: &[u8; 8] = b"pacing..";
 
 /// The limits that the server announces and enforces.
 #[derive(Debug, Clone)]
@@ -136,8 +132,8 @@ pub enum Sent {
     All,
     /// The stream's window is exhausted. [`Event::Writable`] follows when it opens.
     StreamIsFull,
-    /// The connection's window or output is full, or long data is being paced.
-    /// [`Event::AllWritable`] follows when there is room.
+    /// The connection's window or output is full. [`Event::AllWritable`] follows when there is
+    /// room.
     ConnectionIsFull,
     /// The stream no longer exists.
     Gone,
@@ -184,9 +180,8 @@ pub struct Connection {
     consumed: u32,
     /// The connection's send window: the number of bytes that the server may still send.
     room: i64,
-    /// Whether any response is waiting for the connection's window, its output or its pacing.
+    /// Whether any response is waiting for the connection's window or for room in the output.
     is_blocked: bool,
-    pacing: Pacing,
     budget: Budget,
     pings: Option<Pings>,
     shutdown: Shutdown,
@@ -223,7 +218,6 @@ impl Connection {
             consumed: 0,
             room: i64::from(WINDOW_DEFAULT),
             is_blocked: false,
-            pacing: Pacing::default(),
             budget: Budget::default(),
             pings: match limits.dialect {
                 Dialect::GrpcGo { ping_interval_min } => Some(Pings::new(ping_interval_min)),
@@ -340,7 +334,7 @@ impl Connection {
     /// Whether a stream may start to send data of this length. If not, [`Event::AllWritable`]
     /// follows when there is room.
     pub fn has_room(&mut self, bytes: usize) -> bool {
-        let has_room = self.room > 0 && accepts(&self.output, &self.pacing, bytes);
+        let has_room = self.room > 0 && self.output.len() < output_max(bytes);
         self.is_blocked |= !has_room;
         has_room
     }
@@ -353,14 +347,6 @@ impl Connection {
     /// Whether the client has no stream open.
     pub fn is_idle(&self) -> bool {
         self.streams.is_empty()
-    }
-
-    /// Adds a ping behind long data, to learn how soon the client reads it. Call this before
-    /// writing the output. Most calls do not need the clock.
-    pub fn pace(&mut self, now: impl FnOnce() -> Instant) {
-        if !self.has_failed && self.pacing.start_ping(now) {
-            frame::write_ping(self.output.buffer(), 0, PACING_PING);
-        }
     }
 
     /// Sends a keepalive ping.
@@ -389,10 +375,7 @@ fn settings(limits: &Limits) -> Vec<(u16, u32)> {
     settings
 }
 
-/// Whether data of this length may be added to the output now.
-fn accepts(output: &Output, pacing: &Pacing, bytes: usize) -> bool {
-    match bytes > SHORT_BYTES_MAX {
-        true => output.len() < LONG_OUTPUT_BYTES_MAX && !pacing.is_holding(),
-        false => output.len() < OUTPUT_BYTES_MAX,
-    }
+/// The amount of unsent output at which data of this length has to wait.
+fn output_max(bytes: usize) -> usize {
+    if bytes > SHORT_BYTES_MAX { LONG_OUTPUT_BYTES_MAX } else { OUTPUT_BYTES_MAX }
 }

@@ -3,7 +3,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use http::{HeaderMap, HeaderName, StatusCode, header};
 
-use super::{Connection, RESET_MAX, SHORT_BYTES_MAX, Sent, accepts};
+use super::{Connection, RESET_MAX, Sent, output_max};
 use crate::flood::Pings;
 use crate::frame::{self, HEAD_BYTES, Head, Kind, Reason, flag};
 
@@ -42,14 +42,11 @@ impl Connection {
                 return Sent::StreamIsFull;
             }
             let of_connection = usize::try_from(self.room).unwrap_or(0);
-            if of_connection == 0 || !accepts(&self.output, &self.pacing, data.len()) {
+            if of_connection == 0 || self.output.len() >= output_max(data.len()) {
                 self.is_blocked = true;
                 return Sent::ConnectionIsFull;
             }
             let room = of_stream.min(of_connection).min(self.peer.payload_bytes);
-            if data.len() > SHORT_BYTES_MAX {
-                self.pacing.count(room.min(data.len()));
-            }
             let part = match data.len() <= room {
                 true => std::mem::take(data),
                 false => data.split_to(room),

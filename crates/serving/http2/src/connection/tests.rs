@@ -179,37 +179,6 @@ fn unwritten_output_blocks_further_data() {
 }
 
 #[test]
-fn only_long_data_waits_for_a_client_that_answered_late() {
-    let mut pair = Pair::new();
-    pair.send(&frame(Kind::WindowUpdate, 0, 0, &(1_u32 << 30).to_be_bytes()));
-    let settings = [&[0, 4][..], &(1_u32 << 30).to_be_bytes()].concat();
-    pair.send(&frame(Kind::Settings, 0, 0, &settings));
-    pair.ask(1, flag::END_STREAM);
-    let mut data = Bytes::from(vec![0; 2 << 20]);
-    for delay in [1, 100] {
-        assert_eq!(pair.server.send(1, &mut data, true), Sent::ConnectionIsFull);
-        pair.server.pace(|| pair.now);
-        assert_eq!(pair.read().last().expect("a frame"), "Ping");
-        assert_eq!(pair.server.send(1, &mut data, true), Sent::ConnectionIsFull);
-        pair.read();
-        pair.now += Duration::from_millis(delay);
-        pair.send(&frame(Kind::Ping, flag::ACK, 0, PACING_PING));
-    }
-    assert_eq!(pair.server.send(1, &mut data, true), Sent::ConnectionIsFull);
-    pair.server.pace(|| pair.now);
-    pair.read();
-    pair.events();
-    // The output is empty, and both windows are open.
-    assert!(!pair.server.has_room(data.len()));
-    pair.ask(3, flag::END_STREAM);
-    assert_eq!(pair.server.send(3, &mut Bytes::from("short"), true), Sent::All);
-    assert_eq!(pair.server.send(1, &mut data, true), Sent::ConnectionIsFull);
-    pair.send(&frame(Kind::Ping, flag::ACK, 0, PACING_PING));
-    assert_eq!(pair.events(), [Event::AllWritable]);
-    assert!(pair.server.has_room(data.len()));
-}
-
-#[test]
 fn the_windows_of_the_client_grow_in_large_steps() {
     let mut pair = Pair::new();
     pair.ask(1, 0);

@@ -319,7 +319,6 @@ where
     }
 
     fn poll_write(&mut self, context: &mut Context<'_>) -> io::Result<Poll<()>> {
-        self.connection.pace(Instant::now);
         while !self.connection.output().is_empty() {
             let mut slices = [IoSlice::new(&[]); SLICES];
             let count = self.connection.output().slices(&mut slices);
