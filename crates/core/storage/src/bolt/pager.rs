@@ -38,8 +38,12 @@ pub(super) struct Pager {
     pub(super) leaves: Mutex<Option<Leaves>>,
     /// Live views by txid.
     pins: Mutex<BTreeMap<Txid, Pin>>,
-    /// Whether a shrink of the file has been requested and is not finished.
+    /// Whether a shrink of the file has been requested and has not begun.
+    pub(super) is_asked: AtomicBool,
+    /// Whether a requested shrink has begun and is not finished.
     pub(super) shrinks: AtomicBool,
+    /// See [`super::View::shrink_waits_for_reader`].
+    pub(super) shrink_waits: AtomicBool,
     /// Whether packing has been requested and has not begun.
     pub(super) packs: AtomicBool,
     /// See [`super::View::shrink_backlog_bytes`].
@@ -87,7 +91,9 @@ impl Pager {
             seal: Mutex::default(),
             leaves: Mutex::default(),
             pins: Mutex::default(),
+            is_asked: AtomicBool::new(false),
             shrinks: AtomicBool::new(false),
+            shrink_waits: AtomicBool::new(false),
             packs: AtomicBool::new(false),
             shrink_backlog: AtomicU64::new(0),
             pause: || (),

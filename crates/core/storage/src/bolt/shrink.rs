@@ -14,8 +14,10 @@
 //! 2. Leaves move only to lower page numbers. A leaf with no free page below it stays in place and
 //!    limits how far the file shrinks.
 //! 3. Truncation never removes a page that a durable meta page or a live view covers.
-//! 4. The number of passes is bounded, and so is the number of waits for views. Only a shrink that
-//!    no caller waits for outlasts a reader of the pages that it has moved.
+//! 4. A reader of a state before the last slice keeps the old copy of each rewritten page. The
+//!    shrink waits for that reader once as many pages are pinned as free, and before it truncates.
+//!    So a reader adds at most one slice to the file, and the shrink outlasts it.
+//! 5. The number of passes is bounded, and so is the number of attempts to truncate.
 //!
 //! *Absent.* Moving the pages of nested buckets, which etcd does not use.
 
@@ -44,8 +46,8 @@ const SHARES_MAX: u64 = 4;
 const BRANCHES_MAX: usize = 1024;
 /// The most passes over the trees per shrink. Each pass can use the pages freed by the last.
 const PASSES_MAX: u32 = 4;
-/// How often a shrink waits for views that block truncation before leaving it to later commits.
-const WAITS_MAX: u32 = 16;
+/// How often a pass tries to truncate the file before leaving that to later commits.
+const ATTEMPTS_MAX: u32 = 16;
 /// During other commits, a shrink may leave this many free pages plus a sixteenth of the live ones.
 const SPARE_PAGES_MAX: u64 = 16;
 /// A file shrinks automatically when more than this many bytes and three quarters of it are free.
@@ -67,9 +69,8 @@ enum Stage {
     Packing(Position),
     /// Moving pages towards the start of the file.
     Moving(Cursor),
-    /// Waiting for views of older states to be dropped. Holds the number of waits so far, and the
-    /// state after the last move.
-    Settling(u32, Txid),
+    /// Truncating the file. Holds the number of attempts so far.
+    Settling(u32),
 }
 
 /// The position where a slice continues.
@@ -104,22 +105,46 @@ impl Database {
         let changed = self.shrink_slice()?;
         let unused = self.unused_pages();
         let is_due = self.shrink.is_some() || self.is_worth_shrinking(unused);
-        let backlog = if is_due { unused * self.pager.page_size as u64 } else { 0 };
+        let backlog = if is_due { unused.max(1) * self.pager.page_size as u64 } else { 0 };
         self.pager.shrink_backlog.store(backlog, Ordering::Relaxed);
         Ok(changed)
     }
 
-    fn shrink_slice(&mut self) -> Result<bool, Error> {
-        let shrink = match self.shrink.take() {
+    /// Takes the shrink in progress, or begins one if it is requested or due.
+    fn next_shrink(&mut self) -> Option<Shrink> {
+        let is_asked = self.pager.is_asked.swap(false, Ordering::Relaxed);
+        self.pager.shrinks.fetch_or(is_asked, Ordering::Relaxed);
+        match self.shrink.take() {
             _ if self.pager.packs.swap(false, Ordering::Relaxed) => {
-                Shrink { stage: Stage::Packing(Position::default()), ..Shrink::pass(&self.view, 0) }
+                let stage = Stage::Packing(Position::default());
+                Some(Shrink { stage, ..Shrink::pass(&self.view, 0) })
             }
-            Some(shrink) => shrink,
-            None if self.view.is_shrinking() || self.is_worth_shrinking(self.free_pages()) => {
-                Shrink::pass(&self.view, 1)
+            // A request also covers the pages that were freed since the current pass began.
+            Some(shrink) if !is_asked || shrink.passes == 0 => Some(shrink),
+            _ if is_asked || self.is_worth_shrinking(self.free_pages()) => {
+                Some(Shrink::pass(&self.view, 1))
             }
-            None => return Ok(false),
-        };
+            _ => None,
+        }
+    }
+
+    /// Whether the next slice must wait until a reader has finished.
+    fn waits_for_reader(&mut self, shrink: &Shrink) -> bool {
+        if self.pager.live().first().is_none_or(|oldest| *oldest >= shrink.txid) {
+            return false;
+        }
+        self.release_unreachable();
+        matches!(shrink.stage, Stage::Settling(_)) || self.unused_pages() >= 2 * self.free_pages()
+    }
+
+    fn shrink_slice(&mut self) -> Result<bool, Error> {
+        let Some(shrink) = self.next_shrink() else { return Ok(false) };
+        let waits = self.waits_for_reader(&shrink);
+        self.pager.shrink_waits.store(waits, Ordering::Relaxed);
+        if waits {
+            self.shrink = Some(shrink);
+            return Ok(false);
+        }
         let before = self.view.meta().txid;
         let next = match shrink.stage {
             Stage::Packing(position) => self.pack_slice(position).map(|rest| match rest {
@@ -127,18 +152,16 @@ impl Database {
                 None => Some(Shrink::pass(&self.view, 1)),
             }),
             Stage::Moving(cursor) => self.move_slice(cursor).map(|rest| {
-                let stage = rest.map_or(Stage::Settling(0, self.view.meta().txid), Stage::Moving);
+                let stage = rest.map_or(Stage::Settling(0), Stage::Moving);
                 Some(Shrink { stage, ..shrink })
             }),
-            Stage::Settling(waits, moved) => self.settle_end().map(|is_settled| {
+            Stage::Settling(attempts) => self.settle_end().map(|is_settled| {
                 // Concurrent commits keep freeing pages, so under load the end never settles.
                 if shrink.txid != before && self.is_nearly_minimal() {
                     return None;
                 }
-                if !is_settled && waits < WAITS_MAX {
-                    let has_reader = self.pager.live().first().is_some_and(|txid| *txid < moved);
-                    let waits = waits + u32::from(!has_reader || self.view.is_shrinking());
-                    return Some(Shrink { stage: Stage::Settling(waits, moved), ..shrink });
+                if !is_settled && attempts < ATTEMPTS_MAX {
+                    return Some(Shrink { stage: Stage::Settling(attempts + 1), ..shrink });
                 }
                 self.is_worth_a_pass(&shrink).then(|| Shrink::pass(&self.view, shrink.passes + 1))
             }),
@@ -201,7 +224,7 @@ impl Database {
 
     /// Truncates the file after the last page in use. Meant for a database without readers.
     pub(super) fn settle(&mut self) -> Result<(), Error> {
-        for _ in 0..WAITS_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             if self.settle_end()? {
                 break;
             }

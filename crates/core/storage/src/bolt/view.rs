@@ -141,7 +141,7 @@ impl View {
     /// Requests that free pages be returned to the file system. The owner of the database does so
     /// in slices, one after each commit ([`super::Database::shrink`]).
     pub fn ask_to_shrink(&self) {
-        self.0.pager.shrinks.store(true, Ordering::Relaxed);
+        self.0.pager.is_asked.store(true, Ordering::Relaxed);
     }
 
     /// Requests a shrink that first fills partly empty pages. That rewrites most of the file.
@@ -152,7 +152,13 @@ impl View {
 
     /// Whether a requested shrink is still unfinished.
     pub fn is_shrinking(&self) -> bool {
-        self.0.pager.shrinks.load(Ordering::Relaxed)
+        let pager = &self.0.pager;
+        pager.is_asked.load(Ordering::Relaxed) || pager.shrinks.load(Ordering::Relaxed)
+    }
+
+    /// Whether the last slice of a shrink was put off, because a reader pins old pages.
+    pub fn shrink_waits_for_reader(&self) -> bool {
+        self.0.pager.shrink_waits.load(Ordering::Relaxed)
     }
 
     /// The unused bytes of the file while a shrink is due or in progress, and otherwise 0.

@@ -1,7 +1,7 @@
 //! The Maintenance service.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use base::{MemberId, Revision};
 use grpc::{EncodedResponse, Status};
@@ -18,6 +18,12 @@ use crate::features::corruption;
 use crate::requests::api::Api;
 use crate::requests::cluster::downgrade;
 use crate::state::newest_view::with_newest_view;
+
+/// How long a defragmentation keeps its caller waiting for a reader, such as a snapshot download.
+const READER_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The pause between two attempts while a reader pins old pages.
+const READER_POLL: Duration = Duration::from_millis(10);
 
 /// Shrinks the database file by a small step with each commit, so that no request is blocked.
 /// Defragmentation continues even if the caller disconnects.
@@ -49,8 +55,22 @@ async fn shrink(api: &Api) -> Result<(), Rejected> {
         database.ask_to_shrink();
     }
     drop(database);
-    // This loop terminates, because each commit makes progress.
-    while api.member.commit_now().await?.is_shrinking() {}
+    let mut progressed = Instant::now();
+    loop {
+        let database = api.member.commit_now().await?;
+        let (is_shrinking, waits) = (database.is_shrinking(), database.shrink_waits_for_reader());
+        drop(database);
+        if !is_shrinking {
+            break;
+        } else if !waits {
+            progressed = Instant::now();
+        } else if progressed.elapsed() < READER_WAIT_MAX {
+            tokio::time::sleep(READER_POLL).await;
+        } else {
+            line("the defragmentation will continue when a long read has finished").emit();
+            break;
+        }
+    }
     line("finished defragment").emit();
     Ok(())
 }

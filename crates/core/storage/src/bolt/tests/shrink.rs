@@ -30,15 +30,23 @@ fn thinned(rows: u64, remaining: u64) -> (SimDisk, Database) {
     (disk, database)
 }
 
-/// Runs a shrink to completion and returns the number of slices.
+/// Requests a shrink, and runs it as [`proceed`] does.
 fn shrink(disk: &SimDisk, database: &mut Database) -> usize {
     database.view().ask_to_shrink();
+    proceed(disk, database)
+}
+
+/// Runs a shrink until it ends or waits for a reader, and returns the number of slices.
+fn proceed(disk: &SimDisk, database: &mut Database) -> usize {
     let mut slices = 0;
     while database.view().is_shrinking() {
         database.shrink().unwrap();
         audit(disk, database);
         slices += 1;
         assert!(slices < 1000, "it does not end");
+        if database.view().shrink_waits_for_reader() {
+            break;
+        }
     }
     slices
 }
@@ -97,6 +105,44 @@ fn views_and_images_outlive_the_end_of_the_file() {
     assert!(dump(&old).unwrap() == expected);
     assert!(length(&disk) >= old.size_bytes());
     drop((old, image));
+    proceed(&disk, &mut database);
+    assert!(length(&disk) * 4 < before, "{} of {before}", length(&disk));
+}
+
+#[test]
+fn a_reader_adds_at_most_one_slice_to_the_file_and_only_until_it_ends() {
+    const SLICE_BYTES: u64 = 320 << 10;
+    let requests: [fn(&View); 2] = [View::ask_to_pack, View::ask_to_shrink];
+    for (remaining, ask) in [1000, 700].into_iter().flat_map(|it| requests.map(|ask| (it, ask))) {
+        let (disk, mut database) = thinned(20_000, remaining);
+        let reader = database.view();
+        let (before, used) = (reader.size_bytes(), reader.in_use_bytes());
+        for _ in 0..5 {
+            ask(&reader);
+            proceed(&disk, &mut database);
+            let view = database.view();
+            assert!(view.size_bytes() <= before + SLICE_BYTES, "{} of {before}", view.size_bytes());
+            assert_eq!(view.is_shrinking(), view.shrink_backlog_bytes() > 0);
+        }
+        let expected = dump(&reader).unwrap();
+        drop(reader);
+        proceed(&disk, &mut database);
+        assert!(dump(&database.view()).unwrap() == expected);
+        assert!(length(&disk) <= used + used / 16, "{} bytes for {used}", length(&disk));
+    }
+}
+
+#[test]
+fn a_request_covers_what_was_freed_while_an_earlier_one_waited() {
+    let (disk, mut database) = thinned(20_000, 1000);
+    let (reader, before) = (database.view(), length(&disk));
+    database.commit(rows(&[("a", "1")])).unwrap();
+    shrink(&disk, &mut database);
+    assert!(database.view().is_shrinking());
+    let mut batch = Batch::default();
+    (0..18_000).for_each(|number| batch.delete(b"key", revision(number).into()));
+    database.commit(batch).unwrap();
+    drop(reader);
     shrink(&disk, &mut database);
     assert!(length(&disk) * 4 < before, "{} of {before}", length(&disk));
 }
