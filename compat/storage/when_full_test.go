@@ -139,3 +139,34 @@ func inUse(t *testing.T, client *clientv3.Client, m *harness.Member) int64 {
 	expect.Succeeds(t)(pb.NewMaintenanceClient(client.ActiveConnection()).Hash(t.Context(), &pb.HashRequest{}))
 	return expect.ResultOf(m.Status())(t).DbSizeInUse
 }
+
+// TestAlarmOfARemovedMemberIsCleared removes the only member whose quota is too small. A client's alarm for another
+// removed member must stay.
+func TestAlarmOfARemovedMemberIsCleared(t *testing.T) {
+	harness.Parallel(t)
+	c := harness.NewCluster(t, false, []harness.Kind{harness.Ours, harness.Ours, harness.Ours})
+	stays, full, other := c.Members[0], c.Members[1], c.Members[2]
+	full.Flags = append(full.Flags, "--quota-backend-bytes=100000")
+	c.Start(c.Members...)
+	c.Settle()
+	client, fullID, otherID := fixture.Client(t, stays), c.MustID(full), c.MustID(other)
+	hasOnly := func(id uint64) func() bool {
+		return func() bool {
+			listed, err := client.AlarmList(t.Context())
+			return err == nil && len(listed.Alarms) == 1 && listed.Alarms[0].MemberID == id
+		}
+	}
+	expect.Succeeds(t)(client.Put(t.Context(), "large", strings.Repeat("v", 200_000)))
+	expect.Eventually(t, "the alarm of the full member", hasOnly(fullID))
+	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: otherID, Alarm: pb.AlarmType_NOSPACE}
+	expect.Succeeds(t)(pb.NewMaintenanceClient(client.ActiveConnection()).Alarm(t.Context(), alarm))
+	for _, id := range []uint64{otherID, fullID} {
+		expect.Eventually(t, "the removal", func() bool {
+			_, err := client.MemberRemove(t.Context(), id)
+			return err == nil || errors.Is(err, rpctypes.ErrMemberNotFound)
+		})
+	}
+	expect.Eventually(t, "only the client's alarm", hasOnly(otherID))
+	expect.Succeeds(t)(client.AlarmDisarm(t.Context(), &clientv3.AlarmMember{}))
+	expect.Succeeds(t)(client.Put(t.Context(), "small", "v"))
+}

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
     AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, LeaseGrantRequest,
-    LeaseRevokeRequest, PutRequest, RangeRequest, StatusRequest,
+    LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest, request_op,
 };
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -50,6 +50,24 @@ impl Full {
                 assert_eq!(refused.code(), Code::ResourceExhausted);
                 assert_eq!(refused.message(), "etcdserver: mvcc: database space exceeded");
                 return self;
+            }
+        }
+        panic!("8 MB fit a quota of 4 MB");
+    }
+
+    /// Starts a member, and fills it with keys without values, whose deletes are as large.
+    async fn with_names_only(flags: &[&str]) -> Self {
+        let member = Self::open(tempfile::tempdir().unwrap(), flags).await;
+        let put = |number| {
+            let put = PutRequest { key: format!("k{number:0499}").into(), ..Default::default() };
+            RequestOp { request: Some(request_op::Request::RequestPut(put)) }
+        };
+        for first in (0..16_000).step_by(100) {
+            let success = (first..first + 100).map(put).collect();
+            let txn = TxnRequest { success, ..TxnRequest::default() };
+            if let Err(refused) = member.client.unary(&rpc::kv::TXN, &txn).await {
+                assert_eq!(refused.message(), "etcdserver: mvcc: database space exceeded");
+                return member;
             }
         }
         panic!("8 MB fit a quota of 4 MB");
@@ -109,6 +127,19 @@ async fn deleted_keys_make_room_without_an_operator() {
     full.delete_all().await;
     full.accepts_soon().await;
     assert!(full.alarm(AlarmAction::Get, 0).await.is_empty());
+}
+
+#[tokio::test]
+async fn deletes_as_large_as_the_quota_keep_no_alarm() {
+    let full = Full::with_names_only(&[]).await;
+    full.delete_all().await;
+    full.accepts_soon().await;
+    full.restart().await.put("large", 1_000_000).await.unwrap();
+
+    let full = Full::with_names_only(&["--auto-compaction-retention=0"]).await;
+    let compaction = CompactionRequest { revision: full.delete_all().await, physical: true };
+    full.client.unary(&rpc::kv::COMPACT, &compaction).await.unwrap();
+    full.accepts_soon().await;
 }
 
 #[tokio::test]

@@ -85,6 +85,8 @@ pub(crate) struct Memtable {
     bytes: AtomicUsize,
     /// The approximate database space that the new rows will take. Removals are not subtracted.
     row_bytes: AtomicU64,
+    /// [`Tables::exempt_bytes`] after this table's commit, if a compaction has finished in it.
+    pub(crate) exempt_bytes: Mutex<Option<u64>>,
 }
 
 impl Default for Memtable {
@@ -101,6 +103,7 @@ impl Default for Memtable {
             removals: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
             row_bytes: AtomicU64::new(0),
+            exempt_bytes: Mutex::default(),
         }
     }
 }
@@ -333,14 +336,29 @@ pub(crate) struct Tables {
     pub(crate) frozen: Option<Arc<Memtable>>,
     /// The committed state of the database.
     pub(crate) database: bolt::View,
+    /// The size of the deletes at the revision of the last compaction that `database` has finished.
+    /// Only a compaction at a later revision removes them, and an alarm may keep that revision from
+    /// being written. So they do not count against the quota.
+    pub(crate) exempt_bytes: u64,
+}
+
+/// The database space that a delete takes, if its encoded `mvccpb.KeyValue` has this length.
+pub(crate) const fn delete_bytes(row_bytes: usize) -> u64 {
+    (ELEMENT_BYTES + TOMBSTONE_LEN + row_bytes) as u64
 }
 
 impl Tables {
-    /// The bytes in use in the database, plus the estimated size of the uncommitted rows.
+    /// Tables without uncommitted changes, and without exempt rows.
+    pub(crate) fn of(database: bolt::View) -> Self {
+        Self { active: Arc::default(), frozen: None, database, exempt_bytes: 0 }
+    }
+
+    /// The bytes in use in the database that count against the quota, plus the estimated size of
+    /// the uncommitted rows.
     pub(crate) fn used_bytes(&self) -> u64 {
         let tables = [self.frozen.as_ref(), Some(&self.active)].into_iter().flatten();
         let rows: u64 = tables.map(|table| table.row_bytes.load(Ordering::Relaxed)).sum();
-        self.database.in_use_bytes() + rows
+        self.database.in_use_bytes().saturating_sub(self.exempt_bytes) + rows
     }
 
     /// Returns tables that hold all rows of bucket `key` up to `revision`. If all these rows are in
@@ -350,7 +368,7 @@ impl Tables {
         if tables.any(|table| table.may_hold(RevKey::first_of(revision))) {
             return Arc::clone(self);
         }
-        Arc::new(Self { active: Arc::default(), frozen: None, database: self.database.clone() })
+        Arc::new(Self::of(self.database.clone()))
     }
 
     /// The value of a row in a bucket other than `key`.

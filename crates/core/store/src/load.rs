@@ -13,13 +13,13 @@ use storage::bolt;
 
 use crate::alarm::Alarms;
 use crate::auth::Auth;
-use crate::backend::Tables;
+use crate::backend::{Tables, delete_bytes};
 use crate::error::{Damage, OpenError};
 use crate::index_build::{BuiltIndex, Join, build_index, in_turn};
 use crate::lease::Lessor;
 use crate::membership::{Membership, read_version};
 use crate::mvcc::running::{Ledger, Sum};
-use crate::mvcc::{Core, View};
+use crate::mvcc::{Core, RevKey, View};
 use crate::schema;
 use crate::store::Store;
 use crate::sync::RwLock;
@@ -98,11 +98,12 @@ impl Loaded {
         server_version: (u64, u64),
         join: Join,
     ) -> Result<Self, OpenError> {
-        let tables = Arc::new(Tables { active: Arc::default(), frozen: None, database: view });
+        let mut tables = Tables::of(view);
         let (membership, storage_version) = read_versions(&tables, server_version)?;
         let applied = read_applied(&tables)?;
         let History { core, puts, leased, revision, compacted, swept } =
             History::read(&tables, join)?;
+        tables.exempt_bytes = deletes_at(&tables, swept)?;
         core.index.write().build_timelines(join);
         let ledger = Ledger::load(&tables.database, &core.index.read(), puts, applied.0, swept)?;
         *core.ledger.lock() = Some(ledger);
@@ -130,7 +131,7 @@ impl Loaded {
             swept,
             missing_buckets,
             v2: V2::load(&tables)?,
-            tables,
+            tables: Arc::new(tables),
         })
     }
 
@@ -167,7 +168,17 @@ impl Store {
 }
 
 fn tables_of(view: &bolt::View) -> Tables {
-    Tables { active: Arc::default(), frozen: None, database: view.clone() }
+    Tables::of(view.clone())
+}
+
+/// The database space that the deletes of one revision take.
+fn deletes_at(tables: &Tables, revision: Revision) -> Result<u64, Damage> {
+    let mut bytes = 0;
+    for row in tables.scan(RevKey::first_of(revision.max(Revision(0))), revision) {
+        let row = row?;
+        bytes += if row.tombstone { delete_bytes(row.bytes.len()) } else { 0 };
+    }
+    Ok(bytes)
 }
 
 fn read_versions(

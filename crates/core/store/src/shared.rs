@@ -195,7 +195,15 @@ impl Shared {
         self.alarms.read().raised_by_quota(member)
     }
 
-    /// The space that counts against the quota: [`Self::db_size_in_use`] plus uncommitted rows.
+    /// A removed member whose quota has raised a `NOSPACE` alarm that is still active.
+    pub fn removed_with_quota_alarm(&self) -> Option<MemberId> {
+        let alarmed = self.alarms.read().list(AlarmType::Nospace as i32);
+        let mut alarmed = alarmed.iter().map(|alarm| MemberId(alarm.member_id));
+        alarmed.find(|id| self.is_removed(*id) && self.quota_alarm(*id).is_some())
+    }
+
+    /// The space that counts against the quota: [`Self::db_size_in_use`] plus uncommitted rows,
+    /// without the deletes at the revision of the last compaction.
     pub fn used_bytes(&self) -> u64 {
         let stored_bytes = self.view.read().used_bytes();
         self.without_v2_history(stored_bytes)

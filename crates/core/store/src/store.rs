@@ -379,7 +379,8 @@ impl Store {
         }));
         let database = self.tables.database.clone();
         let frozen = Some(Arc::clone(&table));
-        self.replace_tables(Tables { active: Arc::default(), frozen, database });
+        let exempt_bytes = self.tables.exempt_bytes;
+        self.replace_tables(Tables { active: Arc::default(), frozen, database, exempt_bytes });
         Some(Frozen { buckets, obsolete_buckets, table, digest_update, applied, upto: index })
     }
 
@@ -391,13 +392,15 @@ impl Store {
     /// Switches to `view` after a commit and drops the frozen table, which `view` contains. If no
     /// table was frozen, `view` has the same rows as before, only in different pages.
     pub fn committed(&mut self, view: bolt::View) {
+        let swept = self.tables.frozen.as_ref().and_then(|table| *table.exempt_bytes.lock());
+        let exempt_bytes = swept.unwrap_or(self.tables.exempt_bytes);
         if is_on(Mutant::CommitInTwoSteps) {
             let (active, database) =
                 (Arc::clone(&self.tables.active), self.tables.database.clone());
-            self.replace_tables(Tables { active, frozen: None, database });
+            self.replace_tables(Tables { active, frozen: None, database, exempt_bytes });
         }
         let active = Arc::clone(&self.tables.active);
-        self.replace_tables(Tables { active, frozen: None, database: view });
+        self.replace_tables(Tables { active, frozen: None, database: view, exempt_bytes });
     }
 
     fn replace_tables(&mut self, tables: Tables) {
@@ -510,6 +513,7 @@ impl Store {
         }
         let (at, deletes, removals) = (compaction.at, compaction.deletes, tables.active.removals());
         self.marks.compactions.push(CompactionEnd { at, removals, deletes });
+        *tables.active.exempt_bytes.lock() = Some(compaction.retained_delete_bytes);
         let row = schema::compaction(at);
         tables.active.put(schema::META, schema::name(schema::FINISHED_COMPACT), row);
         self.swept = at;

@@ -1,4 +1,5 @@
-//! Clears this member's `NOSPACE` alarm once the database has free space again.
+//! Clears this member's `NOSPACE` alarm once the database has free space again, and the alarms
+//! that removed members have left.
 //!
 //! *Absent.* [`node::requests::reclaim`] makes the decisions. This task only carries them out.
 
@@ -33,7 +34,9 @@ pub(crate) async fn run(core: Arc<Core>, file: PathBuf) {
             let Ok(updated) = updated.await else { return };
             (space, alarm) = updated;
         }
-        let Some(step) = reclaimer.tick(core.now(), space) else { continue };
+        let (now, removed) = (core.now(), core.store.removed_with_quota_alarm());
+        let step = reclaimer.tick(now, space).or_else(|| reclaimer.tick_removed(now, removed));
+        let Some(step) = step else { continue };
         match core.propose(step.request(core.member.id())).await {
             Ok(_) => log_done(&core, step),
             // Another member with an active alarm has already compacted.
@@ -77,7 +80,7 @@ fn save(file: &Path, raised_at: Option<Revision>) {
 fn name(step: Step) -> &'static str {
     match step {
         Step::Compact(_) => "compaction",
-        Step::Disarm => "alarm disarm",
+        Step::Disarm | Step::DisarmRemoved(_) => "alarm disarm",
     }
 }
 
@@ -91,6 +94,9 @@ fn log_done(core: &Core, step: Step) {
         Step::Disarm => logging::info("disarmed the NOSPACE alarm: there is space again")
             .field("used-bytes", &core.store.used_bytes())
             .field("quota-bytes", &core.store.quota())
+            .emit(),
+        Step::DisarmRemoved(id) => logging::info("disarmed the NOSPACE alarm of a removed member")
+            .text("member-id", &id)
             .emit(),
     }
 }

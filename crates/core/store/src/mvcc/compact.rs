@@ -21,10 +21,11 @@ use super::chunk::Totals;
 use super::hash::{Hasher, KeepSet};
 use super::index::{End, Index, Progress, VISIT_MAX};
 use super::revision::RevKey;
+use super::row::Parts;
 use super::row_queue::RowQueue;
 use super::running::{Sum, change_hash};
 use super::view::Core;
-use crate::backend::Tables;
+use crate::backend::{Tables, delete_bytes};
 use crate::error::Damage;
 
 /// The number of index chunks that one slice compacts.
@@ -73,6 +74,8 @@ pub(crate) struct Compaction {
     previous: Revision,
     /// The share of the running digest that the deletes after `previous` and up to `at` have.
     pub(crate) deletes: Sum,
+    /// The database space of the deletes at `at`, which remain for watchers.
+    pub(crate) retained_delete_bytes: u64,
     /// The result of the last slice.
     pub(crate) last: Swept,
     pub(crate) work: SliceWork,
@@ -100,6 +103,7 @@ impl Compaction {
             at,
             previous,
             deletes: Sum::default(),
+            retained_delete_bytes: 0,
             last: Swept::Nothing,
             work: SliceWork::default(),
             dropped: RowQueue::default(),
@@ -187,6 +191,10 @@ impl Compaction {
                 rows -= 1;
                 if tombstone && at.main > self.previous {
                     self.deletes += change_hash(at, key);
+                }
+                if tombstone && Some(at) == retained {
+                    let row = Parts { key, ..Parts::default() };
+                    self.retained_delete_bytes += delete_bytes(row.row_bytes());
                 }
                 let is_lost = is_on(Mutant::CompactionRemovesNewest) && at.main == self.at;
                 if Some(at) != retained || is_lost {

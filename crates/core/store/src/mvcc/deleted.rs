@@ -2,9 +2,9 @@
 
 use base::{LeaseId, Revision};
 
-use super::revision::RevKey;
 use super::row::Parts;
-use super::view::View;
+use super::view::{Change, View};
+use crate::backend::delete_bytes;
 use crate::error::{Damage, ReadError};
 use crate::lease::Lessor;
 
@@ -16,9 +16,9 @@ const SLICE_REVISIONS_MAX: usize = 1_000;
 const SLICE_BYTES_MAX: usize = 1 << 20;
 
 impl View {
-    /// Returns the size of all versions of the keys deleted since the last put, scanning the
-    /// history from revision `from`. Keys deleted with their lease are not counted. `bytes` is the
-    /// result for the revisions before `from`.
+    /// Returns the size of all versions and deletes of the keys deleted since the last put,
+    /// scanning the history from revision `from`. Keys deleted with their lease are not counted.
+    /// `bytes` is the result for the revisions before `from`.
     pub fn deleted_bytes(
         &self,
         mut from: Revision,
@@ -31,7 +31,7 @@ impl View {
                 if !change.tombstone {
                     bytes = 0;
                 } else if failure.is_ok() {
-                    let size = self.history_bytes(&change.key, change.at, lessor);
+                    let size = self.history_bytes(change, lessor);
                     failure = size.map(|size| bytes += size);
                 }
             })?;
@@ -40,9 +40,10 @@ impl View {
         Ok(bytes)
     }
 
-    /// The size of a key's versions from its creation until its deletion at `end`.
-    fn history_bytes(&self, key: &[u8], end: RevKey, lessor: &Lessor) -> Result<u64, ReadError> {
-        let (mut bytes, mut after) = (0, end.main);
+    /// The size of a key's rows from its creation up to and including `delete`.
+    fn history_bytes(&self, delete: &Change, lessor: &Lessor) -> Result<u64, ReadError> {
+        let (key, end) = (&delete.key, delete.at);
+        let (mut bytes, mut after) = (delete_bytes(delete.row.len()), end.main);
         while let Some(at) = self.put_before(key, after)? {
             let row = self.existing_row(at)?;
             let lease = Parts::read(&row).ok_or(Damage::RowMalformed(at))?.lease;

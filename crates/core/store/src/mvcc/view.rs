@@ -240,7 +240,7 @@ impl View {
         &self.tables.database
     }
 
-    /// The bytes in use in the database, plus the estimated size of the uncommitted rows.
+    /// See [`Tables::used_bytes`].
     pub(crate) fn used_bytes(&self) -> u64 {
         self.tables.used_bytes()
     }

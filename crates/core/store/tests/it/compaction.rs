@@ -164,3 +164,39 @@ fn slices_are_bounded_and_a_crash_after_any_of_them_changes_nothing() {
     assert!(!is_interrupted);
     (0..120).for_each(|slices| assert_eq!(run(slices).0, expected, "after {slices} slices"));
 }
+
+#[test]
+fn the_deletes_that_a_compaction_retains_do_not_count_against_the_quota() {
+    const LITTLE: u64 = 32 << 10;
+    let [mut member, mut lagging] = [(); 2].map(|()| Member::new(<_>::default()));
+    for number in 0..2_000 {
+        let put = Some(pb::PutRequest { key: format!("{number:0130}").into(), ..<_>::default() });
+        member.apply(Request { put, ..<_>::default() });
+    }
+    let (key, range_end) = ("0".into(), "1".into());
+    let delete_range = Some(pb::DeleteRangeRequest { key, range_end, prev_kv: false });
+    member.apply(Request { delete_range, ..<_>::default() });
+    compact(&mut member);
+    member.sweep();
+    member.flush();
+    let used = member.shared().used_bytes();
+    assert!(used < LITTLE && member.shared().db_size_in_use() > 10 * LITTLE, "{used}");
+
+    member.crash();
+    lagging.replace(&member).unwrap();
+    for member in [&mut member, &mut lagging] {
+        member.flush();
+        assert_eq!(member.shared().used_bytes(), used);
+    }
+    drop(lagging);
+
+    // They stay exempt until the next compaction has removed them from the database.
+    put(&mut member, 1);
+    compact(&mut member);
+    while member.store().compact_slice().unwrap() {}
+    member.freeze();
+    assert!(member.shared().used_bytes() < LITTLE);
+    member.commit();
+    assert_eq!(member.shared().used_bytes(), member.shared().db_size_in_use());
+    assert!(member.shared().used_bytes() < LITTLE);
+}

@@ -113,7 +113,8 @@ impl Tasks {
             true => self.alarm.update(&store, self.compactor.is_some(), drop),
             false => None,
         };
-        let step = self.reclaimer.tick(now, space)?;
+        let (own, removed) = (self.reclaimer.tick(now, space), store.removed_with_quota_alarm());
+        let step = own.or_else(|| self.reclaimer.tick_removed(now, removed))?;
         Some(request(member, step.request(member.id), Chore::Reclaim(step)))
     }
 
@@ -207,7 +208,7 @@ impl World {
                     _ => Mark::CompactedByRevision,
                 }
             }
-            Chore::Reclaim(Step::Disarm) => Mark::AlarmCleared,
+            Chore::Reclaim(Step::Disarm | Step::DisarmRemoved(_)) => Mark::AlarmCleared,
             Chore::Reclaim(Step::Compact(_)) => Mark::CompactedAfterDeletions,
             Chore::CatchUp(..) | Chore::Commit(..) | Chore::MakeRoom => {
                 tasks.scans_at = now;

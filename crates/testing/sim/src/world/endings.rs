@@ -2,16 +2,11 @@
 
 use std::time::Duration;
 
-use base::MemberId;
 use bytes::Bytes;
-use node::requests::reclaim::alarm_request;
-use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest};
 
 use super::{Failure, World};
 use crate::checkers::locks;
-use crate::checkers::rights::Who;
-use crate::clients::propose;
 use crate::clients::steps::put;
 use crate::coverage::Mark;
 use crate::history::{Call, Outcome};
@@ -59,19 +54,8 @@ impl World {
                 return Err(Failure::Liveness(what));
             }
             self.replace_lost()?;
-            self.disarm_for_removed(leader)?;
             self.run_for(LOOK_INTERVAL)?;
         }
-    }
-
-    /// Clears the alarms of members that were removed, which only an operator can do.
-    fn disarm_for_removed(&mut self, at: MemberId) -> Result<(), Failure> {
-        let Some(member) = self.member(at) else { return Ok(()) };
-        let store = member.shared();
-        for id in store.removed_members().into_iter().filter(|id| store.has_space_alarm(*id)) {
-            propose(member, alarm_request(AlarmAction::Deactivate, id), Who::default());
-        }
-        self.after(at)
     }
 
     /// Requires that every client that competes for a lock gets it.

@@ -1,7 +1,8 @@
 //! Automatic recovery from a full space quota: decides when to disarm a member's `NOSPACE` alarm,
 //! and when to compact the history to make room.
 //!
-//! The caller invokes [`Reclaimer::tick`] every [`INTERVAL`], and proposes the returned step.
+//! The caller invokes [`Reclaimer::tick`] and [`Reclaimer::tick_removed`] every [`INTERVAL`], and
+//! proposes the returned steps.
 //!
 //! *Invariants.*
 //! 1. An alarm is disarmed only below `ROOM_PERCENT` of the quota, and at most once per compaction
@@ -9,8 +10,10 @@
 //!    this limit avoids fighting them.
 //! 2. History is compacted only if no retention is configured, and only if the keys that clients
 //!    have deleted since the alarm are enough to make room.
+//! 3. The alarm that the quota of a removed member has raised is disarmed by any member. If a
+//!    remaining voter is full too, the next write raises that voter's alarm.
 //!
-//! *Absent.* Alarms of other members, and those that a client has raised.
+//! *Absent.* Alarms of other members of the cluster, and those that a client has raised.
 
 mod alarm;
 
@@ -66,6 +69,8 @@ pub enum Step {
     Compact(Revision),
     /// Disarm the alarm.
     Disarm,
+    /// Disarm the alarm of this member, which was removed.
+    DisarmRemoved(MemberId),
 }
 
 impl Step {
@@ -77,6 +82,7 @@ impl Step {
                 ..InternalRaftRequest::default()
             },
             Self::Disarm => alarm_request(AlarmAction::Deactivate, member),
+            Self::DisarmRemoved(removed) => alarm_request(AlarmAction::Deactivate, removed),
         }
     }
 }
@@ -101,9 +107,22 @@ pub struct Reclaimer {
     /// The compaction revision when disarming was last proposed.
     disarmed_after: Revision,
     compacted: Option<(Moment, Revision)>,
+    /// When disarming the alarm of a removed member was last proposed, and for which member.
+    removed: Option<(Moment, MemberId)>,
 }
 
 impl Reclaimer {
+    /// Returns the step for the quota alarm of a `removed` member, if there is one and it is due.
+    pub fn tick_removed(&mut self, now: Moment, removed: Option<MemberId>) -> Option<Step> {
+        let id = removed?;
+        let is_due =
+            self.removed.is_none_or(|(at, it)| it != id || now.since(at) >= RETRY_INTERVAL);
+        is_due.then(|| {
+            self.removed = Some((now, id));
+            Step::DisarmRemoved(id)
+        })
+    }
+
     /// Returns the next step, if one is due. `space` is `None` unless this member's quota alarm is
     /// active.
     pub fn tick(&mut self, now: Moment, space: Option<Space>) -> Option<Step> {
@@ -173,6 +192,18 @@ mod tests {
         let compact = Step::Compact(FULL.revision);
         let deleted = Some(Space { deleted_bytes: 101, ..FULL });
         assert_eq!(steps([deleted; 12]), [(0, compact), (10, compact)]);
+    }
+
+    #[test]
+    fn the_alarm_of_each_removed_member_is_disarmed_until_it_is_gone() {
+        let mut reclaimer = Reclaimer::default();
+        let alarmed = [None].into_iter().chain([Some(7); 11]).chain([Some(8), None]);
+        let steps = (0..).zip(alarmed).filter_map(|(tick, id)| {
+            let now = Moment::default() + INTERVAL * tick;
+            reclaimer.tick_removed(now, id.map(MemberId)).map(|step| (tick, step))
+        });
+        let disarm = |id| Step::DisarmRemoved(MemberId(id));
+        assert_eq!(Vec::from_iter(steps), [(1, disarm(7)), (11, disarm(7)), (12, disarm(8))]);
     }
 
     #[test]
