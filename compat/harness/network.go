@@ -19,11 +19,12 @@ import (
 
 // Link describes the faults that affect the traffic from one member to another.
 type Link struct {
-	Cut   bool          // existing and new connections are closed
-	Hold  bool          // data is silently held back until the link recovers
-	Delay time.Duration // added latency
-	Loss  float64       // the share of chunks that wait for a retransmission; rarely a connection breaks
-	Rate  int           // bytes a second, if not 0
+	Cut    bool          // existing and new connections are closed
+	Hold   bool          // data is silently held back until the link recovers
+	Delay  time.Duration // added latency
+	Jitter time.Duration // further latency for half of the chunks; later chunks do not overtake them
+	Loss   float64       // the share of chunks that wait for a retransmission; rarely a connection breaks
+	Rate   int           // bytes a second, if not 0
 }
 
 // With TCP, a lost packet causes a pause, and occasionally a broken connection.
@@ -251,8 +252,12 @@ func (n *Network) connect(near *net.TCPConn, to *Member) {
 		far.Close()
 		return
 	}
-	p := &pipe{net: n, near: from, far: to, ends: [2]*net.TCPConn{near, far.(*net.TCPConn)},
-		broken: make(chan struct{})}
+	n.carry(from, to, near, far.(*net.TCPConn))
+}
+
+// carry passes data between two connections until they end.
+func (n *Network) carry(from, to *Member, near, far *net.TCPConn) {
+	p := &pipe{net: n, near: from, far: to, ends: [2]*net.TCPConn{near, far}, broken: make(chan struct{})}
 	n.mu.Lock()
 	out, back := n.links[[2]*Member{from, to}], n.links[[2]*Member{to, from}]
 	refused := n.closed || out.Cut || back.Cut
@@ -331,6 +336,9 @@ func (p *pipe) run(from, to *Member, in, out *net.TCPConn, answers bool) {
 			if count > 0 {
 				link, _ := p.net.linkOf(from, to)
 				due := time.Now().Add(link.Delay)
+				if link.Jitter > 0 && p.net.draw() < 0.5 {
+					due = due.Add(link.Jitter)
+				}
 				if link.Loss > 0 && p.net.draw() < link.Loss {
 					due = due.Add(retransmission)
 					if p.net.draw() < breaksPerLoss {

@@ -300,6 +300,18 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
+        name: "links",
+        claim: "A list of 60 MB takes at most 1.2 times as long as with etcd over a link with a \
+                steady delay, with jitter, or with 100 Mbit/s.",
+        commands: &[
+            DIST,
+            long!(
+                "^TestMeasureListsOverLinks$",
+                &[("QUORATE_BIN", "../../target/dist/quorate"), ("COMPAT_ROUNDS", "5/1")]
+            ),
+        ],
+    },
+    Proof {
         name: "replicas",
         claim: "With 2,000 watchers on a replica, the voters use at most 1.3 times the CPU that \
                 they use without watchers. A stalled replica leaves the p99 of writes within 1.1 \

@@ -1,0 +1,28 @@
+package stress
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"quorate/compat/harness"
+)
+
+// A clientLink is the network between a distant client and a member.
+type clientLink struct {
+	name                string
+	requests, responses harness.Link
+}
+
+var clientLinks = []clientLink{
+	{"steady round trip of 30 ms", harness.Link{Delay: 15 * time.Millisecond}, harness.Link{Delay: 15 * time.Millisecond}},
+	{"round trip of 1 or 30 ms", harness.Link{Delay: time.Millisecond, Jitter: 29 * time.Millisecond}, harness.Link{}},
+	{"100 Mbit/s", harness.Link{Delay: 10 * time.Millisecond}, harness.Link{Rate: 12_500_000}},
+}
+
+// open returns a URL that reaches the server at url over the link, until ctx ends.
+func (l clientLink) open(ctx context.Context, url string) (string, error) {
+	scheme, address, _ := strings.Cut(url, "://")
+	address, err := harness.Relay(ctx, address, l.requests, l.responses)
+	return scheme + "://" + address, err
+}

@@ -1,0 +1,92 @@
+//go:build soak
+
+package stress
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"quorate/compat/harness"
+	statistics "quorate/compat/internal/measure"
+)
+
+const (
+	listedKeys       = 6000
+	listedValueBytes = 10_000
+	listRatioMax     = 1.2
+)
+
+// TestMeasureListsOverLinks lists 60 MB over each of the clientLinks. The products take turns for COMPAT_ROUNDS rounds,
+// and the median of the rounds' ratios counts.
+func TestMeasureListsOverLinks(t *testing.T) {
+	members := []*harness.Member{launchFilled(t, harness.Real), launchFilled(t, harness.Ours)}
+	report := "\nevidence: | link | etcd, s | Quorate, s | ratio (range) |\nevidence: |---|---|---|---|\n"
+	for _, link := range clientLinks {
+		var seconds [2][]float64
+		var ratios []float64
+		for round := range harness.EnvInt(t, "COMPAT_ROUNDS", 5) {
+			for turn := range members {
+				i := (round + turn) % len(members)
+				seconds[i] = append(seconds[i], timeList(t, members[i], link).Seconds())
+			}
+			ratios = append(ratios, seconds[1][round]/seconds[0][round])
+		}
+		ratio := statistics.MedianOf(ratios)
+		report += fmt.Sprintf("evidence: | %s | %.2f | %.2f | x%.2f (%.2f to %.2f) |\n", link.name,
+			statistics.MedianOf(seconds[0]), statistics.MedianOf(seconds[1]), ratio, slices.Min(ratios), slices.Max(ratios))
+		if ratio > listRatioMax {
+			t.Errorf("%s: a list takes x%.2f of etcd's time", link.name, ratio)
+		}
+	}
+	t.Log(report)
+}
+
+func launchFilled(t *testing.T, kind harness.Kind) *harness.Member {
+	m := harness.Prepare(t, kind)
+	m.Env = append(m.Env, "ETCD_VERIFY=") // etcd's internal checks would slow the baseline
+	must(t, m.Spawn())
+	must(t, m.WaitReady(hangTimeout))
+	client := plainClient(t, m.ClientURL())
+	defer client.Close()
+	const perTxn = 100
+	value := strings.Repeat("v", listedValueBytes)
+	for first := 0; first < listedKeys; first += perTxn {
+		var puts []clientv3.Op
+		for i := range perTxn {
+			puts = append(puts, clientv3.OpPut(objectKey(first+i), value))
+		}
+		_, err := client.Txn(t.Context()).Then(puts...).Commit()
+		must(t, err)
+	}
+	return m
+}
+
+func plainClient(t *testing.T, url string) *clientv3.Client {
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{url}, Logger: zap.NewNop()})
+	must(t, err)
+	return client
+}
+
+// timeList uses a new connection, so that each list starts with the same flow-control window.
+func timeList(t *testing.T, m *harness.Member, link clientLink) time.Duration {
+	ctx, cancel := context.WithTimeout(t.Context(), burstTimeout)
+	defer cancel()
+	url, err := link.open(ctx, m.ClientURL())
+	must(t, err)
+	client := plainClient(t, url)
+	defer client.Close()
+	begun := time.Now()
+	response, err := client.Get(ctx, objectPrefix, clientv3.WithPrefix())
+	must(t, err)
+	if len(response.Kvs) != listedKeys {
+		t.Fatalf("a list has %d of %d keys", len(response.Kvs), listedKeys)
+	}
+	return time.Since(begun)
+}
