@@ -33,8 +33,9 @@ pub struct Config {
     pub step_down_on_removal: bool,
     /// Whether messages are batched between two calls of [`crate::Raft::ready`]: entries go into as
     /// few appends as possible, one heartbeat serves all reads, and one acknowledgement covers all
-    /// appends. Vote requests then wait until the candidate's own vote is on disk. Without batching
-    /// each message is sent at once, as in go.etcd.io/raft. The wire protocol is the same.
+    /// appends. A new commit index alone is not acknowledged. Vote requests then wait until the
+    /// candidate's own vote is on disk. Without batching each message is sent at once, as in
+    /// go.etcd.io/raft. The wire protocol is the same.
     pub gather: bool,
     /// Whether a configuration change is applied only after a commit index that covers it is
     /// synced, and vote messages carry the commit index. go.etcd.io/raft does neither, so its

@@ -3,6 +3,7 @@
 //! *Invariants.*
 //! 1. Committed entries are never replaced.
 //! 2. A rejection carries a hint: the highest index at which the two logs may still match.
+//! 3. An append goes unanswered only if it raises the commit index, so its repetition is answered.
 //!
 //! *Contract.* `raft.go` of go.etcd.io/raft v3.7.0.
 
@@ -29,7 +30,10 @@ impl Raft {
             self.send(Message { index: Some(committed.0), ..answer });
             return Ok(());
         }
-        match self.log.accept(before, message.entries, LogIndex(message.commit.unwrap_or(0))) {
+        let commit = LogIndex(message.commit.unwrap_or(0));
+        let needs_answer = !message.entries.is_empty() || !self.only_commits(before, commit);
+        match self.log.accept(before, message.entries, commit) {
+            Some(_) if !needs_answer => {}
             Some(_) if is_on(Mutant::AcknowledgeEntireLog) => {
                 self.send(Message { index: Some(self.log.last().index.0), ..answer });
             }
@@ -47,6 +51,17 @@ impl Raft {
             }
         }
         Ok(())
+    }
+
+    /// Whether an empty append only commits entries that this member has received from the same
+    /// leader. Its answer would repeat the last acknowledgement. If that one was lost, the leader
+    /// asks again after each heartbeat.
+    fn only_commits(&self, before: Position, commit: LogIndex) -> bool {
+        self.config.gather
+            && before == self.log.last()
+            && before.term == self.term
+            && self.log.committed() < commit
+            && commit <= before.index
     }
 
     pub(crate) fn step_heartbeat(
