@@ -92,7 +92,7 @@ func TestHTTPPathsMatchEtcd(t *testing.T) {
 		}
 	}
 	threads := string(httpcall.Ask("GET", debug[harness.Ours].ClientURL()+"/debug/pprof/goroutine").Body)
-	for _, name := range []string{": pump\n", ": log\n", ": apply\n", ": lane-0\n"} {
+	for _, name := range []string{": pump-0\n", ": log\n", ": apply\n", ": lane-0\n"} {
 		if !strings.Contains(threads, name) {
 			t.Errorf("no thread %q in\n%s", name, threads)
 		}

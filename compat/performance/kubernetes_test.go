@@ -23,7 +23,7 @@ const (
 )
 
 // serialThreads are the threads on the write path that a Quorate member has only once.
-var serialThreads = []string{"pump", "log", "apply", "watch", "commit"}
+var serialThreads = []string{"pump-0", "log", "apply", "watch", "commit"}
 
 // renewals updates node leases on one member, which two API servers watch.
 func renewals(t *testing.T, s server) []figure {

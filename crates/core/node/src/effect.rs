@@ -24,6 +24,9 @@ pub enum LogEffect {
         /// Whether the write must be synced before the receipt.
         must_sync: bool,
     },
+    /// Append a hard state in which only the commit index is new. It has no receipt, and only a
+    /// later sync writes it to the file, so it may stay queued until the next effect or the stop.
+    CommitIndex(HardState),
     /// Make all earlier writes durable; the receipt is [`crate::LogReceipt::Synced`].
     Sync,
     /// Write the file of a snapshot that was received for a repair, then its record in the log, and

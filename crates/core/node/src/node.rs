@@ -225,7 +225,7 @@ impl Node {
             next_tick: now + config.heartbeat,
             next_purge: now + config.bounds.purge_interval,
             unpurged_bytes: 0,
-            log: LogQueue { written_commit: synced_commit, synced_commit, ..LogQueue::default() },
+            log: LogQueue::new(synced_commit),
             applying: VecDeque::new(),
             snapshots: Snapshots {
                 restored: snapshot,

@@ -112,6 +112,7 @@ impl LogWorker {
                     must_sync |= must;
                     logged.receipts.push(LogReceipt::Appended { synced: false });
                 }
+                LogEffect::CommitIndex(state) => self.wal.append(&[], Some(&state))?,
                 LogEffect::Sync => {
                     must_sync = true;
                     logged.receipts.push(LogReceipt::Synced);

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! *Invariants.*
-//! 1. Peer connections have their own runtime, so that heartbeats never wait behind client
-//!    requests.
+//! 1. Peer connections share their runtime only with the pump, so that heartbeats never wait behind
+//!    client requests.
 //! 2. A connection is closed if the peer stops reading, or if it is idle for `--raft-read-timeout`.
 //!    etcd does the same, because its members keep unused connections open.
 //! 3. Connections without raft traffic cannot use up the slots that raft connections need. When

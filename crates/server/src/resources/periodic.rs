@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use member::Member;
 
-/// How often [`Ticker::from_election`] checks whether this member has become the leader.
-const LEADING_POLL: Duration = Duration::from_millis(100);
+/// How long [`Ticker::from_election`] waits after an election, so that the others know its result.
+const ELECTED_PAUSE: Duration = Duration::from_millis(50);
 
 /// The timer of a periodic task. A slow run delays the next run, so runs never pile up.
 pub(crate) struct Ticker {
@@ -32,12 +32,13 @@ impl Ticker {
     /// Creates a timer for work that a leader does right after its election, and then once per
     /// `interval`.
     pub(crate) fn from_election(member: &Member, interval: Duration) -> Self {
-        Self { spacing: interval, ..Self::while_leader(member, LEADING_POLL) }
+        Self { spacing: interval, ..Self::while_leader(member, ELECTED_PAUSE) }
     }
 
     /// Waits until the next run is due.
     pub(crate) async fn tick(&mut self) {
         loop {
+            self.wait_for_spacing().await;
             tokio::time::sleep(self.pause).await;
             if self.leader.as_ref().is_some_and(|member| !member.is_leader()) {
                 self.last_run = None;
@@ -46,6 +47,21 @@ impl Ticker {
                 return;
             }
         }
+    }
+
+    /// Sleeps for as long as no run of [`Self::from_election`] can become due, so that an idle
+    /// member does not poll.
+    async fn wait_for_spacing(&mut self) {
+        let Some(member) = self.leader.as_ref().filter(|_| !self.spacing.is_zero()) else { return };
+        if let Some(last_run) = self.last_run {
+            let remaining = self.spacing.saturating_sub(last_run.elapsed() + self.pause);
+            let deposed = member.wait_for_leader(|leader| leader != member.id());
+            if tokio::time::timeout(remaining, deposed).await.is_err() {
+                return;
+            }
+            self.last_run = None;
+        }
+        member.wait_for_leader(|leader| leader == member.id()).await;
     }
 }
 

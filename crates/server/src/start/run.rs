@@ -152,7 +152,7 @@ struct Prepared {
     clients: Vec<(Listener, Port)>,
     peer_port: Arc<PeerPort>,
     peer_addresses: Vec<String>,
-    /// The executors that serve connections from other members.
+    /// The one executor that serves connections with other members, and runs the pump.
     peer_executors: Arc<Executors>,
     network: Network,
     tls: Tls,
@@ -191,7 +191,7 @@ impl Prepared {
         startup::log_start(config, &directory, is_initialized);
         let (failed, failures) = mpsc::channel(1);
         let peer_executors =
-            Arc::new(Executors::start_named("peer", 1).map_err(classify(StartError::System))?);
+            Arc::new(Executors::start_named("pump", 1).map_err(classify(StartError::System))?);
         let peer_port = Arc::new(PeerPort::new(gates.clone(), startup::peer_timeouts(config)));
         let peer_addresses = peers.iter().map(|peer| peer.address().to_owned()).collect();
         let executors = Arc::clone(&peer_executors);

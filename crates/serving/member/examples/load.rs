@@ -106,7 +106,7 @@ fn config(dir: PathBuf, name: &str, members: &[InitialMember], network: Network)
 /// Starts the members, each with a thread for its peer connections, and waits until they are ready.
 fn start(root: &Path) -> (Vec<Member>, Vec<Executors>) {
     let threads: Vec<_> =
-        (0..MEMBERS).map(|_| Executors::start_named("peer", 1).expect("a thread")).collect();
+        (0..MEMBERS).map(|_| Executors::start_named("pump", 1).expect("a thread")).collect();
     let bind = |peers: &Executors| {
         peers.next().handle().block_on(TcpListener::bind("127.0.0.1:0")).expect("a free port")
     };

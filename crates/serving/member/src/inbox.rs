@@ -1,5 +1,6 @@
-//! A queue whose reader takes all items at once.
+//! A queue whose reader, a thread or a task, takes all items at once.
 
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -14,8 +15,18 @@ pub(super) enum Offered {
 
 struct State<T> {
     items: Vec<T>,
+    /// Whether the reader is a thread that waits for an item.
     is_waiting: bool,
+    /// Set while the reader is a task that waits for an item.
+    waker: Option<Waker>,
     is_closed: bool,
+}
+
+impl<T> State<T> {
+    fn take(&mut self) -> Option<Vec<T>> {
+        self.waker = None;
+        (!self.items.is_empty() || !self.is_closed).then(|| std::mem::take(&mut self.items))
+    }
 }
 
 /// A queue with many senders and one reader.
@@ -26,7 +37,7 @@ pub(super) struct Inbox<T> {
 
 impl<T> Default for Inbox<T> {
     fn default() -> Self {
-        let state = State { items: Vec::new(), is_waiting: false, is_closed: false };
+        let state = State { items: Vec::new(), is_waiting: false, waker: None, is_closed: false };
         Self { state: Mutex::new(state), arrived: Condvar::new() }
     }
 }
@@ -44,10 +55,16 @@ impl<T> Inbox<T> {
     /// Wakes the reader if it is waiting and the queue is not empty.
     pub(super) fn notify(&self) {
         let mut state = self.state.lock();
-        if state.is_waiting && !state.items.is_empty() {
-            state.is_waiting = false;
-            drop(state);
+        if state.items.is_empty() {
+            return;
+        }
+        let (is_waiting, waker) = (std::mem::take(&mut state.is_waiting), state.waker.take());
+        drop(state);
+        if is_waiting {
             self.arrived.notify_one();
+        }
+        if let Some(waker) = waker {
+            waker.wake();
         }
     }
 
@@ -72,12 +89,16 @@ impl<T> Inbox<T> {
 
     /// Like [`Self::push`] for several items, which the reader gets together.
     pub(super) fn push_all(&self, items: impl IntoIterator<Item = T>) {
+        self.push_all_quietly(items);
+        self.notify();
+    }
+
+    /// Adds items without waking the reader, which gets them with later items or after the close.
+    pub(super) fn push_all_quietly(&self, items: impl IntoIterator<Item = T>) {
         let mut state = self.state.lock();
         if !state.is_closed {
             state.items.extend(items);
         }
-        drop(state);
-        self.notify();
     }
 
     /// The number of queued items.
@@ -99,16 +120,33 @@ impl<T> Inbox<T> {
             }
             state.is_waiting = false;
         }
-        if state.items.is_empty() && state.is_closed {
-            return None;
+        state.take()
+    }
+
+    /// Like [`Self::take`], but never waits.
+    pub(super) fn take_now(&self) -> Option<Vec<T>> {
+        self.state.lock().take()
+    }
+
+    /// Is ready once the inbox has an item or is closed.
+    pub(super) fn poll_ready(&self, context: &Context<'_>) -> Poll<()> {
+        let mut state = self.state.lock();
+        if !state.items.is_empty() || state.is_closed {
+            return Poll::Ready(());
         }
-        Some(std::mem::take(&mut state.items))
+        state.waker = Some(context.waker().clone());
+        Poll::Pending
     }
 
     /// Rejects new items. The reader still receives the items that are already queued.
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         state.is_closed = true;
+        let waker = state.waker.take();
+        drop(state);
         self.arrived.notify_all();
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     }
 }

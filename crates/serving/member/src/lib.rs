@@ -123,7 +123,7 @@ struct Inner {
     priority: Priority,
     tickets: AtomicU64,
     links: Arc<Links>,
-    threads: Mutex<Vec<std::thread::JoinHandle<()>>>,
+    threads: Mutex<threads::Running>,
 }
 
 /// The state that the member's threads share with its handles.
@@ -614,7 +614,8 @@ impl Member {
         self.wait_for_leader(|leader| ![known, MemberId::NONE].contains(&leader)).await;
     }
 
-    async fn wait_for_leader(&self, is_expected: impl Fn(MemberId) -> bool) {
+    /// Waits until the leader is as expected. [`MemberId::NONE`] stands for no leader.
+    pub async fn wait_for_leader(&self, is_expected: impl Fn(MemberId) -> bool) {
         let mut changes = self.0.links.leader_changed.subscribe();
         while !is_expected(self.status().leader) {
             // This cannot fail, because `self` holds the sender.
@@ -725,13 +726,6 @@ impl Member {
             transport.stop();
         }
         let threads = std::mem::take(&mut *self.0.threads.lock());
-        let join = move || {
-            for thread in threads {
-                // A thread that panicked has already logged its panic.
-                let _panicked = thread.join();
-            }
-        };
-        // The task fails only if the process is exiting.
-        let _ended = tokio::task::spawn_blocking(join).await;
+        threads.join().await;
     }
 }

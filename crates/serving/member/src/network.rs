@@ -66,7 +66,8 @@ pub struct Network {
     pub dial: Arc<dyn Dial>,
     /// The read and write timeouts of peer connections.
     pub timeouts: peer::ConnectionTimeouts,
-    /// The runtime that serves peer connections. Client connections use other runtimes.
+    /// The runtime that serves peer connections and runs the pump. It must outlive
+    /// [`crate::Member::stop`]. Client connections use other runtimes.
     pub runtime: Handle,
     /// The members learned during bootstrap, used until this member's database contains them.
     pub known: Vec<(MemberId, Vec<String>)>,

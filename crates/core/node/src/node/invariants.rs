@@ -40,8 +40,9 @@ impl Node {
     fn check_log_queue(&self) -> Checked {
         let (queue, status) = (&self.log, self.raft.status());
         let (synced, written) = (queue.synced_commit, queue.written_commit);
-        invariant!(synced <= written && written <= status.committed, synced, written, status);
-        let syncs = queue.writes.iter().filter(|write| matches!(write, Logging::Sync)).count();
+        let commits = [synced, written, queue.queued_commit, status.committed];
+        invariant!(commits.is_sorted(), commits, status);
+        let syncs = queue.writes.iter().filter(|write| matches!(write, Logging::Sync(_))).count();
         invariant!(syncs == usize::from(queue.is_syncing), syncs);
         // Some receipt will tell raft that its last entry is durable.
         let reports_last = |write: &Logging| match write {
@@ -110,7 +111,7 @@ impl Node {
             let records = |write: &Logging| match write {
                 Logging::Append { done, .. } => done.snapshot == Some(index),
                 Logging::Snapshot(lent) => *lent == Some(index),
-                Logging::Sync => false,
+                Logging::Sync(_) => false,
             };
             invariant!(install.is_logged != self.log.writes.iter().any(records), index);
             invariant!(!install.is_logged || index <= synced, index, synced);

@@ -13,7 +13,9 @@ use super::work::Logging;
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(super) struct LogQueue {
     pub(super) writes: VecDeque<Logging>,
-    /// The largest commit index in hard states that the log worker has written.
+    /// The largest commit index in hard states that the log worker was given.
+    pub(super) queued_commit: LogIndex,
+    /// The largest commit index that a receipt has covered. `written_commit <= queued_commit`.
     pub(super) written_commit: LogIndex,
     /// The largest commit index that is durable. `synced_commit <= written_commit`.
     pub(super) synced_commit: LogIndex,
@@ -24,6 +26,16 @@ pub(super) struct LogQueue {
 }
 
 impl LogQueue {
+    /// Creates the queue of a log whose durable commit index is `commit`.
+    pub(super) fn new(commit: LogIndex) -> Self {
+        Self {
+            queued_commit: commit,
+            written_commit: commit,
+            synced_commit: commit,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn tick(&mut self) {
         self.silent_ticks = self.silent_ticks.saturating_add(u32::from(!self.writes.is_empty()));
     }

@@ -45,7 +45,19 @@ impl Node {
             self.leases.confirm(&read.context, read.index);
             self.reads.found(&read);
         }
-        let Some(append) = ready.append else { return };
+        if let Some(append) = ready.append {
+            self.append(append);
+        }
+    }
+
+    fn append(&mut self, append: raft::Append) {
+        if let Some(state) = append.hard_state {
+            self.log.queued_commit = self.log.queued_commit.max(LogIndex(state.commit()));
+            // Nothing waits for this write. One that commits a change of members must be synced.
+            if !append.must_sync && append.entries.is_empty() && append.after.is_empty() {
+                return self.effects.log.push(LogEffect::CommitIndex(state));
+            }
+        }
         let snapshot = append.snapshot.map(Box::new);
         if let (Some(snapshot), Some(index)) = (&snapshot, append.receipt.snapshot) {
             // This replaces any earlier snapshot whose installation has not begun.
@@ -55,7 +67,7 @@ impl Node {
         }
         self.count_appended(&append.entries, snapshot.is_some());
         self.log.writes.push_back(Logging::Append {
-            commit: append.hard_state.map(|state| LogIndex(state.commit())),
+            commit: self.log.queued_commit,
             must_sync: append.must_sync,
             after: append.after,
             done: append.receipt,
@@ -93,7 +105,7 @@ impl Node {
     pub(super) fn sync_log(&mut self) {
         if !self.log.is_syncing {
             self.log.is_syncing = true;
-            self.log.writes.push_back(Logging::Sync);
+            self.log.writes.push_back(Logging::Sync(self.log.queued_commit));
             self.effects.log.push(LogEffect::Sync);
         }
     }

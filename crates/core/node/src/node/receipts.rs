@@ -26,7 +26,7 @@ impl Node {
                     synced || !must_sync,
                     "an append that must be synced was reported unsynced"
                 );
-                self.log.written_commit = self.log.written_commit.max(commit.unwrap_or_default());
+                self.log.written_commit = commit;
                 if synced {
                     self.log.synced_commit = self.log.written_commit;
                 }
@@ -42,8 +42,8 @@ impl Node {
                     self.snapshot_logged(at);
                 }
             }
-            (Logging::Sync, LogReceipt::Synced) => {
-                self.log.synced_commit = self.log.written_commit;
+            (Logging::Sync(commit), LogReceipt::Synced) => {
+                (self.log.written_commit, self.log.synced_commit) = (commit, commit);
                 self.log.is_syncing = false;
             }
             (Logging::Snapshot(lent), LogReceipt::Snapshotted) => {

@@ -10,12 +10,14 @@ use crate::input::Ticket;
 #[cfg_attr(feature = "search", derive(Clone, Hash))]
 pub(super) enum Logging {
     Append {
-        commit: Option<LogIndex>,
+        /// The largest commit index in this write and the earlier ones.
+        commit: LogIndex,
         must_sync: bool,
         after: Vec<Message>,
         done: AppendReceipt,
     },
-    Sync,
+    /// A sync, with the largest commit index in the earlier writes.
+    Sync(LogIndex),
     /// A snapshot write: `Some(index)` for a database received for a repair, `None` for this
     /// member's own database.
     Snapshot(Option<LogIndex>),
@@ -27,7 +29,7 @@ impl Logging {
     pub(super) const fn blocks_raft(&self) -> bool {
         match self {
             Self::Append { must_sync, .. } => *must_sync,
-            Self::Sync => false,
+            Self::Sync(_) => false,
             Self::Snapshot(_) => true,
         }
     }

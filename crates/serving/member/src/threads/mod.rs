@@ -1,4 +1,4 @@
-//! The five threads of a member, and those that help them to read the database.
+//! The pump and the four threads of a member, and those that help them to read the database.
 //!
 //! ```text
 //!  Links::inbox ─► pump ─┬─► Queues::log ────► log thread ─────┐
@@ -7,7 +7,8 @@
 //!        └─────────────────────────────────────────────────────┘
 //! ```
 //!
-//! The watch thread matches and encodes the events of the revisions that the apply thread made.
+//! The pump is a task on the thread of the peer connections. The watch thread matches and encodes
+//! the events of the revisions that the apply thread made.
 //!
 //! *Invariants.* If a thread fails, its error is published and the other threads exit.
 //!
@@ -20,16 +21,16 @@ mod log;
 pub(super) mod pause;
 mod ports;
 mod prefetch;
+mod pump;
 mod thread;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use base::{Clock, Moment, RequestIds};
 use net::Wakes;
-use node::{CommitEffect, Input, LogEffect, Node, NodeConfig, Started};
+use node::{CommitEffect, LogEffect, Node, NodeConfig, Started};
 use store::watch::Hub;
 use worker::bootstrap::{Opened, StartError};
 use worker::pump::Pump;
@@ -46,9 +47,6 @@ use apply::Responder;
 use ports::Ports;
 use prefetch::Prefetcher;
 pub(super) use thread::Thread;
-
-/// The pump reports that the system has run it this late. It is half the default election timeout.
-const WAKE_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// The parts that the threads need.
 pub(super) struct Parts {
@@ -91,13 +89,55 @@ struct Context {
     observer: Arc<dyn Observer>,
 }
 
-/// Starts the threads. They exit after [`Input::Stop`] or after a fatal error.
+impl Context {
+    /// Publishes a fatal error, and makes the pump and the threads exit.
+    fn fail(&self, error: &Fatal) {
+        // Keep only the first error, because later errors are its consequences.
+        self.links.fatal.send_if_modified(|line| {
+            let is_first = line.is_none();
+            if is_first {
+                *line = Some(error.to_string());
+            }
+            is_first
+        });
+        self.close();
+    }
+
+    fn close(&self) {
+        self.links.is_alone.store(false, Ordering::Release);
+        self.queues.close();
+        self.links.inbox.close();
+    }
+}
+
+/// The pump and the threads of a member.
+#[derive(Default)]
+pub(super) struct Running {
+    /// `None` if the pump has one of the threads for itself.
+    pump: Option<tokio::task::JoinHandle<()>>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Running {
+    /// Waits until all have exited, and so have released the member's files.
+    pub(super) async fn join(self) {
+        // A task or a thread that panicked has already logged its panic.
+        if let Some(pump) = self.pump {
+            let _panicked = pump.await;
+        }
+        let join = move || self.threads.into_iter().for_each(|thread| drop(thread.join()));
+        // The task fails only if the process is exiting.
+        let _ended = tokio::task::spawn_blocking(join).await;
+    }
+}
+
+/// Starts the pump and the threads. They exit after [`node::Input::Stop`] or after a fatal error.
 pub(super) fn spawn(
     parts: Parts,
     apply_thread: Thread,
     ids: Arc<RequestIds>,
     links: &Arc<Links>,
-) -> Result<Vec<JoinHandle<()>>, StartError> {
+) -> Result<Running, StartError> {
     let Parts { config, node, opened, files, peers, clock, observer } = parts;
     let context = Context { links: Arc::clone(links), queues: Arc::default(), clock, observer };
     let clock = &context.clock;
@@ -152,13 +192,18 @@ pub(super) fn spawn(
 
     let thread = |name| Thread::start(name, &config.dir);
     let start = |thread, run: Run| start(thread, run, context.clone());
-    Ok(vec![
+    let mut threads = vec![
         start(thread("log")?, Box::new(move |context| log::run(log, context))),
         start(apply_thread, Box::new(move |context| apply::run(apply, responder, context))),
         start(thread("watch")?, Box::new(move |context| watch(watched.hub(), context))),
         start(thread("commit")?, Box::new(move |context| commit::run(commit, context))),
-        start(thread("pump")?, Box::new(move |context| pump(core, ports, context))),
-    ])
+    ];
+    let pump = pump::run(core, ports);
+    let Some(network) = &config.network else {
+        threads.push(Thread::run_alone("pump", &config.dir, pump)?);
+        return Ok(Running { pump: None, threads });
+    };
+    Ok(Running { pump: Some(network.runtime.spawn(pump)), threads })
 }
 
 /// The body of a thread.
@@ -166,23 +211,7 @@ type Run = Box<dyn FnOnce(&Context) -> Result<(), Fatal> + Send>;
 
 /// Starts a thread's main loop, whose failure stops the whole member.
 fn start(thread: Thread, run: Run, context: Context) -> JoinHandle<()> {
-    let body = move || {
-        if let Err(error) = run(&context) {
-            let Context { links, queues, .. } = &context;
-            // Keep only the first error, because later errors are its consequences.
-            links.fatal.send_if_modified(|line| {
-                let is_first = line.is_none();
-                if is_first {
-                    *line = Some(error.to_string());
-                }
-                is_first
-            });
-            links.is_alone.store(false, Ordering::Release);
-            queues.close();
-            links.inbox.close();
-        }
-    };
-    thread.finish(body)
+    thread.finish(move || run(&context).unwrap_or_else(|error| context.fail(&error)))
 }
 
 /// Publishes applied revisions to their watchers until the queue is closed.
@@ -190,46 +219,5 @@ fn watch(hub: &Hub, context: &Context) -> Result<(), Fatal> {
     while context.queues.watch.take(None).is_some() {
         hub.publish_backlog();
     }
-    Ok(())
-}
-
-/// Feeds all inputs to the node until the node stops. Never inlined, so that profiles show it.
-#[inline(never)]
-fn pump(mut pump: Pump, mut ports: Ports, context: &Context) -> Result<(), Fatal> {
-    let Context { links, queues, clock, observer } = context;
-    let (mut arrived, mut due) = (Vec::new(), None);
-    loop {
-        let now = clock.now();
-        // The thread has only waited for its timer, so neither a disk nor a request has delayed it.
-        if let Some(delay) = due.map(|due| now - due).filter(|it| *it >= WAKE_DELAY_MAX) {
-            observer.woke_late(delay);
-        }
-        links.timeline.note_taken(now);
-        let inputs = arrived.into_iter().inspect(|input| {
-            if let Input::Message(message) = input {
-                links.received.taken(message);
-            }
-        });
-        pump.turn(now, inputs, &mut ports)?;
-        ports.wakes.send();
-        if pump.is_stopped() {
-            break;
-        }
-        let asleep = clock.now();
-        let timeout = pump.deadline() - asleep;
-        due = Some(asleep + timeout);
-        match links.inbox.take(Some(timeout)) {
-            Some(inputs) => arrived = inputs,
-            None => break,
-        }
-    }
-    links.is_alone.store(false, Ordering::Release);
-    queues.close();
-    links.inbox.close();
-    links.proposals.clear();
-    links.conf_changes.clear();
-    links.tickets.clear();
-    links.leases.clear();
-    links.progress.clear();
     Ok(())
 }

@@ -60,7 +60,11 @@ impl Outputs for Ports {
         if self.context.observer.are_reads_cold() {
             effects.iter().for_each(|effect| self.prefetcher.offer(effect));
         }
-        self.context.queues.log.push_all(effects);
+        let can_wait = effects.iter().all(|effect| matches!(effect, LogEffect::CommitIndex(_)));
+        self.context.queues.log.push_all_quietly(effects);
+        if !can_wait {
+            self.context.queues.log.notify();
+        }
     }
 
     fn apply(&mut self, effects: Vec<ApplyEffect>) {

@@ -17,11 +17,20 @@ impl Thread {
     pub(crate) fn start(name: &str, dir: &DataDir) -> Result<Self, StartError> {
         let (jobs, queue) = channel::<Box<dyn FnOnce() + Send>>();
         let body = move || queue.into_iter().for_each(|job| job());
-        let handle = Builder::new().name(name.to_owned()).spawn(body).map_err(|source| {
-            let (path, action) = (dir.root().to_owned(), "start the member's threads for");
-            StartError::Directory { path, action, source }
-        })?;
-        Ok(Self { jobs, handle })
+        let handle = Builder::new().name(name.to_owned()).spawn(body);
+        Ok(Self { jobs, handle: handle.map_err(|source| start_error(dir, source))? })
+    }
+
+    /// Starts a thread whose runtime runs nothing but `task`.
+    pub(super) fn run_alone(
+        name: &str,
+        dir: &DataDir,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<JoinHandle<()>, StartError> {
+        let thread = Self::start(name, dir)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+        let runtime = runtime.map_err(|source| start_error(dir, source))?;
+        Ok(thread.finish(move || runtime.block_on(task)))
     }
 
     /// Runs `job` on the thread, and waits for its result.
@@ -40,4 +49,9 @@ impl Thread {
     fn send(&self, job: impl FnOnce() + Send + 'static) {
         self.jobs.send(Box::new(job)).expect("the thread waits for jobs");
     }
+}
+
+fn start_error(dir: &DataDir, source: std::io::Error) -> StartError {
+    let (path, action) = (dir.root().to_owned(), "start the member's threads for");
+    StartError::Directory { path, action, source }
 }

@@ -72,7 +72,8 @@ impl Promises {
                 let index = index_of(&snapshot);
                 self.entries = self.entries.split_off(&(index + 1));
             }
-            LogEffect::Sync
+            LogEffect::CommitIndex(_)
+            | LogEffect::Sync
             | LogEffect::Release(_)
             | LogEffect::Discard(_)
             | LogEffect::Purge(..)

@@ -410,7 +410,8 @@ impl Member {
                 LogEffect::Sync | LogEffect::Snapshot(_) | LogEffect::RecordSnapshot(_) => {
                     receipts.next().is_some()
                 }
-                LogEffect::Release(_)
+                LogEffect::CommitIndex(_)
+                | LogEffect::Release(_)
                 | LogEffect::Discard(_)
                 | LogEffect::Purge(..)
                 | LogEffect::Read(_) => continue,

@@ -319,7 +319,7 @@ impl Runner {
             let _ = writeln!(out, "{event}");
         }
         Self::show(&effects, &mut out);
-        let has_receipt = |effect: &LogEffect| {
+        let is_scripted = |effect: &LogEffect| {
             !matches!(
                 effect,
                 LogEffect::Release(_)
@@ -328,7 +328,7 @@ impl Runner {
                     | LogEffect::Read(_)
             )
         };
-        self.log.extend(effects.log.into_iter().filter(has_receipt));
+        self.log.extend(effects.log.into_iter().filter(is_scripted));
         self.apply.extend(effects.apply);
         self.commit.extend(effects.commit);
         for message in effects.send {
@@ -365,6 +365,9 @@ impl Runner {
                         let _ = write!(out, " term={term} vote={vote} commit={commit}");
                     }
                     writeln!(out)
+                }
+                LogEffect::CommitIndex(state) => {
+                    writeln!(out, "log: commit index {}", state.commit())
                 }
                 LogEffect::Snapshot(snapshot) => {
                     let metadata = snapshot.metadata.clone().unwrap_or_default();
@@ -410,14 +413,12 @@ impl Runner {
         }
     }
 
-    /// `logged [n] [synced=false]`: the log worker reports its next n effects as one batch.
+    /// `logged [n]`: the log worker executes its next n effects as one batch.
     fn logged(&mut self, args: &Args) -> Result<(), Box<dyn Error>> {
-        let synced = args.text("synced") != Some("false");
         for _ in 0..args.first(1)? {
             let receipt = match self.log.pop_front().ok_or("the log queue is empty")? {
-                LogEffect::Append { must_sync, .. } => {
-                    LogReceipt::Appended { synced: synced || must_sync }
-                }
+                LogEffect::Append { .. } => LogReceipt::Appended { synced: true },
+                LogEffect::CommitIndex(_) => continue,
                 LogEffect::Snapshot(_) | LogEffect::RecordSnapshot(_) => LogReceipt::Snapshotted,
                 _ => LogReceipt::Synced,
             };

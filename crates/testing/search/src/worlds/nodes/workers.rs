@@ -203,6 +203,10 @@ impl Workers {
                 self.hard_state = hard_state.unwrap_or(self.hard_state);
                 LogReceipt::Appended { synced }
             }
+            LogEffect::CommitIndex(hard_state) => {
+                self.hard_state = hard_state;
+                return Ok(());
+            }
             LogEffect::Sync => LogReceipt::Synced,
             LogEffect::Snapshot(snapshot) | LogEffect::RecordSnapshot(snapshot) => {
                 let at = index(&snapshot);
