@@ -39,6 +39,72 @@ func (d *doctorCase) recalls(command, kind string, parts ...string) (report doct
 	return report
 }
 
+// TestANewClusterHasNoRecentTrouble starts the last founder only after the others have begun to wait for it.
+func TestANewClusterHasNoRecentTrouble(t *testing.T) {
+	harness.Parallel(t)
+	for flag, waiting := range map[string]string{"--auto-join": "waiting to found", "--auto-join=false": "prober detected"} {
+		t.Run(flag, func(t *testing.T) {
+			harness.Parallel(t)
+			d := &doctorCase{t: t, kind: harness.Ours}
+			d.prepareQuietly(3, flag, "--election-timeout=1000")
+			for _, m := range d.Members[:2] {
+				d.must(m.Spawn())
+			}
+			expect.Eventually(t, "m1 warns that it waits", func() bool {
+				return slices.ContainsFunc(strings.Split(d.Members[0].LastLog(), "\n"), func(line string) bool {
+					return expect.ContainsAll(line, []string{`"warn"`, waiting})
+				})
+			})
+			d.Start(d.Members[2])
+			d.awaitHealth()
+			d.hasNoRecentTrouble()
+		})
+	}
+}
+
+// prepareQuietly leaves out the variable for etcd, about which a Quorate member warns.
+func (d *doctorCase) prepareQuietly(size int, flags ...string) {
+	d.prepare(size, flags...)
+	for _, m := range d.Members {
+		fixture.RunAfter(d.t, m, "unset ETCD_VERIFY")
+	}
+}
+
+// hasNoRecentTrouble requires that doctor has read all records, and gives no advice about them.
+func (d *doctorCase) hasNoRecentTrouble() {
+	d.t.Helper()
+	var report doctorReport
+	expect.Eventually(d.t, "doctor sees all records", func() bool {
+		report = d.report("doctor")
+		return report.hasPassed("recent-trouble") || len(report.recent) > 0
+	})
+	for _, f := range report.recent {
+		// A busy machine does delay processes, heartbeats and probes.
+		isSlow := f.Kind == "recent-slowness" || strings.Contains(f.Summary, "or stalls") || strings.Contains(f.Summary, "no CPU time")
+		harness.TimingIf(d.t, isSlow).Errorf("a healthy cluster has recent trouble: %v", f)
+	}
+}
+
+// TestDoctorRecallsAWatcherLeak opens watchers on one stream, and cancels none.
+func TestDoctorRecallsAWatcherLeak(t *testing.T) {
+	harness.Parallel(t)
+	d := &doctorCase{t: t, kind: harness.Ours}
+	d.prepareQuietly(1)
+	d.start()
+	d.hasNoRecentTrouble()
+	stream := expect.ResultOf(pb.NewWatchClient(d.Client().ActiveConnection()).Watch(t.Context()))(t)
+	create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("key")}}
+	for range 100 {
+		for range 100 {
+			d.must(stream.Send(&pb.WatchRequest{RequestUnion: create}))
+		}
+		for range 100 {
+			expect.Succeeds(t)(stream.Recv())
+		}
+	}
+	d.recalls("doctor", "recent-rejection", "very many watchers", "watchers=10000", "remote-addr=127.")
+}
+
 // TestDoctorNamesAClientThatLeaksConnections fills the client port of a member, so that doctor cannot ask there.
 func TestDoctorNamesAClientThatLeaksConnections(t *testing.T) {
 	harness.Parallel(t)
@@ -122,7 +188,7 @@ func TestDoctorShowsWhyPeersRejectAMember(t *testing.T) {
 	}
 }
 
-// TestDoctorRecallsLateClients uses a compacted revision and a lease that does not exist.
+// TestDoctorRecallsLateClients uses a compacted revision, a lease that does not exist, and a path of etcd 3.2.
 func TestDoctorRecallsLateClients(t *testing.T) {
 	harness.Parallel(t)
 	d := &doctorCase{t: t, kind: harness.Ours}
@@ -138,8 +204,43 @@ func TestDoctorRecallsLateClients(t *testing.T) {
 	if _, err := client.Put(t.Context(), "leased", "", clientv3.WithLease(1)); err == nil {
 		t.Fatal("the put succeeds")
 	}
+	if _, err := client.KeepAliveOnce(t.Context(), 0xabc); err == nil {
+		t.Fatal("the renewal succeeds")
+	}
+	expect.ResultOf(http.Post(d.Members[0].ClientURL()+"/v3alpha/kv/range", "", nil))(t).Body.Close()
+	d.recalls("doctor", "recent-rejection", "renewal of a lease", "lease-id=0000000000000abc")
+	d.recalls("doctor", "recent-rejection", "/v3alpha", "remote-addr")
 	d.recalls("doctor", "recent-rejection", "compacted revision", "remote-addr")
 	d.recalls("doctor", "recent-rejection", "lease that has ended", "key=leased")
+}
+
+// TestDoctorRecallsADurationInRevisionMode has a setting that never compacts.
+func TestDoctorRecallsADurationInRevisionMode(t *testing.T) {
+	harness.Parallel(t)
+	d := &doctorCase{t: t, kind: harness.Ours}
+	d.prepareQuietly(1, "--auto-compaction-mode=revision", "--auto-compaction-retention=1h")
+	d.start()
+	expect.Eventually(t, "doctor shows the warning", func() bool {
+		return expect.ContainsAll(fmt.Sprint(d.report("doctor").recent), []string{"each nanosecond", "mode periodic"})
+	})
+}
+
+// TestDoctorRecallsAClientOfALearner also checks that doctor's own requests to the learner are no trouble.
+func TestDoctorRecallsAClientOfALearner(t *testing.T) {
+	harness.Parallel(t)
+	d := &doctorCase{t: t, kind: harness.Ours}
+	d.prepare(1)
+	d.start()
+	learner := d.Join(harness.Ours, true)
+	d.awaitHealth()
+	if recent := fmt.Sprint(d.report("doctor").recent); strings.Contains(recent, "is a learner") {
+		t.Errorf("doctor reports itself: %s", recent)
+	}
+	kv := pb.NewKVClient(expect.ResultOf(learner.Dial())(t))
+	if _, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("key")}); err == nil {
+		t.Fatal("the learner accepts a put")
+	}
+	d.recalls("doctor", "recent-rejection", "is a learner", "remote-addr", "member promote")
 }
 
 // TestOnlyRootReadsRecentTrouble makes a member log a user name that would be a command for a shell or a terminal.

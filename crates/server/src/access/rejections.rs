@@ -87,6 +87,16 @@ const NO_LEASE: Cause = Cause::new(
     "",
     "let the client renew its lease in time, and take a new one after a loss",
 );
+pub(crate) const LATE_RENEWAL: Cause = Cause::new(
+    "rejected the renewal of a lease that has ended",
+    "",
+    "unless the lease was revoked, let the client renew it more often, or take a longer TTL",
+);
+const AT_LEARNER: Cause = Cause::new(
+    "rejected a request because this member is a learner or is being repaired",
+    "",
+    "promote the learner with \"member promote\", or take it out of the client's endpoints",
+);
 pub(crate) const WRONG_LOGIN: Cause = Cause::new(
     "invalid authentication was requested",
     "",
@@ -138,6 +148,11 @@ const DISABLED: &str = "rejected a request for an API that is turned off";
 const ENABLE: &str = "turn the setting on, or let the client use another API";
 pub(crate) const NO_V2: Cause = Cause::new(DISABLED, "--enable-v2", ENABLE);
 pub(crate) const NO_GATEWAY: Cause = Cause::new(DISABLED, "--enable-grpc-gateway", ENABLE);
+pub(crate) const OLD_GATEWAY: Cause = Cause::new(
+    "rejected a request for /v3alpha, which etcd 3.4 has removed",
+    "",
+    "let the client use the prefix /v3",
+);
 pub(crate) const NO_CONSOLE: Cause = Cause::new(DISABLED, "--enable-console", ENABLE).routine();
 pub(crate) const NO_PROFILES: Cause = Cause::new(DISABLED, "--enable-pprof", ENABLE).routine();
 
@@ -162,13 +177,18 @@ pub(crate) fn of_status(status: &Status) -> Option<Cause> {
     })
 }
 
-/// The cause of an error that shows that a client has fallen behind. The same errors are normal
-/// for a repeated compaction or revocation.
-pub(crate) fn of_lateness(method: Method, status: &Status) -> Option<Cause> {
+/// The cause of an error that counts only for reads and writes of keys. The same errors are normal
+/// for a repeated compaction or revocation, and for a tool that asks every member.
+pub(crate) fn of_key_access(method: Method, status: &Status) -> Option<Cause> {
     if !matches!(method, Method::Range | Method::Put | Method::Txn) {
         return None;
     }
-    [(Rejected::Compacted, COMPACTED), (Rejected::LeaseNotFound, NO_LEASE)]
+    let causes = [
+        (Rejected::Compacted, COMPACTED),
+        (Rejected::LeaseNotFound, NO_LEASE),
+        (Rejected::NotSupportedForLearner, AT_LEARNER),
+    ];
+    causes
         .into_iter()
         .find_map(|(error, cause)| (status.message == error.status().1).then_some(cause))
 }
@@ -186,7 +206,7 @@ mod tests {
 
     #[test]
     fn only_reads_and_writes_can_be_late() {
-        let cause = |method, error: Rejected| of_lateness(method, &error.into());
+        let cause = |method, error: Rejected| of_key_access(method, &error.into());
         assert_eq!(cause(Method::Range, Rejected::Compacted), Some(COMPACTED));
         assert_eq!(cause(Method::Txn, Rejected::LeaseNotFound), Some(NO_LEASE));
         assert_eq!(cause(Method::LeaseRevoke, Rejected::LeaseNotFound), None);

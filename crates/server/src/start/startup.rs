@@ -365,6 +365,14 @@ pub(crate) fn log_warnings(config: &Config) {
                    feature gate LeaseCheckpointPersist";
         logging::warn(msg).emit();
     }
+    if matches!(config.retention(), Ok(Some(Retention::Revisions(_))))
+        && config.auto_compaction_retention.parse::<u64>().is_err()
+    {
+        logging::warn("revision mode keeps one revision for each nanosecond of the retention")
+            .field("auto-compaction-retention", &config.auto_compaction_retention)
+            .field("remedy", "set --auto-compaction-mode periodic, or give a number of revisions")
+            .emit();
+    }
     for (gate, why) in config.gates_without_effect() {
         logging::info("feature gate is without effect")
             .field("gate", &gate)

@@ -16,8 +16,9 @@ use crate::{Condition, Observed, Silence, Summary};
 const LEADER_CHANGES: f64 = 4.0;
 const LEADER_CHANGES_SECONDS: f64 = 900.0;
 
-const ASK_LOCALLY: &str = "If it runs Quorate, ask it on its own machine: \"quorate ctl --endpoints \
-    unix:DATA-DIR/member/local.sock endpoint status\". \"snapshot save\" works there too.";
+const ASK_LOCALLY: &str = "If it runs Quorate and has no quorum, ask it on its own machine: \
+    \"quorate ctl --endpoints unix:DATA-DIR/member/local.sock doctor\". \"endpoint status\" and \
+    \"snapshot save\" work there too.";
 
 pub(super) fn quorum(cluster: &Summary) -> Outcome {
     let answering = cluster.select(&|it| it.status.is_some() && !it.member.is_learner).len();
@@ -170,7 +171,8 @@ fn why_unstarted(cluster: &Summary, member: &Observed) -> Option<&'static str> {
         || member.peer_port().is_ok_and(|it| it.error.is_none());
     answers.then_some(
         "Its peer port answers. Unless it is just joining, it runs as another cluster, as after a \
-         start with --initial-cluster-state new or on an old data directory.",
+         start with --initial-cluster-state new or on an old data directory. Or the URL leads to \
+         another member.",
     )
 }
 

@@ -155,7 +155,7 @@ fn remove_history(cluster: &Summary, remedy: Remedy) -> Remedy {
 fn compact_regularly(cluster: &Summary, remedy: Remedy) -> Remedy {
     let step = format!(
         "Unless a client such as Kubernetes compacts the history, give all members \
-         --auto-compaction-retention 1h. {IN_THE_FILE}"
+         --auto-compaction-mode periodic and --auto-compaction-retention 1h. {IN_THE_FILE}"
     );
     remedy.everywhere(cluster, &step, [])
 }

@@ -107,10 +107,11 @@ pub(crate) async fn serve(
     response
 }
 
-/// The cause for a path that is unknown only because of a setting.
+/// The cause for a path that is unknown only because of a setting, or because it was removed.
 fn turned_off(options: &Options, path: &str) -> Option<Cause> {
     match path.split('/').nth(1)? {
         "v3" | "v3beta" if !options.enable_grpc_gateway => Some(rejections::NO_GATEWAY),
+        "v3alpha" => Some(rejections::OLD_GATEWAY),
         "console" => Some(rejections::NO_CONSOLE),
         _ if !options.profiles && path.starts_with("/debug/pprof") => Some(rejections::NO_PROFILES),
         _ => None,

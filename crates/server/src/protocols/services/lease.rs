@@ -22,6 +22,7 @@ use super::Admitted;
 use super::call::Call;
 use super::output::stopped;
 use super::stream::Stream;
+use crate::access::rejections;
 use crate::requests::api::Api;
 use crate::requests::cluster::leases;
 use crate::requests::pipeline::{Operation, Permit};
@@ -79,7 +80,15 @@ impl Task {
                 let ttl = leases::renew(api, LeaseId(id)).await?;
                 Ok(LeaseKeepAliveResponse { header, id, ttl })
             });
-            renewal.await
+            let renewed: Result<LeaseKeepAliveResponse, Rejected> = renewal.await;
+            if renewed.as_ref().is_ok_and(|it| it.ttl <= 0) {
+                permit.caller.origin().log(
+                    rejections::LATE_RENEWAL,
+                    permit.user_name(),
+                    |fields| fields.text("lease-id", format_args!("{:016x}", request.id)),
+                );
+            }
+            renewed
         }))
     }
 }

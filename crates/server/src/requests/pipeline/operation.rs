@@ -196,8 +196,8 @@ impl Operation {
     /// describes the request, and runs only for a line that is written.
     #[cold]
     pub(crate) fn log_rejection(&self, status: &Status, details: impl FnOnce(Fields) -> Fields) {
-        let late = || rejections::of_lateness(self.name.method, status);
-        let cause = rejections::of_status(status).or_else(late);
+        let of_keys = || rejections::of_key_access(self.name.method, status);
+        let cause = rejections::of_status(status).or_else(of_keys);
         let Some(cause) = cause.filter(|_| !self.is_explained) else { return };
         self.log(cause, &self.permit.presented_user(), |fields| {
             let fields = match rejections::limit(cause, self.pipeline().options()) {

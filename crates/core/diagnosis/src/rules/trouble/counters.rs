@@ -14,7 +14,7 @@ pub(super) fn describe(cluster: &Summary) -> Option<Item> {
     let unseen = cluster.select(&|it| super::record(it).is_err() && it.page().is_ok());
     let (mut members, mut evidence, mut rank) = (Vec::new(), Vec::new(), Rank::Effect);
     for member in unseen {
-        let (calls, failures) = (failed_calls(member), failures(member));
+        let (calls, failures) = (failed_calls(member), failures(cluster, member));
         if !calls.is_empty() {
             rank = Rank::Rejection;
         } else if failures.is_empty() {
@@ -49,10 +49,16 @@ fn failed_calls(member: &Observed) -> Vec<String> {
     describe.collect()
 }
 
-fn failures(member: &Observed) -> Vec<String> {
+fn failures(cluster: &Summary, member: &Observed) -> Vec<String> {
     let describe = |(name, meaning): &(&str, &str)| {
-        let count: f64 = samples(&member.metrics, name).iter().map(|it| it.value).sum();
-        (count > 0.0).then(|| format!("{meaning}: {count}"))
+        let all = samples(&member.metrics, name);
+        let count: f64 = all.iter().map(|it| it.value).sum();
+        let peers = cluster.select(&|peer| {
+            let id = format!("{:x}", peer.member.id);
+            all.iter().any(|it| it.value > 0.0 && it.label("Remote") == id)
+        });
+        let peers = if peers.is_empty() { String::new() } else { format!(" ({})", names(&peers)) };
+        (count > 0.0).then(|| format!("{meaning}{peers}: {count}"))
     };
     FAILURES.iter().filter_map(describe).collect()
 }

@@ -18,7 +18,9 @@ const LOSSES_MAX: i64 = 3;
 /// The findings, and the peers whose lines are explained. `lines` has the newest first.
 pub(super) fn describe(cluster: &Summary, lines: Vec<Line<'_>>) -> (Vec<Item>, Vec<String>) {
     let (mut items, mut explained) = (Vec::new(), Vec::new());
-    for (id, mut lines) in group(lines.into_iter().map(|it| (it.peer(), it))) {
+    // A member calls itself if the URL of another member leads to it, which other lines report.
+    let lines = lines.into_iter().filter(|it| it.peer() != Some(it.member.member.id));
+    for (id, mut lines) in group(lines.map(|it| (it.peer(), it))) {
         let peer = cluster.members.iter().find(|it| Some(it.member.id) == id);
         let name = peer.map(Observed::name).or(id.map(|id| format!("{id:x}")));
         let name = name.unwrap_or_else(|| "a peer".to_owned());

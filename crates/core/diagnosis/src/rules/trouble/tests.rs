@@ -122,6 +122,7 @@ fn founding_and_removing_are_no_trouble() {
         (ended("unexpected EOF"), "link"),
         (stream("rejected stream from remote peer because it was removed", "99"), ""),
         (stream("failed to find remote peer in cluster", "99"), ""),
+        (stream("failed to find remote peer in cluster", "1"), ""),
         (stream("failed to find remote peer in cluster", "3"), "link"),
     ] {
         let found = judge(vec![line.clone()], Vec::new(), 3_000);
@@ -185,4 +186,7 @@ fn a_member_without_a_record_is_judged_by_its_counters() {
     assert!(found.findings[0].evidence[0].ends_with("2 of 100 log syncs took over 4.096 s."));
     let counts = &found.findings[1].evidence[0];
     assert!(counts.contains("Put that failed with InvalidArgument") && counts.ends_with(": 7."));
+
+    let found = third("etcd_network_disconnected_peers_total{Local=\"3\",Remote=\"2\"} 4");
+    assert!(found.findings[0].evidence[0].ends_with("lost connections to peers (m2): 4."));
 }
