@@ -136,7 +136,13 @@ fn refused(member: &Observed) -> Outcome {
 fn unstarted(cluster: &Summary, member: &Observed) -> Outcome {
     let (name, urls) = (member.name(), safe(&member.member.peer_ur_ls.join(", ")));
     let (summary, step) = match member.member.name.is_empty() {
-        true => ("was added but has never started", format!("Start it. {JOIN_SETTINGS}")),
+        true => (
+            "was added but has never started",
+            format!(
+                "Start it. {JOIN_SETTINGS} It cannot join with the data directory of a removed \
+                 member: move such a directory aside first, and keep it."
+            ),
+        ),
         false => (
             "is in --initial-cluster, but has never joined",
             "Start it. If it runs, read its log: its peer certificate, its cluster token, its \
