@@ -2,10 +2,10 @@ package examples
 
 import "fmt"
 
-// offlineStages has one stage for each language, whose door stays shut.
+// offlineStages has a stage whose door stays shut. It is for the shell, where a running command delays a trap.
 func offlineStages(w *world, languages []language) (all stages) {
 	for _, l := range languages {
-		if l.name != naive {
+		if l.name == "shell" {
 			all = append(all, newStage(w, l, "queue"))
 		}
 	}
