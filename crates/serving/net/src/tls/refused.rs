@@ -278,8 +278,9 @@ pub(super) fn go_text(error: &Error) -> String {
         ) => "tls: client offered only unsupported versions".to_owned(),
         // Go accepts any server name, but rustls has no setting for that.
         Error::PeerMisbehaved(PeerMisbehaved::ServerNameMustContainOneHostName) => {
-            "tls: the client's server name (SNI) is not a valid host name; configure the client to \
-             send a name without a port or brackets"
+            "tls: the client's server name (SNI) is not a valid host name: it ends with a number \
+             after a dot (as etcd-10.0.0.5 does), or has a port, brackets or a malformed label; \
+             configure the client to send another name, or rename the node that it is derived from"
                 .to_owned()
         }
         Error::NoApplicationProtocol => {
