@@ -124,6 +124,11 @@ fn choose(name: &str, mut words: Vec<OsString>) -> (Product, String, Vec<OsStrin
     if let Some((product, ..)) = PROGRAMS.iter().find(|(_, _, link)| *link == Some(name)) {
         return (*product, name.to_owned(), words);
     }
+    // Tools written for etcd's image, which has no entry point, begin with the program.
+    let is_etcd = |word: &OsString| word == "etcd" || word == "/usr/local/bin/etcd";
+    if name != "etcd" && words.first().is_some_and(is_etcd) {
+        return choose("etcd", words.split_off(1));
+    }
     match words.first().and_then(|first| first.to_str()) {
         Some("version") => words[0] = "--version".into(),
         Some("help") => {

@@ -5,6 +5,7 @@
 
 mod advertised;
 mod auto_join;
+mod nesting;
 mod origin;
 mod removal;
 mod restore;

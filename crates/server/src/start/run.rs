@@ -53,7 +53,7 @@ use crate::settings::refusal::Refusal;
 use crate::settings::reload::{self, Live};
 use crate::settings::start_error::{StartError, classify, open_error};
 use crate::start::auto_join::{AutoJoin, file_error, liveness, report_data};
-use crate::start::{origin, removal, restore, startup, witnesses};
+use crate::start::{nesting, origin, removal, restore, startup, witnesses};
 use crate::state::core::{Core, Notifications, Options, Phase};
 use crate::state::damage::DamageReporter;
 use crate::tasks;
@@ -167,6 +167,7 @@ impl Prepared {
         let directory = data_dir::of(config);
         let live = Arc::new(Live::of(config)?);
         directory::check(&directory).map_err(Refusal::Path)?;
+        nesting::check(config)?;
         let gates = Gates::from_descriptor_limit().map_err(classify(StartError::System))?;
         let tls = Tls::prepare(config, &gates).map_err(StartError::Tls)?;
         let Bound { peers, clients } = ports::all(config, &tls).map_err(|error| match error {

@@ -413,6 +413,11 @@ pub(crate) fn log_serving(listener: &Listener, port: Port) {
         Port::Http => "http",
         _ => "grpc+http",
     };
+    if port != Port::Http {
+        // Testcontainers waits for the status.
+        let line = logging::info("grpc service status changed");
+        line.field("service", "").field("status", "SERVING").emit();
+    }
     logging::info(match listener.is_tls() {
         true => "serving client traffic securely",
         false => "serving client traffic insecurely; this is strongly discouraged!",

@@ -14,6 +14,7 @@
 //! 2. An empty member founds no cluster beside a listed member of a cluster with the same token,
 //!    unless that cluster still expects this founder.
 //! 3. A running member reports each witness of another history.
+//! 4. No cluster is founded inside the data directory of another member.
 //!
 //! *Absent.* I/O and clocks. [`crate::join`] orders the steps of an empty member that waits.
 
@@ -52,6 +53,13 @@ pub use waiting::{Failure, Request, Waiting};
 pub enum Directory<'a> {
     /// It has no log, and this record of an earlier or the present wait.
     Empty(&'a Record),
+    /// It has no log, and lies inside the data directory of another member.
+    Nested {
+        /// Its own path.
+        path: &'a str,
+        /// The path of the other directory.
+        outer: &'a str,
+    },
     /// It has a log.
     Data(&'a Data),
 }
@@ -115,7 +123,10 @@ pub enum Decision {
 pub fn decide(directory: Directory<'_>, settings: &Settings, witnesses: &Survey) -> Decision {
     match (directory, settings.mode) {
         (Directory::Data(data), _) => with_data::decide(data, settings, witnesses),
-        (Directory::Empty(_), Mode::Existing) => Decision::JoinAsAdded,
+        (Directory::Empty(_) | Directory::Nested { .. }, Mode::Existing) => Decision::JoinAsAdded,
+        (Directory::Nested { path, outer }, _) => {
+            Decision::Refuse(Refusal::Nested { path: path.to_owned(), outer: outer.to_owned() })
+        }
         (Directory::Empty(record), Mode::New) => match plain::check(record, settings, witnesses) {
             Ok(()) => Decision::FoundAsListed,
             Err(refusal) => Decision::Refuse(refusal),

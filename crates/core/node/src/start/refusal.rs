@@ -29,6 +29,13 @@ pub enum Refusal {
     /// A listed member is in a cluster that this member's flags would found a second time.
     #[error("{EMPTY}: {peer}, which does not expect this member as a founder; {}", self.remedy())]
     BesideCluster { peer: String },
+    /// This empty member would hide the data of the member in whose directory it starts.
+    #[error(
+        "refusing to found a cluster in {path}, which is inside {outer}, the data directory of \
+         another member: {}",
+        self.remedy()
+    )]
+    Nested { path: String, outer: String },
     /// This empty member was removed from a cluster that may still run.
     #[error("{EMPTY}: {0}")]
     Removed(Removal),
@@ -66,6 +73,10 @@ impl Refusal {
                 "join that cluster with --auto-join, or with `member add` and \
                  --initial-cluster-state=existing. For a new cluster, give all founders the same \
                  --initial-cluster and a new --initial-cluster-token"
+            }
+            Self::Nested { .. } => {
+                "to run that member, give this process its --data-dir and other settings, or its \
+                 --config-file; for a new member, choose a --data-dir elsewhere"
             }
             Self::Removed(_) => Removal::REMEDY,
             Self::Replaced { .. } => {

@@ -1,0 +1,51 @@
+//! Finds out whether an empty data directory lies inside that of another member. That happens if a
+//! unit has lost its settings, and falls back to a default such as `/var/lib/etcd/default`.
+//!
+//! *Invariants.* Nothing is written.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use config::Config;
+use node::start::{Decision, Directory, Survey, decide};
+use storage::datadir::DataDir;
+
+use crate::settings::data_dir;
+use crate::settings::start_error::StartError;
+use crate::start::{startup, witnesses};
+
+/// Fails if `node::start` refuses the place of the directory. No witness can change that decision.
+pub(super) fn check(config: &Config) -> Result<(), StartError> {
+    let directory = data_dir::of(config);
+    let Some(outer) = outer_directory(directory.root()) else { return Ok(()) };
+    if startup::is_initialized(&directory)? {
+        return Ok(());
+    }
+    let nested = Directory::Nested { path: &config.data_dir, outer: &outer.to_string_lossy() };
+    match decide(nested, &witnesses::settings(config), &Survey::default()) {
+        Decision::Refuse(refusal) => Err(StartError::Discovery(refusal.to_string())),
+        _ => Ok(()),
+    }
+}
+
+/// The nearest directory above `root` that holds a member's database. `root` need not exist.
+fn outer_directory(root: &Path) -> Option<PathBuf> {
+    let root = std::path::absolute(root).ok()?;
+    let real = root.ancestors().find_map(|existing| {
+        Some(existing.canonicalize().ok()?.join(root.strip_prefix(existing).ok()?))
+    })?;
+    let has_data = |outer: &&Path| {
+        let outer = DataDir::new(outer);
+        match outer.database().metadata() {
+            Ok(found) => found.is_file(),
+            // The other member may have run as root. Further up, a closed directory with this name
+            // is too weak a sign: it may be a user's home.
+            Err(error) => {
+                error.kind() == ErrorKind::PermissionDenied
+                    && real.parent() == Some(outer.root())
+                    && outer.member().is_dir()
+            }
+        }
+    };
+    real.ancestors().skip(1).find(has_data).map(Path::to_owned)
+}
