@@ -17,6 +17,9 @@ func init() {
 		packageTests["DebOverEtcdServerWith"+name] = func(t *testing.T, m *machine) {
 			debOverEtcdServer(t, m, install)
 		}
+		packageTests["DebOverPerconaWith"+name] = func(t *testing.T, m *machine) {
+			vendors["Percona"].replaceDeb(t, m, install)
+		}
 	}
 	packageTests["DebBackToEtcdServer"] = debBackToEtcdServer
 	packageTests["DebUnfinishedInstallation"] = debUnfinishedInstallation

@@ -143,20 +143,36 @@ func (m *machine) requireServiceActions(t *testing.T, expected ...string) {
 	m.write(t, "/systemctl.log", "")
 }
 
-// unitCommand returns the command that systemd would run for the installed unit: its program, with
-// its user, directory and environment.
+// unitCommand returns the command that systemd would run for etcd.service.
 func (m *machine) unitCommand(t *testing.T) *exec.Cmd {
 	t.Helper()
+	return m.commandOfUnit(t, "etcd")
+}
+
+// commandOfUnit returns the program of an installed unit and its drop-ins, with its user, directory and environment.
+func (m *machine) commandOfUnit(t *testing.T, name string) *exec.Cmd {
+	t.Helper()
+	file := "/etc/systemd/system/" + name + ".service"
+	dropIns := must(filepath.Glob(m.path(file + ".d/*.conf")))
+	if !m.exists(file) {
+		file = "/lib/systemd/system/" + name + ".service"
+	}
+	text := m.read(t, file)
+	for _, dropIn := range dropIns {
+		text += readFile(dropIn)
+	}
 	unit := map[string]string{"WorkingDirectory": "/"}
 	script := "set -a\n"
-	for _, line := range strings.Split(m.read(t, "/lib/systemd/system/etcd.service"), "\n") {
+	for _, line := range strings.Split(text, "\n") {
 		key, value, _ := strings.Cut(strings.ReplaceAll(line, "%p", "etcd"), "=")
 		unit[key] = value
 		switch key {
 		case "Environment":
-			script += strings.ReplaceAll(value, "%H", "host") + "\n"
+			script += strings.ReplaceAll(value, "%H", must(os.Hostname())) + "\n"
 		case "EnvironmentFile":
-			script += ". " + strings.TrimPrefix(value, "-") + "\n"
+			if path, isOptional := strings.CutPrefix(value, "-"); m.exists(path) || !isOptional {
+				script += ". " + path + "\n"
+			}
 		case "ConditionPathExists":
 			if name, negated := strings.CutPrefix(value, "!"); m.exists(name) == negated {
 				t.Fatalf("the unit's condition %s does not hold", value)

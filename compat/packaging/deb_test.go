@@ -62,7 +62,7 @@ func installEtcdServer(t *testing.T, m *machine) {
 	m.shell(t, installEtcdDeb)
 	m.requireServiceActions(t, "start")
 	m.write(t, debSettings, editedSettings)
-	m.serve(t, editedPort, "etcd")
+	requireSameSettings(t, m.servePreflight(t, "etcd"))
 }
 
 func debOverEtcdServer(t *testing.T, m *machine, install string) {

@@ -4,23 +4,8 @@ package packaging
 
 import "testing"
 
-// etcdSpec packages Debian's etcd binaries in Fedora's layout. It also stands in for the packages
-// that Quorate's package requires.
-const etcdSpec = `%global __os_install_post %{nil}
-%global _build_id_links none
-Name: etcd
-Version: 3.4
-Release: 1
-Summary: etcd
-License: Apache-2.0
-AutoReqProv: no
-%description
-%package -n system
-Summary: system
-AutoReqProv: no
-Provides: coreutils /bin/sh /usr/sbin/groupadd /usr/sbin/useradd
-%description -n system
-%install
+// etcdSpec packages Debian's etcd binaries in Fedora's layout.
+const etcdSpec = specHeader + `%install
 for name in server client; do dpkg-deb -x %{packages}/etcd-${name}_*.deb files; done
 install -D -t %{buildroot}/usr/bin files/usr/bin/*
 install -D -t %{buildroot}/usr/lib/systemd/system %{packages}/etcd.service
@@ -42,34 +27,33 @@ func init() {
 	}
 }
 
+// dnf runs the host's dnf on the machine.
+func (m *machine) dnf(t *testing.T, words ...string) string {
+	t.Helper()
+	options := []string{"-y", "--installroot", m.root, "--releasever=1", "--disablerepo=*"}
+	return m.network.run(t, "dnf", append(options, words...)...)
+}
+
 func rpmOverEtcd(t *testing.T, m *machine) {
 	const dataDir = "ETCD_DATA_DIR=/var/lib/etcd/default.etcd\n"
-	packages := m.path("/packages")
 	m.write(t, "/packages/etcd.spec", etcdSpec)
 	m.write(t, "/packages/etcd.conf", dataDir)
 	m.write(t, "/packages/etcd.service",
 		"User=etcd\nEnvironmentFile=-"+rpmSettings+"\nExecStart=/usr/bin/etcd\n")
-	run(t, "rpmbuild", "-bb", "--define", "_topdir "+packages, "--define", "packages "+packages,
-		"--define", "_binary_payload w1.gzdio", packages+"/etcd.spec")
-	dnf := func(words ...string) string {
-		options := []string{"-y", "--installroot", m.root, "--releasever=1", "--disablerepo=*"}
-		return m.network.run(t, "dnf", append(options, words...)...)
-	}
 	m.shell(t, "useradd --system --user-group etcd")
-	dnf("install", packages+"/RPMS/x86_64/etcd-3.4-1.x86_64.rpm",
-		packages+"/RPMS/x86_64/system-3.4-1.x86_64.rpm")
+	m.dnf(t, append([]string{"install"}, m.buildEtcdRpms(t)...)...)
 	m.shell(t, "chown etcd /var/lib/etcd")
 	m.write(t, rpmSettings, dataDir+editedSettings)
 	m.serve(t, editedPort, "etcd")
 
-	requireText(t, dnf("install", "--allowerasing", artifact(t, rpmGlob)), notStarted)
+	requireText(t, m.dnf(t, "install", "--allowerasing", artifact(t, rpmGlob)), notStarted)
 	m.requireServiceActions(t)
 	m.requireFile(t, rpmSettings, dataDir+editedSettings)
 	requireText(t, m.shell(t, "readlink /usr/bin/etcd"), "quorate")
 	m.serve(t, editedPort, "quorate", "etcd")
 
 	// The newer package conflicts with the name "etcd", which the installed one provides.
-	requireText(t, dnf("upgrade", newerRpm(t)), notRestarted)
+	requireText(t, m.dnf(t, "upgrade", newerRpm(t)), notRestarted)
 	m.requireServiceActions(t)
 	m.requireFile(t, rpmSettings, dataDir+editedSettings)
 	m.serve(t, editedPort, "upgraded", "etcd", "quorate")

@@ -9,6 +9,23 @@ const (
 	rpmSettings = "/etc/etcd/etcd.conf"
 )
 
+// specHeader begins the spec of a stand-in for etcd. The package "system" stands in for those that Quorate's requires.
+const specHeader = `%global __os_install_post %{nil}
+%global _build_id_links none
+Name: etcd
+Version: 3.4
+Release: 1
+Summary: etcd
+License: Apache-2.0
+AutoReqProv: no
+%description
+%package -n system
+Summary: system
+AutoReqProv: no
+Provides: coreutils grep sed /bin/sh /usr/sbin/groupadd /usr/sbin/useradd
+%description -n system
+`
+
 func init() {
 	packageTests["RpmInstallUpgradeErase"] = rpmInstallUpgradeErase
 }
@@ -18,6 +35,14 @@ func (m *machine) rpm(t *testing.T, words ...string) string {
 	t.Helper()
 	options := []string{"--root", m.root, "--dbpath", "/var/lib/rpm", "--nodeps"}
 	return m.network.run(t, "rpm", append(options, words...)...)
+}
+
+// buildEtcdRpms builds the machine's /packages/etcd.spec, and returns the files.
+func (m *machine) buildEtcdRpms(t *testing.T) []string {
+	packages := m.path("/packages")
+	run(t, "rpmbuild", "-bb", "--define", "_topdir "+packages, "--define", "packages "+packages,
+		"--define", "_binary_payload w0.gzdio", packages+"/etcd.spec")
+	return []string{packages + "/RPMS/x86_64/etcd-3.4-1.x86_64.rpm", packages + "/RPMS/x86_64/system-3.4-1.x86_64.rpm"}
 }
 
 func rpmInstallUpgradeErase(t *testing.T, m *machine) {

@@ -11,7 +11,8 @@ Release: 1
 Summary: Consistent key-value store that replaces etcd
 License: Apache-2.0
 AutoReqProv: no
-Requires(pre): /usr/sbin/groupadd /usr/sbin/useradd
+Requires(pre): /usr/sbin/groupadd /usr/sbin/useradd coreutils grep
+Requires(post): coreutils sed
 Requires(posttrans): coreutils
 Provides: etcd = %{quorate_etcd_version}
 # With Obsoletes, a routine system upgrade would replace etcd without being asked to.
@@ -32,27 +33,26 @@ getent group etcd >/dev/null || groupadd --system etcd
 getent passwd etcd >/dev/null ||
     useradd --system --gid etcd --home-dir /var/lib/etcd --shell /sbin/nologin etcd
 
+# Percona's unit passes a configuration file, which erasing its package renames or deletes. If that
+# package was erased earlier, only the renamed file is left.
+unit=/usr/lib/systemd/system/etcd.service
+file=/etc/etcd/etcd.conf.yaml
+if [ "$1" -eq 1 ]; then
+    if [ -e $file ] && grep -qsF $file $unit; then
+        cp -p $file $file.before-quorate
+    elif [ -e $file.rpmsave ] && [ ! -e $file ] && [ ! -e $unit ]; then
+        cp -p $file.rpmsave $file.before-quorate
+    fi
+fi
+
 %post
+saved=/etc/etcd/etcd.conf.yaml.before-quorate
 if [ "$1" -gt 1 ]; then
     echo 'Quorate was not restarted. Run "systemctl restart etcd" on one member at a time.'
-elif [ -n "$(ls -A /var/lib/etcd 2>/dev/null)" ]; then
-    cat <<'END'
-
-Quorate found the data of an earlier etcd, and has not changed it.
-QUORATE HAS NOT BEEN STARTED. Removing the package etcd stops and disables this member.
-
-  1. Copy the data directory. An older etcd may reject it after Quorate's start.
-  2. Check it:
-       cd /var/lib/etcd && quorate preflight --env-file /etc/etcd/etcd.conf
-  3. Start the member:
-       systemctl enable --now --no-block etcd
-
-In a cluster of etcd 3.5 or later, finish one member before you begin the next.
-etcd 3.4 or older cannot share a cluster with Quorate, which refuses to start
-beside it. Install this package on ALL members, and then start them all. The
-cluster is unavailable in between.
-
-END
+elif [ -n "$(ls -A /var/lib/etcd 2>/dev/null)" ] || [ -e $saved ] ||
+    [ -e /etc/systemd/system/etcd.service ]; then
+    sh /usr/share/quorate/takeover.sh \
+        'cd /var/lib/etcd && quorate preflight --env-file /etc/etcd/etcd.conf' $saved
 else
     echo 'To start Quorate, edit /etc/etcd/etcd.conf and run "systemctl enable --now etcd".'
 fi
@@ -68,6 +68,9 @@ if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then
 fi
 
 %posttrans
+if [ -e /etc/etcd/etcd.conf.yaml.before-quorate ]; then
+    mv -f /etc/etcd/etcd.conf.yaml.before-quorate /etc/etcd/etcd.conf.yaml
+fi
 # The package does not own the data directory, so that an existing one keeps its owner and mode.
 # It is created last, because erasing the package etcd removes the directory if it is empty.
 if [ ! -e /var/lib/etcd ]; then
@@ -85,6 +88,7 @@ fi
 /usr/lib/systemd/system/etcd.service
 /usr/share/bash-completion/completions/*
 /usr/share/fish/vendor_completions.d/*
+/usr/share/quorate
 /usr/share/zsh/site-functions/*
 %doc /usr/share/doc/quorate
 %doc /usr/share/man/man1/*

@@ -46,6 +46,8 @@ fn copy_common_files(staged: &Staged, root: &Path) -> Result<()> {
             compress(staged, &copy)?;
         }
     }
+    let takeover = root.join("usr/share/quorate/takeover.sh");
+    tool::copy(&staged.root.join("deploy/systemd/takeover.sh"), &takeover)?;
     let example = root.join(DOCUMENTS).join("examples/quorate.env");
     tool::copy(&staged.root.join("deploy/systemd/quorate.env"), &example)
 }

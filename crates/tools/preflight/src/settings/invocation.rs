@@ -15,6 +15,8 @@ const LINKS_MAX: usize = 40;
 /// The flags and variables of a member, which may run in a container.
 #[derive(Debug)]
 pub(super) struct Invocation {
+    /// The first word of a running member's command line; otherwise empty.
+    pub(super) program: String,
     pub(super) flags: Vec<String>,
     pub(super) variables: Vec<(String, String)>,
     /// Each directory that the member sees, with its path for this process if it has one.
@@ -27,7 +29,7 @@ impl Invocation {
     /// A member that sees the same files as this process.
     pub(super) fn local(flags: Vec<String>, variables: Vec<(String, String)>) -> Self {
         let mounts = vec![("/".into(), Some("/".into()))];
-        Self { flags, variables, mounts, working_dir: Some(PathBuf::new()) }
+        Self { program: String::new(), flags, variables, mounts, working_dir: Some(PathBuf::new()) }
     }
 
     /// Reads the invocation of a running process from `/proc`.
@@ -68,12 +70,17 @@ impl Invocation {
             });
             (root, inside)
         };
-        Ok(Self { flags, variables, mounts: vec![("/".into(), Some(root))], working_dir })
+        Ok(Self { program, flags, variables, mounts: vec![("/".into(), Some(root))], working_dir })
     }
 
     /// Whether the member's own working directory is known.
     pub(super) fn knows_working_dir(&self) -> bool {
         self.working_dir.as_ref().is_some_and(|dir| !dir.as_os_str().is_empty())
+    }
+
+    /// Whether the member sees the same files as this process.
+    pub(super) fn is_local(&self) -> bool {
+        self.outside(Path::new("/")).is_some_and(|root| root == Path::new("/"))
     }
 
     /// The path at which this process finds the member's `path`; `None` if it is out of reach.
@@ -82,8 +89,7 @@ impl Invocation {
         if path.is_relative() {
             path = self.working_dir.as_ref()?.join(path);
         }
-        let is_local = self.outside(Path::new("/")).is_some_and(|root| root == Path::new("/"));
-        if !is_local {
+        if !self.is_local() {
             // After too many links, opening the path reports the error.
             path = self.outside(&self.resolve(&path).unwrap_or(path))?;
         }

@@ -96,7 +96,7 @@ pub(super) fn parse(text: &str) -> Result<Invocation, String> {
         (mount.mount_path, host.map(|host| host.path.join(&mount.sub_path)))
     };
     let mounts = container.volume_mounts.into_iter().map(mount).collect();
-    Ok(Invocation { flags, variables, mounts, working_dir: None })
+    Ok(Invocation { program: String::new(), flags, variables, mounts, working_dir: None })
 }
 
 /// Replaces each `$(NAME)` as Kubernetes does.

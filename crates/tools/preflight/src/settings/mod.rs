@@ -3,6 +3,7 @@
 mod env_file;
 mod invocation;
 mod manifest;
+mod unit;
 
 use std::fs;
 use std::path::Path;
@@ -217,7 +218,7 @@ pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Setti
         report.skipped(Topic::Settings, "flags and certificates were not checked", remedy);
         return None;
     };
-    let is_running = matches!(source, Source::Process(_));
+    let pid = if let Source::Process(pid) = source { Some(pid) } else { None };
     let mut invocation = match source.read(report) {
         Ok(invocation) => invocation,
         Err(why) => {
@@ -244,13 +245,16 @@ pub(crate) fn check(source: Option<Source>, report: &mut Report) -> Option<Setti
     }
     let are_keys_visible = invocation.translate_keys(&mut config);
     let directories = invocation.translate_directories(&mut config);
+    if let Some(pid) = pid {
+        unit::check(pid, &invocation, &config, report);
+    }
     let is_v2_flag = |word: &String| word.trim_start_matches('-').starts_with("enable-v2");
     let has_v2_flag = config.config_file.is_empty() && invocation.flags.iter().any(is_v2_flag);
     Some(Settings {
         config,
         are_keys_visible,
         directories,
-        is_running,
+        is_running: pid.is_some(),
         has_v2_flag,
         old_cas,
         removed,

@@ -1,0 +1,187 @@
+//! Compares the settings of a running member with those that `etcd.service` would give Quorate.
+//!
+//! *Absent.* Members in containers or in other units, and units that start the server through a
+//! shell. No package replaces such a unit, unless it is the one in [`VENDOR_UNITS`].
+//!
+//! *Contract.* The units in `deploy/debian` and `deploy/rpm`, and `deploy/systemd/takeover.sh`.
+
+mod service;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use config::Config;
+
+use super::invocation::Invocation;
+use super::read_text;
+use crate::report::{Report, Topic};
+use service::Service;
+
+/// The unit of the administrator, which takes precedence and stays when packages change.
+const OWN_UNIT: &str = "/etc/systemd/system/etcd.service";
+
+/// Where a package of etcd has its unit, which disappears with that package.
+const VENDOR_UNITS: [&str; 2] =
+    ["/usr/lib/systemd/system/etcd.service", "/lib/systemd/system/etcd.service"];
+
+/// The program of all packages.
+const PACKAGED_PROGRAM: &str = "/usr/bin/etcd";
+
+/// The lines of the packaged units that determine a member's settings.
+const DEB_UNIT: &str = "\
+Environment=DAEMON_ARGS=
+Environment=ETCD_NAME=%H
+Environment=ETCD_DATA_DIR=/var/lib/etcd/default
+EnvironmentFile=-/etc/default/etcd
+ExecStart=/usr/bin/etcd $DAEMON_ARGS
+";
+const RPM_UNIT: &str = "\
+WorkingDirectory=/var/lib/etcd
+EnvironmentFile=-/etc/etcd/etcd.conf
+ExecStart=/usr/bin/etcd
+";
+
+/// The configuration file of Percona's packages, and the drop-in with which Quorate's keep it.
+const CONFIG_FILE: &str = "/etc/etcd/etcd.conf.yaml";
+const DROP_IN_NAME: &str = "00-config-file.conf";
+const DROP_IN: &str = "\
+WorkingDirectory=/var/lib/etcd
+ExecStart=
+ExecStart=/usr/bin/etcd --config-file /etc/etcd/etcd.conf.yaml
+";
+
+/// The beginnings of the fields of [`Config`] that only matter at the first start, or that only
+/// record where a setting came from.
+const IGNORED: [&str; 5] =
+    ["initial_cluster", "given", "is_retention_given", "config_file", "file_"];
+
+/// The endings of the fields that decide which data a member serves, where, and to whom.
+const ESSENTIAL: [&str; 5] = ["_dir", "client_urls", "peer_urls", "_tls", "auth_token"];
+
+/// Reports the differences between `running`, the settings of process `pid`, and those of the unit.
+pub(super) fn check(pid: i64, process: &Invocation, running: &Config, report: &mut Report) {
+    if !process.is_local() || is_in_another_unit(pid) {
+        return;
+    }
+    let has_own_unit = Path::new(OWN_UNIT).exists();
+    let is_packaged = process.program == PACKAGED_PROGRAM;
+    if !has_own_unit && !is_packaged {
+        return;
+    }
+    let unit = if has_own_unit { OWN_UNIT } else { "the unit of Quorate's package" };
+    let by_hand = "Check the unit's settings with --env-file, --config-file or flags after --.";
+    let next = match next_service(has_own_unit) {
+        Ok(service) if service.program() == process.program => service.invocation(),
+        Ok(service) if is_packaged => {
+            let message = format!("{unit} was not compared, because it runs {}", service.program());
+            return report.skipped(Topic::Settings, message, by_hand);
+        }
+        Ok(_) => return,
+        Err(why) => Err(why),
+    };
+    let remedy = match has_own_unit {
+        true => {
+            "Give the unit the settings that the member runs with. If you have changed them \
+                 on purpose, restart the member first."
+        }
+        false => {
+            "To keep the present unit, run `cp /lib/systemd/system/etcd.service \
+                  /etc/systemd/system/`. If you have changed the settings on purpose, restart the \
+                  member first."
+        }
+    };
+    let next = match next.and_then(config_of) {
+        Ok(next) => next,
+        Err(why) => return report.refused(Topic::Settings, format!("{unit}: {why}"), remedy),
+    };
+    let changed = changed_fields(running, &next);
+    if changed.is_empty() {
+        return report.info(Topic::Settings, format!("{unit} has the running member's settings"));
+    }
+    let names = changed.join(", ").replace('_', "-");
+    let message = format!("{unit} would start the member with other settings: {names}");
+    if changed.iter().any(|field| ESSENTIAL.iter().any(|end| field.ends_with(end))) {
+        report.blocked(Topic::Settings, message, remedy);
+    } else {
+        report.warning(Topic::Settings, message, remedy);
+    }
+}
+
+/// Whether the process belongs to a unit such as `etcd-events.service`. A unit with an unrelated
+/// name, such as that of an SSH server, has merely started the shell that started the process.
+fn is_in_another_unit(pid: i64) -> bool {
+    let groups = fs::read_to_string(platform::others::process_dir(pid).join("cgroup"));
+    groups
+        .unwrap_or_default()
+        .lines()
+        .filter_map(|line| line.rsplit('/').next())
+        .any(|unit| unit != "etcd.service" && (unit.contains("etcd") || unit.contains("quorate")))
+}
+
+/// The unit with its drop-ins, as it will be once Quorate is installed.
+fn next_service(has_own_unit: bool) -> Result<Service, String> {
+    let mut drop_ins = BTreeMap::new();
+    let unit = if has_own_unit {
+        read_text(OWN_UNIT)?
+    } else {
+        let is_debian = Path::new("/etc/debian_version").exists();
+        let names_file = |path| read_text(path).is_ok_and(|text| text.contains(CONFIG_FILE));
+        if VENDOR_UNITS.into_iter().any(names_file)
+            && (!is_debian || names_file("/var/lib/dpkg/info/etcd-server.conffiles"))
+        {
+            drop_ins.insert(DROP_IN_NAME.into(), DROP_IN.to_owned());
+        }
+        (if is_debian { DEB_UNIT } else { RPM_UNIT }).to_owned()
+    };
+    for entry in fs::read_dir(format!("{OWN_UNIT}.d")).into_iter().flatten().flatten() {
+        if entry.path().extension().is_some_and(|extension| extension == "conf") {
+            drop_ins.insert(entry.file_name(), read_text(&entry.path().to_string_lossy())?);
+        }
+    }
+    let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let mut service = Service::default();
+    for text in [&unit].into_iter().chain(drop_ins.values()) {
+        service.apply(text, host.trim());
+    }
+    Ok(service)
+}
+
+/// The settings of `invocation`, with paths in the same form as those of the running member.
+fn config_of(mut invocation: Invocation) -> Result<Config, String> {
+    invocation.translate_config_file()?;
+    let mut config = match config::from_command_line(&invocation.flags, &invocation.variables) {
+        Ok(config::Outcome::Serve(config, _)) => *config,
+        Ok(_) => return Err("the flags ask for the help or the version".to_owned()),
+        Err((refusal, _)) => return Err(refusal.to_string()),
+    };
+    invocation.translate_keys(&mut config);
+    invocation.translate_directories(&mut config);
+    Ok(config)
+}
+
+/// The names of the fields that differ. Values are not reported, because some are secret.
+fn changed_fields(running: &Config, next: &Config) -> Vec<String> {
+    let next = fields(next);
+    let changed = fields(running).into_iter().filter(|(name, text)| next.get(name) != Some(text));
+    let names = changed.map(|(name, _)| name);
+    names.filter(|name| !IGNORED.iter().any(|start| name.starts_with(start))).collect()
+}
+
+/// The description of each field. Taking them from `Debug` covers future settings too.
+fn fields(config: &Config) -> BTreeMap<String, String> {
+    let mut config = config.clone();
+    for directory in [&mut config.data_dir, &mut config.wal_dir] {
+        if let Ok(real) = fs::canonicalize(&*directory) {
+            *directory = real.to_string_lossy().into_owned();
+        }
+    }
+    let (mut fields, mut name) = (BTreeMap::<String, String>::new(), String::new());
+    for line in format!("{config:#?}").lines().filter_map(|line| line.strip_prefix("    ")) {
+        if let Some((start, _)) = line.split_once(':').filter(|_| !line.starts_with(' ')) {
+            name = start.to_owned();
+        }
+        fields.entry(name.clone()).or_default().push_str(line);
+    }
+    fields
+}

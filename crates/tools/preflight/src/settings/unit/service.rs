@@ -1,0 +1,82 @@
+//! Reads the flags, the variables and the working directory from a systemd unit and its drop-ins.
+//!
+//! *Absent.* Sections, because only `[Service]` has these keys. Most specifiers, and wildcards.
+//!
+//! *Contract.* systemd.exec(5), and "Command lines" in systemd.service(5).
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::settings::invocation::Invocation;
+use crate::settings::{env_file, read_text};
+
+/// The directives of a unit that determine a member's settings.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Service {
+    command: Vec<String>,
+    assignments: Vec<String>,
+    /// The files of variables. One that begins with `-` may be missing.
+    files: Vec<String>,
+    working_dir: String,
+}
+
+impl Service {
+    /// Adds the directives of a unit or a drop-in on the machine named `host`.
+    pub(super) fn apply(&mut self, text: &str, host: &str) {
+        let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
+        let mut text = lines.collect::<Vec<_>>().join("\n").replace("\\\n", " ");
+        let short = host.split('.').next().unwrap_or(host);
+        for (specifier, value) in [("%H", host), ("%l", short), ("%p", "etcd"), ("%N", "etcd")] {
+            text = text.replace(specifier, value);
+        }
+        for (key, value) in text.lines().filter_map(|line| line.split_once('=')) {
+            match (key.trim(), value.trim()) {
+                ("ExecStart", value) => self.command = env_file::words(value),
+                ("Environment", "") => self.assignments.clear(),
+                ("Environment", value) => self.assignments.extend(env_file::words(value)),
+                ("EnvironmentFile", "") => self.files.clear(),
+                ("EnvironmentFile", value) => self.files.push(value.to_owned()),
+                ("WorkingDirectory", value) => self.working_dir = value.to_owned(),
+                _ => {}
+            }
+        }
+    }
+
+    /// The program that the unit starts.
+    pub(super) fn program(&self) -> &str {
+        self.command.first().map_or("", |word| word.trim_start_matches(['-', '+', '!']))
+    }
+
+    /// Reads the files of variables, and expands the command line.
+    pub(super) fn invocation(&self) -> Result<Invocation, String> {
+        let pairs = self.assignments.iter().filter_map(|word| word.split_once('='));
+        let mut variables: BTreeMap<_, _> =
+            pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        for file in &self.files {
+            let path = file.trim_start_matches('-');
+            if path == file || !matches!(Path::new(path).try_exists(), Ok(false)) {
+                let parsed = env_file::parse(&read_text(path)?);
+                variables.extend(parsed.map_err(|why| format!("{path}: {why}"))?.variables);
+            }
+        }
+        let flags = self.command.iter().skip(1).flat_map(|word| expand(word, &variables)).collect();
+        let working_dir = Some(Path::new("/").join(self.working_dir.trim_start_matches('-')));
+        Ok(Invocation { working_dir, ..Invocation::local(flags, variables.into_iter().collect()) })
+    }
+}
+
+/// Splits the value of a word `$NAME` into words, and replaces each `${NAME}` within a word.
+fn expand(word: &str, variables: &BTreeMap<String, String>) -> Vec<String> {
+    let value = |name: &str| variables.get(name).map_or("", String::as_str);
+    if let Some(name) = word.strip_prefix('$').filter(|name| !name.starts_with('{')) {
+        return env_file::words(value(name));
+    }
+    let (mut expanded, mut rest) = (String::new(), word);
+    while let Some((before, after)) = rest.split_once("${")
+        && let Some((name, after)) = after.split_once('}')
+    {
+        expanded.extend([before, value(name)]);
+        rest = after;
+    }
+    vec![expanded + rest]
+}
