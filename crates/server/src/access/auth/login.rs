@@ -76,7 +76,7 @@ impl Authenticator {
     pub(crate) fn check_enable(&self, core: &Core) -> Result<(), Rejected> {
         let is_locked_out = |auth: &Auth| !auth.is_enabled() && auth.lacks_password(ROOT);
         let has_root_uri = |auth: &Auth| {
-            let uris = auth.users().into_iter().filter(|user| user.contains(':'));
+            let uris = auth.users().into_iter().filter(|user| net::tls::is_user_uri(user));
             uris.flat_map(|user| auth.roles_of(&user).unwrap_or_default()).any(|role| role == ROOT)
         };
         let reason = match self.certificate_user {

@@ -148,11 +148,6 @@ impl Subject {
         subject
     }
 
-    /// The certificate's only URI. As in SPIFFE, a certificate with several identifies nobody.
-    pub(super) fn uri(&self) -> Option<&String> {
-        self.uris.first().filter(|_| self.uris.len() == 1)
-    }
-
     /// Whether the certificate is valid for this host name or IP address. The check of rustls
     /// cannot be used, because it fails for critical extensions that etcd accepts.
     pub(super) fn covers(&self, host: &str) -> bool {

@@ -44,6 +44,7 @@ mod server;
 mod tests;
 mod trust;
 mod unsupported;
+mod uri;
 mod verifier;
 
 use std::sync::Arc;
@@ -62,6 +63,7 @@ pub use refused::{CertificateNames, HandshakeError, Refused, RemoteIdentity};
 pub use self_made::SelfMade;
 pub use server::Server;
 pub use unsupported::unsupported_authorities;
+pub use uri::is_user_uri;
 
 /// How long a client waits for a handshake, and a server for the client's first message.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -92,6 +94,19 @@ pub fn common_name(cert_file: &str) -> Result<String, TlsError> {
     let certificates = pem::certificates(&file::contents(cert_file)?).unwrap_or_default();
     let first = certificates.first().and_then(|der| certificate::parse(der));
     Ok(first.map(|first| certificate::Subject::of(&first).common_name).unwrap_or_default())
+}
+
+/// The users that the first certificate in a file can name: by its common name, and by its URI. A
+/// member's settings select one of them. An unreadable file names nobody.
+pub fn user_names(cert_file: &str) -> Vec<String> {
+    let contents = file::contents(cert_file).unwrap_or_default();
+    let certificates = pem::certificates(&contents).unwrap_or_default();
+    let Some(first) = certificates.first().and_then(|der| certificate::parse(der)) else {
+        return Vec::new();
+    };
+    let names =
+        [certificate::Subject::of(&first).common_name, uri::of_leaf(&first).unwrap_or_default()];
+    names.into_iter().filter(|name| !name.is_empty()).collect()
 }
 
 /// A message for the operator, which the caller should log.

@@ -142,7 +142,7 @@ impl Server {
             tokio::time::sleep(self.grace_period).await;
         };
         let handshake = timeout(self.completion_timeout, self.handshake(stream));
-        let (stream, server_name) = tokio::select! {
+        let (stream, server_name, uri) = tokio::select! {
             // Poll the slot first, so that a cancelled handshake computes no more signatures.
             biased;
             () = cancelled => {
@@ -152,15 +152,16 @@ impl Server {
         };
         // Release the slot: the remaining checks may be slow, and the handshake is complete.
         drop(slot);
-        let identity = self.check_identity(&stream, peer).await;
+        let identity = self.check_identity(&stream, peer, uri).await;
         let identity = identity.map_err(|refused| Refused { server_name, ..refused })?;
         Ok((Stream::Tls(Box::new(stream.into())), identity))
     }
 
+    /// Returns the stream, the server name that the client asked for, and the client's URI.
     async fn handshake(
         &self,
         stream: Stream,
-    ) -> Result<(tokio_rustls::server::TlsStream<ReadAhead>, String), Refused> {
+    ) -> Result<(tokio_rustls::server::TlsStream<ReadAhead>, String, Option<String>), Refused> {
         let hello = LazyConfigAcceptor::new(Acceptor::default(), ReadAhead::new(stream));
         let start = timeout(self.hello_timeout, hello).await.map_err(|_| timed_out())??;
         let server_name = start.client_hello().server_name().unwrap_or_default().to_owned();
@@ -170,11 +171,11 @@ impl Server {
         let config = self.config(keys.clone().ok(), verifier.clone()).map_err(unusable)?;
         let stream = start.into_stream(config).await;
         keys.map_err(unusable)?;
-        let stream = stream.map_err(|error| match verifier {
+        let stream = stream.map_err(|error| match &verifier {
             Some(verifier) => named(verifier.explain(error.into())),
             None => named(error.into()),
         })?;
-        Ok((stream, server_name))
+        Ok((stream, server_name, verifier.and_then(|verifier| verifier.uri())))
     }
 
     /// Checks the client's address and the revocation list, after the chain has been verified.
@@ -182,6 +183,7 @@ impl Server {
         &self,
         stream: &tokio_rustls::server::TlsStream<ReadAhead>,
         peer: RemoteAddress,
+        uri: Option<String>,
     ) -> Result<RemoteIdentity, Refused> {
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let Some(leaf) = chain.first() else {
@@ -212,8 +214,8 @@ impl Server {
             let checked = checked.map_err(|error| refused(Reason::Other, error.to_string()))?;
             checked.map_err(|(reason, error)| refused(reason, error.0))?;
         }
-        let name = if self.names_by_uri { subject.uri() } else { Some(&subject.common_name) };
-        Ok(RemoteIdentity { name: Some(name.map_or("", String::as_str).into()) })
+        let name = if self.names_by_uri { uri.unwrap_or_default() } else { subject.common_name };
+        Ok(RemoteIdentity { name: Some(name.into()) })
     }
 
     /// How many handshakes are under way.

@@ -18,16 +18,19 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::oid_registry::OID_X509_EXT_NAME_CONSTRAINTS;
 
 use super::certificate::{self, Purpose, sequence};
+use super::uri;
 
 type Signatures = &'static [&'static dyn SignatureVerificationAlgorithm];
 
-/// The trusted certificates. The three lists have the same order.
+/// The trusted certificates. The lists have the same order.
 #[derive(Debug, Default)]
 pub(super) struct Trust {
     pub(super) bundle: Vec<CertificateDer<'static>>,
     anchors: Vec<TrustAnchor<'static>>,
     /// These names help a client to choose among its certificates.
     pub(super) subjects: Vec<DistinguishedName>,
+    /// The SPIFFE trust domains that each CA names as its own.
+    domains: Vec<Vec<String>>,
 }
 
 impl Trust {
@@ -37,6 +40,9 @@ impl Trust {
             trust.subjects.push(DistinguishedName::in_sequence(&anchor.subject));
             trust.anchors.push(anchor);
             trust.bundle.push(der.clone());
+            // A leaf that is trusted by itself does not claim its trust domain.
+            let authority = certificate::parse(der).filter(|it| check_issuer(it, 0).is_ok());
+            trust.domains.push(authority.as_ref().map(uri::trust_domains).unwrap_or_default());
         }
         trust
     }
@@ -48,13 +54,25 @@ impl Trust {
         intermediates: &[CertificateDer<'_>],
         rules: Rules,
     ) -> Result<(), Error> {
+        self.verify_in(None, der, intermediates, rules)
+    }
+
+    /// Like [`Self::verify`], but with a SPIFFE trust `domain`, all CAs of the chain must be
+    /// allowed to sign for that domain.
+    pub(super) fn verify_in(
+        &self,
+        domain: Option<&String>,
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        rules: Rules,
+    ) -> Result<(), Error> {
         // webpki reads only the parts that it needs, but the caller relies on the names too.
         let leaf = readable(der)?;
         if self.bundle.contains(der) {
             return rules.check(&leaf);
         }
         let Rules { purpose, signatures, now } = rules;
-        let check_path = |path: &VerifiedPath<'_>| self.check_path(path, rules);
+        let check_path = |path: &VerifiedPath<'_>| self.check_path(path, domain, rules);
         let verdict = EndEntityCert::try_from(der).and_then(|end| {
             let (anchors, check) = (&self.anchors, Some(&check_path as _));
             end.verify_for_usage(signatures, anchors, intermediates, now, purpose, None, check)?;
@@ -62,21 +80,42 @@ impl Trust {
         });
         match verdict {
             Err(error) if is_unsupported_leaf(&error, &leaf) => {
-                self.verify_direct(der, &leaf, rules)
+                self.verify_direct(der, &leaf, domain, rules)
             }
             verdict => verdict,
         }
     }
 
     /// Checks what webpki leaves to its caller: the root, and the key usage of intermediate CAs.
-    fn check_path(&self, path: &VerifiedPath<'_>, rules: Rules) -> Result<(), Error> {
+    fn check_path(
+        &self,
+        path: &VerifiedPath<'_>,
+        domain: Option<&String>,
+        rules: Rules,
+    ) -> Result<(), Error> {
         for (below, intermediate) in path.intermediate_certificates().enumerate() {
-            check_issuer(&readable(&intermediate.der())?, below)?;
+            let der = intermediate.der();
+            let issuer = readable(&der)?;
+            check_issuer(&issuer, below)?;
+            let own = uri::trust_domains(&issuer);
+            if domain.is_some_and(|domain| !own.is_empty() && !own.contains(domain)) {
+                return Err(Error::UnknownIssuer);
+            }
         }
         // A CA and its renewal give equal anchors, so the anchor is found by its address.
         let at = self.anchors.iter().position(|anchor| std::ptr::eq(anchor, path.anchor()));
-        let root = readable(&self.bundle[at.ok_or(Error::UnknownIssuer)?])?;
+        let at = at.filter(|at| self.signs_for(*at, domain)).ok_or(Error::UnknownIssuer)?;
+        let root = readable(&self.bundle[at])?;
         check_issuer(&root, path.intermediate_certificates().count()).and(rules.check(&root))
+    }
+
+    /// Whether the CA at this position may sign for a trust domain. A CA that names no domain signs
+    /// for those that no other CA of the bundle names.
+    fn signs_for(&self, at: usize, domain: Option<&String>) -> bool {
+        domain.is_none_or(|domain| match &self.domains[at][..] {
+            [] => !self.domains.iter().any(|named| named.contains(domain)),
+            own => own.contains(domain),
+        })
     }
 
     /// Verifies a leaf without webpki's chain building, and therefore only against CAs of the
@@ -85,6 +124,7 @@ impl Trust {
         &self,
         der: &[u8],
         leaf: &X509Certificate<'_>,
+        domain: Option<&String>,
         rules: Rules,
     ) -> Result<(), Error> {
         if certificate::has_unknown_critical_extension(leaf, true) {
@@ -94,6 +134,7 @@ impl Trust {
         let named = |at: &usize| self.subjects[*at].as_ref() == leaf.issuer().as_raw();
         (0..self.bundle.len())
             .filter(|at| named(at) && self.anchors[*at].name_constraints.is_none())
+            .filter(|at| self.signs_for(*at, domain))
             .filter_map(|at| readable(&self.bundle[at]).ok())
             .filter(|root| is_signed(der, leaf, root, rules.signatures))
             .map(|root| check_issuer(&root, 0).and(rules.check(&root)))

@@ -12,7 +12,7 @@ use super::certificate::{self, Purpose, Subject};
 use super::names::Algorithms;
 use super::refused::{CertificateNames, Refused, go_text, of_chain, refusal};
 use super::trust::{Rules, Trust};
-use super::{Reason, Settings, unsupported};
+use super::{Reason, Settings, unsupported, uri};
 
 /// Verifies the other end's certificate.
 #[derive(Debug, Clone)]
@@ -22,6 +22,9 @@ pub(super) struct Verifier {
     allowed_cns: Vec<String>,
     allowed_hostnames: Vec<String>,
     allowed_uris: Vec<String>,
+    names_by_uri: bool,
+    /// The URI that identifies the other end of this handshake, if the settings ask for one.
+    uri: OnceLock<String>,
     signatures: WebPkiSupportedAlgorithms,
     /// The certificate that this handshake has rejected, for which the errors of rustls lack room.
     rejected: OnceLock<(Reason, Option<Box<CertificateNames>>)>,
@@ -29,15 +32,30 @@ pub(super) struct Verifier {
 
 impl Verifier {
     pub(super) fn new(settings: &Settings, algorithms: &Algorithms) -> Self {
-        let Settings { allowed_cns, allowed_hostnames, allowed_uris, .. } = settings.clone();
+        let Settings { allowed_cns, allowed_hostnames, allowed_uris, names_by_uri, .. } =
+            settings.clone();
         let signatures = algorithms.provider.signature_verification_algorithms;
-        let rejected = OnceLock::new();
-        Self { trust: None, allowed_cns, allowed_hostnames, allowed_uris, signatures, rejected }
+        let (uri, rejected) = (OnceLock::new(), OnceLock::new());
+        Self {
+            trust: None,
+            allowed_cns,
+            allowed_hostnames,
+            allowed_uris,
+            names_by_uri,
+            uri,
+            signatures,
+            rejected,
+        }
     }
 
     /// A copy for one handshake.
     pub(super) fn trusting(&self, trust: Option<Arc<Trust>>) -> Arc<Self> {
         Arc::new(Self { trust, ..self.clone() })
+    }
+
+    /// The URI that identifies the other end. It is proven once the handshake has succeeded.
+    pub(super) fn uri(&self) -> Option<String> {
+        self.uri.get().cloned()
     }
 
     /// Adds the certificate and the reason to a failed handshake, if this verifier has ended it.
@@ -84,14 +102,23 @@ impl Verifier {
             }
         })?;
         let malformed = || (Reason::BadCertificate, CertificateError::BadEncoding.into());
-        let subject = Subject::of(&certificate::parse(leaf).ok_or_else(malformed)?);
+        let parsed = certificate::parse(leaf).ok_or_else(malformed)?;
+        let subject = Subject::of(&parsed);
         if let Some(host) = host.filter(|host| !subject.covers(host)) {
             let text = format!("tls: failed to verify certificate: {}", subject.mismatch(host));
             return Err((Reason::WrongAddress, refusal(text, None)));
         }
+        let identity = (self.names_by_uri || !self.allowed_uris.is_empty()).then(|| {
+            let found = uri::of_leaf(&parsed)?;
+            if let Some(domain) = uri::trust_domain(&found) {
+                let verdict = trust.verify_in(Some(&domain), leaf, intermediates, rules);
+                verdict.or(Err("its CA is not a CA of that trust domain"))?;
+            }
+            Ok::<_, &str>(self.uri.get_or_init(|| found))
+        });
         let lists = [&self.allowed_cns, &self.allowed_hostnames, &self.allowed_uris];
         let is_allowed = lists.iter().all(|list| list.is_empty())
-            || subject.uri().is_some_and(|uri| self.allowed_uris.contains(uri))
+            || matches!(identity, Some(Ok(uri)) if self.allowed_uris.contains(uri))
             || self.allowed_cns.contains(&subject.common_name)
             || self.allowed_hostnames.iter().any(|host| subject.covers(host));
         if is_allowed {
@@ -102,6 +129,9 @@ impl Verifier {
             let found = base::go::quoted_list(&subject.uris);
             text +=
                 &format!(": expected exactly one URI, from the allowed list, but found {found}");
+            if let Some(Err(cause)) = identity {
+                text += &format!("; the certificate identifies nobody, because {cause}");
+            }
         }
         Err((Reason::NameNotAllowed, refusal(text, Some(subject))))
     }
