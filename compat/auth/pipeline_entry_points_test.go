@@ -92,9 +92,13 @@ func (f *testbed) v3Cells(carry carrier, withCertificate bool) (cells []cell) {
 			for _, send := range carry(p, method, request) {
 				c := cell{title: name + ", " + p.kind, send: send, user: p.user, account: p.user,
 					method: string(method.Parent().FullName()) + "/" + string(method.Name()), refusal: p.refusal(needs[name])}
-				// As in etcd, gRPC takes a certificate without a name for a user who has no permissions.
+				// Over gRPC, a certificate without a name gets etcd's error for keys. Only etcd takes it for a login.
 				if f.isGRPC && p.byCertificate && p.user == "" {
-					c.refusal = map[need]string{needsKey: denied, needsRoot: noUser}[needs[name]]
+					if needs[name] == needsKey {
+						c.refusal = denied
+					} else if needs[name] == needsUser && f.member.Kind == harness.Real {
+						c.refusal = ""
+					}
 				}
 				c.outcome = v3Outcome(name, c.refusal)
 				c.isFree = name == "LeaseKeepAlive" || method.Parent().Name() == "Health"

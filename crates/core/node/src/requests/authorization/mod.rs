@@ -9,7 +9,7 @@ mod principal;
 
 use base::mutant::{Mutant, is_on};
 use proto::etcdserverpb::RequestHeader;
-use store::auth::{Need, ROOT};
+use store::auth::{Identity, Need, ROOT};
 use store::{ApplyError, Shared};
 
 use super::Rejected;
@@ -150,7 +150,13 @@ pub fn decide(
         }
         let who = principal.identity(auth, request)?;
         plan::rights(request, &mut |need| {
-            auth.judge(who, need, store.lessor()).inspect_err(|_| missing = Some(need.into()))?;
+            // A certificate without a name is no login. Where etcd refuses it too, etcd's error
+            // comes first, because the health checks of its proxy and tools depend on that error.
+            let anonymous = who.user.is_empty().then(Identity::default);
+            let mut callers = std::iter::once(who).chain(anonymous);
+            callers
+                .try_for_each(|who| auth.judge(who, need, store.lessor()))
+                .inspect_err(|_| missing = Some(need.into()))?;
             // Every member checks an entry again, and all must come to the same result.
             if store.auth().may_disagree(auth, who.user, need) && request.way() == Way::Propose {
                 let text = format!("a range that ends after its start, not {need}");
