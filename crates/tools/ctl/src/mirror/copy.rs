@@ -56,6 +56,21 @@ pub(super) async fn copy(
         }
         Err(error) => return Err(Interrupt::of(DESTINATION, error)),
     }
+    // Only kine has no cluster ID. Its database may sort keys by a collation.
+    let is_sorted = !theirs.is_collated
+        || ours.page.is_empty()
+        || sorts_by_bytes(mirror, source, revision)
+            .await
+            .map_err(|it| Interrupt::of(SOURCE, it))?;
+    if !is_sorted && mirror.prunes {
+        let reason = "the source does not sort keys by bytes, so --prune cannot tell which keys it \
+                      lacks; omit --prune";
+        return Err(Interrupt::End(Failure::new(failure::ERROR, reason)));
+    } else if !is_sorted {
+        // The two sides cannot be compared in step, so every key is written.
+        ours.page.clear();
+        ours.is_done = true;
+    }
     if mirror.prunes && !mirror.is_known.get() && !ours.page.is_empty() {
         refuse_foreign(mirror, source, destination, revision).await?;
     }
@@ -71,6 +86,25 @@ pub(super) async fn copy(
         log(message, &[("keys", &extra.to_string())]);
     }
     Ok(revision)
+}
+
+/// Whether the source lists the mirrored keys in the order of their bytes.
+async fn sorts_by_bytes(
+    mirror: &Mirror,
+    source: &Client,
+    revision: i64,
+) -> Result<bool, RequestError> {
+    let mut pages = Pages::new(source, mirror.map.source());
+    (pages.keys_only, pages.revision) = (true, revision);
+    let mut last = Bytes::new();
+    while let Some(pair) = pages.peek().await? {
+        if pair.key <= last {
+            return Ok(false);
+        }
+        last = pair.key.clone();
+        pages.pop();
+    }
+    Ok(true)
 }
 
 /// Writes the keys that differ, and returns how many keys only the destination had.
@@ -197,6 +231,9 @@ struct Pages<'a> {
     is_done: bool,
     /// The revision at which the first page was read.
     revision_first: i64,
+    /// Whether the order may be a collation, in which a key has no known successor. Each further
+    /// page then starts at the last key of the previous one.
+    is_collated: bool,
 }
 
 impl<'a> Pages<'a> {
@@ -211,6 +248,7 @@ impl<'a> Pages<'a> {
             page: VecDeque::new(),
             is_done: false,
             revision_first: 0,
+            is_collated: false,
         }
     }
 
@@ -222,20 +260,25 @@ impl<'a> Pages<'a> {
         let request = pb::RangeRequest {
             key: self.key.clone(),
             range_end: self.range_end.clone(),
-            limit: self.keys_max as i64,
+            limit: self.keys_max as i64 + i64::from(self.is_collated),
             revision: self.revision,
             keys_only: self.keys_only,
             ..Default::default()
         };
         let client = self.client;
         let response = client.send_repeatable(&rpc::kv::RANGE, &request);
-        let response = bounded(REQUEST_TIME_MAX, response).await?;
+        let mut response = bounded(REQUEST_TIME_MAX, response).await?;
+        if self.is_collated {
+            response.kvs.retain(|pair| pair.key != self.key);
+        }
+        self.is_collated = response.header.unwrap_or_default().cluster_id == 0;
         if self.revision_first == 0 {
             self.revision_first = response.header.unwrap_or_default().revision;
         }
         self.is_done = !response.more;
         if let Some(last) = response.kvs.last() {
-            self.key = [&last.key[..], &[0]].concat().into();
+            let suffix: &[u8] = if self.is_collated { &[] } else { &[0] };
+            self.key = [&last.key[..], suffix].concat().into();
             let bytes: usize =
                 response.kvs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
             self.keys_max = keys_max_after(response.kvs.len(), bytes);

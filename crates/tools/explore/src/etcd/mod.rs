@@ -2,10 +2,12 @@
 //!
 //! *Invariants.* One response describes one revision. The memory is bounded by the size of the
 //! response and of a few pages. Values are read only where their size or content is needed.
+//! Only kine needs more: its keys are first copied and sorted.
 
 mod history;
 pub(crate) mod scan;
 mod sizes;
+mod sorted;
 mod span;
 pub(crate) mod subtree;
 pub(crate) mod watch;
@@ -62,6 +64,7 @@ pub(crate) async fn list(
 ) -> Result<ListResponse, Status> {
     let (cluster, prefix) = (&*explorer.cluster, &request.prefix);
     let subtree = Subtree::open(cluster, prefix, request.revision, request.serializable).await?;
+    let subtree = subtree.sorted().await?;
     let mut progress = Progress::new(explorer, &subtree, &request.start).await?;
     let mut scan = Scan::new(&subtree, &Span::starting_at(&request.start), true);
     let level = Level::new(prefix, &request.separator);
@@ -97,6 +100,7 @@ pub(crate) async fn usage(
 ) -> Result<UsageResponse, Status> {
     let cluster = &*explorer.cluster;
     let subtree = Subtree::open(cluster, &request.prefix, 0, request.serializable).await?;
+    let subtree = subtree.sorted().await?;
     let mut progress = Progress::new(explorer, &subtree, &request.start).await?;
     let mut scan = Scan::new(&subtree, &Span::starting_at(&request.start), false);
     let mut tally = Tally::new(request);
@@ -118,6 +122,7 @@ pub(crate) async fn find(
     let mut pattern = Pattern::new(request).map_err(invalid)?;
     let (cluster, prefix) = (&*explorer.cluster, &request.prefix);
     let subtree = Subtree::open(cluster, prefix, request.revision, request.serializable).await?;
+    let subtree = subtree.sorted().await?;
     let mut progress = Progress::new(explorer, &subtree, &request.start).await?;
     let keys_only = !pattern.reads_values();
     let mut scan = Scan::new(&subtree, &Span::starting_at(&request.start), keys_only);

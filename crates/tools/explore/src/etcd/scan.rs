@@ -1,4 +1,4 @@
-//! Reads keys in order, in pages of bounded size.
+//! Reads keys in pages of bounded size.
 //!
 //! etcd limits a page by its number of keys, not by its size. The number therefore starts small and
 //! follows the size of the last page. etcd also counts all keys in the range of a request, whatever
@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
 use tonic::Status;
@@ -34,12 +35,15 @@ pub struct Scan<'a> {
     page: VecDeque<KeyValue>,
     limit: i64,
     keys_only: bool,
+    /// Whether the next range starts at a key that has been read already.
+    overlaps: bool,
 }
 
 impl<'a> Scan<'a> {
     pub(crate) fn new(subtree: &'a Subtree<'a>, range: &Span, keys_only: bool) -> Scan<'a> {
         let spans = subtree.clip(range).into();
-        Scan { subtree, spans, page: VecDeque::new(), limit: PAGE_KEYS_FIRST, keys_only }
+        let (page, limit) = (VecDeque::new(), PAGE_KEYS_FIRST);
+        Scan { subtree, spans, page, limit, keys_only, overlaps: false }
     }
 
     /// Returns the next key. Its bytes share the buffer of its page, so copy what must last.
@@ -74,8 +78,9 @@ impl<'a> Scan<'a> {
     /// Reads the first page of `span`, and puts the rest of the range back.
     async fn fetch(&mut self, span: Span) -> Result<(), Status> {
         let (limit, keys_only) = (self.limit, self.keys_only);
-        let request = RangeRequest { limit, keys_only, ..RangeRequest::default() };
-        let response = match self.subtree.read(&span, request).await {
+        let rows = limit + i64::from(self.overlaps);
+        let request = RangeRequest { limit: rows, keys_only, ..RangeRequest::default() };
+        let mut response = match self.subtree.read(&span, request).await {
             Err(status) if is_too_large(status.message()) && limit > 1 => {
                 self.limit = (limit / GROWTH).max(1);
                 self.spans.push_front(span);
@@ -83,20 +88,29 @@ impl<'a> Scan<'a> {
             }
             result => result?,
         };
+        if std::mem::take(&mut self.overlaps) {
+            response.kvs.retain(|row| row.key != span.start);
+        }
         if let (Some(first), Some(last), true) =
             (response.kvs.first(), response.kvs.last(), response.more)
         {
             let bytes: usize = response.kvs.iter().map(|row| row.key.len() + row.value.len()).sum();
             let fitting = (PAGE_BYTES * response.kvs.len() / bytes.max(1)) as i64;
             self.limit = fitting.clamp(1, (limit * GROWTH).min(PAGE_KEYS_MAX));
-            let rest = Span { start: successor(&last.key), end: span.end };
-            let is_long = response.count > GROWTH * PAGE_KEYS_MAX && limit == self.limit;
-            // kine, which has no cluster ID, may take the prefix from the end of the range.
-            let is_long = is_long && self.subtree.header.cluster_id != 0;
-            let near = if is_long { neighborhood(&first.key, &last.key) } else { rest.clone() };
-            let far = near.end.as_deref().and_then(|end| rest.intersect(&Span::starting_at(end)));
-            for part in [far, rest.intersect(&near)].into_iter().flatten() {
-                self.spans.push_front(part);
+            // A collation has no known successor of a key: kine on MySQL would skip `a b` after
+            // `a`. The end stays as well, because kine may take the prefix from it.
+            self.overlaps = self.subtree.is_collated();
+            if self.overlaps {
+                self.spans.push_front(Span { start: Bytes::copy_from_slice(&last.key), ..span });
+            } else {
+                let rest = Span { start: successor(&last.key), end: span.end };
+                let is_long = response.count > GROWTH * PAGE_KEYS_MAX && limit == self.limit;
+                let near = if is_long { neighborhood(&first.key, &last.key) } else { rest.clone() };
+                let far =
+                    near.end.as_deref().and_then(|end| rest.intersect(&Span::starting_at(end)));
+                for part in [far, rest.intersect(&near)].into_iter().flatten() {
+                    self.spans.push_front(part);
+                }
             }
         }
         self.page = response.kvs.into();

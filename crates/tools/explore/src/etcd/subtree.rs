@@ -6,8 +6,18 @@ use proto::etcdserverpb::{
 use tonic::{Code, Status};
 
 use super::scan::Scan;
+use super::sorted::Sorted;
 use super::span::{self, Span};
 use crate::{Cluster, code_of};
+
+/// The order in which a [`Subtree`] yields its keys.
+enum Order {
+    /// The server's order, whatever that is.
+    Any,
+    /// The server sorts by bytes, which each response must confirm.
+    Checked,
+    Copied(Sorted),
+}
 
 /// The keys with one prefix that the caller may read, at one revision.
 pub struct Subtree<'a> {
@@ -15,6 +25,7 @@ pub struct Subtree<'a> {
     /// The readable ranges, in order.
     pub(crate) spans: Vec<Span>,
     is_serializable: bool,
+    order: Order,
     /// The header of the first response.
     pub header: ResponseHeader,
     /// The revision of all reads.
@@ -37,6 +48,7 @@ impl<'a> Subtree<'a> {
             cluster,
             spans: Vec::new(),
             is_serializable,
+            order: Order::Any,
             header: ResponseHeader::default(),
             revision: revision.max(0),
             keys: 0,
@@ -52,6 +64,23 @@ impl<'a> Subtree<'a> {
             result => result?,
         }
         Ok(subtree)
+    }
+
+    /// Makes the keys come in the order of their bytes. For kine, this reads all of them.
+    pub async fn sorted(mut self) -> Result<Subtree<'a>, Status> {
+        self.order = if self.is_collated() {
+            let copy = Sorted::of(&self).await?;
+            self.keys = copy.keys();
+            Order::Copied(copy)
+        } else {
+            Order::Checked
+        };
+        Ok(self)
+    }
+
+    /// Whether ranges may follow the collation of an SQL database. Only kine has no cluster ID.
+    pub(super) fn is_collated(&self) -> bool {
+        self.header.cluster_id == 0 && matches!(self.order, Order::Any)
     }
 
     /// Adds a range and counts its keys. The first range fixes the revision.
@@ -74,7 +103,7 @@ impl<'a> Subtree<'a> {
         self.spans.get(index).is_some_and(|span| &span.start[..] <= key)
     }
 
-    /// Reads all keys with their values.
+    /// Reads all keys with their values, in the server's order unless the subtree is sorted.
     pub fn rows(&self) -> Scan<'_> {
         Scan::new(self, &Span::before(None), false)
     }
@@ -124,6 +153,9 @@ impl<'a> Subtree<'a> {
         span: &Span,
         request: RangeRequest,
     ) -> Result<RangeResponse, Status> {
+        if let Order::Copied(copy) = &self.order {
+            return copy.read(span, &request);
+        }
         let request = RangeRequest {
             key: span.start.clone(),
             range_end: span.range_end(),
@@ -132,6 +164,12 @@ impl<'a> Subtree<'a> {
             ..request
         };
         let response = self.cluster.call(&rpc::kv::RANGE, &request).await?;
+        let keys = std::iter::once(&span.start).chain(response.kvs.iter().map(|row| &row.key));
+        if matches!(self.order, Order::Checked) && !keys.is_sorted() {
+            return Err(Status::failed_precondition(
+                "the server does not sort keys by bytes; copy them with `snapshot save --prefix`",
+            ));
+        }
         self.check_cluster(response.header).map(|_| response)
     }
 }

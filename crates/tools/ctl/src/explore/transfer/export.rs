@@ -1,6 +1,7 @@
 //! `export`: writes the keys with a prefix to a file.
 //!
-//! *Invariants.* All keys are read at one revision. A file appears under its name only when it is
+//! *Invariants.* All keys are read at one revision, and written in the order of their bytes, so
+//! that equal keys give equal checksums. A file appears under its name only when it is
 //! complete and durable, and only its owner may read it.
 
 use std::ffi::OsStr;
@@ -49,7 +50,7 @@ async fn run(call: &mut Call) -> Outcome {
     let (prefix, revision) = (argument(call, prefix)?, number(call, REV.name)?);
     let context = Context::open(call, "Exporting").await?;
     let subtree = context.explorer.subtree(&prefix, revision, context.is_serializable);
-    let subtree = subtree.await.map_err(failed)?;
+    let subtree = subtree.await.map_err(failed)?.sorted().await.map_err(failed)?;
     if subtree.keys == 0 {
         let shown = context.show(&prefix);
         let message =
