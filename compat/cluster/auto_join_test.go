@@ -124,7 +124,7 @@ func TestAutoJoinLostVolume(t *testing.T) {
 		for _, step := range [][2]string{
 			{"", "put the password of user root into"},
 			{"wrong", "the password of user root is wrong"},
-			{password + "\n", "joined the cluster as a learner"},
+			{"\ufeff" + password + "\r\n", "joined the cluster as a learner"},
 		} {
 			if err := os.WriteFile(file, []byte(step[0]), 0o600); err != nil {
 				t.Fatal(err)

@@ -63,16 +63,18 @@ func rehearsePassword(d *doctorCase) {
 	d.must(os.WriteFile(file, []byte("outdated"), 0o600))
 	d.prepare(3, "--auto-join", "--election-timeout=1000", "--auto-join-password-file="+file)
 	m := d.start()
-	fixture.EnableRoot(d.t, d.Cluster, "current")
+	// Release 1.1 made the byte order mark of a file a part of the password.
+	const current = "\ufeffcurrent"
+	fixture.EnableRoot(d.t, d.Cluster, current)
 	// Nobody has asked the member yet.
 	fixture.WaitLogged(d.t, m, "auto-join could not log in")
-	d.flags = append(d.flags, "--user=root:current")
+	d.flags = append(d.flags, "--user=root:"+current)
 	d.finds("rejoin-login", "password of user root is wrong")
 	d.must(os.Remove(file))
 	if found := d.finds("rejoin-login", "cannot read"); strings.Contains(strings.Join(found.Evidence, ""), file) {
 		d.t.Error("the report, which every user may read, has a path")
 	}
-	d.must(os.WriteFile(file, []byte("current"), 0o600))
+	d.must(os.WriteFile(file, []byte(current), 0o600))
 }
 
 func rehearseCertificate(d *doctorCase) {

@@ -118,7 +118,7 @@ impl Client {
     #[must_use]
     pub fn with_user(mut self, name: &str, password: &str) -> Client {
         let (user, password) = (name.to_owned(), password.to_owned());
-        self.login = Some(Arc::new(Login::new(Credentials::Password { user, password })));
+        self.login = Some(Arc::new(Login::new(Credentials::password(user, password))));
         self
     }
 

@@ -5,9 +5,6 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-/// The size limit of a password file.
-const PASSWORD_BYTES_MAX: u64 = 64 << 10;
-
 /// Reads a file or a pipe. Fails with [`ErrorKind::FileTooLarge`] beyond `bytes_max`, so that a
 /// mistaken path cannot exhaust the memory.
 pub fn read(path: &str, bytes_max: u64) -> io::Result<Vec<u8>> {
@@ -28,12 +25,6 @@ pub fn describe(path: &str, error: &io::Error) -> String {
         _ => "open ",
     };
     format!("{step}{path}: {}", base::go::error_text(error))
-}
-
-/// Reads a password, without the line break that editors and `echo` add.
-pub fn read_password(path: &str) -> io::Result<String> {
-    let text = String::from_utf8(read(path, PASSWORD_BYTES_MAX)?).map_err(io::Error::other)?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 /// Replaces a file atomically and durably. The file is newly created with `mode`, so no other
@@ -61,8 +52,7 @@ mod tests {
         let path = dir.path().join("a");
         replace(&path, b"a b\r\n", 0o600).unwrap();
         let path = path.to_str().unwrap();
-        assert_eq!(read_password(path).unwrap(), "a b");
-        assert_eq!(read(path, 5).unwrap().len(), 5);
+        assert_eq!(read(path, 5).unwrap(), b"a b\r\n");
         assert_eq!(read(path, 4).unwrap_err().kind(), ErrorKind::FileTooLarge);
         assert_eq!(dir.path().read_dir().unwrap().count(), 1);
     }

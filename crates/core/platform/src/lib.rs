@@ -20,6 +20,8 @@ pub mod clock;
 pub mod file;
 pub mod others;
 pub mod owner;
+pub mod password;
+pub mod text;
 
 use std::fs::File;
 use std::io::{self, Read as _};

@@ -81,15 +81,32 @@ impl Config {
     pub fn from_file(path: &str, notices: &mut Vec<Notice>) -> Result<Self, Refusal> {
         let in_file = |reason| Refusal::File { path: path.to_owned(), line: None, reason };
         let text = decode(&read_bytes(path).map_err(Refusal::Config)?).map_err(in_file)?;
-        let source = Source { path, text: &text };
         let file = to_json(&text).map_err(in_file)?;
+        let mut read = Self::from_json(&file, &Source { path, text: &text }, notices);
+        if let Err(
+            Refusal::File { reason, .. } | Refusal::Plain(reason) | Refusal::Syntax(reason),
+        ) = &mut read
+        {
+            *reason += &text::yaml_hint(&text, None);
+        } else if let Some(found) = text::no_break_space(&text) {
+            notices.push(Notice::Warning(format!("{path}: {found}")));
+        }
+        read
+    }
+
+    fn from_json(
+        file: &Value,
+        source: &Source<'_>,
+        notices: &mut Vec<Notice>,
+    ) -> Result<Self, Refusal> {
+        let Source { path, text } = *source;
         if file.is_null() && !text.trim().is_empty() {
             let message = format!("{path} contains no settings, so all defaults apply");
             notices.push(Notice::Warning(message));
         }
         let invalid = |error: ValueError| source.error(&error.key, error.to_string());
         let mut flat = Flat::default();
-        flat.add_section("", &file).map_err(invalid)?;
+        flat.add_section("", file).map_err(invalid)?;
         let mut config = Self { config_file: path.to_owned(), ..Self::default() };
         let (deferred, mut ignored) = keys::apply(&flat.values, &mut config).map_err(invalid)?;
         let is_set = |flag| keys::key_of(flag).is_some_and(|key| flat.values.contains_key(key));
@@ -97,7 +114,7 @@ impl Config {
         let line = |key: &String| Some((key.clone(), source.line_of(key)?));
         config.file_lines = flat.values.keys().filter_map(line).collect();
         config.file_values = flat.values;
-        config.parse_deferred(&deferred, &file, &source)?;
+        config.parse_deferred(&deferred, file, source)?;
         config.fill_file_defaults();
         if config.given.contains(ENCRYPT_TO) {
             // Unlike other keys, this one also counts without a value.
@@ -259,7 +276,7 @@ fn to_json(text: &str) -> Result<Value, String> {
     if let Some(line) = bad {
         return Err(format!(
             "error converting YAML to JSON: yaml: line {}: found character that cannot start any \
-             token",
+             token (a tab; indent with spaces)",
             line + 1
         ));
     }
@@ -268,7 +285,8 @@ fn to_json(text: &str) -> Result<Value, String> {
         let line = error.location().map_or(0, |location| location.line());
         let reason = text.lines().next().unwrap_or_default();
         let reason = reason.rsplit_once(" at line ").map_or(reason, |(reason, _)| reason);
-        format!("error converting YAML to JSON: yaml: line {line}: {reason}")
+        let hint = text::yaml_hint(first, usize::try_from(line).ok());
+        format!("error converting YAML to JSON: yaml: line {line}: {reason}{hint}")
     })
 }
 
@@ -459,6 +477,24 @@ mod tests {
         }
         let missing = Config::from_file("/nope", &mut Vec::new()).expect_err("missing");
         assert_eq!(missing.to_string(), "open /nope: no such file or directory");
+    }
+
+    #[test]
+    fn a_character_that_only_looks_like_a_space_is_named() {
+        for (text, named) in [
+            ("name: a\nsocket-options:\n\treuse-port: true", "a tab"),
+            ("socket-options:\n  reuse-port: true\n \treuse-address: true", "line 3 has a tab"),
+            ("name:\u{a0}a", "line 1 has a no-break space (U+00A0)"),
+            ("name:\u{a0}a\ndata-dir: d", "line 1 has a no-break space"),
+            ("# \u{a0}\npre-vote: true\u{202f}", "line 2 has a no-break space (U+202F)"),
+            ("listen-client-urls: \u{a0}ftp://a:1", "line 1 has a no-break space"),
+        ] {
+            assert!(refusal(text).contains(named), "{text:?}: {}", refusal(text));
+        }
+        // As in etcd, the indented key is an unknown key of the top level.
+        let warned = warnings("client-transport-security:\n\u{a0}\u{a0}client-cert-auth: true");
+        assert!(warned.iter().any(|it| it.contains("line 2 has a no-break space")), "{warned:?}");
+        assert_eq!(warnings("name: a # \u{a0}\n#\u{a0}b"), [""; 0]);
     }
 
     #[test]

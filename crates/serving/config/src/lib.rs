@@ -28,6 +28,7 @@ mod help;
 mod host;
 mod keys;
 mod loopback;
+mod overridden;
 mod parse;
 mod reload;
 mod removed;
@@ -55,6 +56,7 @@ pub use parse::{Notice, Outcome, Refusal, from_command_line};
 pub use reload::Reloaded;
 pub use restore::Restore;
 pub use secret::shown_command_line;
+pub use text::yaml_hint;
 pub use tracing::Tracing;
 pub use value::parse_duration;
 

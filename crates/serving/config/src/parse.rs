@@ -10,6 +10,7 @@ use thiserror::Error;
 
 use super::backup::ENCRYPT_TO;
 use super::flags::{Effect, FLAGS, Flag, find, similar, variable};
+use super::overridden::security_warnings;
 use super::removed::{Applied, REMOVED, RemovedFlag, find_removed};
 use super::secret::redact;
 use super::value::{Form, parse_bool};
@@ -111,8 +112,8 @@ pub fn from_command_line(
     environment: &[(String, String)],
 ) -> Result<Outcome, (Refusal, Vec<Notice>)> {
     let mut config = Config::default();
-    let mut notices = Vec::new();
-    match read_arguments(&mut config, arguments, &mut notices) {
+    let (mut notices, mut values) = (Vec::new(), Vec::new());
+    match read_arguments(&mut config, arguments, &mut values, &mut notices) {
         Ok(None) => {}
         Ok(Some(outcome)) => return Ok(outcome),
         Err(refusal) => return Err((refusal, notices)),
@@ -138,6 +139,7 @@ pub fn from_command_line(
     } else {
         notices.clear();
         from_file(&config, environment, &mut notices)
+            .inspect(|read| notices.extend(security_warnings(read, &values, environment)))
     };
     match super::restore::check_spelling(environment).and(read) {
         Ok(config) => Ok(Outcome::Serve(Box::new(config), notices)),
@@ -254,10 +256,12 @@ pub(crate) fn check_log_level(config: &Config) -> Result<(), String> {
     Ok(())
 }
 
-/// Applies the flags to `config`. Returns an outcome only if they ask for the help or the version.
-fn read_arguments(
+/// Applies the flags to `config`, and adds their names and values to `values`. Returns an outcome
+/// only if they ask for the help or the version.
+fn read_arguments<'a>(
     config: &mut Config,
-    arguments: &[String],
+    arguments: &'a [String],
+    values: &mut Vec<(&'a str, &'a str)>,
     notices: &mut Vec<Notice>,
 ) -> Result<Option<Outcome>, Refusal> {
     use Refusal::Syntax;
@@ -297,6 +301,7 @@ fn read_arguments(
                 rest.next().ok_or_else(|| Syntax(format!("flag needs an argument: -{name}")))?
             }
         };
+        values.push((name, value));
         let invalid = |reason: String| {
             let hint = expectation("\nExpected", form);
             let (kind, noun) = if form == Form::Bool { ("boolean ", "") } else { ("", "flag ") };

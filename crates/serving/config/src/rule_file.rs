@@ -12,6 +12,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
 use super::file;
+use super::text::{no_break_space, yaml_hint};
 
 /// Why a rule file cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -98,6 +99,8 @@ impl Users {
 pub struct RuleFile {
     path: String,
     root: Node,
+    /// The suffix of errors, which names a no-break space in the file.
+    hint: String,
     warnings: RefCell<Vec<String>>,
 }
 
@@ -112,7 +115,9 @@ impl RuleFile {
         let first = file::first_document(text);
         let root = build(first);
         let root = root.map_err(|(line, why)| RuleError::Invalid(path.to_owned(), line, why))?;
-        let file = Self { path: path.to_owned(), root, warnings: RefCell::default() };
+        let warnings = Vec::from_iter(no_break_space(first).map(|it| format!("{path}: {it}")));
+        let (hint, warnings) = (yaml_hint(first, None), RefCell::new(warnings));
+        let file = Self { path: path.to_owned(), root, hint, warnings };
         if !build(&text[first.len()..]).is_ok_and(|rest| rest.is_empty()) {
             let rest = Node { line: first.lines().count() + 1, content: Content::Empty };
             file.warn(&rest, "only the first document is read: move the rest into it");
@@ -127,12 +132,12 @@ impl RuleFile {
 
     /// A message about a value, with file and line.
     pub fn message(&self, about: &Node, text: impl Display) -> RuleError {
-        RuleError::Invalid(self.path.clone(), about.line, text.to_string())
+        RuleError::Invalid(self.path.clone(), about.line, format!("{text}{}", self.hint))
     }
 
     /// Records a warning about a value that is accepted, but is probably a mistake.
     pub fn warn(&self, about: &Node, text: impl Display) {
-        self.warnings.borrow_mut().push(self.message(about, text).to_string());
+        self.warnings.borrow_mut().push(format!("{}:{}: {text}", self.path, about.line));
     }
 
     /// Removes and returns the collected warnings.
@@ -234,7 +239,7 @@ fn build(text: &str) -> Result<Node, (usize, String)> {
             let line = error.marker().line();
             let has_star = text.lines().nth(line.saturating_sub(1)).is_some_and(has_bare_star);
             let remedy = if has_star { " (put * in quotes: \"*\")" } else { "" };
-            (line, format!("invalid YAML: {}{remedy}", error.info()))
+            (line, format!("invalid YAML: {}{remedy}{}", error.info(), yaml_hint(text, Some(line))))
         })?;
         let line = span.start.line();
         let (node, anchor) = match event {
@@ -313,6 +318,19 @@ mod tests {
             assert_eq!(names, expected, "{text}");
             assert!(warnings.is_empty(), "{text}: {warnings:?}");
         }
+    }
+
+    #[test]
+    fn a_character_that_only_looks_like_a_space_is_named() {
+        for (text, named) in [
+            ("other:\n  a: 1\n\tb: 2", "line 3 has a tab"),
+            ("users:\u{a0}[a]", "line 1 has a no-break space"),
+            ("other:\n\u{a0}\u{a0}a: 1", "line 2 has a no-break space"),
+        ] {
+            let error = users(text).unwrap_err().to_string();
+            assert!(error.contains(named), "{text:?}: {error}");
+        }
+        assert!(users("users: [a,\u{a0}b]").unwrap().1[0].starts_with("f: line 1 has a no-break"));
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Decodes a configuration file from any encoding that editors commonly save.
+//! Decodes a configuration file from any encoding that editors commonly save, and finds the
+//! characters in it that only look like spaces.
 //!
 //! ```text
 //!  bytes ─► UTF-8 or UTF-16, by the byte-order mark ─► Unix line ends ─► YAML
@@ -9,15 +10,12 @@
 //!
 //! *Contract.* The characters and line ends that `go.yaml.in/yaml/v2` accepts.
 
+const NO_BREAK_SPACES: [char; 3] = ['\u{a0}', '\u{2007}', '\u{202f}'];
+
 /// Decodes `bytes` and converts all line ends to a line feed. Errors use the wording of Go's YAML
 /// parser.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => from_utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => from_utf16(rest, u16::from_be_bytes)?,
-        [0xef, 0xbb, 0xbf, rest @ ..] => from_utf8(rest)?,
-        bytes => from_utf8(bytes)?,
-    };
+    let text = platform::text::decode(bytes)?;
     if let Some((at, found)) = text.char_indices().find(|(_, found)| !is_allowed(*found)) {
         let line = text[..at].matches('\n').count() + 1;
         let hint = match found {
@@ -33,19 +31,34 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
     Ok(text.replace("\r\n", "\n").replace(['\r', '\u{85}'], "\n"))
 }
 
-fn from_utf8(bytes: &[u8]) -> Result<String, String> {
-    let text = std::str::from_utf8(bytes);
-    text.map(str::to_owned)
-        .map_err(|error| format!("invalid UTF-8 at byte {}", error.valid_up_to()))
+/// Names a no-break space in `text`, which YAML takes for a letter. Comments are not searched.
+pub(crate) fn no_break_space(text: &str) -> Option<String> {
+    code_lines(text).find_map(|(number, code)| {
+        let found = u32::from(code.chars().find(|it| NO_BREAK_SPACES.contains(it))?);
+        Some(format!("line {number} has a no-break space (U+{found:04X}); use an ordinary space"))
+    })
 }
 
-fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (units, rest) = bytes.as_chunks();
-    if !rest.is_empty() {
-        return Err("incomplete UTF-16 character".to_owned());
-    }
-    let units: Vec<u16> = units.iter().copied().map(unit).collect();
-    String::from_utf16(&units).map_err(|_| "invalid UTF-16".to_owned())
+/// A suffix for an error in the YAML `text` that names a character which only looks like a space,
+/// or an empty string. `syntax_line` is the line of a syntax error, which a tab may have caused.
+pub fn yaml_hint(text: &str, syntax_line: Option<usize>) -> String {
+    let tab = || {
+        let failed = syntax_line?;
+        let (number, _) = code_lines(text).find(|(number, code)| {
+            let indentation = &code[..code.len() - code.trim_start().len()];
+            (if *number == failed { code } else { indentation }).contains('\t')
+        })?;
+        Some(format!("line {number} has a tab; use spaces"))
+    };
+    let found: Vec<_> = [tab(), no_break_space(text)].into_iter().flatten().collect();
+    if found.is_empty() { String::new() } else { format!(" ({})", found.join("; ")) }
+}
+
+/// The lines of the first document with their numbers, up to the start of a comment.
+fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let lines = (1..).zip(super::file::first_document(text).lines());
+    let lines = lines.filter(|(_, line)| !line.trim_matches([' ', '\t']).is_empty());
+    lines.map(|(number, line)| (number, line.split('#').next().unwrap_or_default()))
 }
 
 const fn is_allowed(found: char) -> bool {

@@ -180,7 +180,7 @@ async fn connect(settings: &Discovery, endpoint: &str) -> Result<rpc::Client, Fa
         .map_err(|error| Failure::Unavailable(format!("{endpoint}: {error}")))?;
     let client = connection.into_client();
     let Some((user, password)) = credentials(settings) else { return Ok(client) };
-    let login = Login::new(Credentials::Password { user, password });
+    let login = Login::new(Credentials::password(user, password));
     match timeout(settings.request_timeout, login.refresh(&client)).await.map_err(|_| deadline())? {
         Ok(()) => Ok(login.authorize(client)),
         // Members use this code for a wrong user name or password.

@@ -20,13 +20,22 @@ pub enum Credentials {
         user: String,
         /// The user's password in plain text.
         password: String,
+        /// The password to try if `password` is wrong: the same input with its invisible
+        /// characters, which earlier releases kept when they set a password.
+        literal: Option<String>,
     },
 }
 
 impl Credentials {
+    /// A user name with one password.
+    pub fn password(user: String, password: String) -> Self {
+        Self::Password { user, password, literal: None }
+    }
+
     /// False if the user name or the password is empty. etcd's client then does not log in.
     pub fn is_complete(&self) -> bool {
-        !matches!(self, Self::Password { user, password } if user.is_empty() || password.is_empty())
+        let Self::Password { user, password, .. } = self else { return true };
+        !user.is_empty() && !password.is_empty()
     }
 }
 
@@ -47,9 +56,16 @@ impl Login {
     pub async fn refresh(&self, client: &Client) -> Result<(), Status> {
         let token = match self.credentials.clone() {
             Credentials::Token(token) => token,
-            Credentials::Password { user: name, password } => {
-                let request = AuthenticateRequest { name, password };
-                match client.unary(&crate::auth::AUTHENTICATE, &request).await {
+            Credentials::Password { user: name, password, literal } => {
+                let mut request = AuthenticateRequest { name, password };
+                let mut response = client.unary(&crate::auth::AUTHENTICATE, &request).await;
+                if let Some(literal) = literal
+                    && response.as_ref().is_err_and(|it| Rejected::AuthFailed.is(it.message()))
+                {
+                    request.password = literal;
+                    response = client.unary(&crate::auth::AUTHENTICATE, &request).await;
+                }
+                match response {
                     Ok(response) => response.token,
                     Err(status) if Rejected::AuthNotEnabled.is(status.message()) => String::new(),
                     Err(status) => return Err(status),

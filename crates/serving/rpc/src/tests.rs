@@ -118,7 +118,7 @@ async fn an_oversized_request_is_not_sent() {
 
 #[tokio::test]
 async fn a_login_holds_a_token_only_while_authentication_is_enabled() {
-    let login = Login::new(Credentials::Password { user: "u".into(), password: "p".into() });
+    let login = Login::new(Credentials::password("u".into(), "p".into()));
     let (enabled, sent) = client(|| {
         let issued = AuthenticateResponse { header: None, token: "t".to_owned() };
         response(vec![framed(&issued.encode_to_vec())], Code::Ok, "")

@@ -106,13 +106,21 @@ impl Settings {
         if user.is_empty() {
             return Ok(None);
         }
-        let (name, password) = match user.split_once(':') {
-            Some((name, password)) => (name.to_owned(), password.to_owned()),
-            None => (user.to_owned(), password::prompt("Password: ")?),
+        let (name, (password, literal)) = match user.split_once(':') {
+            Some((name, password)) => (name.to_owned(), (password.to_owned(), None)),
+            None => (user.to_owned(), password::prompt_for_login("Password: ")?),
         };
         let client = self.endpoints[0].client().map_err(rpc_failure)?;
-        let request = pb::AuthenticateRequest { name: name.clone(), password: password.clone() };
-        let token = match client.unary(&rpc::auth::AUTHENTICATE, &request).await {
+        let mut request = pb::AuthenticateRequest { name, password };
+        let mut response = client.unary(&rpc::auth::AUTHENTICATE, &request).await;
+        if let Some(literal) = literal
+            && response.as_ref().is_err_and(|it| Rejected::AuthFailed.is(it.message()))
+        {
+            request.password = literal;
+            response = client.unary(&rpc::auth::AUTHENTICATE, &request).await;
+        }
+        let pb::AuthenticateRequest { name, password } = request;
+        let token = match response {
             Ok(response) => response.token,
             Err(status) if Rejected::AuthNotEnabled.is(status.message()) => return Ok(None),
             Err(status) => return Err(rpc_failure(status)),

@@ -53,11 +53,32 @@ impl Key {
     }
 }
 
-/// Prompts for the password to log in with.
+/// Prompts for a password of the v2 API, which is taken literally.
 pub fn prompt(prompt: &str) -> Outcome<String> {
-    let text = utf8(&read(prompt)?);
-    let text = text.map_err(|failure| Failure { code: failure::BAD_CONNECTION, ..failure })?;
-    Ok(text.trim().to_owned())
+    Ok(utf8(&read(prompt)?).map_err(as_login_failure)?.trim().to_owned())
+}
+
+/// Prompts for the password to log in with. If stdin starts with the byte order mark of UTF-8, the
+/// second result is the password with that mark, which etcdctl would have set from the same input.
+pub fn prompt_for_login(prompt: &str) -> Outcome<(String, Option<String>)> {
+    let line = read(prompt)?;
+    let shown = decode(&line).map_err(as_login_failure)?.trim().to_owned();
+    let literal = std::str::from_utf8(&line).ok().map(str::trim).filter(|it| *it != shown);
+    Ok((shown, literal.map(str::to_owned)))
+}
+
+fn as_login_failure(failure: Failure) -> Failure {
+    Failure { code: failure::BAD_CONNECTION, ..failure }
+}
+
+/// Decodes the first line of stdin, which may come from a file that a Windows tool has saved.
+pub fn decode(line: &[u8]) -> Outcome<String> {
+    platform::text::decode(line).or_else(|_| utf8(line))
+}
+
+/// Reads the first line of stdin with its line feed, without a prompt. Read errors end the line.
+pub fn first_line() -> Vec<u8> {
+    raw_line(Unbuffered).unwrap_or_default()
 }
 
 /// Shows the prompt and reads a line from stdin.
@@ -75,14 +96,12 @@ pub fn read(prompt: &str) -> Outcome<Vec<u8>> {
                 BlockedSignals::new(&FATAL_SIGNALS.into_iter().collect()).map_err(failed)?;
             // Turn echo off before showing the prompt, so that no typed character is echoed.
             disable_echo(&before).map_err(failed)?;
-            let read = show(prompt).map(|()| line(Interruptible(&signals), Key::of));
+            let read = show(prompt).map(|()| typed_line(Interruptible(&signals)));
             tcsetattr(io::stdin(), OptionalActions::Now, &before)
                 .map_err(|error| failed(error.into()))?;
             read
         }
-        Err(_) => show(prompt).map(|()| {
-            line(Unbuffered, |byte| if byte == b'\n' { Key::End } else { Key::Text(byte) })
-        }),
+        Err(_) => show(prompt).map(|()| raw_line(Unbuffered).map(Some)),
     };
     match read? {
         Ok(Some(password)) => show("\n").map(|()| password),
@@ -102,9 +121,26 @@ fn disable_echo(before: &Termios) -> io::Result<()> {
     Ok(tcsetattr(io::stdin(), OptionalActions::Flush, &silent)?)
 }
 
-/// Reads one line, or returns `None` if the user or a signal interrupts. Reads byte by byte,
-/// because the command may need the rest of stdin.
-fn line(mut stdin: impl Read, key: impl Fn(u8) -> Key) -> io::Result<Option<Vec<u8>>> {
+/// Reads one line with its line feed, in the encoding that its byte order mark announces. Reads
+/// byte by byte, because the command may need the rest of stdin.
+fn raw_line(mut stdin: impl Read) -> io::Result<Vec<u8>> {
+    let (mut line, mut byte) = (Vec::new(), [0]);
+    while line.len() < PASSWORD_BYTES_MAX && stdin.read(&mut byte)? > 0 {
+        line.push(byte[0]);
+        let end: &[u8] = match line[..] {
+            [0xff, 0xfe, ..] => b"\n\0",
+            [0xfe, 0xff, ..] => b"\0\n",
+            _ => b"\n",
+        };
+        if line.len().is_multiple_of(end.len()) && line.ends_with(end) {
+            break;
+        }
+    }
+    Ok(line)
+}
+
+/// Reads one line from a terminal, or returns `None` if the user or a signal interrupts.
+fn typed_line(mut stdin: impl Read) -> io::Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
     let mut byte = [0];
     while line.len() < PASSWORD_BYTES_MAX {
@@ -114,7 +150,7 @@ fn line(mut stdin: impl Read, key: impl Fn(u8) -> Key) -> io::Result<Option<Vec<
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(None),
             Err(error) => return Err(error),
         }
-        match key(byte[0]) {
+        match Key::of(byte[0]) {
             Key::End => break,
             Key::Interrupt => return Ok(None),
             Key::Ignored => {}
@@ -153,6 +189,18 @@ impl Read for Interruptible<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_line_ends_at_the_line_feed_of_its_encoding() {
+        // In UTF-16, each of these letters has a byte that is a line feed in UTF-8.
+        let text = "\u{feff}\u{10a}\u{a05}\u{100}\r\nrest";
+        let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
+        let forms: [Vec<u8>; 3] = [text.into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)];
+        for bytes in forms {
+            let line = raw_line(&bytes[..]).unwrap();
+            assert_eq!(decode(&line), Ok("\u{10a}\u{a05}\u{100}\r\n".to_owned()));
+        }
+    }
 
     #[test]
     fn keys_edit_what_is_typed() {

@@ -48,7 +48,7 @@ impl Settings {
             return Err(bad_args("--command-timeout must be more than 0"));
         }
         tls.dialer(&endpoints).map_err(bad_args)?;
-        let credentials = credentials.filter(Credentials::is_complete);
+        let credentials = ctl::login_of(credentials, &tls);
         let limit = |name| usize::try_from(values.int(name)).ok().filter(|given| *given > 0);
         let ping_interval = Some(values.duration("keepalive-time")).filter(|it| !it.is_zero());
         Ok(Self {

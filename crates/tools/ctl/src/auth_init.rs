@@ -30,30 +30,42 @@ pub(crate) static INIT: Command = Command {
 
 async fn run(call: &mut Call) -> Outcome {
     let [] = call.exactly("auth init command does not accept any arguments")?;
-    let settings = unattended::settings(call)?;
+    let (settings, file) = unattended::settings_and_file(call)?;
     let password = match &settings.credentials {
-        Some(Credentials::Password { user, password }) if user == ROOT && !password.is_empty() => {
-            password
+        Some(Credentials::Password { user, .. }) if user != ROOT => {
+            return Err(bad_args(format!("auth init is for root, but --user names {user:?}")));
         }
+        Some(Credentials::Password { password, .. }) if !password.is_empty() => password,
         _ => return Err(bad_args("auth init needs the password of root; set --password-file")),
     };
+    // A file that sets no password may still hold the one that root has.
+    let ambiguity = file.and_then(|file| file.to_set().err());
+    let refusal = ambiguity.map(|reason| unattended::unusable(call, reason).reason().to_owned());
     if let Some(line) = common_passwords::warning(ROOT, password) {
         cli::output::report(line);
     }
     let mut retries = Retries::new(call);
     loop {
-        match attempt(&settings, password).await {
+        match attempt(&settings, password, refusal.as_deref()).await {
             Ok(()) => return print(b"Authentication Enabled\n"),
             Err(obstacle) => retries.pause(&settings, obstacle).await?,
         }
     }
 }
 
-async fn attempt(settings: &Settings, password: &str) -> Result<(), Obstacle> {
+/// `refusal` is the reason why `password` may only be checked, not set.
+async fn attempt(
+    settings: &Settings,
+    password: &str,
+    refusal: Option<&str>,
+) -> Result<(), Obstacle> {
     // The login verifies the password if authentication is on, and succeeds if it is off.
     let client = unattended::connect(settings, &settings.endpoints).await?;
     let status = client.send_repeatable(&rpc::auth::AUTH_STATUS, &pb::AuthStatusRequest {}).await?;
     if !status.enabled {
+        if let Some(reason) = refusal {
+            return Err(Obstacle::Permanent(reason.to_owned()));
+        }
         create_root(&client, password).await?;
         client.send(&rpc::auth::AUTH_ENABLE, &pb::AuthEnableRequest {}).await?;
     }

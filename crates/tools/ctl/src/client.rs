@@ -21,8 +21,8 @@ use bytes::Bytes;
 use cli::failure::{self, Failure, Outcome};
 use rpc::status::{Retry, client_text, grpc_text};
 use rpc::{
-    BidirectionalStreaming, ConnectError, Credentials, EncodedRequest, Login, Method, Pool,
-    Responses, ServerStreaming, Target, Unary,
+    BidirectionalStreaming, ConnectError, EncodedRequest, Login, Method, Pool, Responses,
+    ServerStreaming, Target, Unary,
 };
 use tokio::time::Instant;
 use tokio_stream::Stream;
@@ -207,7 +207,7 @@ impl Client {
             .with_metadata("client-api-version", MetadataValue::from_static("3.7"))
             .with_request_bytes_max(settings.send_bytes_max.unwrap_or(SEND_BYTES_MAX))
             .with_response_bytes_max(settings.receive_bytes_max.unwrap_or(RECEIVE_BYTES_MAX));
-        let credentials = settings.credentials.clone().filter(Credentials::is_complete);
+        let credentials = crate::login_of(settings.credentials.clone(), &settings.tls);
         let (login, dial_timeout) = (credentials.map(Login::new), settings.dial_timeout);
         Ok(Client { pool, rpc, endpoints: endpoints.len(), login, dial_timeout, deadline })
     }

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use cli::command::Call;
 use cli::failure::Outcome;
@@ -18,6 +16,7 @@ use tonic::Status;
 use super::client::{Client, RequestError, bounded};
 use super::collect::{self, Collector};
 use super::global::{self, Settings};
+use super::identity::user_name;
 
 /// The flags that a command must inherit to use [`Connection::of`].
 pub static GLOBAL_FLAGS: &[Flag] = &global::FLAGS;
@@ -151,19 +150,5 @@ impl Cluster for Requester {
         let client = Client::begin(&self.settings, client_urls, None);
         let client = client.map_err(|failure| Status::unavailable(failure.reason()))?;
         Ok(Arc::new(Self { client, settings: self.settings.clone() }))
-    }
-}
-
-/// The name by which a cluster knows the caller: that of the login, the one in a JSON Web Token, or
-/// the common name of the client certificate. Nothing is verified here.
-pub fn user_name(credentials: Option<&Credentials>, tls: &TlsOptions) -> Option<String> {
-    match credentials {
-        Some(Credentials::Password { user, .. }) => Some(user.clone()),
-        Some(Credentials::Token(token)) => {
-            let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
-            let claims: serde_json::Value = serde_json::from_slice(&claims).ok()?;
-            Some(claims.get("username")?.as_str()?.to_owned())
-        }
-        None => net::tls::common_name(&tls.cert).ok().filter(|name| !name.is_empty()),
     }
 }

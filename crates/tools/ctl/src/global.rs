@@ -15,6 +15,7 @@ use cli::output::report;
 use cli::{discover, password};
 
 use super::client::Client;
+use super::identity;
 use super::print::{Format, Printer};
 pub(crate) use rpc::Credentials;
 use rpc::TlsOptions;
@@ -94,7 +95,7 @@ pub(crate) fn settings(call: &mut Call) -> Outcome<Settings> {
 /// Like [`settings`], for a command that has its own source of credentials.
 pub(crate) fn settings_with(
     call: &mut Call,
-    credentials: fn(&Call) -> Outcome<Option<Credentials>>,
+    credentials: impl FnOnce(&Call) -> Outcome<Option<Credentials>>,
 ) -> Outcome<Settings> {
     take_environment(call)?;
     if call.values.bool("debug") {
@@ -225,10 +226,26 @@ pub(super) fn take_environment(call: &mut Call) -> Outcome {
 
 pub(crate) fn credentials(call: &Call) -> Outcome<Option<Credentials>> {
     let token = call.values.text("auth-jwt-token");
-    if !token.is_empty() {
-        return Ok(Some(Credentials::Token(token.to_owned())));
+    let (user, password) = (call.values.text("user"), call.values.text("password"));
+    if token.is_empty() {
+        return login(user, password, "Password: ");
     }
-    login(call.values.text("user"), call.values.text("password"), "Password: ")
+    let (name, _) = split_user(user, password);
+    match identity::token_user(token) {
+        Some(owner) if !name.is_empty() && owner != name => Err(failure::bad_args(format!(
+            "--user names {name:?}, but --auth-jwt-token belongs to {owner:?}; give only one"
+        ))),
+        _ => Ok(Some(Credentials::Token(token.to_owned()))),
+    }
+}
+
+/// The name and the password that `--user` and `--password` give, if they give a password.
+pub(crate) fn split_user<'a>(user: &'a str, password: &'a str) -> (&'a str, Option<&'a str>) {
+    match (password.is_empty(), user.split_once(':')) {
+        (false, _) => (user, Some(password)),
+        (true, Some((user, password))) => (user, Some(password)),
+        (true, None) => (user, None),
+    }
 }
 
 /// The login for `user`, if one is given. Without `password`, the password follows a colon in
@@ -237,12 +254,12 @@ pub(crate) fn login(user: &str, password: &str, prompt: &str) -> Outcome<Option<
     if user.is_empty() {
         return Ok(None);
     }
-    let (user, password) = match (password.is_empty(), user.split_once(':')) {
-        (false, _) => (user, password),
-        (true, Some(pair)) => pair,
-        (true, None) => (user, &*password::prompt(prompt)?),
+    let (user, given) = split_user(user, password);
+    let (password, literal) = match given {
+        Some(password) => (password.to_owned(), None),
+        None => password::prompt_for_login(prompt)?,
     };
-    Ok(Some(Credentials::Password { user: user.to_owned(), password: password.to_owned() }))
+    Ok(Some(Credentials::Password { user: user.to_owned(), password, literal }))
 }
 
 /// The environment variable of a flag: `dial-timeout` becomes `ETCDCTL_DIAL_TIMEOUT`.

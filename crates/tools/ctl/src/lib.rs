@@ -40,6 +40,7 @@ mod get;
 mod global;
 pub mod guarded;
 mod hint;
+mod identity;
 mod lease;
 mod lock;
 mod member;
@@ -70,7 +71,8 @@ use cli::{completion, help, tool};
 
 pub use client::RequestError;
 pub use collect::Collector;
-pub use connection::{Connection, GLOBAL_FLAGS, Requester, user_name};
+pub use connection::{Connection, GLOBAL_FLAGS, Requester};
+pub use identity::{login_of, user_name};
 use print::print;
 
 static ROOT: Command = Command {

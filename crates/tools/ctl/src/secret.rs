@@ -2,14 +2,8 @@
 //!
 //! *Contract.* `user_command.go` of etcdctl v3.7; `fmt.Scanf("%s")` of Go.
 
-use std::io::{self, BufRead as _, Read as _};
-
-use cli::command::utf8;
 use cli::failure::{Outcome, bad_args};
 use cli::password;
-
-/// The maximum number of bytes read from stdin for a password.
-const LINE_BYTES_MAX: u64 = 64 << 10;
 
 /// Prompts twice for the new password of `user`, and checks that both entries match.
 pub(crate) fn prompt(user: &str) -> Outcome<String> {
@@ -29,19 +23,16 @@ fn read_entry(prompt: &str) -> Outcome<String> {
         "" => failure,
         reason => bad_args(format!("failed to ask password: {reason}")),
     })?;
-    Ok(utf8(&response)?.trim().to_owned())
+    Ok(password::decode(&response)?.trim().to_owned())
 }
 
 /// The first word of the first line of stdin, or an empty string if the line has no word.
 pub(crate) fn word() -> Outcome<String> {
-    let mut line = Vec::new();
-    // Read errors are ignored, as in etcdctl.
-    let _ = io::stdin().lock().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
-    first_word(&line)
+    first_word(&password::first_line())
 }
 
 fn first_word(line: &[u8]) -> Outcome<String> {
-    Ok(utf8(line)?.split_whitespace().next().unwrap_or_default().to_owned())
+    Ok(password::decode(line)?.split_whitespace().next().unwrap_or_default().to_owned())
 }
 
 #[cfg(test)]

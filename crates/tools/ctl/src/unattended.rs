@@ -1,12 +1,13 @@
-//! Shared parts of the commands that jobs run without an operator: the root password from a file,
+//! Shared parts of the commands that jobs run without an operator: a password from a file,
 //! and retries while the cluster is starting or changing.
 
 use std::time::Duration;
 
 use cli::command::Call;
-use cli::failure::{Outcome, bad_args, fail};
+use cli::failure::{Failure, Outcome, bad_args, fail};
 use cli::flag::Flag;
 use cli::output::report;
+use platform::password::Password;
 use proto::Rejected;
 use rpc::Credentials;
 use tokio::time::Instant;
@@ -20,7 +21,7 @@ use super::global::{self, Settings};
 pub(crate) const ROOT: &str = "root";
 
 pub(crate) const PASSWORD_FILE: Flag =
-    Flag::text("password-file", "", "File with the password of the user root");
+    Flag::text("password-file", "", "File with the password of --user, or of root");
 
 pub(crate) const WAIT: Flag =
     Flag::duration("wait", "2m0s", "How long to retry while the cluster is not ready");
@@ -67,23 +68,44 @@ async fn reason_to_wait(settings: &Settings, error: &RequestError) -> Outcome<St
     }
 }
 
-/// The connection settings. With `--password-file`, they log in as root.
+/// The connection settings. With `--password-file`, they log in as `--user`, or else as root.
 pub(crate) fn settings(call: &mut Call) -> Outcome<Settings> {
-    global::settings_with(call, credentials)
+    Ok(settings_and_file(call)?.0)
 }
 
-fn credentials(call: &Call) -> Outcome<Option<Credentials>> {
+/// Like [`settings`], and also returns what `--password-file` holds. A pipe can be read only once.
+pub(crate) fn settings_and_file(call: &mut Call) -> Outcome<(Settings, Option<Password>)> {
+    let mut file = None;
+    let settings = global::settings_with(call, |call| {
+        let path = call.values.text(PASSWORD_FILE.name);
+        if path.is_empty() {
+            return global::credentials(call);
+        }
+        let password = Password::read(path).map_err(|error| unusable(call, error))?;
+        credentials(call, file.insert(password).clone()).map(Some)
+    })?;
+    Ok((settings, file))
+}
+
+/// The failure for a `--password-file` that cannot be used.
+pub(crate) fn unusable(call: &Call, reason: impl std::fmt::Display) -> Failure {
     let path = call.values.text(PASSWORD_FILE.name);
-    if path.is_empty() {
-        return global::credentials(call);
-    }
-    let unusable = |reason| bad_args(format!("cannot use --password-file {path}: {reason}"));
-    let password =
-        platform::file::read_password(path).map_err(|error| unusable(error.to_string()))?;
+    bad_args(format!("cannot use --password-file {path}: {reason}"))
+}
+
+fn credentials(call: &Call, file: Password) -> Outcome<Credentials> {
+    let Password { shown: password, literal, .. } = file;
     if password.is_empty() {
-        return Err(unusable("it is empty".to_owned()));
+        return Err(unusable(call, "it is empty"));
     }
-    Ok(Some(Credentials::Password { user: ROOT.to_owned(), password }))
+    let (user, given) = global::split_user(call.values.text("user"), call.values.text("password"));
+    if given.is_some_and(|it| !it.is_empty() && it != password && Some(it) != literal.as_deref()) {
+        let reason = "--password, or the text after the colon in --user, is another password; \
+                      give only one";
+        return Err(unusable(call, reason));
+    }
+    let user = if user.is_empty() { ROOT } else { user }.to_owned();
+    Ok(Credentials::Password { user, password, literal })
 }
 
 /// Connects to `endpoints` and logs in. The client's deadline is `--command-timeout` from now.

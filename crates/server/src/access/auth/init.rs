@@ -11,6 +11,7 @@ use std::time::Duration;
 use base::go::error_text;
 use node::requests::Rejected;
 use node::requests::plan::Entry as _;
+use platform::password::Password;
 use proto::etcdserverpb as pb;
 use store::ApplyError;
 use store::auth::{Auth, ROOT, password};
@@ -43,10 +44,8 @@ impl Authenticator {
             ))
         };
         let unusable = |cause: String| failed(cause + "; put the password of root there");
-        let clear = platform::file::read_password(path).map_err(|it| unusable(error_text(&it)))?;
-        if clear.is_empty() {
-            return Err(unusable("the file is empty".to_owned()));
-        }
+        let file = Password::read(path).map_err(|it| unusable(error_text(&it)))?;
+        let clear = file.to_set().map_err(failed)?.to_owned();
         let hashed = self.passwords.hash(clear).await.map_err(|it| unusable(it.to_string()))?;
         let hashed = password::encode(&hashed);
         while !was_on() {

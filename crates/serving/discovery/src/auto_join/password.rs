@@ -62,20 +62,21 @@ impl Password {
     }
 
     /// Reads the file anew, so that a changed password takes effect without a restart.
-    fn read(&self) -> Result<String, String> {
-        let path = &self.flags.password_file;
+    fn read(&self) -> Result<Credentials, String> {
+        let (path, user) = (&self.flags.password_file, self.flags.user.clone());
         if path.is_empty() {
-            return Ok(self.flags.password.clone());
+            return Ok(Credentials::password(user, self.flags.password.clone()));
         }
-        platform::file::read_password(path).map_err(|error| {
+        let file = platform::password::Password::read(path).map_err(|error| {
             format!("cannot read --auto-join-password-file {path}: {}", error_text(&error))
-        })
+        })?;
+        Ok(Credentials::Password { user, password: file.shown, literal: file.literal })
     }
 
     /// The credentials for `url`, or the reason why there are none.
     pub(super) fn credentials(&self, url: &Url) -> Result<Credentials, String> {
-        let (user, password) = (self.flags.user.clone(), self.read()?);
-        if password.is_empty() {
+        let (user, credentials) = (&self.flags.user, self.read()?);
+        if !credentials.is_complete() {
             return Err(format!(
                 "authentication is enabled, so --auto-join needs the role root: put the password \
                  of user {user} into --auto-join-password-file, or give that role to the user that \
@@ -88,7 +89,7 @@ impl Password {
                         advertise https client URLs with verifiable certificates"
                 .to_owned());
         }
-        Ok(Credentials::Password { user, password })
+        Ok(credentials)
     }
 
     /// The user to log in as.

@@ -61,8 +61,9 @@ struct HostPath {
 /// The invocation of the pod's only container, or of the container named `etcd`.
 pub(super) fn parse(text: &str) -> Result<Invocation, String> {
     let Pod { spec } = serde_saphyr::from_str(text).map_err(|error| {
-        let error = error.to_string();
-        format!("not a pod manifest: {}", error.lines().next().unwrap_or_default())
+        let line = error.location().and_then(|it| usize::try_from(it.line()).ok());
+        let (error, hint) = (error.to_string(), config::yaml_hint(text, line));
+        format!("not a pod manifest: {}{hint}", error.lines().next().unwrap_or_default())
     })?;
     let is_only = spec.containers.len() == 1;
     let container = spec.containers.into_iter().find(|it| is_only || it.name == "etcd");

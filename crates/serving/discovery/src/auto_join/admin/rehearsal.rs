@@ -20,7 +20,7 @@ impl Admin {
         config: &Config,
         dialer: Dialer,
         endpoint: &str,
-        check_root: Option<impl FnOnce(String, String) -> F>,
+        check_root: Option<impl Fn(String, String) -> F>,
     ) -> Result<(), Failure> {
         let admin = Self::with_password(config, dialer, Password::of(config));
         let url = Url::parse(endpoint).map_err(|error| Failure::Other(error.to_string()))?;
@@ -30,8 +30,11 @@ impl Admin {
         // The password file may be on a stalled disk.
         let credentials = tokio::task::spawn_blocking(move || password.credentials(&url)).await;
         let by_password = match credentials.map_err(|it| Failure::Unavailable(it.to_string()))? {
-            Ok(Credentials::Password { user, password }) => {
-                let checked = check_root(user, password).await;
+            Ok(Credentials::Password { user, password, literal }) => {
+                let mut checked = check_root(user.clone(), password).await;
+                if let (Err(Rejected::AuthFailed), Some(literal)) = (&checked, literal) {
+                    checked = check_root(user, literal).await;
+                }
                 checked.map_err(|rejected| admin.failure(&Status::unknown(rejected.status().1)))
             }
             Ok(Credentials::Token(_)) => Ok(()),
