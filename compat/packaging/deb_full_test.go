@@ -17,8 +17,8 @@ func init() {
 		packageTests["DebOverEtcdServerWith"+name] = func(t *testing.T, m *machine) {
 			debOverEtcdServer(t, m, install)
 		}
-		packageTests["DebOverPerconaWith"+name] = func(t *testing.T, m *machine) {
-			vendors["Percona"].replaceDeb(t, m, install)
+		packageTests["DebOverPerconaAsRootWith"+name] = func(t *testing.T, m *machine) {
+			vendors["PerconaAsRoot"].replaceDeb(t, m, install)
 		}
 	}
 	packageTests["DebBackToEtcdServer"] = debBackToEtcdServer

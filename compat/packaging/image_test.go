@@ -228,7 +228,8 @@ func TestQuorateImage(t *testing.T) {
 	tagged := image(t, "quorate", quorateVersion(t))
 	settings, c := inspect(t, tagged), newContainer(t, tagged, runtime.GOARCH)
 	requireContains(t, "the Containerfile", readFile(filepath.Join(repository(t), "deploy/Containerfile")),
-		"USER "+settings.User+"\n", "ENTRYPOINT "+string(must(json.Marshal(settings.Entrypoint)))+"\n")
+		"USER "+settings.User+"\n", "WORKDIR "+settings.WorkingDir+"\n",
+		"ENTRYPOINT "+string(must(json.Marshal(settings.Entrypoint)))+"\n")
 	// An engine fills a new volume from the image, so the image's /data stands for the volume.
 	flags := strings.Fields(`--data-dir /data --enable-pprof
 		--listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://localhost:2379`)
@@ -241,6 +242,20 @@ func TestQuorateImage(t *testing.T) {
 	if owner := run(t, "stat", "--format=%u", filepath.Join(c.root, "data/member")); owner != "65532\n" {
 		t.Errorf("the member ran as user %s", owner)
 	}
+}
+
+// Testcontainers begins its command with the program, names no data directory, and waits for a log line.
+func TestQuorateImageRunsTheCommandOfTestcontainers(t *testing.T) {
+	t.Parallel()
+	tagged := image(t, "quorate", quorateVersion(t))
+	settings, c := inspect(t, tagged), newContainer(t, tagged, runtime.GOARCH)
+	command := strings.Fields(`etcd --name etcd-test
+		--initial-advertise-peer-urls http://0.0.0.0:2380 --listen-peer-urls http://0.0.0.0:2380
+		--advertise-client-urls http://0.0.0.0:2379 --listen-client-urls http://0.0.0.0:2379`)
+	member := c.start(t, slices.Concat(settings.Entrypoint, command), nil)
+	c.putAndGet(t, "container", c.exec("etcdctl")...)
+	requireCleanStop(t, member)
+	requireContains(t, "the log", member.log(), `"status":"SERVING"`)
 }
 
 func TestAllTagsNameOneImageWithEveryArchitecture(t *testing.T) {

@@ -15,6 +15,10 @@ import (
 const recoveryPage = "tasks/recovery.md"
 
 func init() {
+	packageTests["RecoveryWithArchive"] = func(t *testing.T, m *machine) {
+		installArchive(t, m)
+		followRecoveryPage(t, m, "archive", "ETCD_RESTORE_FROM=")
+	}
 	packageTests["RecoveryWithDeb"] = func(t *testing.T, m *machine) {
 		m.shell(t, installDeb)
 		followRecoveryPage(t, m, "deb", "ETCD_RESTORE_FROM=")
@@ -30,6 +34,18 @@ func init() {
 		m.shell(t, "chown etcd "+v.dataDir+"; "+installDeb)
 		followRecoveryPage(t, m, "Percona", "restore-from: ")
 	}
+}
+
+// installArchive follows the steps at the top of quorate.service, for a cluster of one member.
+func installArchive(t *testing.T, m *machine) {
+	run(t, "install", filepath.Join(unpack(t, nativeArchive(t), "quorate"), "quorate"), m.path("/usr/local/bin"))
+	deploy := filepath.Join(repository(t), "deploy/systemd")
+	m.write(t, "/etc/systemd/system/quorate.service", readFile(deploy+"/quorate.service"))
+	settings := regexp.MustCompile(`http://10.0.0.1:2379,|,infra[23]=[^,\n]*`).ReplaceAllString(readFile(deploy+"/quorate.env"), "")
+	m.write(t, "/etc/quorate/quorate.env", strings.ReplaceAll(settings, "10.0.0.1", "127.0.0.1"))
+	// systemd would create the directory, because of StateDirectory.
+	m.shell(t, `useradd --system --user-group etcd; install -d -m 700 -o etcd -g etcd /var/lib/etcd
+		ln -s /usr/local/bin/quorate /usr/bin/etcdctl; ln -s /usr/local/bin/quorate /usr/bin/`)
 }
 
 // followRecoveryPage restores and rescues a member with the page's commands, which root runs, while the member runs

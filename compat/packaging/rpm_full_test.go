@@ -21,6 +21,13 @@ install -d %{buildroot}/var/lib/etcd
 
 func init() {
 	packageTests["RpmOverEtcd"] = rpmOverEtcd
+	for name, v := range vendors {
+		packageTests["RpmOver"+name] = func(t *testing.T, m *machine) {
+			m.dnf(t, append([]string{"install"}, v.buildRpms(t, m)...)...)
+			requireSameSettings(t, v.configure(t, m))
+			v.requireTakeover(t, m, m.dnf(t, "install", "--allowerasing", artifact(t, rpmGlob)))
+		}
+	}
 	packageTests["RpmUnit"] = func(t *testing.T, m *machine) {
 		m.rpm(t, "--install", artifact(t, rpmGlob))
 		verifyUnit(t, m)

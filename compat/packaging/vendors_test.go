@@ -138,7 +138,7 @@ func (v vendor) buildRpms(t *testing.T, m *machine) []string {
 	return m.buildEtcdRpms(t)
 }
 
-// eraseAndInstallRpm replaces the stand-in in two steps.
+// eraseAndInstallRpm replaces the stand-in in two steps. The full tests also let dnf do it in one.
 func (v vendor) eraseAndInstallRpm(t *testing.T, m *machine) {
 	m.rpm(t, append([]string{"--install"}, v.buildRpms(t, m)...)...)
 	requireSameSettings(t, v.configure(t, m))

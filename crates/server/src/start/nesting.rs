@@ -11,6 +11,7 @@ use node::start::{Decision, Directory, Survey, decide};
 use storage::datadir::DataDir;
 
 use crate::settings::data_dir;
+use crate::settings::refusal::Refusal;
 use crate::settings::start_error::StartError;
 use crate::start::{startup, witnesses};
 
@@ -23,7 +24,7 @@ pub(super) fn check(config: &Config) -> Result<(), StartError> {
     }
     let nested = Directory::Nested { path: &config.data_dir, outer: &outer.to_string_lossy() };
     match decide(nested, &witnesses::settings(config), &Survey::default()) {
-        Decision::Refuse(refusal) => Err(StartError::Discovery(refusal.to_string())),
+        Decision::Refuse(refusal) => Err(Refusal::Witness(refusal).into()),
         _ => Ok(()),
     }
 }
@@ -48,4 +49,28 @@ fn outer_directory(root: &Path) -> Option<PathBuf> {
         }
     };
     real.ancestors().skip(1).find(has_data).map(Path::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn only_a_real_ancestor_with_a_database_counts() {
+        let scratch = tempfile::tempdir().unwrap();
+        let top = scratch.path().canonicalize().unwrap();
+        fs::create_dir_all(top.join("old/member/snap")).unwrap();
+        assert_eq!(outer_directory(&top.join("old/default")), None);
+        fs::write(top.join("old/member/snap/db"), "").unwrap();
+        symlink("old", top.join("link")).unwrap();
+        for inside in ["old/default", "old/a/b", "link/default"] {
+            assert_eq!(outer_directory(&top.join(inside)), Some(top.join("old")), "{inside}");
+        }
+        for outside in ["", "old", "old/.", "link", "new", "old/../new"] {
+            assert_eq!(outer_directory(&top.join(outside)), None, "{outside}");
+        }
+    }
 }

@@ -422,6 +422,7 @@ impl Running {
         for (listener, port) in metrics {
             self.acceptor.accept(listener, port);
         }
+        startup::log_running(config, &member);
         self.clients = clients;
         let is_ready = Arc::new(AtomicBool::new(false));
         let local_socket = LocalSocket {

@@ -394,6 +394,21 @@ pub(crate) fn log_warnings(config: &Config) {
     }
 }
 
+/// Logs that the peer and metrics ports are served. As in etcd, clients may still have to wait.
+pub(crate) fn log_running(config: &Config, member: &Member) {
+    logging::info("now serving peer/client/metrics")
+        .text("local-member-id", &member.id())
+        .texts("initial-advertise-peer-urls", &config.initial_advertise_peer_urls)
+        .texts("listen-peer-urls", &config.listen_peer_urls)
+        .texts("advertise-client-urls", &config.advertise_client_urls)
+        .texts("listen-client-urls", &config.listen_client_urls)
+        .texts("listen-metrics-urls", &config.listen_metrics_urls)
+        .emit();
+    for url in &config.listen_metrics_urls {
+        logging::info("serving metrics").text("address", url).emit();
+    }
+}
+
 /// Logs that the cluster now knows this member's name and client URLs.
 pub(crate) fn log_published(config: &Config, member: &Member) {
     let urls: Vec<_> = config.advertise_client_urls.iter().map(Url::to_string).collect();

@@ -107,6 +107,15 @@ fn an_added_member_joins_beside_a_running_cluster() {
 }
 
 #[test]
+fn only_an_added_member_starts_inside_another_data_directory() {
+    for mode in [Mode::New, Mode::Existing, Mode::AutoJoin, Mode::Restore] {
+        let nested = Directory::Nested { path: "dir/default", outer: "dir" };
+        let decision = decide(nested, &Settings { mode, ..settings() }, &Survey::default());
+        assert_eq!(kind(decision), if mode == Mode::Existing { "JoinAsAdded" } else { "Nested" });
+    }
+}
+
+#[test]
 fn a_removed_member_founds_only_with_a_new_token() {
     let removal = Removal { cluster: 9, token: settings().token_hash(), voters: "d=x".to_owned() };
     let record = Record { nonce: Some(Nonce(1)), removal: Some(removal), ..Record::default() };

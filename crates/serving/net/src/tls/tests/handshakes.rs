@@ -243,18 +243,23 @@ fn thousands_of_clients_get_a_slot_if_the_connection_limit_allows() {
 }
 
 #[tokio::test]
-async fn a_server_name_with_a_port_is_refused_with_the_cause() {
+async fn an_invalid_server_name_is_refused_with_the_cause() {
     let pki = Pki::new();
     let settings = pki.settings("good");
     let (server, client) = (pki.server(&settings).expect("settings"), pki.client(&settings));
-    // rustls cannot send such a name, so one character of its first message is replaced.
-    let mut hello = hello_of(&client, "member-2379").await;
-    let at = hello.windows(5).position(|bytes| bytes == b"-2379").expect("the name");
-    hello[at] = b':';
-    let (near, mut far) = UnixStream::pair().expect("a pair");
-    far.write_all(&hello).await.expect("written");
-    let refused = server.accept(Stream::Unix(near), RemoteAddress::Unix).await;
-    assert!(refused.expect_err("refused").text.contains("server name (SNI)"));
+    for (name, separator, cause) in
+        [("member_2379", b':', "a port"), ("etcd-10.0.0_5", b'.', "ends with a number")]
+    {
+        // rustls cannot send such a name, so one character of its first message is replaced.
+        let mut hello = hello_of(&client, name).await;
+        let at = hello.windows(name.len()).position(|bytes| bytes == name.as_bytes());
+        hello[at.expect("the name") + name.find('_').expect("the placeholder")] = separator;
+        let (near, mut far) = UnixStream::pair().expect("a pair");
+        far.write_all(&hello).await.expect("written");
+        let refused = server.accept(Stream::Unix(near), RemoteAddress::Unix).await;
+        let text = refused.expect_err("refused").text;
+        assert!(text.contains("server name (SNI)") && text.contains(cause), "{text}");
+    }
 }
 
 #[tokio::test]

@@ -185,3 +185,38 @@ fn fields(config: &Config) -> BTreeMap<String, String> {
     }
     fields
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_units_are_those_that_the_packages_install() {
+        let script = include_str!("../../../../../../deploy/systemd/takeover.sh");
+        for (installed, lines) in [
+            (include_str!("../../../../../../deploy/debian/etcd.service"), DEB_UNIT),
+            (include_str!("../../../../../../deploy/rpm/etcd.service"), RPM_UNIT),
+            (script, DROP_IN),
+        ] {
+            let [mut real, mut assumed] = [(); 2].map(|()| Service::default());
+            real.apply(installed, "host");
+            assumed.apply(lines, "host");
+            assert_eq!(real, assumed);
+        }
+        assert!(script.contains(DROP_IN_NAME));
+    }
+
+    #[test]
+    fn only_settings_that_a_restart_applies_are_compared() {
+        let config = |flags: &str, variables: &[(&str, &str)]| {
+            let flags = flags.split_whitespace().map(str::to_owned).collect();
+            let variables = variables.iter().map(|(name, value)| ((*name).into(), (*value).into()));
+            config_of(Invocation::local(flags, variables.collect())).unwrap()
+        };
+        let running = config("--data-dir=/ --initial-cluster-token=a --max-wals=9", &[]);
+        let same = config("", &[("ETCD_DATA_DIR", "/."), ("ETCD_MAX_WALS", "9")]);
+        assert_eq!(changed_fields(&running, &same), [""; 0]);
+        let other = config("--data-dir=/other --trusted-ca-file=/ca", &[]);
+        assert_eq!(changed_fields(&running, &other), ["client_tls", "data_dir", "max_wals"]);
+    }
+}

@@ -80,3 +80,26 @@ fn expand(word: &str, variables: &BTreeMap<String, String>) -> Vec<String> {
     }
     vec![expanded + rest]
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn drop_ins_and_files_override_the_unit() {
+        let scratch = tempfile::tempdir().unwrap();
+        let file = scratch.path().join("etcd");
+        std::fs::write(&file, "B=file\nMORE=\"--c 1\"\n").unwrap();
+        let mut service = Service::default();
+        service.apply("EnvironmentFile=/missing\nExecStart=/old\nEnvironment=A=%H \"B=x y\"", "h");
+        assert!(service.invocation().unwrap_err().starts_with("/missing: "));
+        let drop_in = format!(
+            "EnvironmentFile=\nEnvironmentFile=-/missing\nEnvironmentFile={}/%p\nExecStart=\n\
+             ExecStart=-/new \\\n# --old \\\n  --a=${{A}}.${{B}} $MORE $UNSET",
+            scratch.path().display()
+        );
+        service.apply(&drop_in, "h");
+        assert_eq!(service.program(), "/new");
+        assert_eq!(service.invocation().unwrap().flags, ["--a=h.file", "--c", "1"]);
+    }
+}
