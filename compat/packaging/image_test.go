@@ -228,8 +228,7 @@ func TestQuorateImage(t *testing.T) {
 	tagged := image(t, "quorate", quorateVersion(t))
 	settings, c := inspect(t, tagged), newContainer(t, tagged, runtime.GOARCH)
 	requireContains(t, "the Containerfile", readFile(filepath.Join(repository(t), "deploy/Containerfile")),
-		"USER "+settings.User+"\n", "WORKDIR "+settings.WorkingDir+"\n",
-		"ENTRYPOINT "+string(must(json.Marshal(settings.Entrypoint)))+"\n")
+		"USER "+settings.User+"\n", "ENTRYPOINT "+string(must(json.Marshal(settings.Entrypoint)))+"\n")
 	// An engine fills a new volume from the image, so the image's /data stands for the volume.
 	flags := strings.Fields(`--data-dir /data --enable-pprof
 		--listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://localhost:2379`)
@@ -244,12 +243,12 @@ func TestQuorateImage(t *testing.T) {
 	}
 }
 
-// Testcontainers begins its command with the program, names no data directory, and waits for a log line.
-func TestQuorateImageRunsTheCommandOfTestcontainers(t *testing.T) {
+// Tools for etcd's image begin their command with the program, and Testcontainers waits for a log line.
+func TestQuorateImageRunsACommandForEtcdsImage(t *testing.T) {
 	t.Parallel()
 	tagged := image(t, "quorate", quorateVersion(t))
 	settings, c := inspect(t, tagged), newContainer(t, tagged, runtime.GOARCH)
-	command := strings.Fields(`etcd --name etcd-test
+	command := strings.Fields(`etcd --name etcd-test --data-dir /data
 		--initial-advertise-peer-urls http://0.0.0.0:2380 --listen-peer-urls http://0.0.0.0:2380
 		--advertise-client-urls http://0.0.0.0:2379 --listen-client-urls http://0.0.0.0:2379`)
 	member := c.start(t, slices.Concat(settings.Entrypoint, command), nil)

@@ -106,7 +106,6 @@ fn unprivileged(staged: &Staged) -> Flavor {
             "Env": ["PATH=/usr/local/bin"],
             "User": format!("{NONROOT}:{NONROOT}"),
             "Volumes": {"/data": {}},
-            "WorkingDir": "/data",
         }),
         owner: NONROOT,
         directories: &[("data", 0o700)],
