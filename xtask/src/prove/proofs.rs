@@ -781,6 +781,20 @@ pub(super) const PROOFS: &[Proof] = &[
         commands: &[BUILD, line("compat", &[], &["go", "run", "./cmd/kubestorage"])],
     },
     Proof {
+        name: "managers",
+        claim: "The replayed steps of kubespray, Talos, RKE2, Cluster API and etcd-operator succeed \
+                on Quorate and on etcd. envtest itself runs kube-apiserver on Quorate.",
+        commands: &[
+            BUILD,
+            long!("^TestReplayOf.*$", &[]),
+            line(
+                "compat/envtest",
+                &[("TEST_ASSET_ETCD", "../../target/release/quorate")],
+                &["go", "test", "-v", "-count=1"],
+            ),
+        ],
+    },
+    Proof {
         name: "etcd-suites",
         claim: "The packages common and robustness of etcd's own test module pass, unmodified, on \
                 Quorate's server and tools. Only tests that need gofail or Go's internals are left \
