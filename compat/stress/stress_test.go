@@ -82,14 +82,14 @@ func TestEqualProductsAreSeldomClearlyWorse(t *testing.T) {
 
 func TestLossUnderOneKindIsClearlyWorse(t *testing.T) {
 	totals := equalBatch(rand.New(rand.NewSource(1)))
-	// The row gets a fixed number of episodes, so that the test does not depend on how often the schedules draw its kind.
+	// The row gets a fixed number of episodes with fixed losses, so that the test does not depend on what the schedules draw.
 	const episodes = 12
 	broken := kindNamed(t, "broken link")
 	totals.outcomes = slices.DeleteFunc(totals.outcomes, func(o outcome) bool { return o.has(broken) })
 	for i := range episodes {
 		o := &totals.outcomes[i]
 		o.episode, o.settings = episode{{kind: broken}}, settings{}
-		o.quorate.values[failedWrites] += 60
+		o.quorate.values[failedWrites] = o.etcd.values[failedWrites] + float64(35+4*i)
 		o.etcd.values[failedReads] += 60 // a win neither raises an alarm nor makes up for the loss
 	}
 	lines, worse := totals.tables()
