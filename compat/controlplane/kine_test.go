@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"os/user"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -39,7 +40,7 @@ func TestKubernetesLeavesKine(t *testing.T) {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	for name, database := range map[string]func(*testing.T) string{"SQLite": newSQLite, "PostgreSQL": newPostgres} {
+	for name, database := range map[string]func(*testing.T) string{"SQLite": newSQLite, "PostgreSQL": newPostgres, "MariaDB": newMariaDB} {
 		t.Run(name, func(t *testing.T) {
 			url, p := database(t), newPlane(t)
 			pid, address := p.startKine(kine, url)
@@ -112,6 +113,38 @@ func newPostgres(t *testing.T) string {
 	return fmt.Sprintf("postgres://kine@127.0.0.1:%d/kubernetes?sslmode=disable", port)
 }
 
+// newMariaDB starts a server from the PATH or from Debian's package, and returns the URL of a database. The server
+// listens only on a socket in a private directory, so it needs no table of users.
+func newMariaDB(t *testing.T) string {
+	program, err := exec.LookPath("mariadbd")
+	if err != nil {
+		program = "/usr/sbin/mariadbd"
+	}
+	// The path of t.TempDir may be too long for a socket.
+	dir := expect.ResultOf(os.MkdirTemp("", "mariadb"))(t)
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	socket := filepath.Join(dir, "socket")
+	server := exec.Command(program, "--no-defaults", "--datadir="+dir, "--tmpdir="+dir, "--socket="+socket, "--skip-networking",
+		"--skip-grant-tables", "--innodb-flush-log-at-trx-commit=0", "--user="+expect.ResultOf(user.Current())(t).Username)
+	server.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	var log strings.Builder
+	server.Stderr = &log
+	if err := server.Start(); err != nil {
+		t.Fatalf("%v; install mariadb-server-core", err)
+	}
+	t.Cleanup(func() {
+		_ = server.Process.Kill()
+		if _ = server.Wait(); t.Failed() {
+			t.Logf("the log of MariaDB:\n%s", &log)
+		}
+	})
+	expect.Eventually(t, "MariaDB listens", func() bool {
+		conn, err := net.Dial("unix", socket)
+		return err == nil && conn.Close() == nil
+	})
+	return "mysql://root@unix(" + socket + ")/kubernetes"
+}
+
 func (p *plane) startKine(program, database string) (pid int, address string) {
 	address = fixture.LocalAddress(harness.FreePort())
 	pid = p.start(program, "--listen-address", address, "--endpoint", database)
@@ -148,6 +181,18 @@ func (p *plane) move(source, prefix string, members int) *harness.Cluster {
 	if old, moved := trailer(source), trailer(c.Members[0].Endpoint()); old == "" || old != moved {
 		p.t.Errorf("the exports end with %s and %s", old, moved)
 	}
+	const roles = "/registry/clusterroles/"
+	if strings.HasPrefix(roles, prefix) {
+		names := func(endpoint string) string {
+			var list struct{ Entries []struct{ Key []byte } }
+			out := expect.ResultOf(p.ctl(endpoint, "ls", roles, "-w=json"))(p.t)
+			expect.Succeeds(p.t)(nil, json.NewDecoder(strings.NewReader(out)).Decode(&list))
+			return fmt.Sprintf("%q", list.Entries)
+		}
+		if old, moved := names(source), names(c.Members[0].Endpoint()); old != moved || !strings.Contains(old, "Platform-Admin") {
+			p.t.Errorf("ls prints\n%s\nand\n%s", old, moved)
+		}
+	}
 	return c
 }
 
@@ -172,6 +217,14 @@ func (p *plane) populate(objects int) {
 	p.call("POST", inDefault+"services", `{"metadata": {"name": "web"}, "spec": {"ports": [{"port": 80}]}}`)
 	p.call("POST", inDefault+"events", eventNamed("untouched"))
 	p.call("POST", inDefault+"events", eventNamed("written"))
+	// MySQL sorts these names in another order than their bytes. The others are so many that one ends a page of a copy.
+	names := []string{"Platform-Admin", "admins", "_internal", "Zed"}
+	for name := "a"; len(name) < 120; name += "!" {
+		names = append(names, name)
+	}
+	for _, name := range names {
+		p.create("/apis/rbac.authorization.k8s.io/v1/clusterroles", name)
+	}
 	for _, resource := range []string{"secrets", "configmaps"} {
 		p.create(inDefault+resource, "written")
 		p.write(resource)

@@ -1,5 +1,5 @@
-// Command kine serves etcd's API from SQLite or PostgreSQL, with kine's own server and drivers. kine's command would
-// link all other drivers too, which multiplies the time to build.
+// Command kine serves etcd's API from SQLite, PostgreSQL or MySQL, with kine's own server and drivers. kine's command
+// would link all other drivers too, which multiplies the time to build.
 package main
 
 import (
@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/k3s-io/kine/pkg/drivers"
+	_ "github.com/k3s-io/kine/pkg/drivers/mysql"
 	_ "github.com/k3s-io/kine/pkg/drivers/pgsql"
 	_ "github.com/k3s-io/kine/pkg/drivers/sqlite"
 	"github.com/k3s-io/kine/pkg/server"

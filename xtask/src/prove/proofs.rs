@@ -389,9 +389,9 @@ pub(super) const PROOFS: &[Proof] = &[
     },
     Proof {
         name: "kine",
-        claim: "A real kube-apiserver moves from kine, with SQLite and with PostgreSQL, to three \
-                members, and its events to a fourth. All objects are equal, and an old watch \
-                resumes or is told to list again.",
+        claim: "A real kube-apiserver moves from kine, with SQLite, PostgreSQL and MariaDB, to \
+                three members, and its events to a fourth. All objects are equal, and an old \
+                watch resumes or is told to list again.",
         commands: &[
             BUILD,
             long!("^TestKubernetesLeavesKine$", &[("COMPAT_KINE_OBJECTS", "6000/200")]),
