@@ -82,6 +82,9 @@ impl Node {
             is_arriving: false,
             lent: None,
         });
+        // Begin the transfer before asking for a database, which can arrive before the next tick.
+        let stall = self.stall();
+        self.leadership.tick(&mut self.raft, true, stall, self.now);
     }
 
     /// Records that a database for the repair has begun to arrive, or that its transfer has failed.
