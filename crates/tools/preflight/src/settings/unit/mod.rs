@@ -139,10 +139,10 @@ fn next_service(has_own_unit: bool) -> Result<Service, String> {
             drop_ins.insert(entry.file_name(), read_text(&entry.path().to_string_lossy())?);
         }
     }
-    let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let host = platform::host_name();
     let mut service = Service::default();
     for text in [&unit].into_iter().chain(drop_ins.values()) {
-        service.apply(text, host.trim());
+        service.apply(text, &host);
     }
     Ok(service)
 }
