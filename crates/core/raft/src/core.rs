@@ -163,6 +163,12 @@ impl Raft {
         };
         raft.become_follower(raft.term, MemberId::NONE);
         raft.prev_hard_state = HardState { commit: Some(logged_commit.0), ..raft.hard_state() };
+        // A torn write can keep an entry and lose the hard state after it. This member has not
+        // voted in the entry's term, because a vote is synced before it is sent.
+        let last = raft.log.last();
+        if last != raft.log.base() && last.term > raft.term {
+            raft.become_follower(last.term, MemberId::NONE);
+        }
         Ok(raft)
     }
 
