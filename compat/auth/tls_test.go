@@ -53,11 +53,9 @@ func TestCertificatesAsUsers(t *testing.T) {
 			_, token := kv.Put(fixture.WithToken(c.Ctx, "x.1"), &pb.PutRequest{Key: []byte("a")})
 			foreign := metadata.AppendToOutgoingContext(c.Ctx, "grpcgateway-accept", "*/*")
 			_, gateway := kv.Put(foreign, &pb.PutRequest{Key: []byte("a")})
-			// Only etcd takes a certificate without a name for a login.
-			if isLogin := name != "" || kind == harness.Real; (members == nil) != isLogin {
-				t.Errorf("%s lists its members for the common name %q: %v", kind, name, members)
-			}
-			for _, err := range []error{put, other, hash, token, gateway} {
+			// `etcdctl endpoint health` lists the alarms.
+			_, alarms := maint.Alarm(c.Ctx, &pb.AlarmRequest{})
+			for _, err := range []error{put, other, hash, members, alarms, token, gateway} {
 				lines = append(lines, fmt.Sprintf("%q: %s", name, harness.Error(err)))
 			}
 			// etcd's JSON gateway cannot identify its client by certificate, but Quorate's can.

@@ -117,6 +117,12 @@ pub trait Request: Sync {
         false
     }
 
+    /// Whether clients send the request to check a member's health or to find its peers. As in
+    /// etcd, a certificate without a name then counts as a user without permissions.
+    fn is_probe(&self) -> bool {
+        false
+    }
+
     /// Whether a JWT from before its user's current password still permits the request.
     fn accepts_earlier_password(&self) -> bool {
         false
