@@ -13,7 +13,7 @@ func TestNoClusterIsFoundedInsideAnotherDataDirectory(t *testing.T) {
 	harness.Parallel(t)
 	old := harness.Launch(t, harness.Real)
 	harness.MustStop(t, old)
-	for _, flag := range []string{"--initial-cluster-state=new", "--auto-join", "--restore-from=" + harness.DBFile(old.Dir)} {
+	for _, flag := range []string{"--initial-cluster-state=new", "--auto-join"} {
 		unchangedBy(t, old.Dir, func() {
 			args := append(ownPorts("--", "="), "--data-dir="+filepath.Join(old.Dir, "default"), flag)
 			if log := flagRun(t, harness.Ours, nil, args...).stderr; !strings.Contains(log, "the data directory of another member") {

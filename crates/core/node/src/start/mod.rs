@@ -14,7 +14,7 @@
 //! 2. An empty member founds no cluster beside a listed member of a cluster with the same token,
 //!    unless that cluster still expects this founder.
 //! 3. A running member reports each witness of another history.
-//! 4. No cluster is founded inside the data directory of another member.
+//! 4. A member that can only found a new cluster does not start inside another data directory.
 //!
 //! *Absent.* I/O and clocks. [`crate::join`] orders the steps of an empty member that waits.
 
@@ -123,10 +123,15 @@ pub enum Decision {
 pub fn decide(directory: Directory<'_>, settings: &Settings, witnesses: &Survey) -> Decision {
     match (directory, settings.mode) {
         (Directory::Data(data), _) => with_data::decide(data, settings, witnesses),
-        (Directory::Empty(_) | Directory::Nested { .. }, Mode::Existing) => Decision::JoinAsAdded,
-        (Directory::Nested { path, outer }, _) => {
+        (Directory::Nested { path, outer }, mode)
+            if mode == Mode::New || (mode == Mode::AutoJoin && settings.members.len() == 1) =>
+        {
             Decision::Refuse(Refusal::Nested { path: path.to_owned(), outer: outer.to_owned() })
         }
+        (Directory::Nested { .. }, _) => {
+            decide(Directory::Empty(&Record::default()), settings, witnesses)
+        }
+        (Directory::Empty(_), Mode::Existing) => Decision::JoinAsAdded,
         (Directory::Empty(record), Mode::New) => match plain::check(record, settings, witnesses) {
             Ok(()) => Decision::FoundAsListed,
             Err(refusal) => Decision::Refuse(refusal),

@@ -76,7 +76,8 @@ impl Refusal {
             }
             Self::Nested { .. } => {
                 "to run that member, give this process its --data-dir and other settings, or its \
-                 --config-file; for a new member, choose a --data-dir elsewhere"
+                 --config-file; for a new member, choose a --data-dir elsewhere, or move the \
+                 directory \"member\" aside if it is no longer used"
             }
             Self::Removed(_) => Removal::REMEDY,
             Self::Replaced { .. } => {

@@ -107,11 +107,19 @@ fn an_added_member_joins_beside_a_running_cluster() {
 }
 
 #[test]
-fn only_an_added_member_starts_inside_another_data_directory() {
-    for mode in [Mode::New, Mode::Existing, Mode::AutoJoin, Mode::Restore] {
+fn a_member_that_can_only_found_does_not_start_inside_another_data_directory() {
+    let mut alone = settings();
+    alone.members.retain(|name, _| *name == alone.name);
+    for (mode, settings, is_refused) in [
+        (Mode::New, settings(), true),
+        (Mode::AutoJoin, alone.clone(), true),
+        (Mode::AutoJoin, settings(), false),
+        (Mode::Existing, settings(), false),
+        (Mode::Restore, alone, false),
+    ] {
         let nested = Directory::Nested { path: "dir/default", outer: "dir" };
-        let decision = decide(nested, &Settings { mode, ..settings() }, &Survey::default());
-        assert_eq!(kind(decision), if mode == Mode::Existing { "JoinAsAdded" } else { "Nested" });
+        let decision = decide(nested, &Settings { mode, ..settings }, &Survey::default());
+        assert_eq!(matches!(decision, Decision::Refuse(Refusal::Nested { .. })), is_refused);
     }
 }
 
