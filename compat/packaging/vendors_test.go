@@ -91,8 +91,8 @@ func (m *machine) servePreflight(t *testing.T, added string, kept ...string) str
 	for _, key := range kept {
 		m.network.requireKey(t, key, m.etcdctl(editedPort)...)
 	}
-	// The report has the verdict, so the exit code adds nothing.
-	report, _ := output(m.network.command("unshare", "--mount-proc", "--root", m.root, "/usr/bin/env", "-i",
+	// The report has the verdict, so the exit code adds nothing. A new cgroup namespace hides the unit that runs this test.
+	report, _ := output(m.network.command("unshare", "--cgroup", "--mount-proc", "--root", m.root, "/usr/bin/env", "-i",
 		"/new/usr/bin/quorate", "preflight", fmt.Sprint("--pid=", member.cmd.Process.Pid)))
 	return report
 }

@@ -61,7 +61,9 @@ const ESSENTIAL: [&str; 5] = ["_dir", "client_urls", "peer_urls", "_tls", "auth_
 
 /// Reports the differences between `running`, the settings of process `pid`, and those of the unit.
 pub(super) fn check(pid: i64, process: &Invocation, running: &Config, report: &mut Report) {
-    if !process.is_local() || is_in_another_unit(pid) {
+    let other = other_unit(pid);
+    let is_other_member = |unit: &String| unit.contains("etcd") || unit.contains("quorate");
+    if !process.is_local() || other.as_ref().is_some_and(is_other_member) {
         return;
     }
     let has_own_unit = Path::new(OWN_UNIT).exists();
@@ -101,22 +103,22 @@ pub(super) fn check(pid: i64, process: &Invocation, running: &Config, report: &m
     }
     let names = changed.join(", ").replace('_', "-");
     let message = format!("{unit} would start the member with other settings: {names}");
-    if changed.iter().any(|field| ESSENTIAL.iter().any(|end| field.ends_with(end))) {
+    let is_essential = |field: &String| ESSENTIAL.iter().any(|end| field.ends_with(end));
+    // A member that something else has started may never be started by this unit.
+    if other.is_none() && changed.iter().any(is_essential) {
         report.blocked(Topic::Settings, message, remedy);
     } else {
         report.warning(Topic::Settings, message, remedy);
     }
 }
 
-/// Whether the process belongs to a unit such as `etcd-events.service`. A unit with an unrelated
-/// name, such as that of an SSH server, has merely started the shell that started the process.
-fn is_in_another_unit(pid: i64) -> bool {
-    let groups = fs::read_to_string(platform::others::process_dir(pid).join("cgroup"));
-    groups
-        .unwrap_or_default()
-        .lines()
-        .filter_map(|line| line.rsplit('/').next())
-        .any(|unit| unit != "etcd.service" && (unit.contains("etcd") || unit.contains("quorate")))
+/// The unit of the process unless it is `etcd.service`: that of a second member, of a supervisor, or
+/// of a login session.
+fn other_unit(pid: i64) -> Option<String> {
+    let groups = fs::read_to_string(platform::others::process_dir(pid).join("cgroup")).ok()?;
+    let mut units = groups.lines().filter_map(|line| line.rsplit('/').next());
+    let unit = units.find(|unit| unit.ends_with(".service") || unit.ends_with(".scope"))?;
+    (unit != "etcd.service").then(|| unit.to_owned())
 }
 
 /// The unit with its drop-ins, as it will be once Quorate is installed.
