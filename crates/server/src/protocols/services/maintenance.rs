@@ -68,7 +68,7 @@ async fn shrink(api: &Api) -> Result<(), Rejected> {
             tokio::time::sleep(READER_POLL).await;
         } else {
             line("the defragmentation will continue when a long read has finished").emit();
-            break;
+            return Ok(());
         }
     }
     line("finished defragment").emit();

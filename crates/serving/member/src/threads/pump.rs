@@ -3,8 +3,8 @@
 //!
 //! *Invariants.*
 //! 1. The other tasks of the thread run between two turns, even if more inputs are waiting.
-//! 2. A turn does not wait for the disk or the network. The one exception is in `history`: a member
-//!    that has replaced its data directory records once that it has caught up.
+//! 2. A turn does not wait for the disk or the network. The exceptions are in `history`: a member
+//!    records each founder's stamp once, and once that it has caught up on a new data directory.
 
 use std::future::poll_fn;
 use std::pin::Pin;
