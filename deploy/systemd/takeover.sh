@@ -13,7 +13,7 @@ drop_in=$unit.d/00-config-file.conf
 # Percona's unit passes a configuration file. In older releases it runs as root, so the owner of the
 # data decides on the user.
 keep_config_file() {
-    data=$(sed -n "s/^data-dir: *[\"']*\([^\"' #]*\).*/\1/p" "$1")
+    data=$(sed -n "s/^data-dir:[[:space:]]*[\"']*\([^\"'#[:space:]]*\).*/\1/p" "$1")
     user=$(
         cd /var/lib/etcd 2>/dev/null || cd /
         stat -c %U "${data:-.}/member" ./*.etcd/member 2>/dev/null | head -n 1

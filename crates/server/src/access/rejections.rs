@@ -66,6 +66,12 @@ const V2_DENIED: Cause = Cause::new(
 );
 pub(crate) const DENIED: Cause =
     Cause::new("request refused", "", "grant the permission to one of the user's roles");
+pub(crate) const NAMELESS: Cause = Cause::new(
+    "request refused",
+    "",
+    "log in, or present a certificate that names a user; docs/tasks/security.md has the rules for \
+     names and URIs",
+);
 pub(crate) const ROOT_ONLY: Cause = Cause::new(
     "request refused",
     "",

@@ -101,7 +101,7 @@ fn credentials(call: &Call, file: Password) -> Outcome<Credentials> {
     let (user, given) = global::split_user(call.values.text("user"), call.values.text("password"));
     if given.is_some_and(|it| !it.is_empty() && it != password && Some(it) != literal.as_deref()) {
         let reason = "--password, or the text after the colon in --user, is another password; \
-                      give only one";
+                      give only one, and check ETCDCTL_USER and ETCDCTL_PASSWORD";
         return Err(unusable(call, reason));
     }
     let user = if user.is_empty() { ROOT } else { user }.to_owned();

@@ -171,7 +171,11 @@ impl Authenticator {
     ) {
         if let Some(need) = need {
             let details = |fields: Fields| fields.text("needs", &need.text).text("error", error);
-            let cause = if need.is_root_only { rejections::ROOT_ONLY } else { rejections::DENIED };
+            let cause = match (need.is_root_only, user) {
+                (true, _) => rejections::ROOT_ONLY,
+                (false, "") => rejections::NAMELESS,
+                (false, _) => rejections::DENIED,
+            };
             caller.origin().log(cause, user, details);
         } else if matches!(error, Rejected::InvalidAuthToken | Rejected::AuthOldRevision) {
             let cause = match (&self.tokens, caller.token()) {
