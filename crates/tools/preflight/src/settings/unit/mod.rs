@@ -112,8 +112,8 @@ pub(super) fn check(pid: i64, process: &Invocation, running: &Config, report: &m
     }
 }
 
-/// The unit of the process unless it is `etcd.service`: that of a second member, of a supervisor, or
-/// of a login session.
+/// The unit of the process unless it is `etcd.service`: that of a second member, of a supervisor,
+/// or of a login session.
 fn other_unit(pid: i64) -> Option<String> {
     let groups = fs::read_to_string(platform::others::process_dir(pid).join("cgroup")).ok()?;
     let mut units = groups.lines().filter_map(|line| line.rsplit('/').next());
