@@ -21,7 +21,8 @@ import (
 func TestPromisedLogLinesMatchEtcd(t *testing.T) {
 	harness.Parallel(t)
 	page := expect.ResultOf(os.ReadFile(filepath.Join(harness.Root(), "../docs/reference/stability.md")))(t)
-	rows := regexp.MustCompile("(?m)^\\| `([^`]+)` \\|([^|]*)\\|").FindAllStringSubmatch(string(page), -1)
+	_, table, _ := strings.Cut(string(page), "| logged when |")
+	rows := regexp.MustCompile("(?m)^\\| `([^`]+)` \\|([^|]*)\\|").FindAllStringSubmatch(table, -1)
 	if len(rows) == 0 {
 		t.Fatal("the page lists no log lines")
 	}
