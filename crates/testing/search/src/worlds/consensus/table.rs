@@ -370,7 +370,10 @@ fn small_change(size: Size) -> Bounds {
 }
 
 fn one_to_two(size: Size) -> Box<dyn Start> {
-    let bounds = Bounds { changes: &[AddVoter(2)], ..small_change(size) };
+    // Both members must be able to campaign in one term.
+    let small = small_change(size);
+    let budget = Budget { timeouts: 2, ..small.budget };
+    let bounds = Bounds { changes: &[AddVoter(2)], budget, ..small };
     world("the voter 1, and 2 with an empty disk", starts::led(1, 2, Settings::DEFAULT), bounds)
 }
 
