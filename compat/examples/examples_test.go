@@ -134,6 +134,11 @@ func play(t *testing.T, w *world, languages []language) {
 		all.expectLeasesKept(t, before)
 	}
 	all.each("SIGTERM", (*stage).terminateAll)
+	if harness.Full() {
+		idle := idleStages(w, languages)
+		defer idle.finish(t)
+		idle.each("SIGTERM with an expired token", (*stage).terminateWithExpiredToken)
+	}
 	w.sync()
 	for _, kv := range w.history.live("/examples/") {
 		// On a busy machine, a program may give up waiting for the revocation.

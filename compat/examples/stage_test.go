@@ -25,6 +25,7 @@ type stage struct {
 	door     *door
 	ctx      context.Context // ends when the current step has taken too long
 	programs []*program
+	settings []string // variables that replace those of the world
 
 	expected, failure error
 }
@@ -54,7 +55,7 @@ func (s *stage) run(p *program, l language, addresses, args []string) *program {
 	words := append(l.command(s.jobName), args...)
 	p.title += fmt.Sprintf(" %q", args)
 	p.cmd, p.exited = exec.Command(words[0], words[1:]...), make(chan struct{})
-	p.cmd.Env = append(slices.Clone(s.env), "ETCDCTL_ENDPOINTS=https://"+strings.Join(addresses, ",https://"))
+	p.cmd.Env = append(slices.Concat(s.env, s.settings), "ETCDCTL_ENDPOINTS=https://"+strings.Join(addresses, ",https://"))
 	p.cmd.Stdout, p.cmd.Stderr, p.cmd.WaitDelay = &p.stdout, &p.stderr, leaseTTL
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	p.err = p.cmd.Start()

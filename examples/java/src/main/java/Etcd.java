@@ -37,6 +37,11 @@ class Etcd {
       Status.Code.PERMISSION_DENIED, Status.Code.FAILED_PRECONDITION, Status.Code.OUT_OF_RANGE);
   private static final long START = System.nanoTime();
 
+  static {
+    // Otherwise each new client adds a shutdown hook, which fails once SIGTERM has arrived.
+    System.setProperty("vertx.disableFileCPResolving", "true");
+  }
+
   /** The settings or the request are wrong, so another attempt would not help. */
   static final class Refused extends RuntimeException {
     private static final long serialVersionUID = 1;
