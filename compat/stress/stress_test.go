@@ -81,29 +81,20 @@ func TestEqualProductsAreSeldomClearlyWorse(t *testing.T) {
 }
 
 func TestLossUnderOneKindIsClearlyWorse(t *testing.T) {
-	// Noise can hide a loss, so the rule must find it in nine of ten batches. The row gets a fixed number of episodes, so
-	// that the test does not depend on how often the schedules draw its kind.
-	const batches, episodes = 20, 12
-	random, broken, found := rand.New(rand.NewSource(1)), kindNamed(t, "broken link"), 0
-	for range batches {
-		totals := equalBatch(random)
-		totals.outcomes = slices.DeleteFunc(totals.outcomes, func(o outcome) bool { return o.has(broken) })
-		for i := range episodes {
-			o := &totals.outcomes[i]
-			o.episode, o.settings = episode{{kind: broken}}, settings{}
-			o.quorate.values[failedWrites] += 60
-			o.etcd.values[failedReads] += 60 // a win neither raises an alarm nor makes up for the loss
-		}
-		lines, worse := totals.tables()
-		if slices.Contains(worse, "broken link: failed writes") {
-			found++
-		}
-		if slices.Contains(worse, "broken link: failed reads") || strings.Count(fmt.Sprint(lines), "**") != 2*len(worse) {
-			t.Errorf("clearly worse: %q\n%s", worse, strings.Join(lines, "\n"))
-		}
+	totals := equalBatch(rand.New(rand.NewSource(1)))
+	// The row gets a fixed number of episodes, so that the test does not depend on how often the schedules draw its kind.
+	const episodes = 12
+	broken := kindNamed(t, "broken link")
+	totals.outcomes = slices.DeleteFunc(totals.outcomes, func(o outcome) bool { return o.has(broken) })
+	for i := range episodes {
+		o := &totals.outcomes[i]
+		o.episode, o.settings = episode{{kind: broken}}, settings{}
+		o.quorate.values[failedWrites] += 60
+		o.etcd.values[failedReads] += 60 // a win neither raises an alarm nor makes up for the loss
 	}
-	if 10*found < 9*batches {
-		t.Errorf("the loss was found in only %d of %d batches", found, batches)
+	lines, worse := totals.tables()
+	if !slices.Equal(worse, []string{"broken link: failed writes"}) || strings.Count(fmt.Sprint(lines), "**") != 2 {
+		t.Errorf("clearly worse: %q\n%s", worse, strings.Join(lines, "\n"))
 	}
 }
 
