@@ -369,13 +369,18 @@ impl Node {
         }
     }
 
+    /// Begins a transfer of leadership if there is a cause.
+    fn review_leadership(&mut self) {
+        let (is_damaged, stall) = (self.is_damaged(), self.stall());
+        self.leadership.tick(&mut self.raft, is_damaged, stall, self.now);
+    }
+
     fn tick_raft(&mut self) {
         if matches!(self.shutdown, Shutdown::Draining | Shutdown::Stopped) {
             return;
         }
         self.log.tick();
-        let (is_damaged, stall) = (self.is_damaged(), self.stall());
-        self.leadership.tick(&mut self.raft, is_damaged, stall, self.now);
+        self.review_leadership();
         // Vote requests and votes are sent only after a log write. As in etcd, that time does not
         // count towards the election timeout. Otherwise slow disks would make each election time
         // out before its votes arrive.

@@ -83,8 +83,7 @@ impl Node {
             lent: None,
         });
         // Begin the transfer before asking for a database, which can arrive before the next tick.
-        let stall = self.stall();
-        self.leadership.tick(&mut self.raft, true, stall, self.now);
+        self.review_leadership();
     }
 
     /// Records that a database for the repair has begun to arrive, or that its transfer has failed.

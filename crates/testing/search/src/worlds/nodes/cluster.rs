@@ -31,6 +31,7 @@ const RECOVERY_WAITS_MAX: usize = 12;
 const SETTLE_STEPS_MAX: usize = 1_000;
 
 pub(super) const REPAIRED: &str = "a repair ends";
+pub(super) const TRANSFER: &str = "a leader asks another member to take over";
 pub(super) const SNAPSHOT: &str = "a leader's snapshot arrives";
 
 /// A member after an event, and what it has done.
@@ -140,7 +141,7 @@ impl World for Cluster {
                     let link = |it: &Message| (it.from(), it.to(), is_unordered(it));
                     rest = self.network.extract(|other| link(other) == link(&message));
                 }
-                [message].into_iter().chain(rest).try_for_each(|it| self.deliver(it, reached))
+                [message].into_iter().chain(rest).try_for_each(|it| self.receive(it, reached))
             }
             Step::Lose(at, _, budget) => {
                 self.left[budget] -= 1;
@@ -259,14 +260,24 @@ impl Cluster {
         voter: u64,
         reached: &mut Reached,
     ) -> Result<bool, Violation> {
-        let (mut next, term) = (self.clone(), self.member(candidate).node.status().term);
         let timeout = Shared::new(Message {
             r#type: Some(MessageType::MsgTimeoutNow.into()),
             from: Some(voter),
             to: Some(candidate),
-            term: Some(term.0),
+            term: Some(self.member(candidate).node.status().term.0),
             ..Message::default()
         });
+        self.elect_after(timeout, reached)
+    }
+
+    /// Holds the election that `timeout` begins, if its sender grants its vote.
+    fn elect_after(
+        &mut self,
+        timeout: Shared<Message>,
+        reached: &mut Reached,
+    ) -> Result<bool, Violation> {
+        let (candidate, voter) = (timeout.to(), timeout.from());
+        let (mut next, term) = (self.clone(), self.member(candidate).node.status().term);
         next.deliver(timeout, reached)?;
         let exchange = [(candidate, MessageType::MsgVote), (voter, MessageType::MsgVoteResp)];
         for (from, kind) in exchange {
@@ -290,6 +301,21 @@ impl Cluster {
             self.handle(at, &Event::Work(Worker::Log), reached)?;
         }
         Ok(())
+    }
+
+    /// Delivers a message of the network. The election of a transfer may end in the same step.
+    fn receive(
+        &mut self,
+        message: Shared<Message>,
+        reached: &mut Reached,
+    ) -> Result<(), Violation> {
+        if message.r#type() == MessageType::MsgTimeoutNow {
+            reached.note(TRANSFER);
+            if !self.context.plan.delivers_votes && self.elect_after(message.clone(), reached)? {
+                return Ok(());
+            }
+        }
+        self.deliver(message, reached)
     }
 
     fn deliver(

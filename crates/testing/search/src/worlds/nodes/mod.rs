@@ -24,7 +24,7 @@ use base::mutant::Mutant;
 use node::Finder;
 
 use crate::{Search, Size, Start};
-use cluster::{Cluster, REPAIRED, SNAPSHOT};
+use cluster::{Cluster, REPAIRED, SNAPSHOT, TRANSFER};
 use judge::{CHECKPOINTED, EXPIRED, MISSING, RENEWED, REPEATED};
 use plan::Action::{
     AddLearner, CommitDatabase, Damage, Elect, Grant, Lose, Put, QueryTtl, Renew, Restart, Revoke,
@@ -94,6 +94,11 @@ pub(super) const SEARCHES: &[Search] = &[
     Search {
         name: "repair-leader",
         start: |size| start(repair_leader(size)),
+        mutants: &[Mutant::RepairWithOlderCopy],
+    },
+    Search {
+        name: "repair-transfer",
+        start: |_| start(repair_transfer()),
         mutants: &[Mutant::RepairWithOlderCopy],
     },
 ];
@@ -292,6 +297,12 @@ fn repair_leader(size: Size) -> Plan {
             (times(size, 0, 1), vec![Damage(2, Finder::Reader)]),
         ],
         slow: vec![(1, Worker::Apply)],
+        situations: vec![REPAIRED, TRANSFER],
         ..repairing()
     }
+}
+
+/// The repair of the leader overlaps with the election of its successor.
+fn repair_transfer() -> Plan {
+    Plan { delivers_votes: true, ..repair_leader(Size::Quick) }
 }
