@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use config::Config;
-use node::start::{Decision, Directory, Survey, decide};
+use node::start::{Decision, Directory, Mode, Nesting, Record, Settings, Survey, decide};
 use storage::datadir::DataDir;
 
 use crate::settings::data_dir;
@@ -15,15 +15,23 @@ use crate::settings::refusal::Refusal;
 use crate::settings::start_error::StartError;
 use crate::start::{startup, witnesses};
 
-/// Fails if `node::start` refuses the place of the directory. No witness can change that decision.
+/// The other member's directory that the configured one lies in, if there is one.
+pub(super) fn of(config: &Config) -> Option<Nesting> {
+    let outer = outer_directory(data_dir::of(config).root())?;
+    Some(Nesting { path: config.data_dir.clone(), outer: outer.to_string_lossy().into_owned() })
+}
+
+/// Fails if `node::start` refuses an empty directory whatever the witnesses say.
 pub(super) fn check(config: &Config) -> Result<(), StartError> {
-    let directory = data_dir::of(config);
-    let Some(outer) = outer_directory(directory.root()) else { return Ok(()) };
-    if startup::is_initialized(&directory)? {
+    if startup::is_initialized(&data_dir::of(config))? {
         return Ok(());
     }
-    let nested = Directory::Nested { path: &config.data_dir, outer: &outer.to_string_lossy() };
-    match decide(nested, &witnesses::settings(config), &Survey::default()) {
+    let mut settings = Settings { nesting: of(config), ..witnesses::settings(config) };
+    // A member that lists only itself would wait in vain for a cluster to join.
+    if settings.mode == Mode::AutoJoin && settings.members.len() == 1 {
+        settings.mode = Mode::New;
+    }
+    match decide(Directory::Empty(&Record::default()), &settings, &Survey::default()) {
         Decision::Refuse(refusal) => Err(Refusal::Witness(refusal).into()),
         _ => Ok(()),
     }

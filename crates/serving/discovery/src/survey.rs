@@ -29,6 +29,7 @@ pub fn settings(config: &Config, listed: &InitialCluster) -> Settings {
         election_timeout: Duration::from_millis(config.election_timeout_ms),
         is_replica: config.replica,
         mode,
+        nesting: None,
     }
 }
 

@@ -20,6 +20,7 @@ pub(crate) fn settings() -> Settings {
         election_timeout: Duration::from_secs(1),
         is_replica: false,
         mode: Mode::AutoJoin,
+        nesting: None,
     }
 }
 

@@ -34,6 +34,9 @@ pub(super) fn decide(
         return Err(Waiting::NoVoters(survey.silent(settings)));
     }
     let founders = survey.all_empty(settings, record.content())?;
+    if let (Some(nesting), None) = (&settings.nesting, &record.restore) {
+        return Err(Waiting::Nested(nesting.clone()));
+    }
     match record.removal(settings) {
         Some(removal) => Err(Waiting::Removed(removal.clone())),
         None => Ok(Decision::Agree(founders)),

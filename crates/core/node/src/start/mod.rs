@@ -14,7 +14,7 @@
 //! 2. An empty member founds no cluster beside a listed member of a cluster with the same token,
 //!    unless that cluster still expects this founder.
 //! 3. A running member reports each witness of another history.
-//! 4. A member that can only found a new cluster does not start inside another data directory.
+//! 4. No empty cluster is founded inside the data directory of another member.
 //!
 //! *Absent.* I/O and clocks. [`crate::join`] orders the steps of an empty member that waits.
 
@@ -42,7 +42,7 @@ pub use history::{Difference, History, Mismatch};
 pub use record::{Fingerprint, Founders, Nonce, Record, Removal, Status, TokenHash};
 pub use refusal::Refusal;
 pub use report::{Report, Witness};
-pub use settings::{Mode, Settings};
+pub use settings::{Mode, Nesting, Settings};
 pub use staged::{Content, Staged};
 pub use stamps::{Founding, Stamp, StampRecord, Stamps};
 pub use survey::{Answer, Caller, Membership, Survey, Testimony};
@@ -53,13 +53,6 @@ pub use waiting::{Failure, Request, Waiting};
 pub enum Directory<'a> {
     /// It has no log, and this record of an earlier or the present wait.
     Empty(&'a Record),
-    /// It has no log, and lies inside the data directory of another member.
-    Nested {
-        /// Its own path.
-        path: &'a str,
-        /// The path of the other directory.
-        outer: &'a str,
-    },
     /// It has a log.
     Data(&'a Data),
 }
@@ -123,14 +116,6 @@ pub enum Decision {
 pub fn decide(directory: Directory<'_>, settings: &Settings, witnesses: &Survey) -> Decision {
     match (directory, settings.mode) {
         (Directory::Data(data), _) => with_data::decide(data, settings, witnesses),
-        (Directory::Nested { path, outer }, mode)
-            if mode == Mode::New || (mode == Mode::AutoJoin && settings.members.len() == 1) =>
-        {
-            Decision::Refuse(Refusal::Nested { path: path.to_owned(), outer: outer.to_owned() })
-        }
-        (Directory::Nested { .. }, _) => {
-            decide(Directory::Empty(&Record::default()), settings, witnesses)
-        }
         (Directory::Empty(_), Mode::Existing) => Decision::JoinAsAdded,
         (Directory::Empty(record), Mode::New) => match plain::check(record, settings, witnesses) {
             Ok(()) => Decision::FoundAsListed,

@@ -10,6 +10,9 @@ use store::identity::member_id;
 use super::{Membership, Record, Refusal, Settings, Status, Survey};
 
 pub(super) fn check(record: &Record, settings: &Settings, survey: &Survey) -> Result<(), Refusal> {
+    if let Some(nesting) = &settings.nesting {
+        return Err(Refusal::Nested(nesting.clone()));
+    }
     for (url, status) in survey.statuses() {
         if let Status::Empty { restore: Some(content), .. } = *status {
             return Err(Refusal::BesideRestoring { url: url.clone(), content });

@@ -135,6 +135,12 @@ impl Record {
     /// The status that the member reports to its peers once this record is durable.
     /// `cluster` is the ID in its WAL, if it has one.
     pub fn status(&self, settings: &Settings, cluster: Option<ClusterId>) -> Status {
+        // The log of another cluster may have been put beside this record.
+        let named =
+            self.founders.as_ref().map(Founders::cluster_id).or(self.joining.map(ClusterId));
+        if named.zip(cluster).is_some_and(|(named, found)| named != found) {
+            return Self::default().status(settings, cluster);
+        }
         let token = self.token.or(Some(settings.token_hash()));
         match (self.nonce, self.founders.clone(), cluster.map(ClusterId::get)) {
             (Some(nonce), None, None) => Status::Empty {

@@ -4,7 +4,7 @@
 use base::{ClusterId, MemberId};
 use thiserror::Error;
 
-use super::{Content, Removal};
+use super::{Content, Nesting, Removal};
 use crate::origin::Origin;
 
 const EMPTY: &str = "refusing to found an empty cluster";
@@ -30,12 +30,8 @@ pub enum Refusal {
     #[error("{EMPTY}: {peer}, which does not expect this member as a founder; {}", self.remedy())]
     BesideCluster { peer: String },
     /// This empty member would hide the data of the member in whose directory it starts.
-    #[error(
-        "refusing to found a cluster in {path}, which is inside {outer}, the data directory of \
-         another member: {}",
-        self.remedy()
-    )]
-    Nested { path: String, outer: String },
+    #[error("{0}")]
+    Nested(Nesting),
     /// This empty member was removed from a cluster that may still run.
     #[error("{EMPTY}: {0}")]
     Removed(Removal),
@@ -74,11 +70,7 @@ impl Refusal {
                  --initial-cluster-state=existing. For a new cluster, give all founders the same \
                  --initial-cluster and a new --initial-cluster-token"
             }
-            Self::Nested { .. } => {
-                "to run that member, give this process its --data-dir and other settings, or its \
-                 --config-file; for a new member, choose a --data-dir elsewhere, or move the \
-                 directory \"member\" aside if it is no longer used"
-            }
+            Self::Nested(_) => Nesting::REMEDY,
             Self::Removed(_) => Removal::REMEDY,
             Self::Replaced { .. } => {
                 "start the member with its correct --data-dir, or stop the others if they have \

@@ -6,6 +6,7 @@ use std::time::Duration;
 use base::MemberId;
 use store::Member;
 use store::identity::{cluster_id, member_id};
+use thiserror::Error;
 
 use super::{Fingerprint, Founders, Record, TokenHash};
 
@@ -24,6 +25,28 @@ pub struct Settings {
     pub is_replica: bool,
     /// What the member may do if its directory is empty.
     pub mode: Mode,
+    /// The data directory of another member, if this member's lies inside one.
+    pub nesting: Option<Nesting>,
+}
+
+/// A data directory inside that of another member, whose data an empty cluster would hide.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error(
+    "refusing to found a cluster in {path}, which is inside {outer}, the data directory of another \
+     member: {}",
+    Self::REMEDY
+)]
+pub struct Nesting {
+    /// The path of this member's directory.
+    pub path: String,
+    /// The path of the other directory.
+    pub outer: String,
+}
+
+impl Nesting {
+    pub(super) const REMEDY: &str = "to run that member, give this process its --data-dir and other \
+        settings, or its --config-file; for a new member, choose a --data-dir elsewhere, or move \
+        the directory \"member\" aside if it is no longer used";
 }
 
 /// The flags that say what an empty member may do.

@@ -107,19 +107,31 @@ fn an_added_member_joins_beside_a_running_cluster() {
 }
 
 #[test]
-fn a_member_that_can_only_found_does_not_start_inside_another_data_directory() {
-    let mut alone = settings();
-    alone.members.retain(|name, _| *name == alone.name);
-    for (mode, settings, is_refused) in [
-        (Mode::New, settings(), true),
-        (Mode::AutoJoin, alone.clone(), true),
-        (Mode::AutoJoin, settings(), false),
-        (Mode::Existing, settings(), false),
-        (Mode::Restore, alone, false),
-    ] {
-        let nested = Directory::Nested { path: "dir/default", outer: "dir" };
-        let decision = decide(nested, &Settings { mode, ..settings }, &Survey::default());
-        assert_eq!(matches!(decision, Decision::Refuse(Refusal::Nested { .. })), is_refused);
+fn no_empty_cluster_is_founded_inside_another_data_directory() {
+    let nesting = Nesting { path: "dir/default".to_owned(), outer: "dir".to_owned() };
+    let nested = Settings { nesting: Some(nesting.clone()), ..settings() };
+    let record = Record { nonce: Some(Nonce(1)), ..Record::default() };
+    let decide_beside = |mode, b, c| {
+        let mut survey = survey(b, c);
+        survey.answers.insert(url("a"), empty(1));
+        decide(Directory::Empty(&record), &Settings { mode, ..nested.clone() }, &survey)
+    };
+    let (refusal, waiting) = (Refusal::Nested(nesting.clone()), Waiting::Nested(nesting));
+    assert_eq!(decide_beside(Mode::New, down(), down()), Decision::Refuse(refusal));
+    assert_eq!(decide_beside(Mode::AutoJoin, empty(2), empty(3)), Decision::Wait(waiting));
+    let cluster = running(None, membership(&["a", "b", "c"]));
+    assert_eq!(kind(decide_beside(Mode::AutoJoin, cluster, down())), "Join");
+    assert_eq!(decide_beside(Mode::Existing, down(), down()), Decision::JoinAsAdded);
+    assert_eq!(decide_beside(Mode::Restore, down(), down()), Decision::Restore);
+}
+
+#[test]
+fn a_record_counts_only_for_the_cluster_that_it_names() {
+    let (old, new) = (Some(other_token().token_hash()), Some(settings().token_hash()));
+    let record = Record { token: old, joining: Some(8), ..Record::default() };
+    for (cluster, token) in [(8, old), (9, new)] {
+        let expected = Status::HasData { founders: None, token, cluster: Some(cluster) };
+        assert_eq!(record.status(&settings(), Some(ClusterId(cluster))), expected);
     }
 }
 

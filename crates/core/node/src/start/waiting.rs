@@ -5,7 +5,7 @@ use std::fmt;
 use base::{ClusterId, MemberId};
 use thiserror::Error;
 
-use super::{Content, Removal};
+use super::{Content, Nesting, Removal};
 
 /// Why a member neither founds nor joins a cluster now.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -80,6 +80,9 @@ pub enum Waiting {
     /// All listed members are empty, but this one was removed from a cluster that may still run.
     #[error("all members of --initial-cluster are empty, but {0}")]
     Removed(Removal),
+    /// All listed members are empty, but this one lies inside another data directory.
+    #[error("{0}")]
+    Nested(Nesting),
     /// The member at this URL belongs to a cluster without any listed member.
     #[error(
         "{0} belongs to cluster {1}, which has none of the peer URLs in --initial-cluster; \

@@ -35,7 +35,7 @@ use worker::join_record;
 use crate::ports::peer_port::PeerPort;
 use crate::settings::data_dir;
 use crate::settings::start_error::{StartError, classify, open_error};
-use crate::start::{startup, witnesses};
+use crate::start::{nesting, startup, witnesses};
 use wait_log::WaitLog;
 
 /// The resources of `--auto-join`.
@@ -130,7 +130,8 @@ impl AutoJoin {
     ) -> Result<Bootstrapped, StartError> {
         let listed = listed(config)?;
         listed.check_founding(config).map_err(classify(StartError::Discovery))?;
-        let settings = survey::settings(config, &listed);
+        let settings =
+            Settings { nesting: nesting::of(config), ..survey::settings(config, &listed) };
         let removal = worker::removal::read(&Real, &self.directory).map_err(file_error)?;
         let record = Record { removal, ..record };
         let (mut joiner, mut step) = Joiner::new(settings.clone(), record, fresh_rng()?);

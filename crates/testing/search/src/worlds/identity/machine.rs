@@ -200,6 +200,7 @@ impl Machine {
                 Entry::Existing => Mode::Existing,
                 Entry::AutoJoin | Entry::Replica => Mode::AutoJoin,
             },
+            nesting: None,
         }
     }
 

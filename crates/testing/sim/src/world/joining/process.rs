@@ -53,6 +53,7 @@ impl World {
             election_timeout: self.election_timeout(),
             is_replica: false,
             mode: node::start::Mode::AutoJoin,
+            nesting: None,
         }
     }
 
