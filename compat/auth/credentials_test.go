@@ -2,6 +2,7 @@ package auth
 
 import (
 	"encoding/base64"
+	"fmt"
 	"io"
 	"net/http"
 	"os/exec"
@@ -136,7 +137,10 @@ func TestProxyCertificateIsNoLogin(t *testing.T) {
 				t.Errorf("%s: %v", binary, err)
 			}
 		}
-		ctlCaller{t: t, flags: []string{"--endpoints=" + proxy.Address}}.expect("", "--user=root:of-root put k v")
+		ctl := ctlCaller{t: t, flags: []string{"--endpoints=" + proxy.Address}}
+		ctl.expect("", "--user=root:of-root put k v")
+		// etcd's proxy renews a lease without its client's token.
+		ctl.expect("", fmt.Sprintf("--user=root:of-root lease keep-alive --once %x", lease.ID))
 		expect.Eventually(t, "the proxy reports that it is healthy", func() bool {
 			response := expect.ResultOf(http.Get("http://" + proxy.Address + "/health"))(t)
 			defer response.Body.Close()

@@ -92,11 +92,11 @@ func (f *testbed) v3Cells(carry carrier, withCertificate bool) (cells []cell) {
 			for _, send := range carry(p, method, request) {
 				c := cell{title: name + ", " + p.kind, send: send, user: p.user, account: p.user,
 					method: string(method.Parent().FullName()) + "/" + string(method.Name()), refusal: p.refusal(needs[name])}
-				// Over gRPC, a certificate without a name gets etcd's error for keys. Only etcd lets it use leases.
+				// Over gRPC, a certificate without a name gets etcd's error for keys. Of the lease requests, Quorate allows only renewals.
 				if f.isGRPC && p.byCertificate && p.user == "" {
 					if needs[name] == needsKey {
 						c.refusal = denied
-					} else if needs[name] == needsUser && (f.member.Kind == harness.Real || !strings.HasPrefix(name, "Lease")) {
+					} else if needs[name] == needsUser && (f.member.Kind == harness.Real || !strings.HasPrefix(name, "Lease") || name == "LeaseKeepAlive") {
 						c.refusal = ""
 					}
 				}

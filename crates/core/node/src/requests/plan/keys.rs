@@ -327,6 +327,10 @@ impl Request for LeaseKeepAliveRequest {
         judge(Need::Leased(Right::Write, LeaseId(self.id)))
     }
 
+    fn accepts_nameless(&self) -> bool {
+        true
+    }
+
     /// A renewal accesses no key, and a password change must not end the user's sessions at once.
     fn accepts_earlier_password(&self) -> bool {
         !is_on(Mutant::PasswordEndsRenewals)

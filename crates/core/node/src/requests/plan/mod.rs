@@ -117,9 +117,9 @@ pub trait Request: Sync {
         false
     }
 
-    /// Whether clients send the request to check a member's health or to find its peers. As in
-    /// etcd, a certificate without a name then counts as a user without permissions.
-    fn is_probe(&self) -> bool {
+    /// Whether a certificate without a name counts as a user without permissions, as in etcd. Its
+    /// gRPC proxy sends such requests without a login, and none of them creates or deletes anything.
+    fn accepts_nameless(&self) -> bool {
         false
     }
 
