@@ -21,6 +21,13 @@ use service::Service;
 /// The unit of the administrator, which takes precedence and stays when packages change.
 const OWN_UNIT: &str = "/etc/systemd/system/etcd.service";
 
+/// The folders of drop-ins that no package owns. A file replaces an earlier one with its name.
+const DROP_IN_FOLDERS: [&str; 3] = [
+    "/usr/local/lib/systemd/system/etcd.service.d",
+    "/run/systemd/system/etcd.service.d",
+    "/etc/systemd/system/etcd.service.d",
+];
+
 /// Where a package of etcd has its unit, which disappears with that package.
 const VENDOR_UNITS: [&str; 2] =
     ["/usr/lib/systemd/system/etcd.service", "/lib/systemd/system/etcd.service"];
@@ -74,7 +81,13 @@ pub(super) fn check(pid: i64, process: &Invocation, running: &Config, report: &m
     let unit = if has_own_unit { OWN_UNIT } else { "the unit of Quorate's package" };
     let by_hand = "Check the unit's settings with --env-file, --config-file or flags after --.";
     let next = match next_service(has_own_unit) {
-        Ok(service) if service.program() == process.program => service.invocation(),
+        Ok(service) if service.program() == process.program => {
+            if let Some(word) = service.unresolved() {
+                let message = format!("{unit} was not compared, because systemd expands {word}");
+                return report.skipped(Topic::Settings, message, by_hand);
+            }
+            service.invocation()
+        }
         Ok(service) if is_packaged => {
             let message = format!("{unit} was not compared, because it runs {}", service.program());
             return report.skipped(Topic::Settings, message, by_hand);
@@ -136,7 +149,7 @@ fn next_service(has_own_unit: bool) -> Result<Service, String> {
         }
         (if is_debian { DEB_UNIT } else { RPM_UNIT }).to_owned()
     };
-    for entry in fs::read_dir(format!("{OWN_UNIT}.d")).into_iter().flatten().flatten() {
+    for entry in DROP_IN_FOLDERS.into_iter().flat_map(fs::read_dir).flatten().flatten() {
         if entry.path().extension().is_some_and(|extension| extension == "conf") {
             drop_ins.insert(entry.file_name(), read_text(&entry.path().to_string_lossy())?);
         }

@@ -1,6 +1,7 @@
 //! Reads the flags, the variables and the working directory from a systemd unit and its drop-ins.
 //!
-//! *Absent.* Sections, because only `[Service]` has these keys. Most specifiers, and wildcards.
+//! *Absent.* Sections, because only `[Service]` has these keys. Most specifiers, and wildcards:
+//! see [`Service::unresolved`].
 //!
 //! *Contract.* systemd.exec(5), and "Command lines" in systemd.service(5).
 
@@ -9,6 +10,18 @@ use std::path::Path;
 
 use crate::settings::invocation::Invocation;
 use crate::settings::{env_file, read_text};
+
+/// The specifiers that have the same value on all machines.
+const SPECIFIERS: [(&str, &str); 8] = [
+    ("%p", "etcd"),
+    ("%N", "etcd"),
+    ("%n", "etcd.service"),
+    ("%C", "/var/cache"),
+    ("%E", "/etc"),
+    ("%L", "/var/log"),
+    ("%S", "/var/lib"),
+    ("%t", "/run"),
+];
 
 /// The directives of a unit that determine a member's settings.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -26,7 +39,7 @@ impl Service {
         let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
         let mut text = lines.collect::<Vec<_>>().join("\n").replace("\\\n", " ");
         let short = host.split('.').next().unwrap_or(host);
-        for (specifier, value) in [("%H", host), ("%l", short), ("%p", "etcd"), ("%N", "etcd")] {
+        for (specifier, value) in [("%H", host), ("%l", short)].into_iter().chain(SPECIFIERS) {
             text = text.replace(specifier, value);
         }
         for (key, value) in text.lines().filter_map(|line| line.split_once('=')) {
@@ -45,6 +58,15 @@ impl Service {
     /// The program that the unit starts.
     pub(super) fn program(&self) -> &str {
         self.command.first().map_or("", |word| word.trim_start_matches(['-', '+', '!']))
+    }
+
+    /// A word whose value only systemd knows, because it has a wildcard or another specifier.
+    pub(super) fn unresolved(&self) -> Option<&str> {
+        let words = self.command.iter().chain(&self.assignments).chain([&self.working_dir]);
+        let word = words.chain(&self.files).find(|word| word.contains('%'));
+        let pattern = self.files.iter().find(|file| file.contains(['*', '?', '[']));
+        // The value of a variable or a flag may be secret.
+        word.or(pattern).and_then(|word| word.split('=').next())
     }
 
     /// Reads the files of variables, and expands the command line.
@@ -101,5 +123,19 @@ mod tests {
         service.apply(&drop_in, "h");
         assert_eq!(service.program(), "/new");
         assert_eq!(service.invocation().unwrap().flags, ["--a=h.file", "--c", "1"]);
+    }
+
+    #[test]
+    fn what_only_systemd_resolves_is_named() {
+        for (unit, expected) in [
+            ("ExecStart=/etcd --data-dir=%S/%p *\nEnvironmentFile=%E/etcd", None),
+            ("EnvironmentFile=-/etc/etcd/*.conf", Some("-/etc/etcd/*.conf")),
+            ("Environment=ETCD_NAME=%m", Some("ETCD_NAME")),
+            ("ExecStart=/etcd --name=%i", Some("--name")),
+        ] {
+            let mut service = Service::default();
+            service.apply(unit, "h");
+            assert_eq!(service.unresolved(), expected, "{unit}");
+        }
     }
 }
