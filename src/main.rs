@@ -49,6 +49,9 @@ const UTL_COMMANDS: [&str; 6] =
 const CTL_FLAGS: [&str; 7] =
     ["--endpoints", "--user", "--cacert", "--cert", "--key", "--write-out", "-w"];
 
+/// The variable in which the image `quorate` names its volume.
+const IMAGE_DIR: &str = "QUORATE_IMAGE_DIR";
+
 fn main() -> ExitCode {
     if let Err(error) = cli::signals::install_defaults() {
         cli::output::report(format!("Error: cannot handle signals: {error}"));
@@ -57,7 +60,14 @@ fn main() -> ExitCode {
     let mut words = std::env::args_os();
     let path = words.next().unwrap_or_default();
     let name = Path::new(&path).file_name().unwrap_or_default().to_string_lossy();
-    let (product, called_as, words) = choose(&name, words.collect());
+    let words = Vec::from_iter(words);
+    if is_for_etcds_image(&name, &words)
+        && let Err(error) = enter_image_directory()
+    {
+        cli::output::report(format!("Error: {IMAGE_DIR}: {error}; name a directory"));
+        return ExitCode::FAILURE;
+    }
+    let (product, called_as, words) = choose(&name, words);
     cli::tool::set_name(called_as);
     abort_on_panic();
     match product {
@@ -118,15 +128,31 @@ fn abort_on_panic() {
     }));
 }
 
+/// Whether the arguments begin with the program, as those for etcd's image do. That image has no
+/// entry point.
+fn is_for_etcds_image(name: &str, words: &[OsString]) -> bool {
+    let is_etcd = |word: &OsString| word == "etcd" || word == "/usr/local/bin/etcd";
+    name != "etcd" && words.first().is_some_and(is_etcd)
+}
+
+/// Gives a command for etcd's image the writable working directory that it expects, unless the
+/// container has chosen one. Other commands stay in `/`, where their relative paths begin.
+fn enter_image_directory() -> std::io::Result<()> {
+    match std::env::var_os(IMAGE_DIR) {
+        Some(directory) if std::env::current_dir()? == Path::new("/") => {
+            std::env::set_current_dir(directory)
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Selects the program by the binary's file name and its first argument. Also returns the name for
 /// the program's usage lines, and its arguments.
 fn choose(name: &str, mut words: Vec<OsString>) -> (Product, String, Vec<OsString>) {
     if let Some((product, ..)) = PROGRAMS.iter().find(|(_, _, link)| *link == Some(name)) {
         return (*product, name.to_owned(), words);
     }
-    // Tools written for etcd's image, which has no entry point, begin with the program.
-    let is_etcd = |word: &OsString| word == "etcd" || word == "/usr/local/bin/etcd";
-    if name != "etcd" && words.first().is_some_and(is_etcd) {
+    if is_for_etcds_image(name, &words) {
         return choose("etcd", words.split_off(1));
     }
     match words.first().and_then(|first| first.to_str()) {

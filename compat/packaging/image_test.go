@@ -22,8 +22,8 @@ import (
 
 // imageSettings is the part of an image's configuration that an engine applies to a container.
 type imageSettings struct {
-	Entrypoint, Cmd  []string
-	User, WorkingDir string
+	Entrypoint, Cmd, Env []string
+	User, WorkingDir     string
 }
 
 // image names one tag of the archive of the image "etcd" or "quorate", in skopeo's syntax.
@@ -228,7 +228,8 @@ func TestQuorateImage(t *testing.T) {
 	tagged := image(t, "quorate", quorateVersion(t))
 	settings, c := inspect(t, tagged), newContainer(t, tagged, runtime.GOARCH)
 	requireContains(t, "the Containerfile", readFile(filepath.Join(repository(t), "deploy/Containerfile")),
-		"USER "+settings.User+"\n", "ENTRYPOINT "+string(must(json.Marshal(settings.Entrypoint)))+"\n")
+		"ENV "+settings.Env[0]+"\n", "ENV "+settings.Env[1]+"\n", "USER "+settings.User+"\n",
+		"ENTRYPOINT "+string(must(json.Marshal(settings.Entrypoint)))+"\n")
 	// An engine fills a new volume from the image, so the image's /data stands for the volume.
 	flags := strings.Fields(`--data-dir /data --enable-pprof
 		--listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://localhost:2379`)
@@ -243,18 +244,19 @@ func TestQuorateImage(t *testing.T) {
 	}
 }
 
-// Tools for etcd's image begin their command with the program, and Testcontainers waits for a log line.
-func TestQuorateImageRunsACommandForEtcdsImage(t *testing.T) {
+// Testcontainers begins its command with the program, names no data directory, and waits for a log line.
+func TestQuorateImageRunsTheCommandOfTestcontainers(t *testing.T) {
 	t.Parallel()
 	tagged := image(t, "quorate", quorateVersion(t))
 	settings, c := inspect(t, tagged), newContainer(t, tagged, runtime.GOARCH)
-	command := strings.Fields(`etcd --name etcd-test --data-dir /data
+	command := strings.Fields(`etcd --name etcd-test
 		--initial-advertise-peer-urls http://0.0.0.0:2380 --listen-peer-urls http://0.0.0.0:2380
 		--advertise-client-urls http://0.0.0.0:2379 --listen-client-urls http://0.0.0.0:2379`)
 	member := c.start(t, slices.Concat(settings.Entrypoint, command), nil)
 	c.putAndGet(t, "container", c.exec("etcdctl")...)
 	requireCleanStop(t, member)
 	requireContains(t, "the log", member.log(), `"status":"SERVING"`)
+	must(os.Stat(filepath.Join(c.root, "data/etcd-test.etcd/member/wal")))
 }
 
 func TestAllTagsNameOneImageWithEveryArchitecture(t *testing.T) {

@@ -103,7 +103,7 @@ fn unprivileged(staged: &Staged) -> Flavor {
         tags: vec![staged.version.to_owned()],
         settings: json!({
             "Entrypoint": ["quorate"],
-            "Env": ["PATH=/usr/local/bin"],
+            "Env": ["PATH=/usr/local/bin", "QUORATE_IMAGE_DIR=/data"],
             "User": format!("{NONROOT}:{NONROOT}"),
             "Volumes": {"/data": {}},
         }),
