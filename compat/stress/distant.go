@@ -26,3 +26,26 @@ func (l clientLink) open(ctx context.Context, url string) (string, error) {
 	address, err := harness.Relay(ctx, address, l.requests, l.responses)
 	return scheme + "://" + address, err
 }
+
+// distantClients sends a burst of lists over each of the clientLinks.
+func distantClients(r *run, c condition) {
+	r.onEach(c.target, func(m *harness.Member) {
+		ctx, cancel := context.WithTimeout(r.ctx, burstTimeout)
+		defer cancel()
+		inParallel(len(clientLinks), func(i int) {
+			url, err := clientLinks[i].open(ctx, r.urls[m])
+			if err != nil {
+				r.mustSucceed("opening a link to "+m.Name, err)
+				return
+			}
+			client, err := r.connect(ctx, appUser, []string{url})
+			inParallel(c.amount, func(int) {
+				if err != nil { // another condition has taken the member away
+					r.tally().count(failedBurst, err)
+					return
+				}
+				r.tally().count(failedBurst, r.list(ctx, client, 0))
+			})
+		})
+	})
+}

@@ -29,10 +29,17 @@ func (r *run) delaySyncs(c condition, delay time.Duration) {
 	})
 }
 
-func slowLinks(r *run, c condition) {
+func slowLinks(r *run, c condition) { r.setLinks(c, harness.Link{Delay: c.milliseconds()}) }
+
+func jitteryLinks(r *run, c condition) { r.setLinks(c, harness.Link{Jitter: c.milliseconds()}) }
+
+func narrowLinks(r *run, c condition) { r.setLinks(c, harness.Link{Rate: c.amount * 1000}) }
+
+// setLinks changes both directions of the target's links.
+func (r *run) setLinks(c condition, link harness.Link) {
 	r.changeLinks(c, func(m, other *harness.Member) {
-		r.Net.Set(m, other, harness.Link{Delay: c.milliseconds()})
-		r.Net.Set(other, m, harness.Link{Delay: c.milliseconds()})
+		r.Net.Set(m, other, link)
+		r.Net.Set(other, m, link)
 	})
 }
 

@@ -49,20 +49,25 @@ func TestSchedulesRepeatAndCoverEverything(t *testing.T) {
 	}
 }
 
-// equalBatch simulates forty seeds on two equal products. Its values are whole numbers, often zero, and skewed, and
+// equalOutcome simulates an episode on two equal products. Its values are whole numbers, often zero, and skewed, and
 // their scale differs between episodes.
+func equalOutcome(random *rand.Rand, e episode, s settings) outcome {
+	o := outcome{e, s, newTally(), newTally()}
+	for _, m := range slices.Concat(measures...) {
+		scale := pick(random, []float64{0, 1, 5, 20})
+		o.quorate.raise(m, math.Floor(scale*random.ExpFloat64()))
+		o.etcd.raise(m, math.Floor(scale*random.ExpFloat64()))
+	}
+	return o
+}
+
+// equalBatch simulates forty seeds on two equal products.
 func equalBatch(random *rand.Rand) *Totals {
 	var totals Totals
 	for range 40 {
 		s := drawSchedule(random.Int63(), 4, nil, 0)
 		for _, e := range s.episodes {
-			o := outcome{e, s.settings, newTally(), newTally()}
-			for _, m := range slices.Concat(measures...) {
-				scale := pick(random, []float64{0, 1, 5, 20})
-				o.quorate.raise(m, math.Floor(scale*random.ExpFloat64()))
-				o.etcd.raise(m, math.Floor(scale*random.ExpFloat64()))
-			}
-			totals.outcomes = append(totals.outcomes, o)
+			totals.outcomes = append(totals.outcomes, equalOutcome(random, e, s.settings))
 		}
 	}
 	return &totals
@@ -81,16 +86,20 @@ func TestEqualProductsAreSeldomClearlyWorse(t *testing.T) {
 }
 
 func TestLossUnderOneKindIsClearlyWorse(t *testing.T) {
-	totals := equalBatch(rand.New(rand.NewSource(1)))
-	// The row gets a fixed number of episodes, so that the test does not depend on how often the schedules draw its kind.
-	const episodes = 12
-	broken := kindNamed(t, "broken link")
-	totals.outcomes = slices.DeleteFunc(totals.outcomes, func(o outcome) bool { return o.has(broken) })
-	for i := range episodes {
-		o := &totals.outcomes[i]
-		o.episode, o.settings = episode{{kind: broken}}, settings{}
+	// The batch has the size of forty seeds, but no schedules, so that a new kind of fault changes none of its values.
+	const losses, episodes = 12, 160
+	random, broken, totals := rand.New(rand.NewSource(1)), kindNamed(t, "broken link"), &Totals{}
+	for range losses {
+		o := equalOutcome(random, episode{{kind: broken}}, settings{})
 		o.quorate.values[failedWrites] += 60
 		o.etcd.values[failedReads] += 60 // a win neither raises an alarm nor makes up for the loss
+		totals.outcomes = append(totals.outcomes, o)
+	}
+	others := slices.DeleteFunc(slices.Clone(allKinds), func(k *kind) bool { return k == broken })
+	for i := range (episodes - losses) / 2 {
+		// The products swap their results in a second episode, so every other row is a draw.
+		o := equalOutcome(random, episode{{kind: others[i%len(others)]}}, settings{})
+		totals.outcomes = append(totals.outcomes, o, outcome{o.episode, o.settings, o.etcd, o.quorate})
 	}
 	lines, worse := totals.tables()
 	if !slices.Equal(worse, []string{"broken link: failed writes"}) || strings.Count(fmt.Sprint(lines), "**") != 2 {
