@@ -107,7 +107,10 @@ pub(super) fn run(root: &Path) -> Result<Counts> {
     let (status, mut counts) = first.run_to_any_end(&module)?;
     let log = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
     print!("{}", report(&log));
-    for name in verdict(status.success(), &log)? {
+    let rerun = verdict(status.success(), &log)?;
+    counts.failed -= log.lines().filter(|line| is_examples_without_tests(line)).count();
+    ensure!(counts.failed == 0, "a package has run no test; see {}", path.display());
+    for name in rerun {
         for _ in 0..ALONE_TIMES {
             let alone = go_test(&["-run", &format!("^{name}$")])
                 .args(go_tests::packages(root, name)?)
@@ -120,9 +123,12 @@ pub(super) fn run(root: &Path) -> Result<Counts> {
     }
     // The tests that a missed expectation ended early have passed now.
     counts.passed += std::mem::take(&mut counts.skipped).len();
-    // `verdict` has found no failure. A package whose tests all have other steps is none.
-    counts.failed = 0;
     Ok(counts)
+}
+
+/// Whether the line reports the one package whose tests all have another step.
+fn is_examples_without_tests(line: &str) -> bool {
+    line.starts_with("ok  \tquorate/compat/examples\t") && line.ends_with("[no tests to run]")
 }
 
 /// Runs a test that needs the machine for itself. Every failure is final.
