@@ -2,6 +2,7 @@ package monitoring
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -19,6 +20,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 
 	"quorate/compat/harness"
 	"quorate/compat/internal/expect"
@@ -212,6 +215,92 @@ func TestDoctorRecallsLateClients(t *testing.T) {
 	d.recalls("doctor", "recent-rejection", "/v3alpha", "remote-addr")
 	d.recalls("doctor", "recent-rejection", "compacted revision", "remote-addr")
 	d.recalls("doctor", "recent-rejection", "lease that has ended", "key=leased")
+}
+
+// TestDoctorRecallsABlockedLock lets each kind of contender wait behind a key without a lease.
+func TestDoctorRecallsABlockedLock(t *testing.T) {
+	harness.Parallel(t)
+	for name, contend := range map[string]func(context.Context, *concurrency.Session) error{
+		"mutex": func(ctx context.Context, s *concurrency.Session) error {
+			return concurrency.NewMutex(s, "lock").Lock(ctx)
+		},
+		"service": func(ctx context.Context, s *concurrency.Session) error {
+			request := &v3lockpb.LockRequest{Name: []byte("lock"), Lease: int64(s.Lease())}
+			_, err := v3lockpb.NewLockClient(s.Client().ActiveConnection()).Lock(ctx, request)
+			return err
+		},
+		"list": func(ctx context.Context, s *concurrency.Session) error {
+			own := clientv3.OpPut(fmt.Sprintf("lock/%x", s.Lease()), "", clientv3.WithLease(s.Lease()))
+			_, put := s.Client().Do(ctx, own)
+			byAge := clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend)
+			_, get := s.Client().Get(ctx, "lock/", clientv3.WithPrefix(), clientv3.WithKeysOnly(), byAge)
+			return errors.Join(put, get)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			harness.Parallel(t)
+			d := &doctorCase{t: t, kind: harness.Ours}
+			d.prepareQuietly(1)
+			d.start()
+			session := func() *concurrency.Session { return expect.ResultOf(concurrency.NewSession(d.Client()))(t) }
+
+			// Waiting for a real holder is no trouble.
+			holder, waiter, acquired := session(), session(), make(chan error)
+			d.must(contend(t.Context(), holder))
+			go func() { acquired <- contend(t.Context(), waiter) }()
+			expect.Eventually(t, "both contend", func() bool {
+				return expect.ResultOf(d.Client().Get(t.Context(), "lock/", clientv3.WithPrefix()))(t).Count == 2
+			})
+			d.must(errors.Join(holder.Close(), <-acquired, waiter.Close()))
+			d.hasNoRecentTrouble()
+
+			fixture.MustPut(t, d.Client(), "lock/config", "")
+			blocked := session()
+			go contend(t.Context(), blocked)
+			d.recalls("doctor", "recent-rejection", "key that has no lease", "key=lock/config", "remote-addr=127.")
+		})
+	}
+}
+
+// TestDoctorRecallsALargeList reads 33 MiB, first in pages and then at once.
+func TestDoctorRecallsALargeList(t *testing.T) {
+	harness.Parallel(t)
+	d := &doctorCase{t: t, kind: harness.Ours}
+	d.prepare(1)
+	d.start()
+	client := d.Client()
+	for i := range 33 {
+		fixture.MustPut(t, client, fmt.Sprint("data/", i), strings.Repeat("x", 1<<20))
+	}
+	expect.Succeeds(t)(client.Get(t.Context(), "data/", clientv3.WithPrefix(), clientv3.WithLimit(8)))
+	if recent := fmt.Sprint(d.report("doctor").recent); strings.Contains(recent, "very much data") {
+		t.Errorf("a page is reported: %s", recent)
+	}
+	expect.Succeeds(t)(client.Get(t.Context(), "data/", clientv3.WithPrefix()))
+	d.recalls("doctor", "recent-rejection", "very much data", "key=data/", "in pages")
+}
+
+// TestDoctorNamesTheErrorOfAMemberThatHasExited fills the disk of one member.
+func TestDoctorNamesTheErrorOfAMemberThatHasExited(t *testing.T) {
+	harness.Parallel(t)
+	d := &doctorCase{t: t, kind: harness.Ours}
+	d.prepare(3, "--election-timeout=1000")
+	disk := fixture.SmallDisk(t, 200)
+	d.Members[2].Dir = filepath.Join(disk, "member.etcd")
+	t.Cleanup(d.start().Kill)
+	if err := os.WriteFile(filepath.Join(disk, "ballast"), make([]byte, 200<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
+		t.Fatalf("the disk is not full: %v", err)
+	}
+	client := d.ClientOf(d.Members[0])
+	expect.Eventually(t, "a peer logs the exit", func() bool {
+		// The put fails if the member that exits is the leader.
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		client.Put(ctx, "key", strings.Repeat("x", 1<<20))
+		return strings.Contains(d.Members[0].LastLog(), "a peer has exited")
+	})
+	d.finds("unreachable", "m3", "Possible cause")
+	d.recalls("doctor", "recent-warning", "a peer has exited", "(m3)", "No space left on device")
 }
 
 // TestDoctorRecallsADurationInRevisionMode has a setting that never compacts.

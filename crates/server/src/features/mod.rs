@@ -3,6 +3,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod corruption;
+pub(crate) mod exit_report;
 pub(crate) mod future_watch;
 pub(crate) mod native;
 pub(crate) mod overview_state;

@@ -37,7 +37,7 @@ use worker::bootstrap::StartError as OpenError;
 use worker::staging::forget_source;
 
 use crate::access::auth::lasting;
-use crate::features::{backup, corruption};
+use crate::features::{backup, corruption, exit_report};
 use crate::ports::acceptor::Acceptor;
 use crate::ports::connection::Service;
 use crate::ports::local_socket::LocalSocket;
@@ -454,7 +454,8 @@ impl Running {
         // Keep the executors alive, because requests in progress still run on them.
         let _executors = Arc::clone(&acceptor.connections.executors);
         drop(acceptor);
-        if let Ended::Fatal(_) = end {
+        if let Ended::Fatal(error) = &end {
+            exit_report::send(&member, error).await;
             return end;
         }
         if let Ended::Removed = end {

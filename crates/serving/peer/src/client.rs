@@ -70,6 +70,10 @@ pub const DIGESTS_PATH: &str = "/members/digests/";
 /// The path of a member's table of simple tokens. etcd and Quorate 1.0 answer 404.
 pub const TOKENS_PATH: &str = "/members/tokens";
 
+/// Followed by a member's ID, the path to which that member reports the error with which it exits.
+/// etcd and Quorate before 1.2 answer 404.
+pub const EXIT_PATH: &str = "/members/exit/";
+
 /// The path at which the leader renews a lease for a follower's client.
 pub const RENEWAL_PATH: &str = "/leases";
 
@@ -304,6 +308,20 @@ impl Client {
         let call = Call::post(TOKENS_PATH, "application/octet-stream", wanted);
         let response = self.0.request(url, call, limits::RESPONSE_BYTES_MAX, within).await?;
         Ok(require_success(response)?.body)
+    }
+
+    /// `POST /members/exit/ID`: reports that this member of this cluster exits with an error.
+    pub async fn report_exit(
+        &self,
+        url: &Url,
+        (cluster, member): (ClusterId, MemberId),
+        error: String,
+        within: Duration,
+    ) -> Result<(), ClientError> {
+        let call = Call::post(&format!("{EXIT_PATH}{member}"), "text/plain", error.into())
+            .header(CLUSTER_ID, &cluster.to_string());
+        let response = self.0.request(url, call, limits::ERROR_BODY_BYTES_MAX, within).await?;
+        require_success(response).map(drop)
     }
 
     /// `GET /metrics`. Only client ports serve it, so this client must dial with their TLS.

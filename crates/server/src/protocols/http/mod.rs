@@ -14,7 +14,7 @@ mod peer;
 mod probes;
 mod vars;
 
-use ::peer::client::TOKENS_PATH;
+use ::peer::client::{EXIT_PATH, TOKENS_PATH};
 use grpc::plain::{Path, response};
 use grpc::{Body, Source};
 use http::{HeaderValue, Method, Response, StatusCode, Version};
@@ -128,6 +128,11 @@ pub(crate) async fn serve_peer(
     let Some(path) = Path::of(request.uri()) else { return response::bad_path() };
     if path.route == TOKENS_PATH && request.method() == Method::POST {
         return probes.serve_tokens(request.into_body()).await;
+    }
+    if let Some(id) = path.route.strip_prefix(EXIT_PATH)
+        && request.method() == Method::POST
+    {
+        return probes.serve_exit(id, request).await;
     }
     match probes.serve_peer(request.method(), &path.route).await {
         Some(response) => response,

@@ -12,6 +12,8 @@ use telemetry::{metrics, profiles};
 use super::peer::{self, version_text};
 use super::{Offer, forwarded, health, vars};
 use crate::access::auth::lasting;
+use crate::features::exit_report;
+use crate::protocols::cluster_header::CLUSTER_ID;
 use crate::requests::api::Api;
 
 const BINARY: HeaderValue = HeaderValue::from_static("application/octet-stream");
@@ -60,6 +62,22 @@ impl Probes {
     /// Serves a request on the peer port. Returns `None` if the request is not a probe.
     pub(super) async fn serve_peer(&self, method: &Method, path: &str) -> Option<Response<Body>> {
         peer::probe(&self.0, method, path).await
+    }
+
+    /// Takes the error with which the member `id` exits.
+    pub(super) async fn serve_exit(&self, id: &str, request: Request<Source>) -> Response<Body> {
+        let (member, (head, body)) = (&self.0.member, request.into_parts());
+        if head.headers.get(CLUSTER_ID).is_none_or(|it| *it != *member.cluster_id().to_string()) {
+            return response::error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
+        }
+        match (base::go::parse_uint(id, 16), forwarded::read(body).await) {
+            (Err(_), _) => response::not_found(),
+            (_, Err(refusal)) => refusal,
+            (Ok(id), Ok(error)) => {
+                exit_report::receive(member, base::MemberId(id), &error);
+                Response::new(Body::Empty)
+            }
+        }
     }
 
     /// Serves a peer's request for the table of simple tokens, which lets no reader log in.

@@ -22,6 +22,7 @@ mod lease;
 mod locks;
 mod long_read;
 mod maintenance;
+mod mistakes;
 mod outline;
 mod output;
 mod overview;

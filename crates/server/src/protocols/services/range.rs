@@ -17,6 +17,7 @@ use store::{RangeSummary, ReadError, View};
 use telemetry::trace::slow;
 
 use super::long_read::{self, Chunk, Query};
+use super::mistakes;
 use super::stats::ResponseCounts;
 use super::stream::Stream;
 use crate::features::top::access::Access;
@@ -52,7 +53,7 @@ pub(super) async fn range(
         let began = Instant::now();
         let result = read(api, request, encoding).await;
         api.metrics.ranged(result.is_ok(), began.elapsed());
-        result
+        result.inspect(|response| mistakes::check_range(api, permit, request, response))
     });
     let result = reading.await;
     let took = asked.elapsed();

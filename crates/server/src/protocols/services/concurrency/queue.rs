@@ -17,6 +17,7 @@ use proto::mvccpb::KeyValue;
 use store::View;
 use store::watch::{Filter, SubscriptionId, Watched};
 
+use crate::protocols::services::mistakes;
 use crate::requests::api::Api;
 use crate::requests::pipeline::Permit;
 use crate::state::core::Phase;
@@ -97,7 +98,7 @@ async fn wait_for_turn(
     let mut header = call.header.unwrap_or_default();
     if let Some(first) = ahead(api, &call.own_key).await? {
         guard.has_waited = true;
-        wait_deletes(api, &call.own_key, first).await?;
+        wait_deletes(api, permit, &call.own_key, first).await?;
         // The lease may have expired, and this member may not have applied that yet.
         api.read_index().await?;
         header = api.member.header(api.store.view().revision());
@@ -112,13 +113,19 @@ async fn wait_for_turn(
 }
 
 /// Waits until `first` and all other keys ahead of the caller's are deleted.
-async fn wait_deletes(api: &Arc<Api>, own: &OwnKey, first: Predecessor) -> Result<(), Status> {
+async fn wait_deletes(
+    api: &Arc<Api>,
+    permit: &Permit,
+    own: &OwnKey,
+    first: Predecessor,
+) -> Result<(), Status> {
     let waiter = api.lock_waiters.try_acquire();
     let _waiter = waiter.map_err(|_| Rejected::TooManyRequests)?;
     let mut phase = api.phase.clone();
     let all_gone = async {
         let mut next = Some(first);
         while let Some(predecessor) = next {
+            mistakes::check_awaited(api, permit, &predecessor.key);
             deletion(api, &predecessor).await?;
             next = ahead(api, own).await?;
         }
