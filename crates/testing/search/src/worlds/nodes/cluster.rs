@@ -141,7 +141,7 @@ impl World for Cluster {
                     let link = |it: &Message| (it.from(), it.to(), is_unordered(it));
                     rest = self.network.extract(|other| link(other) == link(&message));
                 }
-                [message].into_iter().chain(rest).try_for_each(|it| self.receive(it, reached))
+                [message].into_iter().chain(rest).try_for_each(|it| self.deliver(it, reached))
             }
             Step::Lose(at, _, budget) => {
                 self.left[budget] -= 1;
@@ -260,24 +260,14 @@ impl Cluster {
         voter: u64,
         reached: &mut Reached,
     ) -> Result<bool, Violation> {
+        let (mut next, term) = (self.clone(), self.member(candidate).node.status().term);
         let timeout = Shared::new(Message {
             r#type: Some(MessageType::MsgTimeoutNow.into()),
             from: Some(voter),
             to: Some(candidate),
-            term: Some(self.member(candidate).node.status().term.0),
+            term: Some(term.0),
             ..Message::default()
         });
-        self.elect_after(timeout, reached)
-    }
-
-    /// Holds the election that `timeout` begins, if its sender grants its vote.
-    fn elect_after(
-        &mut self,
-        timeout: Shared<Message>,
-        reached: &mut Reached,
-    ) -> Result<bool, Violation> {
-        let (candidate, voter) = (timeout.to(), timeout.from());
-        let (mut next, term) = (self.clone(), self.member(candidate).node.status().term);
         next.deliver(timeout, reached)?;
         let exchange = [(candidate, MessageType::MsgVote), (voter, MessageType::MsgVoteResp)];
         for (from, kind) in exchange {
@@ -301,21 +291,6 @@ impl Cluster {
             self.handle(at, &Event::Work(Worker::Log), reached)?;
         }
         Ok(())
-    }
-
-    /// Delivers a message of the network. The election of a transfer may end in the same step.
-    fn receive(
-        &mut self,
-        message: Shared<Message>,
-        reached: &mut Reached,
-    ) -> Result<(), Violation> {
-        if message.r#type() == MessageType::MsgTimeoutNow {
-            reached.note(TRANSFER);
-            if !self.context.plan.delivers_votes && self.elect_after(message.clone(), reached)? {
-                return Ok(());
-            }
-        }
-        self.deliver(message, reached)
     }
 
     fn deliver(
@@ -358,6 +333,9 @@ impl Cluster {
             if let (node::BOUND_PROPOSAL, [entry]) = (message.r#type(), &*message.entries) {
                 self.judge.note_bound(entry, message.term());
             }
+            if message.r#type() == MessageType::MsgTimeoutNow {
+                reached.note(TRANSFER);
+            }
             if self.can_arrive(message) {
                 self.network.send(message.clone());
             }
@@ -370,7 +348,9 @@ impl Cluster {
         let (kind, to) = (message.r#type(), message.to());
         let is_vote = matches!(kind, MessageType::MsgVote | MessageType::MsgVoteResp);
         let link = [to.min(message.from()), to.max(message.from())];
-        let is_cut = self.has_cuts && self.context.plan.cut.contains(&link) && !is_vote;
+        let is_transfer = self.context.plan.loses_transfers && kind == MessageType::MsgTimeoutNow;
+        let is_cut =
+            self.has_cuts && (is_transfer || self.context.plan.cut.contains(&link) && !is_vote);
         let is_publication =
             kind == MessageType::MsgProp && message.entries.iter().all(store::is_publication);
         if to == LEARNER || is_cut || is_publication {

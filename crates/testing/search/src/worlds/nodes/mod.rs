@@ -5,9 +5,10 @@
 //! model (`workers.rs`). Messages and the effects of slow workers interleave freely with the
 //! actions of a world's plan, which can each happen at any moment, up to their budget.
 //!
-//! *Absent.* What the worlds of `raft` search: elections that fail or overlap, raft's messages out
-//! of order or of an earlier term, reads, and torn writes. Also etcd members, clocks that drift,
-//! publications, the timers of healthy followers, and inputs that reach a node in one batch.
+//! *Absent.* What the worlds of `raft` search: elections that fail or overlap (except for those of
+//! a transfer), raft's messages out of order or of an earlier term, reads, and torn writes. Also
+//! etcd members, clocks that drift, publications, the timers of healthy followers, and inputs that
+//! reach a node in one batch.
 
 mod cluster;
 mod command;
@@ -98,7 +99,7 @@ pub(super) const SEARCHES: &[Search] = &[
     },
     Search {
         name: "repair-transfer",
-        start: |_| start(repair_transfer()),
+        start: |size| start(repair_transfer(size)),
         mutants: &[Mutant::RepairWithOlderCopy],
     },
 ];
@@ -287,7 +288,7 @@ fn lost_snapshots(size: Size) -> Plan {
     }
 }
 
-/// The leader is damaged during a write, and perhaps a follower too.
+/// The leader is damaged during a write, and perhaps a follower too. Its transfer fails.
 fn repair_leader(size: Size) -> Plan {
     Plan {
         budgets: vec![
@@ -297,12 +298,20 @@ fn repair_leader(size: Size) -> Plan {
             (times(size, 0, 1), vec![Damage(2, Finder::Reader)]),
         ],
         slow: vec![(1, Worker::Apply)],
+        loses_transfers: true,
         situations: vec![REPAIRED, TRANSFER],
         ..repairing()
     }
 }
 
 /// The repair of the leader overlaps with the election of its successor.
-fn repair_transfer() -> Plan {
-    Plan { delivers_votes: true, ..repair_leader(Size::Quick) }
+fn repair_transfer(size: Size) -> Plan {
+    let mut faults = vec![Restart(1), Elect(2, 3)];
+    if matches!(size, Size::Full) {
+        // The successor then begins a second transfer.
+        faults.push(Damage(2, Finder::Reader));
+    }
+    let damages = vec![Damage(1, Finder::Reader), Damage(1, Finder::Apply)];
+    let budgets = vec![(1, damages), (1, vec![Put(1)]), (1, faults)];
+    Plan { budgets, loses_transfers: false, ..repair_leader(size) }
 }

@@ -72,10 +72,10 @@ pub(super) struct Plan {
     pub(super) slow: Vec<(u64, Worker)>,
     /// The pairs of members that exchange only votes after the preparation.
     pub(super) cut: Vec<[u64; 2]>,
+    /// Whether a leader's request to take over is lost, as if its link were cut.
+    pub(super) loses_transfers: bool,
     /// Whether one step delivers all ordered messages of a link, instead of the first.
     pub(super) delivers_bursts: bool,
-    /// Whether the election of a transfer takes a step for each message, instead of one in all.
-    pub(super) delivers_votes: bool,
     /// With 100 ms, [`WAIT`] is a pause of three election timeouts. With [`WAIT`], it is one tick.
     pub(super) heartbeat: Duration,
     pub(super) has_checkpoints: bool,
@@ -93,8 +93,8 @@ impl Default for Plan {
             budgets: Vec::new(),
             slow: Vec::new(),
             cut: Vec::new(),
+            loses_transfers: false,
             delivers_bursts: false,
-            delivers_votes: false,
             heartbeat: WAIT,
             has_checkpoints: false,
             drops_applied_entries: false,
@@ -113,8 +113,8 @@ impl fmt::Display for Plan {
         }
         self.slow.iter().try_for_each(|(at, worker)| write!(f, "; slow {worker:?} at {at}"))?;
         self.cut.iter().try_for_each(|[one, other]| write!(f, "; link {one}-{other} is cut"))?;
-        if self.delivers_votes {
-            write!(f, "; single votes")?;
+        if self.loses_transfers {
+            write!(f, "; requests to take over are lost")?;
         }
         if self.delivers_bursts { write!(f, "; bursts") } else { Ok(()) }
     }
