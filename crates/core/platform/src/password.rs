@@ -115,3 +115,31 @@ mod tests {
         assert!(Password::parse(b"caf\xe9\n").is_err());
     }
 }
+
+#[cfg(test)]
+mod fuzz {
+    use fuzz_decoders::{Verdict, fuzz, mutate};
+
+    use super::*;
+
+    #[test]
+    fn a_file_sets_no_password_or_one_that_can_be_typed() {
+        let marked = "\u{feff}a é 1\r\n\r\n";
+        let utf16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+        fuzz("password files", |u| {
+            let mut bytes = u.choose(&[b"a b\n", marked.as_bytes(), &utf16])?.to_vec();
+            mutate(u, &mut bytes)?;
+            let Ok(password) = Password::parse(&bytes) else { return Ok(Verdict::Refused) };
+            // Earlier releases set the literal text.
+            let earlier = str::from_utf8(&bytes).unwrap_or("").trim_end_matches(['\r', '\n']);
+            let tried = [Some(&*password.shown), password.literal.as_deref()];
+            assert!(earlier.is_empty() || tried.contains(&Some(earlier)), "{bytes:x?}");
+            let set = password.to_set();
+            if let Ok(set) = set {
+                assert_eq!(Password::parse(set.as_bytes()).unwrap().to_set(), Ok(set));
+                assert!(!set.is_empty() && !set.contains(char::is_control), "{bytes:x?}");
+            }
+            Ok(Verdict::of(&set))
+        });
+    }
+}

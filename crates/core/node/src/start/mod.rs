@@ -20,6 +20,8 @@
 
 pub mod archive;
 mod automatic;
+#[cfg(test)]
+mod fuzz;
 mod history;
 mod plain;
 mod record;

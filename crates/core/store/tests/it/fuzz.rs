@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by it")]
 
 use std::path::Path;
+use std::time::Duration;
 
 use base::{Moment, Revision};
 use bytes::Bytes;
@@ -25,6 +26,7 @@ use proto::mvccpb::KeyValue;
 use proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 use storage::bolt::{self, Batch, Database, Options};
 use storage::disk::{Blob, Image, SimDisk};
+use store::auth::TokenTable;
 use store::{Member as Row, RevKey, Store, StoreOptions, Version, schema};
 
 use crate::member::{Member, TERM};
@@ -524,4 +526,20 @@ fn groups_take_no_stack() {
         let fatal = store.apply(&entry, Moment::default()).unwrap_err().to_string();
         assert!(fatal.contains("nests deeper"), "{fatal}");
     }
+}
+
+#[test]
+fn tables_of_tokens_are_refused_or_round_trip() {
+    let row = [&[7; 32][..], &9_u64.to_be_bytes(), &3_u32.to_be_bytes(), b"ann"].concat();
+    let valid = [&b"QTK1"[..], &[1; 32], &row, &row].concat();
+    fuzz("tables of tokens", |u| {
+        let mut bytes = valid.clone();
+        mutate(u, &mut bytes)?;
+        bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+        let Some(mut table) = TokenTable::decode(&bytes) else { return Ok(Verdict::Refused) };
+        assert_eq!(table.encode(), bytes);
+        table.add_idle_time(Duration::from_secs(int(u)?));
+        assert!(TokenTable::decode(&table.encode()).is_some());
+        Ok(Verdict::Taken)
+    });
 }

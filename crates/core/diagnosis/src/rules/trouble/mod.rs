@@ -14,6 +14,8 @@
 
 mod counters;
 mod disk;
+#[cfg(test)]
+mod fuzz;
 mod line;
 mod links;
 mod messages;

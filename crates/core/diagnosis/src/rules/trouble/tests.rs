@@ -6,11 +6,11 @@ use crate::tests::{NOW, member};
 use crate::{Inspection, Observed, Summary, diagnose, needs_action};
 
 const HOUR: i64 = 3_600;
-const INACTIVE: &str = "peer became inactive (message send to peer failed)";
-const PROBER: &str = "prober detected unhealthy status";
+pub(super) const INACTIVE: &str = "peer became inactive (message send to peer failed)";
+pub(super) const PROBER: &str = "prober detected unhealthy status";
 
 /// A line that was logged once, some seconds ago.
-fn line(message: &str, seconds: i64, fields: &[(&str, &str)]) -> LoggedLine {
+pub(super) fn line(message: &str, seconds: i64, fields: &[(&str, &str)]) -> LoggedLine {
     let field =
         |(name, value): &(&str, &str)| LogField { name: (*name).into(), value: (*value).into() };
     LoggedLine {
@@ -23,7 +23,12 @@ fn line(message: &str, seconds: i64, fields: &[(&str, &str)]) -> LoggedLine {
     }
 }
 
-fn recording(id: u64, uptime: i64, lines: Vec<LoggedLine>, syncs: Vec<SlowSync>) -> Observed {
+pub(super) fn recording(
+    id: u64,
+    uptime: i64,
+    lines: Vec<LoggedLine>,
+    syncs: Vec<SlowSync>,
+) -> Observed {
     let trouble = Trouble { withheld: String::new(), start_age_ms: uptime * 1_000, lines, syncs };
     Observed { trouble: Some(trouble), ..member(id, "") }
 }
@@ -34,7 +39,7 @@ fn judge(lines: Vec<LoggedLine>, syncs: Vec<SlowSync>, uptime: i64) -> Diagnosis
     of(vec![recording(1, 3_000, lines, syncs), quiet(2, 3_000), quiet(3, uptime)])
 }
 
-fn of(members: Vec<Observed>) -> Diagnosis {
+pub(super) fn of(members: Vec<Observed>) -> Diagnosis {
     diagnose(&Summary::of(members, Inspection::default(), NOW))
 }
 
@@ -43,7 +48,7 @@ fn kinds(diagnosis: &Diagnosis) -> String {
         .join(" ")
 }
 
-fn sync(is_database: bool, duration_ms: i64, count: i64) -> SlowSync {
+pub(super) fn sync(is_database: bool, duration_ms: i64, count: i64) -> SlowSync {
     SlowSync { is_database, age_ms: 600_000, duration_ms, count }
 }
 

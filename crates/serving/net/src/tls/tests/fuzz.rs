@@ -1,12 +1,12 @@
 //! Fuzzes the parsers with almost valid certificates and revocation lists. `fuzz_decoders`
 //! explains how to run longer and how to reproduce a failure.
 
-use fuzz_decoders::{Verdict, fuzz, mutate};
+use fuzz_decoders::{Verdict, fuzz, mutate, mutate_text};
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::super::certificate::{self, Subject};
-use super::super::revoked;
 use super::super::trust::Trust;
+use super::super::{revoked, uri};
 use super::fixture::{Pki, authority, key, leaf};
 
 #[test]
@@ -68,5 +68,25 @@ fn lists_of_revocations_are_read_or_refused() {
             mutate(u, &mut contents)?;
         }
         Ok(Verdict::of(&revoked::parse(&contents)))
+    });
+}
+
+#[test]
+fn a_spiffe_id_that_names_a_user_has_only_one_spelling() {
+    fuzz("URIs", |u| {
+        let valid = u.choose(&["spiffe://a-1.example/ns/Team.2/x_y", "urn:x:ann"])?;
+        let text = mutate_text(u, valid)?;
+        if !uri::is_user_uri(&text) {
+            return Ok(Verdict::Refused);
+        }
+        if text.to_lowercase().starts_with("spiffe:") {
+            let domain = uri::trust_domain(&text).expect("a trust domain");
+            let path = text.strip_prefix(&format!("spiffe://{domain}")).expect("lower case");
+            assert!(!domain.is_empty() && !domain.contains(['@', ':']), "{text}");
+            assert!(text.bytes().all(|it| it.is_ascii_graphic() && !b"%?#\\".contains(&it)));
+            let is_plain = |part| !format!("{path}/").contains(part);
+            assert!(!path.is_empty() && ["//", "/./", "/../"].into_iter().all(is_plain), "{text}");
+        }
+        Ok(Verdict::Taken)
     });
 }

@@ -139,3 +139,32 @@ mod tests {
         }
     }
 }
+
+#[cfg(test)]
+mod fuzz {
+    use fuzz_decoders::{Verdict, fuzz, mutate_text};
+
+    use super::*;
+
+    const UNIT: &str = "[Service]\nEnvironment=A=%H \"B=x y\" 'C=--c 1'\n# comment\n\
+                        ExecStart=-/etcd \\\n --a=${A}.${B} $C --data-dir %S/1\n";
+    const VARIABLES: &str = "[Member]\nA=1\r\nexport B=2\nC=\"x\n y\\\"\" 'z'\nD=a\\\nb\n";
+
+    #[test]
+    fn units_and_their_variables_are_refused_or_expanded() {
+        fuzz("systemd units", |u| {
+            let mut service = Service::default();
+            service.apply(&mutate_text(u, UNIT)?, "host.example");
+            // The test opens no path that it has made up.
+            service.files.clear();
+            let invocation = service.invocation().unwrap();
+            assert!(invocation.working_dir.is_some_and(|it| it.is_absolute()));
+            assert!(service.unresolved().is_none_or(|word| !word.contains('=')));
+            let parsed = env_file::parse(&mutate_text(u, VARIABLES)?);
+            for (name, _) in parsed.iter().flat_map(|it| &it.variables) {
+                assert!(name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_'), "{name}");
+            }
+            Ok(Verdict::of(&parsed))
+        });
+    }
+}
