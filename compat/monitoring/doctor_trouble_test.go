@@ -277,7 +277,7 @@ func TestDoctorRecallsALargeList(t *testing.T) {
 		t.Errorf("a page is reported: %s", recent)
 	}
 	expect.Succeeds(t)(client.Get(t.Context(), "data/", clientv3.WithPrefix()))
-	d.recalls("doctor", "recent-rejection", "very much data", "key=data/", "in pages")
+	d.recalls("doctor", "recent-rejection", "very much data", "key=data/", "smaller pages")
 }
 
 // TestDoctorNamesTheErrorOfAMemberThatHasExited fills the disk of one member.

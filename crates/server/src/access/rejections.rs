@@ -91,13 +91,13 @@ pub(crate) const MANY_WATCHERS: Cause = Cause::new(
 pub(crate) const LARGE_LIST: Cause = Cause::new(
     "a client has listed very much data in one request",
     "",
-    "let the client read in pages, or watch the keys instead of listing them again",
+    "let the client read in smaller pages, or watch the keys instead of listing them again",
 );
 pub(crate) const BLOCKED_LOCK: Cause = Cause::new(
-    "a lock or an election waits for a key that has no lease",
+    "a lock or an election may be waiting for a key that has no lease",
     "",
-    "all keys below the name of a lock count as contenders, so move or delete that key, or give \
-     the lock another name",
+    "if this client wants a lock or an election, move that key or choose another name, because \
+     all keys below the name count as contenders",
 );
 const NO_LEASE: Cause = Cause::new(
     "rejected a write with a lease that has ended",

@@ -74,6 +74,10 @@ const KNOWN: [(Class, &[&str]); 3] = [
     ),
 ];
 
+/// The calls that take long in a healthy cluster. A diagnosis waits for other members and reads all
+/// data, and a contender waits for the holder.
+const SLOW_METHODS: [&str; 4] = ["/Overview", "/HashKV", "/Lock", "/Campaign"];
+
 /// The fields that name the client of a rejected request.
 const CLIENTS: [&str; 4] = ["remote-addr", "client", "user-name", "user"];
 /// The fields that name the peer that a line is about.
@@ -106,10 +110,9 @@ impl<'a> Line<'a> {
     fn classify(&self) -> Class {
         let LoggedLine { message, is_error, last_age_ms, .. } = self.logged;
         let known = KNOWN.iter().find(|(_, all)| all.iter().any(|it| message.contains(it)));
-        // A diagnosis must not report itself. Its calls wait for other members, or read all data.
-        let is_own = |method: &str| method.ends_with("/Overview") || method.ends_with("/HashKV");
+        let may_be_slow = |method: &str| SLOW_METHODS.iter().any(|it| method.ends_with(it));
         match known {
-            _ if self.field("response type").is_some_and(is_own) => Class::Routine,
+            _ if self.field("response type").is_some_and(may_be_slow) => Class::Routine,
             // The peer has ended the stream in good order, as it does when its history changes.
             _ if self.field("stream-reader-type").is_some()
                 && self.field("error") == Some("EOF") =>

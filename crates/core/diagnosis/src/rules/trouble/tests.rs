@@ -105,8 +105,14 @@ fn a_symptom_gets_the_reason_of_the_peers() {
 }
 
 #[test]
-fn the_slow_calls_of_a_diagnosis_are_no_trouble() {
-    for (method, expected) in [("/quorate.v1.Explorer/Overview", ""), ("/KV/Range", "slowness")] {
+fn the_slow_calls_of_a_diagnosis_or_a_contender_are_no_trouble() {
+    for (method, expected) in [
+        ("/quorate.v1.Explorer/Overview", ""),
+        ("/v3lockpb.Lock/Lock", ""),
+        ("/v3electionpb.Election/Campaign", ""),
+        ("/v3lockpb.Lock/Unlock", "slowness"),
+        ("/KV/Range", "slowness"),
+    ] {
         let lines = vec![line("request stats", 1, &[("response type", method)])];
         assert_eq!(kinds(&judge(lines, Vec::new(), 3_000)), expected);
     }
