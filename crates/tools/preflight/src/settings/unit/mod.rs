@@ -82,9 +82,13 @@ pub(super) fn check(pid: i64, process: &Invocation, running: &Config, report: &m
     let by_hand = "Check the unit's settings with --env-file, --config-file or flags after --.";
     let next = match next_service(has_own_unit) {
         Ok(service) if service.program() == process.program => {
-            if let Some(word) = service.unresolved() {
-                let message = format!("{unit} was not compared, because systemd expands {word}");
-                return report.skipped(Topic::Settings, message, by_hand);
+            if let Some(what) = service.unresolved() {
+                let message = format!("{unit} was not compared, because it has {what}");
+                // Only the unit of a package is replaced.
+                return match has_own_unit {
+                    true => report.skipped(Topic::Settings, message, by_hand),
+                    false => report.unchecked(Topic::Settings, message, by_hand),
+                };
             }
             service.invocation()
         }

@@ -12,16 +12,30 @@ use crate::settings::invocation::Invocation;
 use crate::settings::{env_file, read_text};
 
 /// The specifiers that have the same value on all machines.
-const SPECIFIERS: [(&str, &str); 8] = [
-    ("%p", "etcd"),
-    ("%N", "etcd"),
-    ("%n", "etcd.service"),
-    ("%C", "/var/cache"),
-    ("%E", "/etc"),
-    ("%L", "/var/log"),
-    ("%S", "/var/lib"),
-    ("%t", "/run"),
+const SPECIFIERS: [(char, &str); 9] = [
+    ('%', "%"),
+    ('p', "etcd"),
+    ('N', "etcd"),
+    ('n', "etcd.service"),
+    ('C', "/var/cache"),
+    ('E', "/etc"),
+    ('L', "/var/log"),
+    ('S', "/var/lib"),
+    ('t', "/run"),
 ];
+
+/// The variables that systemd sets for directives such as `StateDirectory=`.
+const DIRECTORIES: [&str; 6] = [
+    "CACHE_DIRECTORY",
+    "CONFIGURATION_DIRECTORY",
+    "CREDENTIALS_DIRECTORY",
+    "LOGS_DIRECTORY",
+    "RUNTIME_DIRECTORY",
+    "STATE_DIRECTORY",
+];
+
+/// Stands for a specifier whose value is unknown. No unit contains this character.
+const UNKNOWN: char = '\0';
 
 /// The directives of a unit that determine a member's settings.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -37,11 +51,7 @@ impl Service {
     /// Adds the directives of a unit or a drop-in on the machine named `host`.
     pub(super) fn apply(&mut self, text: &str, host: &str) {
         let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
-        let mut text = lines.collect::<Vec<_>>().join("\n").replace("\\\n", " ");
-        let short = host.split('.').next().unwrap_or(host);
-        for (specifier, value) in [("%H", host), ("%l", short)].into_iter().chain(SPECIFIERS) {
-            text = text.replace(specifier, value);
-        }
+        let text = resolve(&lines.collect::<Vec<_>>().join("\n").replace("\\\n", " "), host);
         for (key, value) in text.lines().filter_map(|line| line.split_once('=')) {
             match (key.trim(), value.trim()) {
                 ("ExecStart", value) => self.command = env_file::words(value),
@@ -60,13 +70,15 @@ impl Service {
         self.command.first().map_or("", |word| word.trim_start_matches(['-', '+', '!']))
     }
 
-    /// A word whose value only systemd knows, because it has a wildcard or another specifier.
-    pub(super) fn unresolved(&self) -> Option<&str> {
+    /// What only systemd can expand, if the unit has any. It quotes no word, which may be secret.
+    pub(super) fn unresolved(&self) -> Option<&'static str> {
         let words = self.command.iter().chain(&self.assignments).chain([&self.working_dir]);
-        let word = words.chain(&self.files).find(|word| word.contains('%'));
-        let pattern = self.files.iter().find(|file| file.contains(['*', '?', '[']));
-        // The value of a variable or a flag may be secret.
-        word.or(pattern).and_then(|word| word.split('=').next())
+        if words.chain(&self.files).any(|word| word.contains(UNKNOWN)) {
+            return Some("a specifier such as %m");
+        } else if self.files.iter().any(|file| file.contains(['*', '?', '['])) {
+            return Some("a wildcard in EnvironmentFile");
+        }
+        DIRECTORIES.into_iter().find(|name| self.command.iter().any(|word| word.contains(name)))
     }
 
     /// Reads the files of variables, and expands the command line.
@@ -85,6 +97,24 @@ impl Service {
         let working_dir = Some(Path::new("/").join(self.working_dir.trim_start_matches('-')));
         Ok(Invocation { working_dir, ..Invocation::local(flags, variables.into_iter().collect()) })
     }
+}
+
+/// Replaces the specifiers, such as `%H`.
+fn resolve(text: &str, host: &str) -> String {
+    let short = host.split('.').next().unwrap_or(host);
+    let (mut resolved, mut letters) = (String::new(), text.chars().peekable());
+    while let Some(letter) = letters.next() {
+        let is_specifier = |next: &char| letter == '%' && (*next == '%' || next.is_alphanumeric());
+        let Some(name) = letters.next_if(is_specifier) else {
+            resolved.push(letter);
+            continue;
+        };
+        match [('H', host), ('l', short)].into_iter().chain(SPECIFIERS).find(|it| it.0 == name) {
+            Some((_, value)) => resolved += value,
+            None => resolved.push(UNKNOWN),
+        }
+    }
+    resolved
 }
 
 /// Splits the value of a word `$NAME` into words, and replaces each `${NAME}` within a word.
@@ -117,21 +147,21 @@ mod tests {
         assert!(service.invocation().unwrap_err().starts_with("/missing: "));
         let drop_in = format!(
             "EnvironmentFile=\nEnvironmentFile=-/missing\nEnvironmentFile={}/%p\nExecStart=\n\
-             ExecStart=-/new \\\n# --old \\\n  --a=${{A}}.${{B}} $MORE $UNSET",
+             ExecStart=-/new \\\n# --old \\\n  --a=${{A}}.${{B}}%%H $MORE $UNSET",
             scratch.path().display()
         );
         service.apply(&drop_in, "h");
         assert_eq!(service.program(), "/new");
-        assert_eq!(service.invocation().unwrap().flags, ["--a=h.file", "--c", "1"]);
+        assert_eq!(service.invocation().unwrap().flags, ["--a=h.file%H", "--c", "1"]);
     }
 
     #[test]
     fn what_only_systemd_resolves_is_named() {
         for (unit, expected) in [
-            ("ExecStart=/etcd --data-dir=%S/%p *\nEnvironmentFile=%E/etcd", None),
-            ("EnvironmentFile=-/etc/etcd/*.conf", Some("-/etc/etcd/*.conf")),
-            ("Environment=ETCD_NAME=%m", Some("ETCD_NAME")),
-            ("ExecStart=/etcd --name=%i", Some("--name")),
+            ("ExecStart=/etcd --data-dir=%S/%p a%%m *\nEnvironmentFile=%E/etcd\nUser=%i", None),
+            ("EnvironmentFile=-/etc/etcd/*.conf", Some("a wildcard in EnvironmentFile")),
+            ("Environment=ETCD_NAME=%m", Some("a specifier such as %m")),
+            ("ExecStart=/etcd --data-dir ${STATE_DIRECTORY}", Some("STATE_DIRECTORY")),
         ] {
             let mut service = Service::default();
             service.apply(unit, "h");
@@ -159,7 +189,8 @@ mod fuzz {
             service.files.clear();
             let invocation = service.invocation().unwrap();
             assert!(invocation.working_dir.is_some_and(|it| it.is_absolute()));
-            assert!(service.unresolved().is_none_or(|word| !word.contains('=')));
+            let has_unknown = invocation.flags.iter().any(|flag| flag.contains(UNKNOWN));
+            assert!(!has_unknown || service.unresolved().is_some());
             let parsed = env_file::parse(&mutate_text(u, VARIABLES)?);
             for (name, _) in parsed.iter().flat_map(|it| &it.variables) {
                 assert!(name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_'), "{name}");
