@@ -138,7 +138,7 @@ fn is_for_etcds_image(name: &str, words: &[OsString]) -> bool {
 /// Gives a command for etcd's image the writable working directory that it expects, unless the
 /// container has chosen one. Other commands stay in `/`, where their relative paths begin.
 fn enter_image_directory() -> std::io::Result<()> {
-    match std::env::var_os(IMAGE_DIR) {
+    match std::env::var_os(IMAGE_DIR).filter(|directory| !directory.is_empty()) {
         Some(directory) if std::env::current_dir()? == Path::new("/") => {
             std::env::set_current_dir(directory)
         }

@@ -44,9 +44,9 @@ pub struct Nesting {
 }
 
 impl Nesting {
-    pub(super) const REMEDY: &str = "to run that member, give this process its --data-dir and other \
-        settings, or its --config-file; for a new member, choose a --data-dir elsewhere, or move \
-        the directory \"member\" aside if it is no longer used";
+    pub(super) const REMEDY: &str = "to run that member, give this process its --data-dir and \
+        other settings, or its --config-file; for a new member, choose a --data-dir elsewhere, or \
+        move the directory \"member\" aside if it is no longer used, and start again";
 }
 
 /// The flags that say what an empty member may do.
