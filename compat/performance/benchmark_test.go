@@ -27,6 +27,8 @@ const (
 // TestMeasureGoClient runs etcd's own `benchmark` tool. Its Go client sends far smaller batches than `quorate bench`.
 func TestMeasureGoClient(t *testing.T) {
 	compare(t, []load{
+		{"quiet-get-3", benchmark{"linearizable get, 3 clients", 3, 6000, "range k --clients=3 --consistency=l"}.run},
+		{"quiet-put-3", benchmark{"put of 256 B, 1 client", 3, 3000, putArguments + " --val-size=256 --clients=1"}.run},
 		{"get-3", benchmark{"linearizable get", 3, 100000, getArguments}.run},
 		{"put-3", benchmark{"put of 256 B", 3, 60000, putArguments + " --val-size=256"}.run},
 		{"put-1", benchmark{"put of 256 B", 1, 60000, putArguments + " --val-size=256"}.run},
