@@ -2,6 +2,7 @@ package stress
 
 import (
 	"context"
+	"math/rand"
 	"strings"
 	"time"
 
@@ -20,10 +21,10 @@ var clientLinks = []clientLink{
 	{"100 Mbit/s", harness.Link{Delay: 10 * time.Millisecond}, harness.Link{Rate: 12_500_000}},
 }
 
-// open returns a URL that reaches the server at url over the link, until ctx ends.
-func (l clientLink) open(ctx context.Context, url string) (string, error) {
+// open returns a URL that reaches the server at url over the link, until ctx ends. The seed decides the jitter.
+func (l clientLink) open(ctx context.Context, url string, seed int64) (string, error) {
 	scheme, address, _ := strings.Cut(url, "://")
-	address, err := harness.Relay(ctx, address, l.requests, l.responses)
+	address, err := harness.Relay(ctx, address, seed, l.requests, l.responses)
 	return scheme + "://" + address, err
 }
 
@@ -33,7 +34,7 @@ func distantClients(r *run, c condition) {
 		ctx, cancel := context.WithTimeout(r.ctx, burstTimeout)
 		defer cancel()
 		inParallel(len(clientLinks), func(i int) {
-			url, err := clientLinks[i].open(ctx, r.urls[m])
+			url, err := clientLinks[i].open(ctx, r.urls[m], rand.Int63())
 			if err != nil {
 				r.mustSucceed("opening a link to "+m.Name, err)
 				return

@@ -21,6 +21,10 @@ const (
 	listedKeys       = 6000
 	listedValueBytes = 10_000
 	listRatioMax     = 1.2
+
+	// The Go client sizes its window by the first delays that it meets, so with jitter one list can take three times as long
+	// as the next, on either product.
+	listsWithJitter = 16
 )
 
 // TestMeasureListsOverLinks lists 60 MB over each of the clientLinks. The products take turns for COMPAT_ROUNDS rounds,
@@ -34,7 +38,7 @@ func TestMeasureListsOverLinks(t *testing.T) {
 		for round := range harness.EnvInt(t, "COMPAT_ROUNDS", 5) {
 			for turn := range members {
 				i := (round + turn) % len(members)
-				seconds[i] = append(seconds[i], timeList(t, members[i], link).Seconds())
+				seconds[i] = append(seconds[i], meanSeconds(t, members[i], link, round))
 			}
 			ratios = append(ratios, seconds[1][round]/seconds[0][round])
 		}
@@ -74,11 +78,23 @@ func plainClient(t *testing.T, url string) *clientv3.Client {
 	return client
 }
 
+// meanSeconds is the time of a list in one round. Each list has other delays, and both products get the same.
+func meanSeconds(t *testing.T, m *harness.Member, link clientLink, round int) (mean float64) {
+	lists := 1
+	if link.requests.Jitter > 0 {
+		lists = listsWithJitter
+	}
+	for i := range lists {
+		mean += timeList(t, m, link, int64(round*lists+i)).Seconds() / float64(lists)
+	}
+	return mean
+}
+
 // timeList uses a new connection, so that each list starts with the same flow-control window.
-func timeList(t *testing.T, m *harness.Member, link clientLink) time.Duration {
+func timeList(t *testing.T, m *harness.Member, link clientLink, seed int64) time.Duration {
 	ctx, cancel := context.WithTimeout(t.Context(), burstTimeout)
 	defer cancel()
-	url, err := link.open(ctx, m.ClientURL())
+	url, err := link.open(ctx, m.ClientURL(), seed)
 	must(t, err)
 	client := plainClient(t, url)
 	defer client.Close()
