@@ -11,7 +11,7 @@ const LAYERS: [(&str, &str); 11] = [
     ("resources", "periodic pool memory certificates disk_space"),
     ("state", "damage diverged members core feed newest_view status"),
     ("access", "rejections auth audit limits"),
-    ("features", "backup future_watch native corruption top overview_state rehearsal"),
+    ("features", "backup future_watch native corruption top overview_state rehearsal exit_report"),
     ("requests", "api overview pipeline cluster"),
     ("protocols", "cluster_header services gateway v2 http"),
     ("ports", "stop connection acceptor local_socket peer_port"),

@@ -1,7 +1,7 @@
 //! Passes the error with which a member exits to its peers, which log it. The member's own record
 //! of trouble ends with its process, and a full disk may have no room for its log.
 //!
-//! *Invariants.* A report only causes a log line, and delays the exit by at most [`REPORT_TIMEOUT`].
+//! *Invariants.* A report only causes a log line. [`REPORT_TIMEOUT`] bounds the delay of the exit.
 
 use std::sync::LazyLock;
 use std::time::Duration;

@@ -118,7 +118,7 @@ pub trait Request: Sync {
     }
 
     /// Whether a certificate without a name counts as a user without permissions, as in etcd. Its
-    /// gRPC proxy sends such requests without a login, and none of them creates or deletes anything.
+    /// gRPC proxy sends such requests without a login, and none creates or deletes anything.
     fn accepts_nameless(&self) -> bool {
         false
     }
