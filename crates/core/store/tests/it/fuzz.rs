@@ -215,7 +215,7 @@ fn exercise(u: &mut Unstructured<'_>, store: &mut Store, database: &mut Database
     }
     drop(view.hash());
     let lessor = shared.lessor();
-    lessor.promote(now, std::time::Duration::ZERO);
+    lessor.promote(now, Duration::ZERO);
     for lease in lessor.leases() {
         lessor.time_to_live(lease, now);
         let _ = lessor.renew(lease, now);

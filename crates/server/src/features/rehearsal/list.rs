@@ -235,6 +235,7 @@ mod tests {
             election_timeout: Duration::from_secs(1),
             is_replica: false,
             mode: Mode::AutoJoin,
+            nesting: None,
         };
         let answer = Answer::Reached {
             status: Status::HasData {
