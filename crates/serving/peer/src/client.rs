@@ -318,7 +318,7 @@ impl Client {
         error: String,
         within: Duration,
     ) -> Result<(), ClientError> {
-        let call = Call::post(&format!("{EXIT_PATH}{member}"), "text/plain", error.into())
+        let call = Call::post(format!("{EXIT_PATH}{member}"), "text/plain", error.into())
             .header(CLUSTER_ID, &cluster.to_string());
         let response = self.0.request(url, call, limits::ERROR_BODY_BYTES_MAX, within).await?;
         require_success(response).map(drop)
