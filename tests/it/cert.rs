@@ -210,7 +210,10 @@ fn the_running_cluster_overrules_outdated_files() {
     let ports = listeners.map(|it| it.local_addr().unwrap().port());
     let [a, old, b, c, d] =
         [0, 2, 4, 6, 8].map(|at| format!("127.0.0.1:{}:{}", ports[at], ports[at + 1]));
-    let [data, etc] = ["data", "etc"].map(|name| operator.path(name).display().to_string());
+    // The running member writes to its directory, which must not count as a change by a command.
+    let volume = tempdir().unwrap();
+    let [data, etc] =
+        [volume.path().join("data"), operator.path("etc")].map(|path| path.display().to_string());
     operator.changes(&format!("init a={a} old={old} --data-dir {data} --install-dir {etc}"));
     fs::create_dir(&etc).unwrap();
     for (path, text) in files(&directory("a")) {
