@@ -16,6 +16,8 @@
 //! * `FUZZ_TRACE=1`: prints the seed of each input before it runs. This helps with failures that
 //!   print nothing, such as a stack overflow or a killed process.
 //!
+//! To count memory, this crate sets the global allocator of each test binary that uses it.
+//!
 //! *Absent.* Coverage guidance. A property must build inputs that reach deep into the decoder.
 
 mod cores;
@@ -52,8 +54,8 @@ impl Verdict {
 /// An input that runs for this long counts as a hang, even on a busy machine.
 pub const HANG: Duration = Duration::from_secs(20);
 
-/// The maximum growth of the process's address space while a property runs, including concurrent
-/// tests. No property needs more than a few MiB.
+/// The most memory that a property's thread may hold at once. No property needs more than a few
+/// MiB. Other threads do not count, because they run other tests.
 pub const MEMORY_BYTES_MAX: u64 = 256 << 20;
 
 /// How long each property runs if `FUZZ_SECONDS` is not set.
@@ -92,33 +94,35 @@ fn fuzz_at_least(
     let trace = std::env::var_os("FUZZ_TRACE").is_some();
     let current = Arc::new(Current::default());
     watch(name, &current);
-    let (mut rng, before) = (Rng::new(seed), address_space());
+    let mut rng = Rng::new(seed);
     let (mut taken, mut refused) = (0_u64, 0_u64);
-    while start.elapsed().as_secs_f64() < seconds || taken + refused < inputs_min {
-        let input = rng.next_u64() << 32 | u64::from(*rng.pick(&SIZES));
-        if trace {
-            println!("{name}: 0x{input:016x}");
+    let memory = allocation_counter::measure(|| {
+        while start.elapsed().as_secs_f64() < seconds || taken + refused < inputs_min {
+            let input = rng.next_u64() << 32 | u64::from(*rng.pick(&SIZES));
+            if trace {
+                println!("{name}: 0x{input:016x}");
+            }
+            *current.lock().unwrap_or_else(PoisonError::into_inner) = Some((input, Instant::now()));
+            let mut verdict = None;
+            let tried = catch_unwind(AssertUnwindSafe(|| {
+                // An input that runs out of random bytes is not a failure.
+                let once = |u: &mut Unstructured<'_>| {
+                    verdict = property(u).ok();
+                    Ok(())
+                };
+                arbtest::arbtest(once).seed(input).run();
+            }));
+            if let Err(panic) = tried {
+                println!("{name}: found with FUZZ_SEED={seed}");
+                resume_unwind(panic);
+            }
+            match verdict {
+                Some(Verdict::Taken) => taken += 1,
+                Some(Verdict::Refused) => refused += 1,
+                None => {}
+            }
         }
-        *current.lock().unwrap_or_else(PoisonError::into_inner) = Some((input, Instant::now()));
-        let mut verdict = None;
-        let tried = catch_unwind(AssertUnwindSafe(|| {
-            // An input that runs out of random bytes is not a failure.
-            let once = |u: &mut Unstructured<'_>| {
-                verdict = property(u).ok();
-                Ok(())
-            };
-            arbtest::arbtest(once).seed(input).run();
-        }));
-        if let Err(panic) = tried {
-            println!("{name}: found with FUZZ_SEED={seed}");
-            resume_unwind(panic);
-        }
-        match verdict {
-            Some(Verdict::Taken) => taken += 1,
-            Some(Verdict::Refused) => refused += 1,
-            None => {}
-        }
-    }
+    });
     drop(current);
     let (count, took) = (taken + refused, start.elapsed().as_secs_f64());
     println!(
@@ -126,8 +130,7 @@ fn fuzz_at_least(
          {refused} rejected; seed {seed}",
         count as f64 / took
     );
-    let grown = address_space().saturating_sub(before);
-    assert!(grown < MEMORY_BYTES_MAX, "{name}: the address space grew by {grown} bytes");
+    assert!(memory.bytes_max < MEMORY_BYTES_MAX, "{name}: {} bytes were held", memory.bytes_max);
     let one_sided = count >= JUDGED_FROM && (taken == 0 || refused == 0);
     assert!(!one_sided, "{name}: one-sided test: {taken} inputs accepted, {refused} rejected");
 }
@@ -177,29 +180,10 @@ fn is_running(name: &str, current: &Weak<Current>) -> bool {
     true
 }
 
-/// The peak address space of the process, without inaccessible reservations such as the allocator's
-/// 64 MiB per thread. Returns 0 if the system does not report it.
-fn address_space() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmPeak:"));
-    let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-    (kib.unwrap_or(0) * 1024).saturating_sub(reserved())
-}
-
-/// The size of the process's inaccessible (`PROT_NONE`) mappings.
-fn reserved() -> u64 {
-    let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
-    let len = |line: &str| {
-        let (range, rest) = line.split_once(' ')?;
-        let (start, end) = range.split_once('-')?;
-        let number = |text| u64::from_str_radix(text, 16).ok();
-        rest.starts_with("---p").then_some(number(end)? - number(start)?)
-    };
-    maps.lines().filter_map(len).sum()
-}
-
 #[cfg(test)]
 mod tests {
+    use std::hint::black_box;
+
     use super::*;
 
     #[test]
@@ -225,10 +209,37 @@ mod tests {
         let found = catch_unwind(|| {
             fuzz_at_least(1, "memory", |u| {
                 let reserved: Vec<u8> = Vec::with_capacity(2 * MEMORY_BYTES_MAX as usize);
-                assert!(reserved.is_empty());
+                assert!(black_box(reserved).is_empty());
                 Ok(if u.arbitrary()? { Verdict::Taken } else { Verdict::Refused })
             });
         });
-        assert!(found.is_err() || !cfg!(target_os = "linux"));
+        assert!(found.is_err_and(is_about_memory));
+    }
+
+    #[test]
+    fn a_leak_is_seen() {
+        let mut held = Vec::new();
+        let found = catch_unwind(AssertUnwindSafe(|| {
+            fuzz_at_least(4, "leak", |u| {
+                if held.len() < 4 {
+                    held.push(black_box(Vec::<u8>::with_capacity(MEMORY_BYTES_MAX as usize / 3)));
+                }
+                Ok(if u.arbitrary()? { Verdict::Taken } else { Verdict::Refused })
+            });
+        }));
+        assert!(found.is_err_and(is_about_memory));
+    }
+
+    #[test]
+    fn the_memory_of_another_test_is_not_counted() {
+        let other = || drop(black_box(Vec::<u8>::with_capacity(4 * MEMORY_BYTES_MAX as usize)));
+        fuzz_at_least(1, "neighbour", |u| {
+            thread::spawn(other).join().unwrap();
+            Ok(if u.arbitrary()? { Verdict::Taken } else { Verdict::Refused })
+        });
+    }
+
+    fn is_about_memory(panic: Box<dyn std::any::Any + Send>) -> bool {
+        panic.downcast::<String>().is_ok_and(|text| text.ends_with("bytes were held"))
     }
 }
