@@ -53,6 +53,19 @@ fn a_member_with_data_exits_only_if_another_cluster_has_replaced_its_quorum() {
 }
 
 #[test]
+fn a_silent_voter_counts_even_if_most_of_a_longer_list_is_in_another_cluster() {
+    let all = ["a", "b", "c", "d", "e"];
+    let related = || running(None, membership(&all));
+    let members = all.map(|name| (name.to_owned(), vec![url(name)])).into();
+    let (settings, data) = (Settings { members, ..settings() }, data(&all[..3], Phase::Starting));
+    for (b, expected) in [(down(), "run, warning, warning, warning"), (empty(2), "Replaced")] {
+        let mut survey = survey(b, related());
+        survey.answers.extend(["d", "e"].map(|name| (url(name), related())));
+        assert_eq!(kind(decide(Directory::Data(&data), &settings, &survey)), expected);
+    }
+}
+
+#[test]
 fn most_listed_members_make_a_majority() {
     let data = Data { history: History::of_cluster(CLUSTER), ..data(&["a"], Phase::Asking) };
     let own = running(None, membership(&["a", "b", "c"]));

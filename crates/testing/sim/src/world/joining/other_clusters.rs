@@ -47,6 +47,17 @@ impl OtherClusters {
         }
         Ok(())
     }
+
+    /// Whether most machines of the earlier founding run on their old volumes, or are silent and
+    /// may yet do so. `machine` must then run, even if most of a longer list is in another cluster:
+    /// see "Wrong clusters and old volumes" in `docs/reference/membership.md`.
+    fn may_have_quorum(&self, machine: usize, survey: &Survey) -> bool {
+        let may_run = |(at, old): &(usize, &Outsider)| match survey.answers.get(&peer_url(*at)) {
+            None | Some(Answer::Unreachable(_)) => true,
+            Some(answer) => *at == machine || *answer == old.answer,
+        };
+        2 * self.earlier.iter().enumerate().filter(may_run).count() > self.earlier.len()
+    }
 }
 
 impl World {
@@ -109,10 +120,13 @@ impl World {
             phase: Phase::Starting,
         };
         let decision = decide(Directory::Data(&data), &self.join_settings(machine), &survey);
-        // The only voter of the earlier founding has its quorum, whatever the others say.
+        let may_have_quorum = self.fleet.others.may_have_quorum(machine, &survey);
         if let Decision::Refuse(_) = decision {
+            if may_have_quorum {
+                return Err(wrong(machine, "refuses an old volume that may have its quorum"));
+            }
             self.coverage.add(Mark::OldVolumeRefused);
-        } else if 2 * expecting > listed && self.fleet.others.earlier.len() > 1 {
+        } else if 2 * expecting > listed && !may_have_quorum {
             return Err(wrong(machine, "opens an old volume although a majority has answered"));
         } else {
             self.coverage.add(Mark::OldVolumeStarted);
