@@ -77,6 +77,7 @@ pub(super) fn collect(
     if !read.start_found {
         return Err(Error::SnapshotNotFound { dir: dir.to_owned(), index, term });
     }
+    read.install();
     Ok((segments, read, end))
 }
 
@@ -201,8 +202,12 @@ pub(super) struct Collector {
     pub(super) last: LogIndex,
     /// Whether the record of the starting snapshot has been seen.
     start_found: bool,
-    /// Whether the latest entry at or below the starting snapshot had its index and term.
-    start_is_entry: bool,
+    /// Whether `entries` continue the starting snapshot: the log had its entry, or installed it.
+    /// A repair may then record the same snapshot again, which replaces nothing.
+    continues_start: bool,
+    /// Whether the starting snapshot replaces `entries`, unless another entry comes first. That
+    /// entry then either replaces them, or shows that a crash has prevented the installation.
+    is_replacing: bool,
 }
 
 impl Collector {
@@ -211,6 +216,7 @@ impl Collector {
             Kind::Entry => self.take_entry(&located),
             Kind::State => {
                 self.state = located.state(&self.state)?;
+                self.install_if_committed();
                 Ok(())
             }
             Kind::Snapshot => self.take_snapshot(&located),
@@ -222,10 +228,10 @@ impl Collector {
     /// entry at or below the snapshot, which etcd skips and so may give raft overwritten entries.
     fn take_entry(&mut self, located: &Located<'_>) -> Result<(), Error> {
         let entry = located.entry()?;
-        self.last = entry.index();
+        (self.last, self.is_replacing) = (entry.index(), false);
         if entry.index() <= self.start.0 {
             self.entries.clear();
-            self.start_is_entry = (entry.index(), entry.term()) == self.start;
+            self.continues_start = (entry.index(), entry.term()) == self.start;
             return Ok(());
         }
         match usize::try_from(entry.index().0 - self.start.0.0 - 1) {
@@ -256,11 +262,24 @@ impl Collector {
             )));
         }
         self.start_found = true;
-        if !self.start_is_entry {
-            // The snapshot came from a leader and replaced a conflicting log, to which the entries
-            // collected so far belong. etcd passes those stale entries to raft.
+        self.is_replacing = !self.continues_start;
+        self.install_if_committed();
+        Ok(())
+    }
+
+    /// The record of a snapshot counts once the commit index has reached it.
+    fn install_if_committed(&mut self) {
+        if self.start_found && self.state.commit() >= self.start.0.get() {
+            self.install();
+        }
+    }
+
+    /// Drops the entries of a conflicting log that a leader's snapshot has replaced. etcd passes
+    /// those stale entries to raft.
+    fn install(&mut self) {
+        if std::mem::take(&mut self.is_replacing) {
             self.entries.clear();
         }
-        Ok(())
+        self.continues_start = true;
     }
 }

@@ -41,6 +41,37 @@ fn a_snapshot_replaces_a_log_that_does_not_lead_to_it() {
 }
 
 #[test]
+fn a_repair_with_the_same_snapshot_loses_no_entry() {
+    let later = [entry(3, 11, b"a"), entry(3, 12, b"b"), entry(3, 13, b"c")];
+    for count in [2, 3] {
+        let disk = new_disk();
+        let mut wal = create(&disk).unwrap();
+        wal.save_snapshot(&snapshot(10, 3)).unwrap();
+        wal.append(&[], Some(&state(3, 1, 10))).unwrap();
+        wal.append(&later[..2], None).unwrap();
+        wal.save_snapshot(&snapshot(10, 3)).unwrap();
+        wal.append(&later[2..count], None).unwrap();
+        wal.close().unwrap();
+        assert_eq!(open(&disk, &snapshot(10, 3)).unwrap().entries, later[..count]);
+    }
+}
+
+#[test]
+fn a_snapshot_that_is_received_again_after_a_crash_replaces_the_log() {
+    let stale = Vec::from_iter((1..=5).map(|index| entry(1, index, b"a")));
+    let disk = new_disk();
+    let mut wal = create(&disk).unwrap();
+    wal.append(&stale[..4], Some(&state(1, 1, 1))).unwrap();
+    // The hard state after this record is lost, and the former leader then continues its log.
+    wal.save_snapshot(&snapshot(2, 3)).unwrap();
+    wal.append(&stale[4..], None).unwrap();
+    wal.save_snapshot(&snapshot(2, 3)).unwrap();
+    wal.append(&[], Some(&state(3, 1, 2))).unwrap();
+    wal.close().unwrap();
+    assert_eq!(open(&disk, &snapshot(2, 3)).unwrap().entries, []);
+}
+
+#[test]
 fn an_uncommitted_snapshot_record_is_ignored() {
     let disk = new_disk();
     let mut wal = create(&disk).unwrap();
