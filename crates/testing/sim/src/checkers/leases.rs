@@ -7,6 +7,7 @@
 //! 1. *No early expiry.* A leader proposes a revocation only after a full TTL without a renewal, by
 //!    its own clock. So the revocation is first applied no earlier than the sending of the grant or
 //!    of any answered renewal, plus the TTL, minus what that leader's clock gained meanwhile.
+//!    With checkpoints, the earlier leaders that wrote them have counted a part of the TTL.
 //! 2. *No renewal after revocation.* No member renews or reports a lease whose revocation was
 //!    applied anywhere, or acknowledged, before the request was sent. The response has the granted
 //!    TTL.
@@ -73,6 +74,8 @@ struct Life {
     /// When the grant was acknowledged.
     acknowledged: Option<Moment>,
     seconds: i64,
+    /// The entries that have checkpointed its remaining time.
+    checkpoints: Vec<LogIndex>,
     ended: Option<End>,
 }
 
@@ -114,6 +117,12 @@ impl<'a> Known<'a> {
             .collect();
         for entry in logged {
             let index = entry.index;
+            for id in &entry.checkpointed {
+                let life = self.lives.get_mut(id).and_then(|lives| lives.last_mut());
+                if let Some(life) = life.filter(|life| life.ended.is_none()) {
+                    life.checkpoints.push(index);
+                }
+            }
             let Some(Ok(response)) = log.outcomes.get(&entry.request) else { continue };
             let operation = operations.get(&entry.request);
             let acknowledged = operation
@@ -124,7 +133,8 @@ impl<'a> Known<'a> {
                     let applied = self.first.get(&index).copied().unwrap_or_default();
                     let asked = operation.map_or(applied, |operation| operation.invoked);
                     let (granted, seconds, ended) = (index, response.ttl, None);
-                    let life = Life { granted, asked, acknowledged, seconds, ended };
+                    let checkpoints = Vec::new();
+                    let life = Life { granted, asked, acknowledged, seconds, checkpoints, ended };
                     self.lives.entry(LeaseId(response.id)).or_default().push(life);
                 }
                 (Some(Call::LeaseRevoke(request)), Response::LeaseRevoke(_)) => {
@@ -176,16 +186,19 @@ impl<'a> Known<'a> {
         ))
     }
 
-    /// What the clock of the leader that wrote the revocation at `end` gained while it timed the
-    /// lease, which it did from `since` on. Guarantee 6 assumes that the leader's monotonic clock
-    /// is not faster than the client's. No other clock, and no other time, excuses anything.
+    /// What the leaders' clocks gained while they timed the lease from `since` on: until one wrote
+    /// the revocation at `end`, or a checkpoint. Guarantee 6 assumes that the leader's monotonic
+    /// clock is not faster than the client's. No other clock, and no other time, excuses anything.
     fn gained(&self, life: &Life, since: Moment, end: LogIndex) -> Duration {
         let clocks = &self.history.clocks;
-        let term = Term(self.history.log.entries.get(&end).map_or(0, Entry::term));
-        let jumps =
-            clocks.jumps.iter().filter(|it| it.term == term && it.at >= since && it.last < end);
-        let gain_ppm = clocks.leader_gain_ppm.get(&term).copied().unwrap_or(0);
-        jumps.map(|it| it.ahead).sum::<Duration>() + drift(life.seconds, gain_ppm)
+        let term = |index| Term(self.history.log.entries.get(index).map_or(0, Entry::term));
+        let is_recent = |index: &&LogIndex| self.first.get(index).is_some_and(|at| *at >= since);
+        let timed = life.checkpoints.iter().filter(is_recent).chain([&end]);
+        let until: BTreeMap<Term, LogIndex> = timed.map(|index| (term(index), *index)).collect();
+        let jumps = (clocks.jumps.iter())
+            .filter(|it| it.at >= since && until.get(&it.term).is_some_and(|end| it.last < *end));
+        let gain_ppm = until.keys().filter_map(|term| clocks.leader_gain_ppm.get(term)).max();
+        jumps.map(|it| it.ahead).sum::<Duration>() + drift(life.seconds, *gain_ppm.unwrap_or(&0))
     }
 
     /// Returns when the last request that extended a lease was sent: its grant, or a renewal that

@@ -1,6 +1,9 @@
 //! Tests of every rule about leases, with correct and with wrong histories.
 
 use base::Rng;
+use node::requests::lease::checkpoints;
+use prost::Message as _;
+use proto::etcdserverpb::InternalRaftRequest;
 
 use super::super::model::fixtures::*;
 use super::*;
@@ -77,6 +80,30 @@ fn only_a_jump_while_that_leader_timed_the_lease_excuses_an_early_expiry() {
     ] {
         early.clocks.jumps = vec![jump];
         found(&early);
+    }
+}
+
+#[test]
+fn a_jump_of_an_earlier_leader_counts_only_through_its_checkpoint() {
+    let build = |lease: i64, remaining: i64, last: u64| {
+        let mut builder = Builder::new();
+        builder.call(1, 100, 200, grant(7, TTL));
+        let id = builder.commit(ms(2_100), &put("a", "1")).get();
+        builder.term = 2;
+        builder.commit(ms(4_100), &revoke(7));
+        let mut history = builder.finish();
+        let lease_checkpoint = Some(checkpoints([(LeaseId(lease), remaining)]));
+        let request = InternalRaftRequest { id, lease_checkpoint, ..Default::default() };
+        let entry = history.log.entries.get_mut(&LogIndex(2)).unwrap();
+        entry.data = Some(request.encode_to_vec().into());
+        let (ahead, last) = (Duration::from_secs(1), LogIndex(last));
+        history.clocks.jumps = vec![Jump { at: ms(2_000), ahead, term: Term(1), last }];
+        history
+    };
+    check(&build(7, 2, 1)).unwrap();
+    // The checkpoint is of another lease, clears the remaining time, or precedes the jump.
+    for history in [build(8, 2, 1), build(7, 0, 1), build(7, 2, 2)] {
+        assert!(found(&history).contains("before its TTL had passed"));
     }
 }
 

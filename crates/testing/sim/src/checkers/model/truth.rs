@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{LogIndex, MemberId, Moment, RequestId, Revision, Term};
+use base::{LeaseId, LogIndex, MemberId, Moment, RequestId, Revision, Term};
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::request_op::Request;
@@ -35,6 +35,8 @@ pub struct Logged {
     pub who: Who,
     /// The key or lease request; `None` for any other request.
     pub call: Option<Call>,
+    /// The leases whose remaining time the entry passes on to later leaders.
+    pub checkpointed: Vec<LeaseId>,
     /// The request, if it changes users or roles.
     auth_request: Option<Box<InternalRaftRequest>>,
     /// The request, if it concerns a `NOSPACE` alarm. No other alarm is simulated.
@@ -93,8 +95,11 @@ fn decode(index: LogIndex, entry: &Entry) -> Result<Option<Logged>, String> {
         kind => return Err(format!("an entry of type {kind:?}")),
     };
     let auth_request = Rights::is_about(&request).then(|| Box::new(request.clone()));
-    let (alarm, call) = (request.alarm, call(request));
-    Ok(Some(Logged { index, term, request: RequestId(id), who, call, auth_request, alarm }))
+    let checkpoints = request.lease_checkpoint.iter().flat_map(|it| &it.checkpoints);
+    let checkpointed = checkpoints.filter(|it| it.remaining_ttl > 0).map(|it| LeaseId(it.id));
+    let checkpointed = checkpointed.collect();
+    let (alarm, call, request) = (request.alarm, call(request), RequestId(id));
+    Ok(Some(Logged { index, term, request, who, call, checkpointed, auth_request, alarm }))
 }
 
 fn call(request: InternalRaftRequest) -> Option<Call> {
