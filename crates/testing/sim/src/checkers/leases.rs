@@ -7,7 +7,7 @@
 //! 1. *No early expiry.* A leader proposes a revocation only after a full TTL without a renewal, by
 //!    its own clock. So the revocation is first applied no earlier than the sending of the grant or
 //!    of any answered renewal, plus the TTL, minus what that leader's clock gained meanwhile.
-//!    With checkpoints, the earlier leaders that wrote them have counted a part of the TTL.
+//!    The same holds for the clock of an earlier leader whose checkpoint has not been cleared.
 //! 2. *No renewal after revocation.* No member renews or reports a lease whose revocation was
 //!    applied anywhere, or acknowledged, before the request was sent. The response has the granted
 //!    TTL.
@@ -74,7 +74,7 @@ struct Life {
     /// When the grant was acknowledged.
     acknowledged: Option<Moment>,
     seconds: i64,
-    /// The entries that have checkpointed its remaining time.
+    /// The entries that have checkpointed its remaining time since a renewal last cleared that.
     checkpoints: Vec<LogIndex>,
     ended: Option<End>,
 }
@@ -117,10 +117,12 @@ impl<'a> Known<'a> {
             .collect();
         for entry in logged {
             let index = entry.index;
-            for id in &entry.checkpointed {
+            for (id, remaining) in &entry.checkpoints {
                 let life = self.lives.get_mut(id).and_then(|lives| lives.last_mut());
-                if let Some(life) = life.filter(|life| life.ended.is_none()) {
-                    life.checkpoints.push(index);
+                match life.filter(|life| life.ended.is_none()) {
+                    Some(life) if *remaining > 0 => life.checkpoints.push(index),
+                    Some(life) => life.checkpoints.clear(),
+                    None => {}
                 }
             }
             let Some(Ok(response)) = log.outcomes.get(&entry.request) else { continue };
@@ -192,8 +194,7 @@ impl<'a> Known<'a> {
     fn gained(&self, life: &Life, since: Moment, end: LogIndex) -> Duration {
         let clocks = &self.history.clocks;
         let term = |index| Term(self.history.log.entries.get(index).map_or(0, Entry::term));
-        let is_recent = |index: &&LogIndex| self.first.get(index).is_some_and(|at| *at >= since);
-        let timed = life.checkpoints.iter().filter(is_recent).chain([&end]);
+        let timed = life.checkpoints.iter().chain([&end]);
         let until: BTreeMap<Term, LogIndex> = timed.map(|index| (term(index), *index)).collect();
         let jumps = (clocks.jumps.iter())
             .filter(|it| it.at >= since && until.get(&it.term).is_some_and(|end| it.last < *end));

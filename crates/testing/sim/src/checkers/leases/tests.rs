@@ -31,6 +31,14 @@ fn expired(end: Moment) -> History {
     builder.finish()
 }
 
+/// Turns the entry at `index`, whose request has the same number, into a lease checkpoint.
+fn set_checkpoint(history: &mut History, index: u64, lease: i64, remaining: i64) {
+    let lease_checkpoint = Some(checkpoints([(LeaseId(lease), remaining)]));
+    let request = InternalRaftRequest { id: index, lease_checkpoint, ..Default::default() };
+    let entry = history.log.entries.get_mut(&LogIndex(index)).unwrap();
+    entry.data = Some(request.encode_to_vec().into());
+}
+
 fn found(history: &History) -> String {
     let violation = check(history).unwrap_err();
     assert!(!violation.what.contains('\n'));
@@ -88,14 +96,11 @@ fn a_jump_of_an_earlier_leader_counts_only_through_its_checkpoint() {
     let build = |lease: i64, remaining: i64, last: u64| {
         let mut builder = Builder::new();
         builder.call(1, 100, 200, grant(7, TTL));
-        let id = builder.commit(ms(2_100), &put("a", "1")).get();
+        builder.commit(ms(2_100), &put("a", "1"));
         builder.term = 2;
         builder.commit(ms(4_100), &revoke(7));
         let mut history = builder.finish();
-        let lease_checkpoint = Some(checkpoints([(LeaseId(lease), remaining)]));
-        let request = InternalRaftRequest { id, lease_checkpoint, ..Default::default() };
-        let entry = history.log.entries.get_mut(&LogIndex(2)).unwrap();
-        entry.data = Some(request.encode_to_vec().into());
+        set_checkpoint(&mut history, 2, lease, remaining);
         let (ahead, last) = (Duration::from_secs(1), LogIndex(last));
         history.clocks.jumps = vec![Jump { at: ms(2_000), ahead, term: Term(1), last }];
         history
@@ -105,6 +110,23 @@ fn a_jump_of_an_earlier_leader_counts_only_through_its_checkpoint() {
     for history in [build(8, 2, 1), build(7, 0, 1), build(7, 2, 2)] {
         assert!(found(&history).contains("before its TTL had passed"));
     }
+}
+
+#[test]
+fn a_cleared_checkpoint_excuses_nothing() {
+    let mut builder = Builder::new();
+    builder.call(1, 100, 200, grant(7, TTL));
+    builder.commit(ms(2_100), &put("a", "1"));
+    builder.commit(ms(2_200), &put("a", "2"));
+    builder.term = 2;
+    builder.commit(ms(4_100), &revoke(7));
+    let mut history = builder.finish();
+    set_checkpoint(&mut history, 2, 7, 2);
+    let ahead = Duration::from_secs(1);
+    history.clocks.jumps = vec![Jump { at: ms(2_000), ahead, term: Term(1), last: LogIndex(1) }];
+    check(&history).unwrap();
+    set_checkpoint(&mut history, 3, 7, 0);
+    assert!(found(&history).contains("before its TTL had passed"));
 }
 
 #[test]

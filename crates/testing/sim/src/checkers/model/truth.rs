@@ -35,8 +35,8 @@ pub struct Logged {
     pub who: Who,
     /// The key or lease request; `None` for any other request.
     pub call: Option<Call>,
-    /// The leases whose remaining time the entry passes on to later leaders.
-    pub checkpointed: Vec<LeaseId>,
+    /// The entry's lease checkpoints, as remaining seconds. 0 clears the earlier checkpoints.
+    pub checkpoints: Vec<(LeaseId, i64)>,
     /// The request, if it changes users or roles.
     auth_request: Option<Box<InternalRaftRequest>>,
     /// The request, if it concerns a `NOSPACE` alarm. No other alarm is simulated.
@@ -96,10 +96,9 @@ fn decode(index: LogIndex, entry: &Entry) -> Result<Option<Logged>, String> {
     };
     let auth_request = Rights::is_about(&request).then(|| Box::new(request.clone()));
     let checkpoints = request.lease_checkpoint.iter().flat_map(|it| &it.checkpoints);
-    let checkpointed = checkpoints.filter(|it| it.remaining_ttl > 0).map(|it| LeaseId(it.id));
-    let checkpointed = checkpointed.collect();
+    let checkpoints = checkpoints.map(|it| (LeaseId(it.id), it.remaining_ttl)).collect();
     let (alarm, call, request) = (request.alarm, call(request), RequestId(id));
-    Ok(Some(Logged { index, term, request, who, call, checkpointed, auth_request, alarm }))
+    Ok(Some(Logged { index, term, request, who, call, checkpoints, auth_request, alarm }))
 }
 
 fn call(request: InternalRaftRequest) -> Option<Call> {

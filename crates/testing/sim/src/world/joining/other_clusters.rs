@@ -49,8 +49,8 @@ impl OtherClusters {
     }
 
     /// Whether most machines of the earlier founding run on their old volumes, or are silent and
-    /// may yet do so. `machine` must then run, even if most of a longer list is in another cluster:
-    /// see "Wrong clusters and old volumes" in `docs/reference/membership.md`.
+    /// may yet do so. `machine` must then run, even if most listed members are in another cluster:
+    /// guarantee 11 lets every quorum serve, and guarantee 17 asks for no exit.
     fn may_have_quorum(&self, machine: usize, survey: &Survey) -> bool {
         let may_run = |(at, old): &(usize, &Outsider)| match survey.answers.get(&peer_url(*at)) {
             None | Some(Answer::Unreachable(_)) => true,
