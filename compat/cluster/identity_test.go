@@ -58,6 +58,26 @@ func TestAutoJoinRefusesVolumeOfEarlierFounding(t *testing.T) {
 	fixture.ExpectRefusal(t, m, "its correct --data-dir")
 }
 
+// TestOldVolumeThatIsItsOwnQuorumRuns starts a single voter, which only its log lists, beside a cluster that has replaced it.
+func TestOldVolumeThatIsItsOwnQuorumRuns(t *testing.T) {
+	harness.Parallel(t)
+	c := autoJoinCluster(t, "QQQ")
+	m := c.Members[0]
+	former, all := m.Dir, m.Initial
+	m.Initial = m.Name + "=" + m.PeerURL()
+	c.Start(m)
+	m.Kill()
+	if err := os.Remove(former + "/member/snap/db"); err != nil {
+		t.Fatal(err)
+	}
+	m.Dir, m.Initial = former+".second", all
+	c.Start(c.Members...)
+	m.Kill()
+	m.Dir = former
+	c.Start(m)
+	fixture.WaitLogged(t, m, "a witness knows another history")
+}
+
 // TestAutoJoinIgnoresLeftoverForceFlag gives the flag to both members of a cluster, and never removes it.
 func TestAutoJoinIgnoresLeftoverForceFlag(t *testing.T) {
 	harness.Parallel(t)

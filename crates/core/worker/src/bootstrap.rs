@@ -45,7 +45,7 @@ use thiserror::Error;
 
 use crate::damaged::{self, Damaged};
 use crate::inspect::{Found, check_database, check_log, last_entry};
-pub use crate::inspect::{check_new, read_cluster_id, read_identity, read_members};
+pub use crate::inspect::{check_new, read_cluster_id, read_identity, read_members, replay_members};
 use crate::old_members::OldMembers;
 use crate::v2_migration::{Inspection, LastSnapshot, V2Data};
 use crate::{origin, staging};

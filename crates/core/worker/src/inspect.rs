@@ -285,6 +285,24 @@ pub fn read_members(disk: &dyn Disk, dir: &DataDir, options: &FileOptions) -> Ve
     rows.filter_map(|(_, row)| Member::from_json(&row).ok()).collect()
 }
 
+/// Like [`read_members`], but with the committed changes that only the log has, which the member
+/// will apply at its start. Reads the whole log.
+pub fn replay_members(disk: &dyn Disk, dir: &DataDir, options: &FileOptions) -> Vec<Member> {
+    let view = bolt::View::glance(disk, &dir.database(), options.database.cache_bytes).ok();
+    let stored = view.and_then(|view| Store::membership_in(&view).ok());
+    let (mut membership, applied) = stored.unwrap_or_default();
+    if let Ok(log) = wal::salvage(disk, dir.wal(), applied) {
+        let entries = log.after(applied);
+        let indexes = entries.iter().map(|entry| LogIndex(entry.index()));
+        let logged = indexes.take_while(|index| log.agreed(*index)).last().unwrap_or(applied);
+        let commit = raft::proven_commit(logged, entries).get();
+        for entry in entries.iter().take_while(|entry| entry.index() <= commit) {
+            membership.replay(entry, usize::MAX);
+        }
+    }
+    membership.members().cloned().collect()
+}
+
 /// Fails if the directory has data of a member whose log is lost or elsewhere. A new log would
 /// start at index 1 and reuse the indexes of the entries in the database. (etcd does that, and
 /// serves the old data as the new cluster's.) A database without any entry is allowed, because etcd

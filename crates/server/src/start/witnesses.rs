@@ -1,9 +1,10 @@
 //! Asks the witnesses of a member that has data, and acts on what `node::start` makes of them.
 //!
-//! *Invariants.* Nothing here writes to the data directory, or changes the member's health.
+//! *Invariants.* Nothing here writes to the data directory, or changes the member's health. A
+//! member exits only on a list of members that has all committed changes in its log.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use base::MemberId;
@@ -14,9 +15,10 @@ use node::start::{
     Answer, Data, Decision, Directory, History, Phase, Report, Settings, Stamps, Survey, decide,
 };
 use storage::disk::Real;
+use store::Member;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
-use worker::bootstrap::{read_identity, read_members};
+use worker::bootstrap::{read_identity, read_members, replay_members};
 
 use crate::features::overview_state::reports::Reports;
 use crate::requests::api::Api;
@@ -52,18 +54,27 @@ pub(super) async fn before_opening(
 ) -> Result<bool, StartError> {
     let (directory, settings) = (data_dir::of(config), settings(config));
     let Some(identity) = read_identity(&Real, &directory) else { return Ok(false) };
-    let members = read_members(&Real, &directory, &startup::files(config));
     // Opening the directory reports a damaged file.
     let stamps = worker::stamps::read(&Real, &directory).ok();
-    let founding = stamps.map(|record| Stamps::resume(identity.member, record).founding(&members));
-    let data = Data {
+    let stamps = stamps.map(|record| Stamps::resume(identity.member, record));
+    let data_with = |members: Vec<Member>| Data {
         path: config.data_dir.clone(),
         member: identity.member,
-        history: History { founding, ..History::of_cluster(identity.cluster) },
+        history: History {
+            founding: stamps.as_ref().map(|stamps| stamps.founding(&members)),
+            ..History::of_cluster(identity.cluster)
+        },
         members,
         phase: Phase::Asking,
     };
-    let judge = |survey: &Survey| decide(Directory::Data(&data), &settings, survey);
+    let files = startup::files(config);
+    let stored = data_with(read_members(&Real, &directory, &files));
+    // Only a refusal is worth reading the log for: a member that runs decides again.
+    let replayed = LazyLock::new(|| data_with(replay_members(&Real, &directory, &files)));
+    let judge = |survey: &Survey| match decide(Directory::Data(&stored), &settings, survey) {
+        Decision::Refuse(_) => decide(Directory::Data(&replayed), &settings, survey),
+        decision => decision,
+    };
     let is_known = |survey: &Survey| !matches!(judge(survey), Decision::Wait(_));
     let asking = async {
         loop {
@@ -104,8 +115,11 @@ pub(super) async fn follow(api: Arc<Api>, config: Config, failed: mpsc::Sender<S
         loop {
             let _unchanged = timeout(REVIEW_INTERVAL, answers.changed()).await;
             let survey = answers.borrow_and_update().clone();
+            let status = api.member.status();
+            let is_replaying = status.applied < status.committed && !status.is_damaged;
             match review(&api, &config, &settings, survey) {
                 Ok(reports) => publish(&api, reports),
+                Err(_) if is_replaying && !api.member.is_published() => {}
                 Err(refusal) => return drop(failed.try_send(refusal.to_string())),
             }
         }

@@ -36,7 +36,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use base::{Clock, ClusterId, LeaseId, MemberId, Moment, RequestId, RequestIds, Revision};
+use base::{
+    Clock, ClusterId, LeaseId, LogIndex, MemberId, Moment, RequestId, RequestIds, Revision,
+};
 use bytes::Bytes;
 use node::confirmation::Confirmation;
 use node::requests::Rejected;
@@ -192,7 +194,7 @@ impl Links {
                 vote: MemberId::NONE,
                 role: raft::Role::Follower,
                 transferee: MemberId::NONE,
-                committed: opened.restored.applied(),
+                committed: LogIndex(opened.restored.hard_state.commit()),
                 applied: opened.restored.applied(),
                 database: opened.store.applied().0,
                 is_learner: false,

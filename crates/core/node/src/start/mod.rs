@@ -68,7 +68,7 @@ pub struct Data {
     pub member: MemberId,
     /// Its history.
     pub history: History,
-    /// The members that its database lists. A new member may not know any yet.
+    /// The members of its cluster. A new member may not know any yet.
     pub members: Vec<Member>,
     /// How far the member has got.
     pub phase: Phase,

@@ -126,6 +126,49 @@ fn leaving_a_cluster_drops_uncommitted_entries_and_other_members() {
 }
 
 #[test]
+fn the_members_of_a_directory_include_the_committed_changes_in_its_log() {
+    let disk = found();
+    let names = || {
+        let members = bootstrap::replay_members(&*disk, &directory(), &files());
+        let mut names = Vec::from_iter(members.into_iter().map(|member| member.name));
+        names.sort_unstable();
+        names.concat()
+    };
+    assert_eq!(names(), "abc", "without a database");
+
+    let mut opened = open(&disk).unwrap();
+    for entry in &opened.restored.entries {
+        opened.store.apply(entry, base::Moment::default()).unwrap();
+    }
+    opened.database.commit(opened.store.freeze().unwrap().batch()).unwrap();
+    drop((opened.database, opened.store));
+    let mut remove = |index: u64, name: &str| {
+        let change = ConfChange {
+            r#type: Some(ConfChangeType::ConfChangeRemoveNode.into()),
+            node_id: Some(bootstrap::member_id(&[format!("http://{name}:2380")], "t").get()),
+            ..ConfChange::default()
+        };
+        let entry = Entry {
+            r#type: Some(EntryType::EntryConfChange.into()),
+            term: Some(1),
+            index: Some(index),
+            data: Some(change.encode_to_vec().into()),
+        };
+        opened.wal.append(&[entry], None).unwrap();
+        opened.wal.sync().unwrap();
+    };
+    remove(4, "a");
+    assert_eq!(names(), "abc", "the change is not committed");
+    remove(5, "c");
+    assert_eq!(names(), "bc", "the second change proves the first");
+    let state = proto::raftpb::HardState { commit: Some(5), ..opened.restored.hard_state };
+    opened.wal.append(&[], Some(&state)).unwrap();
+    opened.wal.sync().unwrap();
+    assert_eq!(names(), "b");
+    assert_eq!(bootstrap::read_members(&*disk, &directory(), &files()).len(), 3);
+}
+
+#[test]
 fn a_member_that_is_alone_already_has_nothing_to_leave() {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
     let alone = &founders()[..1];

@@ -116,7 +116,7 @@ impl World {
             path: ROOT.to_owned(),
             member,
             history: History::of_cluster(cluster),
-            members: bootstrap::read_members(&old.disk, &dir, &self.files_of(machine)),
+            members: bootstrap::replay_members(&old.disk, &dir, &self.files_of(machine)),
             phase: Phase::Starting,
         };
         let decision = decide(Directory::Data(&data), &self.join_settings(machine), &survey);
