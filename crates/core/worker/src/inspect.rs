@@ -21,6 +21,7 @@ use storage::wal::{self, Locked};
 use store::{Member, Store, StoreOptions, schema};
 
 use crate::bootstrap::{FileOptions, Identity, StartError, directory};
+use crate::v2_migration::LastSnapshot;
 
 /// The database that a member starts with.
 pub(crate) enum Found {
@@ -287,11 +288,18 @@ pub fn read_members(disk: &dyn Disk, dir: &DataDir, options: &FileOptions) -> Ve
 
 /// Like [`read_members`], but with the committed changes that only the log has, which the member
 /// will apply at its start. Reads the whole log.
-pub fn replay_members(disk: &dyn Disk, dir: &DataDir, options: &FileOptions) -> Vec<Member> {
-    let view = bolt::View::glance(disk, &dir.database(), options.database.cache_bytes).ok();
+pub fn replay_members(disk: &Arc<dyn Disk>, dir: &DataDir, options: &FileOptions) -> Vec<Member> {
+    let view = bolt::View::glance(&**disk, &dir.database(), options.database.cache_bytes).ok();
     let stored = view.and_then(|view| Store::membership_in(&view).ok());
-    let (mut membership, applied) = stored.unwrap_or_default();
-    if let Ok(log) = wal::salvage(disk, dir.wal(), applied) {
+    let (mut membership, mut applied) = stored.unwrap_or_default();
+    // The database is damaged, or has yet to be replaced by one that was received.
+    if let Some(at) = wal::snapshots(&**disk, dir.wal()).unwrap_or_default().last()
+        && LogIndex(at.index()) > applied
+        && let Ok(file) = (LastSnapshot { disk, dir, at }).read()
+    {
+        (membership, applied) = (file.membership().clone(), LogIndex(at.index()));
+    }
+    if let Ok(log) = wal::salvage(&**disk, dir.wal(), applied) {
         let entries = log.after(applied);
         let indexes = entries.iter().map(|entry| LogIndex(entry.index()));
         let logged = indexes.take_while(|index| log.agreed(*index)).last().unwrap_or(applied);

@@ -14,7 +14,7 @@ use net::Url;
 use node::start::{
     Answer, Data, Decision, Directory, History, Phase, Report, Settings, Stamps, Survey, decide,
 };
-use storage::disk::Real;
+use storage::disk::{Disk, Real};
 use store::Member;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -67,10 +67,10 @@ pub(super) async fn before_opening(
         members,
         phase: Phase::Asking,
     };
-    let files = startup::files(config);
+    let (disk, files): (Arc<dyn Disk>, _) = (Arc::new(Real), startup::files(config));
     let stored = data_with(read_members(&Real, &directory, &files));
     // Only a refusal is worth reading the log for: a member that runs decides again.
-    let replayed = LazyLock::new(|| data_with(replay_members(&Real, &directory, &files)));
+    let replayed = LazyLock::new(|| data_with(replay_members(&disk, &directory, &files)));
     let judge = |survey: &Survey| match decide(Directory::Data(&stored), &settings, survey) {
         Decision::Refuse(_) => decide(Directory::Data(&replayed), &settings, survey),
         decision => decision,

@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use base::{ClusterId, LogIndex, MemberId};
 use prost::Message;
-use proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
+use proto::raftpb::{
+    ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata,
+};
 use storage::bolt::Database;
 use storage::datadir::DataDir;
 use storage::disk::{Disk, Open, SimDisk};
+use storage::snap::{self, Document};
 use storage::{bolt, wal};
 use store::StoreOptions;
 use worker::bootstrap::{
@@ -99,7 +102,7 @@ fn leaving_a_cluster_drops_uncommitted_entries_and_other_members() {
         data: Some("never agreed on".into()),
         ..Entry::default()
     };
-    let state = proto::raftpb::HardState { term: Some(4), vote: Some(1), commit: Some(3) };
+    let state = HardState { term: Some(4), vote: Some(1), commit: Some(3) };
     opened.wal.append(&[entry(4), entry(5), entry(6)], Some(&state)).unwrap();
     opened.wal.close().unwrap();
     drop((opened.database, opened.store));
@@ -129,7 +132,7 @@ fn leaving_a_cluster_drops_uncommitted_entries_and_other_members() {
 fn the_members_of_a_directory_include_the_committed_changes_in_its_log() {
     let disk = found();
     let names = || {
-        let members = bootstrap::replay_members(&*disk, &directory(), &files());
+        let members = bootstrap::replay_members(&disk, &directory(), &files());
         let mut names = Vec::from_iter(members.into_iter().map(|member| member.name));
         names.sort_unstable();
         names.concat()
@@ -161,11 +164,33 @@ fn the_members_of_a_directory_include_the_committed_changes_in_its_log() {
     assert_eq!(names(), "abc", "the change is not committed");
     remove(5, "c");
     assert_eq!(names(), "bc", "the second change proves the first");
-    let state = proto::raftpb::HardState { commit: Some(5), ..opened.restored.hard_state };
+    let state = HardState { commit: Some(5), ..opened.restored.hard_state };
     opened.wal.append(&[], Some(&state)).unwrap();
     opened.wal.sync().unwrap();
     assert_eq!(names(), "b");
     assert_eq!(bootstrap::read_members(&*disk, &directory(), &files()).len(), 3);
+}
+
+#[test]
+fn the_members_of_a_directory_without_a_database_are_those_of_its_snapshot() {
+    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
+    let identity = Identity { member: MemberId(7), cluster: ClusterId(9) };
+    bootstrap::join(&disk, &directory(), identity, &files()).unwrap();
+    let mut opened = open(&disk).unwrap();
+    let peer_urls = vec!["http://a:2380".to_owned()];
+    let members = vec![store::Member { id: MemberId(7), peer_urls, ..store::Member::default() }];
+    let content = Document { index: LogIndex(50), members: members.clone(), ..Document::default() };
+    let (index, term) = (Some(50), Some(2));
+    let conf_state = Some(ConfState { voters: vec![7], ..ConfState::default() });
+    let metadata = Some(SnapshotMetadata { conf_state: conf_state.clone(), index, term });
+    opened.snapshots.save(&Snapshot { data: Some(snap::document(&content)), metadata }).unwrap();
+    opened.wal.save_snapshot(&proto::walpb::Snapshot { index, term, conf_state }).unwrap();
+    opened.wal.append(&[], Some(&HardState { term, vote: None, commit: index })).unwrap();
+    opened.wal.close().unwrap();
+    drop((opened.database, opened.store));
+    assert_eq!(bootstrap::replay_members(&disk, &directory(), &files()), members);
+    disk.remove(&directory().database()).unwrap();
+    assert_eq!(bootstrap::replay_members(&disk, &directory(), &files()), members);
 }
 
 #[test]

@@ -4,11 +4,12 @@
 //! *Absent.* Both are simulated only until they serve, and then repeat their last answers. They
 //! send no raft messages, which the real transport rejects by their cluster ID.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use node::start::{Answer, Data, Decision, Directory, History, Phase, Survey, decide};
 use storage::datadir::DataDir;
-use storage::disk::SimDisk;
+use storage::disk::{Disk, SimDisk};
 use worker::bootstrap::{self, Identity};
 
 use super::peer_url;
@@ -112,11 +113,12 @@ impl World {
             }
             survey.answers.insert(peer_url(other), answer);
         }
+        let disk: Arc<dyn Disk> = Arc::new(old.disk.clone());
         let data = Data {
             path: ROOT.to_owned(),
             member,
             history: History::of_cluster(cluster),
-            members: bootstrap::replay_members(&old.disk, &dir, &self.files_of(machine)),
+            members: bootstrap::replay_members(&disk, &dir, &self.files_of(machine)),
             phase: Phase::Starting,
         };
         let decision = decide(Directory::Data(&data), &self.join_settings(machine), &survey);
