@@ -8,7 +8,7 @@
 //! 1. No line is split between two files.
 //! 2. A backup is replaced by its compressed copy only after that copy is complete and synced.
 //! 3. A separate thread compresses and removes backups one at a time, so logging does not wait for
-//!    it.
+//!    it. A pass of that thread begins after every rotation.
 //! 4. A pipe, a device or a standard stream is never renamed.
 //!
 //! *Contract.* The file names, defaults and retention rules of Go's lumberjack v2.2.
@@ -20,7 +20,7 @@ use std::io::{self, BufWriter};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use flate2::Compression;
@@ -131,7 +131,8 @@ pub(super) struct RotatedFile {
     rules: Rules,
     bytes_max: u64,
     open: Option<OpenFile>,
-    is_cleaning: Arc<AtomicBool>,
+    /// The requests for a cleanup that no pass has served yet. The thread runs while there are any.
+    cleanups: Arc<AtomicUsize>,
 }
 
 pub(super) struct OpenFile {
@@ -147,8 +148,8 @@ impl RotatedFile {
     /// Creates the sink. The file is not opened until the first line is written.
     pub(super) fn new(path: &Path, rules: Rules) -> Self {
         let bytes_max = rules.bytes_max();
-        let (path, is_cleaning) = (path.to_owned(), Arc::default());
-        Self { path, rules, bytes_max, open: None, is_cleaning }
+        let (path, cleanups) = (path.to_owned(), Arc::default());
+        Self { path, rules, bytes_max, open: None, cleanups }
     }
 
     /// Returns the file for the next `more` bytes, opening or rotating it first if necessary.
@@ -204,22 +205,25 @@ impl RotatedFile {
         Err(io::ErrorKind::AlreadyExists.into())
     }
 
-    /// Starts a thread that compresses and removes backups, unless one is already running.
+    /// Starts a thread that compresses and removes backups, or lets the running one pass again.
     fn clean_up(&self) {
         let is_needed = self.rules.is_compressed || self.rules.age > 0 || self.rules.backups > 0;
-        if !is_needed || self.is_cleaning.swap(true, Ordering::AcqRel) {
+        if !is_needed || self.cleanups.fetch_add(1, Ordering::AcqRel) > 0 {
             return;
         }
         let (path, rules) = (self.path.clone(), self.rules.clone());
-        let is_cleaning = Arc::clone(&self.is_cleaning);
+        let cleanups = Arc::clone(&self.cleanups);
         let thread = std::thread::Builder::new().name("log-tidy".to_owned());
         let spawned = thread.spawn(move || {
-            // Ignore errors: the cleanup runs again after the next rotation.
-            drop(clean_up(&path, &rules));
-            is_cleaning.store(false, Ordering::Release);
+            let mut requests = 1;
+            while requests > 0 {
+                // Ignore errors: the cleanup runs again after the next rotation.
+                drop(clean_up(&path, &rules));
+                requests = cleanups.fetch_sub(requests, Ordering::AcqRel) - requests;
+            }
         });
         if spawned.is_err() {
-            self.is_cleaning.store(false, Ordering::Release);
+            self.cleanups.store(0, Ordering::Release);
         }
     }
 }

@@ -249,14 +249,13 @@ fn a_full_file_is_rotated_and_old_backups_are_removed() {
     };
     let end = deadline();
     let is_done = |names: &[String]| names.len() == 2 && names.iter().all(|n| n.ends_with(".gz"));
-    let mut written = 0_u32;
-    // Each rotation cleans up the backups of earlier rotations.
-    while written < 6 || !is_done(&backups()) {
-        assert!(Instant::now() < end, "{:?}", backups());
+    // Without a pause, the last rotations happen while earlier backups are being compressed.
+    for _ in 0..6 {
         sink.write(&entry(line.clone())).expect("written");
-        written += 1;
-        // Every write adds a backup. Back off, so that a slow machine can finish compressing.
-        std::thread::sleep(Duration::from_millis(50 << (written.clamp(6, 12) - 6)));
+    }
+    while !is_done(&backups()) {
+        assert!(Instant::now() < end, "{:?}", backups());
+        std::thread::sleep(Duration::from_millis(10));
     }
     assert_eq!(std::fs::metadata(&path).expect("file").len(), line.len() as u64);
     for name in backups() {
