@@ -249,7 +249,6 @@ fn a_full_file_is_rotated_and_old_backups_are_removed() {
     };
     let end = deadline();
     let is_done = |names: &[String]| names.len() == 2 && names.iter().all(|n| n.ends_with(".gz"));
-    // Without a pause, the last rotations happen while earlier backups are being compressed.
     for _ in 0..6 {
         sink.write(&entry(line.clone())).expect("written");
     }
@@ -267,6 +266,26 @@ fn a_full_file_is_rotated_and_old_backups_are_removed() {
         let mut text = String::new();
         GzDecoder::new(file).read_to_string(&mut text).expect("gzip");
         assert_eq!(text, line);
+    }
+}
+
+#[test]
+fn a_file_that_is_rotated_during_a_cleanup_is_compressed() {
+    let directory = tempfile::tempdir().expect("directory");
+    // The compression of this backup lasts until the pipe is closed.
+    let slow = directory.path().join("etcd-1999-01-01T00-00-00.000.log");
+    assert!(std::process::Command::new("mkfifo").arg(&slow).status().expect("mkfifo").success());
+    let rules = rules("{\"maxsize\": 1, \"compress\": true}");
+    let mut sink = RotatedFile::new(&directory.path().join("etcd.log"), rules);
+    let line = entry(format!("{}\n", "x".repeat(600 << 10)));
+    sink.write(&line).expect("written");
+    let pipe = std::fs::File::create(&slow).expect("pipe");
+    sink.write(&line).expect("written");
+    drop(pipe);
+    let end = deadline();
+    while names(directory.path()).iter().filter(|name| name.ends_with(".log.gz")).count() < 2 {
+        assert!(Instant::now() < end, "{:?}", names(directory.path()));
+        std::thread::sleep(Duration::from_millis(10));
     }
 }
 
