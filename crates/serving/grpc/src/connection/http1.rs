@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use super::chunks::{Bypass, OwnChunks};
 use super::half_close::Requests;
 use super::tracked::Unflushed;
-use super::{OpenEnded, Rewound};
+use super::{OpenEnded, Rewound, closing};
 use crate::source::Source;
 
 /// The timeout for receiving the headers of a request.
@@ -74,27 +74,35 @@ pub async fn serve<F, B>(
     builder.max_buf_size(HEAD_BYTES_MAX).max_headers(http2::FIELDS_MAX);
     let stream =
         unflushed.stream(stream.first, stream.stream, requests.end_delay(), bypass.clone());
-    let connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
-    let mut connection = pin!(connection);
+    let mut connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
     let lingering = async {
         let guard = stopping.await;
         is_stopping.store(true, Ordering::Relaxed);
         tokio::time::sleep(STOP_LINGER).await;
         guard
     };
-    let mut guard = tokio::select! {
+    let stopped = tokio::select! {
         biased;
-        guard = lingering => Some(guard),
-        // An error affects only this client's connection, so it is ignored.
-        _ended = connection.as_mut() => return,
+        guard = lingering => Ok(Some(guard)),
+        ended = &mut connection => Err(ended),
     };
-    connection.as_mut().graceful_shutdown();
-    let _ended = poll_fn(|context| {
-        let polled = connection.as_mut().poll(context);
-        guard.take_if(|_| is_open_ended.load(Ordering::Relaxed));
-        polled
-    })
-    .await;
+    let ended = match stopped {
+        Ok(mut guard) => {
+            Pin::new(&mut connection).graceful_shutdown();
+            poll_fn(|context| {
+                let polled = Pin::new(&mut connection).poll(context);
+                guard.take_if(|_| is_open_ended.load(Ordering::Relaxed));
+                polled
+            })
+            .await
+        }
+        Err(ended) => ended,
+    };
+    // An error affects only this client's connection, so it is ignored.
+    let parts = connection.into_parts().filter(|_| ended.is_ok());
+    if let Some(stream) = parts.map(|parts| parts.io.into_inner().into_inner()) {
+        closing::close(stream).await;
+    }
 }
 
 #[cfg(test)]
@@ -129,6 +137,21 @@ mod tests {
             };
             assert!(ask(request, service).await.ends_with("hello"), "{request}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_client_can_finish_sending_a_body_that_is_answered_unread() {
+        let request = "POST / HTTP/1.1\r\nContent-Length: 2000000\r\n\r\n".to_owned();
+        let (near, mut far) = UnixStream::pair().expect("a pair");
+        let service = |_| async { Response::new(Full::new(Bytes::from("too large"))) };
+        let served = serve(net::Stream::Unix(near).into(), service, std::future::pending::<()>());
+        let client = async move {
+            far.write_all((request + &"x".repeat(2_000_000)).as_bytes()).await?;
+            let mut response = String::new();
+            far.read_to_string(&mut response).await.map(|_| response)
+        };
+        let ((), response) = tokio::join!(served, client);
+        assert!(response.expect("a response").ends_with("too large"));
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@
 //! ```
 
 mod chunks;
+mod closing;
 mod half_close;
 pub mod http1;
 pub mod http2;

@@ -99,6 +99,12 @@ impl<B: Body<Data = Bytes, Error: Into<BodyError>> + Unpin> Body for TrackedBody
     }
 }
 
+impl<I> TrackedStream<I> {
+    pub(super) fn into_inner(self) -> I {
+        self.inner
+    }
+}
+
 impl<I: AsyncRead + Unpin> AsyncRead for TrackedStream<I> {
     fn poll_read(
         mut self: Pin<&mut Self>,

@@ -36,7 +36,7 @@ use std::time::{Duration, Instant};
 
 use http::Response;
 use http2::{Connection, Dialect, Event, Head, Limit};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 use crate::request::Request;
@@ -70,10 +70,6 @@ const IDLE_EXCHANGES_MAX: usize = 64;
 /// The number of unused exchanges that keep their future's allocation while other requests are
 /// running.
 const SPARE_FUTURES_MAX: usize = 1_024;
-
-/// How long the server waits for the client to close the connection after the server has closed its
-/// side.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The waker numbers of the two futures that are not requests: shutdown and keepalive.
 const STOPPING: usize = usize::MAX;
@@ -167,18 +163,10 @@ async fn drive<I, F, B>(
         polled
     })
     .await;
-    let Server { mut stream, exchanges, .. } = server;
+    let Server { stream, exchanges, .. } = server;
     drop((exchanges, guard));
     if ended.is_ok() {
-        // Closing with unread bytes would reset the connection before GOAWAY arrives.
-        let drain = async {
-            stream.shutdown().await?;
-            let mut bytes = [0; 4_096];
-            while stream.read(&mut bytes).await? > 0 {}
-            io::Result::Ok(())
-        };
-        // The client may be gone already.
-        let _ended = tokio::time::timeout(DRAIN_TIMEOUT, drain).await;
+        super::closing::close(stream).await;
     }
 }
 
