@@ -52,7 +52,12 @@ func upgradeControlPlane(p controlPlane) {
 		}
 		certificate := node.run(readCertificate)
 		p.install(number, kubernetes)
-		node.run("kubeadm upgrade %s --skip-phases=preflight,addon; systemctl restart kubelet", command)
+		node.run("kubeadm upgrade %s --skip-phases=preflight,addon", command)
+		// The new kubelet computes other IDs for the static pods, and replaces them some time after its start.
+		const list = "crictl ps --quiet --name '^(etcd|kube-apiserver)$'"
+		old := node.run(list)
+		node.run("systemctl restart kubelet")
+		node.await("the new kubelet has replaced the pods", `new=$(%s); [[ $new ]] && ! grep -qF '%s' <<<"$new"`, list, old)
 		p.check(fmt.Sprint("the upgrade of node ", number), 3)
 		p.requireImage(number, p.releaseTag())
 		if node.run(readCertificate) == certificate {
