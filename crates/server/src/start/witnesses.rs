@@ -1,7 +1,7 @@
 //! Asks the witnesses of a member that has data, and acts on what `node::start` makes of them.
 //!
 //! *Invariants.* Nothing here writes to the data directory, or changes the member's health. A
-//! member exits only on a list of members that has all committed changes in its log.
+//! member exits only after it has counted every change of members that its log has committed.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
@@ -69,7 +69,7 @@ pub(super) async fn before_opening(
     };
     let (disk, files): (Arc<dyn Disk>, _) = (Arc::new(Real), startup::files(config));
     let stored = data_with(read_members(&Real, &directory, &files));
-    // Only a refusal is worth reading the log for: a member that runs decides again.
+    // The log is read only to confirm a refusal. If the member runs, `follow` decides again.
     let replayed = LazyLock::new(|| data_with(replay_members(&disk, &directory, &files)));
     let judge = |survey: &Survey| match decide(Directory::Data(&stored), &settings, survey) {
         Decision::Refuse(_) => decide(Directory::Data(&replayed), &settings, survey),

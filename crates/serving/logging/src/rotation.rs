@@ -205,7 +205,7 @@ impl RotatedFile {
         Err(io::ErrorKind::AlreadyExists.into())
     }
 
-    /// Starts a thread that compresses and removes backups, or lets the running one pass again.
+    /// Starts a thread that compresses and removes backups. If one is running, it repeats its work.
     fn clean_up(&self) {
         let is_needed = self.rules.is_compressed || self.rules.age > 0 || self.rules.backups > 0;
         if !is_needed || self.cleanups.fetch_add(1, Ordering::AcqRel) > 0 {
