@@ -81,13 +81,10 @@ pub async fn serve<F, B>(
         tokio::time::sleep(STOP_LINGER).await;
         guard
     };
-    let stopped = tokio::select! {
+    let ended = tokio::select! {
         biased;
-        guard = lingering => Ok(Some(guard)),
-        ended = &mut connection => Err(ended),
-    };
-    let ended = match stopped {
-        Ok(mut guard) => {
+        guard = lingering => {
+            let mut guard = Some(guard);
             Pin::new(&mut connection).graceful_shutdown();
             poll_fn(|context| {
                 let polled = Pin::new(&mut connection).poll(context);
@@ -96,7 +93,7 @@ pub async fn serve<F, B>(
             })
             .await
         }
-        Err(ended) => ended,
+        ended = &mut connection => ended,
     };
     // An error affects only this client's connection, so it is ignored.
     let parts = connection.into_parts().filter(|_| ended.is_ok());
