@@ -12,7 +12,8 @@
 //! failovers. While no member is reachable, it waits up to [`outage::WAIT_MAX`]. 3. A response goes
 //! only to clients that asked before its request was sent, because they count the TTL from then.
 //! 4. Responses are read while a request waits to be sent, because a member whose responses are not
-//! read stops reading requests.
+//! read stops reading requests. 5. Leases are renewed in the order in which clients asked, but a
+//! renewal waits for an earlier one of its lease.
 
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
@@ -127,17 +128,7 @@ fn keeper(proxy: &Arc<Proxy>, caller: &Caller) -> mpsc::Sender<Renewal> {
     let (sender, renewals) = mpsc::channel(RENEWALS_MAX);
     keepers.insert(caller.clone(), sender.clone());
     let (proxy, caller) = (Arc::clone(proxy), caller.clone());
-    let keeper = Keeper {
-        proxy,
-        caller,
-        renewals,
-        pending: HashMap::new(),
-        open: None,
-        resends: 0,
-        moves: 0,
-        waited: Duration::ZERO,
-    };
-    net::spawn(keeper.run());
+    net::spawn(Keeper::new(proxy, caller, renewals).run());
     sender
 }
 
@@ -148,12 +139,20 @@ struct Open {
     responses: Responses,
 }
 
+/// A lease whose renewal has yet to be answered.
+struct Pending {
+    /// The lease's place in the order of sending.
+    turn: u64,
+    waiters: Vec<Waiter>,
+}
+
 struct Keeper {
     proxy: Arc<Proxy>,
     caller: Caller,
     renewals: mpsc::Receiver<Renewal>,
     /// The clients that wait for a renewal, by lease ID.
-    pending: HashMap<i64, Vec<Waiter>>,
+    pending: HashMap<i64, Pending>,
+    next_turn: u64,
     open: Option<Open>,
     /// The number of errors since the member last responded.
     resends: u32,
@@ -164,6 +163,20 @@ struct Keeper {
 }
 
 impl Keeper {
+    fn new(proxy: Arc<Proxy>, caller: Caller, renewals: mpsc::Receiver<Renewal>) -> Self {
+        Self {
+            proxy,
+            caller,
+            renewals,
+            pending: HashMap::new(),
+            next_turn: 0,
+            open: None,
+            resends: 0,
+            moves: 0,
+            waited: Duration::ZERO,
+        }
+    }
+
     async fn run(mut self) {
         loop {
             if self.pending.is_empty() {
@@ -210,28 +223,28 @@ impl Keeper {
     /// Adds a waiting client, and sends the renewal unless the lease already has one pending.
     fn take(&mut self, renewal: Option<Renewal>) {
         let Some(Renewal { id, waiter }) = renewal else { return };
-        let waiting = self.pending.entry(id).or_default();
-        waiting.push(waiter);
-        if waiting.len() == 1 {
-            self.send(id);
+        match self.pending.get_mut(&id) {
+            Some(pending) => pending.waiters.push(waiter),
+            None => self.send(id, vec![waiter]),
         }
     }
 
-    /// Queues one renewal for all clients that wait for this lease, if there is a stream.
-    fn send(&mut self, id: i64) {
-        let (Some(waiting), Some(open)) = (self.pending.get_mut(&id), &mut self.open) else {
-            return;
-        };
-        waiting.iter_mut().for_each(|waiter| waiter.is_covered = true);
-        open.unsent.push_back(id);
+    /// Queues one renewal for these clients. If there is no stream, the next one sends it.
+    fn send(&mut self, id: i64, mut waiters: Vec<Waiter>) {
+        if let Some(open) = &mut self.open {
+            waiters.iter_mut().for_each(|waiter| waiter.is_covered = true);
+            open.unsent.push_back(id);
+        }
+        self.pending.insert(id, Pending { turn: self.next_turn, waiters });
+        self.next_turn += 1;
     }
 
     /// Forwards a member's response to the clients that it covers, and asks again for the others.
     fn answered(&mut self, framed: &Bytes) {
         (self.resends, self.moves, self.waited) = (0, 0, Duration::ZERO);
         let Ok(response) = decode::<LeaseKeepAliveResponse>(framed) else { return };
-        let mut waiting = self.pending.remove(&response.id).unwrap_or_default();
-        for Waiter { sender, .. } in waiting.extract_if(.., |waiter| waiter.is_covered) {
+        let Some(Pending { mut waiters, .. }) = self.pending.remove(&response.id) else { return };
+        for Waiter { sender, .. } in waiters.extract_if(.., |waiter| waiter.is_covered) {
             match sender.try_reserve(&framed.clone().into()) {
                 // `put` fails only if the client has disconnected.
                 Ok(permit) => drop(sender.put(framed.clone().into(), permit)),
@@ -242,9 +255,8 @@ impl Keeper {
                 Err(Refused::Disconnected) => {}
             }
         }
-        if !waiting.is_empty() {
-            self.pending.insert(response.id, waiting);
-            self.send(response.id);
+        if !waiters.is_empty() {
+            self.send(response.id, waiters);
         }
     }
 
@@ -254,9 +266,9 @@ impl Keeper {
         if outage::is_unsent(&status) && self.waited < outage::WAIT_MAX {
             sleep(RESEND_PAUSE).await;
             self.waited += RESEND_PAUSE;
-            self.pending.retain(|_, waiting| {
-                waiting.retain(|waiter| !waiter.sender.is_closed());
-                !waiting.is_empty()
+            self.pending.retain(|_, Pending { waiters, .. }| {
+                waiters.retain(|waiter| !waiter.sender.is_closed());
+                !waiters.is_empty()
             });
             return;
         }
@@ -271,7 +283,7 @@ impl Keeper {
             return;
         }
         (self.resends, self.moves, self.waited) = (0, 0, Duration::ZERO);
-        for waiter in self.pending.drain().flat_map(|(_, waiting)| waiting) {
+        for waiter in self.pending.drain().flat_map(|(_, pending)| pending.waiters) {
             waiter.sender.end(Err(status.clone()));
         }
     }
@@ -279,23 +291,26 @@ impl Keeper {
     /// Opens a stream to a member, and sends all pending renewals.
     async fn begin(&mut self) -> Result<(), Status> {
         let (requests, messages) = mpsc::channel(REQUESTS_MAX);
-        let pending: Vec<_> = self.pending.keys().copied().collect();
-        self.pending.values_mut().flatten().for_each(|waiter| waiter.is_covered = true);
-        let sender = requests.clone();
-        // Send from a task: the queue is bounded, and a member may respond only after a request.
-        net::spawn(async move {
-            for id in pending {
-                if sender.send(request(id)).await.is_err() {
-                    return;
-                }
-            }
-        });
+        let unsent = self.send_pending(&requests);
         let (upstream, headers) = (&self.proxy.upstream, self.caller.headers());
         let opened = upstream.open_stream(Method::LeaseKeepAlive, &headers, messages);
         let opened = timeout(OPEN_TIMEOUT, opened).await;
         let responses = opened.unwrap_or_else(|_| Err(Rejected::Timeout.into()))?;
-        self.open = Some(Open { unsent: VecDeque::new(), requests, responses });
+        self.open = Some(Open { unsent, requests, responses });
         Ok(())
+    }
+
+    /// Fills the queue of a new stream, because a member may accept the stream only after a
+    /// request. Returns the pending leases that did not fit.
+    fn send_pending(&mut self, requests: &mpsc::Sender<Bytes>) -> VecDeque<i64> {
+        let mut turns = Vec::with_capacity(self.pending.len());
+        for (id, Pending { turn, waiters }) in &mut self.pending {
+            waiters.iter_mut().for_each(|waiter| waiter.is_covered = true);
+            turns.push((*turn, *id));
+        }
+        turns.sort_unstable();
+        let ids = turns.into_iter().map(|(_, id)| id);
+        ids.skip_while(|id| requests.try_send(request(*id)).is_ok()).collect()
     }
 }
 
@@ -315,24 +330,36 @@ mod tests {
     use super::*;
     use crate::grpcproxy::tests::proxy;
 
+    async fn idle_keeper() -> Keeper {
+        Keeper::new(proxy(0, &[]).await.0, Caller::default(), mpsc::channel(1).1)
+    }
+
+    fn renewal(id: i64, sender: MessageSender) -> Renewal {
+        Renewal { id, waiter: Waiter { sender, is_covered: false, _open: mpsc::channel(1).0 } }
+    }
+
+    #[tokio::test]
+    async fn a_new_stream_sends_the_pending_renewals_in_the_order_of_their_arrival() {
+        let (mut keeper, (sender, _queue)) = (idle_keeper().await, sender::queue());
+        let ids = Vec::from_iter((0..200).map(|it| it * 37 % 200));
+        for id in ids.iter().chain(&ids[..3]) {
+            keeper.take(Some(renewal(*id, sender.clone())));
+        }
+        let (requests, mut messages) = mpsc::channel(REQUESTS_MAX);
+        assert_eq!(keeper.send_pending(&requests), ids[REQUESTS_MAX..].to_vec());
+        for id in &ids[..REQUESTS_MAX] {
+            assert_eq!(messages.try_recv(), Ok(request(*id)));
+        }
+    }
+
     #[tokio::test]
     async fn a_renewal_gets_the_last_error_and_the_next_one_counts_from_zero() {
         for (cause, resends, moves) in
             [(Interruption::Lost, RESENDS_MAX - 1, 0), (Interruption::Moved, 0, MOVES_MAX - 1)]
         {
-            let mut keeper = Keeper {
-                proxy: proxy(0, &[]).await.0,
-                caller: Caller::default(),
-                renewals: mpsc::channel(1).1,
-                pending: HashMap::new(),
-                open: None,
-                resends,
-                moves,
-                waited: Duration::ZERO,
-            };
+            let mut keeper = Keeper { resends, moves, ..idle_keeper().await };
             let (sender, mut queue) = sender::queue();
-            let waiter = Waiter { sender, is_covered: false, _open: mpsc::channel(1).0 };
-            keeper.take(Some(Renewal { id: 1, waiter }));
+            keeper.take(Some(renewal(1, sender)));
             for text in ["retried", "last"] {
                 keeper.failed(Status::interrupted(cause, text)).await;
             }
