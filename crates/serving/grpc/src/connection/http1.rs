@@ -81,19 +81,20 @@ pub async fn serve<F, B>(
         tokio::time::sleep(STOP_LINGER).await;
         guard
     };
+    let mut serving = Pin::new(&mut connection);
     let ended = tokio::select! {
         biased;
         guard = lingering => {
             let mut guard = Some(guard);
-            Pin::new(&mut connection).graceful_shutdown();
+            serving.as_mut().graceful_shutdown();
             poll_fn(|context| {
-                let polled = Pin::new(&mut connection).poll(context);
+                let polled = serving.as_mut().poll(context);
                 guard.take_if(|_| is_open_ended.load(Ordering::Relaxed));
                 polled
             })
             .await
         }
-        ended = &mut connection => ended,
+        ended = serving.as_mut() => ended,
     };
     // An error affects only this client's connection, so it is ignored.
     let parts = connection.into_parts().filter(|_| ended.is_ok());
