@@ -11,6 +11,7 @@ use hyper::body::Incoming;
 use tokio::sync::mpsc;
 
 use crate::connection::http2::Inbox;
+use crate::connection::unread::RequestBody;
 
 /// The most bytes that [`Source::drain`] discards, and the longest time that it waits.
 const DRAIN_BYTES_MAX: usize = 64 * 1_024;
@@ -19,7 +20,7 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(1);
 /// The body of a request.
 pub enum Source {
     /// A body that arrives on an HTTP/1 connection.
-    Connection(Incoming),
+    Connection(RequestBody),
     /// A body that is still arriving on an HTTP/2 connection.
     Http2(Inbox),
     /// A body that was complete before the handler started.
@@ -108,6 +109,6 @@ impl Body for Source {
 
 impl From<Incoming> for Source {
     fn from(body: Incoming) -> Self {
-        Self::Connection(body)
+        Self::Connection(body.into())
     }
 }

@@ -17,7 +17,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use super::chunks::{Bypass, OwnChunks};
 use super::half_close::Requests;
 use super::tracked::Unflushed;
-use super::{OpenEnded, Rewound, closing};
+use super::{OpenEnded, Rewound, closing, unread};
 use crate::source::Source;
 
 /// The timeout for receiving the headers of a request.
@@ -51,9 +51,12 @@ pub async fn serve<F, B>(
     let service = service_fn(|request: Request<Incoming>| {
         let answering = requests.begin(request.method());
         is_open_ended.store(false, Ordering::Relaxed);
-        let response = service(request.map(Source::from));
+        let (head, body) = request.into_parts();
+        let (body, unread) = unread::track(body);
+        let response = service(Request::from_parts(head, Source::Connection(body)));
         async move {
             let response = response.await;
+            let is_reusable = unread.discard().await;
             let response = match response.extensions().get::<OwnChunks>() {
                 Some(OwnChunks) => response.map(|body| Either::Left(bypass.body(body))),
                 None => response.map(Either::Right),
@@ -62,7 +65,7 @@ pub async fn serve<F, B>(
             let is_marked = response.extensions().get::<OpenEnded>().is_some();
             is_open_ended.store(is_marked, Ordering::Relaxed);
             let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
-            if is_stopping.load(Ordering::Relaxed) && !is_upgrade {
+            if (!is_reusable || is_stopping.load(Ordering::Relaxed)) && !is_upgrade {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(header::CONNECTION, close);
             }
@@ -149,7 +152,52 @@ mod tests {
             far.read_to_string(&mut response).await.map(|_| response)
         };
         let ((), response) = tokio::join!(served, client);
-        assert!(response.expect("a response").ends_with("too large"));
+        let response = response.expect("a response");
+        assert!(response.contains("connection: close\r\n"), "{response}");
+        assert!(response.ends_with("too large"), "{response}");
+    }
+
+    /// Sends the parts with a pause after each, to a service that reads no body. Returns all that
+    /// the server sends.
+    async fn send_slowly(parts: &[&str]) -> String {
+        let (near, mut far) = UnixStream::pair().expect("a pair");
+        let service = |_| async { Response::new(Full::new(Bytes::from("unread"))) };
+        let served = serve(net::Stream::Unix(near).into(), service, std::future::pending::<()>());
+        let client = async move {
+            for part in parts {
+                far.write_all(part.as_bytes()).await?;
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            let mut responses = String::new();
+            far.read_to_string(&mut responses).await.map(|_| responses)
+        };
+        tokio::join!(served, client).1.expect("responses")
+    }
+
+    #[tokio::test]
+    async fn a_short_body_that_is_late_and_unread_leaves_the_connection_open() {
+        let last = "GET / HTTP/1.1\r\nConnection: close\r\n\r\n";
+        for parts in [
+            ["POST / HTTP/1.1\r\nContent-Length: 2\r\n\r\n", "{", "}", last],
+            [
+                "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n",
+                "1\r\nx\r\n",
+                "0\r\n\r\n",
+                last,
+            ],
+        ] {
+            assert_eq!(send_slowly(&parts).await.matches("unread").count(), 2, "{parts:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_unread_body_that_is_long_or_stalls_is_answered_with_a_close() {
+        let head = "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
+        for body in [format!("40001\r\n{}\r\n0\r\n\r\n", "x".repeat(0x4_0001)), String::new()] {
+            let response = send_slowly(&[head, &body]).await;
+            assert!(response.contains("connection: close\r\n"), "{response}");
+            assert!(response.ends_with("unread"), "{response}");
+        }
     }
 
     #[tokio::test]

@@ -12,6 +12,7 @@ pub mod http1;
 pub mod http2;
 mod opening;
 mod tracked;
+pub(crate) mod unread;
 
 use bytes::Bytes;
 use http::Response;
