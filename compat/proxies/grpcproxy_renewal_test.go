@@ -1,6 +1,9 @@
 package proxies
 
 import (
+	"fmt"
+	"os"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -74,4 +77,42 @@ func TestGrpcProxyAnswersMoreRenewalsThanItsQueuesHold(t *testing.T) {
 	time.Sleep(1500 * time.Millisecond)
 	fixture.SignalMember(t, member, syscall.SIGCONT)
 	answered.Wait()
+}
+
+// A renewal is the only call while the proxy's member is frozen. The periodic probe would be too late for many leases,
+// so the slow renewal must cause the failover.
+func TestSlowRenewalMovesGrpcProxyFromFrozenMember(t *testing.T) {
+	harness.Parallel(t)
+	for _, one := range []struct{ isLeader, hasStream bool }{{false, true}, {true, true}, {false, false}} {
+		t.Run(fmt.Sprintf("leader=%t/stream=%t", one.isLeader, one.hasStream), func(t *testing.T) {
+			harness.Parallel(t)
+			c := harness.LaunchCluster(t, false, clusters.Mix("QQQ").Kinds())
+			p := fixture.StartProxy(t, fixture.ServerBinaries(t)[1], harness.Endpoints(c.Members))
+			ctx, conn, must := proxyContext(t), p.Dial(), expect.Succeeds(t)
+			first := memberBehind(t, ctx, c, conn)
+			if one.isLeader {
+				c.MoveLeader(first)
+			} else {
+				c.MoveLeader(c.Others(first)[0])
+			}
+			c.Settle()
+			request := &pb.LeaseKeepAliveRequest{ID: int64(expect.ResultOf(c.ClientOf(first).Grant(ctx, 600))(t).ID)}
+			renewals := expect.ResultOf(pb.NewLeaseClient(conn).LeaseKeepAlive(ctx))(t)
+			if one.hasStream {
+				must(nil, renewals.Send(request))
+				must(renewals.Recv())
+			}
+
+			fixture.SignalMember(t, first, syscall.SIGSTOP)
+			defer first.Kill()
+			must(nil, renewals.Send(request))
+			if ttl := expect.ResultOf(renewals.Recv())(t).TTL; ttl != 600 {
+				t.Errorf("the renewal has the TTL %d", ttl)
+			}
+			p.Until("switching to another member")
+			if log := string(expect.ResultOf(os.ReadFile(p.Log))(t)); !strings.Contains(log, "much slower than another") {
+				harness.Timing(t).Errorf("the proxy has waited for its probe\n%s", log)
+			}
+		})
+	}
 }

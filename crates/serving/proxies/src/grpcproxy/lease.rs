@@ -17,6 +17,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -178,6 +179,7 @@ impl Keeper {
     }
 
     async fn run(mut self) {
+        let proxy = Arc::clone(&self.proxy);
         loop {
             if self.pending.is_empty() {
                 let Ok(renewal) = timeout(IDLE_MAX, self.renewals.recv()).await else {
@@ -189,8 +191,15 @@ impl Keeper {
                     break;
                 }
                 self.take(renewal);
-                continue;
             }
+            proxy.upstream.report_if_slow(pin!(self.next_response())).await;
+        }
+        proxy.keepers.0.lock().retain(|_, keeper| !keeper.is_closed());
+    }
+
+    /// Sends renewals until a member has answered one, or no client waits.
+    async fn next_response(&mut self) {
+        while !self.pending.is_empty() {
             let Some(open) = &mut self.open else {
                 if let Err(status) = self.begin().await {
                     self.failed(status).await;
@@ -208,7 +217,7 @@ impl Keeper {
                     self.take(renewal);
                 }
                 response = open.responses.next() => match response {
-                    Ok(Some(framed)) => self.answered(&framed),
+                    Ok(Some(framed)) => return self.answered(&framed),
                     Ok(None) => {
                         let text = "the member closed the lease renewal stream";
                         self.failed(Status::new(Code::Unavailable, text)).await;
@@ -217,7 +226,6 @@ impl Keeper {
                 },
             }
         }
-        self.proxy.keepers.0.lock().retain(|_, keeper| !keeper.is_closed());
     }
 
     /// Adds a waiting client, and sends the renewal unless the lease already has one pending.

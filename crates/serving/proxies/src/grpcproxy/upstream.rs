@@ -178,13 +178,18 @@ impl Upstream {
         self.slow_calls.notified().await;
     }
 
-    /// Awaits a member's response, and reports the call if it is slow.
-    async fn report_if_slow<T>(&self, mut response: Pin<&mut impl Future<Output = T>>) -> T {
-        if let Ok(response) = tokio::time::timeout(SLOW_CALL, &mut response).await {
-            return response;
+    /// Awaits a member's response, and reports the call for as long as it is slow. One report
+    /// would not be enough, because no other member is faster during an election.
+    pub(super) async fn report_if_slow<T>(
+        &self,
+        mut response: Pin<&mut impl Future<Output = T>>,
+    ) -> T {
+        loop {
+            match tokio::time::timeout(SLOW_CALL, &mut response).await {
+                Ok(response) => return response,
+                Err(_) => self.slow_calls.notify_one(),
+            }
         }
-        self.slow_calls.notify_one();
-        response.await
     }
 
     /// Returns a signal that fires when the proxy fails over from the member `from`.
