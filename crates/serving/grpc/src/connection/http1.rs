@@ -52,7 +52,7 @@ pub async fn serve<F, B>(
         let answering = requests.begin(request.method());
         is_open_ended.store(false, Ordering::Relaxed);
         let (head, body) = request.into_parts();
-        let (body, unread) = unread::track(body);
+        let (body, unread) = unread::track(&head.headers, body);
         let response = service(Request::from_parts(head, Source::Connection(body)));
         async move {
             let response = response.await;
@@ -176,27 +176,23 @@ mod tests {
 
     #[tokio::test]
     async fn a_short_body_that_is_late_and_unread_leaves_the_connection_open() {
+        let first = "POST / HTTP/1.1\r\nContent-Length: 2\r\n\r\n";
         let last = "GET / HTTP/1.1\r\nConnection: close\r\n\r\n";
-        for parts in [
-            ["POST / HTTP/1.1\r\nContent-Length: 2\r\n\r\n", "{", "}", last],
-            [
-                "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n",
-                "1\r\nx\r\n",
-                "0\r\n\r\n",
-                last,
-            ],
-        ] {
-            assert_eq!(send_slowly(&parts).await.matches("unread").count(), 2, "{parts:?}");
-        }
+        assert_eq!(send_slowly(&[first, "{", "}", last]).await.matches("unread").count(), 2);
     }
 
     #[tokio::test]
-    async fn an_unread_body_that_is_long_or_stalls_is_answered_with_a_close() {
-        let head = "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
-        for body in [format!("40001\r\n{}\r\n0\r\n\r\n", "x".repeat(0x4_0001)), String::new()] {
-            let response = send_slowly(&[head, &body]).await;
+    async fn any_other_unread_body_is_answered_with_a_close_and_not_asked_for() {
+        for fields in [
+            "Transfer-Encoding: chunked",
+            "Content-Length: 262145",
+            "Content-Length: 2\r\nExpect: 100-continue",
+            // This body is short, but never arrives.
+            "Content-Length: 2",
+        ] {
+            let response = send_slowly(&[&format!("POST / HTTP/1.1\r\n{fields}\r\n\r\n")]).await;
+            assert!(response.starts_with("HTTP/1.1 200"), "{response}");
             assert!(response.contains("connection: close\r\n"), "{response}");
-            assert!(response.ends_with("unread"), "{response}");
         }
     }
 

@@ -1,21 +1,22 @@
 //! Finishes an HTTP/1 request body that its handler has left unread.
 //!
 //! The next request follows that body, so hyper would close the connection after the response,
-//! without telling the client. As in Go, the server instead discards a short rest before it
-//! responds, and otherwise announces the close.
+//! without telling the client. The server instead discards a rest that is known to be short
+//! before it responds, and otherwise announces the close.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::{HeaderMap, header};
 use http_body::{Body, Frame, SizeHint};
-use http_body_util::{BodyExt as _, Limited};
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tokio::sync::oneshot;
 
 /// The most bytes that are discarded, the same as in Go's `net/http`.
-const DISCARDED_BYTES_MAX: usize = 256 * 1_024;
+const DISCARDED_BYTES_MAX: u64 = 256 * 1_024;
 
 /// How long a response waits for them.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,32 +29,29 @@ pub struct RequestBody {
 }
 
 /// Receives what a handler has left of a [`RequestBody`].
-pub(super) struct Unread(oneshot::Receiver<Incoming>);
+pub(super) struct Unread {
+    rest: oneshot::Receiver<Incoming>,
+    /// Whether the client sends its body only after `100 Continue`, which reading would cause.
+    is_on_request: bool,
+}
 
 /// Wraps a body for its handler.
-pub(super) fn track(body: Incoming) -> (RequestBody, Unread) {
-    let (sender, receiver) = oneshot::channel();
-    (RequestBody { body: Some(body), unread: Some(sender) }, Unread(receiver))
+pub(super) fn track(headers: &HeaderMap, body: Incoming) -> (RequestBody, Unread) {
+    let (sender, rest) = oneshot::channel();
+    let unread = Unread { rest, is_on_request: headers.contains_key(header::EXPECT) };
+    (RequestBody { body: Some(body), unread: Some(sender) }, unread)
 }
 
 impl Unread {
     /// Discards the rest of a dropped body. Returns false if the connection has to close instead.
     pub(super) async fn discard(mut self) -> bool {
         // The handler has read the whole body, or still reads it while it responds.
-        let Ok(rest) = self.0.try_recv() else { return true };
-        if rest.size_hint().lower() > DISCARDED_BYTES_MAX as u64 {
+        let Ok(rest) = self.rest.try_recv() else { return true };
+        let is_short = rest.size_hint().exact().is_some_and(|bytes| bytes <= DISCARDED_BYTES_MAX);
+        if !is_short || self.is_on_request {
             return false;
         }
-        let mut rest = Limited::new(rest, DISCARDED_BYTES_MAX);
-        let reading = async {
-            while let Some(frame) = rest.frame().await {
-                if frame.is_err() {
-                    return false;
-                }
-            }
-            true
-        };
-        tokio::time::timeout(DISCARD_TIMEOUT, reading).await == Ok(true)
+        matches!(tokio::time::timeout(DISCARD_TIMEOUT, rest.collect()).await, Ok(Ok(_)))
     }
 }
 
