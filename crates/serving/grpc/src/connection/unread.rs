@@ -1,8 +1,8 @@
 //! Finishes an HTTP/1 request body that its handler has left unread.
 //!
 //! The next request follows that body, so hyper would close the connection after the response,
-//! without telling the client. The server instead discards a rest that is known to be short
-//! before it responds, and otherwise announces the close.
+//! without telling the client. If the remaining bytes are known to be few, the server discards
+//! them before it responds. Otherwise the response has `Connection: close`.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 /// The most bytes that are discarded, the same as in Go's `net/http`.
 const DISCARDED_BYTES_MAX: u64 = 256 * 1_024;
 
-/// How long a response waits for them.
+/// How long a response waits for the unread bytes to arrive.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The body of an HTTP/1 request. If it is dropped before its end, the rest goes to [`Unread`].
@@ -31,14 +31,14 @@ pub struct RequestBody {
 /// Receives what a handler has left of a [`RequestBody`].
 pub(super) struct Unread {
     rest: oneshot::Receiver<Incoming>,
-    /// Whether the client sends its body only after `100 Continue`, which reading would cause.
-    is_on_request: bool,
+    /// Whether the client waits for `100 Continue`. Reading the body would send that response.
+    expects_continue: bool,
 }
 
 /// Wraps a body for its handler.
 pub(super) fn track(headers: &HeaderMap, body: Incoming) -> (RequestBody, Unread) {
     let (sender, rest) = oneshot::channel();
-    let unread = Unread { rest, is_on_request: headers.contains_key(header::EXPECT) };
+    let unread = Unread { rest, expects_continue: headers.contains_key(header::EXPECT) };
     (RequestBody { body: Some(body), unread: Some(sender) }, unread)
 }
 
@@ -48,7 +48,7 @@ impl Unread {
         // The handler has read the whole body, or still reads it while it responds.
         let Ok(rest) = self.rest.try_recv() else { return true };
         let is_short = rest.size_hint().exact().is_some_and(|bytes| bytes <= DISCARDED_BYTES_MAX);
-        if !is_short || self.is_on_request {
+        if !is_short || self.expects_continue {
             return false;
         }
         matches!(tokio::time::timeout(DISCARD_TIMEOUT, rest.collect()).await, Ok(Ok(_)))
@@ -88,7 +88,7 @@ impl Drop for RequestBody {
     fn drop(&mut self) {
         let rest = self.body.take().filter(|body| !body.is_end_stream());
         if let Some((rest, unread)) = rest.zip(self.unread.take()) {
-            // This fails if the response has begun.
+            // This fails if the response has begun, because `Unread` is gone by then.
             let _late = unread.send(rest);
         }
     }

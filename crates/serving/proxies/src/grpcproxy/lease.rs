@@ -237,7 +237,7 @@ impl Keeper {
         }
     }
 
-    /// Queues one renewal for these clients. If there is no stream, the next one sends it.
+    /// Queues one renewal for these clients. If no stream is open, `begin` sends it later.
     fn send(&mut self, id: i64, mut waiters: Vec<Waiter>) {
         if let Some(open) = &mut self.open {
             waiters.iter_mut().for_each(|waiter| waiter.is_covered = true);
