@@ -132,6 +132,14 @@ func (m *Member) Clone(kind Kind, dir string) *Member {
 	}
 }
 
+// Successor prepares a new member in dir, with the ports of a member that will not run again. It is for tests that need
+// more members than there are ports.
+func (m *Member) Successor(dir string) *Member {
+	next := &Member{Kind: m.Kind, Name: m.Name, clientPort: m.clientPort, peerPort: m.peerPort}
+	next.Dir, next.logPath = filepath.Join(dir, "member.etcd"), filepath.Join(dir, "log")
+	return next
+}
+
 // verify returns the value for ETCD_VERIFY. All checks together cut etcd's write rate to a sixth, so they run only in a
 // full-size run, on directories that another product has used, and for etcd 3.5. Otherwise etcd only verifies its data
 // directory at shutdown.

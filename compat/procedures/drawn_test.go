@@ -1,0 +1,137 @@
+//go:build soak
+
+package procedures
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"quorate/compat/harness"
+	"quorate/compat/internal/expect"
+)
+
+// baselineCommit is Quorate 1.2.0, the reference for the runs with --auto-join.
+const baselineCommit = "6df79263"
+
+var baseline = sync.OnceValues(func() (string, error) { return harness.BinaryOf(baselineCommit, "COMPAT_BASELINE") })
+
+// referenceRunsMax is how often a reference runs before a difference counts, because its end can depend on a race.
+const referenceRunsMax = 3
+
+// A comparison holds one run of Quorate against the runs of a reference.
+type comparison struct {
+	t         *testing.T
+	procedure procedure
+	logs      string
+	reference subject
+	allowance func(procedure, shortfall) string
+	ends      []end // of the reference
+}
+
+// referenceEnd returns the end of the reference's run with that index, and runs it if necessary.
+func (c *comparison) referenceEnd(at int) end {
+	if at == len(c.ends) {
+		withRun(c.t, c.logs, c.reference, func(r *run) {
+			r.play(c.procedure)
+			c.ends = append(c.ends, r.finish(func(end) bool { return true }))
+		})
+	}
+	return c.ends[at]
+}
+
+// accept says why an end is acceptable against one of that many runs of the reference, or else returns nothing.
+func (c *comparison) accept(got end, runs int) string {
+	for at := range runs {
+		s, name := compare(got, c.referenceEnd(at)), c.reference.name
+		if at > 0 {
+			name = "a repeated run of " + name
+		}
+		if s == notWorse {
+			return "ended no worse than " + name
+		}
+		if rule := c.allowance(c.procedure, s); rule != "" {
+			return "ended worse than " + name + ", as the rule " + rule + " allows"
+		}
+	}
+	return ""
+}
+
+// judge runs the subject exactly once, and returns the outcome in words. No reference can do better than a run in which
+// all started members serve the keys.
+func (c *comparison) judge(s subject) (outcome string) {
+	var got end
+	withRun(c.t, c.logs, s, func(r *run) {
+		r.play(c.procedure)
+		got = r.finish(func(e end) bool {
+			if outcome = "ended with all members serving"; !e.isGood() || e.sides[0] != r.wanted() {
+				outcome = c.accept(e, 1)
+			}
+			return outcome != ""
+		})
+	})
+	if outcome == "" {
+		outcome = cmp.Or(c.accept(got, referenceRunsMax), "failed")
+	}
+	summary := fmt.Sprintf("%s: %s, %s: %v", s.name, got, c.reference.name, c.ends)
+	if outcome == "failed" {
+		c.t.Errorf("%s %s (%s) after these steps:\n%s", s.name, compare(got, c.ends[0]), summary, c.procedure)
+	} else {
+		c.t.Logf("%s (%s)", outcome, summary)
+	}
+	return outcome
+}
+
+// compareAll runs a procedure on etcd and on Quorate, and returns the outcomes as formats for their totals.
+func compareAll(t *testing.T, p procedure) (outcomes []string) {
+	logs, ours := logDir(t), quorate(t)
+	expect.Succeeds(t)(nil, os.WriteFile(filepath.Join(logs, "steps.txt"), []byte(p.String()), 0o644))
+	plain := comparison{t: t, procedure: p, logs: logs, reference: etcd(t), allowance: allowance}
+	joining := comparison{t: t, procedure: p, logs: logs, reference: autoJoin("1.2", expect.ResultOf(baseline())(t))}
+	joining.allowance = func(procedure, shortfall) string { return "" }
+	if plain.referenceEnd(0).isGood() {
+		outcomes = append(outcomes, "On etcd, %d ended with one cluster that has the keys")
+	}
+	return append(outcomes,
+		"Without --auto-join, %d "+plain.judge(ours),
+		"With --auto-join, %d "+joining.judge(autoJoin("auto-join", ours.binary)))
+}
+
+// TestDrawnProcedures compares COMPAT_PROCEDURES procedures, from COMPAT_SEED on. Or it compares those in the files that
+// COMPAT_REPLAY names, separated by spaces.
+func TestDrawnProcedures(t *testing.T) {
+	procedures := map[string]procedure{}
+	for at, path := range strings.Fields(os.Getenv("COMPAT_REPLAY")) {
+		procedures[fmt.Sprint("file-", at+1)] = load(t, path)
+	}
+	if len(procedures) == 0 {
+		first := harness.Seed(t)
+		for at := range int64(harness.EnvInt(t, "COMPAT_PROCEDURES", 20)) {
+			procedures[fmt.Sprint("seed-", first+at)] = draw(first + at)
+		}
+	}
+	var mu sync.Mutex
+	totals := map[string]int{}
+	t.Cleanup(func() {
+		for _, outcome := range slices.Sorted(maps.Keys(totals)) {
+			t.Logf("evidence: "+outcome+".", totals[outcome])
+		}
+	})
+	for name, p := range procedures {
+		t.Run(name, func(t *testing.T) {
+			harness.Parallel(t)
+			outcomes := compareAll(t, p)
+			mu.Lock()
+			defer mu.Unlock()
+			for _, outcome := range outcomes {
+				totals[outcome]++
+			}
+		})
+	}
+}
