@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"strings"
 	"testing"
 
 	"quorate/compat/harness"
@@ -18,6 +19,10 @@ const insideVariable = "COMPAT_INSIDE_SUITE"
 // The robustness suite asks each of its members at one of these ports for its failpoints, and skips the test if nothing
 // answers.
 var failpointPorts = []string{"12381", "22381", "32381"}
+
+// networkSetup has the arguments of ip for a new namespace, whose only interface is loopback. TestEtcdPeerLocalAddr needs a
+// second address, which it learns from the route to a public one, without sending anything.
+var networkSetup = []string{"link set lo up", "address add 192.0.2.1/32 dev lo", "route add 8.8.8.8 dev lo src 192.0.2.1"}
 
 func TestMain(m *testing.M) {
 	if os.Getenv(insideVariable) == "" {
@@ -39,8 +44,10 @@ func isolated(ctx context.Context, program string, args ...string) (*exec.Cmd, e
 }
 
 func runInside(program string, args []string) error {
-	if out, err := exec.Command("ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
-		return fmt.Errorf("cannot enable loopback: %w: %s", err, out)
+	for _, line := range networkSetup {
+		if out, err := exec.Command("ip", strings.Fields(line)...).CombinedOutput(); err != nil {
+			return fmt.Errorf("ip %s: %w: %s", line, err, out)
+		}
 	}
 	for _, port := range failpointPorts {
 		listener, err := net.Listen("tcp", "127.0.0.1:"+port)

@@ -16,6 +16,9 @@ import (
 
 const module = "go.etcd.io/etcd/tests/v3"
 
+// sampleFile is the example of a configuration file in the root of etcd's repository.
+const sampleFile = "etcd.conf.yml.sample"
+
 // The number of lines shown from the end of a failed test's output.
 const outputLinesMax = 40
 
@@ -24,6 +27,7 @@ type suite struct {
 	name    string
 	program string
 	source  string   // the directory of the module
+	sample  string   // the path of sampleFile
 	tests   []string // the top-level tests
 
 	mu     sync.Mutex
@@ -47,6 +51,7 @@ func build(t *testing.T, name string) *suite {
 	s := &suite{name: name, program: filepath.Join(t.TempDir(), name+".test")}
 	goCommand(t, "test", "-c", "-tags=e2e", "-vet=off", "-ldflags=-w", "-o", s.program, module+"/"+name)
 	s.source = goCommand(t, "list", "-m", "-f", "{{.Dir}}", module)
+	s.sample = filepath.Join(goCommand(t, "list", "-m", "-f", "{{.Dir}}", "go.etcd.io/etcd/v3"), sampleFile)
 	version := goCommand(t, "list", "-m", "-f", "{{.Version}}", module)
 	if server := goCommand(t, "list", "-m", "-f", "{{.Version}}", "go.etcd.io/etcd/server/v3"); server != version {
 		t.Fatalf("go.mod pins the tests of etcd %s, but its server %s", version, server)
@@ -63,13 +68,16 @@ func build(t *testing.T, name string) *suite {
 }
 
 // requireTests fails unless the suite has these tests. Go cannot list subtests, so their names are looked up in the only
-// file that defines subtests that this package names.
+// files that define subtests that this package names.
 func (s *suite) requireTests(t *testing.T, names []string) {
 	t.Helper()
-	scenarios := expect.ResultOf(os.ReadFile(filepath.Join(s.source, "robustness/scenarios/scenarios.go")))(t)
+	var source string
+	for _, path := range []string{"robustness/scenarios/scenarios.go", "e2e/http_health_check_test.go"} {
+		source += strings.ReplaceAll(string(expect.ResultOf(os.ReadFile(filepath.Join(s.source, path)))(t)), " ", "_")
+	}
 	for _, name := range names {
-		test, scenario, isSubtest := strings.Cut(name, "/")
-		if !slices.Contains(s.tests, test) || isSubtest && !strings.Contains(string(scenarios), `"`+scenario+`"`) {
+		test, subtest, isSubtest := strings.Cut(name, "/")
+		if !slices.Contains(s.tests, test) || isSubtest && !strings.Contains(source, `"`+subtest+`"`) {
 			t.Fatalf("%s is listed here, but the suite %s has no such test", name, s.name)
 		}
 	}
@@ -83,6 +91,7 @@ func (s *suite) checkout(t *testing.T, root string) string {
 		links = map[string]string{"bin/etcd": tools.Etcd, "bin/etcdctl": tools.Etcdctl, "bin/etcdutl": tools.Etcdutl}
 	}
 	links["tests/fixtures"] = filepath.Join(s.source, "fixtures")
+	links[sampleFile] = s.sample
 	for _, directory := range []string{"bin", "tests/" + s.name, "tmp"} {
 		expect.Succeeds(t)(nil, os.MkdirAll(filepath.Join(root, directory), 0o755))
 	}

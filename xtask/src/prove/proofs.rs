@@ -795,10 +795,35 @@ pub(super) const PROOFS: &[Proof] = &[
         ],
     },
     Proof {
+        name: "procedures",
+        claim: "An operator's procedures, drawn at random, end as well on Quorate as on etcd, \
+                except where a named rule on their steps says otherwise. With --auto-join, they \
+                end as well as on Quorate 1.2. The stored procedures reach their stored ends.",
+        commands: &[
+            BUILD,
+            line(
+                "compat",
+                &[("COMPAT_SEED", "SEED"), ("COMPAT_PROCEDURES", "500/4")],
+                &[
+                    "go",
+                    "test",
+                    "-v",
+                    "-count=1",
+                    "-timeout=2h",
+                    "-tags=soak",
+                    "-parallel=32",
+                    "-run",
+                    "^(TestChosenProcedures|TestDrawnProcedures)$",
+                ],
+            ),
+        ],
+    },
+    Proof {
         name: "etcd-suites",
-        claim: "The packages common and robustness of etcd's own test module pass, unmodified, on \
-                Quorate's server and tools. Only tests that need gofail or Go's internals are left \
-                out. The robustness suite runs three times, because it draws its faults at random.",
+        claim: "The packages common, e2e and robustness of etcd's own test module pass, \
+                unmodified, on Quorate's server and tools. Only tests that need gofail or Go's \
+                internals are left out. The robustness suite runs three times, because it draws \
+                its faults at random.",
         commands: &[
             BUILD,
             line(
