@@ -92,8 +92,8 @@ func (d drill) restore(suffix string, flags ...string) {
 	}
 }
 
-// otherCluster is logged by a member whose peers have another cluster ID. It may exit before it logs etcd's line.
-const otherCluster = "cluster ID mismatch|most members of --initial-cluster form cluster"
+// otherCluster is logged by a member whose peers have another cluster ID.
+const otherCluster = "cluster ID mismatch"
 
 // hasLogged reports whether a member has logged one of the alternatives in text, which "|" separates.
 func hasLogged(m *harness.Member, text string) bool {
@@ -113,6 +113,13 @@ func (d drill) waits(m *harness.Member, cause string) {
 	if _, err := os.Stat(harness.WALDir(m.Dir)); err == nil || !m.Running() {
 		d.t.Fatalf("%s does not wait", m.Name)
 	}
+}
+
+// foundsNothing starts an empty member, and requires that it waits instead of founding a cluster.
+func (d drill) foundsNothing(m *harness.Member) {
+	d.t.Helper()
+	d.restart(m)
+	d.waits(m, "refusing to found an empty cluster")
 }
 
 func (d drill) exits(m *harness.Member, cause string, flags ...string) {

@@ -137,8 +137,7 @@ func TestPromotionByAnEtcdLeaderIsConfirmed(t *testing.T) {
 }
 
 // TestTurnedAwayMembersServeNoClients lets one of three members leave the others with an older log.
-// They still have a quorum, and get no confirmation of their removal. The forced member gets its old stamps back, as if
-// an earlier release had forced it. Otherwise it would refuse them as another history.
+// They still have a quorum, and get no confirmation of their removal.
 func TestTurnedAwayMembersServeNoClients(t *testing.T) {
 	harness.Parallel(t)
 	c := launchOurs(t, false, 3)
@@ -150,14 +149,7 @@ func TestTurnedAwayMembersServeNoClients(t *testing.T) {
 	}
 	client := c.ClientOf(others[0])
 	defer client.Close()
-	path, flags := forced.Dir+"/member/wal/stamps.tmp", forced.Flags
-	stamps := expect.ResultOf(os.ReadFile(path))(t)
-	forced.Flags = slices.Concat(flags, []string{"--force-new-cluster", "--listen-peer-urls=" + fixture.LocalURL("http", harness.FreePort())})
-	c.Start(forced)
-	forced.Kill()
-	expect.Succeeds(t)(nil, os.WriteFile(path, stamps, 0o600))
-	forced.Flags = flags
-	c.Start(forced)
+	startForced(c, forced)
 	expect.Eventually(t, "the member waits for confirmations", func() bool { return awaitsConfirmation(others[0]) })
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"quorate/compat/harness"
 	"quorate/compat/internal/clusters"
@@ -23,7 +22,17 @@ func startForced(c *harness.Cluster, m *harness.Member) {
 	m.Flags = flags
 }
 
-// TestForcedForksAreReported forces one member beside a majority with a later write, and then a second member.
+// awaitRemoval requires that a member exits as etcd does when it learns of its removal.
+func awaitRemoval(t *testing.T, m *harness.Member) {
+	t.Helper()
+	expect.Eventually(t, m.Name+" exits", func() bool { return !m.Running() })
+	if m.ExitCode() != 0 || !strings.Contains(m.LastLog(), "permanently removed from the cluster") {
+		t.Fatalf("%s has ended with %s\n%s", m.Name, m.ExitText(), m.LogTail(12))
+	}
+}
+
+// TestForcedForksAreReported forces one member beside a majority with a later write, which stops and keeps that write, and
+// then a second member.
 func TestForcedForksAreReported(t *testing.T) {
 	harness.Parallel(t)
 	for _, mix := range []clusters.Mix{"QQQ", "EEE"} {
@@ -38,13 +47,13 @@ func TestForcedForksAreReported(t *testing.T) {
 			expect.Succeeds(t)(second.Etcdctl("put", "key", "later", "--command-timeout=30s"))
 
 			startForced(c, first)
-			awaitWarning(t, first, "keeps contacting this one from "+second.PeerURL())
-			awaitWarning(t, second, "after --force-new-cluster")
+			for _, m := range others {
+				awaitRemoval(t, m)
+			}
 			requireValue(t, "old", first)
-			requireValue(t, "later", others...)
 
-			killAll(others)
 			startForced(c, second)
+			requireValue(t, "later", second)
 			harness.MustStop(t, first)
 			c.Start(first)
 			for m, other := range map[*harness.Member]*harness.Member{first: second, second: first} {
@@ -71,11 +80,7 @@ func TestForcedRecoveryCausesNoReport(t *testing.T) {
 	startForced(c, survivor)
 
 	spawnAll(t, removed)
-	select {
-	case <-removed.Exited():
-	case <-time.After(harness.AgreeMax):
-		t.Fatalf("the removed member is still running\n%s", removed.LogTail(12))
-	}
+	awaitRemoval(t, removed)
 	expect.Succeeds(t)(survivor.Etcdctl("member", "add", lost.Name, "--peer-urls="+lost.PeerURL()))
 	lost.Existing = true
 	lost.Initial = fmt.Sprintf("%s=%s,%s=%s", survivor.Name, survivor.PeerURL(), lost.Name, lost.PeerURL())

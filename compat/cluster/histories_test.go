@@ -15,6 +15,8 @@ import (
 	"quorate/compat/internal/fixture"
 )
 
+const readyLine = "ready to serve client requests"
+
 var quickElections = []string{"--heartbeat-interval=50", "--election-timeout=300"}
 
 func requireValue(t *testing.T, value string, members ...*harness.Member) {
@@ -117,6 +119,38 @@ func TestFounderThatLostItsDiskVotesOnlyAfterCatchingUp(t *testing.T) {
 	requireValue(t, "acknowledged", stale, lost)
 }
 
+// TestSupersededMemberStops wipes the first member of a grown cluster, whose flags list only itself.
+func TestSupersededMemberStops(t *testing.T) {
+	harness.Parallel(t)
+	c := harness.NewCluster(t, false, clusters.Mix("QQQ").Kinds(), quickElections...)
+	first, others := c.Members[0], c.Members[1:]
+	first.Initial = first.Name + "=" + first.PeerURL()
+	c.Start(first)
+	for _, m := range others {
+		m.Flags = slices.Concat(m.Flags, []string{"--auto-join"})
+		c.Start(m)
+		c.WaitVoter(m)
+	}
+	expect.Succeeds(t)(first.Etcdctl("put", "key", "value", "--command-timeout=30s"))
+	loseVolume(t, first)
+	c.WaitLeader(others...)
+	// A member that was superseded listens for five of these timeouts before it serves.
+	flags := first.Flags
+	first.Flags = slices.Concat(flags, []string{"--election-timeout=5000"})
+	for range 2 {
+		spawnAll(t, first)
+		fixture.ExpectRefusal(t, first, "knows this member from another data directory", "may hold later writes")
+	}
+	if strings.Contains(first.LastLog(), readyLine) {
+		t.Errorf("the member has served after a restart\n%s", first.LogTail(12))
+	}
+	requireValue(t, "value", others...)
+
+	killAll(others)
+	first.Flags = flags
+	c.Start(first)
+}
+
 // TestEmptyMembersFoundNothingBesideTheirPeer scales a member up by editing the list, and then uses a new token.
 func TestEmptyMembersFoundNothingBesideTheirPeer(t *testing.T) {
 	harness.Parallel(t)
@@ -127,7 +161,8 @@ func TestEmptyMembersFoundNothingBesideTheirPeer(t *testing.T) {
 	expect.Succeeds(t)(first.Etcdctl("put", "key", "first"))
 	for _, m := range added {
 		spawnAll(t, m)
-		fixture.ExpectRefusal(t, m, "refusing to found an empty cluster", first.PeerURL(), "revision 2")
+		fixture.WaitLogged(t, m, "refusing to found an empty cluster: member "+first.Name+" at "+first.PeerURL()+" is at revision 2")
+		m.Kill()
 		m.Flags = slices.Concat(m.Flags, []string{"--initial-cluster-token=new"})
 	}
 	c.Start(added...)

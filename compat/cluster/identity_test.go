@@ -2,7 +2,7 @@ package cluster
 
 import (
 	"os"
-	"slices"
+	"strings"
 	"testing"
 
 	"quorate/compat/harness"
@@ -25,10 +25,9 @@ func TestAutoJoinLeavesOtherClusterAlone(t *testing.T) {
 	}
 }
 
-// TestAutoJoinRefusesVolumeOfEarlierFounding founds a cluster twice with the same flags.
-func TestAutoJoinRefusesVolumeOfEarlierFounding(t *testing.T) {
+// TestVolumeOfEarlierFoundingServesNothing founds a cluster twice with the same flags and --auto-join.
+func TestVolumeOfEarlierFoundingServesNothing(t *testing.T) {
 	harness.Parallel(t)
-	const refusal = "but most members of --initial-cluster form cluster"
 	c := autoJoinCluster(t, "QQQ")
 	c.Start(c.Members...)
 	m, former := c.Members[0], c.Members[0].Dir
@@ -39,23 +38,12 @@ func TestAutoJoinRefusesVolumeOfEarlierFounding(t *testing.T) {
 	c.Start(c.Members...)
 	m.Kill()
 	m.Dir = former
-	before, flags := datadir.Digests(t, former), m.Flags
-	m.Flags = slices.Concat(flags, []string{"--election-timeout=5000"}) // the others get five times this to answer
 	spawnAll(t, m)
-	fixture.ExpectRefusal(t, m, refusal)
-	if datadir.Digests(t, former) != before {
-		t.Error("the refused directory has changed")
+	fixture.WaitLogged(t, m, anotherHistory)
+	awaitWarning(t, c.Members[1], "keeps contacting this one from "+m.PeerURL())
+	if !m.Running() || strings.Contains(m.LastLog(), readyLine) {
+		t.Errorf("the member does not wait for its own cluster\n%s", m.LogTail(12))
 	}
-
-	// The member also exits if the others start later.
-	for _, other := range c.Others(m) {
-		other.Kill()
-	}
-	m.Flags = flags
-	spawnAll(t, m)
-	fixture.WaitLogged(t, m, "serving peer traffic")
-	c.Start(c.Others(m)...)
-	fixture.ExpectRefusal(t, m, "its correct --data-dir")
 }
 
 // TestOldVolumeThatIsItsOwnQuorumRuns starts a single voter, which only its log lists, beside a cluster that has replaced it.

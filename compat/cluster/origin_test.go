@@ -68,7 +68,8 @@ func TestMembersOfDifferentOriginsRefuseEachOther(t *testing.T) {
 	third.Kill()
 	third.Dir += "e"
 	spawnAll(t, third)
-	fixture.ExpectRefusal(t, third, "refusing to found an empty cluster", "revision 1002")
+	fixture.WaitLogged(t, third, "which began with a restore of revision 1002")
+	third.Kill()
 
 	expect.Succeeds(t)(harness.Etcdutl("snapshot", "restore", saved, "--data-dir", third.Dir))
 	for range 2 {

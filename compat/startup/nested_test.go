@@ -22,3 +22,12 @@ func TestNoClusterIsFoundedInsideAnotherDataDirectory(t *testing.T) {
 		})
 	}
 }
+
+// TestSecondServerStartsInsideARunningMember starts an empty member below the directory of either product.
+func TestSecondServerStartsInsideARunningMember(t *testing.T) {
+	harness.Parallel(t)
+	for _, kind := range []harness.Kind{harness.Real, harness.Ours} {
+		outer := harness.Launch(t, kind)
+		harness.Launch(t, harness.Ours, "--data-dir="+filepath.Join(outer.Dir, "second"))
+	}
+}

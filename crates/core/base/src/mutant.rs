@@ -326,8 +326,10 @@ mutants! {
     RemovalForgotten => "removal-forgotten",
     /// A restored cluster admits an empty founder whose ID has started in it.
     EmptyFounderAdmitted => "empty-founder-admitted",
-    /// A member exits beside another cluster before it has asked its voters that are not listed.
-    ExitBeforeAskingVoters => "exit-before-asking-voters",
+    /// A founder waits for the data of members that have all lost it.
+    WitnessNeverLeaves => "witness-never-leaves",
+    /// A member serves although the leader of its cluster knows it from another directory.
+    SupersededServes => "superseded-serves",
     // Threads.
     /// A watcher subscribes although the watch hub has published one revision that the watcher has
     /// not seen.

@@ -4,7 +4,7 @@
 //! <data-dir>/member/wal/%016x-%016x.wal        segments of the log: number, first index
 //!                       0.tmp, 1.tmp           the next segment
 //!                       *.broken               copies of torn segments
-//!                       stamps.tmp             the founders' directories: not etcd's
+//!                       stamps.{tmp,json}      the founders' directories: not etcd's
 //!            member/wal.tmp/                   a log being created
 //!            member/snap/db                    the database
 //!                        %016x-%016x.snap      snapshots of raft: term, index

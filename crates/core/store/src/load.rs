@@ -159,11 +159,6 @@ impl Store {
         Ok(read_applied(&tables_of(view))?.0)
     }
 
-    /// Reads a database's members, and its last applied index, without opening a store.
-    pub fn membership_in(view: &bolt::View) -> Result<(Membership, LogIndex), OpenError> {
-        Ok((Membership::load(&tables_of(view))?, Self::consistent_index(view)?))
-    }
-
     /// Checks that this server version can serve a received database, and returns the database's
     /// last applied index. Reads only a few rows.
     pub fn inspect(view: &bolt::View, server_version: (u64, u64)) -> Result<LogIndex, OpenError> {

@@ -155,6 +155,14 @@ impl Membership {
         true
     }
 
+    /// Clears the client URLs of all members, and updates the rows if any had some.
+    pub(crate) fn forget_client_urls(&mut self, table: &Memtable) {
+        if self.members().any(|member| !member.client_urls.is_empty()) {
+            self.members.values_mut().for_each(|member| member.client_urls.clear());
+            self.store(table);
+        }
+    }
+
     /// All members, ordered by ID.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.members.values()

@@ -329,6 +329,11 @@ impl Store {
         }
     }
 
+    /// Makes all members unstarted, in a state that has applied no entry since its restore.
+    pub fn forget_client_urls(&mut self) {
+        self.shared.membership.write().forget_client_urls(&self.tables.active);
+    }
+
     /// Prepares a state that was just loaded for its first entry.
     fn begin(&mut self) {
         self.marks = Marks::default();

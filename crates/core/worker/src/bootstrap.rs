@@ -45,7 +45,7 @@ use thiserror::Error;
 
 use crate::damaged::{self, Damaged};
 use crate::inspect::{Found, check_database, check_log, last_entry};
-pub use crate::inspect::{check_new, read_cluster_id, read_identity, read_members, replay_members};
+pub use crate::inspect::{check_new, read_identity, read_members};
 use crate::old_members::OldMembers;
 use crate::v2_migration::{Inspection, LastSnapshot, V2Data};
 use crate::{origin, staging};
@@ -561,6 +561,10 @@ pub fn open(
     };
     if let Some(old) = old_members.filter(|_| recovered.is_some()) {
         store.correct_members(&old.applied);
+    }
+    // etcdctl 3.4 restores the members with the client URLs that they had before the restore.
+    if role != Role::Tool && store.applied().0.get() == at.index() && at.term() == FIRST_TERM.0 {
+        store.forget_client_urls();
     }
     if let Some(founders) = founders {
         store.found(&founders, Term(at.term()))?;

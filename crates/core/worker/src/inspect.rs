@@ -21,7 +21,6 @@ use storage::wal::{self, Locked};
 use store::{Member, Store, StoreOptions, schema};
 
 use crate::bootstrap::{FileOptions, Identity, StartError, directory};
-use crate::v2_migration::LastSnapshot;
 
 /// The database that a member starts with.
 pub(crate) enum Found {
@@ -274,41 +273,11 @@ pub fn read_identity(disk: &dyn Disk, dir: &DataDir) -> Option<Identity> {
     })
 }
 
-/// The cluster that the directory belongs to, if it has a readable log.
-pub fn read_cluster_id(disk: &dyn Disk, dir: &DataDir) -> Option<ClusterId> {
-    read_identity(disk, dir).map(|it| it.cluster)
-}
-
 /// The members as of the last commit of the database, or none if it cannot be read.
 pub fn read_members(disk: &dyn Disk, dir: &DataDir, options: &FileOptions) -> Vec<Member> {
     let view = bolt::View::glance(disk, &dir.database(), options.database.cache_bytes);
     let rows = view.iter().flat_map(|view| view.scan(schema::MEMBERS, &[]).map_while(Result::ok));
     rows.filter_map(|(_, row)| Member::from_json(&row).ok()).collect()
-}
-
-/// Like [`read_members`], but with the committed changes that only the log has, which the member
-/// will apply at its start. Reads the whole log.
-pub fn replay_members(disk: &Arc<dyn Disk>, dir: &DataDir, options: &FileOptions) -> Vec<Member> {
-    let view = bolt::View::glance(&**disk, &dir.database(), options.database.cache_bytes).ok();
-    let stored = view.and_then(|view| Store::membership_in(&view).ok());
-    let (mut membership, mut applied) = stored.unwrap_or_default();
-    // The database is damaged, or has yet to be replaced by one that was received.
-    if let Some(at) = wal::snapshots(&**disk, dir.wal()).unwrap_or_default().last()
-        && LogIndex(at.index()) > applied
-        && let Ok(file) = (LastSnapshot { disk, dir, at }).read()
-    {
-        (membership, applied) = (file.membership().clone(), LogIndex(at.index()));
-    }
-    if let Ok(log) = wal::salvage(&**disk, dir.wal(), applied) {
-        let entries = log.after(applied);
-        let indexes = entries.iter().map(|entry| LogIndex(entry.index()));
-        let logged = indexes.take_while(|index| log.agreed(*index)).last().unwrap_or(applied);
-        let commit = raft::proven_commit(logged, entries).get();
-        for entry in entries.iter().take_while(|entry| entry.index() <= commit) {
-            membership.replay(entry, usize::MAX);
-        }
-    }
-    membership.members().cloned().collect()
 }
 
 /// Fails if the directory has data of a member whose log is lost or elsewhere. A new log would

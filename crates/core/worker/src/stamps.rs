@@ -1,39 +1,71 @@
-//! Keeps the stamps of a cluster's founders in the file `stamps.tmp`.
+//! Keeps the stamps of a cluster's founders in the files `stamps.tmp` and `stamps.json`.
 //!
-//! The file lies among the log's segments, so that it is copied and removed together with them,
-//! also by tools that know only etcd's files.
+//! The files lie among the log's segments, so that they are copied and removed together with them,
+//! also by tools that know only etcd's files. Quorate 1.2 reads and writes only the first, so the
+//! second counts only if a clean-up of `*.tmp` has removed the first.
 //!
 //! *Invariants.* A founder's stamp is durable before the member first takes part in raft. The
 //! stamps of a fork are durable before its log removes the other members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use base::{MemberId, Term};
 use node::start::{Stamp, StampRecord, Stamps};
 use storage::datadir::DataDir;
 use storage::disk::Disk;
 use storage::wal::STAMPS;
 
-use crate::bootstrap::{Opened, StartError, members_after};
+use crate::bootstrap::{Opened, StartError, directory, members_after};
 use crate::record;
+
+const REMEDY: &str =
+    "copy it from another member, or remove only this file if there is no other member";
 
 /// Returns the stamps of a directory that was just opened. It gets `fresh` if it was founded or
 /// restored, and has not taken part in its cluster yet. `is_forced` is `--force-new-cluster`.
 pub fn establish(
     disk: &dyn Disk,
     dir: &DataDir,
-    Opened { identity, restored, .. }: &Opened,
+    opened: &Opened,
     is_forced: bool,
     fresh: Stamp,
 ) -> Result<Stamps, StartError> {
-    if !Stamps::is_due(restored.term()) {
-        return Ok(Stamps::resume(identity.member, read(disk, dir)?));
+    let Opened { identity, restored, .. } = opened;
+    let log_term = restored.entries.last().map_or(restored.base.term, |it| Term(it.term()));
+    let stored = read(disk, dir);
+    let is_due = |stored| Stamps::is_due(restored.term(), log_term, stored);
+    let missing = StampRecord::default();
+    if is_due(stored.as_ref().unwrap_or(&missing)) {
+        // Such a log has one entry for each founder.
+        let is_alone = is_forced || restored.hard_state.commit() == 1;
+        let stamps = Stamps::begin(identity.member, &stored.unwrap_or_default(), fresh, is_alone);
+        write(disk, dir, stamps.record())?;
+        return Ok(stamps);
     }
-    // Such a log has one entry for each founder.
-    let is_alone = is_forced || restored.hard_state.commit() == 1;
-    let stored = read(disk, dir).unwrap_or_default();
-    let stamps = Stamps::begin(identity.member, &stored, fresh, is_alone);
-    write(disk, dir, stamps.record())?;
-    Ok(stamps)
+    let stored = stored?;
+    let is_current = |name| {
+        record::read(disk, dir.wal(), name, REMEDY).is_ok_and(|it: StampRecord| it == stored)
+    };
+    if !STAMPS.into_iter().all(is_current) {
+        // One file is enough, so a full disk must not keep the member from starting.
+        let _unwritten = write(disk, dir, &stored);
+    }
+    let [committed, logged] = members(opened)?;
+    let is_stable = committed == logged && opened.damage.is_none();
+    let voters = logged.into_iter().filter(|(_, is_learner)| is_stable && !is_learner);
+    Ok(Stamps::resume(identity.member, stored).among(&voters.map(|(id, _)| id).collect()))
+}
+
+/// The members as of the commit index, and as of the end of the log, which the others may or may
+/// not have committed. The value is true for a learner.
+fn members(
+    Opened { store, restored, .. }: &Opened,
+) -> Result<[BTreeMap<MemberId, bool>; 2], StartError> {
+    let at = |index| {
+        let entries = restored.entries.iter().take_while(|entry| entry.index() <= index);
+        members_after(Some(store), BTreeSet::new(), entries)
+    };
+    Ok([at(restored.hard_state.commit())?, at(u64::MAX)?])
 }
 
 /// Replaces the stamps with `fresh`, unless the member is alone already. Call this before
@@ -44,29 +76,25 @@ pub fn fork(
     opened: &Opened,
     fresh: Stamp,
 ) -> Result<(), StartError> {
-    let Opened { identity, store, restored, .. } = opened;
-    // The others may or may not have committed the end of this log.
-    let mut members = BTreeSet::new();
-    for upto in [restored.hard_state.commit(), u64::MAX] {
-        let entries = restored.entries.iter().take_while(|entry| entry.index() <= upto);
-        members.extend(members_after(Some(store), BTreeSet::new(), entries)?.into_keys());
-    }
-    if members.remove(&identity.member) && members.is_empty() {
+    let own = opened.identity.member;
+    let mut others =
+        BTreeSet::from_iter(members(opened)?.into_iter().flat_map(BTreeMap::into_keys));
+    if others.remove(&own) && others.is_empty() {
         return Ok(());
     }
     let mut record = read(disk, dir)?;
-    record.fork(identity.member, &members, fresh);
+    record.fork(own, &others, fresh);
     write(disk, dir, &record)
 }
 
-/// Reads the record. A missing file gives the default record.
+/// Reads the record. A directory without the files gives the default record.
 pub fn read(disk: &dyn Disk, dir: &DataDir) -> Result<StampRecord, StartError> {
-    let remedy =
-        "copy it from another member, or remove only this file if there is no other member";
-    record::read(disk, dir.wal(), STAMPS, remedy)
+    let [first, second] = STAMPS;
+    let has_first = disk.exists(&dir.wal().join(first)).map_err(directory(dir.wal(), "read"))?;
+    record::read(disk, dir.wal(), if has_first { first } else { second }, REMEDY)
 }
 
 /// Stores the record durably.
 pub fn write(disk: &dyn Disk, dir: &DataDir, record: &StampRecord) -> Result<(), StartError> {
-    record::write(disk, dir.wal(), STAMPS, record)
+    STAMPS.into_iter().try_for_each(|name| record::write(disk, dir.wal(), name, record))
 }

@@ -7,34 +7,21 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use config::Config;
-use node::start::{Decision, Directory, Mode, Nesting, Record, Settings, Survey, decide};
+use node::start::Nesting;
 use storage::datadir::DataDir;
+use storage::disk::{Disk, Lock, Open, Real};
 
 use crate::settings::data_dir;
-use crate::settings::refusal::Refusal;
-use crate::settings::start_error::StartError;
-use crate::start::{startup, witnesses};
 
-/// The other member's directory that the configured one lies in, if there is one.
+/// The stopped member's directory that the configured one lies in, if there is one. A member that
+/// runs has not lost its settings, so a second server in its directory is intended.
 pub(super) fn of(config: &Config) -> Option<Nesting> {
     let outer = outer_directory(data_dir::of(config).root())?;
-    Some(Nesting { path: config.data_dir.clone(), outer: outer.to_string_lossy().into_owned() })
-}
-
-/// Fails if `node::start` refuses an empty directory whatever the witnesses say.
-pub(super) fn check(config: &Config) -> Result<(), StartError> {
-    if startup::is_initialized(&data_dir::of(config))? {
-        return Ok(());
-    }
-    let mut settings = Settings { nesting: of(config), ..witnesses::settings(config) };
-    // A member that lists only itself would wait in vain for a cluster to join.
-    if settings.mode == Mode::AutoJoin && settings.members.len() == 1 {
-        settings.mode = Mode::New;
-    }
-    match decide(Directory::Empty(&Record::default()), &settings, &Survey::default()) {
-        Decision::Refuse(refusal) => Err(Refusal::Witness(refusal).into()),
-        _ => Ok(()),
-    }
+    let database = Real.open(&DataDir::new(&outer).database(), Open::Read);
+    let locked = database.and_then(|file| file.try_lock(Lock::FlockShared));
+    let is_running = locked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+    let outer = outer.to_string_lossy().into_owned();
+    (!is_running).then(|| Nesting { path: config.data_dir.clone(), outer })
 }
 
 /// The nearest directory above `root` that holds a member's database. `root` need not exist.

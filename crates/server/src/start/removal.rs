@@ -18,7 +18,8 @@ pub(super) fn announce(config: &Config, member: &Member) {
         .field(
             "remedy",
             "move only its subdirectory \"member\", and keep that until you have checked that the \
-             cluster has your data; before you start this member empty, put the current voters \
+             cluster has your data: after --force-new-cluster on another member, it may hold \
+             later writes. Before you start this member empty, put the current voters \
              into --initial-cluster, because empty members that list only each other may create a \
              new cluster",
         )

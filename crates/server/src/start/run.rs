@@ -19,11 +19,11 @@ use std::time::Duration;
 
 use base::Clock;
 use config::Config;
-use discovery::bootstrap::Bootstrapped;
-use discovery::{NotJoined, bootstrap, old_peers};
+use discovery::auto_join::Admin;
+use discovery::old_peers;
 use member::{Member, MemberConfig, Network};
 use net::{Executors, Gate, Gates, Listener};
-use node::start::Record;
+use node::start::{Nesting, Settings};
 use platform::clock::SystemClock;
 use process::directory;
 use process::ports::{self, Bound, Port, PortError};
@@ -34,7 +34,6 @@ use telemetry::metrics::{Measured, Metrics};
 use telemetry::observer::Reporter;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use worker::bootstrap::StartError as OpenError;
-use worker::staging::forget_source;
 
 use crate::access::auth::lasting;
 use crate::features::{backup, corruption, exit_report};
@@ -52,8 +51,8 @@ use crate::settings::data_dir;
 use crate::settings::refusal::Refusal;
 use crate::settings::reload::{self, Live};
 use crate::settings::start_error::{StartError, classify, open_error};
-use crate::start::auto_join::{AutoJoin, file_error, liveness, report_data};
-use crate::start::{nesting, origin, removal, restore, startup, witnesses};
+use crate::start::driver::{Driver, Opening, file_error};
+use crate::start::{force, liveness, nesting, promotion, removal, startup, witnesses};
 use crate::state::core::{Core, Notifications, Options, Phase};
 use crate::state::damage::DamageReporter;
 use crate::tasks;
@@ -122,17 +121,15 @@ pub(crate) async fn serve(
     };
     let config = &*config;
     let client = peer::Client::new(Arc::clone(&prepared.network.dial), config.peer_dial_timeout());
-    let bootstrapped = tokio::select! {
-        bootstrapped = prepared.bootstrap(config, &client) => bootstrapped?,
+    let opening = tokio::select! {
+        opening = prepared.bootstrap(config, &client) => opening?,
         _ = &mut control.stop => return Ok(Ended::Stopped),
     };
-    let Some(bootstrapped) = bootstrapped else { return Ok(Ended::Proxy) };
+    let Some(opening) = opening else { return Ok(Ended::Proxy) };
     (control.report)(Stage::Bootstrapped);
     let live = Arc::clone(&prepared.live);
-    let mut effective = config.clone();
-    effective.force_new_cluster &= prepared.auto_join.as_ref().is_none_or(|it| it.forces);
-    let starting =
-        prepared.start(&effective, &capacities, bootstrapped, &client, &mut control.stop);
+    let effective = Config { force_new_cluster: opening.is_forced, ..config.clone() };
+    let starting = prepared.start(&effective, &capacities, opening, &client, &mut control.stop);
     let Some(running) = starting.await? else { return Ok(Ended::Stopped) };
     let store = Arc::clone(&running.api.store);
     net::spawn(reload::follow(Arc::clone(&control.reload), config.clone(), live, store));
@@ -144,7 +141,9 @@ pub(crate) async fn serve(
 struct Prepared {
     directory: DataDir,
     is_initialized: bool,
-    auto_join: Option<AutoJoin>,
+    nesting: Option<Nesting>,
+    /// The client of `--auto-join`.
+    admin: Option<Admin>,
     live: Arc<Live>,
     guards: Guards,
     /// Limits the number of client connections.
@@ -167,7 +166,11 @@ impl Prepared {
         let directory = data_dir::of(config);
         let live = Arc::new(Live::of(config)?);
         directory::check(&directory).map_err(Refusal::Path)?;
-        nesting::check(config)?;
+        let is_initialized = startup::is_initialized(&directory)?;
+        // This check precedes the first file, which may be a certificate.
+        let nesting = if is_initialized { None } else { nesting::of(config) };
+        let settings = Settings { nesting, ..witnesses::settings(config) };
+        settings.check_nesting().map_err(Refusal::Witness)?;
         let gates = Gates::from_descriptor_limit().map_err(classify(StartError::System))?;
         let tls = Tls::prepare(config, &gates).map_err(StartError::Tls)?;
         let Bound { peers, clients } = ports::all(config, &tls).map_err(|error| match error {
@@ -178,7 +181,6 @@ impl Prepared {
             config,
             clients.iter().map(|(port, _)| port.address()),
         );
-        let is_initialized = startup::is_initialized(&directory)?;
         if !is_initialized && config.restore.from.is_empty() {
             // Reject an unusable directory before other members learn of this one.
             worker::bootstrap::check_new(&Real, &directory, &startup::files(config))
@@ -202,10 +204,12 @@ impl Prepared {
         }
         let dial = tls.dial(config).map_err(StartError::Tls)?;
         let network = startup::network(config, dial, peer_executors.next().handle().clone());
+        let dial = config.auto_join.is_enabled.then(|| tls.dial_clients(&["h2"])).transpose();
         Ok(Self {
             directory,
             is_initialized,
-            auto_join: AutoJoin::new(config, &tls, &peer_port)?,
+            nesting: settings.nesting,
+            admin: dial.map_err(StartError::Tls)?.map(|dial| Admin::new(config, dial)),
             live,
             guards,
             gate: gates.clients,
@@ -225,45 +229,17 @@ impl Prepared {
         &mut self,
         config: &Config,
         client: &peer::Client,
-    ) -> Result<Option<Bootstrapped>, StartError> {
-        let restores = !config.restore.from.is_empty();
-        let may_wait = restores || self.auto_join.is_some();
-        let finding = async {
-            if restores {
-                restore::run(config, client, &self.peer_port, self.is_initialized).await?;
-                self.is_initialized = true;
-            } else if self.is_initialized {
-                forget_source(&Real, &data_dir::of(config)).map_err(file_error)?;
-            }
-            report_data(config, &self.peer_port);
-            let Some(auto_join) = &mut self.auto_join else {
-                let mut empty = None;
-                if !self.is_initialized {
-                    let removal = worker::removal::read(&Real, &self.directory);
-                    empty =
-                        Some(Record { removal: removal.map_err(file_error)?, ..Record::default() });
-                }
-                return match bootstrap::bootstrap(config, client, empty.as_ref()).await {
-                    Ok(bootstrapped) => {
-                        origin::inherit(config, client, bootstrapped).await.map(Some)
-                    }
-                    Err(NotJoined::Full(_)) if config.discovery_fallback == "proxy" => Ok(None),
-                    Err(NotJoined::Full(reason) | NotJoined::Failed(reason)) => {
-                        Err(StartError::Discovery(reason))
-                    }
-                };
-            };
-            auto_join.bootstrap(config, client, self.is_initialized).await.map(Some)
-        };
-        if !may_wait {
-            return finding.await;
-        }
+    ) -> Result<Option<Opening>, StartError> {
+        // SRV records may have replaced the list by now.
+        let settings = &Settings { nesting: self.nesting.take(), ..witnesses::settings(config) };
+        let (directory, port, admin) = (&self.directory, &*self.peer_port, self.admin.as_mut());
+        let driver = Driver { config, settings, directory, client, port, admin };
         let (gate, executors) = (self.gate.clone(), Arc::clone(&self.peer_executors));
         let acceptor = process::Acceptor { gate, executors, endpoint: Endpoint::Client };
         tokio::select! {
             // A member that need not wait leaves all probes to its real handlers.
             biased;
-            result = finding => result,
+            result = driver.run(self.is_initialized) => result,
             error = liveness::serve(config, &self.clients, &acceptor) => {
                 Err(StartError::Listen(format!("accept on a metrics port: {error}")))
             }
@@ -276,7 +252,7 @@ impl Prepared {
         self,
         config: &Config,
         capacities: &Capacities,
-        bootstrapped: Bootstrapped,
+        Opening { bootstrapped, is_forced, promotes }: Opening,
         client: &peer::Client,
         stop: &mut oneshot::Receiver<Infallible>,
     ) -> Result<Option<Running>, StartError> {
@@ -330,7 +306,8 @@ impl Prepared {
         let service = Arc::new(Service::new(Arc::clone(&api), config));
         cluster::start(&core, config);
         tasks::start(&api, config, leaderless);
-        let has_data = self.is_initialized && !member.status().is_damaged;
+        let has_data =
+            (self.is_initialized || !config.restore.from.is_empty()) && !member.status().is_damaged;
         if has_data
             && config.gate(config::Gate::InitialCorruptCheck)
             && let Err(reason) = corruption::check_before_serving(&core).await
@@ -339,13 +316,19 @@ impl Prepared {
             let _timed_out = tokio::time::timeout(CLOSE_MAX, member.stop()).await;
             return Err(reason);
         }
-        if let Some(auto_join) = self.auto_join
-            && let Err(error) = auto_join.started(&member, config)
+        // No member may join a forced cluster before the flag is recorded.
+        if is_forced
+            && self.admin.is_some()
+            && let Err(error) = force::record(&directory, true)
         {
             let _timed_out = tokio::time::timeout(CLOSE_MAX, member.stop()).await;
             return Err(error);
         }
-        net::spawn(witnesses::follow(Arc::clone(&api), config.clone(), self.failed.clone()));
+        if let Some(admin) = self.admin.filter(|_| promotes) {
+            let election_timeout = Duration::from_millis(config.election_timeout_ms);
+            net::spawn(promotion::run(member.clone(), admin, election_timeout));
+        }
+        net::spawn(witnesses::follow(Arc::clone(&api), config.clone()));
         let (guards, client_connections) = stop::track_connections();
         let (gate, executors) = (self.gate, Arc::new(executors));
         let connections = process::Acceptor { gate, executors, endpoint: Endpoint::Client };

@@ -3,7 +3,7 @@
 //! *Invariants.* These tasks make no cluster decisions: they pass responses to the node. Each task
 //! has at most one round of requests in flight.
 //!
-//! *Absent.* Comparing hashes (`corruption`), and cluster IDs (`start::foreign_cluster`).
+//! *Absent.* Comparing hashes (`corruption`), and cluster IDs (`start::witnesses`).
 //!
 //! *Contract.* `adjustTicks`, `monitorClusterVersions` in `server/etcdserver/server.go` of etcd
 //! v3.7.

@@ -1,9 +1,8 @@
 //! Founds or joins a cluster as etcd does, for a member without a WAL and without `--auto-join`.
 //!
 //! ```text
-//!  --initial-cluster ─► checked ─► a survey, judged by `node::start` ─┬─► Found, or a refusal
-//!     ┌───────────────────────────────────────────────────────────────┘
-//!     └─► GET /members of the others ─► same URLs, their ids ─► compatible versions? ─► Join
+//!  found:  compatible versions? ─► the discovery service, if there is one ─► the founders
+//!  join:   GET /members of the others ─► same URLs, their IDs ─► compatible versions? ─► the own ID
 //! ```
 //!
 //! *Invariants.* This module writes nothing. The member does not start unless its flags agree with
@@ -21,16 +20,15 @@ use base::MemberId;
 use config::{ClusterState, Config, InitialCluster};
 use member::Beginning;
 use net::Url;
-use node::start::{Decision, Directory, Record, Refusal, decide};
 use peer::client::{self, Cluster, Versions};
 use peer::{Client, Version};
 use worker::bootstrap::{Identity, InitialMember, member_id};
 
 use crate::peers::{self, Address};
-use crate::{Joined, NotJoined, old_peers, replica, survey};
+use crate::{Joined, NotJoined, old_peers, replica};
 
 /// The timeout for asking the other listed members about their cluster.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
+pub const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The outcome of bootstrapping a member.
 #[derive(Debug)]
@@ -41,43 +39,40 @@ pub struct Bootstrapped {
     pub known: Vec<Address>,
 }
 
-/// Finds the identity of a member whose empty `directory` has this record. Without a record the
-/// member has a WAL, which holds its identity, and so it asks nobody.
-pub async fn bootstrap(
-    config: &Config,
-    client: &Client,
-    directory: Option<&Record>,
-) -> Result<Bootstrapped, NotJoined> {
-    let parsed = InitialCluster::parse(&config.initial_cluster);
-    let Some(record) = directory else {
-        let beginning = match config.initial_cluster_state {
-            ClusterState::Existing => Beginning::Resume,
-            // If the first start left an incomplete WAL, the flags complete it. A discovery service
-            // is not asked again, so with discovery such a WAL is rejected.
-            ClusterState::New => found(config, &parsed.unwrap_or_default()),
-        };
-        return Ok(Bootstrapped { beginning, known: Vec::new() });
+/// Continues a member that has a WAL. That holds its identity, and so it asks nobody.
+pub fn resume(config: &Config) -> Bootstrapped {
+    let listed = InitialCluster::parse(&config.initial_cluster).unwrap_or_default();
+    let beginning = match config.initial_cluster_state {
+        ClusterState::Existing => Beginning::Resume,
+        // If the first start left an incomplete WAL, the flags complete it. A discovery service is
+        // not asked again, so with discovery such a WAL is rejected.
+        ClusterState::New => beginning(config, &listed),
     };
-    let cluster = parsed.map_err(|error| config.locate("initial-cluster", &error.to_string()))?;
-    check_flags(config, &cluster)?;
-    match judge(config, client, &cluster, record).await? {
-        Verdict::Join => Ok(join(config, client, &cluster).await?),
-        Verdict::Found { is_confirmed } => {
-            if is_confirmed {
-                // Some founding members run already, so their versions can be checked.
-                old_peers::check_founding(client, &other_founders(config, &cluster)).await?;
-            }
-            let Joined { cluster, is_late } = crate::join(config, cluster).await?;
-            if is_late {
-                refuse_unconfirmed_start(config, client, &cluster, record).await?;
-            }
-            Ok(as_founder(config, &cluster))
-        }
-    }
+    Bootstrapped { beginning, known: Vec::new() }
 }
 
-fn check_flags(config: &Config, cluster: &InitialCluster) -> Result<(), String> {
-    if config.initial_cluster_state == ClusterState::New {
+/// Founds the `listed` cluster, or the one that a discovery service completes. `is_expected` says
+/// that other founders run already.
+pub async fn found(
+    config: &Config,
+    client: &Client,
+    listed: InitialCluster,
+    is_expected: bool,
+) -> Result<Bootstrapped, NotJoined> {
+    if is_expected {
+        old_peers::check_founding(client, &other_founders(config, &listed)).await?;
+    }
+    let Joined { cluster, is_late } = crate::join(config, listed).await?;
+    if is_late {
+        refuse_unconfirmed_start(config, client, &cluster).await?;
+    }
+    Ok(as_founder(config, &cluster))
+}
+
+/// Fails unless `--initial-cluster` suits an empty member.
+pub fn check_flags(config: &Config, cluster: &InitialCluster) -> Result<(), String> {
+    let is_automatic = config.auto_join.is_enabled || !config.restore.from.is_empty();
+    if config.initial_cluster_state == ClusterState::New || is_automatic {
         return cluster.check_founding(config).map_err(|error| error.to_string());
     }
     cluster.check_joining(config).map_err(|error| error.to_string())?;
@@ -89,10 +84,10 @@ fn check_flags(config: &Config, cluster: &InitialCluster) -> Result<(), String> 
 
 /// Makes this member a founder of `cluster`, without any checks.
 pub fn as_founder(config: &Config, cluster: &InitialCluster) -> Bootstrapped {
-    Bootstrapped { beginning: found(config, cluster), known: founders(config, cluster) }
+    Bootstrapped { beginning: beginning(config, cluster), known: founders(config, cluster) }
 }
 
-fn found(config: &Config, cluster: &InitialCluster) -> Beginning {
+fn beginning(config: &Config, cluster: &InitialCluster) -> Beginning {
     let members = cluster.members().map(|(name, urls)| InitialMember {
         name: name.to_owned(),
         peer_urls: urls.iter().map(Url::to_string).collect(),
@@ -115,62 +110,35 @@ fn other_founders(config: &Config, cluster: &InitialCluster) -> Vec<Address> {
     named.filter(|((name, _), _)| *name != config.name).map(|(_, address)| address).collect()
 }
 
-/// What `node::start` allows an empty member to do.
-#[derive(PartialEq)]
-enum Verdict {
-    Join,
-    Found {
-        /// Whether another member confirms that this member has not started.
-        is_confirmed: bool,
-    },
-}
-
-/// Asks the other listed members, and fails if `node::start` refuses a start beside them.
-async fn judge(
-    config: &Config,
-    client: &Client,
-    cluster: &InitialCluster,
-    record: &Record,
-) -> Result<Verdict, String> {
-    let settings = survey::settings(config, cluster);
-    let others = cluster.urls_of_others(&config.name).iter().map(Url::to_string).collect();
-    let survey = survey::ask_all(client, others, SURVEY_TIMEOUT, |_| false).await;
-    let own = member_id(settings.own_urls(), &settings.token);
-    match decide(Directory::Empty(record), &settings, &survey) {
-        Decision::Refuse(refusal @ Refusal::StartedBefore { .. }) => {
-            // The error is exactly etcd's, so the explanation gets its own line.
-            logging::warn("refusing to start an empty member").text("reason", &refusal).emit();
-            Err(format!("member {own} has already been bootstrapped"))
-        }
-        Decision::Refuse(refusal) => Err(refusal.to_string()),
-        Decision::JoinAsAdded => Ok(Verdict::Join),
-        Decision::FoundAsListed => {
-            Ok(Verdict::Found { is_confirmed: survey.memberships().any(|(_, it)| it.lists(own)) })
-        }
-        other => unreachable!("{other:?} needs data, --auto-join or --restore-from"),
-    }
-}
-
 /// Fails unless another member confirms that this already registered member never started. Only the
 /// others can tell an interrupted first start from a lost data directory.
 async fn refuse_unconfirmed_start(
     config: &Config,
     client: &Client,
     cluster: &InitialCluster,
-    record: &Record,
 ) -> Result<(), String> {
-    if judge(config, client, cluster, record).await? == (Verdict::Found { is_confirmed: true }) {
-        return Ok(());
+    let (id, others) = (crate::own_id(config), cluster.urls_of_others(&config.name));
+    let clusters = peers::clusters(client, &others, SURVEY_TIMEOUT, false).await;
+    let own = clusters.iter().flat_map(|it| &it.members).filter(|it| it.id == id);
+    match own.map(|it| !it.client_urls.is_empty()).max() {
+        Some(false) => Ok(()),
+        Some(true) => Err(already_bootstrapped(id)),
+        None => Err(format!(
+            "failed to join discovery cluster (discovery: found duplicate id): this member has \
+             already registered at {}, and no other member is reachable to confirm that it never \
+             started; start it while another member runs, or use a new discovery URL",
+            config.discovery_url
+        )),
     }
-    Err(format!(
-        "failed to join discovery cluster (discovery: found duplicate id): this member has \
-         already registered at {}, and no other member is reachable to confirm that it never \
-         started; start it while another member runs, or use a new discovery URL",
-        config.discovery_url
-    ))
 }
 
-async fn join(
+/// etcd's error for an empty member that has started before.
+pub fn already_bootstrapped(id: MemberId) -> String {
+    format!("member {id} has already been bootstrapped")
+}
+
+/// Takes the ID that the running cluster has for this member.
+pub async fn join(
     config: &Config,
     client: &Client,
     local: &InitialCluster,

@@ -10,10 +10,10 @@ use std::time::Instant;
 
 use base::{ClusterId, MemberId};
 use node::origin::Record;
-use node::start::{Caller, History, Stamps};
+use node::start::{Caller, History, Refusal, Stamps};
 use parking_lot::Mutex;
 use peer::Event;
-use proto::raftpb::Message;
+use proto::raftpb::{Message, MessageType};
 use store::Shared;
 use worker::DataFiles;
 
@@ -24,7 +24,7 @@ use super::callers::Callers;
 pub(super) struct OwnHistory {
     cluster: ClusterId,
     records: Mutex<Records>,
-    /// A copy of [`Stamps::is_settled`], so that sending needs no lock.
+    /// A copy of [`Stamps::is_settled`], so that a message needs no lock.
     is_settled: AtomicBool,
     callers: Mutex<Callers>,
     store: Arc<Shared>,
@@ -64,14 +64,20 @@ impl OwnHistory {
 
     /// Accepts or refuses a connection, and returns whether this member's stamps have changed. This
     /// blocks on the disk about once for each founder.
-    pub(super) fn admit(&self, peer: MemberId, shown: &History) -> Result<bool, String> {
+    pub(super) fn admit(
+        &self,
+        peer: MemberId,
+        shown: &History,
+        is_addressed: bool,
+    ) -> Result<bool, String> {
         let mut records = self.records.lock();
-        let own = self.history(&records, Some(peer));
-        if self.store.is_removed(peer) && own.has_forked_after(shown) {
-            // The transport rejects all its messages, and so tells it of its removal.
+        if let Err(mismatch) = self.history(&records, Some(peer)).admit(shown) {
+            self.update(&mut records, |stamps| stamps.lose_witness(peer))?;
+            return Err(mismatch.to_string());
+        }
+        if !is_addressed {
             return Ok(false);
         }
-        own.admit(shown).map_err(|error| error.to_string())?;
         self.callers.lock().forget((self.cluster, peer));
         if let Some(record) = &mut records.restore
             && record.note(peer, shown.origin)
@@ -80,11 +86,10 @@ impl OwnHistory {
             let event = Event::warn("failed to record a peer's origin");
             self.observer.peer_event(&event.text("remote-peer-id", peer).text("error", error));
         }
-        let mut stamps = records.stamps.clone();
-        shown.founding.iter().for_each(|founding| stamps.meet(founding));
-        let is_successor = stamps.record().is_successor && !records.stamps.record().is_successor;
-        let is_changed = self.replace(&mut records, stamps)?;
-        if is_successor {
+        let was_successor = records.stamps.record().is_successor;
+        let meet = |stamps: &mut Stamps| shown.founding.iter().for_each(|it| stamps.meet(it));
+        let is_changed = self.update(&mut records, meet)?;
+        if records.stamps.record().is_successor && !was_successor {
             let event = Event::warn(
                 "this member has run before on another data directory, so it does not vote until \
                  it has caught up; do not go back to that directory afterwards. If the others have \
@@ -96,19 +101,26 @@ impl OwnHistory {
         Ok(is_changed)
     }
 
+    /// Notes a message that is about to be passed to raft.
+    pub(super) fn receive(&self, kind: MessageType) {
+        if !self.is_settled.load(Ordering::Acquire) {
+            self.records.lock().stamps.receive(kind);
+        }
+    }
+
     /// Removes the messages that this member may not send, and returns whether its stamps have
     /// changed.
     pub(super) fn filter(&self, messages: &mut Vec<Message>, has_caught_up: bool) -> bool {
         if self.is_settled.load(Ordering::Acquire) {
             return false;
         }
-        let mut records = self.records.lock();
-        let mut stamps = records.stamps.clone();
-        if has_caught_up {
-            stamps.caught_up();
-        }
-        messages.retain(|message| stamps.send(message.r#type()));
-        self.replace(&mut records, stamps).unwrap_or_else(|error| {
+        let send = |stamps: &mut Stamps| {
+            if has_caught_up {
+                stamps.caught_up();
+            }
+            messages.retain(|message| stamps.send(message.r#type(), MemberId(message.to())));
+        };
+        self.update(&mut self.records.lock(), send).unwrap_or_else(|error| {
             // Raft repeats its messages, and so this attempt.
             messages.clear();
             let event = Event::warn("failed to record that this member has caught up");
@@ -117,28 +129,55 @@ impl OwnHistory {
         })
     }
 
-    fn replace(&self, records: &mut Records, stamps: Stamps) -> Result<bool, String> {
-        if stamps.record() != records.stamps.record() {
+    /// Changes the stamps durably, and returns whether the peers must see them again.
+    fn update(
+        &self,
+        records: &mut Records,
+        change: impl FnOnce(&mut Stamps),
+    ) -> Result<bool, String> {
+        let mut stamps = records.stamps.clone();
+        change(&mut stamps);
+        let is_changed = stamps.record() != records.stamps.record();
+        if is_changed {
             worker::stamps::write(&*self.files.disk, &self.files.dir, stamps.record())
                 .map_err(|error| format!("failed to record the stamps of the founders: {error}"))?;
         }
-        let is_changed = stamps != records.stamps;
+        let is_revealed = stamps.is_blank() != records.stamps.is_blank();
         self.is_settled.store(stamps.is_settled(), Ordering::Release);
         records.stamps = stamps;
-        Ok(is_changed)
+        Ok(is_changed || is_revealed)
     }
 
-    /// Remembers a caller, if it was refused for its history.
+    /// Remembers a caller, if it was refused for its history. Fails if this member must stop.
     pub(super) fn note_refused(
         &self,
         (cluster, id): (ClusterId, MemberId),
         urls: &str,
         shown: History,
-    ) {
+        is_published: bool,
+    ) -> Result<(), Refusal> {
         let history = History { cluster: Some(cluster.get()), ..shown };
-        let Err(difference) = self.shown_to(Some(id)).compare(&history) else { return };
+        let own = self.shown_to(Some(id));
+        let Err(difference) = own.compare(&history) else { return Ok(()) };
+        if is_published && own.is_superseded_by(&history, &self.store.members()) {
+            self.set_superseded(true);
+            let (leader, holds) = (history.holds(difference), own.holds(difference));
+            return Err(Refusal::Superseded { urls: urls.to_owned(), leader, holds });
+        }
         let caller = Caller { urls: urls.to_owned(), history, difference };
         self.callers.lock().note((cluster, id), caller, Instant::now());
+        Ok(())
+    }
+
+    pub(super) fn was_superseded(&self) -> bool {
+        self.records.lock().stamps.record().was_superseded
+    }
+
+    pub(super) fn set_superseded(&self, is_so: bool) {
+        if let Err(error) = self.update(&mut self.records.lock(), |it| it.set_superseded(is_so)) {
+            let event = Event::warn("failed to record whether this member is superseded");
+            self.observer.peer_event(&event.text("error", error));
+        }
     }
 
     pub(super) fn callers(&self) -> Vec<Caller> {

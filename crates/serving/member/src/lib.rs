@@ -339,6 +339,16 @@ impl Member {
         self.0.history.shown_to(None)
     }
 
+    /// Whether this member has last stopped because another cluster knows it from another directory.
+    pub fn was_superseded(&self) -> bool {
+        self.0.history.was_superseded()
+    }
+
+    /// Records that this cluster has gone.
+    pub fn end_supersession(&self) {
+        self.0.history.set_superseded(false);
+    }
+
     /// The members of other histories that have recently sent raft requests.
     pub fn callers(&self) -> Vec<Caller> {
         self.0.history.callers()

@@ -26,6 +26,7 @@ use base::{ClusterId, MemberId};
 use bytes::Bytes;
 use net::Url;
 use node::Input;
+use node::start::History;
 use parking_lot::Mutex;
 use peer::{BoxFuture, Dial, Event, Handler, Level, ReceiveError, SnapshotBody, Transport};
 use proto::raftpb::{Message, MessageType};
@@ -167,6 +168,7 @@ impl Mailbox {
 
 impl Handler for Mailbox {
     fn message(&self, message: Message) {
+        self.history.receive(message.r#type());
         count_appends(&self.links.received.appends, std::slice::from_ref(&message));
         let (received, entry_bytes) = (&self.links.received, entry_bytes(&message));
         if !received.reserve(entry_bytes) {
@@ -194,18 +196,27 @@ impl Handler for Mailbox {
     }
 
     fn history(&self, to: MemberId) -> Option<String> {
-        serde_json::to_string(&self.history.shown_to(Some(to))).ok()
+        let is_leader = self.links.status.lock().role == raft::Role::Leader;
+        serde_json::to_string(&History { is_leader, ..self.history.shown_to(Some(to)) }).ok()
     }
 
-    fn check_history(&self, from: MemberId, shown: &[u8]) -> Result<bool, String> {
+    fn check_history(
+        &self,
+        from: MemberId,
+        shown: &[u8],
+        is_addressed: bool,
+    ) -> Result<bool, String> {
         let shown =
             serde_json::from_slice(shown).map_err(|error| format!("bad header: {error}"))?;
-        self.history.admit(from, &shown)
+        self.history.admit(from, &shown, is_addressed)
     }
 
     fn refused_caller(&self, caller: (ClusterId, MemberId), urls: &str, shown: Option<&[u8]>) {
-        let shown = shown.and_then(|json| serde_json::from_slice(json).ok());
-        self.history.note_refused(caller, urls, shown.unwrap_or_default());
+        let shown = shown.and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default();
+        let is_published = *self.links.published.borrow();
+        if let Err(refusal) = self.history.note_refused(caller, urls, shown, is_published) {
+            self.links.fatal.send_replace(Some(refusal.to_string()));
+        }
     }
 
     fn receive_snapshot(
@@ -213,6 +224,7 @@ impl Handler for Mailbox {
         message: Message,
         body: SnapshotBody,
     ) -> BoxFuture<'static, Result<(), ReceiveError>> {
+        self.history.receive(message.r#type());
         let (files, links) = (self.files.clone(), Arc::clone(&self.links));
         let observer = Arc::clone(&self.observer);
         let number = self.receiving.fetch_add(1, Ordering::Relaxed);

@@ -10,13 +10,14 @@ use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use proto::raftpb::{Message, MessageType};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::call::{Call, Caller};
 use crate::event::{Event, Level};
 use crate::handler::Handler;
 use crate::limits;
-use crate::local::{CLUSTER_ID, Local, ORIGIN, ORIGIN_MISMATCH, PEER_URLS, sender, text};
+use crate::local::{CLUSTER_ID, Local, ORIGIN, ORIGIN_MISMATCH, PEER_URLS, RAFT_TO, sender, text};
 use crate::timeouts::ConnectionTimeouts;
 
 /// This member's identity, its client for other members, and its handler.
@@ -29,6 +30,8 @@ pub(crate) struct Core {
     /// How often the history that this member shows has changed. A stream takes new messages only
     /// while this is what it was at the stream's start.
     pub(crate) history_changes: AtomicU64,
+    /// Announces each such change to the streams that are idle.
+    pub(crate) history_changed: watch::Sender<()>,
     throttle: Mutex<BTreeMap<EventKey, LastReport>>,
 }
 
@@ -50,7 +53,7 @@ const EVENT_KEYS_MAX: usize = 1_024;
 pub(crate) enum Rejection {
     /// The sender was removed from the cluster.
     Removed,
-    /// The message is addressed to another member.
+    /// The message is addressed to another member, or to one with another history.
     Mismatch,
     /// Members never send this message type, or not on this endpoint.
     Kind,
@@ -65,7 +68,23 @@ impl Core {
         runtime: Handle,
     ) -> Self {
         let (history_changes, throttle) = (AtomicU64::new(0), Mutex::default());
-        Self { local, handler, caller, timeouts, runtime, history_changes, throttle }
+        let history_changed = watch::Sender::new(());
+        Self {
+            local,
+            handler,
+            caller,
+            timeouts,
+            runtime,
+            history_changes,
+            history_changed,
+            throttle,
+        }
+    }
+
+    /// See [`crate::Transport::renew_streams`].
+    pub(crate) fn renew_streams(&self) {
+        self.history_changes.fetch_add(1, Ordering::Release);
+        self.history_changed.send_replace(());
     }
 
     /// Adds the headers of a raft request to the member `to`.
@@ -80,7 +99,13 @@ impl Core {
     /// Checks the headers of a raft request. On failure, returns the error text and an event.
     pub(crate) fn check(&self, headers: &HeaderMap) -> Result<(), Box<(&'static str, Event)>> {
         let from = sender(headers).unwrap_or(MemberId::NONE);
-        let checked = self.local.check(headers).and_then(|()| self.check_history(from, headers));
+        let is_addressed = text(headers, &RAFT_TO) == Some(&self.local.id.to_string());
+        let checked =
+            self.local.check(headers).and_then(|()| match self.handler.is_removed(from) {
+                // Whatever its history is, the member must be told of its removal, and stop.
+                true => Ok(()),
+                false => self.check_history(from, headers, is_addressed),
+            });
         let cluster = text(headers, &CLUSTER_ID).and_then(|id| parse_uint(id, 16).ok());
         if let (Err(_), Some(cluster)) = (&checked, cluster) {
             let urls = text(headers, &PEER_URLS).unwrap_or_default();
@@ -95,9 +120,11 @@ impl Core {
         &self,
         from: MemberId,
         headers: &HeaderMap,
+        is_addressed: bool,
     ) -> Result<(), Box<(&'static str, Event)>> {
         let Some(shown) = headers.get(ORIGIN) else { return Ok(()) };
-        let is_changed = self.handler.check_history(from, shown.as_bytes()).map_err(|reason| {
+        let checked = self.handler.check_history(from, shown.as_bytes(), is_addressed);
+        let is_changed = checked.map_err(|reason| {
             let event = Event::new(Level::Error, "refused a peer that began with different data")
                 .text("local-member-id", self.local.id)
                 .text("remote-peer-id", from)
@@ -105,7 +132,9 @@ impl Core {
                 .text("error", reason);
             Box::new((ORIGIN_MISMATCH, event))
         })?;
-        self.history_changes.fetch_add(u64::from(is_changed), Ordering::Release);
+        if is_changed {
+            self.renew_streams();
+        }
         Ok(())
     }
 
@@ -133,6 +162,22 @@ impl Core {
         let event = fields(event);
         let event = if suppressed == 0 { event } else { event.number("suppressed", suppressed) };
         self.handler.event(event);
+    }
+
+    /// Like [`Self::admit`], for a message in a request with these headers. Only the message says
+    /// whom the sender means, so the member learns from the sender's history only now.
+    pub(crate) fn admit_posted(
+        &self,
+        headers: &HeaderMap,
+        message: &Message,
+        with_database: bool,
+    ) -> Result<(), Rejection> {
+        self.admit(message, with_database)?;
+        let from = sender(headers).unwrap_or(MemberId::NONE);
+        self.check_history(from, headers, true).map_err(|refusal| {
+            self.event_throttled(from, refusal.1);
+            Rejection::Mismatch
+        })
     }
 
     /// Checks that a received message may be passed to this member's raft.

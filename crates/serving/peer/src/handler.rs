@@ -41,7 +41,13 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Checks the [`Self::history`] of another member, before any of its messages is read. An error
     /// refuses the connection. `true` has the effect of [`crate::Transport::renew_streams`].
-    fn check_history(&self, _from: MemberId, _shown: &[u8]) -> Result<bool, String> {
+    /// `is_addressed` says that the sender means this member, not an earlier one at its address.
+    fn check_history(
+        &self,
+        _: MemberId,
+        _shown: &[u8],
+        _is_addressed: bool,
+    ) -> Result<bool, String> {
         Ok(false)
     }
 

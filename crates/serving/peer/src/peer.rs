@@ -30,7 +30,7 @@ pub(crate) struct Peer {
     pipeline: Arc<Pipeline>,
     /// Limits the number of snapshots being sent.
     snapshots: Arc<Semaphore>,
-    /// The stream readers and probers, which are aborted when the peer is dropped.
+    /// The tasks of the streams and the probers, which are aborted when the peer is dropped.
     _tasks: JoinSet<()>,
     /// The task that sends a snapshot, if there is one.
     snapshot_task: parking_lot::Mutex<Option<AbortHandle>>,
@@ -49,6 +49,14 @@ impl Peer {
             let reader = Reader { kind, link: Arc::clone(&link), writers };
             tasks.spawn_on(reader.run(), &core.runtime);
         }
+        let (mut changed, writers) =
+            (core.history_changed.subscribe(), [&app, &message].map(Arc::clone));
+        let renewing = async move {
+            while changed.changed().await.is_ok() {
+                writers.iter().for_each(|writer| writer.wake());
+            }
+        };
+        tasks.spawn_on(renewing, &core.runtime);
         for route in [Route::Snapshot, Route::Message] {
             let prober = Prober { route, link: Arc::clone(&link) };
             tasks.spawn_on(prober.run(), &core.runtime);

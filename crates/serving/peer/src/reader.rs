@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use base::MemberId;
 use http_body_util::BodyExt as _;
@@ -78,7 +79,7 @@ impl Reader {
         let event = Event::info("started stream reader with remote peer");
         self.link.event(self.describe(event));
         let _stopped = Stopped(&self);
-        let (mut quick_dials, mut was_dead) = (0, false);
+        let (mut quick_dials, mut short_streams, mut was_dead) = (0, 0_u32, false);
         loop {
             // The interval counts from this attempt, so a long-lived stream is redialed at once.
             let begun = Instant::now();
@@ -97,6 +98,12 @@ impl Reader {
                 Ok((connection, body)) => {
                     was_dead = matches!(self.read(connection, body).await, ReadError::Timeout);
                     quick_dials = limits::QUICK_DIALS_MAX;
+                    // A founding renews its streams a few times in a row, and serves right after.
+                    let is_short = begun.elapsed() < interval;
+                    short_streams = if is_short { short_streams.saturating_add(1) } else { 0 };
+                    if short_streams <= limits::QUICK_DIALS_MAX {
+                        interval = Duration::ZERO;
+                    }
                 }
                 Err(error) => {
                     let reason = error.to_string();
@@ -195,7 +202,7 @@ impl Reader {
         }
         if response.status() == 200 {
             let core = &self.link.core;
-            core.check_history(self.link.id, response.headers()).map_err(|refusal| {
+            core.check_history(self.link.id, response.headers(), true).map_err(|refusal| {
                 core.event_throttled(self.link.id, refusal.1);
                 DialError::Precondition(refusal.0.to_owned())
             })?;

@@ -124,11 +124,11 @@ impl Transport {
         match head.uri.path() {
             "/raft" => {
                 self.learn_sender(&head.headers);
-                self.message(body).await
+                self.message(&head.headers, body).await
             }
             "/raft/snapshot" => {
                 self.learn_sender(&head.headers);
-                self.snapshot(body).await
+                self.snapshot(&head.headers, body).await
             }
             path => self.stream(path, &head.headers),
         }
@@ -153,7 +153,7 @@ impl Transport {
     }
 
     /// Handles `POST /raft`, which carries one message.
-    async fn message(&self, body: Incoming) -> Response<Body> {
+    async fn message(&self, headers: &HeaderMap, body: Incoming) -> Response<Body> {
         let core = &self.0.core;
         let failed = |what: &'static str, why: String, response| {
             let event = Event::warn(what).text("local-member-id", core.local.id).text("error", why);
@@ -177,7 +177,7 @@ impl Transport {
         if let Some(peer) = self.peer(MemberId(message.from())) {
             count(&peer.link.counters.received_bytes, length);
         }
-        match core.admit(&message, false) {
+        match core.admit_posted(headers, &message, false) {
             Err(why) => rejection(why),
             Ok(()) => {
                 core.handler.message(message);
@@ -187,7 +187,7 @@ impl Transport {
     }
 
     /// Handles `POST /raft/snapshot`, which carries a `MsgSnap` followed by a database.
-    async fn snapshot(&self, mut body: Incoming) -> Response<Body> {
+    async fn snapshot(&self, headers: &HeaderMap, mut body: Incoming) -> Response<Body> {
         let core = &self.0.core;
         let (message, rest) = match read_snapshot_message(&mut body, core.timeouts.read()).await {
             Ok(read) => read,
@@ -204,7 +204,7 @@ impl Transport {
         let from = MemberId(message.from());
         let has_metadata =
             message.snapshot.as_ref().is_some_and(|snapshot| snapshot.metadata.is_some());
-        match core.admit(&message, true) {
+        match core.admit_posted(headers, &message, true) {
             Ok(()) if has_metadata => {}
             Ok(()) | Err(Rejection::Kind) => {
                 let event = Event::warn("unexpected Raft message type")

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use base::{ClusterId, MemberId};
@@ -224,10 +224,10 @@ impl Transport {
         }
     }
 
-    /// Ends each stream before its next message, so that the member which reads it dials again and
+    /// Ends each stream after its queued messages, so that the member which reads it dials again and
     /// sees the new [`Handler::history`]. Meanwhile, messages go in requests, which show it too.
     pub fn renew_streams(&self) {
-        self.0.core.history_changes.fetch_add(1, Ordering::Release);
+        self.0.core.renew_streams();
     }
 
     /// Ends the snapshot transfer to a member, which is then reported as failed.

@@ -121,6 +121,12 @@ impl Writer {
         state.history_changes != self.link.core.history_changes.load(Ordering::Acquire)
     }
 
+    /// Lets an idle stream notice that it is outdated.
+    pub(crate) fn wake(&self) {
+        let waker = self.state.lock().waker.take();
+        waker.into_iter().for_each(TaskWaker::wake);
+    }
+
     /// Whether another member reads the stream.
     pub(crate) fn is_attached(&self) -> bool {
         self.state.lock().stream_queue.is_attached()

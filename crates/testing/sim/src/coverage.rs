@@ -243,8 +243,6 @@ marks! {
     JoinMessageLate => "messages of joining members delayed",
     /// Some machines could not open connections to others.
     RequestsBlocked => "periods of blocked requests",
-    /// A machine started on its volume of an earlier founding, and was refused.
-    OldVolumeRefused => "volumes of an earlier founding refused",
     /// Such a machine reached too few others to be refused.
     OldVolumeStarted => "volumes of an earlier founding started",
     /// A member of a cluster with another token answered a question.

@@ -109,7 +109,6 @@ const JOINING_PER_THOUSAND_MIN: &[(Mark, u64)] = &[
     (Mark::JoinMessageLost, 800),
     (Mark::JoinMessageLate, 1_500),
     (Mark::RequestsBlocked, 1_000),
-    (Mark::OldVolumeRefused, 200),
     (Mark::OldVolumeStarted, 200),
     (Mark::OtherClusterAnswered, 1_000),
     (Mark::FullStrength, 700),

@@ -1,14 +1,19 @@
-//! Orders the steps by which an empty member founds or joins a cluster (`--auto-join`).
+//! Orders the steps by which an empty member founds or joins a cluster, in every [`Mode`].
 //!
 //! ```text
-//!  store a nonce ─► survey ─┬─ all empty twice, or own nonce among the founders ─► store ─► Found
-//!                     ▲     ├─ a cluster ─► list ─► remove former self ─► add learner ─► Join
-//!                     └─────┴─ anything else, or any failure ─► pause
+//!  existing        JoinAsAdded
+//!  new             survey ─┬─ no witness of a cluster ─► FoundAsListed
+//!                    ▲     ├─ this member has started before ─► Refuse
+//!                    └─────┴─ pause
+//!  --restore-from  survey, until no listed member has data ─► Stage ─► as below, but never joins
+//!  --auto-join     store a nonce ─► survey ─┬─ all empty twice, or own nonce is a founder's ─► Found
+//!                                     ▲     ├─ a cluster ─► remove former self ─► add learner ─► Join
+//!                                     └─────┴─ anything else, or any failure ─► pause
 //! ```
 //!
 //! The caller executes one [`Step`] at a time, and passes its [`Outcome`] to [`Joiner::next`].
 //!
-//! *Invariants.*
+//! *Invariants* of `--auto-join` and `--restore-from`.
 //! 1. A data directory takes a founder's ID only if its nonce is among [`Founders`]. Two
 //!    consecutive surveys with equal nonces show that those directories were all empty at one
 //!    instant, so no earlier vote or acknowledgement under those IDs can still count.
@@ -25,14 +30,14 @@
 //! 8. A replica starts only if the response to its own addition shows room for another learner.
 //!    Without that room it removes its entry, so replicas that join together leave the place free.
 //!
-//! *Absent.* I/O and clocks. [`decide`] judges each survey, `worker::join_record` stores the
+//! *Absent.* I/O and clocks. [`crate::start`] judges each survey, `worker::join_record` stores the
 //! [`Record`], and `discovery` talks to the other members.
 
 mod promotion;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::mutant::{self, Mutant};
@@ -41,11 +46,12 @@ use store::Member;
 
 pub use promotion::Promotion;
 
+use crate::start::automatic::{Decision, decide};
 pub use crate::start::{
     Answer, Content, Failure, Fingerprint, Founders, Membership, Nonce, Record, Request, Settings,
     Staged, Status, Survey, TokenHash, Waiting,
 };
-use crate::start::{Decision, Directory, decide};
+use crate::start::{Mode, Refusal, plain};
 
 /// The longest pause after a failed request, in halves of an election timeout.
 const BACKOFF_MAX: u32 = 4;
@@ -64,6 +70,18 @@ pub enum Step {
     Send(String, Request),
     /// Wait, for the given reason if there is an obstacle. Yields [`Outcome::Done`].
     Pause(Duration, Option<Waiting>),
+    /// Read the source of `--restore-from` into a database. Yields [`Outcome::Staged`].
+    Stage,
+    /// Exit, and leave the directory as it is. This is the last step.
+    Refuse(Refusal),
+    /// Found the listed cluster, with the IDs that etcd derives from the flags. This is the last
+    /// step.
+    FoundAsListed {
+        /// Whether other founders run already, and expect this one.
+        is_expected: bool,
+    },
+    /// Take the ID that an operator has added for this member. This is the last step.
+    JoinAsAdded,
     /// Create the WAL of a founder, erase the nonce, and start. This is the last step.
     Found,
     /// Create the WAL of the learner with this ID, erase the nonce, and start. This is the last
@@ -78,6 +96,8 @@ pub enum Outcome {
     Done,
     /// The listed members have answered or timed out.
     Surveyed(Survey),
+    /// The record of the database that was read.
+    Staged(Record),
     /// The current members.
     Listed(Membership),
     /// The ID of the new learner, and the members including that learner.
@@ -103,6 +123,8 @@ pub struct Joiner {
     queued: Option<Step>,
     /// The result of the previous survey, if all members were empty.
     all_empty: Option<Founders>,
+    /// The peer URLs whose last answer has forbidden a founding, each with the reason.
+    witnesses: BTreeMap<String, Waiting>,
     /// The cluster that the last survey has found.
     cluster: ClusterId,
     /// The client URL and the request that were used last.
@@ -112,57 +134,61 @@ pub struct Joiner {
 }
 
 impl Joiner {
-    /// Continues from the stored `record`. `rng` must have a seed that no other start has. The
-    /// first step is always [`Step::Store`], because the record may not have been synced. The
-    /// settings must have `--auto-join`.
+    /// Continues from the stored `record`. With `--restore-from`, it may have a restore only if
+    /// that database is staged. `rng` must have a seed that no other start has.
     pub fn new(settings: Settings, record: Record, rng: Rng) -> (Self, Step) {
-        let record = match record.restore {
-            Some(_) => Record { removal: record.removal, ..Record::default() },
-            None => Record { seen: None, ..record },
+        let record = match (settings.mode, &record.restore) {
+            (Mode::Restore, _) => record,
+            (_, Some(_)) => Record { removal: record.removal, ..Record::default() },
+            (_, None) => Record { seen: None, ..record },
         };
-        Self::resume(settings, record, rng)
-    }
-
-    /// Like [`Self::new`], but retains the restore in `record`, whose database must be staged.
-    /// With `--restore-from`, the record must have one.
-    pub fn resume(settings: Settings, record: Record, mut rng: Rng) -> (Self, Step) {
-        let fingerprint = settings.fingerprint();
-        let (nonce, founders) = match (record.nonce, record.founders) {
-            (Some(nonce), None) => (nonce, None),
-            (Some(nonce), Some(it)) if it.fingerprint == fingerprint => (nonce, Some(it)),
-            _ => (Nonce(rng.next_u64()), None),
-        };
-        let token = Some(settings.token_hash());
-        let joining = record.joining.filter(|_| record.token == token);
-        let record = Record {
-            nonce: Some(nonce),
-            founders,
-            token,
-            joining,
-            had_force_flag: false,
-            is_replica: settings.is_replica,
-            ..record
-        };
-        let joiner = Self {
+        let mut joiner = Self {
             settings,
             rng,
+            record,
             is_nonce_replaced: false,
-            record: record.clone(),
             is_quorum_lost: false,
-            queued: record.is_founding().then_some(Step::Found),
+            queued: None,
             all_empty: None,
+            witnesses: BTreeMap::new(),
             cluster: ClusterId(0),
             sent: (String::new(), Request::List),
             failures: 0,
         };
-        (joiner, Step::Store(record))
+        let step = match (joiner.settings.mode, &joiner.record.restore) {
+            (Mode::Existing, _) => Step::JoinAsAdded,
+            (Mode::New, _) | (Mode::Restore, None) => Step::Survey,
+            (Mode::AutoJoin | Mode::Restore, _) => joiner.store_nonce(),
+        };
+        (joiner, step)
+    }
+
+    /// Stores the record even if it has a nonce, because it may not have been synced.
+    fn store_nonce(&mut self) -> Step {
+        let (record, token) = (&mut self.record, Some(self.settings.token_hash()));
+        let fingerprint = self.settings.fingerprint();
+        let is_outdated = record.founders.as_ref().is_some_and(|it| it.fingerprint != fingerprint);
+        if record.nonce.is_none() || is_outdated {
+            (record.nonce, record.founders) = (Some(Nonce(self.rng.next_u64())), None);
+        }
+        record.joining.take_if(|_| record.token != token);
+        (record.token, record.had_force_flag) = (token, false);
+        record.is_replica = self.settings.is_replica;
+        let next = if record.is_founding() { Step::Found } else { Step::Survey };
+        self.store_before(next)
     }
 
     /// Takes the outcome of the previous step, and returns the next step.
     pub fn next(&mut self, outcome: Outcome) -> Step {
         let step = match outcome {
             Outcome::Done => self.queued.take().unwrap_or(Step::Survey),
-            Outcome::Surveyed(survey) => self.surveyed(&survey),
+            Outcome::Surveyed(survey) => self.surveyed(&survey).unwrap_or_else(|waiting| {
+                Step::Pause(self.settings.election_timeout / 2, Some(waiting))
+            }),
+            Outcome::Staged(record) => {
+                self.record = record;
+                self.store_nonce()
+            }
             Outcome::Listed(it) | Outcome::Added(_, it) | Outcome::NoRoom(it, _)
                 if it.cluster != self.cluster =>
             {
@@ -183,9 +209,34 @@ impl Joiner {
         step
     }
 
-    fn surveyed(&mut self, survey: &Survey) -> Step {
+    fn surveyed(&mut self, survey: &Survey) -> Result<Step, Waiting> {
+        match (self.settings.mode, &self.record.restore) {
+            (Mode::New, _) => self.found_as_listed(survey),
+            // A listed member with data may still extend the backup that is about to be read.
+            (Mode::Restore, None) => survey.check_no_data(&self.settings).map(|()| Step::Stage),
+            _ => self.agree_or_join(survey),
+        }
+    }
+
+    fn found_as_listed(&mut self, survey: &Survey) -> Result<Step, Waiting> {
+        if let Err(refusal) = plain::check_unstarted(&self.settings, survey) {
+            return Ok(Step::Refuse(refusal));
+        }
+        // A silent witness stays, because it may only be restarting.
+        for url in survey.answers.keys().filter(|url| survey.is_conclusive(url)) {
+            self.witnesses.remove(url);
+            let obstacle = plain::obstacle(&self.settings, survey, url);
+            self.witnesses.extend(obstacle.map(|it| (url.clone(), it)));
+        }
+        self.witnesses.values().next().cloned().map_or(Ok(()), Err)?;
+        self.record.check_not_removed(&self.settings)?;
+        let is_expected = survey.memberships().any(|(_, it)| it.lists(self.settings.listed_id()));
+        Ok(Step::FoundAsListed { is_expected })
+    }
+
+    fn agree_or_join(&mut self, survey: &Survey) -> Result<Step, Waiting> {
         let previous = self.all_empty.take();
-        match decide(Directory::Empty(&self.record), &self.settings, survey) {
+        Ok(match decide(&self.record, &self.settings, survey)? {
             Decision::Agree(founders)
                 if (previous.as_ref() != Some(&founders) || !survey.is_agreed(&founders))
                     && !mutant::is_on(Mutant::FoundAfterOneRound) =>
@@ -195,7 +246,7 @@ impl Joiner {
                 let waiting = (previous == self.all_empty).then_some(Waiting::NoAgreement);
                 let pause = Step::Pause(self.settings.election_timeout, waiting);
                 if seen == self.record.seen {
-                    return pause;
+                    return Ok(pause);
                 }
                 self.record.seen = seen;
                 self.store_before(pause)
@@ -209,11 +260,7 @@ impl Joiner {
                 let endpoint = endpoints.swap_remove(self.failures as usize % endpoints.len());
                 Step::Send(endpoint, Request::List)
             }
-            Decision::Wait(waiting) => {
-                Step::Pause(self.settings.election_timeout / 2, Some(waiting))
-            }
-            other => unreachable!("{other:?} is not for an empty member that agrees with others"),
-        }
+        })
     }
 
     fn listed(&mut self, membership: Membership) -> Step {

@@ -7,19 +7,24 @@ use std::collections::BTreeSet;
 use base::ClusterId;
 use base::mutant::{self, Mutant};
 
-use super::{
-    Content, Decision, Founders, Membership, Mode, Nonce, Record, Settings, Status, Survey, Waiting,
-};
+use super::{Content, Founders, Membership, Nonce, Record, Settings, Status, Survey, Waiting};
 
-pub(super) fn decide(
+/// What such a member does, unless it waits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Decision {
+    /// It adds itself to this cluster, whose voters serve clients at these URLs.
+    Join(ClusterId, Vec<String>),
+    /// It founds a cluster with these empty directories, once all of them have seen the same.
+    Agree(Founders),
+    /// It founds a cluster with these directories, of which another has already done so.
+    Found(Founders),
+}
+
+pub(crate) fn decide(
     record: &Record,
     settings: &Settings,
     survey: &Survey,
 ) -> Result<Decision, Waiting> {
-    if settings.mode == Mode::Restore && record.restore.is_none() {
-        // A listed member with data may still extend the backup that is about to be read.
-        return survey.check_no_data(settings).map(|()| Decision::Restore);
-    }
     let Some(own) = record.nonce else { return Err(Waiting::NoAgreement) };
     if let Some(founders) = survey.founders_with(settings, own, record) {
         return Ok(Decision::Found(founders.clone()));
@@ -37,15 +42,12 @@ pub(super) fn decide(
     if let (Some(nesting), None) = (&settings.nesting, &record.restore) {
         return Err(Waiting::Nested(nesting.clone()));
     }
-    match record.removal(settings) {
-        Some(removal) => Err(Waiting::Removed(removal.clone())),
-        None => Ok(Decision::Agree(founders)),
-    }
+    record.check_not_removed(settings).map(|()| Decision::Agree(founders))
 }
 
 impl Survey {
     /// Fails if a listed member belongs to a cluster, which rules out a restore.
-    fn check_no_data(&self, settings: &Settings) -> Result<(), Waiting> {
+    pub(crate) fn check_no_data(&self, settings: &Settings) -> Result<(), Waiting> {
         let has_data = |url: &&String| matches!(self.status(url), Some(Status::HasData { .. }));
         let mut members = settings.members.iter();
         match members.find_map(|(name, urls)| Some((name, urls.iter().find(has_data)?))) {

@@ -1,6 +1,6 @@
 //! The one comparison that decides whether two data directories belong to the same history.
 //!
-//! Peers apply it to each raft connection, [`super::decide`] to each witness, and `utl rescue` to
+//! Peers apply it to each raft connection, [`super::Data`] to each witness, and `utl rescue` to
 //! the directories that it is given.
 //!
 //! *Invariants.* [`History::compare`] gives the same verdict on both sides.
@@ -30,6 +30,9 @@ pub struct History {
     pub revision: i64,
     /// The stamps of the founders.
     pub founding: Option<Founding>,
+    /// Whether the member leads its cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_leader: bool,
 }
 
 impl History {
@@ -46,8 +49,6 @@ impl History {
         state: &Shared,
         peer: Option<MemberId>,
     ) -> Self {
-        // A removed member must get far enough to be told of its removal.
-        let peer = peer.filter(|peer| !state.is_removed(*peer));
         let history = Self::of(cluster, restore, stamps, &state.members(), peer);
         Self { revision: state.revision().get(), ..history }
     }
@@ -106,15 +107,19 @@ impl History {
         self.founding.as_ref().is_some_and(|it| it.evicted.contains(&member.get()))
     }
 
-    /// Whether `removed`, a former member of this history, was removed by the cluster and has only
-    /// missed a fork since. It is then on neither side, and must be told of its removal.
-    pub fn has_forked_after(&self, removed: &Self) -> bool {
-        let foundings = self.founding.as_ref().zip(removed.founding.as_ref());
+    /// Whether a member that has reached a quorum of its `members` must stop, because the leader of
+    /// a second quorum with its cluster ID has called, and knows its ID from another directory.
+    pub fn is_superseded_by(&self, caller: &Self, members: &[Member]) -> bool {
+        let foundings = self.founding.as_ref().zip(caller.founding.as_ref());
         foundings.is_some_and(|(own, other)| {
-            own.evicted.len() > other.evicted.len()
-                && own.evicted.is_superset(&other.evicted)
-                && !own.evicted.contains(&other.member)
-        }) && matches!(self.compare(removed), Err(Difference::Founding(_)))
+            other.started.contains(&own.member)
+                // A fellow member that still leads another history is about to miss its quorum.
+                && !members.iter().any(|it| it.id.get() == other.member)
+                // A forced member has superseded those that know nothing of the fork.
+                && other.evicted.is_superset(&own.evicted)
+        }) && caller.is_leader
+            && self.compare(caller).is_err_and(|it| it != Difference::Cluster)
+            && !mutant::is_on(Mutant::SupersededServes)
     }
 
     /// Says what this side holds, as the predicate of a sentence.

@@ -8,14 +8,12 @@
 //! *Invariants.* The nonce is erased before the member first takes part in raft. A member that
 //! later loses only its WAL therefore cannot be mistaken for the founder that it once was.
 
-use std::fmt;
-
 use base::ClusterId;
 use base::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use store::identity::member_id;
 
-use super::{Content, Settings, Staged};
+use super::{Content, Settings, Staged, Waiting};
 
 /// A random number that identifies one empty data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -97,24 +95,6 @@ pub struct Removal {
     pub voters: String,
 }
 
-impl Removal {
-    pub(super) const REMEDY: &str = "to join it again, add its voters to --initial-cluster and use \
-        --auto-join; to found another cluster, use a new --initial-cluster-token, or delete the \
-        file \"removed\" in the data directory";
-}
-
-impl fmt::Display for Removal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "this member was removed from cluster {}, which went on with {}; {}",
-            ClusterId(self.cluster),
-            self.voters,
-            Self::REMEDY
-        )
-    }
-}
-
 impl Record {
     /// Whether the member has decided to found a cluster, but has not started yet. If it has a WAL,
     /// that WAL may be incomplete.
@@ -122,10 +102,11 @@ impl Record {
         self.nonce.is_some() && self.founders.is_some()
     }
 
-    /// The removal, unless a new token or a restore shows that another cluster is wanted.
-    pub(super) fn removal(&self, settings: &Settings) -> Option<&Removal> {
-        let applies = |it: &&Removal| it.token == settings.token_hash() && self.restore.is_none();
-        self.removal.as_ref().filter(applies).filter(|_| !mutant::is_on(Mutant::RemovalForgotten))
+    /// Fails after a removal, unless a new token or a restore shows that another cluster is wanted.
+    pub(crate) fn check_not_removed(&self, settings: &Settings) -> Result<(), Waiting> {
+        let applies = |it: &Removal| it.token == settings.token_hash() && self.restore.is_none();
+        let removal = self.removal.clone().filter(|_| !mutant::is_on(Mutant::RemovalForgotten));
+        removal.filter(applies).map_or(Ok(()), |it| Err(Waiting::Removed(it)))
     }
 
     pub(super) fn content(&self) -> Option<Content> {

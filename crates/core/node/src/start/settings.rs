@@ -8,7 +8,7 @@ use store::Member;
 use store::identity::{cluster_id, member_id};
 use thiserror::Error;
 
-use super::{Fingerprint, Founders, Record, TokenHash};
+use super::{Fingerprint, Founders, Record, Refusal, TokenHash};
 
 /// The configuration of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct Settings {
     pub is_replica: bool,
     /// What the member may do if its directory is empty.
     pub mode: Mode,
-    /// The data directory of another member, if this member's lies inside one.
+    /// The data directory of a stopped member, if this member's lies inside one.
     pub nesting: Option<Nesting>,
 }
 
@@ -63,6 +63,21 @@ pub enum Mode {
 }
 
 impl Settings {
+    /// Fails if an empty member could only found a cluster, and must not do so in its directory.
+    pub fn check_nesting(&self) -> Result<(), Refusal> {
+        let founds = match self.mode {
+            Mode::New => true,
+            Mode::AutoJoin => self.members.len() == 1,
+            Mode::Existing | Mode::Restore => false,
+        };
+        self.nesting.clone().filter(|_| founds).map_or(Ok(()), |it| Err(Refusal::Nested(it)))
+    }
+
+    /// The ID that etcd derives for a founder with these flags.
+    pub fn listed_id(&self) -> MemberId {
+        member_id(self.own_urls(), &self.token)
+    }
+
     /// The fingerprint of the members and the token.
     pub fn fingerprint(&self) -> Fingerprint {
         let mut ids: Vec<_> = self.members.values().map(|it| member_id(it, &self.token)).collect();

@@ -11,7 +11,10 @@
 //! 2. A directory shows its own stamp from its first promise on. Before that it is *blank*, and can
 //!    be replaced without a trace.
 //! 3. A blank directory whose ID has made promises from another directory is a *successor*. It
-//!    takes no part in elections until it has caught up, because it has forgotten those promises.
+//!    has forgotten those promises, so until it has caught up it votes only for a member that
+//!    every quorum includes.
+//! 4. A successor becomes a founder again only while it has received no entries, and it first
+//!    drops all that it has learned.
 //!
 //! *Absent.* etcd and Quorate before 1.2 show no stamps, so nothing is checked with them.
 
@@ -39,6 +42,9 @@ pub struct StampRecord {
     /// See invariant 3.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_successor: bool,
+    /// Whether the member has stopped because [`super::History::is_superseded_by`] a caller.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_superseded: bool,
     /// The members that `--force-new-cluster` has removed in this history.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub evicted: BTreeSet<u64>,
@@ -60,7 +66,7 @@ impl StampRecord {
 }
 
 /// What a member shows of the founding of its cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Founding {
     /// The ID of the member.
     pub member: u64,
@@ -73,6 +79,9 @@ pub struct Founding {
     /// The members that `--force-new-cluster` has removed in this history.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub evicted: BTreeSet<u64>,
+    /// The only other voter, if no entry can have been committed without this member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partner: Option<u64>,
 }
 
 impl Founding {
@@ -86,20 +95,17 @@ impl Founding {
     }
 
     /// Finds a founder with a stamp here that has started without one in `old`, which etcd or an
-    /// earlier release has founded. A member that has run etcd in this cluster may lack stamps
-    /// too, but this history has seen it start, and knows no other directory of it.
+    /// earlier release has founded.
     fn unstamped_in(&self, old: &Self) -> Option<u64> {
-        let is_same = |stamp| old.stamps.get(&old.member) == Some(stamp);
-        let has_run_here =
-            self.started.contains(&old.member) && self.stamps.get(&old.member).is_none_or(is_same);
+        // An etcd member passes no stamps on, so they can be missing within one history too. A
+        // member that has started on both sides shows that, unless it has a new directory here.
+        let is_shared = |id: &u64| {
+            (old.started.contains(id) || *id == old.member)
+                && self.stamps.get(id).is_none_or(|stamp| old.stamps.get(id) == Some(stamp))
+        };
         let mut unknown = self.stamps.keys().filter(|id| !old.stamps.contains_key(id));
         let founder = unknown.find(|id| old.started.contains(id));
-        founder.copied().filter(|_| !has_run_here)
-    }
-
-    /// Whether the member `id` has made promises in this history.
-    pub(super) fn has_met(&self, id: MemberId) -> bool {
-        !self.is_blank && (self.stamps.contains_key(&id.get()) || self.started.contains(&id.get()))
+        founder.copied().filter(|_| !self.started.iter().any(is_shared))
     }
 }
 
@@ -109,13 +115,24 @@ impl Founding {
 pub struct Stamps {
     member: MemberId,
     record: StampRecord,
-    is_blank: bool,
+    /// The own stamp, for as long as the directory is blank.
+    unshown: Option<Stamp>,
+    /// The members that have shown their history to this blank directory, and may still have it.
+    witnesses: BTreeSet<u64>,
+    /// Whether a leader has sent entries to this blank directory.
+    has_entries: bool,
+    /// See [`Founding::partner`].
+    partner: Option<MemberId>,
+    /// The member whose partner this successor is.
+    candidate: Option<MemberId>,
 }
 
 impl Stamps {
-    /// Whether a directory with a log in `term` was founded or restored, and has promised nothing.
-    pub fn is_due(term: Term) -> bool {
-        term == FIRST_TERM
+    /// Whether a directory is blank. It is in `term`, its last entry has `log_term`, and it has
+    /// `stored` these stamps.
+    pub fn is_due(term: Term, log_term: Term, stored: &StampRecord) -> bool {
+        // A successor takes over the term of a leader without promising anything.
+        term == FIRST_TERM || (stored.is_successor && log_term == FIRST_TERM)
     }
 
     /// Stamps such a directory with `fresh`, unless it has `stored` a stamp of its own. What it has
@@ -126,17 +143,30 @@ impl Stamps {
             return Self::resume(member, stored.clone());
         }
         let own = stored.stamps.get(&member.get()).filter(|_| !stored.is_successor);
-        let stamps = BTreeMap::from([(member.get(), own.copied().unwrap_or(fresh))]);
-        Self {
-            member,
-            record: StampRecord { stamps, ..StampRecord::default() },
-            is_blank: !is_alone,
-        }
+        let own = own.copied().unwrap_or(fresh);
+        let record = StampRecord { stamps: [(member.get(), own)].into(), ..StampRecord::default() };
+        Self { unshown: (!is_alone).then_some(own), ..Self::resume(member, record) }
     }
 
     /// Continues with the record of any other directory.
-    pub const fn resume(member: MemberId, record: StampRecord) -> Self {
-        Self { member, record, is_blank: false }
+    pub fn resume(member: MemberId, record: StampRecord) -> Self {
+        let (witnesses, has_entries) = (BTreeSet::new(), false);
+        Self {
+            member,
+            record,
+            unshown: None,
+            witnesses,
+            has_entries,
+            partner: None,
+            candidate: None,
+        }
+    }
+
+    /// Notes the `voters` that both the committed part of the log and the whole log have.
+    #[must_use]
+    pub fn among(self, voters: &BTreeSet<MemberId>) -> Self {
+        let is_pair = voters.len() == 2 && voters.contains(&self.member) && self.is_settled();
+        Self { partner: voters.iter().copied().find(|it| is_pair && *it != self.member), ..self }
     }
 
     /// What must be durable.
@@ -144,52 +174,96 @@ impl Stamps {
         &self.record
     }
 
-    /// Whether no message that this member sends can change or be stopped by its stamps.
+    /// See invariant 2.
+    pub const fn is_blank(&self) -> bool {
+        self.unshown.is_some()
+    }
+
+    /// Whether no message can change the stamps, or be stopped by them.
     pub const fn is_settled(&self) -> bool {
-        !self.is_blank && !self.record.is_successor
+        !self.is_blank() && !self.record.is_successor && self.partner.is_none()
     }
 
     /// What this member shows, if its state lists `members`.
     pub fn founding(&self, members: &[Member]) -> Founding {
         let (member, mut stamps) = (self.member.get(), self.record.stamps.clone());
-        if self.is_blank && !self.record.is_successor {
+        if self.is_blank() && !self.record.is_successor {
             stamps.remove(&member);
         }
         let started = members.iter().filter(|it| !it.client_urls.is_empty());
         let started = started.map(|it| it.id.get()).collect();
-        let evicted = self.record.evicted.clone();
-        Founding { member, stamps, started, is_blank: self.is_blank, evicted }
+        let (evicted, partner) = (self.record.evicted.clone(), self.partner.map(MemberId::get));
+        Founding { member, stamps, started, is_blank: self.is_blank(), evicted, partner }
     }
 
     /// Takes over the stamps of a peer whose history has passed the comparison.
     pub fn meet(&mut self, peer: &Founding) {
         if peer.is_blank {
-            return;
+            return self.lose_witness(MemberId(peer.member));
         }
-        if self.is_blank && !self.record.is_successor && peer.has_met(self.member) {
+        let id = self.member.get();
+        let has_run = peer.stamps.contains_key(&id) || peer.started.contains(&id);
+        if self.is_blank() && !self.record.is_successor && has_run {
+            self.record.stamps.remove(&id);
             // The peer knows this very stamp if the member has crashed after asking for a vote.
-            let own = self.record.stamps.remove(&self.member.get());
-            self.record.is_successor = own.as_ref() != peer.stamps.get(&self.member.get());
-            self.is_blank = self.record.is_successor;
+            self.record.is_successor = self.unshown.as_ref() != peer.stamps.get(&id);
+            self.unshown.take_if(|_| !self.record.is_successor);
         }
         self.record.stamps.extend(&peer.stamps);
         self.record.evicted.extend(&peer.evicted);
+        if self.is_blank() {
+            self.witnesses.insert(peer.member);
+        }
+        if self.record.is_successor && peer.partner == Some(id) {
+            self.candidate = Some(MemberId(peer.member));
+        }
+    }
+
+    /// Notes that `peer` has a blank directory now, or another history. Once all its witnesses are
+    /// gone, a blank directory begins again, because nobody is left to give it their data.
+    pub fn lose_witness(&mut self, peer: MemberId) {
+        if let Some(own) = self.unshown
+            && self.witnesses.remove(&peer.get())
+            && self.witnesses.is_empty()
+            && !self.has_entries
+            && !mutant::is_on(Mutant::WitnessNeverLeaves)
+        {
+            *self = Self::begin(self.member, &StampRecord::default(), own, false);
+        }
+    }
+
+    /// Notes a message before raft reads it. Entries bind a directory to their history.
+    pub const fn receive(&mut self, kind: MessageType) {
+        self.has_entries |= matches!(kind, MessageType::MsgApp | MessageType::MsgSnap);
     }
 
     /// Notes that this member has applied a request that it has proposed since its start. It then
     /// has every entry that an earlier directory has helped to commit.
-    pub const fn caught_up(&mut self) {
-        (self.record.is_successor, self.is_blank) = (false, false);
+    pub fn caught_up(&mut self) {
+        *self =
+            Self::resume(self.member, StampRecord { is_successor: false, ..self.record.clone() });
     }
 
-    /// Notes a message that raft wants to send, and returns whether it may be sent.
-    pub fn send(&mut self, kind: MessageType) -> bool {
+    /// Sets [`StampRecord::was_superseded`].
+    pub const fn set_superseded(&mut self, was_superseded: bool) {
+        self.record.was_superseded = was_superseded;
+    }
+
+    /// Notes a message that raft wants to send `to` a member, and returns whether it may be sent.
+    pub fn send(&mut self, kind: MessageType, to: MemberId) -> bool {
         use MessageType::{MsgPreVote, MsgPreVoteResp, MsgVote, MsgVoteResp};
         let is_poll = matches!(kind, MsgPreVote | MsgPreVoteResp);
-        if self.record.is_successor && (is_poll || matches!(kind, MsgVote | MsgVoteResp)) {
-            return mutant::is_on(Mutant::SuccessorVotes);
+        let is_election = is_poll || matches!(kind, MsgVote | MsgVoteResp);
+        // From here on the log can grow, and so the voters can change.
+        self.partner.take_if(|_| !is_election);
+        if self.record.is_successor {
+            self.unshown.take_if(|_| self.has_entries);
+            let is_vote = matches!(kind, MsgPreVoteResp | MsgVoteResp);
+            return !is_election
+                || (is_vote && self.candidate == Some(to))
+                || mutant::is_on(Mutant::SuccessorVotes);
         }
-        self.is_blank &= is_poll;
+        self.unshown.take_if(|_| !is_poll);
         true
     }
 }

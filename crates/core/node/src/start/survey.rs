@@ -117,6 +117,11 @@ impl Survey {
         }
     }
 
+    /// Whether the member at `url` has shown what it holds. One that is opening its data has not.
+    pub(crate) fn is_conclusive(&self, url: &str) -> bool {
+        self.membership(url).is_some() || matches!(self.status(url), Some(Status::Empty { .. }))
+    }
+
     /// The cluster of the member at `url`, if that member runs and knows any members.
     pub(super) fn membership(&self, url: &str) -> Option<&Membership> {
         match self.answers.get(url)? {

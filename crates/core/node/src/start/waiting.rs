@@ -77,8 +77,28 @@ pub enum Waiting {
          --initial-cluster, rescue a replica's data, or stop a member that is obsolete"
     )]
     UnlistedCluster,
-    /// All listed members are empty, but this one was removed from a cluster that may still run.
-    #[error("all members of --initial-cluster are empty, but {0}")]
+    /// This member would found the cluster of its flags beside this listed member.
+    #[error(
+        "refusing to found an empty cluster: {0}, and does not expect this member as a founder; \
+         join that cluster with --auto-join, or with `member add` and \
+         --initial-cluster-state=existing. A new cluster forms when that member has started \
+         without its data, or when all founders have a new --initial-cluster-token"
+    )]
+    BesideCluster(String),
+    /// This member has no `--restore-from`, but the member at this URL has.
+    #[error(
+        "refusing to found an empty cluster: the member at {0} is restoring {1}; give this member \
+         the same --restore-from"
+    )]
+    BesideRestoring(String, Content),
+    /// This member would found a cluster, but was removed from one that may still run.
+    #[error(
+        "refusing to found an empty cluster: this member was removed from cluster {}, which went \
+         on with {}; to join it again, add its voters to --initial-cluster and use --auto-join; to \
+         found another cluster, restart with a new --initial-cluster-token, or without the file \
+         \"removed\" in the data directory",
+        ClusterId(.0.cluster), .0.voters
+    )]
     Removed(Removal),
     /// All listed members are empty, but this one lies inside another data directory.
     #[error("{0}")]

@@ -3,19 +3,18 @@
 use std::sync::Arc;
 
 use base::{ClusterId, LogIndex, MemberId};
+use node::start::Stamp;
 use prost::Message;
-use proto::raftpb::{
-    ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata,
-};
+use proto::raftpb::{ConfChange, ConfChangeType, Entry, EntryType, HardState};
 use storage::bolt::Database;
 use storage::datadir::DataDir;
 use storage::disk::{Disk, Open, SimDisk};
-use storage::snap::{self, Document};
 use storage::{bolt, wal};
 use store::StoreOptions;
 use worker::bootstrap::{
     self, FileOptions, Forced, Identity, InitialMember, Opened, Role, StartError,
 };
+use worker::stamps;
 
 pub(crate) fn files() -> FileOptions {
     FileOptions {
@@ -129,68 +128,38 @@ fn leaving_a_cluster_drops_uncommitted_entries_and_other_members() {
 }
 
 #[test]
-fn the_members_of_a_directory_include_the_committed_changes_in_its_log() {
-    let disk = found();
-    let names = || {
-        let members = bootstrap::replay_members(&disk, &directory(), &files());
-        let mut names = Vec::from_iter(members.into_iter().map(|member| member.name));
-        names.sort_unstable();
-        names.concat()
-    };
-    assert_eq!(names(), "abc", "without a database");
-
-    let mut opened = open(&disk).unwrap();
-    for entry in &opened.restored.entries {
-        opened.store.apply(entry, base::Moment::default()).unwrap();
-    }
-    opened.database.commit(opened.store.freeze().unwrap().batch()).unwrap();
-    drop((opened.database, opened.store));
-    let mut remove = |index: u64, name: &str| {
-        let change = ConfChange {
-            r#type: Some(ConfChangeType::ConfChangeRemoveNode.into()),
-            node_id: Some(bootstrap::member_id(&[format!("http://{name}:2380")], "t").get()),
-            ..ConfChange::default()
-        };
-        let entry = Entry {
-            r#type: Some(EntryType::EntryConfChange.into()),
-            term: Some(1),
-            index: Some(index),
-            data: Some(change.encode_to_vec().into()),
-        };
-        opened.wal.append(&[entry], None).unwrap();
+fn only_a_voter_of_a_settled_pair_shows_a_partner() {
+    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
+    bootstrap::create(&disk, &directory(), "a", &founders()[..2], "t", &files()).unwrap();
+    let partner_after = |entry: Entry| {
+        let mut opened = open(&disk).unwrap();
+        let state = HardState { term: Some(2), ..opened.restored.hard_state };
+        opened.wal.append(&[Entry { term: Some(2), ..entry }], Some(&state)).unwrap();
         opened.wal.sync().unwrap();
+        drop(opened);
+        let stamps =
+            stamps::establish(&*disk, &directory(), &open(&disk).unwrap(), false, Stamp(1));
+        stamps.unwrap().founding(&[]).partner
     };
-    remove(4, "a");
-    assert_eq!(names(), "abc", "the change is not committed");
-    remove(5, "c");
-    assert_eq!(names(), "bc", "the second change proves the first");
-    let state = HardState { commit: Some(5), ..opened.restored.hard_state };
-    opened.wal.append(&[], Some(&state)).unwrap();
-    opened.wal.sync().unwrap();
-    assert_eq!(names(), "b");
-    assert_eq!(bootstrap::read_members(&*disk, &directory(), &files()).len(), 3);
+    let other = bootstrap::member_id(&founders()[1].peer_urls, "t").get();
+    assert_eq!(partner_after(Entry { index: Some(3), ..Entry::default() }), Some(other));
+    let addition = ConfChange { node_id: Some(7), ..ConfChange::default() };
+    let (r#type, data) = (Some(EntryType::EntryConfChange.into()), addition.encode_to_vec());
+    let uncommitted = Entry { r#type, index: Some(4), data: Some(data.into()), term: None };
+    assert_eq!(partner_after(uncommitted), None);
 }
 
 #[test]
-fn the_members_of_a_directory_without_a_database_are_those_of_its_snapshot() {
-    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
-    let identity = Identity { member: MemberId(7), cluster: ClusterId(9) };
-    bootstrap::join(&disk, &directory(), identity, &files()).unwrap();
+fn either_file_keeps_the_stamps() {
+    let disk = found();
     let mut opened = open(&disk).unwrap();
-    let peer_urls = vec!["http://a:2380".to_owned()];
-    let members = vec![store::Member { id: MemberId(7), peer_urls, ..store::Member::default() }];
-    let content = Document { index: LogIndex(50), members: members.clone(), ..Document::default() };
-    let (index, term) = (Some(50), Some(2));
-    let conf_state = Some(ConfState { voters: vec![7], ..ConfState::default() });
-    let metadata = Some(SnapshotMetadata { conf_state: conf_state.clone(), index, term });
-    opened.snapshots.save(&Snapshot { data: Some(snap::document(&content)), metadata }).unwrap();
-    opened.wal.save_snapshot(&proto::walpb::Snapshot { index, term, conf_state }).unwrap();
-    opened.wal.append(&[], Some(&HardState { term, vote: None, commit: index })).unwrap();
-    opened.wal.close().unwrap();
-    drop((opened.database, opened.store));
-    assert_eq!(bootstrap::replay_members(&disk, &directory(), &files()), members);
-    disk.remove(&directory().database()).unwrap();
-    assert_eq!(bootstrap::replay_members(&disk, &directory(), &files()), members);
+    let stored = stamps::establish(&*disk, &directory(), &opened, false, Stamp(1)).unwrap();
+    opened.restored.hard_state.term = Some(2);
+    for name in [wal::STAMPS; 2].concat() {
+        disk.remove(&directory().wal().join(name)).unwrap();
+        let found = stamps::establish(&*disk, &directory(), &opened, false, Stamp(2)).unwrap();
+        assert_eq!(found.record(), stored.record(), "without {name}");
+    }
 }
 
 #[test]

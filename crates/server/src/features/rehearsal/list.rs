@@ -139,9 +139,8 @@ fn walk(
             Step::Send(..) | Step::Join(..) => return End::Joins,
             Step::Pause(_, Some(waiting)) if has_listed => return End::IsRefused(waiting),
             Step::Pause(_, Some(waiting)) => return End::FindsNoCluster(waiting),
-            Step::Pause(_, None) | Step::Found => {
-                return End::FindsNoCluster(Waiting::UnlistedCluster);
-            }
+            // The remaining steps lead to a founding, or belong to other modes.
+            _ => return End::FindsNoCluster(Waiting::UnlistedCluster),
         };
         step = joiner.next(outcome);
     }

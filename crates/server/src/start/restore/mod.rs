@@ -4,10 +4,9 @@
 //!  no listed member has data ─► read the source ─► all have the same ─► publish ─► ordinary start
 //! ```
 //!
-//! *Invariants.* A directory with data is never changed. The future of [`run`] may be dropped at
-//! any point, just as the process may crash.
+//! *Invariants.* A directory with data is never changed.
 //!
-//! *Absent.* Decisions (`node::join`), and the order of writes (`worker::staging`).
+//! *Absent.* The order of the steps (`node::join`), and the order of writes (`worker::staging`).
 
 mod later;
 mod progress;
@@ -18,76 +17,121 @@ mod write_behind;
 use std::sync::Arc;
 
 use backup::choice::format_time;
-use config::{Config, Restore};
-use discovery::survey::settings;
-use node::join::{Joiner, Outcome, Record, Step};
-use node::start::{Decision, Directory, decide};
+use config::Config;
+use discovery::bootstrap::Bootstrapped;
+use member::Beginning;
+use node::join::{Record, Settings, Step};
 use storage::disk::Real;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
-use worker::join_record;
+use tokio::task::spawn_blocking;
 use worker::staging::Staging;
 
-use crate::ports::peer_port::PeerPort;
+use super::driver::file_error;
+use super::startup;
 use crate::settings::data_dir;
 use crate::settings::refusal::Refusal;
 use crate::settings::start_error::{StartError, classify};
-use crate::start::auto_join::wait_log::WaitLog;
-use crate::start::auto_join::{ask_listed, file_error, fresh_rng, listed};
-use crate::start::startup;
 use later::Rereads;
 
-const WAITING: &str = "restore: waiting for the other members";
+/// The restore of one member.
+pub(super) struct Restore<'a> {
+    config: &'a Config,
+    staging: Staging,
+    rereads: Rereads,
+}
 
-/// Restores the directory, unless an earlier start has. Afterwards the member has a complete WAL.
-pub(crate) async fn run(
-    config: &Config,
-    client: &peer::Client,
-    port: &PeerPort,
-    has_wal: bool,
-) -> Result<(), StartError> {
-    let listed = listed(config)?;
-    let staging = Staging {
-        disk: Arc::new(Real),
-        dir: data_dir::of(config),
-        files: startup::files(config),
-        settings: settings(config, &listed),
-        source: describe(&config.restore),
-    };
-    if has_wal {
-        check_restored(&staging)?;
-    } else {
-        listed.check_founding(config).map_err(classify(StartError::Discovery))?;
-        let (mut earlier, mut rereads) =
-            (staging.agreed().map_err(file_error)?, Rereads::default());
-        loop {
-            let record = match earlier.take() {
-                Some(record) => record,
-                None => read_source(config, client, port, &staging).await?,
-            };
-            if agree(config, client, port, &staging, record, &mut rereads).await? {
-                break;
-            }
+impl<'a> Restore<'a> {
+    /// Returns `None` without the flag.
+    pub(super) fn of(config: &'a Config, settings: &Settings) -> Option<Self> {
+        let staging = (!config.restore.from.is_empty()).then(|| Staging {
+            disk: Arc::new(Real),
+            dir: data_dir::of(config),
+            files: startup::files(config),
+            settings: settings.clone(),
+            source: describe(&config.restore),
+        })?;
+        Some(Self { config, staging, rereads: Rereads::default() })
+    }
+
+    /// The record of an earlier start on which the others may count, or else an empty one.
+    pub(super) fn resume(&self) -> Result<Record, StartError> {
+        let discard = || self.staging.discard().map(|()| Record::default());
+        self.staging.agreed().and_then(|it| it.map_or_else(discard, Ok)).map_err(file_error)
+    }
+
+    /// Discards the staged data of `record` if the source must be read again instead of `step`.
+    pub(super) async fn begins_again(
+        &mut self,
+        step: &Step,
+        record: &Record,
+    ) -> Result<bool, StartError> {
+        let Staging { dir, settings, .. } = &self.staging;
+        let is_promised = record.seen.is_some() && settings.members.len() > 1;
+        let is_due = record.restore.is_some()
+            && self.rereads.is_due(step, is_promised, &self.config.restore, dir).await;
+        if is_due {
+            self.staging.discard().map_err(file_error)?;
         }
-        later::warn(&config.restore, &staging.dir).await;
-        let agreed = staging.clone();
-        let published = tokio::task::spawn_blocking(move || agreed.publish()).await;
+        Ok(is_due)
+    }
+
+    /// Reads the source into a database. Dropping the future cancels that.
+    pub(super) async fn stage(&self) -> Result<Record, StartError> {
+        let (config, staging) = (self.config.clone(), self.staging.clone());
+        let (wanted, _while_waiting) = oneshot::channel::<()>();
+        let work = spawn_blocking(move || stage::run(&config, &staging, &|| wanted.is_closed()));
+        work.await.map_err(classify(StartError::System))?
+    }
+
+    /// Completes the directory, once all founders have the same data.
+    pub(super) async fn publish(&self) -> Result<Bootstrapped, StartError> {
+        later::warn(&self.config.restore, &self.staging.dir).await;
+        let staging = self.staging.clone();
+        let published = spawn_blocking(move || staging.publish()).await;
         published.map_err(classify(StartError::System))?.map_err(file_error)?;
         logging::info("restore: founding a new cluster, because all members have the same data")
-            .field("initial-cluster", &config.initial_cluster)
+            .field("initial-cluster", &self.config.initial_cluster)
             .emit();
+        Ok(Bootstrapped { beginning: Beginning::Resume, known: Vec::new() })
     }
-    join_record::erase_nonce(&Real, &staging.dir).map_err(file_error)?;
-    logging::warn(
-        "restore: remove --restore-from once all members are healthy; with it, a member that loses \
-         its disk cannot rejoin, and the old data returns if all disks are lost",
-    )
-    .emit();
-    Ok(())
+
+    /// Fails unless the data of a directory with this record has come from this source.
+    pub(super) fn check_restored(&self, record: &Record) -> Result<(), StartError> {
+        let Staging { dir, source, .. } = &self.staging;
+        let from = match &record.restore {
+            Some(staged) if staged.source == *source => {
+                logging::warn(
+                    "restore: not restoring again, because this directory was restored before; a \
+                     new restore needs empty data directories",
+                )
+                .text("restored", &staged.content)
+                .emit();
+                return Ok(());
+            }
+            Some(staged) if !staged.source.is_empty() => {
+                format!(" that was restored from {}", staged.source)
+            }
+            _ => String::new(),
+        };
+        let member = dir.member();
+        let mut paths = member.display().to_string();
+        if !dir.wal().starts_with(&member) {
+            paths += &format!(" and {}", dir.wal().display());
+        }
+        Err(Refusal::RestoreOverData { from, paths }.into())
+    }
+
+    pub(super) fn warn_of_flag() {
+        logging::warn(
+            "restore: remove --restore-from once all members are healthy; with it, a member that \
+             loses its disk cannot rejoin, and the old data returns if all disks are lost",
+        )
+        .emit();
+    }
 }
 
 /// Identifies the source and the moment. Data directories store this text, so it must not change.
-fn describe(flags: &Restore) -> String {
+fn describe(flags: &config::Restore) -> String {
     let parts = [
         Some(flags.from.clone()),
         flags.at_ms.map(|at| format!(" at {}", format_time(at))),
@@ -96,91 +140,4 @@ fn describe(flags: &Restore) -> String {
         flags.bump.map(|bump| format!(" with bump {bump}")),
     ];
     parts.into_iter().flatten().collect()
-}
-
-/// Fails unless the directory's data has come from this source.
-fn check_restored(Staging { dir, source, .. }: &Staging) -> Result<(), StartError> {
-    let from = match join_record::read(&Real, dir).map_err(file_error)?.restore {
-        Some(staged) if staged.source == *source => {
-            logging::warn(
-                "restore: not restoring again, because this directory was restored before; a new \
-                 restore needs empty data directories",
-            )
-            .text("restored", &staged.content)
-            .emit();
-            return Ok(());
-        }
-        Some(staged) if !staged.source.is_empty() => {
-            format!(" that was restored from {}", staged.source)
-        }
-        _ => String::new(),
-    };
-    let member = dir.member();
-    let mut paths = member.display().to_string();
-    if !dir.wal().starts_with(&member) {
-        paths += &format!(" and {}", dir.wal().display());
-    }
-    Err(Refusal::RestoreOverData { from, paths }.into())
-}
-
-/// Stages the database once no listed member is seen with data, and so none extends the backup.
-async fn read_source(
-    config: &Config,
-    client: &peer::Client,
-    port: &PeerPort,
-    staging: &Staging,
-) -> Result<Record, StartError> {
-    staging.discard().map_err(file_error)?;
-    let (settings, unstaged) = (&staging.settings, Record::default());
-    let mut wait_log = WaitLog::new(WAITING, settings.election_timeout);
-    while let Decision::Wait(reason) = decide(
-        Directory::Empty(&unstaged),
-        settings,
-        &ask_listed(config, client, port, settings).await,
-    ) {
-        wait_log.report(&reason);
-        sleep(settings.election_timeout / 2).await;
-    }
-    let (config, staging, (wanted, _while_waiting)) =
-        (config.clone(), staging.clone(), oneshot::channel::<()>());
-    let work =
-        tokio::task::spawn_blocking(move || stage::run(&config, &staging, &|| wanted.is_closed()));
-    work.await.map_err(classify(StartError::System))?
-}
-
-/// Waits until the record names this member as a founder. Returns false if the source must be read
-/// again first.
-async fn agree(
-    config: &Config,
-    client: &peer::Client,
-    port: &PeerPort,
-    Staging { dir, settings, .. }: &Staging,
-    record: Record,
-    rereads: &mut Rereads,
-) -> Result<bool, StartError> {
-    let promises = |record: &Record| record.seen.is_some() && settings.members.len() > 1;
-    let mut is_promised = promises(&record);
-    let (mut joiner, mut step) = Joiner::resume(settings.clone(), record, fresh_rng()?);
-    let mut wait_log = WaitLog::new(WAITING, settings.election_timeout);
-    loop {
-        if rereads.is_due(&step, is_promised, &config.restore, dir).await {
-            return Ok(false);
-        }
-        step = joiner.next(match step {
-            Step::Store(record) => {
-                is_promised = promises(&record);
-                join_record::write(&Real, dir, &record).map_err(file_error)?;
-                port.report_join_status(&record.status(settings, None));
-                Outcome::Done
-            }
-            Step::Survey => Outcome::Surveyed(ask_listed(config, client, port, settings).await),
-            Step::Pause(pause, waiting) => {
-                waiting.iter().for_each(|reason| wait_log.report(reason));
-                sleep(pause).await;
-                Outcome::Done
-            }
-            Step::Found => return Ok(true),
-            Step::Send(..) | Step::Join(..) => unreachable!("a member that restores never joins"),
-        });
-    }
 }

@@ -166,7 +166,9 @@ fn auxiliary_file(file: &Path) -> Option<&'static str> {
     Some(match name {
         "db.sums" => "the checksum file of a database",
         "origin" if parent(file).ends_with("member") => "the record of a restore",
-        "stamps.tmp" | "stamps.tmp.tmp" => "the stamps of the cluster's founders",
+        _ if wal::STAMPS.iter().any(|it| name.starts_with(it)) => {
+            "the stamps of the cluster's founders"
+        }
         "removed" => "the note of a removed member",
         "quota-alarm" => "the record of a NOSPACE alarm",
         "tokens" | "tokens.tmp" if parent(file).ends_with("member") => "a table of login tokens",

@@ -133,8 +133,8 @@ fn history((source, restore): &Side<'_>, (other, theirs): &Side<'_>) -> History 
         cluster: source.identity.map(|(_, cluster)| cluster.get()),
         origin,
         is_required: is_required && !is_related,
-        revision: 0,
         founding: founding(source).filter(|_| !is_related),
+        ..History::default()
     }
 }
 
@@ -143,7 +143,7 @@ fn founding(source: &Source) -> Option<Founding> {
     let (member, _) = source.identity?;
     let record = worker::stamps::read(&Real, &source.dir).ok()?;
     let members = source.bases.first().map_or(&[][..], |it| &it.members);
-    let is_blank = Stamps::is_due(Term(source.log.survey.hard_state.term()));
+    let is_blank = Term(source.log.survey.hard_state.term()) == FIRST_TERM;
     (!is_blank).then(|| Stamps::resume(member, record).founding(members))
 }
 

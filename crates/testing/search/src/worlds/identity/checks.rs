@@ -1,6 +1,6 @@
 //! Compares what the members do with the ground truth.
 
-use node::start::{Decision, Witness};
+use node::start::{Report, Witness};
 
 use super::backup::Line;
 use super::consensus::{addresses, admit};
@@ -89,30 +89,86 @@ impl Scene {
         own.log.has_run() && own.log.is_quorum(Set::of(is_with).or(Set::only(at)))
     }
 
-    /// Checks a member with data that exits.
-    pub(super) fn check_exit(&mut self, at: usize) -> Result<(), Violation> {
-        require!(
-            !self.has_quorum(at, |_| true) || self.is_voter_as_replica(at),
-            "{} exits, although it has its data and its quorum",
-            name(at)
-        );
-        self.note(situation::EXITED);
+    /// Whether the cluster of the member on `by` knows the member on `at` from another directory.
+    fn is_superseded(&self, at: usize, by: usize) -> bool {
+        let directories = self.machines[at].running().zip(self.machines[by].running());
+        directories.is_some_and(|(own, other)| {
+            own.cluster == other.cluster
+                && own.log.conflicts_with(&other.log)
+                && other.log.seats.iter().flatten().any(|it| it.id == own.id && it.has_started)
+        })
+    }
+
+    /// Checks a member that exits at a call of the member on `by`.
+    pub(super) fn check_superseded(&mut self, at: usize, by: usize) -> Result<(), Violation> {
+        require!(self.is_superseded(at, by), "{} exits, although it has its data", name(at));
+        self.note(situation::SUPERSEDED);
         Ok(())
     }
 
-    /// Checks the running members and their last decisions, once nothing changes any more.
-    pub(super) fn check_at_rest(&mut self, all: &[(usize, Decision)]) -> Result<(), Violation> {
-        for (at, decision) in all {
-            let (machine, own_name) = (&self.machines[*at], name(*at));
-            let (Some(own), Decision::Run { reports, .. }) = (machine.running(), decision) else {
-                return Err(Violation(format!("{own_name} runs, but decides {decision:?}")));
+    /// Checks that the member on `at`, which does not serve, has a reason to wait.
+    fn check_progress(&self, at: usize) -> Result<(), Violation> {
+        let (machine, own_name) = (&self.machines[at], name(at));
+        let is_unused = |other: usize, is_alike: &dyn Fn(&Directory) -> bool| {
+            self.machines[other].running().is_some_and(|it| !it.log.has_run() && is_alike(it))
+        };
+        let Some(own) = machine.running() else {
+            let is_founder = |other: usize| {
+                let it = &self.machines[other];
+                let is_empty = it.process == Process::Waiting && !it.is_joining();
+                (is_empty || is_unused(other, &|it| !it.log.is_restored()))
+                    && it.record.removal.is_none()
             };
-            let is_serving = machine.process == Process::Serving;
-            let is_not_newer = |log: &Log| log.length() <= own.log.length();
             require!(
-                is_serving || !own.log.voters().has(*at) || !self.has_quorum(*at, is_not_newer),
-                "{own_name} has the newest data of its quorum, but does not serve"
+                machine.is_joining() || !machine.flags.list.iter().all(is_founder),
+                "{own_name} waits to found its cluster, although no listed member has data"
             );
+            return Ok(());
+        };
+        let is_not_newer = |log: &Log| log.length() <= own.log.length();
+        require!(
+            !own.log.voters().has(at) || !self.has_quorum(at, is_not_newer),
+            "{own_name} has the newest data of its quorum, but does not serve"
+        );
+        let is_fellow = |other: usize| {
+            is_unused(other, &|it| {
+                (it.cluster, &it.log.base) == (own.cluster, &own.log.base)
+                    && own.log.lists(other, it.id)
+            })
+        };
+        let others = own.log.voters().without(at);
+        // The data of one voter of two is complete. An empty member is no part of a restore.
+        let is_enough = !own.log.has_run() || (others.len() == 1 && !own.log.is_restored());
+        require!(
+            own.log.base.is_none()
+                || !own.log.voters().has(at)
+                || !is_enough
+                || !others.iter().all(is_fellow),
+            "{own_name} does not serve, although all other voters run, and none has other data"
+        );
+        Ok(())
+    }
+
+    /// Checks the processes and the reports of the members, once nothing changes any more.
+    pub(super) fn check_at_rest(&mut self, all: &[(usize, Vec<Report>)]) -> Result<(), Violation> {
+        let is_in = |process| Set::of(|at| self.machines[at].process == process);
+        let serving = is_in(Process::Serving);
+        for at in (0..MACHINES).filter(|at| !is_in(Process::Off).or(serving).has(*at)) {
+            self.check_progress(at)?;
+        }
+        for (at, by) in serving.iter().flat_map(|at| serving.iter().map(move |by| (at, by))) {
+            let is_called = self.machines[by].running().is_some_and(|it| it.log.machines().has(at));
+            require!(
+                !is_called || !self.is_superseded(at, by),
+                "{} serves, although the cluster of {} knows it from another directory",
+                name(at),
+                name(by)
+            );
+        }
+        for (at, reports) in all {
+            let (machine, own_name) = (&self.machines[*at], name(*at));
+            let Some(own) = machine.running() else { continue };
+            let is_serving = machine.process == Process::Serving;
             let mut reached = Vec::new();
             for other in self.running().without(*at).iter() {
                 let Some(peer) = self.machines[other].running() else { continue };

@@ -2,8 +2,9 @@
 //!
 //! *Contract.* Mirrors `member::history`, and the order of the checks in `peer::serve`.
 
-use node::start::{Caller, Difference};
-use proto::raftpb::MessageType::{self, MsgAppResp, MsgVote, MsgVoteResp};
+use base::MemberId;
+use node::start::{Caller, Difference, History};
+use proto::raftpb::MessageType::{self, MsgApp, MsgAppResp, MsgVote, MsgVoteResp};
 
 use super::log::{Log, unique};
 use super::machine::{Directory, Entry, MACHINES, Machine, Process, Set, name, peer_url};
@@ -11,10 +12,14 @@ use super::scene::Scene;
 use super::{checks, situation};
 use crate::{Violation, require};
 
-/// Lets `own` check a connection of `peer`, and learn from it.
+/// Lets `own` check a connection of `peer`, and learn from it if the peer means this member.
 pub(super) fn admit(own: &mut Directory, peer: &Directory) -> Result<(), Difference> {
     let shown = peer.history(Some(own.id));
-    own.history(Some(peer.id)).compare(&shown)?;
+    let verdict = own.history(Some(peer.id)).compare(&shown);
+    verdict.inspect_err(|_| own.stamps.lose_witness(peer.id))?;
+    if !peer.log.seats.iter().flatten().any(|it| it.id == own.id) {
+        return Ok(());
+    }
     if let Some(record) = &mut own.origin {
         record.note(peer.id, shown.origin);
         record.shown.sort_unstable();
@@ -57,25 +62,35 @@ impl Scene {
         if !self.running().covers(Set::only(from).or(Set::only(to))) || self.links[from].has(to) {
             return Ok(false);
         }
+        // Any member of a cluster that serves may be its leader.
+        let is_leader = self.machines[from].process == Process::Serving;
+        let is_published = self.machines[to].process != Process::Open;
         let Ok([Machine { directory: Some(caller), .. }, Machine { directory: Some(own), .. }]) =
             self.machines.get_disjoint_mut([from, to])
         else {
             return Ok(false);
         };
         let before = [caller.stamps.clone(), own.stamps.clone()];
+        if own.cluster == caller.cluster && own.log.removed.contains(&caller.id) {
+            self.exit_removed(from);
+            return Ok(true);
+        }
         if let Err(difference) = admit(own, caller) {
-            let history = caller.history(Some(own.id));
+            let history = History { is_leader, ..caller.history(Some(own.id)) };
+            let members = own.log.members_without_names();
+            if is_published && own.history(Some(caller.id)).is_superseded_by(&history, &members) {
+                self.check_superseded(to, from)?;
+                self.machines[to].stop();
+                return Ok(true);
+            }
+            let has_changed = before[1] != own.stamps;
             self.callers[to].push(Caller { urls: peer_url(from), history, difference });
             self.note(match difference {
                 Difference::Cluster => situation::OTHER_CLUSTER,
                 Difference::Origin => situation::OTHER_ORIGIN,
                 Difference::Founding(_) => situation::OTHER_FOUNDING,
             });
-            return Ok(false);
-        }
-        if own.log.removed.contains(&caller.id) {
-            self.exit_removed(from);
-            return Ok(true);
+            return Ok(has_changed);
         }
         if addresses(caller, to, own) && admit(caller, own).is_ok() {
             self.is_excepted |= checks::check_link((from, &*caller), (to, &*own))?;
@@ -85,8 +100,8 @@ impl Scene {
         Ok(before[0] != caller.stamps || before[1] != own.stamps)
     }
 
-    fn may_send(&self, at: usize, kind: MessageType) -> bool {
-        self.machines[at].running().is_some_and(|it| it.stamps.clone().send(kind))
+    fn may_send(&self, at: usize, kind: MessageType, to: MemberId) -> bool {
+        self.machines[at].running().is_some_and(|it| it.stamps.clone().send(kind, to))
     }
 
     /// The members of `log` that its owner on `at` reaches, and that owner.
@@ -102,7 +117,7 @@ impl Scene {
         let log = &own.log;
         let grants = |voter: usize| {
             self.machines[voter].running().is_some_and(|it| it.log.length() <= log.length())
-                && self.may_send(voter, if voter == at { MsgVote } else { MsgVoteResp })
+                && self.may_send(voter, if voter == at { MsgVote } else { MsgVoteResp }, own.id)
         };
         let electors = self.group(at, log).and(log.voters()).and(Set::of(grants));
         (log.base.is_some() && electors.has(at) && log.is_quorum(electors)).then_some(electors)
@@ -132,11 +147,18 @@ impl Scene {
         let mut is_revealed = false;
         for at in followers.into_iter().flat_map(Set::iter) {
             let Some(own) = &mut self.machines[at].directory else { continue };
-            let was_settled = own.stamps.is_settled();
-            own.stamps.send(MsgAppResp);
-            is_revealed |= own.stamps.is_settled() != was_settled;
+            let was_blank = own.stamps.is_blank();
+            own.stamps.receive(MsgApp);
+            own.stamps.send(MsgAppResp, MemberId::NONE);
+            is_revealed |= own.stamps.is_blank() != was_blank;
         }
         if is_revealed {
+            return Ok(());
+        }
+        let led = leaders.iter().flat_map(|(at, _, it)| self.group(*at, &it.log).iter());
+        if let Some(at) = Vec::from_iter(led).into_iter().find(|at| self.is_refused_replica(*at)) {
+            self.note(situation::REPLICA_EXITS);
+            self.machines[at].stop();
             return Ok(());
         }
         let mut serving = Set::default();

@@ -5,7 +5,7 @@
 use base::{MemberId, Rng};
 use node::join::{Joiner, Outcome, Step};
 use node::start::archive::{Branch, Cause};
-use node::start::{self, Content, Decision, Failure, Record, Request, Staged, Survey, decide};
+use node::start::{self, Content, Failure, Record, Request, Staged, Survey};
 
 use super::backup::BUMP;
 use super::consensus::remove;
@@ -20,7 +20,7 @@ const SURVEYS_MAX: usize = 5;
 
 impl Scene {
     pub(super) fn run_joiners(&mut self) -> Result<(), Violation> {
-        let waiting = Set::of(|at| self.machines[at].process == Process::Waiting);
+        let waiting = Set::of(|at| self.machines[at].is_joining());
         let mut joiners = Vec::from_iter(waiting.iter().filter_map(|at| self.joiner(at)));
         for _ in 0..SURVEYS_MAX {
             let mut has_progress = false;
@@ -47,8 +47,8 @@ impl Scene {
     fn joiner(&mut self, at: usize) -> Option<(usize, Joiner)> {
         let settings = self.machines[at].settings(at);
         if self.machines[at].is_restoring && self.machines[at].staged.is_none() {
-            let empty = start::Directory::Empty(&Record::default());
-            let Decision::Restore = decide(empty, &settings, &self.ask(at)) else { return None };
+            let (mut joiner, _) = Joiner::new(settings.clone(), Record::default(), Rng::new(0));
+            let Step::Stage = joiner.next(Outcome::Surveyed(self.ask(at))) else { return None };
             let source = self.location.read()?;
             let (revision, checksum) = (source.keys.revision(), source.keys.origin().digest);
             self.machines[at].record.restore = Some(Staged {
@@ -61,7 +61,7 @@ impl Scene {
         }
         let own = &mut self.machines[at];
         let rng = Rng::new(unique(("nonce", at, own.wipes, own.record.nonce)));
-        let (joiner, step) = Joiner::resume(settings, own.record.clone(), rng);
+        let (joiner, step) = Joiner::new(settings, own.record.clone(), rng);
         if let Step::Store(record) = step {
             own.record = record;
         }
@@ -94,6 +94,10 @@ impl Scene {
                     return Ok(retries || matches!(reason, None | Some(NoAgreement)));
                 }
                 Step::Found => break self.found(at)?,
+                step @ (Step::Stage
+                | Step::Refuse(_)
+                | Step::FoundAsListed { .. }
+                | Step::JoinAsAdded) => return Err(Violation(format!("{step:?} is out of place"))),
                 Step::Join(..) => {
                     self.note(situation::JOINED);
                     break self.machines[server].running().and_then(|it| self.joined(at, it));

@@ -141,7 +141,6 @@ impl Directory {
 
     /// What its member shows to `peer`, or to anyone who asks.
     pub(super) fn history(&self, peer: Option<MemberId>) -> History {
-        let peer = peer.filter(|id| !self.log.removed.contains(id));
         History::of(
             self.cluster,
             self.origin.as_ref(),
@@ -204,6 +203,11 @@ impl Machine {
         }
     }
 
+    /// Whether it waits with `--auto-join` or `--restore-from`.
+    pub(super) fn is_joining(&self) -> bool {
+        self.process == Process::Waiting && (self.is_restoring || self.flags.has_auto_join())
+    }
+
     /// The directory, if a member runs on it.
     pub(super) fn running(&self) -> Option<&Directory> {
         let is_open = matches!(self.process, Process::Open | Process::Published | Process::Serving);
@@ -219,9 +223,11 @@ impl Machine {
         };
         let (fresh, is_alone) =
             (Stamp(unique(("stamp", at, self.wipes))), log.machines().len() == 1);
-        *stamps = match Stamps::is_due(term) {
+        let voters = log.voters().iter().filter_map(|at| Some(log.seats[at]?.id));
+        let voters = voters.filter(|_| log.has_run()).collect();
+        *stamps = match Stamps::is_due(term, term, stamps.record()) {
             true => Stamps::begin(*id, stamps.record(), fresh, is_alone),
-            false => Stamps::resume(*id, stamps.record().clone()),
+            false => Stamps::resume(*id, stamps.record().clone()).among(&voters),
         };
         (self.process, self.record.nonce, self.record.seen) = (Process::Open, None, None);
         (self.is_restoring, self.staged) = (false, None);
@@ -266,7 +272,7 @@ impl Machine {
                 status(Some(own.cluster))
             }
             Some(_) => Status::UNREPORTED,
-            None if self.process == Process::Waiting && self.record.nonce.is_some() => status(None),
+            None if self.is_joining() && self.record.nonce.is_some() => status(None),
             None => return Answer::Unreachable(String::new()),
         };
         Answer::Reached { status, membership: self.membership() }

@@ -6,7 +6,7 @@
 //!                                  └──────────── until nothing changes ───────────┘
 //! ```
 //!
-//! The product's code is `decide`, `Joiner`, `Stamps`, `History`, `Archive` and the record of a
+//! The product's code is `Data`, `Joiner`, `Stamps`, `History`, `Archive` and the record of a
 //! restore. Raft, the directories and the backup location are models, which know the true writes.
 //!
 //! *Checks.*
@@ -14,9 +14,12 @@
 //!    stopped. No leader overwrites an acknowledged write, and no rescue mixes two histories.
 //! 2. A member reports each listed peer and each caller with another history. With a quorum, it
 //!    reports a backup with writes that it lacks, unless its own restore has left them behind.
-//! 3. A member with its data and its quorum runs and serves, except a voter with `--replica`.
+//! 3. A member with its data and its quorum serves, except a voter with `--replica`. It stops if,
+//!    and only if, another cluster with its cluster ID serves and knows it from another directory.
 //! 4. An empty member founds nothing beside a listed, running member with the same token, and a
 //!    removed member with `--auto-join` founds no empty cluster with its old token.
+//! 5. Once the witnesses have gone, founders that have waited serve. So does a cluster of two
+//!    in which one voter has lost its data.
 //!
 //! *The exception* to 1: an empty member takes its old ID with `--initial-cluster-state=existing`,
 //! and votes. Guarantee 17 assumes that this does not happen.
@@ -29,7 +32,8 @@
 //! - Clients write only if that sets their cluster apart from a directory or from the backup.
 //!
 //! *Absent.* Partitions, and a step while the members still react to the previous one. The
-//! simulator has both.
+//! simulator has both. A founder without `--auto-join` forgets a witness that stops, as if it
+//! were restarted.
 
 mod backup;
 mod checks;

@@ -2,10 +2,9 @@
 //!
 //! *Contract.* Mirrors the order of `server::start`.
 
-use base::ClusterId;
-use node::start::{
-    self, Caller, Data, Decision, Phase, Record, Removal, Survey, TokenHash, decide,
-};
+use base::{ClusterId, Rng};
+use node::join::{Joiner, Outcome, Step};
+use node::start::{Caller, Data, Removal, Report, Survey, TokenHash};
 
 use super::backup::Location;
 use super::log::{Keys, Log};
@@ -34,7 +33,7 @@ pub(super) struct Scene {
 
 impl Scene {
     pub(super) fn settle(&mut self) -> Result<(), Violation> {
-        self.start()?;
+        self.start(|it| it.process == Process::Starting)?;
         let now = self.location.now();
         for _ in 0..ROUNDS_MAX {
             let before = self.machines.clone();
@@ -48,15 +47,14 @@ impl Scene {
                 continue;
             }
             self.run_joiners()?;
+            let waits = |it: &Machine| it.process == Process::Waiting && !it.is_joining();
+            self.start(waits)?;
             if self.machines.iter().zip(&before).any(|(new, old)| new.directory != old.directory) {
                 continue;
             }
-            let running = self.running();
-            let decisions = self.review()?;
-            if self.running() == running {
-                self.location.renumber();
-                return self.check_at_rest(&decisions);
-            }
+            let reports = Vec::from_iter(self.running().iter().map(|at| (at, self.reports(at))));
+            self.location.renumber();
+            return self.check_at_rest(&reports);
         }
         Err(Violation("the members never come to rest".to_owned()))
     }
@@ -77,10 +75,10 @@ impl Scene {
         Survey { answers: answers.collect(), ..Survey::default() }
     }
 
-    /// Runs the checks of all starting processes. None of them sees another.
-    fn start(&mut self) -> Result<(), Violation> {
+    /// Runs the first steps of all such processes. None of them sees another.
+    fn start(&mut self, is_such: impl Fn(&Machine) -> bool) -> Result<(), Violation> {
         let mut started = Vec::new();
-        for at in Set::of(|at| self.machines[at].process == Process::Starting).iter() {
+        for at in Set::of(|at| is_such(&self.machines[at])).iter() {
             started.push((at, self.started(at)?));
         }
         for (at, machine) in started {
@@ -102,48 +100,48 @@ impl Scene {
                 own.wipes += u8::from(own.record.nonce != self.machines[at].record.nonce);
             }
         } else if is_empty {
-            own.directory = self.first_directory(at)?;
-            own.open(at);
-        } else if flags.has_auto_join()
-            && let Some(Decision::Refuse(_)) = self.decide_with_data(at, Phase::Asking)
-        {
-            self.check_exit(at)?;
+            self.start_plain(at, &mut own)?;
         } else {
             own.open(at);
         }
         Ok(own)
     }
 
-    /// The directory of an empty member without `--auto-join`, unless it exits.
-    fn first_directory(&mut self, at: usize) -> Result<Option<Directory>, Violation> {
-        let own = &self.machines[at];
+    /// Lets an empty member without `--auto-join` found, join, wait or exit.
+    fn start_plain(&mut self, at: usize, own: &mut Machine) -> Result<(), Violation> {
         let (flags, settings) = (own.flags, own.settings(at));
-        let record = Record { removal: own.record.removal.clone(), ..Record::default() };
-        let survey = self.survey(flags.list.without(at));
-        match decide(start::Directory::Empty(&record), &settings, &survey) {
-            Decision::FoundAsListed => {
+        let cluster = ClusterId(settings.fingerprint().0);
+        let (mut joiner, mut step) = Joiner::new(settings, own.record.clone(), Rng::new(0));
+        if step == Step::Survey {
+            step = joiner.next(Outcome::Surveyed(self.survey(flags.list.without(at))));
+        }
+        match step {
+            Step::FoundAsListed { .. } => {
                 let id = |at| founder_id(at, flags.token());
                 let log = Log::founded(Keys::default(), flags.list, id);
-                let founded = Directory::new(id(at), ClusterId(settings.fingerprint().0), log);
-                self.check_founding(at, &founded)?;
-                Ok(Some(founded))
+                self.check_founding(
+                    at,
+                    own.directory.insert(Directory::new(id(at), cluster, log)),
+                )?;
             }
-            Decision::JoinAsAdded => {
+            Step::JoinAsAdded => {
                 let mut peers = flags.list.iter().filter_map(|at| self.machines[at].running());
                 let peer =
                     peers.find(|it| it.log.base.is_some() && it.log.machines() == flags.list);
-                Ok(peer.and_then(|peer| {
-                    let seat = peer.log.seats[at]?;
-                    let may_reuse_id = seat.has_started || own.wipes > 0;
+                own.directory = peer.and_then(|peer| {
+                    let may_reuse_id = peer.log.seats[at]?.has_started || own.wipes > 0;
                     Some(Directory { may_reuse_id, ..self.joined(at, peer)? })
-                }))
+                });
             }
-            Decision::Refuse(_) => {
-                self.note(situation::FOUNDING_REFUSED);
-                Ok(None)
+            Step::Pause(..) => {
+                self.note(situation::FOUNDER_WAITS);
+                own.process = Process::Waiting;
             }
-            other => Err(Violation(format!("{} has plain flags, but decides {other:?}", name(at)))),
+            Step::Refuse(_) => self.note(situation::FOUNDING_REFUSED),
+            other => return Err(Violation(format!("{} has plain flags: {other:?}", name(at)))),
         }
+        own.open(at);
+        Ok(())
     }
 
     /// The directory of a member that takes its place in the member list of `peer`.
@@ -156,21 +154,33 @@ impl Scene {
         Some(Directory { origin, ..Directory::new(id, peer.cluster, log) })
     }
 
-    fn decide_with_data(&self, at: usize, phase: Phase) -> Option<Decision> {
+    /// What the member on `at` knows, and what it asks. It skips those that it is connected to.
+    fn inquiry(&self, at: usize) -> Option<(Data, Survey)> {
+        let own = self.machines[at].running()?;
+        let is_published = self.machines[at].process != Process::Open;
+        let is_asked = |other| !is_published || !self.links[at].has(other);
+        let (members, removed) = (own.log.members(), own.log.removed.clone());
+        let data = Data { member: own.id, history: own.history(None), members, removed };
+        Some((data, self.survey(self.witnesses(at).and(Set::of(is_asked)))))
+    }
+
+    fn reports(&self, at: usize) -> Vec<Report> {
+        let (machine, callers) = (&self.machines[at], self.callers[at].clone());
+        let backup = machine.running().map(|it| self.location.archive(&it.log));
+        let Some((data, survey)) = self.inquiry(at) else { return Vec::new() };
+        data.reports(&machine.settings(at), &Survey { callers, backup, ..survey })
+    }
+
+    /// Whether the member on `at` exits instead of serving its first client.
+    pub(super) fn is_refused_replica(&self, at: usize) -> bool {
         let machine = &self.machines[at];
-        let own = machine.directory.as_ref()?;
-        let (history, survey) = if phase == Phase::Asking {
-            (start::History::of_cluster(own.cluster), self.survey(machine.flags.list))
-        } else {
-            // A member does not ask those to which it has a raft connection.
-            let is_connected = |other| phase == Phase::Serving && self.links[at].has(other);
-            let asked = self.witnesses(at).and(Set::of(|other| !is_connected(other)));
-            let (callers, backup) = (self.callers[at].clone(), self.location.archive(&own.log));
-            (own.history(None), Survey { callers, backup: Some(backup), ..self.survey(asked) })
-        };
-        let members = own.log.members();
-        let data = Data { path: String::new(), member: own.id, history, members, phase };
-        Some(decide(start::Directory::Data(&data), &machine.settings(at), &survey))
+        let may_be = machine.flags.entry == Entry::Replica && machine.process == Process::Open;
+        may_be
+            && self.inquiry(at).is_some_and(|(data, survey)| {
+                let settings = machine.settings(at);
+                data.is_voter_as_replica(&settings)
+                    && data.check_replica(&settings, &survey).is_err()
+            })
     }
 
     /// The other machines in the flags or in the member list of the member on `at`.
@@ -178,21 +188,6 @@ impl Scene {
         let own = &self.machines[at];
         let log = own.directory.as_ref().map(|it| &it.log).filter(|it| it.base.is_some());
         own.flags.list.or(log.map(Log::machines).unwrap_or_default()).without(at)
-    }
-
-    /// Repeats the decision of each running member, and returns those of the members that go on.
-    fn review(&mut self) -> Result<Vec<(usize, Decision)>, Violation> {
-        let mut decisions = Vec::new();
-        for at in self.running().iter() {
-            let is_starting = self.machines[at].process == Process::Open;
-            let phase = if is_starting { Phase::Starting } else { Phase::Serving };
-            decisions.extend(self.decide_with_data(at, phase).map(|it| (at, it)));
-        }
-        for (at, _) in decisions.extract_if(.., |(_, it)| matches!(it, Decision::Refuse(_))) {
-            self.check_exit(at)?;
-            self.machines[at].stop();
-        }
-        Ok(decisions)
     }
 
     /// Ends a member that has learned of its removal. Mirrors `server::start::removal`.
@@ -204,12 +199,5 @@ impl Scene {
             (machine.record.removal, machine.removed_with) = (Some(removal), Some(token));
         }
         machine.stop();
-    }
-
-    /// Whether the member on `at` is a voter with `--replica`.
-    pub(super) fn is_voter_as_replica(&self, at: usize) -> bool {
-        let own = &self.machines[at];
-        own.flags.entry == Entry::Replica
-            && own.directory.as_ref().is_some_and(|it| it.log.voters().has(at))
     }
 }

@@ -5,8 +5,9 @@ use node::start::{StampRecord, Stamps};
 
 use super::machine::{Entry, Flags, MACHINES, Set};
 use super::situation::{
-    AGREED, BACKUP_REPORTED, EXITED, FOUNDING_REFUSED, JOINED, OTHER_CLUSTER, OTHER_FOUNDING,
-    OTHER_ORIGIN, PEER_REPORTED, REMOVED_WAITS, RESTORED,
+    AGREED, BACKUP_REPORTED, FOUNDER_WAITS, FOUNDING_REFUSED, JOINED, OTHER_CLUSTER,
+    OTHER_FOUNDING, OTHER_ORIGIN, PEER_REPORTED, REMOVED_WAITS, REPLICA_EXITS, RESTORED, SUCCESSOR,
+    SUPERSEDED,
 };
 use super::world::{ANY, Bounds, Budget, Site};
 use crate::{Search, Size, Start, replay};
@@ -51,7 +52,7 @@ const PLAIN: First = First {
 const AUTOMATIC: First = First {
     text: "a, b and c run with --auto-join",
     entry: Entry::AutoJoin,
-    situations: &[JOINED, AGREED, RESTORED, EXITED, OTHER_CLUSTER, PEER_REPORTED, BACKUP_REPORTED],
+    situations: &[JOINED, AGREED, RESTORED, OTHER_CLUSTER, PEER_REPORTED, BACKUP_REPORTED],
     ..PLAIN
 };
 
@@ -94,7 +95,7 @@ pub(in crate::worlds) const SEARCHES: &[Search] = &[
     Search {
         name: "identity-one",
         start: |size| {
-            let situations = &[FOUNDING_REFUSED, PEER_REPORTED, BACKUP_REPORTED];
+            let situations = &[FOUNDER_WAITS, PEER_REPORTED, BACKUP_REPORTED];
             First {
                 text: "a runs",
                 lists: ONE,
@@ -188,9 +189,44 @@ pub(in crate::worlds) const SEARCHES: &[Search] = &[
                 give c the list a,b,c, the new token and --auto-join
                 give c the list a,b,c, the new token and state new
                 start b,c";
-            let situations = &[EXITED, OTHER_CLUSTER, PEER_REPORTED, BACKUP_REPORTED];
+            let situations = &[REPLICA_EXITS, OTHER_CLUSTER, PEER_REPORTED, BACKUP_REPORTED];
             First { text, script, situations, twins: Set(0b0110), ..AUTOMATIC }.start(size)
         },
-        mutants: &[Mutant::ExitBeforeAskingVoters],
+        mutants: &[Mutant::FoundBesideCluster],
+    },
+    Search {
+        name: "identity-two-lost",
+        start: |size| {
+            let text = "a and b have lost their data, and have met c since";
+            let script = "start a,b,c
+                wipe a
+                wipe b
+                stop c
+                start a,b,c";
+            First { text, script, twins: Set(0b0011), ..PLAIN }.start(size)
+        },
+        mutants: &[Mutant::WitnessNeverLeaves, Mutant::SuccessorVotes],
+    },
+    Search {
+        name: "identity-pair",
+        start: |size| {
+            let (text, script) = ("a and b run, and c was removed", "start a,b,c\nremove c at a");
+            let situations = &[SUCCESSOR, PEER_REPORTED];
+            First { text, script, situations, twins: Set(0b0011), ..PLAIN }.start(size)
+        },
+        mutants: &[Mutant::SuccessorVotes],
+    },
+    Search {
+        name: "identity-grown",
+        start: |size| {
+            let text = "b and c have joined a, whose flags list only itself";
+            let script = "start a
+                give b the list a,b,c, the old token and --auto-join
+                give c the list a,b,c, the old token and --auto-join
+                start b,c";
+            let situations = &[SUPERSEDED, PEER_REPORTED];
+            First { text, lists: ONE, script, situations, twins: Set(0b0110), ..PLAIN }.start(size)
+        },
+        mutants: &[Mutant::SupersededServes],
     },
 ];

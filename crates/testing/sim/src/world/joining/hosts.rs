@@ -114,6 +114,7 @@ impl Process {
         shown: &History,
     ) -> Result<bool, StartError> {
         if self.history(cluster, peer).admit(shown).is_err() {
+            self.update(|stamps| stamps.lose_witness(peer))?;
             return Ok(false);
         }
         if let Some(record) = &mut self.restore
@@ -125,13 +126,13 @@ impl Process {
         Ok(true)
     }
 
-    fn may_send(&mut self, kind: MessageType) -> Result<bool, StartError> {
+    fn may_send(&mut self, kind: MessageType, to: MemberId) -> Result<bool, StartError> {
         let is_published = self.member.outside.is_published;
         self.update(|stamps| {
             if is_published {
                 stamps.caught_up();
             }
-            stamps.send(kind)
+            stamps.send(kind, to)
         })
     }
 }
@@ -286,7 +287,7 @@ impl Hosts {
         let (Some(to), Some(process)) = (to, &mut self.hosts[from].process) else { return Ok(()) };
         let is_lost =
             self.has_faults && matches!(sent, Sent::Message(_)) && self.rng.one_in(LOSE_ONE_IN);
-        if process.may_send(message.r#type())? && !is_lost {
+        if process.may_send(message.r#type(), peer)? && !is_lost {
             let shown = (!self.is_etcd).then(|| process.history(self.cluster, peer));
             let arrives_at = self.time.now() + within(&mut self.rng, DELAY_MAX);
             self.parcels.push(Parcel { arrives_at, from, to, shown, sent });
@@ -300,6 +301,8 @@ impl Hosts {
         if let Some(process) = &mut self.hosts[to].process
             && shown.map_or(Ok(true), |shown| process.admit(self.cluster, peer, &shown))?
         {
+            let (Sent::Message(message) | Sent::Snapshot(message, _)) = &sent;
+            process.stamps.receive(message.r#type());
             match sent {
                 Sent::Message(it) => process.member.inbox.push_back(Input::Message(Box::new(it))),
                 Sent::Snapshot(message, file) => {

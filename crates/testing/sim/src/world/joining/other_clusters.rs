@@ -4,15 +4,13 @@
 //! *Absent.* Both are simulated only until they serve, and then repeat their last answers. They
 //! send no raft messages, which the real transport rejects by their cluster ID.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use node::start::{Answer, Data, Decision, Directory, History, Phase, Survey, decide};
+use node::start::Answer;
 use storage::datadir::DataDir;
-use storage::disk::{Disk, SimDisk};
+use storage::disk::SimDisk;
 use worker::bootstrap::{self, Identity};
 
-use super::peer_url;
 use crate::checkers::{Violation, identities};
 use crate::coverage::Mark;
 use crate::member::{ROOT, client_url};
@@ -47,17 +45,6 @@ impl OtherClusters {
             return Err(wrong(machine, "begins to join the cluster with another token"));
         }
         Ok(())
-    }
-
-    /// Whether most machines of the earlier founding run on their old volumes, or are silent and
-    /// may yet do so. `machine` must then run, even if most listed members are in another cluster:
-    /// guarantee 11 lets every quorum serve, and guarantee 17 asks for no exit.
-    fn may_have_quorum(&self, machine: usize, survey: &Survey) -> bool {
-        let may_run = |(at, old): &(usize, &Outsider)| match survey.answers.get(&peer_url(*at)) {
-            None | Some(Answer::Unreachable(_)) => true,
-            Some(answer) => *at == machine || *answer == old.answer,
-        };
-        2 * self.earlier.iter().enumerate().filter(may_run).count() > self.earlier.len()
     }
 }
 
@@ -100,40 +87,11 @@ impl World {
     pub(super) fn start_on_old_volume(&mut self, machine: usize) -> Result<(), Failure> {
         let Some(old) = self.fleet.others.earlier.get(machine) else { return Ok(()) };
         let dir = DataDir::new(ROOT);
-        let Identity { member, cluster } = bootstrap::read_identity(&old.disk, &dir)
+        let Identity { cluster, .. } = bootstrap::read_identity(&old.disk, &dir)
             .ok_or_else(|| wrong(machine, "cannot read its old volume"))?;
         self.fleet.identities.returns(machine, cluster)?;
-        let listed = self.fleet.machines[machine].listed;
-        let (mut survey, mut expecting) = (Survey::default(), 0);
-        for other in (0..listed).filter(|other| !self.fleet.cut.contains(&(machine, *other))) {
-            let answer = self.answer_of(other);
-            if let Answer::Reached { membership: Some(all), .. } = &answer {
-                let expects = all.members.iter().any(|it| it.peer_urls == [peer_url(machine)]);
-                expecting += usize::from(expects && self.member_on(other).is_some());
-            }
-            survey.answers.insert(peer_url(other), answer);
-        }
-        let disk: Arc<dyn Disk> = Arc::new(old.disk.clone());
-        let data = Data {
-            path: ROOT.to_owned(),
-            member,
-            history: History::of_cluster(cluster),
-            members: bootstrap::replay_members(&disk, &dir, &self.files_of(machine)),
-            phase: Phase::Starting,
-        };
-        let decision = decide(Directory::Data(&data), &self.join_settings(machine), &survey);
-        let may_have_quorum = self.fleet.others.may_have_quorum(machine, &survey);
-        if let Decision::Refuse(_) = decision {
-            if may_have_quorum {
-                return Err(wrong(machine, "refuses an old volume that may have its quorum"));
-            }
-            self.coverage.add(Mark::OldVolumeRefused);
-        } else if 2 * expecting > listed && !may_have_quorum {
-            return Err(wrong(machine, "opens an old volume although a majority has answered"));
-        } else {
-            self.coverage.add(Mark::OldVolumeStarted);
-            self.fleet.machines[machine].old_answer = Some(old.answer.clone());
-        }
+        self.coverage.add(Mark::OldVolumeStarted);
+        self.fleet.machines[machine].old_answer = Some(old.answer.clone());
         Ok(())
     }
 }

@@ -120,6 +120,9 @@ impl World {
                 return self.start_member(machine);
             }
             Step::Join(id, membership) => return self.join(machine, id, membership.cluster),
+            Step::Stage | Step::Refuse(_) | Step::FoundAsListed { .. } | Step::JoinAsAdded => {
+                return Err(Failure::Crash(format!("m{machine} takes a step of another mode")));
+            }
         }
         Ok(())
     }

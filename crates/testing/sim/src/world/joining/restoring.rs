@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use base::{Revision, Rng};
 use bytes::Bytes;
-use node::join::{Content, Joiner, Record, Step};
+use node::join::{Content, Joiner, Record, Settings, Step};
+use node::start::Mode;
 use prost::Message as _;
 use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
@@ -169,6 +170,7 @@ impl World {
             return Ok(Joiner::new(settings, record, Rng::new(self.rng.next_u64())));
         };
         let record = staging.agreed()?.map_or_else(|| stage(&staging, snapshot, skew), Ok)?;
-        Ok(Joiner::resume(settings, record, Rng::new(self.rng.next_u64())))
+        let settings = Settings { mode: Mode::Restore, ..settings };
+        Ok(Joiner::new(settings, record, Rng::new(self.rng.next_u64())))
     }
 }

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 /// Serves the metrics ports among `listeners`, and returns only if accepting fails. Dropping the
 /// future closes the connections, so that their clients reconnect to the started member.
-pub(crate) async fn serve(
+pub(super) async fn serve(
     config: &Config,
     listeners: &[(Listener, Port)],
     acceptor: &Acceptor,

@@ -10,7 +10,7 @@ const CHANGE_TIMEOUTS: u32 = 5;
 const REPEAT_TIMEOUTS: u32 = 30;
 
 /// The log of one wait.
-pub(crate) struct WaitLog {
+pub(super) struct WaitLog {
     msg: &'static str,
     election_timeout: Duration,
     began: Instant,
@@ -19,12 +19,12 @@ pub(crate) struct WaitLog {
 }
 
 impl WaitLog {
-    pub(crate) fn new(msg: &'static str, election_timeout: Duration) -> Self {
+    pub(super) fn new(msg: &'static str, election_timeout: Duration) -> Self {
         Self { msg, election_timeout, began: Instant::now(), last: None }
     }
 
     /// Logs the reason, unless the previous line is recent.
-    pub(crate) fn report(&mut self, reason: &dyn Display) {
+    pub(super) fn report(&mut self, reason: &dyn Display) {
         let reason = reason.to_string();
         let is_due = self.last.as_ref().is_none_or(|(last, at)| {
             let timeouts = if *last == reason { REPEAT_TIMEOUTS } else { CHANGE_TIMEOUTS };
