@@ -302,7 +302,7 @@ fn compat(root: &Path, go_builds: &Background, lint: Option<&Background>) -> Res
     Ok(Outcome::Done(comparison::run(root)?))
 }
 
-/// Runs the quick tests of etcd's own suite. They have timeouts of a few seconds that we cannot
+/// Runs the quick tests of etcd's own suites. They have timeouts of a few seconds that we cannot
 /// change, so they do not run beside the comparisons.
 fn etcd_suites(root: &Path) -> Result<Outcome> {
     if !has_go(root) {
@@ -311,7 +311,7 @@ fn etcd_suites(root: &Path) -> Result<Outcome> {
     if !crate::fuzz::can_isolate(root) {
         return Ok(Outcome::Skipped("no network namespace can be created"));
     }
-    Ok(Outcome::Done(comparison::run_alone(root, "^TestEtcdSuiteCommon$")?))
+    Ok(Outcome::Done(comparison::run_alone(root, "^(TestEtcdSuiteCommon|TestEtcdSuiteE2E)$")?))
 }
 
 #[cfg(test)]
