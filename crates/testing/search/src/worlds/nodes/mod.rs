@@ -1,5 +1,5 @@
 //! Worlds of three real nodes, for the protocols that Quorate adds to raft: the repetition of
-//! forwarded writes (decision 074), leases across a change of leader (103), and repair (104).
+//! forwarded writes (decision 074), leases across a change of leader (103), and repair (046).
 //!
 //! Each member runs the code of `node`, `raft` and `store::lease`. Its workers and files are a
 //! model (`workers.rs`). Messages and the effects of slow workers interleave freely with the
