@@ -66,7 +66,9 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
+      attestations: write
       contents: write
+      id-token: write
     defaults:
       run:
         shell: bash
@@ -75,6 +77,10 @@ jobs:
         with:
           name: release
       - run: sha256sum --check --strict SHA256SUMS
+      - name: Attest which workflow and commit have made the files
+        uses: actions/attest-build-provenance@v2
+        with:
+          subject-path: "*"
       - name: Push the images with all their tags
         if: vars.IMAGE_REPOSITORY != ''
         env:

@@ -8,7 +8,7 @@ use super::{INTERLEAVE, Outcome, Step, tree};
 use crate::job::{Counts, Job, cargo};
 use crate::{test_build, tidy};
 
-pub(super) const STEPS: [Step<'static>; 8] = [
+pub(super) const STEPS: [Step<'static>; 9] = [
     ("source", &check_source),
     ("features", &features),
     ("deny", &deny),
@@ -16,6 +16,7 @@ pub(super) const STEPS: [Step<'static>; 8] = [
     ("codegen", &codegen),
     ("doc", &doc),
     ("book", &book),
+    ("workflows", &workflows),
     ("examples", &super::examples::lint),
 ];
 
@@ -98,6 +99,14 @@ fn book(root: &Path) -> Result<Outcome> {
         return Ok(Outcome::Skipped("mdBook is not installed"));
     }
     Ok(Outcome::Done(Job::new("python3", &["scripts/book"]).run(root)?))
+}
+
+/// Checks the files in `.github/workflows`.
+fn workflows(root: &Path) -> Result<Outcome> {
+    if !Job::new("actionlint", &["--version"]).is_possible(root) {
+        return Ok(Outcome::Skipped("actionlint is not installed"));
+    }
+    Ok(Outcome::Done(Job::new("actionlint", &[]).run(root)?))
 }
 
 fn deny(root: &Path) -> Result<Outcome> {
