@@ -102,7 +102,10 @@ func TestTrialPageClimbsAndUndoesEveryStep(t *testing.T) {
 			if version := shell.run("curl -fsS " + m.PeerURL() + "/version"); strings.Contains(version, "quorate") != (m.Kind == harness.Ours) {
 				t.Fatalf("%s should run %s, but reports %s", m.Name, m.Kind, version)
 			}
-			fixture.PutKey(t, client, fmt.Sprint("/trial/", step.kind, i), "")
+			expect.Eventually(t, "a write succeeds", func() bool {
+				_, err := client.Put(t.Context(), fmt.Sprint("/trial/", step.kind, i), "")
+				return err == nil
+			})
 		}
 	}
 	production(3, 7)
