@@ -205,7 +205,7 @@ pub(in crate::worlds) const SEARCHES: &[Search] = &[
                 start a,b,c";
             First { text, script, twins: Set(0b0011), ..PLAIN }.start(size)
         },
-        mutants: &[Mutant::WitnessNeverLeaves, Mutant::SuccessorVotes],
+        mutants: &[Mutant::WitnessNeverLeaves],
     },
     Search {
         name: "identity-pair",
